@@ -17,7 +17,7 @@ use std::sync::Arc;
 use grapevine_broker::IdSource;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, Position, DirDisk, Journal, Jump, Log, LogOptions, Mode, PartId,
+    Batch, CacheBudget, Position, DirDisk, Journal, Jump, Log, LogOptions, Mode, LogId,
     SavedChannel, SavedMessage, SavedCursor, SavedTopic, TopicDir, format_1,
 };
 use serde::{Deserialize, Serialize};
@@ -85,7 +85,7 @@ pub(super) fn import_topic(
     let state = SavedTopic { is_paused: topic.is_paused, high_watermark, ..SavedTopic::default() };
     // In format 1, which any build can finish after a crash. The start converts it.
     let channels = checkpoints.iter().map(|(name, state)| (&***name, state));
-    format_1::write(&dir.disk(), (PartId::OWN, &state), channels).map_err(at())?;
+    format_1::write(&dir.disk(), (LogId::OWN, &state), channels).map_err(at())?;
     let Writer { log, parts, imported, ids, .. } = writer;
     drop(log);
     if ids.renamed() > 0 {
@@ -117,7 +117,7 @@ impl Written {
             // Not the end of the log: messages that are not released yet would count too.
             known_end: high_watermark,
         };
-        let cursors = [(PartId::OWN, cursor)].into();
+        let cursors = [(LogId::OWN, cursor)].into();
         SavedChannel { is_paused: self.is_paused, cursors, pending: self.entries }
     }
 }
@@ -170,7 +170,7 @@ impl Writer<'_> {
         self.queue(&planned.queue, Pick::Tried, &mut |record, (position, id)| {
             entries.push(SavedMessage {
                 position,
-                part: PartId::OWN,
+                part: LogId::OWN,
                 id,
                 attempts: record.attempts,
                 timestamp: record.timestamp,

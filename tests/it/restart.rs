@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use grapevine_storage::{DirDisk, Journal, PartId};
+use grapevine_storage::{DirDisk, Journal, LogId};
 use rustix::process::Signal;
 
 use crate::support::{Frame, Nsqd, RawClient, eventually, is_reference, publish_until_killed};
@@ -159,7 +159,7 @@ fn messages_finished_well_before_a_kill_do_not_come_again() {
     eventually(Duration::from_secs(10), "the checkpoint knows that all is finished", || {
         let found = Journal::open(DirDisk::new(folder.clone())).map(|(_, found)| found);
         let saved = found.ok().and_then(|mut found| found.channels.remove("c")?.state);
-        saved.is_some_and(|it| it.cursors[&PartId::OWN].next.seq == 3 && it.pending.is_empty())
+        saved.is_some_and(|it| it.cursors[&LogId::OWN].next.seq == 3 && it.pending.is_empty())
     });
     node.kill();
     node.launch();

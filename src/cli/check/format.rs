@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use grapevine_replication::ChapterState;
 use grapevine_storage::{
-    BACKLOG, ChapterDir, DataPath, DirDisk, DryDisk, Found, Journal, Log, Marks, PartId, Record,
+    BACKLOG, ChapterDir, DataPath, DirDisk, DryDisk, Found, Journal, Log, Marks, LogId, Record,
     SavedTopic, format_1,
 };
 
@@ -100,7 +100,7 @@ fn write_topic(data_path: &DataPath, name: &str) -> io::Result<()> {
         )?;
         format_1::sync(&dir.disk())?;
     }
-    format_1::write(&disk, (PartId::OWN, &topic), channels())?;
+    format_1::write(&disk, (LogId::OWN, &topic), channels())?;
     format_1::sync(&disk)?;
     journal.remove()
 }

@@ -13,7 +13,7 @@ use grapevine_storage::{Batch, Position, Disk, Record};
 
 use crate::clock::{ClockSteps, Stamp};
 use crate::order::KeyCheck;
-use crate::part::Part;
+use crate::topic_log::TopicLog;
 use crate::policy::{Overflow, Policies, Rules};
 use crate::{Marker, Now, PublishError, Topic};
 
@@ -186,7 +186,7 @@ impl<D: Disk> Topic<D> {
 
     /// The messages that the topic keeps back.
     pub(crate) fn backlog(&self) -> Waiting {
-        self.parts.iter().map(|(_, part)| part.waiting()).fold(Waiting::default(), Waiting::and)
+        self.logs.iter().map(|(_, log)| log.waiting()).fold(Waiting::default(), Waiting::and)
     }
 
     /// Counts messages that were refused because of the node's own bound.
@@ -210,7 +210,7 @@ impl<D: Disk> Topic<D> {
         for channel in self.channels.values_mut().filter(|channel| channel.rules().is_bounded()) {
             mutant!(DeliversExpired, break);
             channel.drop_excess(
-                &mut self.parts,
+                &mut self.logs,
                 (now, &self.settings.clock_steps),
                 &mut bytes_left,
             )?;
@@ -222,23 +222,23 @@ impl<D: Disk> Topic<D> {
     /// Drops messages that are too old or too many from those that the topic keeps back.
     fn drop_unreleased(&mut self, now: Now, bytes_left: &mut usize) -> io::Result<()> {
         let mut newer = self.backlog();
-        for id in self.parts.with_backlog() {
-            let Some(part) = self.parts.get_mut(id) else { continue };
-            let from = part.high_watermark;
-            let end = part.log.end();
-            let waiting = part.waiting();
+        for id in self.logs.with_backlog() {
+            let Some(log) = self.logs.get_mut(id) else { continue };
+            let from = log.high_watermark;
+            let end = log.records.end();
+            let waiting = log.waiting();
             newer = newer.without(waiting);
             let rules = self.bounds.rules;
             let waiting = (waiting, newer);
             let mut cut = Cut::new(rules, waiting, end, now, &self.settings.clock_steps);
-            if !cut.is_too_long(from) && !cut.may_expire(from, part.oldest) {
+            if !cut.is_too_long(from) && !cut.may_expire(from, log.oldest) {
                 continue;
             }
             let mut to = from;
-            part.log.read_gapless(from, end.seq, &mut |record: Record<'_>| {
+            log.records.read_gapless(from, end.seq, &mut |record: Record<'_>| {
                 cut.pass_lost(to, record.position);
                 if *bytes_left == 0 || !cut.takes(&record) {
-                    part.oldest = Some((to.seq, (record.id, record.timestamp)));
+                    log.oldest = Some((to.seq, (record.id, record.timestamp)));
                     return ControlFlow::Break(());
                 }
                 *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
@@ -284,11 +284,11 @@ impl<D: Disk> Topic<D> {
     }
 }
 
-impl<D: Disk> Part<D> {
+impl<D: Disk> TopicLog<D> {
     fn waiting(&self) -> Waiting {
         match self.backlog() {
             0 => Waiting::default(),
-            messages => Waiting::between(self.high_watermark, self.log.end(), messages),
+            messages => Waiting::between(self.high_watermark, self.records.end(), messages),
         }
     }
 }

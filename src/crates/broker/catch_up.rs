@@ -10,11 +10,11 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Position, Disk, Log, PartId, Ranges, Record, SavedMessage};
+use grapevine_storage::{Position, Disk, Log, LogId, Ranges, Record, SavedMessage};
 use grapevine_storage::{PRIOR_ATTEMPTS_MAX, PriorAttempts};
 
-use crate::KnownPart;
-use crate::take_over::Resting;
+use crate::KnownChapter;
+use crate::take_over::InactiveCursor;
 
 /// Most messages that a channel holds this way: those with attempts, and as many behind busy keys.
 /// Later ones stay unread, and get their attempts when they are read.
@@ -71,7 +71,7 @@ impl Progress {
     /// begin without that.
     pub(crate) fn find<D: Disk>(
         log: &mut Log<D>,
-        known: &KnownPart,
+        known: &KnownChapter,
         start_of: impl Fn(&ChannelName, &Ranges) -> Position,
     ) -> io::Result<Self> {
         mutant!(FailoverForgetsAttempts, return Ok(Self::default()));
@@ -113,10 +113,10 @@ impl Progress {
                 && searches.iter_mut().fold(false, |is, it| it.visit(&record) | is)
             {
                 let Record { position, id, timestamp, .. } = record;
-                let part = PartId::OWN;
+                let log_id = LogId::OWN;
                 let attempts = 0;
                 let deliver_at = 0;
-                unfinished.push(SavedMessage { part, position, id, attempts, timestamp, deliver_at });
+                unfinished.push(SavedMessage { log_id, position, id, attempts, timestamp, deliver_at });
             }
             match searches.iter().any(|search| record.next.seq < search.until) {
                 true => ControlFlow::Continue(()),
@@ -131,8 +131,8 @@ impl Progress {
     /// are among those that it holds then. Returns whether it has moved.
     pub(crate) fn advance(
         &self,
-        (channel, id): (&ChannelName, PartId),
-        saved: &mut Resting,
+        (channel, id): (&ChannelName, LogId),
+        saved: &mut InactiveCursor,
         end: Position,
     ) -> bool {
         let from = saved.cursor.next;
@@ -141,7 +141,7 @@ impl Progress {
         let Some(&to) = position.filter(|_| saved.cursor.jumps.is_empty()) else { return false };
         let first = self.unfinished.partition_point(|it| it.position < from);
         let passed = self.unfinished[first..].iter().take_while(|it| it.position < to);
-        saved.pending.extend(passed.map(|message| SavedMessage { part: id, ..*message }));
+        saved.pending.extend(passed.map(|message| SavedMessage { log_id: id, ..*message }));
         saved.cursor.next = to;
         true
     }

@@ -1,12 +1,12 @@
 //! A channel: a reader of the topic's parts, its unfinished messages, and its consumers.
 //!
 //! Only this module changes a channel. This file has the answers of consumers and the timeouts.
-//! `delivery` hands messages out, `parts` follows the topic's parts, `saved` is for the journal,
+//! `delivery` hands messages out, `logs` follows the topic's parts, `saved` is for the journal,
 //! `order` has what `in_order` adds.
 
 mod delivery;
 mod order;
-mod parts;
+mod logs;
 mod repair;
 mod saved;
 
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment};
-use grapevine_storage::{Position, Disk, PartId};
+use grapevine_storage::{Position, Disk, LogId};
 
 pub(crate) use self::delivery::PullSource;
 use crate::bounds::Dropped;
@@ -23,11 +23,11 @@ use crate::consumers::Consumers;
 use crate::gauge::{Gauge, first_at};
 use crate::in_flight::PendingMessage;
 use crate::lines::Lines;
-use crate::part::Parts;
+use crate::topic_log::TopicLogs;
 use crate::pending_messages::PendingMessages;
 use crate::cursor::ChannelCursors;
 use crate::stats::Latency;
-use crate::take_over::Resting;
+use crate::take_over::InactiveCursor;
 use crate::{ChannelStats, ConsumerId, ConsumerSettings, Rules, Settings, Unanswered, Wakes};
 
 /// What has happened to a channel since the start of the process.
@@ -53,7 +53,7 @@ pub struct Channel {
     /// Messages in flight, deferred or ready again.
     pending: PendingMessages,
     /// Its saved state in parts that the topic does not deliver yet.
-    resting: BTreeMap<PartId, Resting>,
+    inactive: BTreeMap<LogId, InactiveCursor>,
     /// Moved messages that a replay may meet in their old places too: whether they have copies, and
     /// their ids.
     side_ids: BTreeSet<(bool, u64)>,
@@ -82,7 +82,7 @@ impl Channel {
         Self {
             cursors: ChannelCursors::new(next),
             pending: PendingMessages::default(),
-            resting: BTreeMap::new(),
+            inactive: BTreeMap::new(),
             side_ids: BTreeSet::new(),
             is_turn_of_new: false,
             rules: Rules::default(),
@@ -162,8 +162,8 @@ impl Channel {
     }
 
     /// The lowest position in a part that this channel holds, or `next` if that is lower.
-    pub(crate) fn floor(&self, part: PartId, next: Position) -> Position {
-        self.pending.places().floor(part).map_or(next, |floor| floor.min(next))
+    pub(crate) fn floor(&self, log_id: LogId, next: Position) -> Position {
+        self.pending.places().floor(log_id).map_or(next, |floor| floor.min(next))
     }
 
     /// Puts a message into the deferred set.
@@ -311,10 +311,10 @@ impl Channel {
 
     /// Drops all waiting, deferred and in-flight messages.
     pub(crate) fn empty(&mut self, wakes: &mut Wakes) {
-        for part in self.cursors.parts() {
-            self.cursors.change(part, |cursor| {
+        for log_id in self.cursors.logs() {
+            self.cursors.change(log_id, |cursor| {
                 cursor.skip_all();
-                self.pending.updates.finish(part, 0, cursor.end.seq);
+                self.pending.updates.finish(log_id, 0, cursor.end.seq);
             });
         }
         self.clear_pending(wakes);
@@ -361,9 +361,9 @@ impl Channel {
 
     /// The figures of a [`Gauge`] that the channel has alone.
     pub(crate) fn gauge(&self) -> Gauge {
-        let copied = self.cursors.iter().filter(|(part, _)| part.has_copies());
+        let copied = self.cursors.iter().filter(|(log_id, _)| log_id.has_copies());
         let copied =
-            copied.map(|(part, cursor)| cursor.depth() + self.pending.places().len(part));
+            copied.map(|(log_id, cursor)| cursor.depth() + self.pending.places().len(log_id));
         Gauge {
             waiting: self.depth(),
             in_flight: self.pending.in_flight().len() as u64,
@@ -381,10 +381,10 @@ impl Channel {
     }
 
     /// The older of two messages: the first that comes again, and the first new one.
-    pub(crate) fn first_waiting<D: Disk>(&mut self, parts: &mut Parts<D>) -> Option<Stamp> {
+    pub(crate) fn first_waiting<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> Option<Stamp> {
         let unread = self.cursors.first_unread().filter(|_| self.cursors.depth() > 0);
         let new = unread.and_then(|id| {
-            let log = &mut parts.get_mut(id)?.log;
+            let log = &mut logs.get_mut(id)?.records;
             self.cursors.change(id, |it| first_at(log, it.next, &mut it.oldest))?
         });
         let again = self
@@ -407,7 +407,7 @@ impl Channel {
         let in_flight = self.pending.in_flight().len() as u64;
         assert_eq!(with_consumers + self.dying.len() as u64, in_flight, "each has one owner");
         let records =
-            BTreeSet::from_iter(self.pending.iter().map(|(_, it)| (it.part, it.position.seq)));
+            BTreeSet::from_iter(self.pending.iter().map(|(_, it)| (it.log_id, it.position.seq)));
         assert_eq!(records.len(), self.pending.len(), "no record is held twice");
         if let Some(lines) = self.pending.lines() {
             let turns =
@@ -418,6 +418,6 @@ impl Channel {
             }
             assert!(keys.iter().all(|(key, turns)| lines.turns(*key) == *turns), "turns add up");
         }
-        assert!(self.resting.keys().all(|&part| self.cursors.get(part).is_none()));
+        assert!(self.inactive.keys().all(|&log_id| self.cursors.get(log_id).is_none()));
     }
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Position, Disk, Frame, PartId, SavedMessage, SavedPart, SavedTopic};
+use grapevine_storage::{Position, Disk, Frame, LogId, SavedMessage, SavedChapter, SavedTopic};
 
 use crate::Channel;
 use crate::clock::{Due, Now};
-use crate::copied::Role;
+use crate::chapter::Role;
 use crate::in_flight::{PendingMessage, Turn};
-use crate::part::Part;
+use crate::topic_log::TopicLog;
 use crate::topic::Topic;
 
 /// A snapshot to write. The owner then reports the result to [`Topic::checkpointed`].
@@ -19,7 +19,7 @@ pub struct Checkpoint {
     /// What has changed; `None`: nothing that is saved.
     pub frame: Option<Frame>,
     /// For each part: no channel needs anything below this position.
-    pub floors: Vec<(PartId, Position)>,
+    pub floors: Vec<(LogId, Position)>,
     /// Whether the side log has a channel's only copy of a message since the last checkpoint. Then
     /// sync the side log first, and write this durably: the message's old place will be removed.
     pub has_side: bool,
@@ -44,7 +44,7 @@ impl<D: Disk> Topic<D> {
     /// Marks as changed what has grown since its last checkpoint. Call it before the last one of a
     /// process: the next start reads the log from the end saved there.
     pub fn touch_grown(&mut self) {
-        self.is_dirty |= self.saved_high_watermark != self.parts.own.high_watermark;
+        self.is_dirty |= self.saved_high_watermark != self.logs.own.high_watermark;
         for channel in self.channels.values_mut() {
             channel.touch_grown();
         }
@@ -53,7 +53,7 @@ impl<D: Disk> Topic<D> {
     /// Saves the ends of all logs once for each new segment. Otherwise a channel without consumers
     /// would never be saved, and a start after a crash would read its whole backlog.
     fn touch_at_new_segment(&mut self) {
-        let segments = self.parts.iter().map(|(_, part)| part.log.segments_filled()).sum();
+        let segments = self.logs.iter().map(|(_, log)| log.records.segments_filled()).sum();
         if std::mem::replace(&mut self.known_segments, segments) != segments {
             self.touch_grown();
         }
@@ -61,12 +61,12 @@ impl<D: Disk> Topic<D> {
 
     /// The whole segments at the front of the topic's own backlog that have no deferred publish.
     pub(crate) fn undeferred_backlog(&self) -> Option<Range<Position>> {
-        let own = &self.parts.own;
+        let own = &self.logs.own;
         if own.backlog() == 0 {
             return None;
         }
-        let until = own.deferred.first().map_or(own.log.end(), |publish| publish.pending.position);
-        let mut segments = own.log.segments().into_iter();
+        let until = own.deferred.first().map_or(own.records.end(), |publish| publish.pending.position);
+        let mut segments = own.records.segments().into_iter();
         let next = segments.rfind(|it| it.first <= until && it.first < it.end)?;
         (own.high_watermark < next.first).then_some(own.high_watermark..next.first)
     }
@@ -94,7 +94,7 @@ impl<D: Disk> Topic<D> {
         self.touch_at_new_segment();
         let mut frame = Frame::default();
         let is_saved = !self.name.is_ephemeral();
-        let with_skips = self.parts.iter().filter(|(_, part)| !part.log.skipped().is_empty());
+        let with_skips = self.logs.iter().filter(|(_, log)| !log.records.skipped().is_empty());
         let with_skips = Vec::from_iter(with_skips.map(|(id, _)| id));
         let (deleted, mut created) = std::mem::take(&mut self.unsaved_names);
         for (name, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
@@ -110,27 +110,27 @@ impl<D: Disk> Topic<D> {
         }
         frame.deleted = deleted.iter().map(ToString::to_string).collect();
         frame.created = created.iter().map(ToString::to_string).collect();
-        frame.parts = (std::mem::take(&mut self.has_new_parts) || all).then(|| self.saved_parts());
+        frame.chapters = (std::mem::take(&mut self.has_changed_chapters) || all).then(|| self.saved_chapters());
         let is_changed = std::mem::take(&mut self.is_dirty) || frame != Frame::default();
-        let high_watermark = self.parts.own.high_watermark;
-        let side_end = self.parts.get(PartId::SIDE).map(|side| side.log.end()).unwrap_or_default();
+        let high_watermark = self.logs.own.high_watermark;
+        let side_end = self.logs.get(LogId::SIDE).map(|side| side.records.end()).unwrap_or_default();
         frame.topic = SavedTopic { is_paused: self.is_paused, high_watermark, side_end };
         if is_changed {
             self.saved_high_watermark = high_watermark;
         }
-        let ids = Vec::from_iter(self.parts.iter().map(|(id, _)| id));
+        let ids = Vec::from_iter(self.logs.iter().map(|(id, _)| id));
         let floors = ids.into_iter().map(|id| (id, self.retained_from(id, self.floor(id), now)));
         let floors = floors.collect();
         let has_side = std::mem::take(&mut self.has_unsaved_side);
         Checkpoint { frame: (is_saved && is_changed).then_some(frame), floors, has_side }
     }
 
-    fn saved_parts(&self) -> BTreeMap<PartId, SavedPart> {
-        let given = self.parts.iter().filter_map(|(id, part)| {
-            let copied = part.copies.as_ref().filter(|copied| copied.role != Role::Ceased)?;
-            Some((id, copied.saved(part.high_watermark)))
+    fn saved_chapters(&self) -> BTreeMap<LogId, SavedChapter> {
+        let given = self.logs.iter().filter_map(|(id, log)| {
+            let copied = log.copies.as_ref().filter(|copied| copied.role != Role::Ceased)?;
+            Some((id, copied.saved(log.high_watermark)))
         });
-        given.chain(self.resting.clone()).collect()
+        given.chain(self.inactive.clone()).collect()
     }
 
     /// Applies the result of writing `checkpoint`. Returns the segments that may be removed.
@@ -144,23 +144,23 @@ impl<D: Disk> Topic<D> {
         for &(id, floor) in &checkpoint.floors {
             // A channel may have gone back since the checkpoint was made.
             let floor = floor.min(self.floor(id));
-            let Some(part) = self.parts.get_mut(id) else { continue };
-            part.unsaved.take_if(|_| is_written);
+            let Some(log) = self.logs.get_mut(id) else { continue };
+            log.unsaved.take_if(|_| is_written);
             if self.keeps_finished {
                 continue;
             }
-            let floor = part.free_below(part.unsaved.map_or(floor, |unsaved| unsaved.min(floor)));
-            let segments = part.log.release(floor);
+            let floor = log.free_below(log.unsaved.map_or(floor, |unsaved| unsaved.min(floor)));
+            let segments = log.records.release(floor);
             if !segments.is_empty() {
-                let has_copies = part.role().is_some_and(|role| role != Role::Alone);
-                forgotten.push(Forgotten { disk: part.log.disk().clone(), segments, has_copies });
+                let has_copies = log.role().is_some_and(|role| role != Role::Alone);
+                forgotten.push(Forgotten { disk: log.records.disk().clone(), segments, has_copies });
             }
         }
         forgotten
     }
 }
 
-impl<D: Disk> Part<D> {
+impl<D: Disk> TopicLog<D> {
     /// `floor`, or an earlier place if the saved state of the copies does not reach so far.
     pub(crate) fn free_below(&self, floor: Position) -> Position {
         let Some(copied) = self.copies.as_ref().filter(|copied| copied.role != Role::Alone) else {
@@ -169,7 +169,7 @@ impl<D: Disk> Part<D> {
         if floor.seq <= copied.free_below {
             return floor;
         }
-        let firsts = self.log.segments().into_iter().map(|segment| segment.first);
+        let firsts = self.records.segments().into_iter().map(|segment| segment.first);
         firsts.take_while(|first| first.seq <= copied.free_below).last().unwrap_or_default()
     }
 }
@@ -180,8 +180,8 @@ pub(crate) fn remembered(due: Option<Due>, pending: &PendingMessage, now: Now) -
     let due = due.filter(|_| pending.turn != Turn::Has || pending.attempts > 0);
     let (timestamp, deliver_at) =
         due.map_or((pending.timestamp, 0), |due| due.stored(pending.timestamp, now));
-    let PendingMessage { part, position, id, attempts, .. } = *pending;
-    SavedMessage { part, position, id, attempts, timestamp, deliver_at }
+    let PendingMessage { log_id, position, id, attempts, .. } = *pending;
+    SavedMessage { log_id, position, id, attempts, timestamp, deliver_at }
 }
 
 /// The place of a message within its channel.
@@ -192,9 +192,9 @@ pub(crate) enum Slot {
     /// Ready again. Holds the message's number in `Requeued`.
     Ready(u64),
     /// Deferred. Holds the due time, the part and the seq.
-    Deferred(Moment, PartId, u64),
+    Deferred(Moment, LogId, u64),
     /// In the line of its key. Holds the key, the message id and the part.
-    Behind(u32, u64, PartId),
+    Behind(u32, u64, LogId),
 }
 
 /// Places recorded before the next sweep, beyond twice those that the last sweep kept.
@@ -210,7 +210,7 @@ pub(crate) struct Changes {
     /// Places of messages that were added or changed. Some have left since.
     places: Vec<Slot>,
     /// Parts and seqs of saved messages that left or changed.
-    left: Vec<(PartId, u64)>,
+    left: Vec<(LogId, u64)>,
     /// Length of `places` that triggers a sweep.
     sweep_at: usize,
 }
@@ -250,7 +250,7 @@ impl Changes {
     /// Records that a message leaves its place or changes, if the journal has it.
     pub(crate) fn leave(&mut self, pending: &mut PendingMessage) {
         if std::mem::take(&mut pending.is_saved) && self.is_noting {
-            self.left.push((pending.part, pending.position.seq));
+            self.left.push((pending.log_id, pending.position.seq));
         }
     }
 
@@ -266,7 +266,7 @@ impl Changes {
     }
 
     /// Takes out the parts and seqs of messages that left or changed.
-    pub(crate) fn take_left(&mut self) -> Vec<(PartId, u64)> {
+    pub(crate) fn take_left(&mut self) -> Vec<(LogId, u64)> {
         std::mem::take(&mut self.left)
     }
 }

@@ -139,7 +139,7 @@ pub(crate) type Stamp = (u64, i64);
 impl<D: Disk> Topic<D> {
     /// Compares all delays with a wall clock that was set. The next checkpoint has the new times.
     pub fn clock_was_set(&mut self, now: Now) {
-        for publish in self.parts.iter_mut().flat_map(|(_, part)| &mut part.deferred) {
+        for publish in self.logs.iter_mut().flat_map(|(_, log)| &mut log.deferred) {
             publish.due = publish.due.after_step(now);
         }
         for channel in self.channels.values_mut() {

@@ -8,25 +8,25 @@ use std::io;
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    Attempt, Batch, Position, DamagedSpan, Disk, Log, PartId, PartName, PriorAttempts, Ranges, Span,
+    Attempt, Batch, Position, DamagedSpan, Disk, Log, LogId, ChapterName, PriorAttempts, Ranges, Span,
 };
 
 use crate::clock::Now;
-use crate::copied::{Copied, Role};
+use crate::chapter::{Copied, Role};
 use crate::handover::Handover;
 use crate::in_flight::PendingMessage;
-use crate::part::{DeferredPublish, Part};
+use crate::topic_log::{DeferredPublish, TopicLog};
 use crate::cursor::ChannelCursor;
 use crate::topic::{PublishError, Wakes};
 use crate::{IdSource, Topic};
 
 /// Size of a part, in segments, after which the next one begins. It bounds what a node reads when
 /// it takes a part over.
-const PART_SEGMENTS_MAX: u64 = 8;
+const CHAPTER_SEGMENTS_MAX: u64 = 8;
 
 /// What a new part with copies is for.
 #[derive(Clone, Debug)]
-pub struct NewPart {
+pub struct NewChapter {
     /// The topic's lasting channels.
     pub listed: BTreeSet<ChannelName>,
     /// Whether other channels may get it, because it is not released to lasting ones at once.
@@ -42,45 +42,45 @@ pub trait Copier<D: Disk> {
     /// # Errors
     ///
     /// Too few nodes are in reach, or the disk fails.
-    fn begin(&mut self, part: &NewPart) -> Result<(PartName, Log<D>), PublishError>;
+    fn begin(&mut self, chapter: &NewChapter) -> Result<(ChapterName, Log<D>), PublishError>;
 
     /// Lists a new channel in an open part, for the records from `first` on. Returns `false` if the
     /// other nodes might store such a record before they store the channel.
-    fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool;
+    fn list(&mut self, chapter: ChapterName, channel: &ChannelName, first: u64) -> bool;
 
     /// Has the records of a part up to `end` sent to the other nodes.
-    fn appended(&mut self, part: PartName, end: Position);
+    fn appended(&mut self, chapter: ChapterName, end: Position);
 
     /// Number of nodes that have a part up to `end`. `None`: it is finished and forgotten.
-    fn copies_of(&self, part: PartName, end: Position) -> Option<usize>;
+    fn copies_of(&self, chapter: ChapterName, end: Position) -> Option<usize>;
 
     /// Whether this node has written a part.
-    fn is_own(&self, part: PartName) -> bool;
+    fn is_own(&self, chapter: ChapterName) -> bool;
 }
 
 /// Where a batch was stored.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Stored {
     /// The part, for syncs.
-    pub part: PartId,
+    pub log_id: LogId,
     /// Its name, if it has copies.
-    pub name: Option<PartName>,
+    pub name: Option<ChapterName>,
     /// The end of its log after the batch.
     pub end: Position,
 }
 
 impl<D: Disk> Topic<D> {
     /// The open part for publishes, or for moved messages. Begins one if there is none.
-    pub(crate) fn open_part(
+    pub(crate) fn open_chapter(
         &mut self,
         is_side: bool,
         copier: &mut dyn Copier<D>,
-    ) -> Result<PartId, PublishError> {
+    ) -> Result<LogId, PublishError> {
         let open = if is_side { self.moved_to } else { self.written };
-        if let Some((id, part)) = open.and_then(|id| Some((id, self.parts.get_mut(id)?))) {
-            let end = part.log.end();
-            if end.offset / PART_SEGMENTS_MAX < part.log.options().segment_bytes_max
-                && part.copies.as_mut().is_some_and(|it| it.list_joining(end.seq, copier))
+        if let Some((id, log)) = open.and_then(|id| Some((id, self.logs.get_mut(id)?))) {
+            let end = log.records.end();
+            if end.offset / CHAPTER_SEGMENTS_MAX < log.records.options().segment_bytes_max
+                && log.copies.as_mut().is_some_and(|it| it.list_joining(end.seq, copier))
             {
                 return Ok(id);
             }
@@ -89,21 +89,21 @@ impl<D: Disk> Topic<D> {
         let lasting = self.channels.keys().filter(|name| !name.is_ephemeral());
         let listed: BTreeSet<_> = lasting.cloned().collect();
         let is_early = listed.is_empty() || self.is_paused && !is_side;
-        let new = NewPart { listed, is_early, is_side };
+        let new = NewChapter { listed, is_early, is_side };
         let (name, mut log) = copier.begin(&new)?;
         log.set_replicated(true);
-        let id = self.next_part_id(is_side);
+        let id = self.next_log_id(is_side);
         let copied = Copied::begun(name, new.listed, is_early);
-        self.parts.insert(id, Part::new(log, Position::default(), Some(copied)));
+        self.logs.insert(id, TopicLog::new(log, Position::default(), Some(copied)));
         *(if is_side { &mut self.moved_to } else { &mut self.written }) = Some(id);
         Ok(id)
     }
 
     /// The number for a part that is added.
-    pub(crate) fn next_part_id(&mut self, is_side: bool) -> PartId {
-        self.last_part = self.last_part.next(is_side);
-        self.has_new_parts = true;
-        self.last_part
+    pub(crate) fn next_log_id(&mut self, is_side: bool) -> LogId {
+        self.last_log_id = self.last_log_id.next(is_side);
+        self.has_changed_chapters = true;
+        self.last_log_id
     }
 
     /// As [`publish`](Self::publish), into a part with copies.
@@ -122,43 +122,43 @@ impl<D: Disk> Topic<D> {
         self.accept(batch, now)?;
         if batch.is_empty() && !batch.repeats().is_empty() {
             // Repeats need no new chapter, for which there may be too few nodes.
-            let end = self.store(PartId::OWN, batch, ids, now, wakes)?;
-            return Ok(Stored { part: PartId::OWN, name: None, end });
+            let end = self.store(LogId::OWN, batch, ids, now, wakes)?;
+            return Ok(Stored { log_id: LogId::OWN, name: None, end });
         }
-        let part = self.open_part(false, copier)?;
-        let end = self.store(part, batch, ids, now, wakes)?;
-        Ok(self.ship(part, end, copier))
+        let log_id = self.open_chapter(false, copier)?;
+        let end = self.store(log_id, batch, ids, now, wakes)?;
+        Ok(self.ship(log_id, end, copier))
     }
 
     /// Has new records of a part sent to the other nodes.
-    pub(crate) fn ship(&self, part: PartId, end: Position, copier: &mut dyn Copier<D>) -> Stored {
-        let name = self.parts.get(part).and_then(|part| Some(part.copies.as_ref()?.name));
+    pub(crate) fn ship(&self, log_id: LogId, end: Position, copier: &mut dyn Copier<D>) -> Stored {
+        let name = self.logs.get(log_id).and_then(|log| Some(log.copies.as_ref()?.name));
         if let Some(name) = name {
             copier.appended(name, end);
         }
-        Stored { part, name, end }
+        Stored { log_id, name, end }
     }
 
     /// Ends the open parts. The next message begins another one (rule K1).
-    pub fn end_parts(&mut self) {
+    pub fn end_chapters(&mut self) {
         for id in [self.written, self.moved_to].into_iter().flatten() {
             self.end(id);
         }
     }
 
     /// Ends one part, if it is open. Returns where its log ends; `None` without such a part.
-    pub fn end_part(&mut self, name: PartName) -> Option<Position> {
-        let id = self.parts.id_of(name)?;
+    pub fn end_chapter(&mut self, name: ChapterName) -> Option<Position> {
+        let id = self.logs.id_of(name)?;
         self.end(id);
-        self.parts.get(id).map(|part| part.log.end())
+        self.logs.get(id).map(|log| log.records.end())
     }
 
-    fn end(&mut self, id: PartId) {
+    fn end(&mut self, id: LogId) {
         self.written.take_if(|open| *open == id);
         if self.moved_to.take_if(|open| *open == id).is_some() {
             self.give_up_move();
         }
-        if let Some(Part { log, copies: Some(copied), .. }) = self.parts.get_mut(id)
+        if let Some(TopicLog { records: log, copies: Some(copied), .. }) = self.logs.get_mut(id)
             && copied.is_open
         {
             copied.end(log.end());
@@ -167,54 +167,54 @@ impl<D: Disk> Topic<D> {
 
     /// Notes a new lasting channel. It gets the next message, and any backlog.
     pub(crate) fn list_channel(&mut self, channel: &ChannelName) {
-        mutant!(PausedChannelSkipsLog, return self.end_parts());
-        let written = self.written.and_then(|id| self.parts.get_mut(id)?.copies.as_mut());
+        mutant!(PausedChannelSkipsLog, return self.end_chapters());
+        let written = self.written.and_then(|id| self.logs.get_mut(id)?.copies.as_mut());
         if written.is_some_and(|copied| copied.join(channel)) {
             if let Some(id) = self.moved_to {
                 self.end(id);
             }
         } else {
-            self.end_parts();
+            self.end_chapters();
         }
-        for (_, part) in self.parts.iter_mut().filter(|(_, part)| part.backlog() > 0) {
-            if let Some(copied) = &mut part.copies {
-                copied.list(channel, part.high_watermark.seq);
-                self.has_new_parts = true;
+        for (_, log) in self.logs.iter_mut().filter(|(_, log)| log.backlog() > 0) {
+            if let Some(copied) = &mut log.copies {
+                copied.list(channel, log.high_watermark.seq);
+                self.has_changed_chapters = true;
             }
         }
     }
 
     /// Notes that a lasting channel was deleted.
     pub(crate) fn unlist_channel(&mut self, channel: &ChannelName) {
-        self.end_parts();
-        for (_, part) in self.parts.iter_mut() {
-            if let Some(copied) = part.copies.as_mut().filter(|it| it.role == Role::Given) {
-                copied.delete(channel, part.high_watermark.seq, part.log.end().seq);
-                self.has_new_parts = true;
+        self.end_chapters();
+        for (_, log) in self.logs.iter_mut() {
+            if let Some(copied) = log.copies.as_mut().filter(|it| it.role == Role::Given) {
+                copied.delete(channel, log.high_watermark.seq, log.records.end().seq);
+                self.has_changed_chapters = true;
             }
         }
-        self.finish_resting(channel);
+        self.finish_inactive(channel);
     }
 
     /// The number of a part with copies, and what this node does with it.
-    pub fn part(&self, name: PartName) -> Option<(PartId, Role)> {
-        let id = self.parts.id_of(name)?;
-        Some((id, self.parts.get(id)?.role()?))
+    pub fn chapter(&self, name: ChapterName) -> Option<(LogId, Role)> {
+        let id = self.logs.id_of(name)?;
+        Some((id, self.logs.get(id)?.role()?))
     }
 
     /// The names of all parts that began with copies.
-    pub fn part_names(&self) -> Vec<PartName> {
-        self.parts.iter().filter_map(|(_, part)| Some(part.copies.as_ref()?.name)).collect()
+    pub fn chapter_names(&self) -> Vec<ChapterName> {
+        self.logs.iter().filter_map(|(_, log)| Some(log.copies.as_ref()?.name)).collect()
     }
 
     /// Unfinished messages of a part, of the channel with the most, or its backlog.
-    pub fn unfinished_in(&self, name: PartName) -> u64 {
-        let Some(id) = self.parts.id_of(name) else { return 0 };
+    pub fn unfinished_in(&self, name: ChapterName) -> u64 {
+        let Some(id) = self.logs.id_of(name) else { return 0 };
         let of_channels = self.channels.values().map(|channel| {
             channel.cursors().get(id).map_or(0, ChannelCursor::depth)
                 + channel.pending().places().len(id)
         });
-        of_channels.max().unwrap_or(0) + self.parts.get(id).map_or(0, Part::backlog)
+        of_channels.max().unwrap_or(0) + self.logs.get(id).map_or(0, TopicLog::backlog)
     }
 
     /// Appends records of another copy, and releases them. Returns the end of the log, and the
@@ -226,26 +226,26 @@ impl<D: Disk> Topic<D> {
     /// [`Log::append_span`].
     pub fn append_span(
         &mut self,
-        name: PartName,
+        name: ChapterName,
         (after, span, bytes): (Position, Span, &[u8]),
         now: Now,
         wakes: &mut Wakes,
     ) -> io::Result<(Position, Vec<ChannelName>)> {
-        let id = self.parts.id_of(name).filter(|_| !self.is_exiting);
-        let found = id.and_then(|id| Some((id, self.parts.get_mut(id)?)));
-        let (id, part) = found.ok_or(io::ErrorKind::NotFound)?;
-        crate::kept::must_reach(part.log.end(), after)?;
-        let first = span.first.max(part.log.end());
-        part.log.append_span(span, bytes)?;
-        let end = part.log.end();
-        if part.role() == Some(Role::Ceased) {
+        let id = self.logs.id_of(name).filter(|_| !self.is_exiting);
+        let found = id.and_then(|id| Some((id, self.logs.get_mut(id)?)));
+        let (id, log) = found.ok_or(io::ErrorKind::NotFound)?;
+        crate::kept::must_reach(log.records.end(), after)?;
+        let first = span.first.max(log.records.end());
+        log.records.append_span(span, bytes)?;
+        let end = log.records.end();
+        if log.role() == Some(Role::Ceased) {
             return Ok((end, Vec::new()));
         }
-        part.deferred.extend(DeferredPublish::all_from((id, &mut part.log), first, now)?);
+        log.deferred.extend(DeferredPublish::all_from((id, &mut log.records), first, now)?);
         if let Some(once) = &mut self.once {
             once.recall(
                 Some(name),
-                crate::once::ids_from(&mut part.log, first, once.ids_max)?,
+                crate::once::ids_from(&mut log.records, first, once.ids_max)?,
                 now,
             );
         }
@@ -256,12 +256,12 @@ impl<D: Disk> Topic<D> {
     /// Consumers may still answer those in flight. Returns the channels that were created.
     pub fn hear(
         &mut self,
-        name: PartName,
+        name: ChapterName,
         finished: &BTreeMap<ChannelName, Ranges>,
         now: Now,
         wakes: &mut Wakes,
     ) -> Vec<ChannelName> {
-        let Some((id, Role::Given)) = self.part(name).filter(|_| !self.is_exiting) else {
+        let Some((id, Role::Given)) = self.chapter(name).filter(|_| !self.is_exiting) else {
             return Vec::new();
         };
         // If this process has gone back to a snapshot, others may know the end of its own move. The
@@ -269,7 +269,7 @@ impl<D: Disk> Topic<D> {
         let last_move = self.moving.as_ref().or(self.given_up_move.as_ref());
         let moving = last_move.map(|moving| moving.seqs_in(id)).unwrap_or_default();
         for (name, done) in finished.iter().filter(|(name, _)| !name.is_ephemeral()) {
-            let Some(copied) = self.parts.get_mut(id).and_then(|it| it.copies.as_mut()) else {
+            let Some(copied) = self.logs.get_mut(id).and_then(|it| it.copies.as_mut()) else {
                 break;
             };
             let channel = self.channels.get_mut(name).filter(|it| it.cursors().get(id).is_some());
@@ -279,7 +279,7 @@ impl<D: Disk> Topic<D> {
                 }
                 // It had only gone back to the part, and begins again as a listed channel.
                 Some(channel) => {
-                    channel.leave_part(id, wakes);
+                    channel.leave_log(id, wakes);
                     copied.hear(name, done);
                 }
                 None => copied.hear(name, done),
@@ -292,16 +292,16 @@ impl<D: Disk> Topic<D> {
     /// that the topic lacks. Returns the new ones.
     pub(crate) fn give_to_listed(
         &mut self,
-        id: PartId,
+        id: LogId,
         now: Now,
         wakes: &mut Wakes,
     ) -> Vec<ChannelName> {
         let created = self.create_listed(id, now);
-        let Some(part) = self.parts.get_mut(id) else { return created };
-        let age = part.age();
-        let start = part.log.start();
-        let high_watermark = part.high_watermark;
-        let Some(copied) = part.copies.as_mut() else { return created };
+        let Some(log) = self.logs.get_mut(id) else { return created };
+        let age = log.age();
+        let start = log.records.start();
+        let high_watermark = log.high_watermark;
+        let Some(copied) = log.copies.as_mut() else { return created };
         for name in Vec::from_iter(copied.with_something_left(high_watermark.seq).cloned()) {
             let channel = self.channels.get_mut(&name).filter(|it| it.cursors().get(id).is_none());
             let Some(channel) = channel else { continue };
@@ -323,9 +323,9 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Creates the listed channels that the topic lacks and that have something left.
-    pub(crate) fn create_listed(&mut self, id: PartId, now: Now) -> Vec<ChannelName> {
+    pub(crate) fn create_listed(&mut self, id: LogId, now: Now) -> Vec<ChannelName> {
         mutant!(FailoverOmitsChannels, return Vec::new());
-        let Some(Part { log, copies: Some(copied), .. }) = self.parts.get(id) else {
+        let Some(TopicLog { records: log, copies: Some(copied), .. }) = self.logs.get(id) else {
             return Vec::new();
         };
         let left = copied.with_something_left(log.end().seq);
@@ -338,8 +338,8 @@ impl<D: Disk> Topic<D> {
 
     /// Stops delivering a part, because another node does. Take the [`updates`](Self::updates)
     /// first.
-    pub fn cease_part(&mut self, name: PartName) {
-        let Some((id, Role::Given)) = self.part(name) else { return };
+    pub fn demote_chapter(&mut self, name: ChapterName) {
+        let Some((id, Role::Given)) = self.chapter(name) else { return };
         self.set_role(id, Role::Ceased);
         for (_, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
             channel.cease(id);
@@ -347,50 +347,50 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Notes that the other nodes have forgotten a part. It stays while this node needs it (K7).
-    pub fn forget_part(&mut self, name: PartName, wakes: &mut Wakes) {
-        if let Some(id) = self.parts.id_of(name) {
+    pub fn forget_chapter(&mut self, name: ChapterName, wakes: &mut Wakes) {
+        if let Some(id) = self.logs.id_of(name) {
             self.set_handed_over(name, None, wakes);
             self.set_role(id, Role::Alone);
-            if let Some(part) = self.parts.get_mut(id) {
-                part.log.set_replicated(false);
+            if let Some(log) = self.logs.get_mut(id) {
+                log.records.set_replicated(false);
             }
             self.end_wait_for_repair(id, wakes);
         }
     }
 
-    fn set_role(&mut self, id: PartId, role: Role) {
+    fn set_role(&mut self, id: LogId, role: Role) {
         self.end(id);
-        if let Some(copied) = self.parts.get_mut(id).and_then(|part| part.copies.as_mut()) {
+        if let Some(copied) = self.logs.get_mut(id).and_then(|log| log.copies.as_mut()) {
             copied.role = role;
-            self.has_new_parts = true;
+            self.has_changed_chapters = true;
         }
     }
 
     /// Notes that the saved state of a part shows its records below `seq` as finished.
-    pub fn free_part(&mut self, name: PartName, seq: u64) {
-        let part = self.parts.id_of(name).and_then(|id| self.parts.get_mut(id));
-        if let Some(copied) = part.and_then(|part| part.copies.as_mut()) {
+    pub fn free_chapter(&mut self, name: ChapterName, seq: u64) {
+        let log = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id));
+        if let Some(copied) = log.and_then(|log| log.copies.as_mut()) {
             copied.free_below = copied.free_below.max(seq);
         }
     }
 
     /// The parts that no other node expects this one to deliver, and that nothing here needs.
-    pub fn unneeded_parts(&mut self, now: Now) -> Vec<(PartName, Role)> {
+    pub fn unneeded_chapters(&mut self, now: Now) -> Vec<(ChapterName, Role)> {
         let mut unneeded = Vec::new();
-        for id in self.parts.oldest_first(|_, it| it.role().is_some_and(|it| it != Role::Given)) {
+        for id in self.logs.oldest_first(|_, it| it.role().is_some_and(|it| it != Role::Given)) {
             let readers = self.channels.iter_mut().filter(|(_name, _)| {
                 mutant!(DropsLogOfEphemeralReader && _name.is_ephemeral(), return false);
                 true
             });
             // Each channel drops what another node delivers, so all are asked.
             let is_read = readers.fold(false, |is_read, (_, channel)| channel.needs(id) | is_read);
-            let Some(Part { log, copies: Some(copied), .. }) = self.parts.get(id) else { continue };
+            let Some(TopicLog { records: log, copies: Some(copied), .. }) = self.logs.get(id) else { continue };
             let name = copied.name;
             let role = copied.role;
             let end = log.end();
-            let is_busy = |part: &Part<D>| part.backlog() > 0 || part.unsaved.is_some();
+            let is_busy = |log: &TopicLog<D>| log.backlog() > 0 || log.unsaved.is_some();
             let is_needed = is_read
-                || self.parts.get(id).is_some_and(is_busy)
+                || self.logs.get(id).is_some_and(is_busy)
                 || role == Role::Alone && self.retained_from(id, end, now) < end;
             unneeded.extend((!is_needed).then_some((name, role)));
         }
@@ -398,19 +398,19 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Takes a part out, with all messages that channels have of it. Returns its log.
-    pub(crate) fn remove_part(&mut self, id: PartId, wakes: &mut Wakes) -> Option<Log<D>> {
+    pub(crate) fn remove_chapter(&mut self, id: LogId, wakes: &mut Wakes) -> Option<Log<D>> {
         self.end(id);
         for channel in self.channels.values_mut() {
-            channel.leave_part(id, wakes);
+            channel.leave_log(id, wakes);
         }
-        self.has_new_parts = true;
-        self.parts.remove(id).map(|part| part.log)
+        self.has_changed_chapters = true;
+        self.logs.remove(id).map(|log| log.records)
     }
 }
 
 /// What has happened to one part since the last updates. Pass it on in the order of the fields.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct PartUpdates {
+pub struct ChapterUpdates {
     /// Where the log ends, if the part has ended.
     pub ended: Option<Position>,
     /// Channels that get the part, and records that they have finished. New channels come first, so
@@ -429,34 +429,34 @@ pub struct PartUpdates {
 /// What one channel has done with messages that have copies.
 #[derive(Debug, Default)]
 pub(crate) struct Updates {
-    pub(crate) finished: Vec<(PartId, u64, u64)>,
-    pub(crate) tried: Vec<(PartId, u64, Attempt)>,
+    pub(crate) finished: Vec<(LogId, u64, u64)>,
+    pub(crate) tried: Vec<(LogId, u64, Attempt)>,
 }
 
 impl Updates {
     /// Notes that the records from `from` up to `until` are finished.
     #[inline] // for each FIN
-    pub(crate) fn finish(&mut self, part: PartId, from: u64, until: u64) {
-        if !part.has_copies() {
+    pub(crate) fn finish(&mut self, log_id: LogId, from: u64, until: u64) {
+        if !log_id.has_copies() {
             return;
         }
         match self.finished.last_mut() {
-            Some(last) if (last.0, last.2) == (part, from) => last.2 = until,
-            Some(_) | None => self.finished.push((part, from, until)),
+            Some(last) if (last.0, last.2) == (log_id, from) => last.2 = until,
+            Some(_) | None => self.finished.push((log_id, from, until)),
         }
     }
 
     /// Notes that a message is finished in its place.
     #[inline] // for each FIN
     pub(crate) fn finish_one(&mut self, pending: &PendingMessage) {
-        self.finish(pending.part, pending.position.seq, pending.position.seq + 1);
+        self.finish(pending.log_id, pending.position.seq, pending.position.seq + 1);
     }
 
     /// Notes the attempts of a message. `due`: the end of its delay, or 0.
     pub(crate) fn tried(&mut self, pending: &PendingMessage, due: i64) {
-        if pending.part.has_copies() && pending.attempts > 0 {
+        if pending.log_id.has_copies() && pending.attempts > 0 {
             self.tried.push((
-                pending.part,
+                pending.log_id,
                 pending.position.seq,
                 Attempt { attempts: pending.attempts, due },
             ));
@@ -467,31 +467,31 @@ impl Updates {
 impl<D: Disk> Topic<D> {
     /// Takes the updates for the copies. Pass them on before the topic's lock is released, so that
     /// they keep their order.
-    pub fn updates(&mut self) -> Vec<(PartName, PartUpdates)> {
-        if self.parts.copied_len() == 0 {
+    pub fn updates(&mut self) -> Vec<(ChapterName, ChapterUpdates)> {
+        if self.logs.copied_len() == 0 {
             return Vec::new();
         }
         for (name, channel) in &mut self.channels {
             let skipped = |id| {
                 mutant!(FinishesSkippedDamage, return Ranges::new());
-                self.parts.get(id).map(|part| part.log.skipped()).unwrap_or_default()
+                self.logs.get(id).map(|log| log.records.skipped()).unwrap_or_default()
             };
             for (id, (done, prior_attempts)) in channel.take_updates(skipped) {
-                if let Some(copied) = self.parts.get_mut(id).and_then(|part| part.copies.as_mut()) {
+                if let Some(copied) = self.logs.get_mut(id).and_then(|log| log.copies.as_mut()) {
                     copied.note(name, done, prior_attempts);
                 }
             }
         }
         let durable = || self.channels.iter().filter(|(name, _)| !name.is_ephemeral());
-        let updates = self.parts.iter_mut().filter_map(|(id, part)| {
-            let copied = part.copies.as_mut()?;
-            let mut updates = copied.take_updates(part.high_watermark);
-            updates.damage = part.log.take_unrepaired();
+        let updates = self.logs.iter_mut().filter_map(|(id, log)| {
+            let copied = log.copies.as_mut()?;
+            let mut updates = copied.take_updates(log.high_watermark);
+            updates.damage = log.records.take_unrepaired();
             let is_answered = |handover: &mut Handover| {
                 !durable().any(|(_, it)| handover.waits_for(it) && it.has_in_flight(id))
             };
             updates.is_answered = copied.waits_for_answers.take_if(is_answered).is_some();
-            (copied.role != Role::Alone && updates != PartUpdates::default())
+            (copied.role != Role::Alone && updates != ChapterUpdates::default())
                 .then_some((copied.name, updates))
         });
         updates.collect()

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use grapevine_storage::{Position, Jump, PartId, PriorAttempts, Ranges, SavedCursor};
+use grapevine_storage::{Position, Jump, LogId, PriorAttempts, Ranges, SavedCursor};
 
 use crate::bounds::{Oldest, Waiting};
-use crate::part::Age;
+use crate::topic_log::Age;
 
 /// A channel's place in one part.
 #[derive(Debug, Default)]
@@ -127,14 +127,14 @@ impl ChannelCursor {
 #[derive(Debug, Default)]
 pub(crate) struct ChannelCursors {
     own: ChannelCursor,
-    others: BTreeMap<PartId, ChannelCursor>,
+    others: BTreeMap<LogId, ChannelCursor>,
     /// Those of `others` that have unread records, oldest first.
-    unread: BTreeSet<(Age, PartId)>,
+    unread: BTreeSet<(Age, LogId)>,
     /// Sums over `others`.
     depth: u64,
     waiting: Waiting,
     /// Those of `others` that cannot be read for now, and the sum of their depths.
-    stalled: BTreeSet<PartId>,
+    stalled: BTreeSet<LogId>,
     stalled_depth: u64,
     /// Number of those that wait for a repair.
     awaited_repairs: usize,
@@ -146,20 +146,20 @@ impl ChannelCursors {
         Self { own: ChannelCursor::new(Age::default(), next), ..Self::default() }
     }
 
-    pub(crate) fn get(&self, part: PartId) -> Option<&ChannelCursor> {
-        if part == PartId::OWN { Some(&self.own) } else { self.others.get(&part) }
+    pub(crate) fn get(&self, log_id: LogId) -> Option<&ChannelCursor> {
+        if log_id == LogId::OWN { Some(&self.own) } else { self.others.get(&log_id) }
     }
 
     /// Takes a reading out. After a change, [`put`](Self::put) it back.
-    pub(crate) fn take(&mut self, part: PartId) -> Option<ChannelCursor> {
-        if part == PartId::OWN {
+    pub(crate) fn take(&mut self, log_id: LogId) -> Option<ChannelCursor> {
+        if log_id == LogId::OWN {
             return Some(std::mem::take(&mut self.own));
         }
-        let cursor = self.others.remove(&part)?;
-        self.unread.remove(&(cursor.age, part));
+        let cursor = self.others.remove(&log_id)?;
+        self.unread.remove(&(cursor.age, log_id));
         self.depth -= cursor.depth();
         if cursor.is_stalled() {
-            self.stalled.remove(&part);
+            self.stalled.remove(&log_id);
             self.stalled_depth -= cursor.depth();
             self.awaited_repairs -= usize::from(cursor.waits_for_repair);
         }
@@ -168,77 +168,77 @@ impl ChannelCursors {
     }
 
     /// Adds the reading of a part that has none.
-    pub(crate) fn put(&mut self, part: PartId, mut cursor: ChannelCursor) {
+    pub(crate) fn put(&mut self, log_id: LogId, mut cursor: ChannelCursor) {
         if !cursor.has_unread() {
             // Deferred publishes that were damaged or lost have been passed as well.
             cursor.deferred_ahead = 0;
         }
-        if part == PartId::OWN {
+        if log_id == LogId::OWN {
             self.own = cursor;
             return;
         }
         if cursor.has_unread() {
-            self.unread.insert((cursor.age, part));
+            self.unread.insert((cursor.age, log_id));
         }
         self.depth += cursor.depth();
         if cursor.is_stalled() {
-            self.stalled.insert(part);
+            self.stalled.insert(log_id);
             self.stalled_depth += cursor.depth();
             self.awaited_repairs += usize::from(cursor.waits_for_repair);
         }
         self.waiting = self.waiting.and(cursor.unread());
-        self.others.insert(part, cursor);
+        self.others.insert(log_id, cursor);
     }
 
     /// Changes the reading of a part, if there is one.
     #[inline] // for each publish
     pub(crate) fn change<R>(
         &mut self,
-        part: PartId,
+        log_id: LogId,
         change: impl FnOnce(&mut ChannelCursor) -> R,
     ) -> Option<R> {
-        if part == PartId::OWN {
+        if log_id == LogId::OWN {
             return Some(change(&mut self.own));
         }
-        let mut cursor = self.take(part)?;
+        let mut cursor = self.take(log_id)?;
         let result = change(&mut cursor);
-        self.put(part, cursor);
+        self.put(log_id, cursor);
         Some(result)
     }
 
     /// All readings, by the numbers of their parts.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (PartId, &ChannelCursor)> {
-        let others = self.others.iter().map(|(&part, cursor)| (part, cursor));
-        std::iter::once((PartId::OWN, &self.own)).chain(others)
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (LogId, &ChannelCursor)> {
+        let others = self.others.iter().map(|(&log_id, cursor)| (log_id, cursor));
+        std::iter::once((LogId::OWN, &self.own)).chain(others)
     }
 
     /// The numbers of all parts that have a reading.
-    pub(crate) fn parts(&self) -> Vec<PartId> {
-        self.iter().map(|(part, _)| part).collect()
+    pub(crate) fn logs(&self) -> Vec<LogId> {
+        self.iter().map(|(log_id, _)| log_id).collect()
     }
 
     /// The parts with unread records: the own log, then the oldest first.
-    pub(crate) fn with_unread(&self) -> impl Iterator<Item = PartId> {
-        let own = self.own.has_unread().then_some(PartId::OWN);
-        own.into_iter().chain(self.unread.iter().map(|&(_, part)| part))
+    pub(crate) fn with_unread(&self) -> impl Iterator<Item = LogId> {
+        let own = self.own.has_unread().then_some(LogId::OWN);
+        own.into_iter().chain(self.unread.iter().map(|&(_, log_id)| log_id))
     }
 
     /// The first of [`with_unread`](Self::with_unread).
-    pub(crate) fn first_unread(&self) -> Option<PartId> {
+    pub(crate) fn first_unread(&self) -> Option<LogId> {
         match self.own.has_unread() {
-            true => Some(PartId::OWN),
+            true => Some(LogId::OWN),
             false if self.unread.is_empty() => None,
-            false => self.unread.first().map(|&(_, part)| part),
+            false => self.unread.first().map(|&(_, log_id)| log_id),
         }
     }
 
     /// Those of [`with_unread`](Self::with_unread) that can be read now.
-    pub(crate) fn readable(&self) -> impl Iterator<Item = PartId> {
-        self.with_unread().filter(|part| !self.stalled.contains(part))
+    pub(crate) fn readable(&self) -> impl Iterator<Item = LogId> {
+        self.with_unread().filter(|log_id| !self.stalled.contains(log_id))
     }
 
     /// The first of [`readable`](Self::readable).
-    pub(crate) fn first_readable(&self) -> Option<PartId> {
+    pub(crate) fn first_readable(&self) -> Option<LogId> {
         if self.stalled.is_empty() { self.first_unread() } else { self.readable().next() }
     }
 
@@ -253,14 +253,14 @@ impl ChannelCursors {
     }
 
     /// Whether another node is to take this part.
-    pub(crate) fn is_handed_over(&self, part: PartId) -> bool {
-        self.stalled.contains(&part) && self.get(part).is_some_and(|it| it.is_handed_over)
+    pub(crate) fn is_handed_over(&self, log_id: LogId) -> bool {
+        self.stalled.contains(&log_id) && self.get(log_id).is_some_and(|it| it.is_handed_over)
     }
 
     /// Whether a part that another node is to take has unread messages, while a later part of its
     /// writer goes on here.
     pub(crate) fn would_pass_handed_over(&self) -> bool {
-        let waiting = self.stalled.iter().filter_map(|part| self.get(*part));
+        let waiting = self.stalled.iter().filter_map(|log_id| self.get(*log_id));
         waiting.filter(|older| older.is_handed_over && older.has_unread()).any(|older| {
             self.others
                 .values()
@@ -269,10 +269,10 @@ impl ChannelCursors {
     }
 
     /// Whether a part can be read that its writer has written before one that `is_meant`.
-    pub(crate) fn has_unread_before(&self, is_meant: impl Fn(PartId) -> bool) -> bool {
-        let readable = self.unread.iter().filter(|(_, part)| !self.stalled.contains(part));
+    pub(crate) fn has_unread_before(&self, is_meant: impl Fn(LogId) -> bool) -> bool {
+        let readable = self.unread.iter().filter(|(_, log_id)| !self.stalled.contains(log_id));
         readable.map(|(age, _)| age).any(|age| {
-            self.others.iter().any(|(&part, later)| age.precedes(&later.age) && is_meant(part))
+            self.others.iter().any(|(&log_id, later)| age.precedes(&later.age) && is_meant(log_id))
         })
     }
 

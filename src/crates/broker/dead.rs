@@ -10,7 +10,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{Position, Disk, PartId, Record};
+use grapevine_storage::{Position, Disk, LogId, Record};
 
 use crate::in_flight::PendingMessage;
 use crate::topic::Topic;
@@ -97,7 +97,7 @@ impl<D: Disk> Topic<D> {
                 }
                 let PendingMessage { id, attempts, timestamp, .. } = pending;
                 let mut body = None;
-                self.parts.keyed_body_of(&pending, &mut |found, key| {
+                self.logs.keyed_body_of(&pending, &mut |found, key| {
                     body = Some((found.to_vec(), key))
                 })?;
                 let is_given_up = channel.rules().max_attempts.is_none_or(|max| attempts < max);
@@ -115,7 +115,7 @@ impl<D: Disk> Topic<D> {
                             is_given_up,
                         });
                     }
-                    None if self.parts.may_repair(&pending) => {}
+                    None if self.logs.may_repair(&pending) => {}
                     // The record is damaged, so the message could not be delivered either.
                     None => {
                         channel.bury(id);
@@ -177,21 +177,21 @@ impl<D: Disk> Topic<D> {
         from: Option<KeptEnd>,
         count: usize,
     ) -> io::Result<(Vec<Letter>, KeptEnd)> {
-        let mut parts = self.parts.with_backlog();
-        let done = from.and_then(|from| parts.iter().position(|&id| id == from.part));
-        parts.drain(..done.unwrap_or(0));
+        let mut logs = self.logs.with_backlog();
+        let done = from.and_then(|from| logs.iter().position(|&id| id == from.log_id));
+        logs.drain(..done.unwrap_or(0));
         let mut letters = Vec::new();
         let mut bytes = 0;
         let mut end = from.unwrap_or_default();
-        for id in parts {
-            let Some(part) = self.parts.get_mut(id).filter(|_| letters.is_empty()) else { break };
-            let first = if end.part == id { end.position.max(part.high_watermark) } else { part.high_watermark };
+        for id in logs {
+            let Some(log) = self.logs.get_mut(id).filter(|_| letters.is_empty()) else { break };
+            let first = if end.log_id == id { end.position.max(log.high_watermark) } else { log.high_watermark };
             // The caller drops all before the end, so that must not pass letters that may return.
-            let copied = part.copies.as_ref();
+            let copied = log.copies.as_ref();
             let awaited =
-                copied.map(|it| part.log.skipped().without(&it.given_up)).unwrap_or_default();
+                copied.map(|it| log.records.skipped().without(&it.given_up)).unwrap_or_default();
             let gap = awaited.iter().find(|(_, until)| *until > first.seq);
-            part.log.read_gapless(
+            log.records.read_gapless(
                 first,
                 gap.map_or(u64::MAX, |(from, _)| from),
                 &mut |record: Record<'_>| {
@@ -206,7 +206,7 @@ impl<D: Disk> Topic<D> {
                         key,
                     });
                     bytes += record.body.len();
-                    end = KeptEnd { part: id, position: record.next };
+                    end = KeptEnd { log_id: id, position: record.next };
                     match letters.len() < count.min(LETTERS_MAX) && bytes < LETTER_BYTES_MAX {
                         true => ControlFlow::Continue(()),
                         false => ControlFlow::Break(()),
@@ -219,9 +219,9 @@ impl<D: Disk> Topic<D> {
 
     /// Drops the messages of one part before `end`, if no channel consumes the topic yet. Returns
     /// whether it did.
-    pub fn drop_kept(&mut self, KeptEnd { part: id, position }: KeptEnd) -> bool {
-        let part = self.parts.get(id).filter(|part| self.waits_for_channel() && part.backlog() > 0);
-        let may_drop = part.is_some_and(|part| part.high_watermark < position && position <= part.log.end());
+    pub fn drop_kept(&mut self, KeptEnd { log_id: id, position }: KeptEnd) -> bool {
+        let log = self.logs.get(id).filter(|log| self.waits_for_channel() && log.backlog() > 0);
+        let may_drop = log.is_some_and(|log| log.high_watermark < position && position <= log.records.end());
         if may_drop {
             self.drop_backlog(id, position);
         }
@@ -247,7 +247,7 @@ pub struct Letter {
 /// The place after some messages that a topic keeps back.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct KeptEnd {
-    part: PartId,
+    log_id: LogId,
     position: Position,
 }
 

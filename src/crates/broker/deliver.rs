@@ -72,7 +72,7 @@ impl<D: Disk> Topic<D> {
             return Ok(Pulled::default());
         };
         let source = PullSource {
-            parts: &mut self.parts,
+            logs: &mut self.logs,
             keeps_bodies,
             steps: &self.settings.clock_steps,
             keys: &self.bounds.keys,

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use grapevine_storage::{Disk, Lock, PartId, Synced, Syncing};
+use grapevine_storage::{Disk, Lock, LogId, Synced, Syncing};
 
 use crate::{FileTask, Notice, StoredTopic, Topic, TopicOwner};
 
@@ -14,23 +14,23 @@ impl<D: Disk> Topic<D> {
     /// # Errors
     ///
     /// The error of an earlier sync, until its range has been written again.
-    pub fn begin_sync(&mut self, part: PartId) -> io::Result<Option<Syncing<D>>> {
-        self.parts.get_mut(part).map_or(Ok(None), |part| part.log.begin_sync())
+    pub fn begin_sync(&mut self, log_id: LogId) -> io::Result<Option<Syncing<D>>> {
+        self.logs.get_mut(log_id).map_or(Ok(None), |log| log.records.begin_sync())
     }
 
     /// Syncs in one call, during which the owner holds the topic.
     #[cfg(test)]
-    pub(crate) fn sync(&mut self, part: PartId) -> io::Result<()> {
-        self.parts.get_mut(part).map_or(Ok(()), |part| part.log.sync())
+    pub(crate) fn sync(&mut self, log_id: LogId) -> io::Result<()> {
+        self.logs.get_mut(log_id).map_or(Ok(()), |log| log.records.sync())
     }
 
     /// Whether a failed sync left data that must be written again.
     pub fn is_doubtful(&self) -> bool {
-        self.parts.iter().any(|(_, part)| part.log.is_doubtful())
+        self.logs.iter().any(|(_, log)| log.records.is_doubtful())
     }
 
-    fn part_ids(&self) -> Vec<PartId> {
-        self.parts.iter().map(|(id, _)| id).collect()
+    fn log_ids(&self) -> Vec<LogId> {
+        self.logs.iter().map(|(id, _)| id).collect()
     }
 }
 
@@ -57,13 +57,13 @@ impl<D: Disk> StoredTopic<D> {
 
     /// Syncs all parts. One that fails does not keep the others from the device.
     pub(crate) fn sync_logs(&self, owner: &dyn TopicOwner) -> io::Result<()> {
-        let parts = self.lock().part_ids();
-        parts.into_iter().map(|part| self.sync(part, owner)).fold(Ok(()), Result::and)
+        let logs = self.lock().log_ids();
+        logs.into_iter().map(|log_id| self.sync(log_id, owner)).fold(Ok(()), Result::and)
     }
 
     /// The lock for the syncs of a part.
-    pub(crate) fn device(&self, part: PartId) -> Arc<Lock<()>> {
-        self.lock().parts.get(part).map(|part| Arc::clone(&part.device)).unwrap_or_default()
+    pub(crate) fn device(&self, log_id: LogId) -> Arc<Lock<()>> {
+        self.lock().logs.get(log_id).map(|log_id| Arc::clone(&log_id.device)).unwrap_or_default()
     }
 
     /// Syncs everything written to a part. If that fails, writes again at once what may be
@@ -72,19 +72,19 @@ impl<D: Disk> StoredTopic<D> {
     /// # Errors
     ///
     /// The sync fails.
-    pub fn sync(&self, part: PartId, owner: &dyn TopicOwner) -> io::Result<()> {
-        let device = self.device(part);
+    pub fn sync(&self, log_id: LogId, owner: &dyn TopicOwner) -> io::Result<()> {
+        let device = self.device(log_id);
         let _one_at_a_time = device.lock();
         let begun = {
             let mut core = self.lock();
             // Not for logs with replicas: a start finds a hole in them by the length of the file.
-            if self.options.is_fsync && part == PartId::OWN && !core.is_exiting {
-                core.parts.own.log.preallocate();
+            if self.options.is_fsync && log_id == LogId::OWN && !core.is_exiting {
+                core.logs.own.records.preallocate();
             }
-            core.begin_sync(part)
+            core.begin_sync(log_id)
         };
         let Some(syncing) = begun? else { return Ok(()) };
-        self.end_sync(part, syncing, owner)
+        self.end_sync(log_id, syncing, owner)
     }
 
     /// The second half of [`sync`](Self::sync), for owners that do other work after
@@ -95,16 +95,16 @@ impl<D: Disk> StoredTopic<D> {
     /// The sync fails.
     pub fn end_sync(
         &self,
-        part: PartId,
+        log_id: LogId,
         syncing: Syncing<D>,
         owner: &dyn TopicOwner,
     ) -> io::Result<()> {
-        mutant!(RetriesFailedSync, return self.synced(part, self.sync_twice(part, syncing), owner));
-        self.synced(part, syncing.run(), owner)
+        mutant!(RetriesFailedSync, return self.synced(log_id, self.sync_twice(log_id, syncing), owner));
+        self.synced(log_id, syncing.run(), owner)
     }
 
-    fn synced(&self, part: PartId, synced: Synced, owner: &dyn TopicOwner) -> io::Result<()> {
-        let result = self.lock().parts.get_mut(part).map_or(Ok(()), |it| it.log.end_sync(synced));
+    fn synced(&self, log_id: LogId, synced: Synced, owner: &dyn TopicOwner) -> io::Result<()> {
+        let result = self.lock().logs.get_mut(log_id).map_or(Ok(()), |it| it.records.end_sync(synced));
         if self.is_deleted.load(Ordering::SeqCst) {
             // The files were removed during the sync. They must not be written again: a new topic
             // of this name may have its own files there.
@@ -112,16 +112,16 @@ impl<D: Disk> StoredTopic<D> {
         }
         self.note(&result, owner);
         if result.is_err() {
-            self.rewrite(part, owner);
+            self.rewrite(log_id, owner);
         }
         result
     }
 
     /// The bug `RetriesFailedSync`.
     #[cfg(feature = "mutants")]
-    fn sync_twice(&self, part: PartId, syncing: Syncing<D>) -> Synced {
+    fn sync_twice(&self, log_id: LogId, syncing: Syncing<D>) -> Synced {
         let synced = syncing.run();
-        let again = self.lock().begin_sync(part);
+        let again = self.lock().begin_sync(log_id);
         match again {
             Ok(Some(again)) if !synced.is_ok() => again.run(),
             Ok(_) | Err(_) => synced,
@@ -131,21 +131,21 @@ impl<D: Disk> StoredTopic<D> {
     /// Writes again what failed syncs may have lost.
     pub(crate) fn mend(&self, owner: &dyn TopicOwner) {
         if self.is_doubtful.load(Ordering::Relaxed) {
-            let parts = self.lock().part_ids();
-            for part in parts {
-                let device = self.device(part);
+            let logs = self.lock().log_ids();
+            for log_id in logs {
+                let device = self.device(log_id);
                 let _one_at_a_time = device.lock();
-                self.rewrite(part, owner);
+                self.rewrite(log_id, owner);
             }
         }
     }
 
-    fn rewrite(&self, part: PartId, owner: &dyn TopicOwner) {
-        let rewrite = self.lock().parts.get_mut(part).and_then(|it| it.log.begin_rewrite());
+    fn rewrite(&self, log_id: LogId, owner: &dyn TopicOwner) {
+        let rewrite = self.lock().logs.get_mut(log_id).and_then(|it| it.records.begin_rewrite());
         let Some(rewrite) = rewrite else { return };
         let rewritten = rewrite.run();
         let result =
-            self.lock().parts.get_mut(part).map_or(Ok(()), |it| it.log.end_rewrite(rewritten));
+            self.lock().logs.get_mut(log_id).map_or(Ok(()), |it| it.records.end_rewrite(rewritten));
         self.note(&result, owner);
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
     Batch, CacheBudget, Disk as _, Found, FoundChannel, Frame, Log, LogOptions, MemoryDisk, Mode,
-    PartId,
+    LogId,
 };
 
 use crate::{
@@ -226,7 +226,7 @@ fn deferred_publishes_lost_with_the_power_do_not_keep_others_waiting() {
     let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");
     publish(&mut topic, &ids, &["old"], 0);
-    topic.sync(PartId::OWN).expect("syncs");
+    topic.sync(LogId::OWN).expect("syncs");
     publish(&mut topic, &ids, &["late-1", "late-2"], due_in_a_minute());
     let checkpoint = topic.checkpoint(NOW, true);
     drop(topic);
@@ -246,13 +246,13 @@ fn a_message_moved_to_the_side_log_survives_a_power_loss_once_the_checkpoint_is_
     let disk = MemoryDisk::default();
     let side_disk = MemoryDisk::default();
     let mut topic = topic_with_a_late_message(&disk);
-    topic.sync(PartId::OWN).expect("syncs");
+    topic.sync(LogId::OWN).expect("syncs");
 
     let moved = topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves");
     assert!(moved, "one deferred message must not keep the oldest segment");
     let checkpoint = topic.checkpoint(NOW, true);
     assert!(checkpoint.has_side, "the owner must know that it has to sync");
-    topic.sync(PartId::SIDE).expect("syncs");
+    topic.sync(LogId::SIDE).expect("syncs");
     assert!(free(&mut topic, &checkpoint, true) > 0);
     drop(topic);
     disk.crash(&mut |_| 0);
@@ -489,8 +489,8 @@ fn what_did_not_change_since_a_clean_stop_is_not_written() {
     topic.touch_grown();
     let last = topic.checkpoint(NOW, false);
     let saved = &last.frame.as_ref().expect("it has grown").channels[0].1.state;
-    let known_end = saved.cursors[&PartId::OWN].known_end;
-    assert_eq!(known_end, topic.end_of(PartId::OWN), "the next start reads nothing again");
+    let known_end = saved.cursors[&LogId::OWN].known_end;
+    assert_eq!(known_end, topic.end_of(LogId::OWN), "the next start reads nothing again");
 
     let mut topic = recover(&disk, None, &last);
     topic.touch_grown();

@@ -58,20 +58,20 @@ impl<D: Disk> Topic<D> {
             ..Gauge::default()
         };
         let steps = &self.settings.clock_steps;
-        for id in self.parts.with_backlog() {
-            let Some(part) = self.parts.get_mut(id) else { continue };
-            own.waiting += part.backlog();
-            own.without_copies += if id.has_copies() { 0 } else { part.backlog() };
+        for id in self.logs.with_backlog() {
+            let Some(log) = self.logs.get_mut(id) else { continue };
+            own.waiting += log.backlog();
+            own.without_copies += if id.has_copies() { 0 } else { log.backlog() };
             if own.oldest.is_none() {
-                let first = first_at(&mut part.log, part.high_watermark, &mut part.oldest);
+                let first = first_at(&mut log.records, log.high_watermark, &mut log.oldest);
                 own.oldest = first.map(|stamp| steps.published(stamp, now));
             }
         }
         let channels = self.channels.iter_mut().map(|(name, channel)| Gauge {
             channel: Some(name.clone()),
-            oldest: channel.first_waiting(&mut self.parts).map(|it| steps.published(it, now)),
+            oldest: channel.first_waiting(&mut self.logs).map(|it| steps.published(it, now)),
             is_full: self.bounds.refuses(channel.rules(), channel.bounded()),
-            blocked: blocked(channel, &mut self.parts, &self.bounds.marker),
+            blocked: blocked(channel, &mut self.logs, &self.bounds.marker),
             reads_no_further: channel.reads_no_further(),
             ..channel.gauge()
         });

@@ -1,7 +1,7 @@
 //! A planned handover of a part: its deliveries stop, and consumers answer what they have. Only
 //! then another node gets it, so that no two consumers work on one message or one key.
 
-use grapevine_storage::{Disk, PartName};
+use grapevine_storage::{Disk, ChapterName};
 
 use crate::{Channel, Role, Topic, Wakes};
 
@@ -28,12 +28,12 @@ impl<D: Disk> Topic<D> {
     /// topic does not deliver the part.
     pub fn set_handed_over(
         &mut self,
-        name: PartName,
+        name: ChapterName,
         handover: Option<Handover>,
         wakes: &mut Wakes,
     ) -> bool {
-        let Some((id, Role::Given)) = self.part(name) else { return false };
-        if let Some(copied) = self.parts.get_mut(id).and_then(|part| part.copies.as_mut()) {
+        let Some((id, Role::Given)) = self.chapter(name) else { return false };
+        if let Some(copied) = self.logs.get_mut(id).and_then(|log| log.copies.as_mut()) {
             copied.waits_for_answers = handover;
             copied.is_suspended = handover.is_some();
         }

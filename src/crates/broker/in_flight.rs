@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Position, PartId, Record, SavedMessage};
+use grapevine_storage::{Position, LogId, Record, SavedMessage};
 use rustc_hash::FxHashMap;
 
 use crate::ConsumerId;
@@ -25,7 +25,7 @@ pub enum Unanswered {
 #[derive(Clone, Debug)]
 pub(crate) struct PendingMessage {
     /// The part that has its record.
-    pub(crate) part: PartId,
+    pub(crate) log_id: LogId,
     /// Its place there.
     pub(crate) position: Position,
     /// Message id.
@@ -60,10 +60,10 @@ pub(crate) enum Turn {
 impl PendingMessage {
     /// A message that no consumer has had.
     #[inline] // for each delivery
-    pub(crate) fn new(part: PartId, record: &Record<'_>) -> Self {
+    pub(crate) fn new(log_id: LogId, record: &Record<'_>) -> Self {
         Self {
             position: record.position,
-            part,
+            log_id,
             id: record.id,
             attempts: 0,
             timestamp: record.timestamp,
@@ -77,11 +77,11 @@ impl PendingMessage {
 
     /// A message as the journal has it.
     pub(crate) const fn saved(saved: &SavedMessage) -> Self {
-        let SavedMessage { part, position, id, attempts, timestamp, .. } = *saved;
+        let SavedMessage { log_id, position, id, attempts, timestamp, .. } = *saved;
         let key = UNKNOWN_KEY;
         let turn = Turn::Waits;
         Self {
-            part,
+            log_id,
             position,
             id,
             attempts,

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
 
-use grapevine_storage::PartId;
+use grapevine_storage::LogId;
 use rustc_hash::FxHashMap;
 
 use crate::bounds::Waiting;
@@ -56,8 +56,8 @@ struct Line {
 }
 
 impl Line {
-    fn place_of(&self, id: u64, part: PartId) -> usize {
-        self.waiting.partition_point(|it| (it.id, it.part) < (id, part))
+    fn place_of(&self, id: u64, log_id: LogId) -> usize {
+        self.waiting.partition_point(|it| (it.id, it.log_id) < (id, log_id))
     }
 
     /// Whether the key must go into `free`.
@@ -118,7 +118,7 @@ impl Lines {
             merged.turns += line.turns;
             merged.waiting.extend(line.waiting);
         }
-        merged.waiting.make_contiguous().sort_unstable_by_key(|it| (it.id, it.part, it.position));
+        merged.waiting.make_contiguous().sort_unstable_by_key(|it| (it.id, it.log_id, it.position));
         self.free.clear();
         self.by_key.insert(NO_KEY, merged);
         self.look_again(NO_KEY);
@@ -192,7 +192,7 @@ impl Lines {
         let line = self.by_key.entry(key).or_default();
         match line.waiting.back().is_none_or(|last| last.id < pending.id) {
             true => line.waiting.push_back(pending),
-            false => line.waiting.insert(line.place_of(pending.id, pending.part), pending),
+            false => line.waiting.insert(line.place_of(pending.id, pending.log_id), pending),
         }
         if line.gets_free(key) {
             self.free.push_back(key);
@@ -239,9 +239,9 @@ impl Lines {
     }
 
     /// Takes one message out of its line.
-    pub(crate) fn take(&mut self, key: u32, id: u64, part: PartId) -> Option<PendingMessage> {
-        self.get_mut(key, id, part)?;
-        let pending = self.change(key, |line| line.waiting.remove(line.place_of(id, part)))??;
+    pub(crate) fn take(&mut self, key: u32, id: u64, log_id: LogId) -> Option<PendingMessage> {
+        self.get_mut(key, id, log_id)?;
+        let pending = self.change(key, |line| line.waiting.remove(line.place_of(id, log_id)))??;
         self.forget(&pending);
         Some(pending)
     }
@@ -278,11 +278,11 @@ impl Lines {
         &mut self,
         key: u32,
         id: u64,
-        part: PartId,
+        log_id: LogId,
     ) -> Option<&mut PendingMessage> {
         let line = self.by_key.get_mut(&self.line_of(key))?;
-        let place = line.place_of(id, part);
-        line.waiting.get_mut(place).filter(|it| (it.id, it.part) == (id, part))
+        let place = line.place_of(id, log_id);
+        line.waiting.get_mut(place).filter(|it| (it.id, it.log_id) == (id, log_id))
     }
 
     /// The keys that have a line. They are sorted, so that nothing depends on the hash.

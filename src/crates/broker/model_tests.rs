@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, Journal, LockGuard, LogOptions, MemoryDisk, Mode, PartId, SavedChannel,
+    Batch, CacheBudget, Journal, LockGuard, LogOptions, MemoryDisk, Mode, LogId, SavedChannel,
     TopicFiles,
 };
 use proptest::prelude::*;
@@ -469,7 +469,7 @@ fn step_once(
         }
         Step::Restart { is_clean } => restart(world, joined, is_clean),
         Step::Sync => {
-            if world.topic.sync(PartId::OWN, &Owner).is_ok() {
+            if world.topic.sync(LogId::OWN, &Owner).is_ok() {
                 world.unsynced_from = world.published;
             }
         }

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Batch, Position, Disk, Log, PartId, Ranges, Record, SegmentInfo};
+use grapevine_storage::{Batch, Position, Disk, Log, LogId, Ranges, Record, SegmentInfo};
 
-use crate::copied::Role;
+use crate::chapter::Role;
 use crate::copies::{Copier, Stored};
 use crate::in_flight::PendingMessage;
-use crate::part::Part;
+use crate::topic_log::TopicLog;
 use crate::cursor::ChannelCursor;
 use crate::topic::{PublishError, Wakes};
 use crate::{Channel, Letter, Topic};
@@ -35,13 +35,13 @@ const THOROUGH_BYTES_MIN: u64 = 256 * 1024;
 
 /// Number of parts above which the oldest are emptied, however little that frees. Each restart and
 /// each lost link may add a part.
-const PARTS_MAX: usize = 64;
+const CHAPTERS_MAX: usize = 64;
 
 /// Opens the side log on first use.
 pub type OpenSide<'a, D> = &'a mut dyn FnMut() -> io::Result<Log<D>>;
 
 /// A record in a part.
-pub(crate) type Spot = (PartId, Position);
+pub(crate) type Spot = (LogId, Position);
 
 /// Records that were read to be moved.
 #[derive(Default)]
@@ -49,7 +49,7 @@ struct Cargo {
     records: Vec<(Spot, Batch)>,
     bytes: u64,
     /// The state of each part once the records are moved.
-    emptying: Vec<(PartId, Emptying)>,
+    emptying: Vec<(LogId, Emptying)>,
 }
 
 /// Messages that are in their new places too, and wait for the copies of these.
@@ -61,9 +61,9 @@ pub(crate) struct Move {
 
 impl Move {
     /// The records of a part that are being moved.
-    pub(crate) fn seqs_in(&self, part: PartId) -> Ranges {
-        let of_part = self.places.keys().filter(|(id, _)| *id == part);
-        of_part.map(|(_, position)| (position.seq, position.seq + 1)).collect()
+    pub(crate) fn seqs_in(&self, log_id: LogId) -> Ranges {
+        let of_log = self.places.keys().filter(|(id, _)| *id == log_id);
+        of_log.map(|(_, position)| (position.seq, position.seq + 1)).collect()
     }
 }
 
@@ -99,13 +99,13 @@ impl<D: Disk> Topic<D> {
             return Ok(false);
         }
         self.open_side(open_side)?;
-        let (places, result) = self.unload(PartId::SIDE, cargo);
+        let (places, result) = self.unload(LogId::SIDE, cargo);
         for &(id, position) in places.keys() {
-            if let Some(part) = self.parts.get_mut(id) {
-                part.unsaved = Some(part.unsaved.map_or(position, |before| before.min(position)));
+            if let Some(log) = self.logs.get_mut(id) {
+                log.unsaved = Some(log.unsaved.map_or(position, |before| before.min(position)));
             }
         }
-        self.point_to(PartId::SIDE, &places);
+        self.point_to(LogId::SIDE, &places);
         result.map(|()| true)
     }
 
@@ -127,9 +127,9 @@ impl<D: Disk> Topic<D> {
         if cargo.records.is_empty() {
             return Ok(None);
         }
-        let id = self.open_part(true, copier)?;
+        let id = self.open_chapter(true, copier)?;
         let (places, result) = self.unload(id, cargo);
-        let end = self.parts.get(id).map(|part| part.log.end()).unwrap_or_default();
+        let end = self.logs.get(id).map(|log| log.records.end()).unwrap_or_default();
         let to = self.ship(id, end, copier);
         self.moving = Some(Move { to, places });
         self.given_up_move = None;
@@ -145,31 +145,31 @@ impl<D: Disk> Topic<D> {
     /// Gives up the old places of a move, if the new ones have as many copies. Returns whether it
     /// did.
     pub fn end_move(&mut self, copier: &dyn Copier<D>) -> bool {
-        let copies_of = |id: PartId, end| {
-            let name = self.parts.get(id)?.copies.as_ref()?.name;
+        let copies_of = |id: LogId, end| {
+            let name = self.logs.get(id)?.copies.as_ref()?.name;
             copier.copies_of(name, end)
         };
         let is_copied = |Move { to, places }: &Move| {
             mutant!(FinishesCompactedEarly, return true);
             let after = |position: Position| Position { seq: position.seq + 1, ..position };
             let before = places.keys().map(|&(id, position)| copies_of(id, after(position))).max();
-            copies_of(to.part, to.end) >= before.flatten()
+            copies_of(to.log_id, to.end) >= before.flatten()
         };
         if !self.moving.as_ref().is_some_and(is_copied) {
             return false;
         }
         let Some(Move { to, mut places }) = self.moving.take() else { return false };
         // Another node delivers those of a part that has ceased meanwhile.
-        let is_given = |id| self.parts.get(id).is_some_and(|it| it.role() == Some(Role::Given));
+        let is_given = |id| self.logs.get(id).is_some_and(|it| it.role() == Some(Role::Given));
         places.retain(|&(id, _), _| is_given(id));
-        self.point_to(to.part, &places);
+        self.point_to(to.log_id, &places);
         true
     }
 
     /// Leaves the messages of a move in their old places.
     pub fn give_up_move(&mut self) {
         if let Some(moving) = self.moving.take() {
-            self.point_to(moving.to.part, &BTreeMap::new());
+            self.point_to(moving.to.log_id, &BTreeMap::new());
             self.given_up_move = Some(moving);
         }
     }
@@ -192,18 +192,18 @@ impl<D: Disk> Topic<D> {
         copier.take_if(|_| !is_lasting);
         self.give_up_move();
         let id = match &mut copier {
-            Some(copier) => self.open_part(true, *copier)?,
+            Some(copier) => self.open_chapter(true, *copier)?,
             None => self.open_side(open_side)?,
         };
-        let Some(part) = self.parts.get_mut(id) else { return Ok(None) };
+        let Some(log) = self.logs.get_mut(id) else { return Ok(None) };
         let mut batch = Batch::new();
         for it in letters.iter() {
             batch.push_keyed(&it.body, (it.id, it.timestamp), 0, it.key);
         }
-        let first = part.log.append(&mut batch, 0, 0, 0)?;
+        let first = log.records.append(&mut batch, 0, 0, 0)?;
         let mut all = Vec::new();
-        let end = part.log.end();
-        part.log.read(first, end.seq, &mut |record: Record<'_>| {
+        let end = log.records.end();
+        log.records.read(first, end.seq, &mut |record: Record<'_>| {
             all.push(PendingMessage::new(id, &record));
             ControlFlow::Continue(())
         })?;
@@ -213,15 +213,15 @@ impl<D: Disk> Topic<D> {
         if let Some(channel) = self.channels.get_mut(channel) {
             channel.add_ready(all, wakes);
         }
-        let without_copies = Stored { part: id, name: None, end };
+        let without_copies = Stored { log_id: id, name: None, end };
         Ok(Some(copier.map_or(without_copies, |copier| self.ship(id, end, copier))))
     }
 
-    fn open_side(&mut self, open: OpenSide<'_, D>) -> io::Result<PartId> {
-        if self.parts.get(PartId::SIDE).is_none() {
-            self.parts.insert_side(open()?);
+    fn open_side(&mut self, open: OpenSide<'_, D>) -> io::Result<LogId> {
+        if self.logs.get(LogId::SIDE).is_none() {
+            self.logs.insert_side(open()?);
         }
-        Ok(PartId::SIDE)
+        Ok(LogId::SIDE)
     }
 
     /// Reads the unfinished messages of old segments: those that have copies, or the others.
@@ -229,33 +229,33 @@ impl<D: Disk> Topic<D> {
         let with_copies = copier.is_some();
         let is_ordered = self.is_ordered();
         let has_lasting = self.channels.keys().any(|name| !name.is_ephemeral());
-        let has_copies = |part: &Part<D>| has_lasting && part.role() == Some(Role::Given);
+        let has_copies = |log: &TopicLog<D>| has_lasting && log.role() == Some(Role::Given);
         let mut cargo = Cargo::default();
         let mut pending = None;
-        let copied = self.parts.oldest_first(|id, _| id.has_copies());
-        let too_many = &copied[..copied.len().saturating_sub(PARTS_MAX)];
+        let copied = self.logs.oldest_first(|id, _| id.has_copies());
+        let too_many = &copied[..copied.len().saturating_sub(CHAPTERS_MAX)];
         let mut newer: usize = copied.iter().map(|&id| self.segments(id).len()).sum();
-        for id in self.parts.oldest_first(|_, _| true) {
+        for id in self.logs.oldest_first(|_, _| true) {
             newer -= if id.has_copies() { self.segments(id).len() } else { 0 };
-            let Some(part) = self.parts.get(id) else { continue };
-            if has_copies(part) != with_copies || Some(id) == self.moved_to {
+            let Some(log) = self.logs.get(id) else { continue };
+            if has_copies(log) != with_copies || Some(id) == self.moved_to {
                 continue;
             }
             let heads = self.channels.values().filter_map(|it| Some(it.cursors().get(id)?.next));
-            let head = heads.fold(part.high_watermark, Position::min);
-            let is_forced = !part.is_open() && too_many.contains(&id);
+            let head = heads.fold(log.high_watermark, Position::min);
+            let is_forced = !log.is_open() && too_many.contains(&id);
             // A writer takes back only its own parts, so its next messages would pass moved ones.
-            let name = part.copies.as_ref().map(|copied| copied.name);
+            let name = log.copies.as_ref().map(|copied| copied.name);
             if is_ordered
                 && !is_forced
                 && name.zip(copier).is_some_and(|(name, it)| !it.is_own(name))
             {
                 continue;
             }
-            let is_thorough = id != PartId::SIDE && is_thorough
-                || !part.is_open() && newer >= SEGMENTS_BEHIND_MAX;
-            let mut old = behind(&part.log, head, is_thorough, is_forced);
-            if let Some(kept) = part.retention.from {
+            let is_thorough = id != LogId::SIDE && is_thorough
+                || !log.is_open() && newer >= SEGMENTS_BEHIND_MAX;
+            let mut old = behind(&log.records, head, is_thorough, is_forced);
+            if let Some(kept) = log.retention.from {
                 old.retain(|segment| segment.end <= kept); // retention keeps the others anyway
             }
             self.gather_from(id, (&old, is_forced), &mut pending, &mut cargo)?;
@@ -263,15 +263,15 @@ impl<D: Disk> Topic<D> {
         Ok(cargo)
     }
 
-    pub(crate) fn segments(&self, id: PartId) -> Vec<SegmentInfo> {
-        self.parts.get(id).map(|part| part.log.segments()).unwrap_or_default()
+    pub(crate) fn segments(&self, id: LogId) -> Vec<SegmentInfo> {
+        self.logs.get(id).map(|log| log.records.segments()).unwrap_or_default()
     }
 
     /// Reads from `segments` in order, up to the first that has too many unfinished messages.
     /// `pending`: the places of all unfinished messages, once they are needed.
     fn gather_from(
         &mut self,
-        id: PartId,
+        id: LogId,
         (segments, is_forced): (&[SegmentInfo], bool),
         pending: &mut Option<Vec<Spot>>,
         cargo: &mut Cargo,
@@ -282,8 +282,8 @@ impl<D: Disk> Topic<D> {
             let (least, most) = self
                 .counts(id, segment)
                 .fold((0, 0), |(least, most), of_one| (u64::max(least, of_one.0), most + of_one.1));
-            let Some(part) = self.parts.get_mut(id).filter(|_| most > 0) else { continue };
-            let mut emptying = part.emptying.of(segment);
+            let Some(log) = self.logs.get_mut(id).filter(|_| most > 0) else { continue };
+            let mut emptying = log.emptying.of(segment);
             let left = MOVED_MESSAGES_MAX - cargo.records.len();
             let is_refused = emptying.refused == Some((most, movable));
             if left == 0 || is_refused || is_too_many(least, segment, movable) {
@@ -299,10 +299,10 @@ impl<D: Disk> Topic<D> {
             let before = cargo.bytes;
             // The next call moves the rest.
             let Some(count) =
-                cargo.load(&mut part.log, &wanted[..wanted.len().min(left)], bytes_max)?
+                cargo.load(&mut log.records, &wanted[..wanted.len().min(left)], bytes_max)?
             else {
                 // Read these messages again only after some are finished, or if more can be freed.
-                part.emptying = Emptying { refused: Some((most, movable)), ..emptying };
+                log.emptying = Emptying { refused: Some((most, movable)), ..emptying };
                 break;
             };
             emptying.moved_bytes += cargo.bytes - before;
@@ -318,7 +318,7 @@ impl<D: Disk> Topic<D> {
     ///
     /// Files are removed in order, so a segment also keeps all newer ones. Many finished messages
     /// behind a segment therefore allow more bytes to be moved out of it.
-    fn movable_bytes(&self, id: PartId, segments: &[SegmentInfo]) -> Vec<u64> {
+    fn movable_bytes(&self, id: LogId, segments: &[SegmentInfo]) -> Vec<u64> {
         let mut movable = Vec::with_capacity(segments.len());
         let mut spare = 0;
         for segment in segments.iter().rev() {
@@ -332,30 +332,30 @@ impl<D: Disk> Topic<D> {
     }
 
     /// For each channel: lower and upper bound for the number of its messages in `segment`.
-    fn counts(&self, id: PartId, segment: &SegmentInfo) -> impl Iterator<Item = (u64, u64)> {
+    fn counts(&self, id: LogId, segment: &SegmentInfo) -> impl Iterator<Item = (u64, u64)> {
         let first = segment.first;
         let end = segment.end;
         self.channels.values().map(move |channel| channel.pending().places().count(id, first, end))
     }
 
     /// Appends records to a side part. Returns the new places of those before the first error.
-    fn unload(&mut self, to: PartId, cargo: Cargo) -> (BTreeMap<Spot, Position>, io::Result<()>) {
+    fn unload(&mut self, to: LogId, cargo: Cargo) -> (BTreeMap<Spot, Position>, io::Result<()>) {
         let mut places = BTreeMap::new();
-        let Some(part) = self.parts.get_mut(to) else { return (places, Ok(())) };
+        let Some(log) = self.logs.get_mut(to) else { return (places, Ok(())) };
         let result = cargo.records.into_iter().try_for_each(|(spot, mut batch)| {
-            places.insert(spot, part.log.append(&mut batch, 0, 0, 0)?);
+            places.insert(spot, log.records.append(&mut batch, 0, 0, 0)?);
             Ok(())
         });
         for (id, emptying) in cargo.emptying.into_iter().filter(|_| result.is_ok()) {
-            if let Some(part) = self.parts.get_mut(id) {
-                part.emptying = emptying;
+            if let Some(log) = self.logs.get_mut(id) {
+                log.emptying = emptying;
             }
         }
         (places, result)
     }
 
     /// Points all channels to the new places of their messages, also of those in flight.
-    fn point_to(&mut self, to: PartId, places: &BTreeMap<Spot, Position>) {
+    fn point_to(&mut self, to: LogId, places: &BTreeMap<Spot, Position>) {
         let mut needed = BTreeMap::new();
         for (name, channel) in self.channels.iter_mut().filter(|_| !places.is_empty()) {
             needed.insert(name.clone(), channel.point_to(to, places));
@@ -365,11 +365,11 @@ impl<D: Disk> Topic<D> {
 
     /// Lets all channels pass the new records of a side part. `pending`: the seqs that a channel
     /// holds. The others are finished for it.
-    fn pass_side(&mut self, id: PartId, mut pending: impl FnMut(&str) -> Vec<u64>) {
-        let Some(part) = self.parts.get_mut(id) else { return };
-        let age = part.age();
-        let end = part.log.end();
-        let from = std::mem::replace(&mut part.high_watermark, end);
+    fn pass_side(&mut self, id: LogId, mut pending: impl FnMut(&str) -> Vec<u64>) {
+        let Some(log) = self.logs.get_mut(id) else { return };
+        let age = log.age();
+        let end = log.records.end();
+        let from = std::mem::replace(&mut log.high_watermark, end);
         if !id.has_copies() {
             self.has_unsaved_side = true;
             self.is_dirty = true;
@@ -482,17 +482,17 @@ impl<D: Disk> Topic<D> {
         if !self.channels.keys().any(|name| name.is_ephemeral()) {
             return Ok(());
         }
-        let ids = self.parts.oldest_first(|id, _| !id.is_side());
+        let ids = self.logs.oldest_first(|id, _| !id.is_side());
         let mut newer: usize = ids.iter().skip(1).map(|&id| self.segments(id).len()).sum();
         for (index, &id) in ids.iter().enumerate() {
-            let Some(part) = self.parts.get_mut(id) else { continue };
-            newer -= if id.has_copies() { part.log.segments().len() } else { 0 };
-            let is_thorough = !part.is_open() && newer >= SEGMENTS_BEHIND_MAX;
-            let is_forced = !part.is_open() && ids.len() - index > LINGERING_MAX;
-            let old = behind(&part.log, part.high_watermark, is_thorough, is_forced);
+            let Some(log) = self.logs.get_mut(id) else { continue };
+            newer -= if id.has_copies() { log.records.segments().len() } else { 0 };
+            let is_thorough = !log.is_open() && newer >= SEGMENTS_BEHIND_MAX;
+            let is_forced = !log.is_open() && ids.len() - index > LINGERING_MAX;
+            let old = behind(&log.records, log.high_watermark, is_thorough, is_forced);
             let Some(oldest) = old.first() else { continue };
             for (_, channel) in self.channels.iter_mut().filter(|(name, _)| name.is_ephemeral()) {
-                channel.keep((id, &mut part.log), oldest.end)?;
+                channel.keep((id, &mut log.records), oldest.end)?;
             }
         }
         Ok(())

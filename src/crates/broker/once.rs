@@ -13,7 +13,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use grapevine_storage::{Batch, Position, Disk, IdLine, Log, PartId, PartName};
+use grapevine_storage::{Batch, Position, Disk, IdLine, Log, LogId, ChapterName};
 use rustc_hash::FxHashSet;
 
 use self::originals::Index;
@@ -28,7 +28,7 @@ const SETS_PER_WINDOW: i64 = 4;
 const SETS_PER_BOUND: usize = 5;
 
 /// A log: a part with copies, or the own one.
-type Source = Option<PartName>;
+type Source = Option<ChapterName>;
 
 /// The seq of a record, its wall time, and its id.
 pub(crate) type Noted = (u64, i64, u128);
@@ -50,7 +50,7 @@ pub(crate) struct Once {
     /// Where the last message with an id ends, in each log.
     ends: BTreeMap<Source, u64>,
     /// Only for chapters in which a repeat has looked for its original.
-    indexes: BTreeMap<PartName, Index>,
+    indexes: BTreeMap<ChapterName, Index>,
 }
 
 #[derive(Debug)]
@@ -252,18 +252,18 @@ impl<D: Disk> Topic<D> {
     }
 
     /// The logs that publishers have written to.
-    fn sources(&self) -> impl Iterator<Item = (Source, PartId)> {
-        let all = self.parts.iter().filter(|(id, _)| !id.is_side());
-        all.map(|(id, part)| (part.copies.as_ref().map(|copied| copied.name), id))
+    fn sources(&self) -> impl Iterator<Item = (Source, LogId)> {
+        let all = self.logs.iter().filter(|(id, _)| !id.is_side());
+        all.map(|(id, log)| (log.copies.as_ref().map(|copied| copied.name), id))
     }
 
     /// Notes the ids of a batch that a part has just got, and counts missing fields.
-    pub(crate) fn note_marks(&mut self, id: PartId, batch: &Batch, now: Now) {
-        let Some((part, marker)) = self.parts.get(id).zip(self.bounds.marker.as_ref()) else {
+    pub(crate) fn note_marks(&mut self, id: LogId, batch: &Batch, now: Now) {
+        let Some((log, marker)) = self.logs.get(id).zip(self.bounds.marker.as_ref()) else {
             return;
         };
-        let source = part.copies.as_ref().map(|copied| copied.name);
-        let first = part.log.end().seq - batch.len() as u64;
+        let source = log.copies.as_ref().map(|copied| copied.name);
+        let first = log.records.end().seq - batch.len() as u64;
         let unmarked = &mut self.bounds.unmarked;
         let noted = batch.messages().filter_map(|message| {
             unmarked[0] += u64::from(marker.fields.key.is_some() && message.marks.key.is_none());
@@ -297,12 +297,12 @@ impl<D: Disk> Topic<D> {
         let ends = self.once.iter().flat_map(|once| &once.ends);
         let stored = ends.filter_map(|(&name, &seq)| {
             let Some(found) = name else {
-                return Some(Stored { part: PartId::OWN, name, end: self.end_of(PartId::OWN) });
+                return Some(Stored { log_id: LogId::OWN, name, end: self.end_of(LogId::OWN) });
             };
-            match self.part(found) {
-                Some((part, Role::Given)) => Some(Stored { part, name, end: self.end_of(part) }),
+            match self.chapter(found) {
+                Some((log_id, Role::Given)) => Some(Stored { log_id, name, end: self.end_of(log_id) }),
                 None if self.awaited.contains(&found) => {
-                    Some(Stored { part: PartId::OWN, name, end: Position { seq, offset: 0 } })
+                    Some(Stored { log_id: LogId::OWN, name, end: Position { seq, offset: 0 } })
                 }
                 Some(_) | None => None,
             }
@@ -311,16 +311,16 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Whether a part is on the device up to `end`.
-    pub fn is_synced(&self, part: PartId, end: Position) -> bool {
-        self.parts.get(part).is_none_or(|part| part.log.synced() >= end)
+    pub fn is_synced(&self, log_id: LogId, end: Position) -> bool {
+        self.logs.get(log_id).is_none_or(|log| log.records.synced() >= end)
     }
 
     /// Takes the ids whose messages are on the device or finished.
     pub(crate) fn safe_ids(&mut self, now: Now) -> Vec<IdLine> {
         let safe = |id| {
-            self.parts
+            self.logs
                 .get(id)
-                .map_or_else(Position::default, |it| it.log.synced())
+                .map_or_else(Position::default, |it| it.records.synced())
                 .max(self.floor(id))
         };
         let sources = self.sources().filter(|_| self.once.is_some());
@@ -341,18 +341,18 @@ impl<D: Disk> Topic<D> {
         let gone = Vec::from_iter(files.ids.keys().copied().filter(|source| !is_there(source)));
         safe.extend(gone.into_iter().map(|source| (source, Position { seq: u64::MAX, offset: 0 })));
         let mut lines = Vec::new();
-        for (part, safe) in safe {
-            let covered = files.covered.entry(part).or_default();
+        for (source, safe) in safe {
+            let covered = files.covered.entry(source).or_default();
             if safe <= *covered && !files.is_new {
                 continue;
             }
             *covered = safe.max(*covered);
-            let unsaved = files.ids.entry(part).or_default();
+            let unsaved = files.ids.entry(source).or_default();
             let noted =
                 Vec::from_iter(unsaved.drain(..unsaved.partition_point(|it| it.0 < covered.seq)));
             let wall = noted.iter().map(|it| it.1).max().unwrap_or(now.wall);
             let covered = if covered.seq == u64::MAX { Position::default() } else { *covered };
-            lines.push(IdLine { part, covered, wall, ids: noted.iter().map(|it| it.2).collect() });
+            lines.push(IdLine { chapter: source, covered, wall, ids: noted.iter().map(|it| it.2).collect() });
         }
         files.is_new = false;
         files.ids.retain(|_, unsaved| !unsaved.is_empty());
@@ -375,17 +375,17 @@ impl<D: Disk> Topic<D> {
     /// Takes a line of the files.
     pub(crate) fn recall_line(&mut self, line: IdLine, now: Now) {
         // After lost power the log may be shorter than the files say.
-        let end = if line.part.is_none() { self.end_of(PartId::OWN) } else { line.covered };
+        let end = if line.chapter.is_none() { self.end_of(LogId::OWN) } else { line.covered };
         let Some(once) = &mut self.once else { return };
         for id in line.ids.iter() {
             once.remember_from(*id, line.wall, now);
         }
         once.mark_recalled();
         if let Some(files) = &mut once.files {
-            files.covered.insert(line.part, line.covered.min(end));
+            files.covered.insert(line.chapter, line.covered.min(end));
         }
-        if line.part.is_some() && !line.ids.is_empty() {
-            once.ends.insert(line.part, line.covered.seq);
+        if line.chapter.is_some() && !line.ids.is_empty() {
+            once.ends.insert(line.chapter, line.covered.seq);
         }
     }
 

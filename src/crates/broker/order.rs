@@ -5,10 +5,10 @@ mod key_check;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use grapevine_storage::{Disk, PartName};
+use grapevine_storage::{Disk, ChapterName};
 
 pub(crate) use self::key_check::KeyCheck;
-use crate::part::Parts;
+use crate::topic_log::TopicLogs;
 use crate::{Channel, Marker, Named, Now, Policy, Topic, Wakes};
 
 /// Most keys of a channel that a [`Gauge`](crate::Gauge) names.
@@ -57,7 +57,7 @@ pub struct Blocked {
 /// The longest lines of a channel. Reads one record for each.
 pub(crate) fn blocked<D: Disk>(
     channel: &Channel,
-    parts: &mut Parts<D>,
+    logs: &mut TopicLogs<D>,
     marker: &Option<Arc<Marker>>,
 ) -> Vec<Blocked> {
     let longest = channel.pending().lines().map(|lines| lines.longest(BLOCKED_MAX));
@@ -67,7 +67,7 @@ pub(crate) fn blocked<D: Disk>(
             marker.as_ref().and_then(|it| Some((it, it.fields.key.as_ref()?)))
         {
             // A delivery reports the errors of a log.
-            let _ = parts.body_of(first, &mut |body| {
+            let _ = logs.body_of(first, &mut |body| {
                 let text = pointer.find(body).unwrap_or_default();
                 let named = Named { key: &text, ..Named::default() };
                 if marker.marks(&[], named).key == Some(first.key) {
@@ -120,13 +120,13 @@ impl<D: Disk> Topic<D> {
 
     /// Holds up the channels with `in_order` until a part of the last process is added or dropped.
     /// New messages would pass its older ones.
-    pub fn await_part(&mut self, name: PartName) {
+    pub fn await_chapter(&mut self, name: ChapterName) {
         if self.awaited.insert(name) && self.awaited.len() == 1 {
             self.apply_policies();
         }
     }
 
-    pub(crate) fn stop_awaiting(&mut self, name: PartName) {
+    pub(crate) fn stop_awaiting(&mut self, name: ChapterName) {
         if self.awaited.remove(&name) && self.awaited.is_empty() {
             self.apply_policies();
         }

@@ -297,7 +297,7 @@ fn no_key_skips_a_message_or_has_two_in_flight() {
         let mut in_flight = Vec::<String>::new();
         let mut published = [0; 5];
         let mut finished = [0; 5];
-        let parts = |body: &str| {
+        let logs = |body: &str| {
             (usize::from(body.as_bytes()[0] - b'0'), body[2..].parse::<u32>().unwrap())
         };
         for step in 0..20_000 {
@@ -310,7 +310,7 @@ fn no_key_skips_a_message_or_has_two_in_flight() {
                     bench.pull()
                 }
                 0..80 if !in_flight.is_empty() => {
-                    let (key, number) = parts(&in_flight[at]);
+                    let (key, number) = logs(&in_flight[at]);
                     finished[key] = finished[key].max(number + 1);
                     bench.finish(&in_flight.remove(at))
                 }
@@ -328,9 +328,9 @@ fn no_key_skips_a_message_or_has_two_in_flight() {
                 }
             };
             for body in got.split_whitespace() {
-                let (key, number) = parts(body);
+                let (key, number) = logs(body);
                 assert!(number <= finished[key], "seed {seed}: {body} comes early");
-                assert!(in_flight.iter().all(|it| parts(it).0 != key), "seed {seed}: {body}");
+                assert!(in_flight.iter().all(|it| logs(it).0 != key), "seed {seed}: {body}");
                 in_flight.push(body.to_owned());
             }
             if step >= 400 && finished == published {
@@ -500,7 +500,7 @@ fn an_id_is_known_for_its_window_although_its_message_is_gone() {
     }
     bench.topic.lock().give_up_last();
     bench.pass(99 * SECOND);
-    assert_eq!(bench.topic.lock().parts.own.log.start().seq, 3);
+    assert_eq!(bench.topic.lock().logs.own.records.start().seq, 3);
     bench.crash();
     assert_eq!(bench.publish("a b c"), 3);
     bench.pass(27 * SECOND);

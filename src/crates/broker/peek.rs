@@ -102,7 +102,7 @@ impl<D: Disk> Topic<D> {
                 break;
             }
             // A damaged record cannot be delivered, so it is not shown.
-            self.parts.body_of(pending, &mut |body| match wants(pending.id, body) {
+            self.logs.body_of(pending, &mut |body| match wants(pending.id, body) {
                 true => all.push(seen.clone().with_body(body, limits)),
                 false => bytes_left = bytes_left.saturating_sub(body.len() + HELD_BYTES),
             })?;
@@ -112,10 +112,10 @@ impl<D: Disk> Topic<D> {
             // A channel that has gone back finds deferred messages only while it reads.
             let cursor =
                 channel.cursors().get(id).filter(|it| !is_late || it.is_behind_deferred());
-            if let Some((cursor, part)) = cursor.zip(self.parts.get_mut(id)) {
+            if let Some((cursor, log)) = cursor.zip(self.logs.get_mut(id)) {
                 peek_ahead(
                     cursor,
-                    &mut part.log,
+                    &mut log.records,
                     (limits, wants, &mut bytes_left),
                     now,
                     is_late,
@@ -142,18 +142,18 @@ impl<D: Disk> Topic<D> {
     ) -> io::Result<Vec<Seen>> {
         let mut all = Vec::new();
         let mut bytes_left = READ_BYTES_MAX;
-        for id in self.parts.with_backlog() {
+        for id in self.logs.with_backlog() {
             if self.is_exiting || all.len() >= limits.messages_max || bytes_left == 0 {
                 break;
             }
-            let Some(part) = self.parts.get_mut(id) else { continue };
+            let Some(log) = self.logs.get_mut(id) else { continue };
             let first = match state {
-                MessageState::Waiting => Some(part.high_watermark),
-                MessageState::Deferred => part.deferred.first().map(|it| it.pending.position),
+                MessageState::Waiting => Some(log.high_watermark),
+                MessageState::Deferred => log.deferred.first().map(|it| it.pending.position),
                 MessageState::InFlight => None,
             };
             let Some(first) = first else { continue };
-            part.log.read(first, u64::MAX, &mut |record: Record<'_>| {
+            log.records.read(first, u64::MAX, &mut |record: Record<'_>| {
                 let bytes = (record.next.offset - record.position.offset) as usize;
                 bytes_left = bytes_left.saturating_sub(bytes);
                 let is_deferred = record.deliver_at > now.wall;

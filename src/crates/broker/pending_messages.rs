@@ -5,7 +5,7 @@ mod turns;
 use std::collections::{BTreeMap, VecDeque};
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Position, PartId};
+use grapevine_storage::{Position, LogId};
 
 use crate::checkpoint::{Changes, Slot};
 use crate::clock::{Due, Now};
@@ -34,7 +34,7 @@ pub(crate) struct PendingMessages {
     /// Ready to be delivered.
     ready: Requeued,
     /// By due time, part and seq. Two parts may have the same id.
-    deferred: BTreeMap<(Moment, PartId, u64), (PendingMessage, Due)>,
+    deferred: BTreeMap<(Moment, LogId, u64), (PendingMessage, Due)>,
     in_flight: InFlight,
     lines: Option<Box<Lines>>,
     /// The records that are needed.
@@ -65,17 +65,17 @@ impl PendingMessages {
         }
         self.enter(&pending);
         self.updates.tried(&pending, due.wall());
-        let (moment, part, seq) = key(&pending, due);
-        if let Some((twin, _)) = self.deferred.insert((moment, part, seq), (pending, due)) {
+        let (moment, log_id, seq) = key(&pending, due);
+        if let Some((twin, _)) = self.deferred.insert((moment, log_id, seq), (pending, due)) {
             self.left(twin);
         }
-        self.note(Slot::Deferred(moment, part, seq));
+        self.note(Slot::Deferred(moment, log_id, seq));
     }
 
     /// The end of the delay of the message at `place`, if it is deferred.
     pub(crate) fn due_at(&self, place: Slot) -> Option<Due> {
-        let Slot::Deferred(moment, part, seq) = place else { return None };
-        self.deferred.get(&(moment, part, seq)).map(|(_, due)| *due)
+        let Slot::Deferred(moment, log_id, seq) = place else { return None };
+        self.deferred.get(&(moment, log_id, seq)).map(|(_, due)| *due)
     }
 
     /// Sorts the deferred messages anew. Their places change, so a whole checkpoint must follow.
@@ -233,29 +233,29 @@ impl PendingMessages {
         let deferred = self
             .deferred
             .iter()
-            .map(|(&(due, part, seq), (pending, _))| (Slot::Deferred(due, part, seq), pending));
+            .map(|(&(due, log_id, seq), (pending, _))| (Slot::Deferred(due, log_id, seq), pending));
         let behind = self.lines.iter().flat_map(|lines| lines.iter());
         let behind =
-            behind.map(|pending| (Slot::Behind(pending.key, pending.id, pending.part), pending));
+            behind.map(|pending| (Slot::Behind(pending.key, pending.id, pending.log_id), pending));
         in_flight.chain(ready).chain(behind).chain(deferred)
     }
 
     /// Points the message at `place` to its new record. It is finished in its old place.
-    pub(crate) fn move_record(&mut self, place: Slot, part: PartId, position: Position) {
+    pub(crate) fn move_record(&mut self, place: Slot, log_id: LogId, position: Position) {
         if let Slot::Deferred(moment, old, seq) = place {
             let Some((pending, due)) = self.deferred.remove(&(moment, old, seq)) else { return };
             let pending = self.left(pending);
             self.updates.finish_one(&pending);
-            return self.add_deferred(PendingMessage { part, position, ..pending }, due);
+            return self.add_deferred(PendingMessage { log_id, position, ..pending }, due);
         }
         if let (Slot::Behind(key, id, old), Some(lines)) = (place, &mut self.lines) {
             let Some(pending) = lines.take(key, id, old) else { return };
             let pending = self.left(pending);
             self.updates.finish_one(&pending);
-            return self.add_behind(PendingMessage { part, position, ..pending });
+            return self.add_behind(PendingMessage { log_id, position, ..pending });
         }
         let Some(pending) = self.get_mut(place) else { return };
-        let moved = PendingMessage { part, position, is_saved: false, ..pending.clone() };
+        let moved = PendingMessage { log_id, position, is_saved: false, ..pending.clone() };
         let old = std::mem::replace(pending, moved.clone());
         let old = self.left(old);
         self.updates.finish_one(&old);
@@ -269,10 +269,10 @@ impl PendingMessages {
         match place {
             Slot::InFlight(id) => self.in_flight.pending_mut(id),
             Slot::Ready(number) => self.ready.get_mut(number),
-            Slot::Deferred(due, part, seq) => {
-                self.deferred.get_mut(&(due, part, seq)).map(|(pending, _)| pending)
+            Slot::Deferred(due, log_id, seq) => {
+                self.deferred.get_mut(&(due, log_id, seq)).map(|(pending, _)| pending)
             }
-            Slot::Behind(key, id, part) => self.lines.as_mut()?.get_mut(key, id, part),
+            Slot::Behind(key, id, log_id) => self.lines.as_mut()?.get_mut(key, id, log_id),
         }
     }
 
@@ -294,7 +294,7 @@ impl PendingMessages {
             lines.begin_turn(pending);
         }
         if pending.body.is_none() {
-            self.places.add(pending.part, pending.position);
+            self.places.add(pending.log_id, pending.position);
         }
         if pending.attempts >= FAILING_ATTEMPTS_MIN && self.failing.len() < FAILING_MAX {
             self.failing.insert(pending.id, pending.attempts);
@@ -306,7 +306,7 @@ impl PendingMessages {
             lines.end_turn(pending.key);
         }
         if pending.body.is_none() {
-            self.places.remove(pending.part, pending.position);
+            self.places.remove(pending.log_id, pending.position);
         }
         if !self.failing.is_empty() {
             self.failing.remove(&pending.id);
@@ -348,8 +348,8 @@ impl PendingMessages {
     }
 }
 
-const fn key(pending: &PendingMessage, due: Due) -> (Moment, PartId, u64) {
-    (due.moment(), pending.part, pending.position.seq)
+const fn key(pending: &PendingMessage, due: Due) -> (Moment, LogId, u64) {
+    (due.moment(), pending.log_id, pending.position.seq)
 }
 
 /// First in, first out. Each message has a number to find it by.

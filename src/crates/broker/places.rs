@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_storage::{Position, PartId};
+use grapevine_storage::{Position, LogId};
 
 /// Bytes of the log per entry of [`Places`]: few entries, and small beside a segment.
 const STRETCH_BYTES: u64 = 64 * 1024;
@@ -11,7 +11,7 @@ const STRETCH_BYTES: u64 = 64 * 1024;
 ///
 /// This gives the first position needed without a look at each message.
 #[derive(Debug, Default)]
-pub(crate) struct Places(BTreeMap<(PartId, u64), Stretch>);
+pub(crate) struct Places(BTreeMap<(LogId, u64), Stretch>);
 
 #[derive(Debug)]
 struct Stretch {
@@ -22,16 +22,16 @@ struct Stretch {
 
 impl Places {
     /// Counts a message at `place`.
-    pub(crate) fn add(&mut self, part: PartId, place: Position) {
+    pub(crate) fn add(&mut self, log_id: LogId, place: Position) {
         let empty = Stretch { messages: 0, first: place };
-        let stretch = self.0.entry((part, place.offset / STRETCH_BYTES)).or_insert(empty);
+        let stretch = self.0.entry((log_id, place.offset / STRETCH_BYTES)).or_insert(empty);
         stretch.messages += 1;
         stretch.first = stretch.first.min(place);
     }
 
     /// Stops counting a message at `place`.
-    pub(crate) fn remove(&mut self, part: PartId, place: Position) {
-        let number = (part, place.offset / STRETCH_BYTES);
+    pub(crate) fn remove(&mut self, log_id: LogId, place: Position) {
+        let number = (log_id, place.offset / STRETCH_BYTES);
         let Some(stretch) = self.0.get_mut(&number) else { return };
         stretch.messages -= 1;
         if stretch.messages == 0 {
@@ -44,26 +44,26 @@ impl Places {
     }
 
     /// The first position needed, or one less than `STRETCH_BYTES` before it.
-    pub(crate) fn floor(&self, part: PartId) -> Option<Position> {
-        self.of(part).next().map(|stretch| stretch.first)
+    pub(crate) fn floor(&self, log_id: LogId) -> Option<Position> {
+        self.of(log_id).next().map(|stretch| stretch.first)
     }
 
     /// The number of messages held in a part.
-    pub(crate) fn len(&self, part: PartId) -> u64 {
-        self.of(part).map(|stretch| stretch.messages).sum()
+    pub(crate) fn len(&self, log_id: LogId) -> u64 {
+        self.of(log_id).map(|stretch| stretch.messages).sum()
     }
 
-    fn of(&self, part: PartId) -> impl Iterator<Item = &Stretch> {
-        self.0.range((part, 0)..=(part, u64::MAX)).map(|(_, stretch)| stretch)
+    fn of(&self, log_id: LogId) -> impl Iterator<Item = &Stretch> {
+        self.0.range((log_id, 0)..=(log_id, u64::MAX)).map(|(_, stretch)| stretch)
     }
 
     /// Bounds for the number of messages held from `first` to `end`: at least, and at most.
-    pub(crate) fn count(&self, part: PartId, first: Position, end: Position) -> (u64, u64) {
+    pub(crate) fn count(&self, log_id: LogId, first: Position, end: Position) -> (u64, u64) {
         let from = first.offset / STRETCH_BYTES;
         let to = end.offset / STRETCH_BYTES;
         let mut least = 0;
         let mut most = 0;
-        for (&(_, number), stretch) in self.0.range((part, from)..=(part, to)) {
+        for (&(_, number), stretch) in self.0.range((log_id, from)..=(log_id, to)) {
             most += stretch.messages;
             if from < number && number < to {
                 least += stretch.messages;

@@ -199,15 +199,15 @@ impl Pattern {
 
     /// Whether the whole name matches.
     pub fn fits(&self, name: &str) -> bool {
-        let mut parts = self.0.split('*');
-        let Some(mut rest) = name.strip_prefix(parts.next().unwrap_or_default()) else {
+        let mut pieces = self.0.split('*');
+        let Some(mut rest) = name.strip_prefix(pieces.next().unwrap_or_default()) else {
             return false;
         };
-        let Some(last) = parts.next_back() else { return rest.is_empty() };
-        for part in parts {
+        let Some(last) = pieces.next_back() else { return rest.is_empty() };
+        for piece in pieces {
             // The first match is the best: it leaves the most characters for later parts.
-            let Some(at) = rest.find(part) else { return false };
-            rest = &rest[at + part.len()..];
+            let Some(at) = rest.find(piece) else { return false };
+            rest = &rest[at + piece.len()..];
         }
         rest.ends_with(last)
     }

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, Position, Disk, Found, Gap, Log, PartId, Record, SavedChannel, SavedMessage, SavedCursor,
+    Batch, Position, Disk, Found, Gap, Log, LogId, Record, SavedChannel, SavedMessage, SavedCursor,
 };
 
 use crate::Channel;
 use crate::clock::Now;
 use crate::in_flight::PendingMessage;
-use crate::part::DeferredPublish;
+use crate::topic_log::DeferredPublish;
 use crate::topic::{Settings, Topic};
 
 impl<D: Disk> Topic<D> {
@@ -39,44 +39,44 @@ impl<D: Disk> Topic<D> {
             forget_from(state, log.end());
         }
         let states = || found.channels.values().filter_map(|channel| channel.state.as_ref());
-        let own = || states().filter_map(|state| state.cursors.get(&PartId::OWN));
+        let own = || states().filter_map(|state| state.cursors.get(&LogId::OWN));
         let known = own().map(|cursor| cursor.known_end.max(cursor.next));
         let known = known.chain(found.topic.map(|topic| topic.high_watermark)).max().unwrap_or_default();
         log.advance_to(known);
         let mut topic = Self::new(name, log, settings);
         if let Some(side) = side {
-            topic.parts.insert_side(side);
+            topic.logs.insert_side(side);
         }
-        let ids = states().flat_map(|state| state.cursors.keys()).chain(found.parts.keys());
-        topic.last_part = ids.copied().fold(topic.last_part, PartId::max);
+        let ids = states().flat_map(|state| state.cursors.keys()).chain(found.chapters.keys());
+        topic.last_log_id = ids.copied().fold(topic.last_log_id, LogId::max);
         topic.is_paused = found.topic.is_some_and(|topic| topic.is_paused);
         topic.is_dirty = false;
         topic.saved_high_watermark = known;
         if found.topic.is_none() && found.channels.is_empty() {
             topic.bring_back_moved()?;
         }
-        let start = topic.parts.own.log.start();
-        let end = topic.parts.own.log.end();
+        let start = topic.logs.own.records.start();
+        let end = topic.logs.own.records.end();
         let is_held_back = topic.is_paused || found.channels.is_empty();
         let high_watermark = if is_held_back { known.clamp(start, end) } else { end };
         let is_lost = states().count() < found.channels.len();
         let known_ends = own().map(|cursor| cursor.known_end).chain(is_lost.then_some(start));
         let from = known_ends.fold(high_watermark, Position::min).max(start);
-        let own = &mut topic.parts.own;
+        let own = &mut topic.logs.own;
         let skipped = found.undeferred.filter(|it| from < it.end).unwrap_or(end..end);
         let mut deferred =
-            DeferredPublish::all_in(PartId::OWN, &mut own.log, from..skipped.start, now)?;
-        deferred.extend(DeferredPublish::all_in(PartId::OWN, &mut own.log, skipped.end..end, now)?);
+            DeferredPublish::all_in(LogId::OWN, &mut own.records, from..skipped.start, now)?;
+        deferred.extend(DeferredPublish::all_in(LogId::OWN, &mut own.records, skipped.end..end, now)?);
         own.deferred =
             deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));
         own.high_watermark = high_watermark;
-        topic.resting = found.parts;
+        topic.inactive = found.chapters;
 
         let mut moved = BTreeMap::new();
         for (name, found) in found.channels {
             let Ok(name) = ChannelName::new(name) else { continue };
-            let parts = (&topic.parts, |id: &PartId| topic.resting.contains_key(id));
-            let mut channel = Channel::recover(found.state, parts, &deferred, &topic.settings, now);
+            let logs = (&topic.logs, |id: &LogId| topic.inactive.contains_key(id));
+            let mut channel = Channel::recover(found.state, logs, &deferred, &topic.settings, now);
             let in_side = match moved.entry(found.side_end) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(topic.only_in_side(found.side_end)?),
@@ -99,25 +99,25 @@ impl<D: Disk> Topic<D> {
     /// The messages from `from` on in the side log that are in no older place any more. No saved
     /// state tells which channels need them.
     fn only_in_side(&mut self, from: Position) -> io::Result<Vec<SavedMessage>> {
-        let side = self.parts.get_mut(PartId::SIDE).map(|side| &mut side.log);
+        let side = self.logs.get_mut(LogId::SIDE).map(|side| &mut side.records);
         let Some(side) = side.filter(|side| from < side.end()) else { return Ok(Vec::new()) };
         let mut only = BTreeMap::new();
         let mut older = BTreeSet::new();
         side.read(side.start(), side.end().seq, &mut |record: Record<'_>| {
             let Record { position, id, timestamp, deliver_at, .. } = record;
-            let part = PartId::SIDE;
+            let log_id = LogId::SIDE;
             if position < from {
                 older.insert(id);
             } else if !older.contains(&id) {
                 only.insert(
                     id,
-                    SavedMessage { part, position, id, attempts: 0, timestamp, deliver_at },
+                    SavedMessage { log_id, position, id, attempts: 0, timestamp, deliver_at },
                 );
             }
             ControlFlow::Continue(())
         })?;
         let last = only.last_key_value().map_or(0, |(&id, _)| id);
-        let log = &mut self.parts.own.log;
+        let log = &mut self.logs.own.records;
         log.read(log.start(), log.end().seq, &mut |record: Record<'_>| {
             only.remove(&record.id);
             match record.id < last {
@@ -135,20 +135,20 @@ impl<D: Disk> Topic<D> {
             let pending = PendingMessage::saved(&moved);
             let mut batch = Batch::new();
             let stamp = (moved.id, moved.timestamp);
-            self.parts.keyed_body_of(&pending, &mut |body, key| {
+            self.logs.keyed_body_of(&pending, &mut |body, key| {
                 batch.push_keyed(body, stamp, moved.deliver_at, key)
             })?;
-            self.parts.own.log.append(&mut batch, 0, 0, 0)?;
+            self.logs.own.records.append(&mut batch, 0, 0, 0)?;
         }
-        self.parts.own.log.flush()
+        self.logs.own.records.flush()
     }
 }
 
 /// Drops the messages that lost power has taken from the end of the own log.
 fn forget_from(state: &mut SavedChannel, end: Position) {
-    let Some(cursor) = state.cursors.get_mut(&PartId::OWN) else { return };
+    let Some(cursor) = state.cursors.get_mut(&LogId::OWN) else { return };
     for lost in
-        state.pending.extract_if(.., |pending| pending.part == PartId::OWN && pending.position >= end)
+        state.pending.extract_if(.., |pending| pending.log_id == LogId::OWN && pending.position >= end)
     {
         let is_ahead = lost.position >= cursor.next;
         cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(u64::from(is_ahead));
@@ -180,11 +180,11 @@ pub fn missing<D: Disk>(
     found: &Found,
 ) -> io::Result<Vec<Missing>> {
     let states = found.channels.values().filter_map(|channel| channel.state.as_ref());
-    let known = states.filter_map(|it| Some((it.cursors.get(&PartId::OWN)?, &it.pending[..])));
+    let known = states.filter_map(|it| Some((it.cursors.get(&LogId::OWN)?, &it.pending[..])));
     let known: Vec<_> = known.collect();
     let high_watermark = found.topic.map(|topic| topic.high_watermark).filter(|_| found.channels.is_empty());
     let firsts =
-        known.iter().map(|(it, pending)| places(pending, PartId::OWN).fold(it.next, Position::min));
+        known.iter().map(|(it, pending)| places(pending, LogId::OWN).fold(it.next, Position::min));
     let wanted = firsts.chain(high_watermark).min();
     let ends = known.iter().map(|(cursor, _)| cursor.known_end.max(cursor.next));
     let end = ends.chain(high_watermark).fold(log.end(), Position::max);
@@ -195,15 +195,15 @@ pub fn missing<D: Disk>(
         let messages = lacks.chain(backlog).max().unwrap_or(0);
         all.extend((messages > 0).then_some(Missing { file: gap.file, messages }));
     }
-    let moved = known.iter().flat_map(|(_, pending)| places(pending, PartId::SIDE));
+    let moved = known.iter().flat_map(|(_, pending)| places(pending, LogId::SIDE));
     let lost = moved.filter(|&position| !side.is_some_and(|side| side.holds(position)));
     let messages = BTreeSet::from_iter(lost).len() as u64;
     all.extend((messages > 0).then(|| Missing { file: "the side log".to_owned(), messages }));
     Ok(all)
 }
 
-fn places(pending: &[SavedMessage], part: PartId) -> impl Iterator<Item = Position> {
-    pending.iter().filter(move |pending| pending.part == part).map(|pending| pending.position)
+fn places(pending: &[SavedMessage], log_id: LogId) -> impl Iterator<Item = Position> {
+    pending.iter().filter(move |pending| pending.log_id == log_id).map(|pending| pending.position)
 }
 
 /// Messages within the gap that the channel has not finished.
@@ -215,6 +215,6 @@ fn lacks(cursor: &SavedCursor, pending: &[SavedMessage], gap: &Gap) -> u64 {
     let skipped = jumps.map(|jump| jump.to.seq.min(until).saturating_sub(jump.at.max(from)));
     let ahead = until.saturating_sub(from).saturating_sub(skipped.sum());
     let pending =
-        places(pending, PartId::OWN).filter(|it| (gap.from..until.min(next)).contains(&it.seq));
+        places(pending, LogId::OWN).filter(|it| (gap.from..until.min(next)).contains(&it.seq));
     ahead + pending.count() as u64
 }

@@ -1,6 +1,6 @@
 //! Releasing a part's messages to the channels, or dropping them before that.
 
-use grapevine_storage::{Position, Disk, PartId};
+use grapevine_storage::{Position, Disk, LogId};
 
 use crate::clock::Now;
 use crate::topic::{Topic, Wakes};
@@ -9,28 +9,28 @@ impl<D: Disk> Topic<D> {
     /// Releases the backlog of all parts, unless the topic is paused or has no channel.
     pub(crate) fn release_all(&mut self, now: Now, wakes: &mut Wakes) {
         if !self.is_paused && !self.channels.is_empty() {
-            for id in self.parts.with_backlog() {
+            for id in self.logs.with_backlog() {
                 self.release(id, now, wakes);
             }
         }
     }
 
     /// Releases the new messages of one part to the channels that get it (rule K2).
-    pub(crate) fn release(&mut self, id: PartId, now: Now, wakes: &mut Wakes) {
+    pub(crate) fn release(&mut self, id: LogId, now: Now, wakes: &mut Wakes) {
         let is_held_back = self.is_held_back();
-        let Some(part) = self.parts.get_mut(id) else { return };
-        let from = part.high_watermark;
-        let to = part.log.end();
+        let Some(log) = self.logs.get_mut(id) else { return };
+        let from = log.high_watermark;
+        let to = log.records.end();
         if from == to {
             return;
         }
-        if is_held_back && part.may_hold_back() {
+        if is_held_back && log.may_hold_back() {
             return self.show_backlog(id, now, wakes);
         }
-        part.high_watermark = to;
-        let deferred = std::mem::take(&mut part.deferred);
+        log.high_watermark = to;
+        let deferred = std::mem::take(&mut log.deferred);
         for (name, channel) in &mut self.channels {
-            if part.copies.is_some() && !part.admit(id, (name, channel), from) {
+            if log.copies.is_some() && !log.admit(id, (name, channel), from) {
                 continue;
             }
             let mut from = from;
@@ -50,31 +50,31 @@ impl<D: Disk> Topic<D> {
                 kept = room.min(to.seq.saturating_sub(from.seq));
             }
             channel.receive(id, (from, to), kept, deferred, now);
-            if part.copies.as_ref().is_some_and(|it| it.is_suspended) && !name.is_ephemeral() {
+            if log.copies.as_ref().is_some_and(|it| it.is_suspended) && !name.is_ephemeral() {
                 channel.set_handed_over(id, true, wakes); // the channel may be new
             }
             channel.wake_for(kept, wakes);
             self.next_due = self.next_due.min(channel.next_due());
         }
-        if let Some(copied) = part.copies.as_mut().filter(|copied| copied.is_early) {
+        if let Some(copied) = log.copies.as_mut().filter(|copied| copied.is_early) {
             copied.released_backlog();
-            self.has_new_parts = true;
+            self.has_changed_chapters = true;
         }
     }
 
     /// Drops the backlog of a part up to `to`.
-    pub(crate) fn drop_backlog(&mut self, id: PartId, to: Position) {
-        let Some(part) = self.parts.get_mut(id).filter(|part| part.high_watermark < to) else { return };
-        let from = std::mem::replace(&mut part.high_watermark, to);
-        part.deferred.retain(|publish| publish.pending.position >= to);
+    pub(crate) fn drop_backlog(&mut self, id: LogId, to: Position) {
+        let Some(log) = self.logs.get_mut(id).filter(|log| log.high_watermark < to) else { return };
+        let from = std::mem::replace(&mut log.high_watermark, to);
+        log.deferred.retain(|publish| publish.pending.position >= to);
         for channel in self.channels.values_mut() {
             // An ephemeral channel may have read dead letters before their release.
             let next = channel.cursors().get(id).map_or(from, |cursor| cursor.next.max(from));
             channel.skip(id, next.seq, to);
         }
-        if let Some(copied) = &mut part.copies {
+        if let Some(copied) = &mut log.copies {
             copied.dropped_backlog(from, to);
-            self.has_new_parts = true;
+            self.has_changed_chapters = true;
         }
         self.is_dirty = true;
     }
@@ -82,8 +82,8 @@ impl<D: Disk> Topic<D> {
     /// Drops the messages not yet released to channels, and forgets the ids of all.
     pub fn empty(&mut self) {
         self.forget_ids();
-        for id in self.parts.with_backlog() {
-            let end = self.parts.get(id).map(|part| part.log.end());
+        for id in self.logs.with_backlog() {
+            let end = self.logs.get(id).map(|log| log.records.end());
             self.drop_backlog(id, end.unwrap_or_default());
         }
     }

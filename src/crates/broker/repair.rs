@@ -8,10 +8,10 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Disk, Log, PartId, PartName, Ranges, Span};
+use grapevine_storage::{Disk, Log, LogId, ChapterName, Ranges, Span};
 
 use crate::in_flight::PendingMessage;
-use crate::part::DeferredPublish;
+use crate::topic_log::DeferredPublish;
 use crate::{Now, Topic, Wakes};
 
 impl<D: Disk> Topic<D> {
@@ -20,9 +20,9 @@ impl<D: Disk> Topic<D> {
     /// # Errors
     ///
     /// `NotFound` without such a part.
-    pub fn log_of(&mut self, name: PartName) -> io::Result<&mut Log<D>> {
-        let part = self.parts.id_of(name).and_then(|id| self.parts.get_mut(id));
-        Ok(&mut part.ok_or(io::ErrorKind::NotFound)?.log)
+    pub fn log_of(&mut self, name: ChapterName) -> io::Result<&mut Log<D>> {
+        let log_id = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id));
+        Ok(&mut log_id.ok_or(io::ErrorKind::NotFound)?.records)
     }
 
     /// See [`Log::repair`]. `finished`: what the listed channels have finished, with all
@@ -31,16 +31,16 @@ impl<D: Disk> Topic<D> {
     /// # Errors
     ///
     /// As [`Log::repair`], or the part is gone.
-    pub fn repair_part(
+    pub fn repair_chapter(
         &mut self,
-        name: PartName,
+        name: ChapterName,
         (span, bytes): (Span, &[u8]),
         finished: &BTreeMap<ChannelName, Ranges>,
         (now, wakes): (Now, &mut Wakes),
     ) -> io::Result<Vec<Span>> {
-        let id = self.parts.id_of(name).ok_or(io::ErrorKind::NotFound)?;
-        let part = self.parts.get_mut(id).ok_or(io::ErrorKind::NotFound)?;
-        let repaired = part.log.repair(span, bytes)?;
+        let id = self.logs.id_of(name).ok_or(io::ErrorKind::NotFound)?;
+        let log = self.logs.get_mut(id).ok_or(io::ErrorKind::NotFound)?;
+        let repaired = log.records.repair(span, bytes)?;
         // From `bytes` and not from the disk: an error now would leave skipped messages behind.
         let mut messages = Vec::new();
         span.visit(bytes, &mut |record| {
@@ -51,12 +51,12 @@ impl<D: Disk> Topic<D> {
             }
             ControlFlow::Continue(())
         });
-        let unreleased = messages.iter().filter(|(it, _)| it.pending.position >= part.high_watermark);
+        let unreleased = messages.iter().filter(|(it, _)| it.pending.position >= log.high_watermark);
         for (publish, _) in unreleased.filter(|(_, is_deferred)| *is_deferred) {
             let found =
-                part.deferred.binary_search_by_key(&publish.pending.position, |it| it.pending.position);
+                log.deferred.binary_search_by_key(&publish.pending.position, |it| it.pending.position);
             if let Err(at) = found {
-                part.deferred.insert(at, publish.clone());
+                log.deferred.insert(at, publish.clone());
             }
         }
         for (name, channel) in &mut self.channels {
@@ -71,18 +71,18 @@ impl<D: Disk> Topic<D> {
 
     /// Lets the channels go on behind damage. `may_return`: an absent node may repair messages in
     /// it that are not finished.
-    pub fn skip_damage(&mut self, name: PartName, span: Span, may_return: bool, wakes: &mut Wakes) {
-        let Some(id) = self.parts.id_of(name) else { return };
-        if let Some(part) = self.parts.get_mut(id) {
-            part.log.skip_damage(span.first);
-            if let Some(copied) = part.copies.as_mut().filter(|_| !may_return) {
+    pub fn skip_damage(&mut self, name: ChapterName, span: Span, may_return: bool, wakes: &mut Wakes) {
+        let Some(id) = self.logs.id_of(name) else { return };
+        if let Some(log) = self.logs.get_mut(id) {
+            log.records.skip_damage(span.first);
+            if let Some(copied) = log.copies.as_mut().filter(|_| !may_return) {
                 copied.given_up.insert(span.first.seq, span.end.seq);
             }
         }
         self.end_wait_for_repair(id, wakes);
     }
 
-    pub(crate) fn end_wait_for_repair(&mut self, id: PartId, wakes: &mut Wakes) {
+    pub(crate) fn end_wait_for_repair(&mut self, id: LogId, wakes: &mut Wakes) {
         for channel in self.channels.values_mut() {
             channel.end_wait_for_repair(id, wakes);
         }

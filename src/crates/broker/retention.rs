@@ -3,12 +3,12 @@
 use std::ops::ControlFlow;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Position, Disk, PartId, Record, SegmentInfo};
+use grapevine_storage::{Position, Disk, LogId, Record, SegmentInfo};
 
 use crate::Topic;
 use crate::clock::{Now, Stamp};
-use crate::copied::Role;
-use crate::part::Part;
+use crate::chapter::Role;
+use crate::topic_log::TopicLog;
 
 /// State of a part's retention.
 #[derive(Debug, Default)]
@@ -28,22 +28,22 @@ impl<D: Disk> Topic<D> {
     ///
     /// A file is removed when the first message after it is too old. The newest file is removed
     /// when the last publish is too old.
-    pub(crate) fn retained_from(&mut self, id: PartId, floor: Position, now: Now) -> Position {
+    pub(crate) fn retained_from(&mut self, id: LogId, floor: Position, now: Now) -> Position {
         mutant!(IgnoresRetention, return floor);
-        let Some(part) = self.parts.get_mut(id) else { return floor };
-        let is_history = !id.is_side() && part.role() != Some(Role::Ceased);
+        let Some(log) = self.logs.get_mut(id) else { return floor };
+        let is_history = !id.is_side() && log.role() != Some(Role::Ceased);
         let Some(time) = self.bounds.rules.retention.filter(|_| is_history && !self.lacks_room)
         else {
-            part.retention.from = None;
+            log.retention.from = None;
             return floor;
         };
         let until = now.wall.saturating_sub(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX));
-        let segments = part.log.segments();
-        let end = part.log.end();
-        let last = *part.retention.last.get_or_insert(now.mono);
-        let mut kept = segments.first().map_or_else(|| part.log.start(), |first| first.first);
+        let segments = log.records.segments();
+        let end = log.records.end();
+        let last = *log.retention.last.get_or_insert(now.mono);
+        let mut kept = segments.first().map_or_else(|| log.records.start(), |first| first.first);
         for segment in segments.iter().skip(1) {
-            match part.published_at(segment.first) {
+            match log.published_at(segment.first) {
                 Some(stamp) if self.settings.clock_steps.published(stamp, now) <= until => {
                     kept = segment.first
                 }
@@ -53,17 +53,17 @@ impl<D: Disk> Topic<D> {
         if now.mono.since(last) >= time {
             kept = end;
         }
-        kept = kept.max(part.retention.given_up);
-        part.retention.from = Some(kept);
+        kept = kept.max(log.retention.given_up);
+        log.retention.from = Some(kept);
         kept.min(floor)
     }
 
     /// Bytes of finished messages that only retention keeps.
     pub fn history_bytes(&self) -> u64 {
-        let kept = self.parts.iter().filter(|(_, part)| part.retention.from.is_some());
-        let bytes = kept.filter_map(|(id, part)| {
-            let first = part.log.segments().first()?.first;
-            Some(part.free_below(self.floor(id)).offset.saturating_sub(first.offset))
+        let kept = self.logs.iter().filter(|(_, log)| log.retention.from.is_some());
+        let bytes = kept.filter_map(|(id, log)| {
+            let first = log.records.segments().first()?.first;
+            Some(log.free_below(self.floor(id)).offset.saturating_sub(first.offset))
         });
         bytes.sum()
     }
@@ -76,31 +76,31 @@ impl<D: Disk> Topic<D> {
     /// Lets the oldest file of history go, once all its messages are finished. Returns its bytes.
     pub fn give_up_history(&mut self) -> u64 {
         let Some((_, id, oldest)) = self.oldest_history_file() else { return 0 };
-        let Some(part) = self.parts.get_mut(id) else { return 0 };
-        part.retention.given_up = oldest.end;
-        if oldest.end == part.log.end() {
-            part.log.roll();
-            part.log.give_up_last();
+        let Some(log) = self.logs.get_mut(id) else { return 0 };
+        log.retention.given_up = oldest.end;
+        if oldest.end == log.records.end() {
+            log.records.roll();
+            log.records.give_up_last();
         }
         oldest.bytes
     }
 
     /// The oldest file of history, with the id of its first message and its part.
-    fn oldest_history_file(&mut self) -> Option<(u64, PartId, SegmentInfo)> {
-        let ids = self.parts.oldest_first(|_, part| part.retention.from.is_some());
+    fn oldest_history_file(&mut self) -> Option<(u64, LogId, SegmentInfo)> {
+        let ids = self.logs.oldest_first(|_, log| log.retention.from.is_some());
         let files = ids.into_iter().filter_map(|id| {
             let floor = self.floor(id);
-            let part = self.parts.get_mut(id)?;
-            let from = part.retention.from?.max(part.retention.given_up);
-            let oldest = part.log.segments().into_iter().find(|segment| segment.end > from)?;
-            let message = part.published_at(oldest.first).map_or(0, |(message, _)| message);
-            (oldest.first < part.free_below(floor)).then_some((message, id, oldest))
+            let log = self.logs.get_mut(id)?;
+            let from = log.retention.from?.max(log.retention.given_up);
+            let oldest = log.records.segments().into_iter().find(|segment| segment.end > from)?;
+            let message = log.published_at(oldest.first).map_or(0, |(message, _)| message);
+            (oldest.first < log.free_below(floor)).then_some((message, id, oldest))
         });
         files.min_by_key(|(message, ..)| *message)
     }
 }
 
-impl<D: Disk> Part<D> {
+impl<D: Disk> TopicLog<D> {
     /// Id and timestamp of the first message from `place` on. `None`: no message can be read there.
     fn published_at(&mut self, place: Position) -> Option<Stamp> {
         if let Some((known, at)) = self.retention.next
@@ -109,8 +109,8 @@ impl<D: Disk> Part<D> {
             return Some(at);
         }
         let mut found = None;
-        let end = self.log.end().seq;
-        let read = self.log.read(place, end, &mut |record: Record<'_>| {
+        let end = self.records.end().seq;
+        let read = self.records.read(place, end, &mut |record: Record<'_>| {
             found = Some((record.id, record.timestamp));
             ControlFlow::Break(())
         });
@@ -202,13 +202,13 @@ mod tests {
         drain(&mut topic, "c", NOW);
         publish_at(&mut topic, &ids, &["waits"], NOW);
         save(&mut topic, NOW);
-        let files = topic.parts.own.log.segments().len();
+        let files = topic.logs.own.records.segments().len();
         assert!(topic.give_up_history() > 0);
         save(&mut topic, NOW);
-        assert_eq!(topic.parts.own.log.segments().len(), files - 1);
+        assert_eq!(topic.logs.own.records.segments().len(), files - 1);
         while topic.give_up_history() > 0 {}
         save(&mut topic, NOW);
-        assert_eq!((topic.parts.own.log.segments().len(), topic.oldest_history()), (1, None));
+        assert_eq!((topic.logs.own.records.segments().len(), topic.oldest_history()), (1, None));
         assert_eq!(drain(&mut topic, "c", NOW), ["waits"]);
     }
 }

@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Position, Disk, PartId, Ranges, Record};
+use grapevine_storage::{Position, Disk, LogId, Ranges, Record};
 
 use crate::Channel;
 use crate::clock::{Now, Stamp};
-use crate::copied::Role;
+use crate::chapter::Role;
 use crate::in_flight::PendingMessage;
-use crate::part::Part;
+use crate::topic_log::TopicLog;
 use crate::cursor::ChannelCursor;
 use crate::topic::{Topic, Wakes};
 
@@ -52,7 +52,7 @@ const STEP_BYTES_MAX: u64 = 256 << 10;
 pub struct Seek {
     target: Target,
     drops: bool,
-    searches: BTreeMap<PartId, Search>,
+    searches: BTreeMap<LogId, Search>,
 }
 
 /// The search in one part.
@@ -106,25 +106,25 @@ impl<D: Disk> Topic<D> {
     ///
     /// When the log cannot be read.
     pub fn search(&mut self, seek: &mut Seek, now: Now) -> io::Result<bool> {
-        let is_searched = |id: PartId, part: &Part<D>| {
+        let is_searched = |id: LogId, log: &TopicLog<D>| {
             let is_over = seek.searches.get(&id).is_some_and(|search| search.is_over);
-            !is_over && !id.is_side() && part.role() != Some(Role::Ceased)
+            !is_over && !id.is_side() && log.role() != Some(Role::Ceased)
         };
-        let Some((id, part)) = self.parts.iter_mut().find(|(id, part)| is_searched(*id, part))
+        let Some((id, log)) = self.logs.iter_mut().find(|(id, log)| is_searched(*id, log))
         else {
             return Ok(true);
         };
-        let high_watermark = part.high_watermark;
+        let high_watermark = log.high_watermark;
         let target = seek.target;
         let begun =
             Search { from: Position::default(), until: u64::MAX, is_over: false, found: None };
         let seek = seek.searches.entry(id).or_insert(begun);
         seek.from = match target {
             Target::Newest => high_watermark,
-            _ => seek.from.max(part.log.start()).min(high_watermark),
+            _ => seek.from.max(log.records.start()).min(high_watermark),
         };
         // First the files are halved, by their first messages. Then one of them is read.
-        let mut files = part.log.segments();
+        let mut files = log.records.segments();
         files
             .retain(|file| file.first > seek.from && file.first.seq < seek.until.min(high_watermark.seq));
         let middle = files.get(files.len() / 2).map(|file| file.first);
@@ -132,7 +132,7 @@ impl<D: Disk> Topic<D> {
         let steps = &self.settings.clock_steps;
         let mut found = None;
         let mut has_passed = false;
-        part.log.read(from, high_watermark.seq, &mut |record: Record<'_>| {
+        log.records.read(from, high_watermark.seq, &mut |record: Record<'_>| {
             let stamp = (record.id, steps.published((record.id, record.timestamp), now));
             if !target.is_after(stamp) {
                 found = Some(stamp);
@@ -174,7 +174,7 @@ impl<D: Disk> Topic<D> {
             dropped += passed;
         }
         for (_, pending) in channel.pending().iter() {
-            let step = steps.get(&pending.part);
+            let step = steps.get(&pending.log_id);
             match steps.is_empty() || seek.keeps(pending, step) {
                 true => waiting += 1,
                 false => {
@@ -201,11 +201,11 @@ impl<D: Disk> Topic<D> {
         if !steps.is_empty() {
             let channel = self.channels.get_mut(channel)?;
             for (&id, step) in &steps {
-                let age = self.parts.get(id).map(Part::age).unwrap_or_default();
+                let age = self.logs.get(id).map(TopicLog::age).unwrap_or_default();
                 channel.go_to(id, ChannelCursor::new(age, step.end), step);
                 channel.needs_not(id, 0, if seek.drops { step.to.seq } else { 0 });
             }
-            channel.keep_pending(|pending| seek.keeps(pending, steps.get(&pending.part)), wakes);
+            channel.keep_pending(|pending| seek.keeps(pending, steps.get(&pending.log_id)), wakes);
             channel.expire(now, wakes);
             self.next_due = self.next_due.min(channel.next_due());
         }
@@ -214,12 +214,12 @@ impl<D: Disk> Topic<D> {
 
     /// Where a channel goes in each part. Without `drops` it stays in those where it has that place
     /// before it anyway.
-    fn steps(&self, channel: &Channel, seek: &Seek) -> BTreeMap<PartId, Step> {
+    fn steps(&self, channel: &Channel, seek: &Seek) -> BTreeMap<LogId, Step> {
         let steps = seek.searches.iter().filter_map(|(&id, search)| {
-            let part = self.parts.get(id).filter(|part| part.role() != Some(Role::Ceased))?;
+            let log = self.logs.get(id).filter(|log| log.role() != Some(Role::Ceased))?;
             // Files may have been removed since the search.
-            let to = search.from.max(part.log.start()).min(part.high_watermark);
-            let end = part.high_watermark;
+            let to = search.from.max(log.records.start()).min(log.high_watermark);
+            let end = log.high_watermark;
             let next = channel.cursors().get(id).map_or(end, |cursor| cursor.next);
             (seek.drops || to < next).then_some((id, Step { to, next, end }))
         });
@@ -293,7 +293,7 @@ mod tests {
     fn a_channel_gets_what_comes_from_its_new_place_on_and_nothing_else() {
         let disk = MemoryDisk::default();
         let (mut topic, ids) = topic_with_a_past(&disk);
-        assert!(topic.parts.own.log.segments().len() > 3, "places are searched in several files");
+        assert!(topic.logs.own.records.segments().len() > 3, "places are searched in several files");
         assert_eq!(drain(&mut topic, "c", NOW), numbers(0..100));
         let at = |second| later(NOW, Duration::from_secs(second)).wall;
         for (target, first) in [

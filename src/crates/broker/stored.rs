@@ -12,12 +12,12 @@ use std::sync::{Arc, OnceLock};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
     CHAPTER_STATE_FILE, Position, Damage, Disk, Flaw, Frame, IdFiles, Journal, Lock, LockGuard, Log,
-    LogOptions, PartId, PartName, Recovery, TopicFiles, read_backlog_mark, write_backlog_mark,
+    LogOptions, LogId, ChapterName, Recovery, TopicFiles, read_backlog_mark, write_backlog_mark,
 };
 
 use crate::recovery::missing;
 use crate::{
-    Copier, Deleted, Forgotten, KnownPart, Letter, Missing, Now, PublishError, Searched, Settings,
+    Copier, Deleted, Forgotten, KnownChapter, Letter, Missing, Now, PublishError, Searched, Settings,
     Stored, Topic, Wakes,
 };
 
@@ -148,7 +148,7 @@ impl<D: Disk> StoredTopic<D> {
     ) -> Self {
         let is_doubtful = AtomicBool::new(core.is_doubtful());
         let (journal, side) = files.unzip();
-        let ids = IdFiles::new(core.parts.own.log.disk().clone());
+        let ids = IdFiles::new(core.logs.own.records.disk().clone());
         Self {
             core: Lock::new(core),
             side,
@@ -300,7 +300,7 @@ impl<D: Disk> StoredTopic<D> {
         else {
             return;
         };
-        let disk = core.parts.own.log.disk().clone();
+        let disk = core.logs.own.records.disk().clone();
         drop(core);
         // After a failure a start only takes longer.
         if write_backlog_mark(&disk, &range).is_ok() {
@@ -318,7 +318,7 @@ impl<D: Disk> StoredTopic<D> {
         #[cfg(feature = "mutants")]
         let frame = &with_planted_bugs(frame, is_whole);
         if has_side {
-            self.sync(PartId::SIDE, owner)?;
+            self.sync(LogId::SIDE, owner)?;
         }
         if !frame.created.is_empty() {
             self.has_unsynced_names.store(true, Ordering::Relaxed);
@@ -334,7 +334,7 @@ impl<D: Disk> StoredTopic<D> {
     /// The last save before the process ends. Call [`sync_all`](Self::sync_all) afterwards.
     pub fn save_last(&self, now: Now, owner: &dyn TopicOwner) -> bool {
         mutant!(ForgetsAttemptsOnStop, self.lock().forget_attempts());
-        self.unless_gone(|| self.lock().parts.own.log.end_preallocation());
+        self.unless_gone(|| self.lock().logs.own.records.end_preallocation());
         self.lock().touch_grown();
         self.save(now, owner)
     }
@@ -426,7 +426,7 @@ impl<D: Disk> StoredTopic<D> {
         // There may be more to move.
         self.is_thorough.fetch_and(matches!(begun, Ok(Some(_))), Ordering::Relaxed);
         let result = match begun {
-            Ok(Some(to)) => self.sync(to.part, owner).inspect_err(|_| self.lock().give_up_move()),
+            Ok(Some(to)) => self.sync(to.log_id, owner).inspect_err(|_| self.lock().give_up_move()),
             Err(PublishError::Disk(error)) => Err(error),
             Ok(None) | Err(_) => Ok(()),
         };
@@ -455,7 +455,7 @@ impl<D: Disk> StoredTopic<D> {
             self.unless_gone(|| self.lock().keep_for(channel, letters, (&mut open, copier), wakes));
         self.touch();
         let Some(stored) = given.transpose()?.flatten() else { return Ok(None) };
-        self.sync(stored.part, owner)?;
+        self.sync(stored.log_id, owner)?;
         match self.save(now, owner) {
             true => Ok(Some(stored)),
             false => Err(io::Error::other("cannot write a checkpoint").into()),
@@ -472,22 +472,22 @@ impl<D: Disk> StoredTopic<D> {
     ///
     /// # Errors
     ///
-    /// The log cannot be read; or as [`Topic::add_part`].
-    pub fn add_part(
+    /// The log cannot be read; or as [`Topic::add_chapter`].
+    pub fn add_chapter(
         &self,
-        (name, mut log): (PartName, Log<D>),
-        mut known: KnownPart,
+        (name, mut log): (ChapterName, Log<D>),
+        mut known: KnownChapter,
         now: Now,
         wakes: &mut Wakes,
     ) -> io::Result<Vec<ChannelName>> {
-        self.recall_part(name, &mut log, now)?;
+        self.recall_chapter(name, &mut log, now)?;
         let assumed = self.lock().assume_channels(name, &mut known);
         let from = self.lock().search_from(name, &known);
         let mut searched = Searched::new(log, from, &known, now)?;
         let positions = self.lock().saved_positions(name);
         searched.catch_up(&known, &positions)?;
         let mut core = self.lock();
-        let created = core.add_part(name, (searched, known), now, wakes)?;
+        let created = core.add_chapter(name, (searched, known), now, wakes)?;
         core.announce_channels(name, assumed);
         core.wake_for_free_keys(wakes);
         self.is_doubtful.fetch_or(core.is_doubtful(), Ordering::Relaxed);
@@ -502,23 +502,23 @@ impl<D: Disk> StoredTopic<D> {
     /// # Errors
     ///
     /// A part that is kept cannot be written or synced. It is still in the topic then.
-    pub fn close_part(
+    pub fn close_chapter(
         &self,
-        name: PartName,
+        name: ChapterName,
         is_kept: bool,
         wakes: &mut Wakes,
         owner: &dyn TopicOwner,
     ) -> io::Result<Option<Log<D>>> {
-        let Some((id, _)) = self.lock().part(name) else { return Ok(None) };
+        let Some((id, _)) = self.lock().chapter(name) else { return Ok(None) };
         if is_kept {
             // With `--durability=memory`, some records may exist only in memory.
-            self.lock().parts.get_mut(id).map_or(Ok(()), |part| part.log.flush())?;
+            self.lock().logs.get_mut(id).map_or(Ok(()), |log| log.records.flush())?;
             self.sync(id, owner)?;
         }
         let _files = self.files.lock();
         let device = self.device(id);
         let _no_sync = device.lock();
-        let log = self.lock().remove_part(id, wakes);
+        let log = self.lock().remove_chapter(id, wakes);
         for log in log.iter() {
             log.disk().close_idle();
         }

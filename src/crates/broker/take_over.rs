@@ -9,29 +9,29 @@ use std::ops::{ControlFlow, Range};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    BACKLOG, Position, Disk, Found, Log, PartId, PartName, PriorAttempts, Ranges, SavedMessage,
-    SavedPart, SavedCursor,
+    BACKLOG, Position, Disk, Found, Log, LogId, ChapterName, PriorAttempts, Ranges, SavedMessage,
+    SavedChapter, SavedCursor,
 };
 
 use crate::catch_up::Progress;
 use crate::clock::Now;
-use crate::copied::{Copied, ListedChannel, Role};
-use crate::part::{DeferredPublish, Part};
+use crate::chapter::{Copied, ListedChannel, Role};
+use crate::topic_log::{DeferredPublish, TopicLog};
 use crate::cursor::ChannelCursor;
 use crate::topic::{Topic, Wakes};
 
 /// What the nodes with copies know of a part.
 #[derive(Clone, Debug, Default)]
-pub struct KnownPart {
+pub struct KnownChapter {
     /// The listed channels, and what each has finished.
     pub channels: BTreeMap<ChannelName, Ranges>,
-    /// See [`NewPart::is_early`](crate::NewPart::is_early).
+    /// See [`NewChapter::is_early`](crate::NewChapter::is_early).
     pub is_early: bool,
     /// Earlier deliveries of unfinished messages.
     pub prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
 }
 
-impl KnownPart {
+impl KnownChapter {
     /// A part that `channels` have finished. Its backlog is released too, maybe by another node:
     /// the first channel of this node must not get it again.
     pub fn finished(mut channels: BTreeMap<ChannelName, Ranges>) -> Self {
@@ -57,7 +57,7 @@ impl KnownPart {
 
 /// A channel's saved state in a resting part.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Resting {
+pub(crate) struct InactiveCursor {
     pub(crate) cursor: SavedCursor,
     pub(crate) pending: Vec<SavedMessage>,
 }
@@ -78,7 +78,7 @@ impl<D: Disk> Searched<D> {
     /// # Errors
     ///
     /// When the log cannot be read.
-    pub fn new(mut log: Log<D>, from: Position, known: &KnownPart, now: Now) -> io::Result<Self> {
+    pub fn new(mut log: Log<D>, from: Position, known: &KnownChapter, now: Now) -> io::Result<Self> {
         let firsts = known.channels.values().map(|done| done.first_missing(0));
         let mut wanted = Vec::from_iter(firsts.chain([known.backlog_from()]));
         wanted.sort_unstable_by(|a, b| b.cmp(a));
@@ -97,7 +97,7 @@ impl<D: Disk> Searched<D> {
                     );
                 }
                 last_end = record.next;
-                deferred.extend(DeferredPublish::of(PartId::OWN, &record, now));
+                deferred.extend(DeferredPublish::of(LogId::OWN, &record, now));
                 ControlFlow::Continue(())
             })?;
         }
@@ -108,7 +108,7 @@ impl<D: Disk> Searched<D> {
     /// Finds how far the channels have got at other nodes. `saved`: their positions in the journal.
     pub(crate) fn catch_up(
         &mut self,
-        known: &KnownPart,
+        known: &KnownChapter,
         saved: &BTreeMap<ChannelName, Position>,
     ) -> io::Result<()> {
         let Self { log, from, places, .. } = self;
@@ -145,40 +145,40 @@ fn first_unfinished(
 
 impl<D: Disk> Topic<D> {
     /// The positions that the journal has for the channels of a resting part.
-    pub(crate) fn saved_positions(&self, name: PartName) -> BTreeMap<ChannelName, Position> {
-        let Some(id) = self.resting_id(name) else { return BTreeMap::new() };
+    pub(crate) fn saved_positions(&self, name: ChapterName) -> BTreeMap<ChannelName, Position> {
+        let Some(id) = self.inactive_id(name) else { return BTreeMap::new() };
         let all = self.channels.iter();
-        all.filter_map(|(name, it)| Some((name.clone(), it.resting(id)?.cursor.next))).collect()
+        all.filter_map(|(name, it)| Some((name.clone(), it.inactive(id)?.cursor.next))).collect()
     }
 
-    fn resting_id(&self, name: PartName) -> Option<PartId> {
-        self.resting.iter().find(|(_, part)| part.name == name).map(|(&id, _)| id)
+    fn inactive_id(&self, name: ChapterName) -> Option<LogId> {
+        self.inactive.iter().find(|(_, log_id)| log_id.name == name).map(|(&id, _)| id)
     }
 
     /// The resting parts, and for each whether the other nodes have forgotten it.
-    pub fn resting_parts(&self) -> Vec<(PartName, bool)> {
-        let unsaved = self.awaited.iter().filter(|name| self.resting_id(**name).is_none());
-        let resting = self.resting.values().map(|part| (part.name, part.is_alone));
-        resting.chain(unsaved.map(|name| (*name, false))).collect()
+    pub fn inactive_chapters(&self) -> Vec<(ChapterName, bool)> {
+        let unsaved = self.awaited.iter().filter(|name| self.inactive_id(**name).is_none());
+        let inactive = self.inactive.values().map(|log_id| (log_id.name, log_id.is_alone));
+        inactive.chain(unsaved.map(|name| (*name, false))).collect()
     }
 
     /// Forgets a resting part: it is gone, or another node delivers it.
-    pub fn drop_resting(&mut self, name: PartName) {
+    pub fn drop_inactive(&mut self, name: ChapterName) {
         self.stop_awaiting(name);
-        let Some(id) = self.resting_id(name) else { return };
-        self.resting.remove(&id);
-        self.has_new_parts = true;
+        let Some(id) = self.inactive_id(name) else { return };
+        self.inactive.remove(&id);
+        self.has_changed_chapters = true;
         for channel in self.channels.values_mut() {
-            channel.set_resting(id, None);
+            channel.set_inactive(id, None);
         }
     }
 
     /// Lets a part rest whose folder has files of format 1. `found`: what these say.
-    pub fn adopt_part(&mut self, name: PartName, found: Found) {
-        if self.resting_id(name).is_some() {
+    pub fn adopt_chapter(&mut self, name: ChapterName, found: Found) {
+        if self.inactive_id(name).is_some() {
             return;
         }
-        let id = self.next_part_id(false);
+        let id = self.next_log_id(false);
         let topic = found.topic.unwrap_or_default();
         let mut high_watermark = topic.high_watermark;
         let has_channels = !found.channels.is_empty();
@@ -187,25 +187,25 @@ impl<D: Disk> Topic<D> {
             else {
                 continue;
             };
-            let cursor = state.cursors.remove(&PartId::OWN).unwrap_or_default();
+            let cursor = state.cursors.remove(&LogId::OWN).unwrap_or_default();
             high_watermark = high_watermark.max(cursor.known_end);
             for pending in state.pending.iter_mut() {
-                pending.part = id;
+                pending.log_id = id;
             }
-            channel.set_resting(id, Some(Resting { cursor, pending: state.pending }));
+            channel.set_inactive(id, Some(InactiveCursor { cursor, pending: state.pending }));
         }
         let backlog_from = (topic.is_paused || !has_channels).then_some(high_watermark);
-        self.resting.insert(id, SavedPart { name, backlog_from, ..SavedPart::default() });
+        self.inactive.insert(id, SavedChapter { name, backlog_from, ..SavedChapter::default() });
     }
 
     /// Notes that a channel was emptied or deleted. That covers all records of resting parts.
-    pub(crate) fn finish_resting(&mut self, channel: &str) {
-        for part in self.resting.values_mut() {
-            part.deleted.insert(channel.to_owned(), u64::MAX);
-            self.has_new_parts = true;
+    pub(crate) fn finish_inactive(&mut self, channel: &str) {
+        for log_id in self.inactive.values_mut() {
+            log_id.deleted.insert(channel.to_owned(), u64::MAX);
+            self.has_changed_chapters = true;
         }
         if let Some(channel) = self.channels.get_mut(channel) {
-            channel.forget_resting();
+            channel.forget_inactive();
         }
     }
 
@@ -213,11 +213,11 @@ impl<D: Disk> Topic<D> {
     /// for [`announce_channels`](Self::announce_channels). Without any, the part is a backlog.
     pub(crate) fn assume_channels(
         &self,
-        name: PartName,
-        known: &mut KnownPart,
+        name: ChapterName,
+        known: &mut KnownChapter,
     ) -> Vec<ChannelName> {
         mutant!(LostStateHasNoChannels, return Vec::new());
-        let saved = self.resting_id(name).map(|id| &self.resting[&id]);
+        let saved = self.inactive_id(name).map(|id| &self.inactive[&id]);
         if !known.lacks_channels() || saved.is_some_and(|saved| saved.is_alone) {
             return Vec::new();
         }
@@ -230,23 +230,23 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Has the other nodes told that these channels get a part.
-    pub(crate) fn announce_channels(&mut self, name: PartName, channels: Vec<ChannelName>) {
-        let part = self.parts.id_of(name).and_then(|id| self.parts.get_mut(id));
-        if let Some(copied) = part.and_then(|part| part.copies.as_mut()) {
+    pub(crate) fn announce_channels(&mut self, name: ChapterName, channels: Vec<ChannelName>) {
+        let log = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id));
+        if let Some(copied) = log.and_then(|log| log.copies.as_mut()) {
             copied.announce(channels);
         }
     }
 
     /// From where the log of a part must be searched for deferred publishes.
-    pub fn search_from(&self, name: PartName, known: &KnownPart) -> Position {
-        let Some(id) = self.resting_id(name) else { return Position::default() };
-        let saved_end = |channel: &crate::Channel| Some(channel.resting(id)?.cursor.known_end);
+    pub fn search_from(&self, name: ChapterName, known: &KnownChapter) -> Position {
+        let Some(id) = self.inactive_id(name) else { return Position::default() };
+        let saved_end = |channel: &crate::Channel| Some(channel.inactive(id)?.cursor.known_end);
         let listed = known.channels.iter();
         let listed = listed.filter(|(name, done)| !name.is_ephemeral() && **done != Ranges::all());
         let of_listed = listed.map(|(name, _)| self.channels.get(name).and_then(saved_end));
         let ends = of_listed.map(Option::unwrap_or_default);
         let ends = ends.chain(self.channels.values().filter_map(saved_end));
-        ends.chain(self.resting[&id].backlog_from).min().unwrap_or_default()
+        ends.chain(self.inactive[&id].backlog_from).min().unwrap_or_default()
     }
 
     /// Gives a part to the channels (rule K3). Returns the channels that were created for it.
@@ -254,21 +254,21 @@ impl<D: Disk> Topic<D> {
     /// # Errors
     ///
     /// The topic is closing, or has the part already.
-    pub fn add_part(
+    pub fn add_chapter(
         &mut self,
-        name: PartName,
-        (mut searched, known): (Searched<D>, KnownPart),
+        name: ChapterName,
+        (mut searched, known): (Searched<D>, KnownChapter),
         now: Now,
         wakes: &mut Wakes,
     ) -> io::Result<Vec<ChannelName>> {
-        if self.is_exiting || self.parts.id_of(name).is_some() {
+        if self.is_exiting || self.logs.id_of(name).is_some() {
             return Err(io::Error::other("the topic is closing, or has the chapter already"));
         }
-        let id = self.resting_id(name).unwrap_or_else(|| self.next_part_id(false));
-        let saved = self.resting.remove(&id);
+        let id = self.inactive_id(name).unwrap_or_else(|| self.next_log_id(false));
+        let saved = self.inactive.remove(&id);
         self.stop_awaiting(name);
         for publish in searched.deferred.iter_mut() {
-            publish.pending.part = id;
+            publish.pending.log_id = id;
         }
         let Searched { mut log, from, mut deferred, places, progress } = searched;
         let start = log.start();
@@ -282,25 +282,25 @@ impl<D: Disk> Topic<D> {
         let high_watermark = backlog_from.map_or(end, |from| from.clamp(start, end));
         let copied = copied(name, known, saved, backlog_from.map(|_| high_watermark.seq), end.seq);
         log.set_replicated(copied.role != Role::Alone);
-        let mut part = Part::new(log, high_watermark, Some(copied));
-        part.deferred =
+        let mut log = TopicLog::new(log, high_watermark, Some(copied));
+        log.deferred =
             deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));
-        self.parts.insert(id, part);
-        self.has_new_parts = true;
+        self.logs.insert(id, log);
+        self.has_changed_chapters = true;
 
         let created = self.create_listed(id, now);
-        let Some(part) = self.parts.get_mut(id) else { return Ok(created) };
-        let age = part.age();
-        let has_backlog = part.backlog() > 0;
-        let Some(copied) = &mut part.copies else { return Ok(created) };
+        let Some(log) = self.logs.get_mut(id) else { return Ok(created) };
+        let age = log.age();
+        let has_backlog = log.backlog() > 0;
+        let Some(copied) = &mut log.copies else { return Ok(created) };
         for (name, channel) in &mut self.channels {
-            let saved_end = channel.resting(id).map(|saved| saved.cursor.known_end);
+            let saved_end = channel.inactive(id).map(|saved| saved.cursor.known_end);
             if saved_end.is_some() || copied.is_listed(name) {
                 let ListedChannel { finished, prior_attempts } = copied.take_known(name);
                 let first = first_unfinished(&places, &finished, from, start..end).min(high_watermark);
                 let fresh = SavedCursor { next: first, known_end: first, ..Default::default() };
-                let fresh = Resting { cursor: fresh, pending: Vec::new() };
-                let mut saved = channel.resting(id).cloned().unwrap_or(fresh);
+                let fresh = InactiveCursor { cursor: fresh, pending: Vec::new() };
+                let mut saved = channel.inactive(id).cloned().unwrap_or(fresh);
                 if progress.advance((name, id), &mut saved, high_watermark) {
                     let ahead = saved.pending.iter().filter(|it| it.position >= saved.cursor.next);
                     saved.cursor.deferred_ahead = ahead.count() as u64;
@@ -310,7 +310,7 @@ impl<D: Disk> Topic<D> {
                 cursor.prior_attempts = prior_attempts;
                 cursor.deferred_from =
                     if saved_end.unwrap_or(first) < from { from } else { start };
-                channel.add_part((id, &part.log), (cursor, saved), &deferred, (now, wakes));
+                channel.add_chapter((id, &log.records), (cursor, saved), &deferred, (now, wakes));
                 self.next_due = self.next_due.min(channel.next_due());
             }
             if has_backlog {
@@ -324,9 +324,9 @@ impl<D: Disk> Topic<D> {
 
 /// The state of a part that is added. `high_watermark`: where its backlog begins, if it may have any.
 fn copied(
-    name: PartName,
-    KnownPart { channels, mut prior_attempts, .. }: KnownPart,
-    saved: Option<SavedPart>,
+    name: ChapterName,
+    KnownChapter { channels, mut prior_attempts, .. }: KnownChapter,
+    saved: Option<SavedChapter>,
     high_watermark: Option<u64>,
     end: u64,
 ) -> Copied {

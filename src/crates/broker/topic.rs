@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Batch, Position, Damage, Disk, Log, PartId, PartName, SavedPart};
+use grapevine_storage::{Batch, Position, Damage, Disk, Log, LogId, ChapterName, SavedChapter};
 
 use crate::bounds::Bounds;
 use crate::checkpoint::WHOLE_BYTES_MAX;
@@ -14,7 +14,7 @@ use crate::in_flight::{PendingMessage, Turn};
 use crate::lines::NO_KEY;
 use crate::moving::Move;
 use crate::once::Once;
-use crate::part::{DeferredPublish, Parts};
+use crate::topic_log::{DeferredPublish, TopicLogs};
 use crate::{Channel, IdSource, OrderLimits, Signal};
 
 /// Settings shared by all topics of a node.
@@ -84,17 +84,17 @@ const MEMORY_BYTES_UNSWEPT_MAX: u64 = 1 << 20;
 pub struct Topic<D: Disk> {
     pub(crate) name: TopicName,
     pub(crate) settings: Arc<Settings>,
-    pub(crate) parts: Parts<D>,
+    pub(crate) logs: TopicLogs<D>,
     /// The open parts with copies: for publishes, and for moved messages.
-    pub(crate) written: Option<PartId>,
-    pub(crate) moved_to: Option<PartId>,
+    pub(crate) written: Option<LogId>,
+    pub(crate) moved_to: Option<LogId>,
     pub(crate) moving: Option<Move>,
     /// The last move, if it was given up.
     pub(crate) given_up_move: Option<Move>,
     /// Parts of the last process that the topic does not deliver yet (see `take_over`).
-    pub(crate) resting: BTreeMap<PartId, SavedPart>,
+    pub(crate) inactive: BTreeMap<LogId, SavedChapter>,
     /// Parts of the last process that channels with `in_order` wait for.
-    pub(crate) awaited: BTreeSet<PartName>,
+    pub(crate) awaited: BTreeSet<ChapterName>,
     /// Channels with `in_order` that may be able to go on.
     pub(crate) freed: Vec<ChannelName>,
     /// The ids of the last messages; `None` without the policy `once`.
@@ -102,14 +102,14 @@ pub struct Topic<D: Disk> {
     /// Whether the ids in the topic's files must go.
     pub(crate) has_void_ids: bool,
     /// The highest number of any part.
-    pub(crate) last_part: PartId,
+    pub(crate) last_log_id: LogId,
     pub(crate) channels: BTreeMap<ChannelName, Channel>,
     pub(crate) is_paused: bool,
     pub(crate) is_exiting: bool,
     /// Changes since the last checkpoint: of the topic itself, of its parts with copies, and new
     /// records in the side log.
     pub(crate) is_dirty: bool,
-    pub(crate) has_new_parts: bool,
+    pub(crate) has_changed_chapters: bool,
     pub(crate) has_unsaved_side: bool,
     /// Lasting channels that were deleted, and that were created, since the last checkpoint.
     pub(crate) unsaved_names: (BTreeSet<ChannelName>, BTreeSet<ChannelName>),
@@ -138,22 +138,22 @@ impl<D: Disk> Topic<D> {
             settings,
             saved_high_watermark: log.start(),
             known_segments: 0,
-            parts: Parts::new(log),
+            logs: TopicLogs::new(log),
             written: None,
             moved_to: None,
             moving: None,
             given_up_move: None,
-            resting: BTreeMap::new(),
+            inactive: BTreeMap::new(),
             awaited: BTreeSet::new(),
             freed: Vec::new(),
             once: None,
             has_void_ids: false,
-            last_part: PartId::SIDE,
+            last_log_id: LogId::SIDE,
             channels: BTreeMap::new(),
             is_paused: false,
             is_exiting: false,
             is_dirty: true,
-            has_new_parts: false,
+            has_changed_chapters: false,
             has_unsaved_side: false,
             unsaved_names: Default::default(),
             whole_bytes_max: WHOLE_BYTES_MAX,
@@ -183,7 +183,7 @@ impl<D: Disk> Topic<D> {
         wakes: &mut Wakes,
     ) -> Result<Position, PublishError> {
         self.accept(batch, now)?;
-        self.store(PartId::OWN, batch, ids, now, wakes)
+        self.store(LogId::OWN, batch, ids, now, wakes)
     }
 
     /// Whether the batches of several publishers may be stored as one. They may not if the topic
@@ -206,7 +206,7 @@ impl<D: Disk> Topic<D> {
     /// Appends a batch to an open part, and releases it. Returns the new end of the part.
     pub(crate) fn store(
         &mut self,
-        id: PartId,
+        id: LogId,
         batch: &mut Batch,
         ids: &IdSource,
         now: Now,
@@ -218,16 +218,16 @@ impl<D: Disk> Topic<D> {
         if is_ephemeral && self.is_held_back() {
             batch.truncate(self.settings.mem_queue_size.saturating_sub(self.depth()) as usize);
         }
-        let part = self.parts.get_mut(id).ok_or(PublishError::Exiting)?;
+        let log = self.logs.get_mut(id).ok_or(PublishError::Exiting)?;
         if !batch.is_empty() {
             let first_id = ids.reserve(batch.len() as u64, now.wall);
-            let first = part.log.append(batch, first_id, IdSource::STEP, now.wall)?;
+            let first = log.records.append(batch, first_id, IdSource::STEP, now.wall)?;
             if batch.has_deferred() {
-                part.deferred.extend(deferred(batch, (id, first), is_ephemeral, now));
+                log.deferred.extend(deferred(batch, (id, first), is_ephemeral, now));
             }
         }
-        let end = part.log.end();
-        part.retention.last = Some(now.mono);
+        let end = log.records.end();
+        log.retention.last = Some(now.mono);
         self.bounds.keys.note_stored(batch);
         if self.bounds.marker.is_some() {
             self.note_marks(id, batch, now);
@@ -251,23 +251,23 @@ impl<D: Disk> Topic<D> {
 
     /// Messages published and not yet released to channels.
     pub(crate) fn depth(&self) -> u64 {
-        self.parts.iter().map(|(_, part)| part.backlog()).sum()
+        self.logs.iter().map(|(_, log)| log.backlog()).sum()
     }
 
     /// Frees the messages that all channels of an ephemeral topic have finished. Its log needs no
     /// checkpoint first.
     fn free_memory(&mut self) {
-        let log = &self.parts.own.log;
+        let log = &self.logs.own.records;
         if log.end().offset - log.start().offset > MEMORY_BYTES_UNSWEPT_MAX {
-            let floor = self.floor(PartId::OWN);
-            self.parts.own.log.release(floor);
+            let floor = self.floor(LogId::OWN);
+            self.logs.own.records.release(floor);
         }
     }
 
     /// All channels have finished a part below this place.
-    pub(crate) fn floor(&self, id: PartId) -> Position {
-        let Some(part) = self.parts.get(id) else { return Position::default() };
-        self.channels.values().fold(part.high_watermark, |floor, channel| {
+    pub(crate) fn floor(&self, id: LogId) -> Position {
+        let Some(log) = self.logs.get(id) else { return Position::default() };
+        self.channels.values().fold(log.high_watermark, |floor, channel| {
             let next = channel.cursors().get(id).map_or(floor, |cursor| cursor.next.min(floor));
             channel.floor(id, next)
         })
@@ -312,7 +312,7 @@ impl<D: Disk> Topic<D> {
 
     /// Adds a channel, and releases nothing.
     pub(crate) fn insert_channel(&mut self, name: &ChannelName, now: Now) {
-        let mut created = Channel::new(self.parts.own.high_watermark, &self.settings, now);
+        let mut created = Channel::new(self.logs.own.high_watermark, &self.settings, now);
         created.set_rules(self.rules_for(name), &self.settings, !self.awaited.is_empty());
         self.channels.insert(name.clone(), created);
         self.is_dirty = true;
@@ -337,7 +337,7 @@ impl<D: Disk> Topic<D> {
     /// Refuses further publishes and subscriptions. The owner then deletes or stores the topic.
     pub fn exit(&mut self) -> Deleted {
         self.is_exiting = true;
-        self.end_parts();
+        self.end_chapters();
         let signals = self.channels.values().flat_map(|channel| channel.consumers().signals());
         Deleted { consumers: signals.cloned().collect() }
     }
@@ -348,8 +348,8 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Where a part's log ends.
-    pub fn end_of(&self, part: PartId) -> Position {
-        self.parts.get(part).map(|part| part.log.end()).unwrap_or_default()
+    pub fn end_of(&self, log_id: LogId) -> Position {
+        self.logs.get(log_id).map(|log| log.records.end()).unwrap_or_default()
     }
 
     /// Keeps the files of finished messages, also without a `retention`.
@@ -359,7 +359,7 @@ impl<D: Disk> Topic<D> {
 
     /// Bytes of the topic's message files. No I/O.
     pub fn disk_bytes(&self) -> u64 {
-        let segments = self.parts.iter().flat_map(|(_, part)| part.log.segments());
+        let segments = self.logs.iter().flat_map(|(_, log)| log.records.segments());
         segments.map(|segment| segment.bytes).sum()
     }
 
@@ -369,33 +369,33 @@ impl<D: Disk> Topic<D> {
     ///
     /// When the log cannot be written.
     pub fn flush(&mut self) -> std::io::Result<()> {
-        self.parts.iter_mut().map(|(_, part)| part.log.flush()).fold(Ok(()), Result::and)
+        self.logs.iter_mut().map(|(_, log)| log.records.flush()).fold(Ok(()), Result::and)
     }
 
     /// Whether storing this batch takes disk space.
     pub fn needs_disk(&self, batch: &Batch) -> bool {
-        let written = self.written.and_then(|id| self.parts.get(id));
-        written.unwrap_or(&self.parts.own).log.needs_disk(batch)
+        let written = self.written.and_then(|id| self.logs.get(id));
+        written.unwrap_or(&self.logs.own).records.needs_disk(batch)
     }
 
     /// Lets the next checkpoint remove the last segments too, if everything in them is finished.
     /// For a quiet topic or a full disk.
     pub fn give_up_last(&mut self) {
-        for (_, part) in self.parts.iter_mut() {
-            part.log.give_up_last();
+        for (_, log) in self.logs.iter_mut() {
+            log.records.give_up_last();
         }
     }
 
     /// Releases file handles and buffers.
     pub fn rest(&mut self) {
-        for (_, part) in self.parts.iter_mut() {
-            part.log.go_idle();
+        for (_, log) in self.logs.iter_mut() {
+            log.records.go_idle();
         }
     }
 
     /// Damage found while reading since the last call.
     pub fn take_damage(&mut self) -> Vec<Damage> {
-        self.parts.iter_mut().flat_map(|(_, part)| part.log.take_damage()).collect()
+        self.logs.iter_mut().flat_map(|(_, log)| log.records.take_damage()).collect()
     }
 
     /// The time of the next [`expire`](Self::expire), or an earlier one.
@@ -430,7 +430,7 @@ impl<D: Disk> Topic<D> {
         if std::mem::replace(&mut self.is_paused, is_paused) != is_paused {
             self.is_dirty = true;
             mutant!(PauseKeepsLogOpen, return self.release_all(now, wakes));
-            self.end_parts();
+            self.end_chapters();
         }
         self.release_all(now, wakes);
     }
@@ -451,7 +451,7 @@ impl<D: Disk> Topic<D> {
             return false;
         };
         found.empty(wakes);
-        self.finish_resting(channel);
+        self.finish_inactive(channel);
         true
     }
 }
@@ -459,14 +459,14 @@ impl<D: Disk> Topic<D> {
 /// The deferred publishes of a batch that was just appended at `first`.
 fn deferred(
     batch: &Batch,
-    (part, first): (PartId, Position),
+    (log_id, first): (LogId, Position),
     keeps_bodies: bool,
     now: Now,
 ) -> impl Iterator<Item = DeferredPublish> {
     batch.deferred().map(move |message| {
         let seq = first.seq + message.index as u64;
         let pending = PendingMessage {
-            part,
+            log_id,
             position: Position { seq, offset: first.offset + message.offset as u64 },
             id: message.id,
             attempts: 0,

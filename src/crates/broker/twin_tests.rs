@@ -52,7 +52,7 @@ enum Step {
     Empty(&'static str),
     Replay { channel: &'static str, ms: u64 },
     Restart,
-    EndParts,
+    EndChapters,
     Forget,
     Round { is_thorough: bool },
 }
@@ -79,7 +79,7 @@ fn step(kind: Kind, rng: &mut SmallRng) -> Step {
             Step::Replay { channel, ms: rng.random_range(0..90_000) }
         }
         80..83 => Step::Restart,
-        83..87 => Step::EndParts,
+        83..87 => Step::EndChapters,
         87..93 => Step::Forget,
         _ if kind == Kind::Moves => Step::Round { is_thorough: rng.random_bool(0.5) },
         _ => Step::Forget,
@@ -180,7 +180,7 @@ impl Twin {
                 server.restart(now);
                 self.pending.clear();
             }
-            Step::EndParts => server.lock().end_parts(),
+            Step::EndChapters => server.lock().end_chapters(),
             Step::Forget => {
                 assert!(server.topic.save(now, &Owner));
                 server.forget(now);
@@ -361,5 +361,5 @@ fn each_planted_bug_is_found() {
     let is_missed = |&mutant: &Mutant| {
         tests.iter().all(|test| std::panic::catch_unwind(|| plant(Some(mutant), test)).is_ok())
     };
-    assert_eq!(Vec::from_iter(Mutant::on(Set::Parts).filter(is_missed)), []);
+    assert_eq!(Vec::from_iter(Mutant::on(Set::TopicLogs).filter(is_missed)), []);
 }

@@ -5,7 +5,7 @@
 //! channel, and its ephemeral channels read ahead of `high_watermark` meanwhile.
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Disk, PartId};
+use grapevine_storage::{Disk, LogId};
 
 use crate::DEAD_SUFFIX;
 use crate::clock::Now;
@@ -24,16 +24,16 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Lets the channels of a topic that holds its messages back read the backlog of a part.
-    pub(crate) fn show_backlog(&mut self, id: PartId, now: Now, wakes: &mut Wakes) {
+    pub(crate) fn show_backlog(&mut self, id: LogId, now: Now, wakes: &mut Wakes) {
         if self.is_paused {
             return;
         }
-        let Some(part) = self.parts.get_mut(id) else { return };
-        let high_watermark = part.high_watermark;
-        let end = part.log.end();
+        let Some(log) = self.logs.get_mut(id) else { return };
+        let high_watermark = log.high_watermark;
+        let end = log.records.end();
         for (name, channel) in &mut self.channels {
             debug_assert!(name.is_ephemeral(), "a durable channel gets the backlog released");
-            if !part.admit(id, (name, channel), high_watermark) {
+            if !log.admit(id, (name, channel), high_watermark) {
                 continue;
             }
             let from = channel.cursors().get(id).map_or(high_watermark, |it| it.end.max(high_watermark));
@@ -42,8 +42,8 @@ impl<D: Disk> Topic<D> {
             }
             // `mem_queue_size` does not apply, since the topic keeps these messages anyway.
             let count = end.seq - from.seq;
-            let first_deferred = part.deferred.partition_point(|it| it.pending.position < from);
-            channel.receive(id, (from, end), count, &part.deferred[first_deferred..], now);
+            let first_deferred = log.deferred.partition_point(|it| it.pending.position < from);
+            channel.receive(id, (from, end), count, &log.deferred[first_deferred..], now);
             channel.wake_for(count, wakes);
             self.next_due = self.next_due.min(channel.next_due());
         }

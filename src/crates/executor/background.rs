@@ -45,7 +45,7 @@ impl<H: Host> Executor<'_, H> {
             let core = topic.flags().is_replicated().then(|| self.host().try_lock(topic));
             let Some(mut core) = core.flatten() else { continue };
             self.host().replicator().set_ordered(topic.name(), core.may_be_ordered());
-            for (name, role) in core.unneeded_parts(self.host().now()) {
+            for (name, role) in core.unneeded_chapters(self.host().now()) {
                 let work = if role == PartRole::Alone { Work::Remove } else { Work::Close };
                 jobs.push(BackgroundJob(work(Chapter::of(topic.name(), name))));
             }
@@ -60,7 +60,7 @@ impl<H: Host> Executor<'_, H> {
         let Some(core) = self.host().try_lock(topic) else {
             return self.state().note_expecting(topic);
         };
-        let resting = if core.is_exiting() { Vec::new() } else { core.resting_parts() };
+        let resting = if core.is_exiting() { Vec::new() } else { core.inactive_chapters() };
         drop(core);
         for &(name, _) in &resting {
             let chapter = Chapter::of(topic.name(), name);
@@ -70,7 +70,7 @@ impl<H: Host> Executor<'_, H> {
             let is_finished = replicator.is_finished(&chapter);
             drop(replicator);
             if !is_expected {
-                self.host().with_topic(topic, |core, _, _| core.drop_resting(name));
+                self.host().with_topic(topic, |core, _, _| core.drop_inactive(name));
             } else if is_primary && is_finished {
                 jobs.push(BackgroundJob(Work::Restore(chapter)));
             }

@@ -8,7 +8,7 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{KeptCopy, KnownPart, Role};
+use grapevine_broker::{KeptCopy, KnownChapter, Role};
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_replication::{Chapter, Input, Report};
 use grapevine_storage::{CHAPTER_STATE_FILE, Position, Disk as _, Ranges};
@@ -60,7 +60,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Starts to deliver a chapter to consumers, or reports that this has failed.
-    pub(crate) fn start_delivery(self, chapter: &Chapter, known: KnownPart) {
+    pub(crate) fn start_delivery(self, chapter: &Chapter, known: KnownChapter) {
         let delivered = self.is_withheld(chapter).and_then(|is_withheld| {
             if is_withheld { Ok(false) } else { self.deliver(chapter, known).map(|()| true) }
         });
@@ -101,7 +101,7 @@ impl<H: Host> Executor<'_, H> {
         Ok(true)
     }
 
-    fn deliver(self, chapter: &Chapter, mut known: KnownPart) -> io::Result<()> {
+    fn deliver(self, chapter: &Chapter, mut known: KnownChapter) -> io::Result<()> {
         let topic = self.host().create_topic(&chapter.topic, |new| self.apply_pauses(new))?;
         let mut earlier = self.host().replicator().expected_before(chapter);
         mutant!(FailoverIgnoresChapterOrder, earlier.clear());
@@ -132,8 +132,8 @@ impl<H: Host> Executor<'_, H> {
         }
         self.host().with_topic(topic, |core, _, _| {
             for name in chapters.iter().map(Chapter::name) {
-                if !matches!(core.part(name), Some((_, Role::Given))) {
-                    core.await_part(name);
+                if !matches!(core.chapter(name), Some((_, Role::Given))) {
+                    core.await_chapter(name);
                 }
             }
         });
@@ -176,8 +176,8 @@ impl<H: Host> Executor<'_, H> {
         let name = chapter.name();
         let is_needed = |topic: &Arc<H::Topic>| {
             host.with_topic(topic, |core, now, wakes| {
-                core.forget_part(name, wakes);
-                !core.unneeded_parts(now).contains(&(name, Role::Alone))
+                core.forget_chapter(name, wakes);
+                !core.unneeded_chapters(now).contains(&(name, Role::Alone))
             })
         };
         let Some(topic) = self.places().topic_of(chapter).filter(is_needed) else {
@@ -199,17 +199,17 @@ impl<H: Host> Executor<'_, H> {
         let Some(topic) = self.host().topic(&chapter.topic) else { return };
         let channels = {
             let core = topic.stored().lock();
-            if !core.resting_parts().iter().any(|(name, _)| *name == chapter.name()) {
+            if !core.inactive_chapters().iter().any(|(name, _)| *name == chapter.name()) {
                 return;
             }
             core.channel_names().map(|name| (name.clone(), Ranges::all())).collect()
         };
         self.submit(Input::DeliveryStarted(chapter));
         let finished = self.host().replicator().finished(chapter).cloned();
-        let known = KnownPart::finished(finished.unwrap_or(channels));
+        let known = KnownChapter::finished(finished.unwrap_or(channels));
         if let Err(error) = self.close(chapter).and_then(|()| self.attach(chapter, &topic, known)) {
             warn!(%chapter, %error, "finished messages cannot be replayed");
-            self.host().with_topic(&topic, |core, _, _| core.drop_resting(chapter.name()));
+            self.host().with_topic(&topic, |core, _, _| core.drop_inactive(chapter.name()));
             self.submit(Input::DeliveryFailed(chapter));
         }
     }

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{KeptCopy, KnownPart};
+use grapevine_broker::{KeptCopy, KnownChapter};
 use grapevine_gossip::mutant;
 use grapevine_replication::{Chapter, ChapterState, Input};
 use grapevine_storage::{Disk as _, Salvage, format_1, has_records, read_chapter_state};
@@ -62,7 +62,7 @@ impl<H: Host> Executor<'_, H> {
         }
         for topic in host.topics() {
             self.fail_back(&topic);
-            if !topic.stored().lock().resting_parts().is_empty() {
+            if !topic.stored().lock().inactive_chapters().is_empty() {
                 self.state().note_expecting(&topic);
             }
         }
@@ -135,17 +135,17 @@ impl<H: Host> Executor<'_, H> {
         mutant!(ForgetsOldChaptersOnStart, return Ok(()));
         let host = self.host();
         let me = self.state().me();
-        let Some(topic) = host.topic(&chapter.topic).filter(|it| it.stored().minds_parts()) else {
+        let Some(topic) = host.topic(&chapter.topic).filter(|it| it.stored().awaits_chapters()) else {
             return Ok(());
         };
-        if topic.stored().lock().resting_parts().contains(&(chapter.name(), true)) {
+        if topic.stored().lock().inactive_chapters().contains(&(chapter.name(), true)) {
             return Ok(()); // only history
         }
         let disk = host.chapter_disk(chapter)?;
         let state = read_chapter_state(&disk)?.and_then(|bytes| ChapterState::decode(&bytes));
         let primary = state.map_or(chapter.writer, |state| state.term.primary);
         if primary == me || chapter.writer == me {
-            topic.stored().found_part(chapter.name(), disk, host.now())?;
+            topic.stored().found_chapter(chapter.name(), disk, host.now())?;
         }
         Ok(())
     }
@@ -155,10 +155,10 @@ impl<H: Host> Executor<'_, H> {
     fn load_forgotten(self, chapter: &Chapter) -> io::Result<bool> {
         let topic = self.host().topic(&chapter.topic);
         let is_forgotten = |topic: &Arc<H::Topic>| {
-            topic.stored().lock().resting_parts().contains(&(chapter.name(), true))
+            topic.stored().lock().inactive_chapters().contains(&(chapter.name(), true))
         };
         let Some(topic) = topic.filter(is_forgotten) else { return Ok(false) };
-        self.attach(chapter, &topic, KnownPart::default())?;
+        self.attach(chapter, &topic, KnownChapter::default())?;
         self.places().set(chapter, Place::Forgotten(topic));
         Ok(true)
     }
@@ -182,7 +182,7 @@ impl<H: Host> Executor<'_, H> {
         let is_saved = host.topic(&chapter.topic).is_none_or(|topic| {
             let stored = topic.stored();
             let owner = host.owner(&topic);
-            stored.lock().adopt_part(chapter.name(), found);
+            stored.lock().adopt_chapter(chapter.name(), found);
             stored.save(host.now(), &owner) && stored.sync_all(&owner).is_ok()
         });
         // On a full disk the next start tries again.

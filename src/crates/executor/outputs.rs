@@ -3,7 +3,7 @@
 
 use std::io;
 
-use grapevine_broker::KnownPart;
+use grapevine_broker::KnownChapter;
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_replication::{Chapter, Input, Output, SPAN_BYTES_MAX};
 use grapevine_storage::{CHAPTER_STATE_FILE, Position, Disk as _, Span};
@@ -45,7 +45,7 @@ impl<H: Host> Executor<'_, H> {
             Output::Remove(chapter) => self.remove(&chapter),
             Output::Forget(chapter) => self.forget(&chapter),
             Output::StartDelivery { chapter, channels, is_early, prior_attempts } => {
-                self.start_delivery(&chapter, KnownPart { channels, is_early, prior_attempts });
+                self.start_delivery(&chapter, KnownChapter { channels, is_early, prior_attempts });
             }
             Output::Suspend(chapter) => self.set_suspended(&chapter, true),
             Output::Resume(chapter) => self.set_suspended(&chapter, false),
@@ -86,7 +86,7 @@ impl<H: Host> Executor<'_, H> {
         match place {
             Place::Replica(replica) => replica.sync(),
             Place::Topic(topic) | Place::Forgotten(topic) => {
-                let part = topic.stored().lock().part(chapter.name());
+                let part = topic.stored().lock().chapter(chapter.name());
                 part.map_or(Ok(()), |(id, _)| topic.stored().sync(id, &self.host().owner(topic)))
             }
         }
@@ -186,7 +186,7 @@ impl<H: Host> Executor<'_, H> {
                 self.host().chapter_disk(chapter)?.sync_replaced(&[CHAPTER_STATE_FILE])
             }),
             Place::Topic(topic) | Place::Forgotten(topic) => {
-                topic.stored().lock().free_part(chapter.name(), below);
+                topic.stored().lock().free_chapter(chapter.name(), below);
                 topic.stored().touch();
                 Ok(())
             }

@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use grapevine_broker::{Copier, NewPart, Now, PublishError, Stored, Topic, Wakes};
+use grapevine_broker::{Copier, NewChapter, Now, PublishError, Stored, Topic, Wakes};
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, TooFew};
-use grapevine_storage::{Batch, Position, Log, PartName};
+use grapevine_storage::{Batch, Position, Log, ChapterName};
 
 use crate::host::DiskOf;
 use crate::{Executor, Host, HostedTopic};
@@ -47,7 +47,7 @@ impl<H: Host> TopicCopier<'_, H> {
     ) -> Result<Stored, PublishError> {
         // The open chapter may have failed over. Messages added to it would go to the new primary.
         if self.topic.flags().note_stalls(self.executor.state().stalls(self.now.mono)) {
-            core.end_parts();
+            core.end_chapters();
         }
         core.publish_with_copies(batch, self.executor.host().ids(), self.now, wakes, self)
     }
@@ -64,7 +64,7 @@ impl<H: Host> TopicCopier<'_, H> {
 }
 
 impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
-    fn begin(&mut self, part: &NewPart) -> Result<(PartName, Log<DiskOf<H>>), PublishError> {
+    fn begin(&mut self, part: &NewChapter) -> Result<(ChapterName, Log<DiskOf<H>>), PublishError> {
         let host = self.executor.host();
         let name = self.topic.name();
         let target = host.replica_target(name);
@@ -82,7 +82,7 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
         Ok((chapter.name(), log))
     }
 
-    fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool {
+    fn list(&mut self, part: ChapterName, channel: &ChannelName, first: u64) -> bool {
         let host = self.executor.host();
         let chapter = Chapter::of(self.topic.name(), part);
         let is_listed = host.replicator().add_channel(self.now.mono, &chapter, channel, first);
@@ -90,20 +90,20 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
         is_listed
     }
 
-    fn appended(&mut self, part: PartName, end: Position) {
+    fn appended(&mut self, part: ChapterName, end: Position) {
         let chapter = Chapter::of(self.topic.name(), part);
         self.waiters = self.executor.places().waiters(&chapter);
         self.appended = Some((chapter, end));
     }
 
-    fn copies_of(&self, part: PartName, end: Position) -> Option<usize> {
+    fn copies_of(&self, part: ChapterName, end: Position) -> Option<usize> {
         self.executor
             .host()
             .replicator()
             .replica_count(&Chapter::of(self.topic.name(), part), end.seq)
     }
 
-    fn is_own(&self, part: PartName) -> bool {
+    fn is_own(&self, part: ChapterName) -> bool {
         Chapter::of(self.topic.name(), part).writer == self.executor.state().me()
     }
 }

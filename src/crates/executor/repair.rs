@@ -73,7 +73,7 @@ impl<H: Host> Executor<'_, H> {
                     self.change(topic, |core, now, wakes| {
                         self.pass_on_updates(topic, core);
                         let finished = self.host().replicator().finished(chapter).cloned();
-                        core.repair_part(
+                        core.repair_chapter(
                             chapter.name(),
                             (span, bytes),
                             &finished.unwrap_or_default(),

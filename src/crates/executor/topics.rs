@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{Handover, KnownPart, Now, PartUpdates, Topic, Wakes};
+use grapevine_broker::{Handover, KnownChapter, Now, ChapterUpdates, Topic, Wakes};
 use grapevine_gossip::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, Leaving, Subject};
@@ -33,7 +33,7 @@ impl<H: Host> Executor<'_, H> {
     /// Tells the replicator what has happened in a topic, whose lock is `core`.
     pub fn pass_on_updates(self, topic: &H::Topic, core: &mut Topic<DiskOf<H>>) {
         for (name, updates) in core.updates() {
-            let PartUpdates { ended, finished, tried, must_save, damage, is_answered } = updates;
+            let ChapterUpdates { ended, finished, tried, must_save, damage, is_answered } = updates;
             let chapter = &Chapter::of(topic.name(), name);
             let now = self.host().now().mono;
             let mut replicator = self.host().replicator();
@@ -63,12 +63,12 @@ impl<H: Host> Executor<'_, H> {
 
     /// Ends the open chapters of a topic. The next message begins another one.
     pub fn end_chapters(self, topic: &Arc<H::Topic>) {
-        self.change(topic, |core, _, _| core.end_parts());
+        self.change(topic, |core, _, _| core.end_chapters());
     }
 
     pub(crate) fn end(self, chapter: &Chapter) {
         let topic = self.places().topic_of(chapter);
-        let end = topic.and_then(|it| self.change(&it, |core, _, _| core.end_part(chapter.name())));
+        let end = topic.and_then(|it| self.change(&it, |core, _, _| core.end_chapter(chapter.name())));
         // The replicator needs an answer even if the chapter is gone, or never began.
         self.answer(Input::Ended { chapter, end: end.unwrap_or_default() });
     }
@@ -79,7 +79,7 @@ impl<H: Host> Executor<'_, H> {
         self,
         chapter: &Chapter,
         topic: &Arc<H::Topic>,
-        known: KnownPart,
+        known: KnownChapter,
     ) -> io::Result<u64> {
         let Place::Replica(replica) = self.place(chapter)? else {
             return Err(io::Error::other("a topic has the chapter already"));
@@ -91,7 +91,7 @@ impl<H: Host> Executor<'_, H> {
         topic.flags().set_replicated();
         let mut wakes = Wakes::default();
         let added =
-            topic.stored().add_part((chapter.name(), log), known, self.host().now(), &mut wakes);
+            topic.stored().add_chapter((chapter.name(), log), known, self.host().now(), &mut wakes);
         let created = added.inspect_err(|_| drop(self.places().remove(chapter)))?;
         let unfinished = self.change(topic, |core, _, wakes| {
             self.apply_channel_pauses(topic, core, &created, wakes);
@@ -112,7 +112,7 @@ impl<H: Host> Executor<'_, H> {
     ) -> io::Result<Option<Log<DiskOf<H>>>> {
         self.pass_on_updates(topic, &mut topic.stored().lock());
         let mut wakes = Wakes::default();
-        let closed = topic.stored().close_part(
+        let closed = topic.stored().close_chapter(
             chapter.name(),
             keeps_files,
             &mut wakes,
@@ -206,10 +206,10 @@ impl<H: Host> Executor<'_, H> {
         self.change(&topic, |core, _, wakes| {
             self.pass_on_updates(&topic, core);
             core.set_handed_over(chapter.name(), None, wakes); // for channels that waited for it
-            core.cease_part(chapter.name());
+            core.demote_chapter(chapter.name());
             // Under the same lock, so that no newer message passes those of the chapter.
             if is_wanted {
-                core.await_part(chapter.name());
+                core.await_chapter(chapter.name());
             }
         });
         if is_wanted {
@@ -219,7 +219,7 @@ impl<H: Host> Executor<'_, H> {
 
     /// Deletes the chapters of a deleted topic, here and on other nodes.
     pub fn delete_chapters(self, topic: &H::Topic) {
-        let names = topic.stored().lock().part_names();
+        let names = topic.stored().lock().chapter_names();
         for chapter in names.into_iter().map(|name| Chapter::of(topic.name(), name)) {
             drop(self.detach(&chapter, topic, false));
             // The replicator removes those that it knows, once all nodes know of the deletion.

@@ -20,7 +20,7 @@ use std::fmt;
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{PartName, Ranges};
+use grapevine_storage::{ChapterName, Ranges};
 
 /// The name of a replicated log of a topic. Only one process of one node, its writer, ever adds
 /// messages to it.
@@ -48,13 +48,13 @@ impl Chapter {
     }
 
     /// The chapter of `topic` with this name.
-    pub fn of(topic: &TopicName, PartName { epoch, writer, number }: PartName) -> Self {
+    pub fn of(topic: &TopicName, ChapterName { epoch, writer, number }: ChapterName) -> Self {
         Self { topic: topic.clone(), writer: NodeId(writer), epoch, number }
     }
 
     /// Its name within the topic.
-    pub const fn name(&self) -> PartName {
-        PartName { epoch: self.epoch, writer: self.writer.0, number: self.number }
+    pub const fn name(&self) -> ChapterName {
+        ChapterName { epoch: self.epoch, writer: self.writer.0, number: self.number }
     }
 
     /// Name of the chapter's folder, within the topic's: `<writer>-<epoch>-<number>`.

@@ -18,7 +18,7 @@ use grapevine_protocol::is_valid_name;
 
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::disk::{Disk, of_file};
-use crate::part::PartId;
+use crate::log_id::LogId;
 use crate::ranges::Ranges;
 use crate::record::Position;
 use crate::saved::{
@@ -84,7 +84,7 @@ pub fn read<D: Disk>(disk: &D, files: &[String]) -> io::Result<Found> {
 
 /// Writes the state of a topic, or of one part with copies. Call [`sync`] afterwards.
 ///
-/// Of the channels it writes the reading of `part` and its pending messages. For the own log these
+/// Of the channels it writes the reading of `log_id` and its pending messages. For the own log these
 /// include the messages in the side log.
 ///
 /// # Errors
@@ -92,11 +92,11 @@ pub fn read<D: Disk>(disk: &D, files: &[String]) -> io::Result<Found> {
 /// The disk's error.
 pub fn write<'a, D: Disk>(
     disk: &D,
-    (part, topic): (PartId, &SavedTopic),
+    (log_id, topic): (LogId, &SavedTopic),
     channels: impl IntoIterator<Item = (&'a str, &'a SavedChannel)>,
 ) -> io::Result<()> {
     for (name, state) in channels {
-        if let Some(bytes) = encode_channel(state, part) {
+        if let Some(bytes) = encode_channel(state, log_id) {
             disk.replace(&format!("{name}{CHANNEL_SUFFIX}"), &bytes, false)?;
         }
     }
@@ -130,7 +130,7 @@ pub fn remove<D: Disk>(disk: &D) -> io::Result<()> {
 
 /// The records of a part with copies that a channel has finished, by the files in its folder.
 pub fn finished(state: &SavedChannel) -> Ranges {
-    let Some(cursor) = state.cursors.get(&PartId::OWN) else { return Ranges::new() };
+    let Some(cursor) = state.cursors.get(&LogId::OWN) else { return Ranges::new() };
     let jumps = cursor.jumps.iter().map(|jump| (jump.at, jump.to.seq));
     let passed: Ranges = jumps.chain([(0, cursor.next.seq)]).collect();
     let mut pending = Vec::from_iter(state.pending.iter().map(|pending| pending.position.seq));
@@ -151,20 +151,20 @@ fn decode_topic(bytes: &[u8]) -> Result<SavedTopic, DecodeError> {
     input.finish().map(|()| SavedTopic { is_paused, high_watermark, side_end: ALL_OF_SIDE })
 }
 
-/// `None`: the channel does not read `part`.
-fn encode_channel(state: &SavedChannel, part: PartId) -> Option<Vec<u8>> {
-    let cursor = state.cursors.get(&part)?;
+/// `None`: the channel does not read `log_id`.
+fn encode_channel(state: &SavedChannel, log_id: LogId) -> Option<Vec<u8>> {
+    let cursor = state.cursors.get(&log_id)?;
     let mut out = Encoder::sealed(CHANNEL_MAGIC);
     out.bool(state.is_paused);
     out.position(cursor.next);
     out.position(cursor.known_end);
     out.u64(cursor.deferred_ahead);
     out.list(cursor.jumps.iter(), |out, jump| jump.encode(out));
-    let is_of_part = |of: PartId| of == part || (of, part) == (PartId::SIDE, PartId::OWN);
-    let pending = Vec::from_iter(state.pending.iter().filter(|pending| is_of_part(pending.part)));
+    let is_of_log = |of: LogId| of == log_id || (of, log_id) == (LogId::SIDE, LogId::OWN);
+    let pending = Vec::from_iter(state.pending.iter().filter(|pending| is_of_log(pending.log_id)));
     out.list(pending.iter(), |out, pending| {
         out.position(pending.position);
-        out.bool(pending.part == PartId::SIDE);
+        out.bool(pending.log_id == LogId::SIDE);
         pending.encode_figures(out);
     });
     Some(out.seal())
@@ -178,15 +178,15 @@ fn decode_channel(bytes: &[u8]) -> Result<SavedChannel, DecodeError> {
     let deferred_ahead = input.u64()?;
     let jumps = Jump::decode_all(input)?;
     let pending = decode_pending(input)?;
-    let cursors = [(PartId::OWN, SavedCursor { next, known_end, deferred_ahead, jumps })].into();
+    let cursors = [(LogId::OWN, SavedCursor { next, known_end, deferred_ahead, jumps })].into();
     input.finish().map(|()| SavedChannel { is_paused, cursors, pending })
 }
 
 fn decode_pending(input: &mut Decoder<'_>) -> Result<Vec<SavedMessage>, DecodeError> {
     input.list(MESSAGE_BYTES, |input| {
         let position = input.position()?;
-        let part = if input.bool()? { PartId::SIDE } else { PartId::OWN };
-        SavedMessage::decode_figures(part, position, input)
+        let log_id = if input.bool()? { LogId::SIDE } else { LogId::OWN };
+        SavedMessage::decode_figures(log_id, position, input)
     })
 }
 
@@ -200,7 +200,7 @@ fn apply_changes(state: &mut SavedChannel, whole: &[u8], bytes: &[u8]) -> Result
     }
     let mut pending =
         BTreeMap::from_iter(state.pending.drain(..).map(|pending| (pending.id, pending)));
-    let cursor = state.cursors.entry(PartId::OWN).or_default();
+    let cursor = state.cursors.entry(LogId::OWN).or_default();
     let mut apply_all = || {
         while let Some((frame, after)) = rest.split_first_chunk::<12>() {
             let mut frame = Decoder::new(frame);
@@ -235,15 +235,15 @@ mod tests {
     fn channel() -> SavedChannel {
         let jumps = vec![Jump { at: 9, to: Position { seq: 12, offset: 600 } }];
         let cursor = SavedCursor { jumps, deferred_ahead: 2, ..SavedCursor::default() };
-        let pending = |part| SavedMessage { part, id: 7, attempts: 3, ..SavedMessage::default() };
-        let pending = vec![pending(PartId::OWN), pending(PartId::SIDE)];
-        SavedChannel { is_paused: true, cursors: [(PartId::OWN, cursor)].into(), pending }
+        let pending = |log_id| SavedMessage { log_id, id: 7, attempts: 3, ..SavedMessage::default() };
+        let pending = vec![pending(LogId::OWN), pending(LogId::SIDE)];
+        SavedChannel { is_paused: true, cursors: [(LogId::OWN, cursor)].into(), pending }
     }
 
     fn written() -> MemoryDisk {
         let disk = MemoryDisk::default();
         let topic = SavedTopic::default();
-        write(&disk, (PartId::OWN, &topic), [("c", &channel())]).unwrap();
+        write(&disk, (LogId::OWN, &topic), [("c", &channel())]).unwrap();
         disk
     }
 
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn a_cut_or_a_changed_byte_anywhere_is_noticed() {
-        let bytes = encode_channel(&channel(), PartId::OWN).unwrap();
+        let bytes = encode_channel(&channel(), LogId::OWN).unwrap();
         for at in 0..bytes.len() {
             assert!(decode_channel(&bytes[..at]).is_err(), "cut at {at}");
             let mut changed = bytes.clone();

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::disk::{Disk, SyncHandle as _, of_file};
-use crate::part::PartName;
+use crate::log_id::ChapterName;
 use crate::record::Position;
 
 const PREFIX: &str = "once.";
@@ -24,7 +24,7 @@ const FILES_PER_WINDOW: u32 = 4;
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct IdLine {
     /// The part; `None`: the own log.
-    pub part: Option<PartName>,
+    pub chapter: Option<ChapterName>,
     /// This line and earlier ones have all ids below this place.
     pub covered: Position,
     /// When the last of these messages was published, wall clock, in nanoseconds since 1970.
@@ -36,11 +36,11 @@ pub struct IdLine {
 impl IdLine {
     fn encode(&self, bytes: &mut Vec<u8>) {
         let mut out = Encoder::default();
-        let part = self.part.unwrap_or_default();
-        out.bool(self.part.is_some());
-        out.u64(part.epoch);
-        out.u64(part.writer);
-        out.u32(part.number);
+        let chapter = self.chapter.unwrap_or_default();
+        out.bool(self.chapter.is_some());
+        out.u64(chapter.epoch);
+        out.u64(chapter.writer);
+        out.u32(chapter.number);
         out.position(self.covered);
         out.u64(self.wall.cast_unsigned());
         out.list(self.ids.iter(), |out, id| {
@@ -65,13 +65,13 @@ impl IdLine {
     }
 
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
-        let has_part = input.bool()?;
-        let part = PartName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
+        let has_chapter = input.bool()?;
+        let chapter = ChapterName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
         let covered = input.position()?;
         let wall = input.u64()?.cast_signed();
         let ids = input
             .list(16, |input| Ok(u128::from(input.u64()?) | u128::from(input.u64()?) << 64))?;
-        Ok(Self { part: has_part.then_some(part), covered, wall, ids })
+        Ok(Self { chapter: has_chapter.then_some(chapter), covered, wall, ids })
     }
 }
 

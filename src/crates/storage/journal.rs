@@ -133,9 +133,9 @@ impl<D: Disk> Journal<D> {
         let mut bytes = header.seal().repeat(2);
         // Each channel has a frame of its own, so that damage costs the state of one.
         let of_topic = Frame { topic: whole.topic, ..Frame::default() };
-        let parts = whole.parts.clone();
+        let chapters = whole.chapters.clone();
         let created = whole.created.clone();
-        self.encode(&Frame { parts, created, ..of_topic.clone() }, &mut bytes);
+        self.encode(&Frame { chapters, created, ..of_topic.clone() }, &mut bytes);
         for channel in &whole.channels {
             self.encode(&Frame { channels: vec![channel.clone()], ..of_topic.clone() }, &mut bytes);
         }

@@ -23,7 +23,7 @@
 //! | `ranges` | [`Ranges`]: sets of records that are finished |
 //! | `tail`, `blocks` | what is kept in memory: the recent tail, and read-ahead of older data |
 //! | `budget` | [`CacheBudget`]: the node-wide bound on both |
-//! | `part` | [`PartId`], [`PartName`]: the logs of one topic |
+//! | `log_id` | [`LogId`], [`ChapterName`]: the logs of one topic |
 //! | `saved`, `codec` | [`Frame`], [`Found`]: the state of a topic and its channels |
 //! | `journal` | [`Journal`]: the file with that state |
 //! | `format_1` | the files with that state in format 1 |
@@ -60,7 +60,7 @@ mod log;
 mod memory_disk;
 mod mend;
 mod open_files;
-mod part;
+mod log_id;
 mod preallocation;
 mod ranges;
 mod record;
@@ -100,7 +100,7 @@ pub use log::{Gap, Log, Scrub, Scrubbed, Synced, Syncing};
 pub use memory_disk::{MemoryDisk, MemoryHandle};
 pub use mend::mend;
 pub use open_files::{OpenFiles, lacks_handles};
-pub use part::{BACKLOG, PartId, PartName};
+pub use log_id::{BACKLOG, LogId, ChapterName};
 pub use ranges::Ranges;
 pub use record::HEADER_BYTES as RECORD_HEADER_BYTES;
 pub use record::{Position, Fingerprint, Marks, ORIGIN_BYTES_MAX, Record};
@@ -110,7 +110,7 @@ pub use rewrite::{Rewrite, Rewritten};
 pub use run::Span;
 pub use salvage::{Salvage, has_records, readable_records};
 pub use saved::{
-    ChannelEntry, Flaw, Found, FoundChannel, Frame, Jump, SavedChannel, SavedMessage, SavedPart,
+    ChannelEntry, Flaw, Found, FoundChannel, Frame, Jump, SavedChannel, SavedMessage, SavedChapter,
     SavedCursor, SavedTopic,
 };
 pub use segment::SegmentInfo;

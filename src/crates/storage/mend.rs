@@ -25,16 +25,16 @@ const COPY_BYTES: u64 = 256 * 1024;
 pub fn mend<D: Disk>(disk: &D, damage: &[Damage]) -> io::Result<usize> {
     let mut done = 0;
     // The last one first, so that positions in a file stay valid.
-    for part in damage.iter().rev() {
+    for damage in damage.iter().rev() {
         let mut head = [0; SEGMENT_HEADER_BYTES as usize];
-        let there = disk.read_at(&part.segment, 0, &mut head)?;
+        let there = disk.read_at(&damage.segment, 0, &mut head)?;
         let Some(segment) = Segment::decode_header(&head[..there]) else { continue };
-        if part.offset < SEGMENT_HEADER_BYTES {
+        if damage.offset < SEGMENT_HEADER_BYTES {
             continue;
         }
-        keep_rest(disk, &segment, part)?;
-        disk.truncate(&part.segment, part.offset)?;
-        disk.sync_handle(&[&part.segment]).sync()?;
+        keep_rest(disk, &segment, damage)?;
+        disk.truncate(&damage.segment, damage.offset)?;
+        disk.sync_handle(&[&damage.segment]).sync()?;
         done += 1;
     }
     disk.close_idle();
@@ -42,11 +42,11 @@ pub fn mend<D: Disk>(disk: &D, damage: &[Damage]) -> io::Result<usize> {
 }
 
 /// Copies the records behind the damage to a file of their own, if there are any.
-fn keep_rest<D: Disk>(disk: &D, segment: &Segment, part: &Damage) -> io::Result<()> {
-    let from = part.offset + part.bytes;
-    let end = disk.len(&part.segment)?;
+fn keep_rest<D: Disk>(disk: &D, segment: &Segment, damage: &Damage) -> io::Result<()> {
+    let from = damage.offset + damage.bytes;
+    let end = disk.len(&damage.segment)?;
     let mut header = [0; HEADER_BYTES];
-    if from >= end || disk.read_at(&part.segment, from, &mut header)? < HEADER_BYTES {
+    if from >= end || disk.read_at(&damage.segment, from, &mut header)? < HEADER_BYTES {
         return Ok(());
     }
     let Some(header) = Header::decode(&header) else { return Ok(()) };
@@ -134,7 +134,7 @@ mod tests {
         }
         let before = disk.read(&name).unwrap();
         let (good, damage) = read(DryDisk(disk.clone()));
-        assert_eq!((good.len(), damage.iter().map(|part| part.messages).sum::<u64>()), (197, 3));
+        assert_eq!((good.len(), damage.iter().map(|damage| damage.messages).sum::<u64>()), (197, 3));
         assert_eq!(disk.read(&name).unwrap(), before, "it was only read");
 
         assert_eq!(mend(&disk, &damage).unwrap(), damage.len());

@@ -153,11 +153,11 @@ mod tests {
             b in vec((0..60_u64, 0..9_u64), 0..40),
             at in 0..70_u64,
         ) {
-            let numbers = |parts: &[(u64, u64)]| -> BTreeSet<u64> {
-                parts.iter().flat_map(|&(from, len)| from..from + len).collect()
+            let numbers = |pieces: &[(u64, u64)]| -> BTreeSet<u64> {
+                pieces.iter().flat_map(|&(from, len)| from..from + len).collect()
             };
-            let ranges = |parts: &[(u64, u64)]| -> Ranges {
-                parts.iter().map(|&(from, len)| (from, from + len)).collect()
+            let ranges = |pieces: &[(u64, u64)]| -> Ranges {
+                pieces.iter().map(|&(from, len)| (from, from + len)).collect()
             };
             let want = numbers(&a);
             let other = numbers(&b);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::codec::{DecodeError, Decoder, Encoder};
-use crate::part::{PartId, PartName};
+use crate::log_id::{LogId, ChapterName};
 use crate::record::Position;
 
 /// The state of the topic itself. Each frame has it.
@@ -19,9 +19,9 @@ pub struct SavedTopic {
 
 /// A part with copies, as the node that delivers it knows it.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct SavedPart {
+pub struct SavedChapter {
     /// Its name.
-    pub name: PartName,
+    pub name: ChapterName,
     /// Where the topic's backlog begins, if the part may have any.
     pub backlog_from: Option<Position>,
     /// Whether the other nodes have forgotten the part.
@@ -57,7 +57,7 @@ pub struct Jump {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct SavedMessage {
     /// The part that has its record.
-    pub part: PartId,
+    pub log_id: LogId,
     /// Its position there.
     pub position: Position,
     /// The message id, as a number.
@@ -76,7 +76,7 @@ pub struct SavedChannel {
     /// Whether deliveries are stopped.
     pub is_paused: bool,
     /// How far it has read each part.
-    pub cursors: BTreeMap<PartId, SavedCursor>,
+    pub cursors: BTreeMap<LogId, SavedCursor>,
     /// The messages that it holds.
     pub pending: Vec<SavedMessage>,
 }
@@ -87,7 +87,7 @@ pub struct ChannelEntry {
     /// Its state. With `left`, it has only the pending messages that are new or have changed.
     pub state: SavedChannel,
     /// The parts and seqs of messages that are finished or have changed. `None`: `state` is whole.
-    pub left: Option<Vec<(PartId, u64)>>,
+    pub left: Option<Vec<(LogId, u64)>>,
 }
 
 /// All that has changed in a topic between two checkpoints. A start reads all of it or nothing.
@@ -96,7 +96,7 @@ pub struct Frame {
     /// The topic itself.
     pub topic: SavedTopic,
     /// All parts with copies, if any of them has changed.
-    pub parts: Option<BTreeMap<PartId, SavedPart>>,
+    pub chapters: Option<BTreeMap<LogId, SavedChapter>>,
     /// Channels that were deleted.
     pub deleted: Vec<String>,
     /// Channels that were created, after those deletions.
@@ -111,7 +111,7 @@ const CURSOR_BYTES: usize = 52;
 const JUMP_BYTES: usize = 24;
 const MESSAGE_BYTES: usize = 46;
 const LEFT_BYTES: usize = 12;
-const PART_BYTES: usize = 50;
+const CHAPTER_BYTES: usize = 50;
 const NAME_BYTES: usize = 2;
 
 impl ChannelEntry {
@@ -123,21 +123,21 @@ impl ChannelEntry {
 
     fn encode(&self, out: &mut Encoder) {
         out.bool(self.state.is_paused);
-        out.list(self.state.cursors.iter(), |out, (part, cursor)| {
-            out.u32(part.0);
+        out.list(self.state.cursors.iter(), |out, (log_id, cursor)| {
+            out.u32(log_id.0);
             out.position(cursor.next);
             out.position(cursor.known_end);
             out.u64(cursor.deferred_ahead);
             out.list(cursor.jumps.iter(), |out, jump| jump.encode(out));
         });
         out.list(self.state.pending.iter(), |out, pending| {
-            out.u32(pending.part.0);
+            out.u32(pending.log_id.0);
             out.position(pending.position);
             pending.encode_figures(out);
         });
         out.bool(self.left.is_some());
-        out.list(self.left.as_deref().unwrap_or_default().iter(), |out, (part, seq)| {
-            out.u32(part.0);
+        out.list(self.left.as_deref().unwrap_or_default().iter(), |out, (log_id, seq)| {
+            out.u32(log_id.0);
             out.u64(*seq);
         });
     }
@@ -145,20 +145,20 @@ impl ChannelEntry {
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let is_paused = input.bool()?;
         let cursors = input.list(CURSOR_BYTES, |input| {
-            let part = PartId(input.u32()?);
+            let log_id = LogId(input.u32()?);
             let next = input.position()?;
             let known_end = input.position()?;
             let deferred_ahead = input.u64()?;
             let jumps = Jump::decode_all(input)?;
-            Ok((part, SavedCursor { next, known_end, deferred_ahead, jumps }))
+            Ok((log_id, SavedCursor { next, known_end, deferred_ahead, jumps }))
         })?;
         let pending = input.list(MESSAGE_BYTES, |input| {
-            let part = PartId(input.u32()?);
+            let log_id = LogId(input.u32()?);
             let position = input.position()?;
-            SavedMessage::decode_figures(part, position, input)
+            SavedMessage::decode_figures(log_id, position, input)
         })?;
         let has_left = input.bool()?;
-        let left = input.list(LEFT_BYTES, |input| Ok((PartId(input.u32()?), input.u64()?)))?;
+        let left = input.list(LEFT_BYTES, |input| Ok((LogId(input.u32()?), input.u64()?)))?;
         let state = SavedChannel { is_paused, cursors: cursors.into_iter().collect(), pending };
         Ok(Self { state, left: has_left.then_some(left) })
     }
@@ -185,7 +185,7 @@ impl SavedMessage {
     }
 
     pub(crate) fn decode_figures(
-        part: PartId,
+        log_id: LogId,
         position: Position,
         input: &mut Decoder<'_>,
     ) -> Result<Self, DecodeError> {
@@ -193,11 +193,11 @@ impl SavedMessage {
         let attempts = input.u16()?;
         let timestamp = input.u64()?.cast_signed();
         let deliver_at = input.u64()?.cast_signed();
-        Ok(Self { part, position, id, attempts, timestamp, deliver_at })
+        Ok(Self { log_id, position, id, attempts, timestamp, deliver_at })
     }
 }
 
-impl SavedPart {
+impl SavedChapter {
     fn encode(&self, out: &mut Encoder) {
         out.u64(self.name.epoch);
         out.u64(self.name.writer);
@@ -212,7 +212,7 @@ impl SavedPart {
     }
 
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
-        let name = PartName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
+        let name = ChapterName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
         let backlog_from = input.bool()?.then_some(input.position()?);
         let is_alone = input.bool()?;
         let deleted = input.list(NAME_BYTES, |input| Ok((input.name()?, input.u64()?)))?;
@@ -227,11 +227,11 @@ impl Frame {
         out.bool(self.topic.is_paused);
         out.position(self.topic.high_watermark);
         out.position(self.topic.side_end);
-        out.bool(self.parts.is_some());
-        if let Some(parts) = &self.parts {
-            out.list(parts.iter(), |out, (id, part)| {
+        out.bool(self.chapters.is_some());
+        if let Some(chapters) = &self.chapters {
+            out.list(chapters.iter(), |out, (id, chapter)| {
                 out.u32(id.0);
-                part.encode(out);
+                chapter.encode(out);
             });
         }
         for names in [&self.deleted, &self.created] {
@@ -254,15 +254,15 @@ impl Frame {
         let is_paused = input.bool()?;
         let high_watermark = input.position()?;
         let side_end = input.position()?;
-        let part = |input: &mut Decoder<'_>| Ok((PartId(input.u32()?), SavedPart::decode(input)?));
-        let parts = if input.bool()? { Some(input.list(PART_BYTES, part)?) } else { None };
+        let chapter = |input: &mut Decoder<'_>| Ok((LogId(input.u32()?), SavedChapter::decode(input)?));
+        let chapters = if input.bool()? { Some(input.list(CHAPTER_BYTES, chapter)?) } else { None };
         let deleted = input.list(NAME_BYTES, Decoder::name)?;
         let created = input.list(NAME_BYTES, Decoder::name)?;
         let channels =
             input.list(CHANNEL_BYTES, |input| Ok((input.name()?, ChannelEntry::decode(input)?)))?;
         input.finish()?;
         let topic = SavedTopic { is_paused, high_watermark, side_end };
-        Ok(Self { topic, parts: parts.map(BTreeMap::from_iter), deleted, created, channels })
+        Ok(Self { topic, chapters: chapters.map(BTreeMap::from_iter), deleted, created, channels })
     }
 }
 
@@ -281,7 +281,7 @@ pub struct Found {
     /// `None`: its state is lost, or was never written.
     pub topic: Option<SavedTopic>,
     /// The parts with copies that this node delivered.
-    pub parts: BTreeMap<PartId, SavedPart>,
+    pub chapters: BTreeMap<LogId, SavedChapter>,
     /// The channels.
     pub channels: BTreeMap<String, FoundChannel>,
     /// What is wrong with the files.

@@ -7,7 +7,7 @@ use grapevine_broker::{Now, PublishError};
 use grapevine_executor::{TopicCopier, TopicFlags};
 use grapevine_protocol::documents::ReplicationStats;
 use grapevine_replication::{ReplicaTarget, Summary};
-use grapevine_storage::{Batch, Position, PartId};
+use grapevine_storage::{Batch, Position, LogId};
 use tracing::{info, warn};
 
 use super::{Core, StoreError, Topic, files};
@@ -20,7 +20,7 @@ pub(super) type NodeCopier<'a> = TopicCopier<'a, Registry>;
 /// Where a batch was stored, for [`Topic::kept`].
 #[derive(Clone)]
 pub struct Stored {
-    part: PartId,
+    part: LogId,
     end: Position,
     /// `None`: the batch has no copies.
     awaited: Option<Arc<ChapterWaiters>>,
@@ -31,20 +31,20 @@ pub struct Stored {
 }
 
 impl Stored {
-    pub(super) const fn without_copies(part: PartId, end: Position) -> Self {
+    pub(super) const fn without_copies(part: LogId, end: Position) -> Self {
         Self { part, end, awaited: None, firsts: Vec::new(), repeated_ids: Vec::new() }
     }
 
     /// What to wait for after the last append of `copier`.
     pub(super) fn with_copies(stored: grapevine_broker::Stored, copier: &NodeCopier<'_>) -> Self {
-        Self { awaited: copier.waiters(), ..Self::without_copies(stored.part, stored.end) }
+        Self { awaited: copier.waiters(), ..Self::without_copies(stored.log_id, stored.end) }
     }
 
     /// The same for a batch that had repeats.
     pub(super) fn with_repeats(self, batch: &Batch, core: &Core) -> Self {
         // The side log stands for nothing to wait for.
         let own =
-            if batch.is_empty() { Self::without_copies(PartId::SIDE, self.end) } else { self };
+            if batch.is_empty() { Self::without_copies(LogId::SIDE, self.end) } else { self };
         Self {
             firsts: core.firsts_of_repeats(),
             repeated_ids: batch.repeated_ids().to_vec(),
@@ -132,7 +132,7 @@ impl Topic {
         }
         let syncing = async {
             // The side log is synced when it is written.
-            if !self.registry.is_fsync || part == PartId::SIDE {
+            if !self.registry.is_fsync || part == LogId::SIDE {
                 return Ok(());
             }
             let synced = awaited.as_ref().map_or(&self.synced, |awaited| awaited.synced());

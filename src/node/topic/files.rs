@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use grapevine_broker::Waited;
 use grapevine_net::task;
-use grapevine_storage::{Position, PartId, Wait};
+use grapevine_storage::{Position, LogId, Wait};
 use tokio::sync::oneshot;
 use tracing::error;
 
@@ -146,7 +146,7 @@ pub(crate) type Synced = Arc<tokio::sync::Mutex<Waited>>;
 pub(super) async fn sync_through(
     topic: &Arc<Topic>,
     synced: &Synced,
-    (part, through): (PartId, Position),
+    (part, through): (LogId, Position),
 ) -> io::Result<()> {
     let mut waited = Arc::clone(synced).lock_owned().await;
     if let Some(outcome) = waited.outcome(through.offset) {

@@ -9,7 +9,7 @@ use grapevine_broker::{Marker, Named, OnceFigures, PublishError, Stored};
 use grapevine_executor::Originals;
 use grapevine_net::task;
 use grapevine_replication::Chapter;
-use grapevine_storage::{Batch, PartName};
+use grapevine_storage::{Batch, ChapterName};
 use parking_lot::RwLock;
 use tracing::warn;
 
@@ -123,12 +123,12 @@ impl Topic {
         if let Some(name) = first.name {
             first = self.wait_for_replicas(name, first, ids).await?;
         }
-        if !self.registry.is_fsync || self.core.lock().is_synced(first.part, first.end) {
+        if !self.registry.is_fsync || self.core.lock().is_synced(first.log_id, first.end) {
             return Ok(());
         }
         let _turn = self.registry.syncs.acquire().await;
         let topic = Arc::clone(self);
-        let synced = task::blocking(move || topic.core.sync(first.part, &topic.owner())).await;
+        let synced = task::blocking(move || topic.core.sync(first.log_id, &topic.owner())).await;
         Ok(synced.map_err(io::Error::other).flatten().map_err(PublishError::Disk)?)
     }
 
@@ -136,7 +136,7 @@ impl Topic {
     /// Returns the place of the chapter in the topic.
     async fn wait_for_replicas(
         self: &Arc<Self>,
-        name: PartName,
+        name: ChapterName,
         first: Stored,
         ids: &[u128],
     ) -> Result<Stored, StoreError> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use grapevine_broker::{Now, PublishError, Wakes};
-use grapevine_storage::{Batch, PartId};
+use grapevine_storage::{Batch, LogId};
 
 use super::copies::NodeCopier;
 use super::{Core, Stored, Topic, full};
@@ -144,7 +144,7 @@ impl Topic {
             Some(copier) => Stored::with_copies(copier.publish(core, batch, wakes)?, copier),
             None => {
                 let end = core.publish(batch, &self.registry.ids, now, wakes)?;
-                Stored::without_copies(PartId::OWN, end)
+                Stored::without_copies(LogId::OWN, end)
             }
         };
         Ok(if batch.repeats().is_empty() { stored } else { stored.with_repeats(batch, core) })

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use grapevine_broker::{Gauge, Now};
-use grapevine_storage::{Position, PartId};
+use grapevine_storage::{Position, LogId};
 
 use super::process::Process;
 
@@ -33,8 +33,8 @@ impl Process {
         let core = self.topics.get(&topic)?.stored.lock();
         let firsts = core.firsts_of_repeats().into_iter();
         firsts
-            .filter(|it| it.part == PartId::OWN)
+            .filter(|it| it.log_id == LogId::OWN)
             .map(|it| it.end)
-            .find(|end| !core.is_synced(PartId::OWN, *end))
+            .find(|end| !core.is_synced(LogId::OWN, *end))
     }
 }

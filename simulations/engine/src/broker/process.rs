@@ -15,7 +15,7 @@ use grapevine_gossip::mutant;
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_replication::Chapter;
 use grapevine_storage::{
-    Batch, CacheBudget, Position, LogOptions, MemoryDisk, Mode, PartId, Syncing,
+    Batch, CacheBudget, Position, LogOptions, MemoryDisk, Mode, LogId, Syncing,
 };
 
 use super::names;
@@ -334,9 +334,9 @@ impl Process {
     pub(crate) fn end_sync(&mut self, topic: u32) -> (Vec<u64>, Vec<u64>, bool) {
         let Some(hosted) = self.topics.get_mut(&topic) else { return Default::default() };
         let Some((begun, end)) = hosted.syncing.take() else { return Default::default() };
-        let end_sync = |syncing| hosted.stored.end_sync(PartId::OWN, syncing, &NoLog);
+        let end_sync = |syncing| hosted.stored.end_sync(LogId::OWN, syncing, &NoLog);
         let result = begun.and_then(|syncing| syncing.map_or(Ok(()), end_sync));
-        let log_end = hosted.stored.lock().end_of(PartId::OWN).offset;
+        let log_end = hosted.stored.lock().end_of(LogId::OWN).offset;
         hosted.waited.ended(end, log_end, &result);
         let mut done = Vec::new();
         let mut refused = Vec::new();
@@ -489,8 +489,8 @@ impl Hosted {
             return false;
         }
         let mut core = self.stored.lock();
-        let begun = core.begin_sync(PartId::OWN);
-        self.syncing = Some((begun, core.end_of(PartId::OWN).offset));
+        let begun = core.begin_sync(LogId::OWN);
+        self.syncing = Some((begun, core.end_of(LogId::OWN).offset));
         true
     }
 }

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Disk, Log, PartId, Record};
+use grapevine_storage::{Disk, Log, LogId, Record};
 
 use super::Channel;
 use crate::bounds::Cut;
@@ -14,7 +14,7 @@ use crate::consumers::Consumer;
 use crate::dead::{LETTERS_MAX, NO_CONSUMER};
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
 use crate::order::KeyCheck;
-use crate::part::Parts;
+use crate::topic_log::TopicLogs;
 use crate::cursor::ChannelCursor;
 use crate::{ConsumerId, Delivery, PullLimits, Pulled, Wakes};
 
@@ -29,7 +29,7 @@ const STALLED_DELAY: Duration = Duration::from_secs(1);
 
 /// What a pull needs of the topic.
 pub(crate) struct PullSource<'a, D: Disk> {
-    pub(crate) parts: &'a mut Parts<D>,
+    pub(crate) logs: &'a mut TopicLogs<D>,
     /// Whether the topic is ephemeral, so that its log cannot be read again.
     pub(crate) keeps_bodies: bool,
     pub(crate) steps: &'a ClockSteps,
@@ -62,7 +62,7 @@ impl Channel {
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<Pulled> {
-        let PullSource { parts, keeps_bodies, steps, keys } = source;
+        let PullSource { logs, keeps_bodies, steps, keys } = source;
         self.expire(now, wakes);
         let Some((mut taker, share)) = self.consumers.begin_pull(consumer, self.waiting()) else {
             return Ok(Pulled::default());
@@ -75,14 +75,14 @@ impl Channel {
             count: 0,
             fresh: 0,
             keeps_bodies,
-            has_twins: parts.has_others(),
+            has_twins: logs.has_others(),
             until_id: u64::MAX,
             keys,
             consumer: &mut taker,
         };
         let result = match self.is_ordered() {
-            true => filling.fill_in_order(self, parts, steps, deliver),
-            false => filling.fill(self, parts, deliver),
+            true => filling.fill_in_order(self, logs, steps, deliver),
+            false => filling.fill(self, logs, deliver),
         };
         let count = filling.count;
         let fresh = filling.fresh;
@@ -114,10 +114,10 @@ impl Channel {
 
     /// Whether a message is still held, although another node delivers it or has finished it.
     pub(super) fn is_elsewhere(&self, pending: &PendingMessage) -> bool {
-        pending.part.has_copies()
+        pending.log_id.has_copies()
             && self
                 .cursors
-                .get(pending.part)
+                .get(pending.log_id)
                 .is_none_or(|it| it.elsewhere.contains(pending.position.seq))
     }
 
@@ -141,38 +141,38 @@ impl Channel {
     #[inline] // for each delivery
     fn passes(
         &mut self,
-        (part, cursor): (PartId, &mut ChannelCursor),
+        (log_id, cursor): (LogId, &mut ChannelCursor),
         record: &Record<'_>,
         now: Now,
     ) -> bool {
         let is_moved = |ids: &mut std::collections::BTreeSet<_>| {
             // Outside a replay, a message of another node may have the id of a moved one.
-            let is_known = !part.has_copies() || record.position < cursor.new_from;
-            is_known && ids.remove(&(part.has_copies(), record.id))
+            let is_known = !log_id.has_copies() || record.position < cursor.new_from;
+            is_known && ids.remove(&(log_id.has_copies(), record.id))
         };
         !cursor.elsewhere.is_empty() && cursor.elsewhere.contains(record.position.seq)
             || !self.side_ids.is_empty() && is_moved(&mut self.side_ids)
-            || record.deliver_at != 0 && self.pass_deferred((part, cursor), record, now)
+            || record.deliver_at != 0 && self.pass_deferred((log_id, cursor), record, now)
     }
 
     /// Passes a deferred publish that was read from the log. Returns `false` if it must be
     /// delivered at once: the channel has gone back, and the delay is over.
     fn pass_deferred(
         &mut self,
-        (part, cursor): (PartId, &mut ChannelCursor),
+        (log_id, cursor): (LogId, &mut ChannelCursor),
         record: &Record<'_>,
         now: Now,
     ) -> bool {
         if record.position >= cursor.deferred_from {
             // The deferred set has had this message since its release.
             cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(1);
-            self.pending.look_again(PendingMessage::new(part, record).key);
+            self.pending.look_again(PendingMessage::new(log_id, record).key);
             return true;
         }
         if record.deliver_at <= now.wall {
             return false;
         }
-        self.defer(PendingMessage::new(part, record), now.due(record.deliver_at, record.timestamp));
+        self.defer(PendingMessage::new(log_id, record), now.due(record.deliver_at, record.timestamp));
         true
     }
 
@@ -228,18 +228,18 @@ impl Channel {
     /// Drops unread messages that are beyond the channel's bounds, or too old.
     pub(crate) fn drop_excess<D: Disk>(
         &mut self,
-        parts: &mut Parts<D>,
+        logs: &mut TopicLogs<D>,
         (now, steps): (Now, &ClockSteps),
         bytes_left: &mut usize,
     ) -> io::Result<()> {
         // The oldest part loses first. Any part may have messages that are too old.
         let mut newer = self.bounded();
         for id in Vec::from_iter(self.cursors.with_unread()) {
-            let Some(part) = parts.get_mut(id) else { continue };
+            let Some(log) = logs.get_mut(id) else { continue };
             let Some(mut cursor) = self.cursors.take(id) else { continue };
             newer = newer.without(cursor.unread());
             let cut = Cut::new(self.rules, (cursor.unread(), newer), cursor.end, now, steps);
-            let dropped = self.drop_from((id, &mut part.log), &mut cursor, cut, bytes_left);
+            let dropped = self.drop_from((id, &mut log.records), &mut cursor, cut, bytes_left);
             let keeps_some = cursor.has_unread();
             self.cursors.put(id, cursor);
             dropped?;
@@ -253,7 +253,7 @@ impl Channel {
     /// Drops from one part what `cut` decides.
     fn drop_from<D: Disk>(
         &mut self,
-        (id, log): (PartId, &mut Log<D>),
+        (id, log): (LogId, &mut Log<D>),
         cursor: &mut ChannelCursor,
         mut cut: Cut<'_>,
         bytes_left: &mut usize,
@@ -314,7 +314,7 @@ impl Filling<'_> {
     fn fill<D: Disk>(
         &mut self,
         channel: &mut Channel,
-        parts: &mut Parts<D>,
+        logs: &mut TopicLogs<D>,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
         channel.is_turn_of_new = !channel.is_turn_of_new;
@@ -322,30 +322,30 @@ impl Filling<'_> {
         if channel.pending.ready_len() > 0 {
             let half = if channel.is_turn_of_new { all / 2 } else { all.div_ceil(2) };
             if channel.is_turn_of_new {
-                self.fill_new(channel, parts, all - half, deliver)?;
+                self.fill_new(channel, logs, all - half, deliver)?;
             }
-            self.fill_requeued(channel, parts, half, deliver)?;
+            self.fill_requeued(channel, logs, half, deliver)?;
         }
         let left = self.left;
-        self.fill_new(channel, parts, left, deliver)?;
+        self.fill_new(channel, logs, left, deliver)?;
         let left = self.left;
-        self.fill_requeued(channel, parts, left, deliver)
+        self.fill_requeued(channel, logs, left, deliver)
     }
 
     /// As [`fill`](Self::fill). Keys that have become free come before new messages.
     fn fill_in_order<D: Disk>(
         &mut self,
         channel: &mut Channel,
-        parts: &mut Parts<D>,
+        logs: &mut TopicLogs<D>,
         steps: &ClockSteps,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
-        if !self.wants_more() || !channel.learn_keys(parts, self.keys)? {
+        if !self.wants_more() || !channel.learn_keys(logs, self.keys)? {
             return Ok(());
         }
         while let Some(side) = channel.unread_side() {
             if !self.wants_more()
-                || !self.read_part(channel, parts, (side, 0), deliver)?
+                || !self.read_log(channel, logs, (side, 0), deliver)?
                 || channel.cursors.wait_for_repair()
             {
                 return Ok(());
@@ -357,40 +357,40 @@ impl Filling<'_> {
         let all = self.left;
         self.fill_requeued(
             channel,
-            parts,
+            logs,
             (all + u64::from(!channel.is_turn_of_new)) / 2,
             deliver,
         )?;
         while self.wants_more() && !channel.lacks_older_messages() && channel.give_turn(&cut) {
             channel.is_dirty = true;
-            self.redeliver(channel, parts, deliver)?;
+            self.redeliver(channel, logs, deliver)?;
         }
         while self.wants_more()
             && !channel.cursors.wait_for_repair()
             && !channel.reads_no_further()
-            && let Some((part, until_id)) = channel.oldest_unread(parts)
+            && let Some((log_id, until_id)) = channel.oldest_unread(logs)
         {
             self.until_id = until_id;
-            if !self.read_part(channel, parts, (part, 0), deliver)? {
+            if !self.read_log(channel, logs, (log_id, 0), deliver)? {
                 break;
             }
         }
         channel.count_behind();
-        self.fill_requeued(channel, parts, all, deliver)
+        self.fill_requeued(channel, logs, all, deliver)
     }
 
     /// Delivers up to `count` messages that are ready again.
     fn fill_requeued<D: Disk>(
         &mut self,
         channel: &mut Channel,
-        parts: &mut Parts<D>,
+        logs: &mut TopicLogs<D>,
         count: u64,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
         let stop_at = self.left.saturating_sub(count);
         while self.wants_more() && self.left > stop_at && channel.pending.ready_len() > 0 {
             channel.is_dirty = true;
-            self.redeliver(channel, parts, deliver)?;
+            self.redeliver(channel, logs, deliver)?;
         }
         Ok(())
     }
@@ -399,7 +399,7 @@ impl Filling<'_> {
     fn fill_new<D: Disk>(
         &mut self,
         channel: &mut Channel,
-        parts: &mut Parts<D>,
+        logs: &mut TopicLogs<D>,
         count: u64,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
@@ -407,25 +407,25 @@ impl Filling<'_> {
         while self.wants_more()
             && self.left > stop_at
             && let Some(id) = channel.cursors.first_readable()
-            && self.read_part(channel, parts, (id, stop_at), deliver)?
+            && self.read_log(channel, logs, (id, stop_at), deliver)?
         {}
         Ok(())
     }
 
     /// As [`read`](Self::read). Returns whether the channel has moved, or waits for a repair.
-    fn read_part<D: Disk>(
+    fn read_log<D: Disk>(
         &mut self,
         channel: &mut Channel,
-        parts: &mut Parts<D>,
-        (id, stop_at): (PartId, u64),
+        logs: &mut TopicLogs<D>,
+        (id, stop_at): (LogId, u64),
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<bool> {
-        let Some(part) = parts.get_mut(id) else { return Ok(false) };
+        let Some(log) = logs.get_mut(id) else { return Ok(false) };
         let Some(mut cursor) = channel.cursors.take(id) else { return Ok(false) };
         let from = cursor.next;
         let before = self.count;
-        let read = self.read(channel, (id, &mut part.log), &mut cursor, stop_at, deliver);
-        cursor.waits_for_repair |= cursor.has_unread() && part.log.waits_at(cursor.next);
+        let read = self.read(channel, (id, &mut log.records), &mut cursor, stop_at, deliver);
+        cursor.waits_for_repair |= cursor.has_unread() && log.records.waits_at(cursor.next);
         let has_moved = cursor.next != from || cursor.waits_for_repair;
         channel.cursors.put(id, cursor);
         channel.is_dirty = true;
@@ -440,7 +440,7 @@ impl Filling<'_> {
     fn read<D: Disk>(
         &mut self,
         channel: &mut Channel,
-        (id, log): (PartId, &mut Log<D>),
+        (id, log): (LogId, &mut Log<D>),
         cursor: &mut ChannelCursor,
         stop_at: u64,
         deliver: &mut dyn FnMut(Delivery<'_>),
@@ -478,12 +478,12 @@ impl Filling<'_> {
     fn visit(
         &mut self,
         channel: &mut Channel,
-        (part, cursor): (PartId, &mut ChannelCursor),
+        (log_id, cursor): (LogId, &mut ChannelCursor),
         record: &Record<'_>,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
         cursor.next = record.next;
-        if channel.passes((part, cursor), record, self.now) {
+        if channel.passes((log_id, cursor), record, self.now) {
             // Its bytes count, so that a pull that passes many ends.
             self.bytes_left = self
                 .bytes_left
@@ -498,7 +498,7 @@ impl Filling<'_> {
             attempts: tried.attempts,
             body,
             turn: Turn::Has,
-            ..PendingMessage::new(part, record)
+            ..PendingMessage::new(log_id, record)
         };
         if channel.is_ordered() && channel.must_wait(&pending, record, self.keys) {
             self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
@@ -547,10 +547,10 @@ impl Filling<'_> {
     fn redeliver<D: Disk>(
         &mut self,
         channel: &mut Channel,
-        parts: &mut Parts<D>,
+        logs: &mut TopicLogs<D>,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
-        if channel.learn_repaired_key(parts, self.keys)? || channel.sets_aside() {
+        if channel.learn_repaired_key(logs, self.keys)? || channel.sets_aside() {
             // This counts, so that a pull that sets many aside ends.
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
             return Ok(());
@@ -562,16 +562,16 @@ impl Filling<'_> {
             channel.pending.take_ready();
             return Ok(());
         }
-        let is_handed_over = channel.cursors.is_handed_over(pending.part);
+        let is_handed_over = channel.cursors.is_handed_over(pending.log_id);
         if !is_handed_over
-            && parts.body_of(&pending, &mut |body| self.take_ready(channel, body, deliver))?
+            && logs.body_of(&pending, &mut |body| self.take_ready(channel, body, deliver))?
         {
             return Ok(());
         }
         let Some(pending) = channel.pending.take_ready() else { return Ok(()) };
-        if is_handed_over || parts.may_repair(&pending) {
+        if is_handed_over || logs.may_repair(&pending) {
             // Readers skip damage that no node in reach can repair, so its key goes on too.
-            let keeps_key = is_handed_over || parts.waits_at(&pending);
+            let keeps_key = is_handed_over || logs.waits_at(&pending);
             let turn = if keeps_key { pending.turn } else { Turn::Waits };
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
             channel.defer(PendingMessage { turn, ..pending }, self.now.after(STALLED_DELAY));

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use grapevine_storage::{Disk, PartId, Record};
+use grapevine_storage::{Disk, LogId, Record};
 
 use super::Channel;
 use crate::bounds::{Cut, Waiting};
@@ -13,7 +13,7 @@ use crate::gauge::first_at;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::lines::{Lines, UNKNOWN_KEY, UNREADABLE_KEY};
 use crate::order::KeyCheck;
-use crate::part::Parts;
+use crate::topic_log::TopicLogs;
 use crate::{OrderLimits, Rules, Settings, Wakes};
 
 /// Most records that one pull reads for their keys.
@@ -113,12 +113,12 @@ impl Channel {
     /// published before. That happens after a failover. No line may go on until it has.
     pub(super) fn lacks_older_messages(&self) -> bool {
         let is_pending =
-            |part: PartId| !part.is_side() && self.pending.places().floor(part).is_some();
+            |log_id: LogId| !log_id.is_side() && self.pending.places().floor(log_id).is_some();
         self.cursors.has_unread_before(is_pending)
     }
 
     /// Whether messages that the channel cannot read now may be older than those that it can.
-    fn waits_for_part(&self) -> bool {
+    fn waits_for_chapter(&self) -> bool {
         self.cursors.wait_for_repair() || self.cursors.would_pass_handed_over()
     }
 
@@ -128,7 +128,7 @@ impl Channel {
         let readable = self.cursors.depth() - self.cursors.stalled_depth();
         let unread = if may_read { readable.max(1) } else { 0 };
         let has_chores = lines.is_busy(UNKNOWN_KEY) || self.unread_side().is_some();
-        match order.is_held_up || self.waits_for_part() {
+        match order.is_held_up || self.waits_for_chapter() {
             true => 0,
             false => {
                 unread
@@ -149,14 +149,14 @@ impl Channel {
         if keys.is_outdated(record) {
             self.pending.merge_lines_until(pending.id);
         }
-        pending.part.is_side()
+        pending.log_id.is_side()
             || self.pending.lines().is_some_and(|lines| lines.is_busy(pending.key))
     }
 
     /// Puts it there. `is_new`: it is neither deferred nor replayed.
     #[inline(never)]
     pub(super) fn pass(&mut self, pending: PendingMessage, is_new: bool) {
-        let turn = if is_new && !pending.part.is_side() { Turn::Fresh } else { Turn::Passed };
+        let turn = if is_new && !pending.log_id.is_side() { Turn::Fresh } else { Turn::Passed };
         self.pending.add_behind(PendingMessage { turn, ..pending });
     }
 
@@ -174,18 +174,18 @@ impl Channel {
     }
 
     /// A part with moved messages that is not read yet. These are old, and in no order.
-    pub(super) fn unread_side(&self) -> Option<PartId> {
-        self.cursors.readable().find(|part| part.is_side())
+    pub(super) fn unread_side(&self) -> Option<LogId> {
+        self.cursors.readable().find(|log_id| log_id.is_side())
     }
 
     /// The part with the oldest unread message, and the id at which another part is older.
-    pub(super) fn oldest_unread<D: Disk>(&mut self, parts: &mut Parts<D>) -> Option<(PartId, u64)> {
+    pub(super) fn oldest_unread<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> Option<(LogId, u64)> {
         if self.cursors.readable().nth(1).is_none() {
             return Some((self.cursors.first_readable()?, u64::MAX));
         }
         let mut firsts =
             Vec::from_iter(Vec::from_iter(self.cursors.readable()).into_iter().filter_map(|id| {
-                let log = &mut parts.get_mut(id)?.log;
+                let log = &mut logs.get_mut(id)?.records;
                 let first =
                     self.cursors.change(id, |it| first_at(log, it.next, &mut it.oldest))?;
                 Some((first.map_or(0, |(message, _)| message), id))
@@ -197,11 +197,11 @@ impl Channel {
     /// Reads the keys of some messages from the journal. Returns whether deliveries may go on.
     pub(super) fn learn_keys<D: Disk>(
         &mut self,
-        parts: &mut Parts<D>,
+        logs: &mut TopicLogs<D>,
         keys: &KeyCheck,
     ) -> io::Result<bool> {
         for _ in 0..LEARNED_MAX {
-            let may_go_on = !self.waits_for_part();
+            let may_go_on = !self.waits_for_chapter();
             let Some(order) = self.order.as_mut().filter(|it| !it.is_held_up && may_go_on) else {
                 break;
             };
@@ -214,11 +214,11 @@ impl Channel {
                 }
                 let Some(place) = order.unknown.pop() else { break };
                 let Some(pending) = self.pending.get_mut(place).cloned() else { continue };
-                let key = self.with_key(parts, keys, pending)?.key;
+                let key = self.with_key(logs, keys, pending)?.key;
                 self.pending.set_key(place, key);
             } else if let Some(pending) = self.pending.take_behind(UNKNOWN_KEY, |_| true) {
                 self.is_dirty = true;
-                let read = self.with_key(parts, keys, pending.clone());
+                let read = self.with_key(logs, keys, pending.clone());
                 self.pending.add_behind(read.as_ref().map_or(pending, PendingMessage::clone));
                 read?;
             }
@@ -230,25 +230,25 @@ impl Channel {
     /// skip the damage.
     fn with_key<D: Disk>(
         &mut self,
-        parts: &mut Parts<D>,
+        logs: &mut TopicLogs<D>,
         keys: &KeyCheck,
         mut pending: PendingMessage,
     ) -> io::Result<PendingMessage> {
         pending.key = UNREADABLE_KEY;
-        let Some(part) = parts.get_mut(pending.part) else { return Ok(pending) };
-        let is_read = part.log.read_one(pending.position, &mut |record: Record<'_>| {
-            let PendingMessage { key, bytes, .. } = PendingMessage::new(pending.part, &record);
+        let Some(log) = logs.get_mut(pending.log_id) else { return Ok(pending) };
+        let is_read = log.records.read_one(pending.position, &mut |record: Record<'_>| {
+            let PendingMessage { key, bytes, .. } = PendingMessage::new(pending.log_id, &record);
             pending.key = key;
             pending.bytes = bytes;
             if pending.attempts == 0 && record.deliver_at == 0 {
                 // A side part also has letters that were given back, and these do not expire.
-                pending.turn = if pending.part.is_side() { Turn::Passed } else { Turn::Fresh };
+                pending.turn = if pending.log_id.is_side() { Turn::Passed } else { Turn::Fresh };
             }
             if keys.is_outdated(&record) {
                 self.pending.merge_lines_until(pending.id);
             }
         })?;
-        if !is_read && part.log.waits_at(pending.position) && self.wait_for_repair(pending.part) {
+        if !is_read && log.records.waits_at(pending.position) && self.wait_for_repair(pending.log_id) {
             pending.key = UNKNOWN_KEY;
         }
         Ok(pending)
@@ -258,12 +258,12 @@ impl Channel {
     /// since the key was read. Returns whether it did.
     pub(super) fn learn_repaired_key<D: Disk>(
         &mut self,
-        parts: &mut Parts<D>,
+        logs: &mut TopicLogs<D>,
         keys: &KeyCheck,
     ) -> io::Result<bool> {
         let first = self.pending.first_ready().filter(|pending| pending.key == UNREADABLE_KEY);
         let Some(pending) = first.filter(|_| self.is_ordered()).cloned() else { return Ok(false) };
-        let pending = self.with_key(parts, keys, pending)?;
+        let pending = self.with_key(logs, keys, pending)?;
         if pending.key == UNREADABLE_KEY {
             return Ok(false);
         }
@@ -280,7 +280,7 @@ impl Channel {
         let has_given = self.pending.give_turn(|pending| {
             // A deferred publish must not pass older messages that are not read yet.
             let is_ahead = cursors
-                .get(pending.part)
+                .get(pending.log_id)
                 .is_some_and(|it| pending.position >= it.next && it.has_unread());
             let is_expired = is_expired(pending, cut);
             expired.extend(is_expired.then_some(pending.key));
@@ -325,8 +325,8 @@ impl Channel {
                     .pending
                     .iter()
                     .find(|(_, it)| it.id == id)
-                    .map(|(_, it)| (it.part, it.position));
-                self.pending.take_waiting(|it| Some((it.part, it.position)) == first).pop()
+                    .map(|(_, it)| (it.log_id, it.position));
+                self.pending.take_waiting(|it| Some((it.log_id, it.position)) == first).pop()
             }
         };
         pending.map(|pending| self.set_aside(pending)).is_some()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Position, Disk, Log, PartId, PriorAttempts, Ranges, Record};
+use grapevine_storage::{Position, Disk, Log, LogId, PriorAttempts, Ranges, Record};
 
 use super::Channel;
 use crate::Wakes;
@@ -12,7 +12,7 @@ use crate::clock::Now;
 use crate::copies::Updates;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::moving::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
-use crate::part::DeferredPublish;
+use crate::topic_log::DeferredPublish;
 use crate::cursor::ChannelCursor;
 
 impl Channel {
@@ -20,7 +20,7 @@ impl Channel {
     #[inline] // for each publish
     pub(crate) fn receive(
         &mut self,
-        part: PartId,
+        log_id: LogId,
         (from, to): (Position, Position),
         kept: u64,
         deferred: &[DeferredPublish],
@@ -36,13 +36,13 @@ impl Channel {
             }
         };
         if deferred.is_empty() {
-            self.cursors.change(part, extend);
-        } else if let Some(mut cursor) = self.cursors.take(part) {
+            self.cursors.change(log_id, extend);
+        } else if let Some(mut cursor) = self.cursors.take(log_id) {
             extend(&mut cursor);
             for publish in deferred.iter().filter(|publish| publish.pending.position.seq < until) {
                 self.defer_publish(&mut cursor, publish, now);
             }
-            self.cursors.put(part, cursor);
+            self.cursors.put(log_id, cursor);
         }
     }
 
@@ -68,79 +68,79 @@ impl Channel {
     }
 
     /// Begins to read a part, or reads it in another way.
-    pub(crate) fn set_cursor(&mut self, part: PartId, cursor: ChannelCursor) {
-        self.cursors.take(part);
-        self.cursors.put(part, cursor);
+    pub(crate) fn set_cursor(&mut self, log_id: LogId, cursor: ChannelCursor) {
+        self.cursors.take(log_id);
+        self.cursors.put(log_id, cursor);
         self.is_dirty = true;
     }
 
     /// Begins to read a part whose records were released before.
-    pub(crate) fn add_released(&mut self, part: PartId, cursor: ChannelCursor, wakes: &mut Wakes) {
+    pub(crate) fn add_released(&mut self, log_id: LogId, cursor: ChannelCursor, wakes: &mut Wakes) {
         self.counters.messages += cursor.depth();
-        self.cursors.put(part, cursor);
+        self.cursors.put(log_id, cursor);
         self.write_whole();
         self.wake_for(self.waiting(), wakes);
     }
 
     /// Skips the records of a part from `from` up to `to`, which the channel never gets.
-    pub(crate) fn skip(&mut self, part: PartId, from: u64, to: Position) {
-        self.is_dirty |= self.cursors.change(part, |cursor| cursor.skip(from, to)).is_some();
+    pub(crate) fn skip(&mut self, log_id: LogId, from: u64, to: Position) {
+        self.is_dirty |= self.cursors.change(log_id, |cursor| cursor.skip(from, to)).is_some();
     }
 
     /// Tells the copies that the channel does not need these records.
-    pub(crate) fn needs_not(&mut self, part: PartId, from: u64, until: u64) {
-        self.pending.updates.finish(part, from, until);
+    pub(crate) fn needs_not(&mut self, log_id: LogId, from: u64, until: u64) {
+        self.pending.updates.finish(log_id, from, until);
     }
 
     /// Stops or resumes the deliveries from a part that another node is to take.
     pub(crate) fn set_handed_over(
         &mut self,
-        part: PartId,
+        log_id: LogId,
         is_handed_over: bool,
         wakes: &mut Wakes,
     ) {
-        self.cursors.change(part, |cursor| cursor.is_handed_over = is_handed_over);
+        self.cursors.change(log_id, |cursor| cursor.is_handed_over = is_handed_over);
         if !is_handed_over {
             return self.wake_for(self.waiting(), wakes);
         }
         // A first attempt is not told otherwise, and a node that stops cannot wait for long.
         let in_flight =
             self.pending.in_flight().sorted().into_iter().map(|entry| entry.pending.clone());
-        for pending in Vec::from_iter(in_flight.filter(|pending| pending.part == part)) {
+        for pending in Vec::from_iter(in_flight.filter(|pending| pending.log_id == log_id)) {
             self.pending.updates.tried(&pending, 0);
         }
     }
 
     /// Whether a consumer has a message of a part.
-    pub(crate) fn has_in_flight(&self, part: PartId) -> bool {
-        self.pending.in_flight().sorted().into_iter().any(|entry| entry.pending.part == part)
+    pub(crate) fn has_in_flight(&self, log_id: LogId) -> bool {
+        self.pending.in_flight().sorted().into_iter().any(|entry| entry.pending.log_id == log_id)
     }
 
     /// Stops reading a part that another node delivers. Its messages in flight stay.
-    pub(crate) fn cease(&mut self, part: PartId) {
-        self.cursors.take(part);
-        self.drop_waiting(|pending| pending.part == part);
+    pub(crate) fn cease(&mut self, log_id: LogId) {
+        self.cursors.take(log_id);
+        self.drop_waiting(|pending| pending.log_id == log_id);
         self.write_whole();
     }
 
     /// Notes messages that are finished at other nodes.
-    pub(crate) fn finish_elsewhere(&mut self, part: PartId, done: &Ranges) {
-        let Some(mut cursor) = self.cursors.take(part) else { return };
-        let dropped = self.drop_waiting(|it| it.part == part && done.contains(it.position.seq));
+    pub(crate) fn finish_elsewhere(&mut self, log_id: LogId, done: &Ranges) {
+        let Some(mut cursor) = self.cursors.take(log_id) else { return };
+        let dropped = self.drop_waiting(|it| it.log_id == log_id && done.contains(it.position.seq));
         let ahead = dropped.iter().filter(|pending| pending.position >= cursor.next).count();
         cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(ahead as u64);
         cursor.finish_elsewhere(done);
-        self.cursors.put(part, cursor);
+        self.cursors.put(log_id, cursor);
         self.is_dirty = true;
     }
 
     /// Whether the channel has messages in a part. Drops those that another node delivers.
-    pub(crate) fn needs(&mut self, part: PartId) -> bool {
-        let is_pending = |channel: &Self| channel.pending.places().floor(part).is_some();
-        match self.cursors.get(part) {
+    pub(crate) fn needs(&mut self, log_id: LogId) -> bool {
+        let is_pending = |channel: &Self| channel.pending.places().floor(log_id).is_some();
+        match self.cursors.get(log_id) {
             Some(cursor) => cursor.has_unread() || is_pending(self),
             None if is_pending(self) => {
-                self.drop_waiting(|pending| pending.part == part);
+                self.drop_waiting(|pending| pending.log_id == log_id);
                 is_pending(self)
             }
             None => false,
@@ -148,52 +148,52 @@ impl Channel {
     }
 
     /// Forgets a part. Answers to its messages in flight are refused.
-    pub(crate) fn leave_part(&mut self, part: PartId, wakes: &mut Wakes) {
-        if self.cursors.take(part).is_some() {
+    pub(crate) fn leave_log(&mut self, log_id: LogId, wakes: &mut Wakes) {
+        if self.cursors.take(log_id).is_some() {
             self.is_dirty = true;
         }
-        if self.pending.places().floor(part).is_none() {
+        if self.pending.places().floor(log_id).is_none() {
             return;
         }
         let in_flight = self.pending.in_flight().sorted().into_iter();
-        let of_part = in_flight.filter(|entry| entry.pending.part == part);
-        for (id, by) in Vec::from_iter(of_part.map(|entry| (entry.pending.id, entry.consumer))) {
+        let of_log = in_flight.filter(|entry| entry.pending.log_id == log_id);
+        for (id, by) in Vec::from_iter(of_log.map(|entry| (entry.pending.id, entry.consumer))) {
             self.dying.remove(&id);
             if self.pending.take(id, by).is_ok() {
                 self.consumers.withdrawn(by, self.pending.in_flight(), wakes);
                 self.is_dirty = true;
             }
         }
-        self.drop_waiting(|pending| pending.part == part);
+        self.drop_waiting(|pending| pending.log_id == log_id);
     }
 
     /// Takes the finished records and the attempts that the copies do not know, by part.
     /// `skipped`: the damaged records of a part that readers skip.
     pub(crate) fn take_updates(
         &mut self,
-        skipped: impl Fn(PartId) -> Ranges,
-    ) -> BTreeMap<PartId, (Ranges, PriorAttempts)> {
+        skipped: impl Fn(LogId) -> Ranges,
+    ) -> BTreeMap<LogId, (Ranges, PriorAttempts)> {
         let Updates { mut finished, tried } = std::mem::take(&mut self.pending.updates);
         // All before the first unfinished message is finished, except for what nobody could read.
-        let behind = self.cursors.iter().filter(|(part, it)| {
-            part.has_copies() && it.told < it.end.seq && it.told < self.floor(*part, it.next).seq
+        let behind = self.cursors.iter().filter(|(log_id, it)| {
+            log_id.has_copies() && it.told < it.end.seq && it.told < self.floor(*log_id, it.next).seq
         });
-        for part in Vec::from_iter(behind.map(|(part, _)| part)) {
-            let pending = self.pending.places().floor(part);
-            self.cursors.change(part, |cursor| {
+        for log_id in Vec::from_iter(behind.map(|(log_id, _)| log_id)) {
+            let pending = self.pending.places().floor(log_id);
+            self.cursors.change(log_id, |cursor| {
                 cursor.told =
                     pending.map_or(cursor.next, |pending| pending.min(cursor.next)).seq;
-                let passed = Ranges::below(cursor.told).without(&skipped(part));
-                finished.extend(passed.iter().map(|(from, until)| (part, from, until)));
+                let passed = Ranges::below(cursor.told).without(&skipped(log_id));
+                finished.extend(passed.iter().map(|(from, until)| (log_id, from, until)));
             });
         }
         finished.sort_unstable();
-        let mut all = BTreeMap::<PartId, (Ranges, PriorAttempts)>::new();
-        for (part, from, until) in finished {
-            all.entry(part).or_default().0.insert(from, until);
+        let mut all = BTreeMap::<LogId, (Ranges, PriorAttempts)>::new();
+        for (log_id, from, until) in finished {
+            all.entry(log_id).or_default().0.insert(from, until);
         }
-        for (part, seq, tried) in tried {
-            let (done, prior_attempts) = all.entry(part).or_default();
+        for (log_id, seq, tried) in tried {
+            let (done, prior_attempts) = all.entry(log_id).or_default();
             if !done.contains(seq) {
                 prior_attempts.insert(seq, tried);
             }
@@ -213,13 +213,13 @@ impl Channel {
 
     /// The records that a move must take along.
     pub(crate) fn movable(&self) -> impl Iterator<Item = Spot> {
-        self.pending.iter().filter(|(_, it)| self.may_move(it)).map(|(_, it)| (it.part, it.position))
+        self.pending.iter().filter(|(_, it)| self.may_move(it)).map(|(_, it)| (it.log_id, it.position))
     }
 
     /// Points moved messages to their new places in part `to`. Returns the seqs of these.
-    pub(crate) fn point_to(&mut self, to: PartId, places: &BTreeMap<Spot, Position>) -> Vec<u64> {
+    pub(crate) fn point_to(&mut self, to: LogId, places: &BTreeMap<Spot, Position>) -> Vec<u64> {
         let pending = self.pending.iter().filter(|(_, pending)| self.may_move(pending));
-        let moved = pending.filter_map(|(at, it)| Some((at, *places.get(&(it.part, it.position))?)));
+        let moved = pending.filter_map(|(at, it)| Some((at, *places.get(&(it.log_id, it.position))?)));
         let moved = Vec::from_iter(moved);
         for &(slot, new) in moved.iter() {
             self.pending.move_record(slot, to, new);
@@ -237,7 +237,7 @@ impl Channel {
     /// Reads new messages before `end` into memory, as many as one call may move.
     pub(crate) fn keep<D: Disk>(
         &mut self,
-        (id, log): (PartId, &mut Log<D>),
+        (id, log): (LogId, &mut Log<D>),
         end: Position,
     ) -> io::Result<()> {
         let Some(mut cursor) = self.cursors.take(id) else { return Ok(()) };
@@ -248,7 +248,7 @@ impl Channel {
 
     fn keep_from<D: Disk>(
         &mut self,
-        (id, log): (PartId, &mut Log<D>),
+        (id, log): (LogId, &mut Log<D>),
         cursor: &mut ChannelCursor,
         end: Position,
     ) -> io::Result<()> {
@@ -283,10 +283,10 @@ impl Channel {
     }
 
     /// Moves the place in a part. `fresh` is the reading for a part that the channel has finished.
-    pub(crate) fn go_to(&mut self, part: PartId, fresh: ChannelCursor, step: &crate::seek::Step) {
-        let mut cursor = self.cursors.take(part).unwrap_or(fresh);
+    pub(crate) fn go_to(&mut self, log_id: LogId, fresh: ChannelCursor, step: &crate::seek::Step) {
+        let mut cursor = self.cursors.take(log_id).unwrap_or(fresh);
         cursor.go_to(step);
-        self.cursors.put(part, cursor);
+        self.cursors.put(log_id, cursor);
     }
 
     /// Forgets the messages that it holds, but for some. Those in flight are ready again.
@@ -303,7 +303,7 @@ impl Channel {
         self.clear_pending(wakes);
         for (due, pending) in all {
             match due {
-                _ if !keeps(&pending) && pending.part.is_side() => {
+                _ if !keeps(&pending) && pending.log_id.is_side() => {
                     self.pending.updates.finish_one(&pending)
                 }
                 _ if !keeps(&pending) => {}
@@ -316,7 +316,7 @@ impl Channel {
 
     /// Notes the messages in side parts. Their old files may still be there for a replay.
     pub(crate) fn note_side_ids(&mut self) {
-        let moved = self.pending.iter().filter(|(_, pending)| pending.part.is_side());
-        self.side_ids = moved.map(|(_, pending)| (pending.part.has_copies(), pending.id)).collect();
+        let moved = self.pending.iter().filter(|(_, pending)| pending.log_id.is_side());
+        self.side_ids = moved.map(|(_, pending)| (pending.log_id.has_copies(), pending.id)).collect();
     }
 }

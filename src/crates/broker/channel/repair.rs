@@ -2,24 +2,24 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_storage::{PartId, Ranges};
+use grapevine_storage::{LogId, Ranges};
 
 use super::Channel;
-use crate::part::DeferredPublish;
+use crate::topic_log::DeferredPublish;
 use crate::{Now, Wakes};
 
 impl Channel {
     /// Stops reading a part until its damage is repaired or skipped. Returns `false` if the channel
     /// does not read the part.
-    pub(super) fn wait_for_repair(&mut self, part: PartId) -> bool {
-        self.cursors.change(part, |cursor| cursor.waits_for_repair = true).is_some()
+    pub(super) fn wait_for_repair(&mut self, log_id: LogId) -> bool {
+        self.cursors.change(log_id, |cursor| cursor.waits_for_repair = true).is_some()
     }
 
     /// Lets the channel try a damaged part again.
-    pub(crate) fn end_wait_for_repair(&mut self, part: PartId, wakes: &mut Wakes) {
+    pub(crate) fn end_wait_for_repair(&mut self, log_id: LogId, wakes: &mut Wakes) {
         let end =
             |cursor: &mut crate::cursor::ChannelCursor| std::mem::take(&mut cursor.waits_for_repair);
-        if self.cursors.change(part, end) == Some(true) {
+        if self.cursors.change(log_id, end) == Some(true) {
             self.wake_for(self.waiting(), wakes);
         }
     }
@@ -28,13 +28,13 @@ impl Channel {
     /// skipped them, or they are deferred publishes. The flag marks the latter.
     pub(crate) fn take_repaired(
         &mut self,
-        part: PartId,
+        log_id: LogId,
         repaired: &[(DeferredPublish, bool)],
         finished: &Ranges,
         (now, wakes): (Now, &mut Wakes),
     ) {
-        let Some(mut cursor) = self.cursors.take(part) else { return };
-        let pending = self.pending.iter().filter(|(_, pending)| pending.part == part);
+        let Some(mut cursor) = self.cursors.take(log_id) else { return };
+        let pending = self.pending.iter().filter(|(_, pending)| pending.log_id == log_id);
         let pending = BTreeSet::from_iter(pending.map(|(_, pending)| pending.position.seq));
         for (message, is_deferred) in repaired {
             let position = message.pending.position;
@@ -51,7 +51,7 @@ impl Channel {
                 self.pending.add_ready(message.pending.clone());
             }
         }
-        self.cursors.put(part, cursor);
+        self.cursors.put(log_id, cursor);
         self.write_whole();
         self.wake_for(self.waiting(), wakes);
     }

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_storage::{Attempt, ChannelEntry, Disk, Log, PartId, SavedChannel, SavedMessage};
+use grapevine_storage::{Attempt, ChannelEntry, Disk, Log, LogId, SavedChannel, SavedMessage};
 
 use super::Channel;
 use crate::checkpoint::remembered;
 use crate::clock::Now;
 use crate::in_flight::{PendingMessage, Turn};
-use crate::part::{Age, DeferredPublish, Parts};
+use crate::topic_log::{Age, DeferredPublish, TopicLogs};
 use crate::cursor::ChannelCursor;
 use crate::recovery::is_in;
-use crate::take_over::Resting;
+use crate::take_over::InactiveCursor;
 use crate::{Settings, Wakes};
 
 /// Pending messages up to which a checkpoint of a debug build checks the channel.
@@ -26,7 +26,7 @@ impl Channel {
         &mut self,
         now: Now,
         whole_bytes_max: u64,
-        with_skips: &[PartId],
+        with_skips: &[LogId],
     ) -> Option<ChannelEntry> {
         if cfg!(debug_assertions) && self.is_dirty && self.pending.len() <= CHECKED_MAX {
             self.assert_one_place();
@@ -37,8 +37,8 @@ impl Channel {
         let mut entry =
             self.save(now, if with_skips.is_empty() { whole_bytes_max } else { u64::MAX });
         if !with_skips.is_empty() {
-            entry.state.cursors.retain(|part, _| !with_skips.contains(part));
-            entry.state.pending.retain(|pending| !with_skips.contains(&pending.part));
+            entry.state.cursors.retain(|log_id, _| !with_skips.contains(log_id));
+            entry.state.pending.retain(|pending| !with_skips.contains(&pending.log_id));
         }
         Some(entry)
     }
@@ -68,8 +68,8 @@ impl Channel {
     pub(crate) fn saved_bytes(&self) -> u64 {
         let cursors =
             self.cursors.iter().map(|(_, it)| ChannelEntry::bytes(1, it.jumps.len(), 0));
-        let resting = self.resting.values().map(|it| ChannelEntry::bytes(1, 0, it.pending.len()));
-        cursors.chain(resting).sum::<u64>() + ChannelEntry::bytes(0, 0, self.pending.len())
+        let inactive = self.inactive.values().map(|it| ChannelEntry::bytes(1, 0, it.pending.len()));
+        cursors.chain(inactive).sum::<u64>() + ChannelEntry::bytes(0, 0, self.pending.len())
     }
 
     /// Returns what to write: only the changes, if the channel is large and few have changed.
@@ -96,22 +96,22 @@ impl Channel {
     pub(crate) fn saved(&self, now: Now) -> SavedChannel {
         // After a channel has gone back, a start searches deferred publishes from `next` on.
         let is_searched = |pending: &PendingMessage| {
-            let cursor = self.cursors.get(pending.part);
+            let cursor = self.cursors.get(pending.log_id);
             cursor.is_some_and(|it| it.is_behind_deferred() && pending.position >= it.next)
         };
         let pending = self.pending.iter().filter(|(_, pending)| !is_searched(pending));
         let pending =
             pending.map(|(place, pending)| remembered(self.pending.due_at(place), pending, now));
-        let resting = self.resting.values().flat_map(|resting| resting.pending.iter().copied());
-        self.saved_with(pending.chain(resting).collect())
+        let inactive = self.inactive.values().flat_map(|inactive| inactive.pending.iter().copied());
+        self.saved_with(pending.chain(inactive).collect())
     }
 
     fn saved_with(&self, pending: Vec<SavedMessage>) -> SavedChannel {
         let cursors = self.cursors.iter().map(|(id, cursor)| (id, cursor.saved()));
-        let resting = self.resting.iter().map(|(&id, resting)| (id, resting.cursor.clone()));
+        let inactive = self.inactive.iter().map(|(&id, inactive)| (id, inactive.cursor.clone()));
         SavedChannel {
             is_paused: self.is_paused,
-            cursors: cursors.chain(resting).collect(),
+            cursors: cursors.chain(inactive).collect(),
             pending,
         }
     }
@@ -133,72 +133,72 @@ impl Channel {
         }
     }
 
-    /// A channel as the journal has it. `is_resting`: whether the topic still has such a part.
+    /// A channel as the journal has it. `is_inactive`: whether the topic still has such a part.
     pub(crate) fn recover<D: Disk>(
         state: Option<SavedChannel>,
-        (parts, is_resting): (&Parts<D>, impl Fn(&PartId) -> bool),
+        (logs, is_inactive): (&TopicLogs<D>, impl Fn(&LogId) -> bool),
         deferred: &[DeferredPublish],
         settings: &Settings,
         now: Now,
     ) -> Self {
-        let mut channel = Self::new(parts.own.high_watermark, settings, now);
+        let mut channel = Self::new(logs.own.high_watermark, settings, now);
         channel.is_dirty = state.is_none();
         let SavedChannel { is_paused, cursors, pending } = state.unwrap_or_default();
         channel.is_paused = is_paused;
-        let rest = |(id, cursor)| (id, Resting { cursor, pending: Vec::new() });
-        channel.resting = cursors.into_iter().map(rest).collect();
-        let mut of_own = channel.resting.remove(&PartId::OWN).unwrap_or_default();
-        channel.resting.retain(|id, _| is_resting(id));
+        let rest = |(id, cursor)| (id, InactiveCursor { cursor, pending: Vec::new() });
+        channel.inactive = cursors.into_iter().map(rest).collect();
+        let mut of_own = channel.inactive.remove(&LogId::OWN).unwrap_or_default();
+        channel.inactive.retain(|id, _| is_inactive(id));
         for pending in pending {
-            match (pending.part, parts.get(PartId::SIDE)) {
-                (PartId::OWN, _) => of_own.pending.push(pending),
-                (PartId::SIDE, Some(side)) if is_in(&side.log, &pending) => {
+            match (pending.log_id, logs.get(LogId::SIDE)) {
+                (LogId::OWN, _) => of_own.pending.push(pending),
+                (LogId::SIDE, Some(side)) if is_in(&side.records, &pending) => {
                     channel.take_in(&pending, now)
                 }
-                (PartId::SIDE, _) => channel.is_dirty = true,
+                (LogId::SIDE, _) => channel.is_dirty = true,
                 (id, _) => {
-                    if let Some(it) = channel.resting.get_mut(&id) {
+                    if let Some(it) = channel.inactive.get_mut(&id) {
                         it.pending.push(pending);
                     }
                 }
             }
         }
         channel.note_side_ids();
-        let cursor = ChannelCursor::new(Age::default(), parts.own.high_watermark);
-        channel.restore((PartId::OWN, &parts.own.log), cursor, of_own, deferred, now);
+        let cursor = ChannelCursor::new(Age::default(), logs.own.high_watermark);
+        channel.restore((LogId::OWN, &logs.own.records), cursor, of_own, deferred, now);
         channel
     }
 
     /// The saved state in a part that the topic does not deliver yet.
-    pub(crate) fn resting(&self, part: PartId) -> Option<&Resting> {
-        self.resting.get(&part)
+    pub(crate) fn inactive(&self, log_id: LogId) -> Option<&InactiveCursor> {
+        self.inactive.get(&log_id)
     }
 
     /// Replaces that state.
-    pub(crate) fn set_resting(&mut self, part: PartId, resting: Option<Resting>) {
-        let is_new = resting.is_some();
-        let before = self.resting.remove(&part);
-        self.resting.extend(resting.map(|resting| (part, resting)));
+    pub(crate) fn set_inactive(&mut self, log_id: LogId, inactive: Option<InactiveCursor>) {
+        let is_new = inactive.is_some();
+        let before = self.inactive.remove(&log_id);
+        self.inactive.extend(inactive.map(|inactive| (log_id, inactive)));
         if is_new || before.is_some() {
             self.write_whole();
         }
     }
 
     /// Forgets the saved state in all such parts.
-    pub(crate) fn forget_resting(&mut self) {
-        self.resting.clear();
+    pub(crate) fn forget_inactive(&mut self) {
+        self.inactive.clear();
     }
 
     /// Goes on with a part that the topic delivers from now on, where `saved` says. As after a
     /// restart, its messages do not count as new ones.
-    pub(crate) fn add_part<D: Disk>(
+    pub(crate) fn add_chapter<D: Disk>(
         &mut self,
-        (id, log): (PartId, &Log<D>),
-        (cursor, saved): (ChannelCursor, Resting),
+        (id, log): (LogId, &Log<D>),
+        (cursor, saved): (ChannelCursor, InactiveCursor),
         deferred: &[DeferredPublish],
         (now, wakes): (Now, &mut Wakes),
     ) {
-        self.resting.remove(&id);
+        self.inactive.remove(&id);
         self.restore((id, log), cursor, saved, deferred, now);
         self.write_whole();
         self.wake_for(self.waiting(), wakes);
@@ -208,9 +208,9 @@ impl Channel {
     /// nodes know. `deferred`: publishes that the saved state may lack.
     fn restore<D: Disk>(
         &mut self,
-        (id, log): (PartId, &Log<D>),
+        (id, log): (LogId, &Log<D>),
         mut cursor: ChannelCursor,
-        Resting { cursor: saved, mut pending }: Resting,
+        InactiveCursor { cursor: saved, mut pending }: InactiveCursor,
         deferred: &[DeferredPublish],
         now: Now,
     ) {

@@ -6,7 +6,7 @@
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Position, Disk, PartName};
+use grapevine_storage::{Position, Disk, ChapterName};
 use rustc_hash::FxHashMap;
 
 use crate::Topic;
@@ -31,13 +31,13 @@ impl<D: Disk> Topic<D> {
     /// The log cannot be read.
     pub fn find_originals(
         &mut self,
-        name: PartName,
+        name: ChapterName,
         end: Position,
         ids: &[u128],
     ) -> io::Result<Option<Vec<u64>>> {
-        let Some(id) = self.parts.id_of(name) else { return Ok(Some(Vec::new())) };
+        let Some(id) = self.logs.id_of(name) else { return Ok(Some(Vec::new())) };
         let floor = self.floor(id);
-        let (Some(once), Some(part)) = (&mut self.once, self.parts.get_mut(id)) else {
+        let (Some(once), Some(log)) = (&mut self.once, self.logs.get_mut(id)) else {
             return Ok(Some(Vec::new()));
         };
         let sets = &once.sets;
@@ -46,10 +46,10 @@ impl<D: Disk> Topic<D> {
         if index.seqs.len() > once.ids_max.saturating_mul(2) {
             index.seqs.retain(|id, _| is_known(id));
         }
-        let from = index.next.max(floor).max(part.log.start());
+        let from = index.next.max(floor).max(log.records.start());
         let mut is_cut_short = false;
         if from < end {
-            index.next = part.log.read(from, end.seq, &mut |record| {
+            index.next = log.records.read(from, end.seq, &mut |record| {
                 if let Some(id) = record.marks().id.filter(is_known) {
                     index.seqs.insert(id, record.position.seq);
                 }

@@ -69,7 +69,7 @@ impl PendingMessages {
         }
         self.enter(&pending);
         self.updates.tried(&pending, 0);
-        let place = Slot::Behind(pending.key, pending.id, pending.part);
+        let place = Slot::Behind(pending.key, pending.id, pending.log_id);
         self.lines.get_or_insert_default().push(pending);
         self.note(place);
     }

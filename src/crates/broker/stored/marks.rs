@@ -2,7 +2,7 @@
 
 use std::io;
 
-use grapevine_storage::{Disk, DryDisk, IdFiles, Log, PartName};
+use grapevine_storage::{Disk, DryDisk, IdFiles, Log, ChapterName};
 
 use super::StoredTopic;
 use crate::{Now, Wakes};
@@ -19,14 +19,14 @@ impl<D: Disk> StoredTopic<D> {
         core.begin_recall();
         files.ids.read(&mut |line| core.recall_line(line, now))?;
         if let Some(search) = core.search_ids(None, now) {
-            let noted = search.run(&mut core.parts.own.log)?;
+            let noted = search.run(&mut core.logs.own.records)?;
             core.recall_log(None, noted, now);
         }
         Ok(())
     }
 
-    /// Whether [`found_part`](Self::found_part) has anything to do.
-    pub fn minds_parts(&self) -> bool {
+    /// Whether [`found_chapter`](Self::found_chapter) has anything to do.
+    pub fn awaits_chapters(&self) -> bool {
         let core = self.lock();
         core.once.is_some() || core.is_ordered()
     }
@@ -37,17 +37,17 @@ impl<D: Disk> StoredTopic<D> {
     /// # Errors
     ///
     /// Its log cannot be read.
-    pub fn found_part(&self, name: PartName, disk: D, now: Now) -> io::Result<()> {
-        self.lock().await_part(name);
+    pub fn found_chapter(&self, name: ChapterName, disk: D, now: Now) -> io::Result<()> {
+        self.lock().await_chapter(name);
         if self.lock().once.is_none() {
             return Ok(());
         }
-        self.recall_part(name, &mut Log::open(DryDisk(disk), self.options.log.clone())?.0, now)
+        self.recall_chapter(name, &mut Log::open(DryDisk(disk), self.options.log.clone())?.0, now)
     }
 
-    pub(super) fn recall_part<E: Disk>(
+    pub(super) fn recall_chapter<E: Disk>(
         &self,
-        name: PartName,
+        name: ChapterName,
         log: &mut Log<E>,
         now: Now,
     ) -> io::Result<()> {

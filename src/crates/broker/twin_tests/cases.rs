@@ -1,6 +1,6 @@
 //! Cases with parts that another node wrote.
 
-use grapevine_storage::{Position, MemoryDisk, PartName, Ranges};
+use grapevine_storage::{Position, MemoryDisk, ChapterName, Ranges};
 
 use super::*;
 
@@ -20,9 +20,9 @@ fn heir_of(twin: &mut Twin) -> Twin {
     Twin::new(twin.server.heir(twin.now), twin.now)
 }
 
-fn first_part(twin: &Twin) -> (PartName, server::Part) {
+fn first_chapter(twin: &Twin) -> (ChapterName, server::Chapter) {
     let copies = twin.server.copies.as_ref().expect("it has copies");
-    copies.parts.first_key_value().map(|(&name, part)| (name, part.clone())).expect("one part")
+    copies.chapters.first_key_value().map(|(&name, chapter)| (name, chapter.clone())).expect("one part")
 }
 
 fn numbers(got: &[Got]) -> Vec<u64> {
@@ -31,8 +31,8 @@ fn numbers(got: &[Got]) -> Vec<u64> {
 
 /// Brings the records that `to` lacks of the first part.
 fn send(from: &Twin, to: &Twin) {
-    let (name, _) = first_part(from);
-    let (id, _) = to.server.lock().part(name).expect("it has the part");
+    let (name, _) = first_chapter(from);
+    let (id, _) = to.server.lock().chapter(name).expect("it has the part");
     loop {
         let (end, mut bytes): (Position, _) = (to.server.lock().end_of(id), Vec::new());
         let mut core = from.server.lock();
@@ -50,7 +50,7 @@ fn what_was_finished_elsewhere_does_not_come() {
     let mut heir = heir_of(&mut with_messages(10));
     assert_eq!(numbers(&heir.pull("c", 3)), [0, 1, 2]);
     let done = [(ChannelName::new("c").expect("valid"), Ranges::from_iter([(2, 5), (8, 9)]))];
-    heir.server.lock().hear(first_part(&heir).0, &done.into(), NOW, &mut Wakes::default());
+    heir.server.lock().hear(first_chapter(&heir).0, &done.into(), NOW, &mut Wakes::default());
     assert_eq!(heir.server.lock().stats(NOW, &|_| true).channels[0].depth, 4, "5, 6, 7 and 9");
     heir.take(Step::Finish { channel: "c", pick: 1, count: 1 });
     assert_eq!(heir.rest(&["c"]), [[0, 5, 6, 7, 9].into()]);
@@ -87,12 +87,12 @@ fn a_copy_that_lost_its_end_with_the_power_gets_it_from_another() {
     let mut writer = with_messages(1);
     let mut heir = heir_of(&mut writer);
     heir.server.topic.sync_all(&Owner).expect("syncs");
-    let name = first_part(&heir).0;
-    let short = first_part(&heir).1.disk.snapshot();
+    let name = first_chapter(&heir).0;
+    let short = first_chapter(&heir).1.disk.snapshot();
     writer.publish(5, 0);
     send(&writer, &heir);
-    for part in heir.server.copies.iter_mut().flat_map(|it| it.parts.get_mut(&name)) {
-        part.disk = MemoryDisk::clone(&short);
+    for chapter in heir.server.copies.iter_mut().flat_map(|it| it.chapters.get_mut(&name)) {
+        chapter.disk = MemoryDisk::clone(&short);
     }
     heir.take(Step::Restart);
     send(&writer, &heir);
@@ -100,8 +100,8 @@ fn a_copy_that_lost_its_end_with_the_power_gets_it_from_another() {
 }
 
 fn lose_states(twin: &mut Twin) {
-    for part in twin.server.copies.iter_mut().flat_map(|it| it.parts.values_mut()) {
-        part.known = crate::KnownPart::default();
+    for chapter in twin.server.copies.iter_mut().flat_map(|it| it.chapters.values_mut()) {
+        chapter.known = crate::KnownChapter::default();
     }
 }
 
@@ -115,7 +115,7 @@ pub(super) fn all_durable_channels_get_a_part_whose_state_is_lost() {
     lose_states(&mut writer);
     writer.take(Step::Restart);
     writer.server.tell_updates();
-    assert_eq!(first_part(&writer).1.known.channels.len(), 2, "the other nodes are told");
+    assert_eq!(first_chapter(&writer).1.known.channels.len(), 2, "the other nodes are told");
     assert_eq!(numbers(&writer.pull("c", 100)), [0, 1, 2]);
     assert_eq!(numbers(&writer.pull("d", 100)), [2], "the journal knows what is finished");
 }
@@ -134,9 +134,9 @@ fn a_part_whose_state_is_lost_waits_for_the_first_channel() {
 #[test]
 fn a_backlog_that_was_finished_elsewhere_does_not_wait_for_the_first_channel() {
     let mut writer = after(&[Step::Publish { count: 3, delay_ms: 0 }]);
-    let parts = writer.server.copies.iter_mut().flat_map(|it| it.parts.values_mut());
-    for part in parts {
-        part.known = crate::KnownPart::finished(BTreeMap::new());
+    let chapters = writer.server.copies.iter_mut().flat_map(|it| it.chapters.values_mut());
+    for chapter in chapters {
+        chapter.known = crate::KnownChapter::finished(BTreeMap::new());
     }
     writer.take(Step::Restart);
     writer.take(Step::Create("c"));
@@ -157,8 +157,8 @@ pub(super) fn a_deletion_spares_records_that_this_node_never_had() {
 pub(super) fn two_messages_with_one_id_come_one_after_the_other() {
     let mut writer = with_messages(1);
     let mut heir = heir_of(&mut writer);
-    let (name, part) = first_part(&writer);
-    heir.server.add(PartName { writer: 7, ..name }, &part.disk.snapshot(), part.known, NOW);
+    let (name, chapter) = first_chapter(&writer);
+    heir.server.add(ChapterName { writer: 7, ..name }, &chapter.disk.snapshot(), chapter.known, NOW);
     for _ in 0..2 {
         assert_eq!(heir.pull("c", 100), [(0, 1)]);
         heir.take(Step::Finish { channel: "c", pick: 0, count: 1 });
@@ -175,12 +175,12 @@ pub(super) fn a_moved_message_is_finished_only_when_it_has_its_copies() {
     }
     twin.pull("c", 100);
     twin.take(Step::Finish { channel: "c", pick: 0, count: 100 });
-    twin.take(Step::EndParts);
-    let (old, _) = first_part(&twin);
+    twin.take(Step::EndChapters);
+    let (old, _) = first_chapter(&twin);
     for is_copied in [false, true] {
         twin.take(Step::Round { is_thorough: true });
         twin.take(Step::Forget);
-        assert_eq!(twin.server.lock().part(old).is_none(), is_copied);
+        assert_eq!(twin.server.lock().chapter(old).is_none(), is_copied);
         assert_eq!(heir_of(&mut twin).rest(&["c"]), [[0].into()]);
     }
 }

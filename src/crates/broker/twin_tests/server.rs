@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, Position, LockGuard, Log, LogOptions, MemoryDisk, Mode, PartName, Ranges,
+    Batch, CacheBudget, Position, LockGuard, Log, LogOptions, MemoryDisk, Mode, ChapterName, Ranges,
     TopicFiles,
 };
 
 use crate::edge_tests::{Owner, settings};
 use crate::{
-    Copier, FileOptions, IdSource, KnownPart, NewPart, Now, Policies, PublishError, Role,
+    Copier, FileOptions, IdSource, KnownChapter, NewChapter, Now, Policies, PublishError, Role,
     StoredTopic, Topic, Wakes,
 };
 
@@ -26,9 +26,9 @@ fn options() -> FileOptions {
 
 /// A part as the other nodes know it.
 #[derive(Clone, Default)]
-pub(super) struct Part {
+pub(super) struct Chapter {
     pub(super) disk: MemoryDisk,
-    pub(super) known: KnownPart,
+    pub(super) known: KnownChapter,
     end: Position,
     is_ended: bool,
     /// The part as the other nodes have it, while its last records are on their way.
@@ -37,39 +37,39 @@ pub(super) struct Part {
 
 #[derive(Clone, Default)]
 pub(super) struct Copies {
-    pub(super) parts: BTreeMap<PartName, Part>,
-    last: PartName,
+    pub(super) chapters: BTreeMap<ChapterName, Chapter>,
+    last: ChapterName,
     /// The disks of parts that the other nodes have forgotten.
-    alone: BTreeMap<PartName, MemoryDisk>,
+    alone: BTreeMap<ChapterName, MemoryDisk>,
 }
 
 impl Copier<MemoryDisk> for Copies {
-    fn is_own(&self, _: PartName) -> bool {
+    fn is_own(&self, _: ChapterName) -> bool {
         true
     }
 
-    fn begin(&mut self, new: &NewPart) -> Result<(PartName, Log<MemoryDisk>), PublishError> {
+    fn begin(&mut self, new: &NewChapter) -> Result<(ChapterName, Log<MemoryDisk>), PublishError> {
         self.last.number += 1;
         let channels = new.listed.iter().map(|name| (name.clone(), Ranges::new())).collect();
-        let known = KnownPart { channels, is_early: new.is_early, ..KnownPart::default() };
-        let part = self.parts.entry(self.last).or_insert(Part { known, ..Part::default() });
-        Ok((self.last, Log::open(part.disk.clone(), options().log)?.0))
+        let known = KnownChapter { channels, is_early: new.is_early, ..KnownChapter::default() };
+        let chapter = self.chapters.entry(self.last).or_insert(Chapter { known, ..Chapter::default() });
+        Ok((self.last, Log::open(chapter.disk.clone(), options().log)?.0))
     }
 
-    fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool {
+    fn list(&mut self, chapter: ChapterName, channel: &ChannelName, first: u64) -> bool {
         // As if one part in three had an older build among its keepers.
-        let is_listed = !part.number.is_multiple_of(3);
-        let known = &mut self.parts.get_mut(&part).expect("it has begun").known;
+        let is_listed = !chapter.number.is_multiple_of(3);
+        let known = &mut self.chapters.get_mut(&chapter).expect("it has begun").known;
         known.channels.extend(is_listed.then(|| (channel.clone(), Ranges::below(first))));
         is_listed
     }
 
-    fn appended(&mut self, part: PartName, end: Position) {
-        self.parts.get_mut(&part).expect("it has begun").end = end;
+    fn appended(&mut self, chapter: ChapterName, end: Position) {
+        self.chapters.get_mut(&chapter).expect("it has begun").end = end;
     }
 
-    fn copies_of(&self, part: PartName, end: Position) -> Option<usize> {
-        let is_late = self.parts.get(&part)?.shipped.as_ref().is_some_and(|it| it.1.seq < end.seq);
+    fn copies_of(&self, chapter: ChapterName, end: Position) -> Option<usize> {
+        let is_late = self.chapters.get(&chapter)?.shipped.as_ref().is_some_and(|it| it.1.seq < end.seq);
         Some(if is_late { 1 } else { 2 })
     }
 }
@@ -119,13 +119,13 @@ impl Server {
     pub(super) fn tell_updates(&mut self) {
         let Some(copies) = &mut self.copies else { return };
         for (name, updates) in self.topic.lock().updates() {
-            let part = copies.parts.get_mut(&name).expect("news are about known parts");
-            part.is_ended |= updates.ended.is_some();
+            let chapter = copies.chapters.get_mut(&name).expect("news are about known parts");
+            chapter.is_ended |= updates.ended.is_some();
             for (channel, done) in updates.finished {
-                part.known.channels.entry(channel).or_default().union(&done);
+                chapter.known.channels.entry(channel).or_default().union(&done);
             }
             for (channel, prior_attempts) in updates.tried {
-                part.known.prior_attempts.entry(channel).or_default().extend(prior_attempts);
+                chapter.known.prior_attempts.entry(channel).or_default().extend(prior_attempts);
             }
         }
     }
@@ -133,22 +133,22 @@ impl Server {
     /// Lets the copies forget finished parts and records, and closes the parts that can go.
     pub(super) fn forget(&mut self, now: Now) {
         self.tell_updates();
-        let Some(Copies { parts, alone, .. }) = &mut self.copies else { return };
-        parts.retain(|&name, part| {
-            let finished = part.known.channels.values().map(|done| done.first_missing(0)).min();
-            let is_over = part.is_ended && finished.unwrap_or(0) >= part.end.seq;
+        let Some(Copies { chapters, alone, .. }) = &mut self.copies else { return };
+        chapters.retain(|&name, chapter| {
+            let finished = chapter.known.channels.values().map(|done| done.first_missing(0)).min();
+            let is_over = chapter.is_ended && finished.unwrap_or(0) >= chapter.end.seq;
             if is_over {
-                self.topic.lock().forget_part(name, &mut Wakes::default());
-                alone.insert(name, part.disk.clone());
-            } else if !part.known.is_early {
-                self.topic.lock().free_part(name, finished.unwrap_or(0));
+                self.topic.lock().forget_chapter(name, &mut Wakes::default());
+                alone.insert(name, chapter.disk.clone());
+            } else if !chapter.known.is_early {
+                self.topic.lock().free_chapter(name, finished.unwrap_or(0));
             }
             !is_over
         });
-        let unneeded = self.topic.lock().unneeded_parts(now);
+        let unneeded = self.topic.lock().unneeded_chapters(now);
         for (name, role) in unneeded {
             assert_eq!(role, Role::Alone);
-            self.topic.close_part(name, false, &mut Wakes::default(), &Owner).expect("closes");
+            self.topic.close_chapter(name, false, &mut Wakes::default(), &Owner).expect("closes");
             alone.remove(&name);
         }
     }
@@ -158,22 +158,22 @@ impl Server {
         self.topic.touch();
         self.topic.round(is_thorough, now, &Owner);
         let Some(copies) = &mut self.copies else { return };
-        for part in copies.parts.values_mut() {
-            part.shipped = None;
+        for chapter in copies.chapters.values_mut() {
+            chapter.shipped = None;
         }
-        let before = copies.parts.iter().map(|(&name, it)| (name, (it.disk.snapshot(), it.end)));
+        let before = copies.chapters.iter().map(|(&name, it)| (name, (it.disk.snapshot(), it.end)));
         let mut before = BTreeMap::from_iter(before);
         self.topic.move_copied(copies, &Owner);
-        for (name, part) in &mut copies.parts {
-            part.shipped =
-                Some(before.remove(name).unwrap_or_default()).filter(|it| it.1 < part.end);
+        for (name, chapter) in &mut copies.chapters {
+            chapter.shipped =
+                Some(before.remove(name).unwrap_or_default()).filter(|it| it.1 < chapter.end);
         }
         self.topic.lock().end_move(copies);
     }
 
     /// Stops in order, and starts again.
     pub(super) fn restart(&mut self, now: Now) {
-        self.lock().end_parts();
+        self.lock().end_chapters();
         self.tell_updates();
         assert!(self.topic.save_last(now, &Owner));
         let files = self.files.clone();
@@ -184,24 +184,24 @@ impl Server {
         let Some(mut copies) = self.copies.take() else { return };
         copies.last.epoch += 1;
         for (&name, disk) in &copies.alone {
-            self.add(name, disk, KnownPart::default(), now);
+            self.add(name, disk, KnownChapter::default(), now);
         }
-        for (&name, part) in &mut copies.parts {
-            part.is_ended = true;
-            part.shipped = None;
-            self.add(name, &part.disk, part.known.clone(), now);
+        for (&name, chapter) in &mut copies.chapters {
+            chapter.is_ended = true;
+            chapter.shipped = None;
+            self.add(name, &chapter.disk, chapter.known.clone(), now);
         }
-        let resting = self.lock().resting_parts();
-        for (name, _) in resting {
-            self.lock().drop_resting(name);
+        let inactive = self.lock().inactive_chapters();
+        for (name, _) in inactive {
+            self.lock().drop_inactive(name);
         }
         self.copies = Some(copies);
     }
 
-    pub(super) fn add(&self, name: PartName, disk: &MemoryDisk, known: KnownPart, now: Now) {
+    pub(super) fn add(&self, name: ChapterName, disk: &MemoryDisk, known: KnownChapter, now: Now) {
         let (mut log, _) = Log::open(disk.clone(), options().log).expect("opens");
         log.set_replicated(true);
-        self.topic.add_part((name, log), known, now, &mut Wakes::default()).expect("adds");
+        self.topic.add_chapter((name, log), known, now, &mut Wakes::default()).expect("adds");
     }
 
     /// Another node that has nothing but the copies, and takes them over.
@@ -209,14 +209,14 @@ impl Server {
         self.tell_updates();
         let mut heir = Self::new(true, &self.policies);
         let mut copies =
-            Copies { last: PartName { epoch: 1_000, ..Default::default() }, ..Default::default() };
+            Copies { last: ChapterName { epoch: 1_000, ..Default::default() }, ..Default::default() };
         heir.lock().set_paused(self.topic.lock().is_paused(), now, &mut Wakes::default());
-        for (&name, part) in self.copies.iter().flat_map(|copies| &copies.parts) {
-            let (disk, end) = part.shipped.clone().unwrap_or((part.disk.clone(), part.end));
+        for (&name, chapter) in self.copies.iter().flat_map(|copies| &copies.chapters) {
+            let (disk, end) = chapter.shipped.clone().unwrap_or((chapter.disk.clone(), chapter.end));
             let disk = disk.snapshot();
-            let known = part.known.clone();
+            let known = chapter.known.clone();
             heir.add(name, &disk, known.clone(), now);
-            copies.parts.insert(name, Part { disk, known, end, is_ended: true, shipped: None });
+            copies.chapters.insert(name, Chapter { disk, known, end, is_ended: true, shipped: None });
         }
         heir.copies = Some(copies);
         heir

@@ -5,7 +5,7 @@ use std::io;
 
 use super::{FRAME_HEAD_BYTES, HEADER_BYTES, MAGIC};
 use crate::codec::{DecodeError, Decoder};
-use crate::part::PartId;
+use crate::log_id::LogId;
 use crate::record::{Position, u32_at, u64_at};
 use crate::saved::{ChannelEntry, Flaw, Found, FoundChannel, Frame, SavedChannel, SavedMessage};
 
@@ -14,7 +14,7 @@ use crate::saved::{ChannelEntry, Flaw, Found, FoundChannel, Frame, SavedChannel,
 struct Channel {
     state: Option<SavedChannel>,
     /// The pending messages by place, from the first changes on.
-    pending: Option<BTreeMap<(PartId, u64), SavedMessage>>,
+    pending: Option<BTreeMap<(LogId, u64), SavedMessage>>,
     /// Set if a frame is lost since the channel was written whole: the end of the side log before
     /// that frame. Later changes do not count, as they may build on the lost ones.
     stale_from: Option<Position>,
@@ -80,8 +80,8 @@ impl Replay {
     fn apply(&mut self, frame: Frame) {
         self.found.topic = Some(frame.topic);
         self.side_end = frame.topic.side_end;
-        if let Some(parts) = frame.parts {
-            self.found.parts = parts;
+        if let Some(chapters) = frame.chapters {
+            self.found.chapters = chapters;
         }
         for name in &frame.deleted {
             self.channels.remove(name);
@@ -96,7 +96,7 @@ impl Replay {
 
     fn lose_frame(&mut self) {
         // The lost frame may have given the number of an old part to a new one.
-        self.found.parts.clear();
+        self.found.chapters.clear();
         for channel in self.channels.values_mut() {
             channel.stale_from.get_or_insert(self.side_end);
         }
@@ -122,7 +122,7 @@ impl Channel {
             return;
         };
         let Some(state) = self.state.as_mut().filter(|_| self.stale_from.is_none()) else { return };
-        let by_place = |pending: SavedMessage| ((pending.part, pending.position.seq), pending);
+        let by_place = |pending: SavedMessage| ((pending.log_id, pending.position.seq), pending);
         let pending =
             self.pending.get_or_insert_with(|| state.pending.drain(..).map(by_place).collect());
         for place in &left {

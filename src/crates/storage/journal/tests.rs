@@ -6,8 +6,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::saved::{ChannelEntry, Jump, SavedChannel, SavedMessage, SavedPart, SavedCursor};
-use crate::{Position, MemoryDisk, PartId, PartName, SavedTopic};
+use crate::saved::{ChannelEntry, Jump, SavedChannel, SavedMessage, SavedChapter, SavedCursor};
+use crate::{Position, MemoryDisk, LogId, ChapterName, SavedTopic};
 
 fn place(seq: u64) -> Position {
     Position { seq, offset: 50 * seq }
@@ -19,9 +19,9 @@ fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
     let cursor =
         SavedCursor { next: place(next), known_end: place(99), deferred_ahead: 1, jumps };
     let message = |&id: &u64| SavedMessage { id, position: place(id), ..SavedMessage::default() };
-    let cursors = [(PartId::OWN, cursor)].into();
+    let cursors = [(LogId::OWN, cursor)].into();
     let pending = pending.iter().map(message).collect();
-    let left = left.map(|left| left.iter().map(|&seq| (PartId::OWN, seq)).collect());
+    let left = left.map(|left| left.iter().map(|&seq| (LogId::OWN, seq)).collect());
     ChannelEntry { state: SavedChannel { is_paused: false, cursors, pending }, left }
 }
 
@@ -35,10 +35,10 @@ fn history() -> (MemoryDisk, Vec<u64>) {
     let disk = MemoryDisk::default();
     let mut journal = Journal::new(disk.clone());
     let created = |name: &str, frame| Frame { created: vec![name.to_owned()], ..frame };
-    let name = PartName { epoch: 7, writer: 8, number: 9 };
-    let part = SavedPart { name, deleted: [("x".to_owned(), 3)].into(), ..SavedPart::default() };
-    let parts = Some([(PartId::SIDE.next(false), part)].into());
-    let first = Frame { parts, ..created("c", frame(0, "c", entry(10, &[1, 2, 3], None))) };
+    let name = ChapterName { epoch: 7, writer: 8, number: 9 };
+    let chapter = SavedChapter { name, deleted: [("x".to_owned(), 3)].into(), ..SavedChapter::default() };
+    let chapters = Some([(LogId::SIDE.next(false), chapter)].into());
+    let first = Frame { chapters, ..created("c", frame(0, "c", entry(10, &[1, 2, 3], None))) };
     journal.rewrite(&first, false).unwrap();
     let mut lengths = vec![disk.len(JOURNAL_FILE).unwrap()];
     for frame in [
@@ -57,7 +57,7 @@ fn history() -> (MemoryDisk, Vec<u64>) {
 fn unfinished(disk: &MemoryDisk) -> BTreeMap<String, Vec<u64>> {
     let channels = Journal::open(disk.clone()).unwrap().1.channels.into_iter();
     let of = |state: SavedChannel| {
-        let next = state.cursors[&PartId::OWN].next.seq;
+        let next = state.cursors[&LogId::OWN].next.seq;
         state.pending.iter().map(|pending| pending.id).chain(next..50).collect()
     };
     channels.map(|(name, it)| (name, it.state.map_or_else(|| (0..50).collect(), of))).collect()
@@ -68,7 +68,7 @@ fn a_start_reads_what_the_last_frame_says() {
     let (disk, _) = history();
     let (journal, found) = Journal::open(disk.clone()).unwrap();
     assert!(found.flaws.is_empty() && !journal.wants_whole(0));
-    assert_eq!(found.parts.values().map(|part| part.deleted["x"]).collect::<Vec<_>>(), [3]);
+    assert_eq!(found.chapters.values().map(|chapter| chapter.deleted["x"]).collect::<Vec<_>>(), [3]);
     assert_eq!(unfinished(&disk)["c"][..4], [3, 15, 25, 30]);
     assert_eq!(unfinished(&disk)["d"][..2], [35, 40]);
 }

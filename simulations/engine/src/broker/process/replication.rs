@@ -66,7 +66,7 @@ impl Process {
     /// What a topic does with a chapter, if that is one of its logs.
     pub(crate) fn role_of(&self, chapter: &Chapter) -> Option<Role> {
         let topic = self.topic(names::topic_number(&chapter.topic)?)?;
-        topic.lock().part(chapter.name()).map(|(_, role)| role)
+        topic.lock().chapter(chapter.name()).map(|(_, role)| role)
     }
 
     /// The chapters of a topic whose primary is this node, and the number of records in each.
@@ -74,8 +74,8 @@ impl Process {
         let Some(core) = self.topic(topic).map(|topic| topic.lock()) else {
             return BTreeMap::new();
         };
-        let primary_chapters = core.part_names().into_iter().filter_map(|name| {
-            let (id, _) = core.part(name).filter(|(_, role)| *role == Role::Given)?;
+        let primary_chapters = core.chapter_names().into_iter().filter_map(|name| {
+            let (id, _) = core.chapter(name).filter(|(_, role)| *role == Role::Given)?;
             Some((Chapter::of(&names::topic(topic), name), core.end_of(id).seq))
         });
         primary_chapters.collect()
@@ -84,15 +84,15 @@ impl Process {
     /// The chapters that a topic still has, although the replicator has forgotten them.
     pub(crate) fn forgotten_chapters(&self, topic: u32) -> Vec<Chapter> {
         let Some(core) = self.topic(topic).map(|topic| topic.lock()) else { return Vec::new() };
-        let mut parts = core.part_names();
-        parts.retain(|name| matches!(core.part(*name), Some((_, Role::Alone))));
+        let mut parts = core.chapter_names();
+        parts.retain(|name| matches!(core.chapter(*name), Some((_, Role::Alone))));
         parts.into_iter().map(|name| Chapter::of(&names::topic(topic), name)).collect()
     }
 
     /// The chapters that a topic waits for.
     pub(crate) fn awaited_chapters(&self, topic: u32) -> Vec<Chapter> {
         let resting =
-            self.topic(topic).map(|topic| topic.lock().resting_parts()).unwrap_or_default();
+            self.topic(topic).map(|topic| topic.lock().inactive_chapters()).unwrap_or_default();
         resting.into_iter().map(|(name, _)| Chapter::of(&names::topic(topic), name)).collect()
     }
 

@@ -34,7 +34,7 @@ impl World<'_> {
                 topic.with(|core, wakes| (!is_refused).then(|| copier.publish(core, batch, wakes)));
             let stored = stored?.ok()?;
             topic.appended(batch.len() as u64);
-            let is_synced = !machine.is_fsync() || topic.sync(stored.part, &NoLog).is_ok();
+            let is_synced = !machine.is_fsync() || topic.sync(stored.log_id, &NoLog).is_ok();
             Some((stored, copier.chapter().cloned(), copier.waiters(), is_synced))
         });
         let Some((at, chapter, waiters, is_synced)) = published.flatten() else {
@@ -129,8 +129,8 @@ impl World<'_> {
                 match Executor::new(machine).originals(topic, *first, &publish.repeated_ids) {
                     Ok(Originals::Durable(place)) => {
                         let is_synced =
-                            !machine.is_fsync() || topic.lock().is_synced(place.part, place.end);
-                        !is_synced && topic.sync(place.part, &NoLog).is_err()
+                            !machine.is_fsync() || topic.lock().is_synced(place.log_id, place.end);
+                        !is_synced && topic.sync(place.log_id, &NoLog).is_err()
                     }
                     Ok(Originals::Searching | Originals::AwaitingDurability) | Err(_) => true,
                 }

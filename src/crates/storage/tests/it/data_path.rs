@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use grapevine_storage::{
     Batch, Position, DataPath, DataPathError, DirDisk, Disk, Frame, Journal, Log, LogOptions, Mode,
-    PartId, SavedChannel, SavedTopic, format_1,
+    LogId, SavedChannel, SavedTopic, format_1,
 };
 
 fn temporary() -> tempfile::TempDir {
@@ -40,7 +40,7 @@ fn open_files(below: &Path) -> usize {
 }
 
 fn channel() -> SavedChannel {
-    SavedChannel { cursors: [(PartId::OWN, Default::default())].into(), ..Default::default() }
+    SavedChannel { cursors: [(LogId::OWN, Default::default())].into(), ..Default::default() }
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn topics_and_channels_are_found_again_whatever_their_valid_names() {
         let topic = SavedTopic::default();
         let channel = channel();
         let channels = names.map(|name| (name, &channel));
-        format_1::write(&topic_dir.disk(), (PartId::OWN, &topic), channels).unwrap();
+        format_1::write(&topic_dir.disk(), (LogId::OWN, &topic), channels).unwrap();
     }
     let topics = dir.path().join("topics");
     fs::create_dir(topics.join("not valid.topic")).unwrap();

@@ -5,11 +5,11 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use grapevine_storage::{Position, Disk, Lock, Log, PartId, PartName, Record};
+use grapevine_storage::{Position, Disk, Lock, Log, LogId, ChapterName, Record};
 
 use crate::bounds::Oldest;
 use crate::clock::{Due, Now};
-use crate::copied::{Copied, Role};
+use crate::chapter::{Copied, Role};
 use crate::in_flight::PendingMessage;
 use crate::lines::NO_KEY;
 use crate::moving::Emptying;
@@ -20,7 +20,7 @@ use crate::retention::Retention;
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Age {
     is_of_this_process: bool,
-    name: PartName,
+    name: ChapterName,
 }
 
 impl Age {
@@ -31,8 +31,8 @@ impl Age {
 }
 
 /// One log of a topic.
-pub(crate) struct Part<D: Disk> {
-    pub(crate) log: Log<D>,
+pub(crate) struct TopicLog<D: Disk> {
+    pub(crate) records: Log<D>,
     /// Channels may read up to here. A new channel begins here.
     pub(crate) high_watermark: Position,
     /// Deferred publishes at or above `high_watermark`.
@@ -52,11 +52,9 @@ pub(crate) struct Part<D: Disk> {
     pub(crate) device: Arc<Lock<()>>,
 }
 
-impl<D: Disk> Part<D> {
-    pub(crate) fn new(log: Log<D>, high_watermark: Position, copies: Option<Copied>) -> Self {
-        Self {
-            log,
-            high_watermark,
+impl<D: Disk> TopicLog<D> {
+    pub(crate) fn new(records: Log<D>, high_watermark: Position, copies: Option<Copied>) -> Self {
+        Self { records, high_watermark,
             deferred: Vec::new(),
             oldest: None,
             copies,
@@ -86,7 +84,7 @@ impl<D: Disk> Part<D> {
 
     /// Messages that wait for their release.
     pub(crate) fn backlog(&self) -> u64 {
-        if self.may_hold_back() { self.log.end().seq - self.high_watermark.seq } else { 0 }
+        if self.may_hold_back() { self.records.end().seq - self.high_watermark.seq } else { 0 }
     }
 
     /// Whether new records may come.
@@ -96,48 +94,48 @@ impl<D: Disk> Part<D> {
 }
 
 /// All parts of a topic.
-pub(crate) struct Parts<D: Disk> {
-    pub(crate) own: Part<D>,
-    others: BTreeMap<PartId, Part<D>>,
-    by_name: BTreeMap<PartName, PartId>,
+pub(crate) struct TopicLogs<D: Disk> {
+    pub(crate) own: TopicLog<D>,
+    others: BTreeMap<LogId, TopicLog<D>>,
+    by_name: BTreeMap<ChapterName, LogId>,
 }
 
-impl<D: Disk> Parts<D> {
+impl<D: Disk> TopicLogs<D> {
     pub(crate) fn new(own: Log<D>) -> Self {
         let high_watermark = own.start();
-        let own = Part::new(own, high_watermark, None);
+        let own = TopicLog::new(own, high_watermark, None);
         Self { own, others: BTreeMap::new(), by_name: BTreeMap::new() }
     }
 
-    pub(crate) fn get(&self, id: PartId) -> Option<&Part<D>> {
-        if id == PartId::OWN { Some(&self.own) } else { self.others.get(&id) }
+    pub(crate) fn get(&self, id: LogId) -> Option<&TopicLog<D>> {
+        if id == LogId::OWN { Some(&self.own) } else { self.others.get(&id) }
     }
 
-    pub(crate) fn get_mut(&mut self, id: PartId) -> Option<&mut Part<D>> {
-        if id == PartId::OWN { Some(&mut self.own) } else { self.others.get_mut(&id) }
+    pub(crate) fn get_mut(&mut self, id: LogId) -> Option<&mut TopicLog<D>> {
+        if id == LogId::OWN { Some(&mut self.own) } else { self.others.get_mut(&id) }
     }
 
     /// The number of a part with copies.
-    pub(crate) fn id_of(&self, name: PartName) -> Option<PartId> {
+    pub(crate) fn id_of(&self, name: ChapterName) -> Option<LogId> {
         self.by_name.get(&name).copied()
     }
 
     /// Adds any part but the own log.
-    pub(crate) fn insert(&mut self, id: PartId, part: Part<D>) {
-        self.by_name.extend(part.copies.as_ref().map(|copied| (copied.name, id)));
-        self.others.insert(id, part);
+    pub(crate) fn insert(&mut self, id: LogId, log: TopicLog<D>) {
+        self.by_name.extend(log.copies.as_ref().map(|copied| (copied.name, id)));
+        self.others.insert(id, log);
     }
 
     /// Adds the side log.
     pub(crate) fn insert_side(&mut self, log: Log<D>) {
         let end = log.end();
-        self.insert(PartId::SIDE, Part::new(log, end, None));
+        self.insert(LogId::SIDE, TopicLog::new(log, end, None));
     }
 
-    pub(crate) fn remove(&mut self, id: PartId) -> Option<Part<D>> {
-        let part = self.others.remove(&id)?;
-        self.by_name.remove(&part.copies.as_ref()?.name);
-        Some(part)
+    pub(crate) fn remove(&mut self, id: LogId) -> Option<TopicLog<D>> {
+        let log = self.others.remove(&id)?;
+        self.by_name.remove(&log.copies.as_ref()?.name);
+        Some(log)
     }
 
     /// Whether there is more than the own log.
@@ -151,38 +149,38 @@ impl<D: Disk> Parts<D> {
     }
 
     /// All parts, by number.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (PartId, &Part<D>)> {
-        let others = self.others.iter().map(|(&id, part)| (id, part));
-        std::iter::once((PartId::OWN, &self.own)).chain(others)
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (LogId, &TopicLog<D>)> {
+        let others = self.others.iter().map(|(&id, log_id)| (id, log_id));
+        std::iter::once((LogId::OWN, &self.own)).chain(others)
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (PartId, &mut Part<D>)> {
-        let others = self.others.iter_mut().map(|(&id, part)| (id, part));
-        std::iter::once((PartId::OWN, &mut self.own)).chain(others)
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (LogId, &mut TopicLog<D>)> {
+        let others = self.others.iter_mut().map(|(&id, log_id)| (id, log_id));
+        std::iter::once((LogId::OWN, &mut self.own)).chain(others)
     }
 
     /// The parts that `wants` selects: the own log, then the oldest first.
-    pub(crate) fn oldest_first(&self, wants: impl Fn(PartId, &Part<D>) -> bool) -> Vec<PartId> {
-        let wanted = self.iter().filter(|&(id, part)| wants(id, part));
-        let mut wanted = Vec::from_iter(wanted.map(|(id, part)| (part.age(), id)));
+    pub(crate) fn oldest_first(&self, wants: impl Fn(LogId, &TopicLog<D>) -> bool) -> Vec<LogId> {
+        let wanted = self.iter().filter(|&(id, log)| wants(id, log));
+        let mut wanted = Vec::from_iter(wanted.map(|(id, log)| (log.age(), id)));
         wanted.sort_unstable();
         wanted.into_iter().map(|(_, id)| id).collect()
     }
 
     /// The parts with messages that wait for their release, oldest first.
-    pub(crate) fn with_backlog(&self) -> Vec<PartId> {
-        self.oldest_first(|_, part| part.backlog() > 0)
+    pub(crate) fn with_backlog(&self) -> Vec<LogId> {
+        self.oldest_first(|_, log| log.backlog() > 0)
     }
 
     /// Whether another node may repair the record of a message, if that is damaged.
     pub(crate) fn may_repair(&self, pending: &PendingMessage) -> bool {
         mutant!(FinishesSkippedDamage, return false);
-        self.get(pending.part).is_some_and(|part| part.log.awaits_repair(pending.position))
+        self.get(pending.log_id).is_some_and(|log| log.records.awaits_repair(pending.position))
     }
 
     /// Whether readers wait for the repair of a message's record.
     pub(crate) fn waits_at(&self, pending: &PendingMessage) -> bool {
-        self.get(pending.part).is_some_and(|part| part.log.waits_at(pending.position))
+        self.get(pending.log_id).is_some_and(|log| log.records.waits_at(pending.position))
     }
 
     /// Passes the body of a pending message to `visit`. Returns `false` if its record is damaged.
@@ -204,8 +202,8 @@ impl<D: Disk> Parts<D> {
             visit(body, Some(pending.key).filter(|key| *key > NO_KEY));
             return Ok(true);
         }
-        let Some(part) = self.get_mut(pending.part) else { return Ok(false) };
-        part.log.read_one(pending.position, &mut |record| visit(record.body, record.marks().key))
+        let Some(log) = self.get_mut(pending.log_id) else { return Ok(false) };
+        log.records.read_one(pending.position, &mut |record| visit(record.body, record.marks().key))
     }
 }
 
@@ -218,31 +216,31 @@ pub(crate) struct DeferredPublish {
 
 impl DeferredPublish {
     /// `None`: the record is not deferred.
-    pub(crate) fn of(part: PartId, record: &Record<'_>, now: Now) -> Option<Self> {
+    pub(crate) fn of(log_id: LogId, record: &Record<'_>, now: Now) -> Option<Self> {
         let due = || now.due(record.deliver_at, record.timestamp);
         (record.deliver_at != 0)
-            .then(|| Self { pending: PendingMessage::new(part, record), due: due() })
+            .then(|| Self { pending: PendingMessage::new(log_id, record), due: due() })
     }
 
     /// All from `first` to the end of a log.
     pub(crate) fn all_from<D: Disk>(
-        (part, log): (PartId, &mut Log<D>),
+        (log_id, log): (LogId, &mut Log<D>),
         first: Position,
         now: Now,
     ) -> io::Result<Vec<Self>> {
-        Self::all_in(part, log, first..log.end(), now)
+        Self::all_in(log_id, log, first..log.end(), now)
     }
 
     /// The deferred publishes within a range of a log.
     pub(crate) fn all_in<D: Disk>(
-        part: PartId,
+        log_id: LogId,
         log: &mut Log<D>,
         range: std::ops::Range<Position>,
         now: Now,
     ) -> io::Result<Vec<Self>> {
         let mut all = Vec::new();
         log.read(range.start, range.end.seq, &mut |record| {
-            all.extend(Self::of(part, &record, now));
+            all.extend(Self::of(log_id, &record, now));
             ControlFlow::Continue(())
         })?;
         Ok(all)

@@ -7,9 +7,9 @@ use std::fmt;
 /// Channels read parts with even numbers in order. Those with odd numbers are side parts: they
 /// have moved messages, which channels hold one by one.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub struct PartId(pub(crate) u32);
+pub struct LogId(pub(crate) u32);
 
-impl PartId {
+impl LogId {
     /// The topic's own log. No other node has it.
     pub const OWN: Self = Self(0);
     /// The side log. No other node has it.
@@ -34,7 +34,7 @@ impl PartId {
 
 /// The name of a part with copies within its topic. It is the same on all nodes. Names sort by age.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub struct PartName {
+pub struct ChapterName {
     /// The writer's epoch.
     pub epoch: u64,
     /// The node that wrote the part.
@@ -44,7 +44,7 @@ pub struct PartName {
 }
 
 /// The name of the part's folder.
-impl fmt::Display for PartName {
+impl fmt::Display for ChapterName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}-{}-{}", self.writer, self.epoch, self.number)
     }

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    BACKLOG, Position, Disk, PartId, PartName, PriorAttempts, Ranges, SavedPart,
+    BACKLOG, Position, Disk, LogId, ChapterName, PriorAttempts, Ranges, SavedChapter,
 };
 
-use crate::copies::PartUpdates;
+use crate::copies::ChapterUpdates;
 use crate::handover::Handover;
-use crate::part::Part;
+use crate::topic_log::TopicLog;
 use crate::cursor::ChannelCursor;
 use crate::{Channel, Copier};
 
@@ -37,7 +37,7 @@ pub(crate) struct ListedChannel {
 /// The state of a part with copies.
 #[derive(Debug)]
 pub(crate) struct Copied {
-    pub(crate) name: PartName,
+    pub(crate) name: ChapterName,
     pub(crate) role: Role,
     /// Whether the part began while the topic held messages back, or had no lasting channel. Then
     /// it is for the channels that are there at its release.
@@ -64,19 +64,19 @@ pub(crate) struct Copied {
     joining: Vec<ChannelName>,
     /// Whether backlog was released or dropped since the last updates.
     has_less_backlog: bool,
-    updates: PartUpdates,
+    updates: ChapterUpdates,
 }
 
 impl Copied {
     /// A part that this process begins.
-    pub(crate) fn begun(name: PartName, listed: BTreeSet<ChannelName>, is_early: bool) -> Self {
+    pub(crate) fn begun(name: ChapterName, listed: BTreeSet<ChannelName>, is_early: bool) -> Self {
         let listed = listed.into_iter().map(|name| (name, ListedChannel::default())).collect();
         Self { is_of_this_process: true, is_open: true, ..Self::found(name, listed, is_early) }
     }
 
     /// A part that another process wrote.
     pub(crate) fn found(
-        name: PartName,
+        name: ChapterName,
         listed: BTreeMap<ChannelName, ListedChannel>,
         is_early: bool,
     ) -> Self {
@@ -95,13 +95,13 @@ impl Copied {
             newly_listed: Vec::new(),
             joining: Vec::new(),
             has_less_backlog: is_early,
-            updates: PartUpdates::default(),
+            updates: ChapterUpdates::default(),
         }
     }
 
     /// The part for the journal.
-    pub(crate) fn saved(&self, high_watermark: Position) -> SavedPart {
-        SavedPart {
+    pub(crate) fn saved(&self, high_watermark: Position) -> SavedChapter {
+        SavedChapter {
             name: self.name,
             backlog_from: self.is_early.then_some(high_watermark),
             is_alone: self.role == Role::Alone,
@@ -234,7 +234,7 @@ impl Copied {
     }
 
     /// Takes the updates. `high_watermark`: how far the part is released.
-    pub(crate) fn take_updates(&mut self, high_watermark: Position) -> PartUpdates {
+    pub(crate) fn take_updates(&mut self, high_watermark: Position) -> ChapterUpdates {
         let mut updates = std::mem::take(&mut self.updates);
         updates.finished.splice(..0, self.newly_listed.drain(..));
         if std::mem::take(&mut self.has_less_backlog)
@@ -247,12 +247,12 @@ impl Copied {
     }
 }
 
-impl<D: Disk> Part<D> {
+impl<D: Disk> TopicLog<D> {
     /// Whether a channel gets the records of this part from `from` on. If so, it has a reading
     /// afterwards that ends there.
     pub(crate) fn admit(
         &mut self,
-        id: PartId,
+        id: LogId,
         (name, channel): (&ChannelName, &mut Channel),
         from: Position,
     ) -> bool {
