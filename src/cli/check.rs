@@ -140,7 +140,7 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
 /// Checks the files of a topic, and mends them if `repairs`. Returns a line for each finding.
 fn of_topic<D: Disk>(name: &str, files: &TopicFiles<D>, repairs: bool) -> io::Result<Vec<String>> {
     let mut lines = Vec::new();
-    for disk in [&files.log, &files.side] {
+    for disk in [&files.log, &files.compacted] {
         let damage = damage(disk)?;
         lines.extend(damage.iter().map(describe));
         if repairs {
@@ -154,7 +154,7 @@ fn of_topic<D: Disk>(name: &str, files: &TopicFiles<D>, repairs: bool) -> io::Re
         false => {
             let dry = |disk: &D| DryDisk(disk.clone());
             let log = dry(&files.log);
-            let side = dry(&files.side);
+            let side = dry(&files.compacted);
             let files = TopicFiles { log, side, journal: dry(&files.journal) };
             start(name, files, &findings)?;
         }

@@ -54,7 +54,7 @@ fn topics_with(
 ) -> io::Result<Vec<String>> {
     let own = data_path.topics()?.into_iter().flat_map(|topic| {
         let files = data_path.topic_dir(&topic).files();
-        [(files.log, topic.clone()), (files.side, topic)]
+        [(files.log, topic.clone()), (files.compacted, topic)]
     });
     let copies = data_path.chapters()?.into_iter();
     let copies =

@@ -56,7 +56,7 @@ pub struct Channel {
     inactive: BTreeMap<LogId, InactiveCursor>,
     /// Moved messages that a replay may meet in their old places too: whether they have copies, and
     /// their ids.
-    side_ids: BTreeSet<(bool, u64)>,
+    compacted_ids: BTreeSet<(bool, u64)>,
     /// Whether the last pull began with messages never handed out.
     is_turn_of_new: bool,
     rules: Rules,
@@ -83,7 +83,7 @@ impl Channel {
             cursors: ChannelCursors::new(next),
             pending: PendingMessages::default(),
             inactive: BTreeMap::new(),
-            side_ids: BTreeSet::new(),
+            compacted_ids: BTreeSet::new(),
             is_turn_of_new: false,
             rules: Rules::default(),
             order: None,

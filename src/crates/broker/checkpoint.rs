@@ -22,7 +22,7 @@ pub struct Checkpoint {
     pub floors: Vec<(LogId, Position)>,
     /// Whether the side log has a channel's only copy of a message since the last checkpoint. Then
     /// sync the side log first, and write this durably: the message's old place will be removed.
-    pub has_side: bool,
+    pub has_compacted: bool,
 }
 
 /// Largest channel, in bytes, that is written whole each time. Of a larger one only the changes are
@@ -113,16 +113,16 @@ impl<D: Disk> Topic<D> {
         frame.chapters = (std::mem::take(&mut self.has_changed_chapters) || all).then(|| self.saved_chapters());
         let is_changed = std::mem::take(&mut self.is_dirty) || frame != Frame::default();
         let high_watermark = self.logs.own.high_watermark;
-        let side_end = self.logs.get(LogId::SIDE).map(|side| side.records.end()).unwrap_or_default();
-        frame.topic = SavedTopic { is_paused: self.is_paused, high_watermark, side_end };
+        let compacted_end = self.logs.get(LogId::COMPACTED).map(|compacted| compacted.records.end()).unwrap_or_default();
+        frame.topic = SavedTopic { is_paused: self.is_paused, high_watermark, compacted_end };
         if is_changed {
             self.saved_high_watermark = high_watermark;
         }
         let ids = Vec::from_iter(self.logs.iter().map(|(id, _)| id));
         let floors = ids.into_iter().map(|id| (id, self.retained_from(id, self.floor(id), now)));
         let floors = floors.collect();
-        let has_side = std::mem::take(&mut self.has_unsaved_side);
-        Checkpoint { frame: (is_saved && is_changed).then_some(frame), floors, has_side }
+        let has_compacted = std::mem::take(&mut self.has_unsaved_compacted);
+        Checkpoint { frame: (is_saved && is_changed).then_some(frame), floors, has_compacted }
     }
 
     fn saved_chapters(&self) -> BTreeMap<LogId, SavedChapter> {
@@ -139,7 +139,7 @@ impl<D: Disk> Topic<D> {
     /// since the disk may be full of them; the older checkpoint stays usable. Only messages moved
     /// since the last written checkpoint stay in their old places too.
     pub fn checkpointed(&mut self, checkpoint: &Checkpoint, is_written: bool) -> Vec<Forgotten<D>> {
-        self.has_unsaved_side |= checkpoint.has_side && !is_written;
+        self.has_unsaved_compacted |= checkpoint.has_compacted && !is_written;
         let mut forgotten = Vec::new();
         for &(id, floor) in &checkpoint.floors {
             // A channel may have gone back since the checkpoint was made.

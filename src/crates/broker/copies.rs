@@ -32,7 +32,7 @@ pub struct NewChapter {
     /// Whether other channels may get it, because it is not released to lasting ones at once.
     pub is_early: bool,
     /// Whether it is for moved messages.
-    pub is_side: bool,
+    pub is_compacted: bool,
 }
 
 /// The owner of a topic, as far as it keeps copies on other nodes. Called under the topic's lock.
@@ -73,10 +73,10 @@ impl<D: Disk> Topic<D> {
     /// The open part for publishes, or for moved messages. Begins one if there is none.
     pub(crate) fn open_chapter(
         &mut self,
-        is_side: bool,
+        is_compacted: bool,
         copier: &mut dyn Copier<D>,
     ) -> Result<LogId, PublishError> {
-        let open = if is_side { self.moved_to } else { self.written };
+        let open = if is_compacted { self.moved_to } else { self.written };
         if let Some((id, log)) = open.and_then(|id| Some((id, self.logs.get_mut(id)?))) {
             let end = log.records.end();
             if end.offset / CHAPTER_SEGMENTS_MAX < log.records.options().segment_bytes_max
@@ -88,20 +88,20 @@ impl<D: Disk> Topic<D> {
         }
         let lasting = self.channels.keys().filter(|name| !name.is_ephemeral());
         let listed: BTreeSet<_> = lasting.cloned().collect();
-        let is_early = listed.is_empty() || self.is_paused && !is_side;
-        let new = NewChapter { listed, is_early, is_side };
+        let is_early = listed.is_empty() || self.is_paused && !is_compacted;
+        let new = NewChapter { listed, is_early, is_compacted };
         let (name, mut log) = copier.begin(&new)?;
         log.set_replicated(true);
-        let id = self.next_log_id(is_side);
+        let id = self.next_log_id(is_compacted);
         let copied = Copied::begun(name, new.listed, is_early);
         self.logs.insert(id, TopicLog::new(log, Position::default(), Some(copied)));
-        *(if is_side { &mut self.moved_to } else { &mut self.written }) = Some(id);
+        *(if is_compacted { &mut self.moved_to } else { &mut self.written }) = Some(id);
         Ok(id)
     }
 
     /// The number for a part that is added.
-    pub(crate) fn next_log_id(&mut self, is_side: bool) -> LogId {
-        self.last_log_id = self.last_log_id.next(is_side);
+    pub(crate) fn next_log_id(&mut self, is_compacted: bool) -> LogId {
+        self.last_log_id = self.last_log_id.next(is_compacted);
         self.has_changed_chapters = true;
         self.last_log_id
     }
@@ -156,7 +156,7 @@ impl<D: Disk> Topic<D> {
     fn end(&mut self, id: LogId) {
         self.written.take_if(|open| *open == id);
         if self.moved_to.take_if(|open| *open == id).is_some() {
-            self.give_up_move();
+            self.abort_compaction();
         }
         if let Some(TopicLog { records: log, copies: Some(copied), .. }) = self.logs.get_mut(id)
             && copied.is_open

@@ -335,17 +335,17 @@ mod tests {
 
     #[test]
     fn a_letter_that_is_sent_back_comes_to_its_channel_alone() {
-        let side = MemoryDisk::default();
+        let compacted = MemoryDisk::default();
         let mut topic = topic_named("t", &MemoryDisk::default(), 100);
         for name in ["c", "d"] {
             channel(&mut topic, name);
             consumer(&mut topic, name, BY, 1);
         }
         let letters = [Letter { id: 7, body: b"again".to_vec(), ..Letter::default() }];
-        let mut open_side = || Ok(open(&side));
+        let mut open_compacted = || Ok(open(&compacted));
         for (name, is_there) in [("c", true), ("e", false)] {
             let given =
-                topic.keep_for(name, &letters, (&mut open_side, None), &mut Wakes::default());
+                topic.keep_for(name, &letters, (&mut open_compacted, None), &mut Wakes::default());
             assert_eq!(given.expect("writes").is_some(), is_there);
         }
         assert_eq!(drain(&mut topic, "c", NOW), ["again"]);

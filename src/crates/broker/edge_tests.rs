@@ -147,7 +147,7 @@ fn found(checkpoint: &Checkpoint) -> Found {
     let Frame { topic, channels, .. } = checkpoint.frame.clone().expect("it has changes");
     let channels = channels.into_iter().map(|(name, entry)| {
         assert_eq!(entry.left, None);
-        (name, FoundChannel { state: Some(entry.state), side_end: topic.side_end })
+        (name, FoundChannel { state: Some(entry.state), compacted_end: topic.compacted_end })
     });
     Found { topic: Some(topic), channels: channels.collect(), ..Found::default() }
 }
@@ -183,15 +183,15 @@ pub(crate) fn topic_with_a_late_message(disk: &MemoryDisk) -> Topic<MemoryDisk> 
 
 pub(crate) fn recover(
     disk: &MemoryDisk,
-    side: Option<&MemoryDisk>,
+    compacted: Option<&MemoryDisk>,
     checkpoint: &Checkpoint,
 ) -> Topic<MemoryDisk> {
-    recover_from(disk, side, found(checkpoint))
+    recover_from(disk, compacted, found(checkpoint))
 }
 
-fn recover_from(disk: &MemoryDisk, side: Option<&MemoryDisk>, found: Found) -> Topic<MemoryDisk> {
+fn recover_from(disk: &MemoryDisk, compacted: Option<&MemoryDisk>, found: Found) -> Topic<MemoryDisk> {
     let name = TopicName::new("t").expect("valid");
-    Topic::recover(name, open(disk), side.map(open), found, settings(100), NOW).expect("recovers")
+    Topic::recover(name, open(disk), compacted.map(open), found, settings(100), NOW).expect("recovers")
 }
 
 #[test]
@@ -244,21 +244,21 @@ fn deferred_publishes_lost_with_the_power_do_not_keep_others_waiting() {
 #[test]
 fn a_message_moved_to_the_side_log_survives_a_power_loss_once_the_checkpoint_is_written() {
     let disk = MemoryDisk::default();
-    let side_disk = MemoryDisk::default();
+    let compacted_disk = MemoryDisk::default();
     let mut topic = topic_with_a_late_message(&disk);
     topic.sync(LogId::OWN).expect("syncs");
 
-    let moved = topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves");
+    let moved = topic.compact(false, &mut || Ok(open(&compacted_disk))).expect("moves");
     assert!(moved, "one deferred message must not keep the oldest segment");
     let checkpoint = topic.checkpoint(NOW, true);
-    assert!(checkpoint.has_side, "the owner must know that it has to sync");
-    topic.sync(LogId::SIDE).expect("syncs");
+    assert!(checkpoint.has_compacted, "the owner must know that it has to sync");
+    topic.sync(LogId::COMPACTED).expect("syncs");
     assert!(free(&mut topic, &checkpoint, true) > 0);
     drop(topic);
     disk.crash(&mut |_| 0);
-    side_disk.crash(&mut |_| 0);
+    compacted_disk.crash(&mut |_| 0);
 
-    let mut topic = recover(&disk, Some(&side_disk), &checkpoint);
+    let mut topic = recover(&disk, Some(&compacted_disk), &checkpoint);
     consumer(&mut topic, "c", BY, 10);
     assert_eq!(drain(&mut topic, "c", later(NOW, 2 * MINUTE)), ["late"]);
 }
@@ -266,7 +266,7 @@ fn a_message_moved_to_the_side_log_survives_a_power_loss_once_the_checkpoint_is_
 #[test]
 fn more_deferred_messages_than_are_moved_at_once_do_not_keep_a_segment_for_ever() {
     let disk = MemoryDisk::default();
-    let side_disk = MemoryDisk::default();
+    let compacted_disk = MemoryDisk::default();
     let options = LogOptions { segment_bytes_max: 1_000_000, ..log_options() };
     let log = Log::open(disk.clone(), options).expect("opens").0;
     let mut topic = Topic::new(TopicName::new("t").expect("valid"), log, settings(100));
@@ -281,7 +281,7 @@ fn more_deferred_messages_than_are_moved_at_once_do_not_keep_a_segment_for_ever(
 
     let before = disk.list().expect("lists").len();
     for _ in 0..4 {
-        topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves");
+        topic.compact(false, &mut || Ok(open(&compacted_disk))).expect("moves");
         let checkpoint = topic.checkpoint(NOW, true);
         free(&mut topic, &checkpoint, true);
     }
@@ -294,7 +294,7 @@ fn more_deferred_messages_than_are_moved_at_once_do_not_keep_a_segment_for_ever(
 #[test]
 fn a_file_full_of_deferred_messages_does_not_keep_all_that_came_after_it() {
     let disk = MemoryDisk::default();
-    let side_disk = MemoryDisk::default();
+    let compacted_disk = MemoryDisk::default();
     let options = LogOptions { segment_bytes_max: 400_000, ..log_options() };
     let log = Log::open(disk.clone(), options).expect("opens").0;
     let mut topic = Topic::new(TopicName::new("t").expect("valid"), log, settings(100));
@@ -310,7 +310,7 @@ fn a_file_full_of_deferred_messages_does_not_keep_all_that_came_after_it() {
         assert_eq!(drain(topic, "c", NOW).len(), 1_000 * thousands);
     };
     let save = |topic: &mut Topic<MemoryDisk>| {
-        let moved = topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves");
+        let moved = topic.compact(false, &mut || Ok(open(&compacted_disk))).expect("moves");
         let checkpoint = topic.checkpoint(NOW, true);
         free(topic, &checkpoint, true);
         moved
@@ -328,7 +328,7 @@ fn a_file_full_of_deferred_messages_does_not_keep_all_that_came_after_it() {
 #[test]
 fn ids_of_messages_that_were_moved_are_known_although_the_log_is_lost() {
     let disk = MemoryDisk::default();
-    let side_disk = MemoryDisk::default();
+    let compacted_disk = MemoryDisk::default();
     let mut topic = topic_named("t", &disk, 100);
     let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");
@@ -339,10 +339,10 @@ fn ids_of_messages_that_were_moved_are_known_although_the_log_is_lost() {
         publish(&mut topic, &ids, &["now"], 0);
         drain(&mut topic, "c", NOW);
     }
-    assert!(topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves"));
+    assert!(topic.compact(false, &mut || Ok(open(&compacted_disk))).expect("moves"));
     let checkpoint = topic.checkpoint(NOW, true);
 
-    let recovered = recover(&MemoryDisk::default(), Some(&side_disk), &checkpoint);
+    let recovered = recover(&MemoryDisk::default(), Some(&compacted_disk), &checkpoint);
     assert_eq!(recovered.highest_pending_id(), late);
     let ids = IdSource::new(1, 0);
     ids.raise(recovered.highest_pending_id());
@@ -352,7 +352,7 @@ fn ids_of_messages_that_were_moved_are_known_although_the_log_is_lost() {
 #[test]
 fn an_ephemeral_channel_nobody_reads_holds_no_segments() {
     let disk = MemoryDisk::default();
-    let side_disk = MemoryDisk::default();
+    let compacted_disk = MemoryDisk::default();
     let mut topic = topic_named("t", &disk, 20);
     let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");
@@ -361,7 +361,7 @@ fn an_ephemeral_channel_nobody_reads_holds_no_segments() {
     for i in 0..300 {
         publish(&mut topic, &ids, &[format!("{i}").as_str()], 0);
         drain(&mut topic, "c", NOW);
-        topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves");
+        topic.compact(false, &mut || Ok(open(&compacted_disk))).expect("moves");
         let checkpoint = topic.checkpoint(NOW, false);
         free(&mut topic, &checkpoint, true);
     }
@@ -503,7 +503,7 @@ fn what_did_not_change_since_a_clean_stop_is_not_written() {
 #[test]
 fn messages_too_large_to_be_moved_are_not_read_again_and_again() {
     let disk = MemoryDisk::default();
-    let side_disk = MemoryDisk::default();
+    let compacted_disk = MemoryDisk::default();
     let mut topic = topic_named("t", &disk, 100);
     let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");
@@ -513,10 +513,10 @@ fn messages_too_large_to_be_moved_are_not_read_again_and_again() {
         publish(&mut topic, &ids, &["x".repeat(30).as_str()], 0);
         drain(&mut topic, "c", NOW);
     }
-    let mut relocate = || topic.relocate(false, &mut || Ok(open(&side_disk))).expect("reads");
-    assert!(!relocate());
+    let mut compact = || topic.compact(false, &mut || Ok(open(&compacted_disk))).expect("reads");
+    assert!(!compact());
     let reads = disk.reads();
-    assert!(!relocate());
+    assert!(!compact());
     assert_eq!(disk.reads(), reads);
 }
 
@@ -551,7 +551,7 @@ fn messages_whose_file_is_gone_are_counted_for_who_still_wants_them() {
 #[test]
 fn without_a_checkpoint_only_what_was_moved_keeps_its_files() {
     let disk = MemoryDisk::default();
-    let side_disk = MemoryDisk::default();
+    let compacted_disk = MemoryDisk::default();
     let mut topic = topic_named("t", &disk, 100);
     let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");
@@ -566,7 +566,7 @@ fn without_a_checkpoint_only_what_was_moved_keeps_its_files() {
     publish(&mut topic, &ids, &["late"], due_in_a_minute());
     fill(&mut topic);
     let count = disk.list().expect("lists").len();
-    assert!(topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves"));
+    assert!(topic.compact(false, &mut || Ok(open(&compacted_disk))).expect("moves"));
     let checkpoint = topic.checkpoint(NOW, false);
     let left = count - free(&mut topic, &checkpoint, false);
     assert!(left < count, "what was finished before it goes");
@@ -579,9 +579,9 @@ fn without_a_checkpoint_only_what_was_moved_keeps_its_files() {
 fn a_channel_without_its_checkpoint_gets_moved_messages_too() {
     for is_removed in [false, true] {
         let disk = MemoryDisk::default();
-        let side_disk = MemoryDisk::default();
+        let compacted_disk = MemoryDisk::default();
         let mut topic = topic_with_a_late_message(&disk);
-        assert!(topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves"));
+        assert!(topic.compact(false, &mut || Ok(open(&compacted_disk))).expect("moves"));
         let checkpoint = topic.checkpoint(NOW, true);
         if is_removed {
             free(&mut topic, &checkpoint, true);
@@ -590,7 +590,7 @@ fn a_channel_without_its_checkpoint_gets_moved_messages_too() {
 
         let channels = [("c".to_owned(), FoundChannel::default())].into();
         let found = Found { channels, ..found(&checkpoint) };
-        let mut topic = recover_from(&disk, Some(&side_disk), found);
+        let mut topic = recover_from(&disk, Some(&compacted_disk), found);
         consumer(&mut topic, "c", BY, 10);
         assert!(!drain(&mut topic, "c", NOW).contains(&"late".to_owned()));
         assert_eq!(drain(&mut topic, "c", later(NOW, 2 * MINUTE)), ["late"]);

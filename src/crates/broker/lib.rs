@@ -38,7 +38,7 @@ mod lines;
 mod marker;
 #[cfg(test)]
 mod model_tests;
-mod moving;
+mod compaction;
 mod once;
 mod order;
 #[cfg(test)]
@@ -86,7 +86,7 @@ pub use ids::{IDS_FILE, IdSource};
 pub use in_flight::Unanswered;
 pub use kept::KeptCopy;
 pub use marker::{Fields, Marker, Named, Pointer};
-pub use moving::OpenSide;
+pub use compaction::OpenCompacted;
 pub use once::OnceFigures;
 pub use order::{Blocked, OrderLimits};
 pub use peek::{MessageState, PeekLimits, Seen, ShownId, Wants};

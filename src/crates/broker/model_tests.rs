@@ -154,7 +154,7 @@ fn options() -> FileOptions {
         segment_bytes_max: 1_000,
         cache: Arc::new(CacheBudget::new(1 << 20)),
     };
-    FileOptions { side: log.clone(), log, is_fsync: false }
+    FileOptions { compacted: log.clone(), log, is_fsync: false }
 }
 
 fn topic_name() -> TopicName {
@@ -176,8 +176,8 @@ const MSG_TIMEOUT_MS: i64 = 1_000;
 
 impl World {
     fn new() -> Self {
-        let [log, side, journal] = [(); 3].map(|()| MemoryDisk::default());
-        let files = TopicFiles { log, side, journal };
+        let [log, compacted, journal] = [(); 3].map(|()| MemoryDisk::default());
+        let files = TopicFiles { log, compacted, journal };
         let topic = StoredTopic::create(topic_name(), files.clone(), options(), settings())
             .expect("a memory disk opens");
         topic.lock().set_whole_bytes_max(0);
@@ -273,7 +273,7 @@ impl World {
         self.has_failed |= is_failing;
         let failure = is_failing.then_some(std::io::ErrorKind::StorageFull);
         self.files.log.set_failure(failure);
-        self.files.side.set_failure(failure);
+        self.files.compacted.set_failure(failure);
         // Room for the start of some changes, which a crash then leaves unfinished.
         self.files.journal.set_room(is_failing.then_some(100));
         self.topic.mend(&Owner);
@@ -479,7 +479,7 @@ fn step_once(
             world.is_depth_exact = false;
             let mut kept = |unsynced: u64| unsynced * u64::from(keep) / 255;
             world.files.log.crash(&mut kept);
-            world.files.side.crash(&mut kept);
+            world.files.compacted.crash(&mut kept);
             world.files.journal.crash(&mut kept);
             restart(world, joined, false);
         }

@@ -253,7 +253,7 @@ impl<D: Disk> Topic<D> {
 
     /// The logs that publishers have written to.
     fn sources(&self) -> impl Iterator<Item = (Source, LogId)> {
-        let all = self.logs.iter().filter(|(id, _)| !id.is_side());
+        let all = self.logs.iter().filter(|(id, _)| !id.is_compacted());
         all.map(|(id, log)| (log.copies.as_ref().map(|copied| copied.name), id))
     }
 

@@ -155,7 +155,7 @@ fn policies(rules: Rules, key: Option<Pointer>) -> Arc<Policies> {
 }
 
 fn load(
-    [log, side]: &[MemoryDisk; 2],
+    [log, compacted]: &[MemoryDisk; 2],
     policies: &Arc<Policies>,
     limits: &OrderLimits,
     now: Now,
@@ -165,7 +165,7 @@ fn load(
         segment_bytes_max: 600,
         cache: Arc::new(CacheBudget::new(1 << 20)),
     };
-    let options = FileOptions { log: options.clone(), side: options, is_fsync: false };
+    let options = FileOptions { log: options.clone(), compacted: options, is_fsync: false };
     let settings = Arc::new(Settings {
         mem_queue_size: 100,
         msg_timeout_max: Duration::MAX,
@@ -174,7 +174,7 @@ fn load(
         clock_steps: ClockSteps::default(),
         order: limits.clone(),
     });
-    let files = TopicFiles { log: log.clone(), side: side.clone(), journal: log.clone() };
+    let files = TopicFiles { log: log.clone(), compacted: compacted.clone(), journal: log.clone() };
     let (topic, _) =
         StoredTopic::load(TopicName::new("t").unwrap(), files, options, settings, now, &Quiet)
             .unwrap();

@@ -29,7 +29,7 @@ impl<D: Disk> Topic<D> {
     pub fn recover(
         name: TopicName,
         mut log: Log<D>,
-        side: Option<Log<D>>,
+        compacted: Option<Log<D>>,
         mut found: Found,
         settings: Arc<Settings>,
         now: Now,
@@ -44,8 +44,8 @@ impl<D: Disk> Topic<D> {
         let known = known.chain(found.topic.map(|topic| topic.high_watermark)).max().unwrap_or_default();
         log.advance_to(known);
         let mut topic = Self::new(name, log, settings);
-        if let Some(side) = side {
-            topic.logs.insert_side(side);
+        if let Some(compacted) = compacted {
+            topic.logs.insert_compacted(compacted);
         }
         let ids = states().flat_map(|state| state.cursors.keys()).chain(found.chapters.keys());
         topic.last_log_id = ids.copied().fold(topic.last_log_id, LogId::max);
@@ -77,11 +77,11 @@ impl<D: Disk> Topic<D> {
             let Ok(name) = ChannelName::new(name) else { continue };
             let logs = (&topic.logs, |id: &LogId| topic.inactive.contains_key(id));
             let mut channel = Channel::recover(found.state, logs, &deferred, &topic.settings, now);
-            let in_side = match moved.entry(found.side_end) {
+            let in_compacted = match moved.entry(found.compacted_end) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(topic.only_in_side(found.side_end)?),
+                Entry::Vacant(new) => new.insert(topic.only_in_compacted(found.compacted_end)?),
             };
-            channel.take_in_moved(in_side, now);
+            channel.take_in_moved(in_compacted, now);
             topic.channels.insert(name, channel);
         }
         let due = topic.channels.values().map(|channel| channel.next_due());
@@ -98,14 +98,14 @@ impl<D: Disk> Topic<D> {
 
     /// The messages from `from` on in the side log that are in no older place any more. No saved
     /// state tells which channels need them.
-    fn only_in_side(&mut self, from: Position) -> io::Result<Vec<SavedMessage>> {
-        let side = self.logs.get_mut(LogId::SIDE).map(|side| &mut side.records);
-        let Some(side) = side.filter(|side| from < side.end()) else { return Ok(Vec::new()) };
+    fn only_in_compacted(&mut self, from: Position) -> io::Result<Vec<SavedMessage>> {
+        let compacted = self.logs.get_mut(LogId::COMPACTED).map(|compacted| &mut compacted.records);
+        let Some(compacted) = compacted.filter(|compacted| from < compacted.end()) else { return Ok(Vec::new()) };
         let mut only = BTreeMap::new();
         let mut older = BTreeSet::new();
-        side.read(side.start(), side.end().seq, &mut |record: Record<'_>| {
+        compacted.read(compacted.start(), compacted.end().seq, &mut |record: Record<'_>| {
             let Record { position, id, timestamp, deliver_at, .. } = record;
-            let log_id = LogId::SIDE;
+            let log_id = LogId::COMPACTED;
             if position < from {
                 older.insert(id);
             } else if !older.contains(&id) {
@@ -131,7 +131,7 @@ impl<D: Disk> Topic<D> {
     /// Appends the messages that only the side log has to the own log. Without a saved state there
     /// is no channel that could hold them.
     fn bring_back_moved(&mut self) -> io::Result<()> {
-        for moved in self.only_in_side(Position::default())? {
+        for moved in self.only_in_compacted(Position::default())? {
             let pending = PendingMessage::saved(&moved);
             let mut batch = Batch::new();
             let stamp = (moved.id, moved.timestamp);
@@ -176,7 +176,7 @@ pub struct Missing {
 /// When a log cannot be read.
 pub fn missing<D: Disk>(
     log: &Log<D>,
-    side: Option<&Log<D>>,
+    compacted: Option<&Log<D>>,
     found: &Found,
 ) -> io::Result<Vec<Missing>> {
     let states = found.channels.values().filter_map(|channel| channel.state.as_ref());
@@ -195,8 +195,8 @@ pub fn missing<D: Disk>(
         let messages = lacks.chain(backlog).max().unwrap_or(0);
         all.extend((messages > 0).then_some(Missing { file: gap.file, messages }));
     }
-    let moved = known.iter().flat_map(|(_, pending)| places(pending, LogId::SIDE));
-    let lost = moved.filter(|&position| !side.is_some_and(|side| side.holds(position)));
+    let moved = known.iter().flat_map(|(_, pending)| places(pending, LogId::COMPACTED));
+    let lost = moved.filter(|&position| !compacted.is_some_and(|compacted| compacted.holds(position)));
     let messages = BTreeSet::from_iter(lost).len() as u64;
     all.extend((messages > 0).then(|| Missing { file: "the side log".to_owned(), messages }));
     Ok(all)

@@ -108,7 +108,7 @@ impl<D: Disk> Topic<D> {
     pub fn search(&mut self, seek: &mut Seek, now: Now) -> io::Result<bool> {
         let is_searched = |id: LogId, log: &TopicLog<D>| {
             let is_over = seek.searches.get(&id).is_some_and(|search| search.is_over);
-            !is_over && !id.is_side() && log.role() != Some(Role::Ceased)
+            !is_over && !id.is_compacted() && log.role() != Some(Role::Ceased)
         };
         let Some((id, log)) = self.logs.iter_mut().find(|(id, log)| is_searched(*id, log))
         else {
@@ -352,9 +352,9 @@ mod tests {
     fn old_messages_that_were_moved_come_once() {
         for is_removed in [false, true] {
             let disk = MemoryDisk::default();
-            let side = MemoryDisk::default();
+            let compacted = MemoryDisk::default();
             let mut topic = topic_with_a_late_message(&disk);
-            assert!(topic.relocate(false, &mut || Ok(open(&side))).expect("moves"));
+            assert!(topic.compact(false, &mut || Ok(open(&compacted))).expect("moves"));
             if is_removed {
                 let checkpoint = topic.checkpoint(NOW, true);
                 free(&mut topic, &checkpoint, true);

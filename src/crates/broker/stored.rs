@@ -34,7 +34,7 @@ pub struct FileOptions {
     /// Options of the own log, and of parts with copies.
     pub log: LogOptions,
     /// Options of side parts.
-    pub side: LogOptions,
+    pub compacted: LogOptions,
     /// `--durability=fsync`: a checkpoint counts as written only after a sync.
     pub is_fsync: bool,
 }
@@ -43,7 +43,7 @@ pub struct FileOptions {
 pub struct StoredTopic<D: Disk> {
     core: Lock<Topic<D>>,
     /// The disk of the side log. `None` for an ephemeral topic, which has no files.
-    side: Option<D>,
+    compacted: Option<D>,
     pub(crate) options: FileOptions,
     /// Held while files are written. So an older snapshot never follows a newer one, and nothing is
     /// written after a deletion.
@@ -95,16 +95,16 @@ impl<D: Disk> StoredTopic<D> {
     ) -> io::Result<(Self, u64)> {
         let (log, recovery) = Log::open(files.log, options.log.clone())?;
         owner.tell(Notice::Opened(&recovery));
-        let side = match files.side.list()?.is_empty() {
+        let compacted = match files.compacted.list()?.is_empty() {
             true => None,
-            false => Some(Log::open(files.side.clone(), options.side.clone())?.0),
+            false => Some(Log::open(files.compacted.clone(), options.compacted.clone())?.0),
         };
         let (journal, mut found) = Journal::open(files.journal)?;
         found.undeferred = read_backlog_mark(&log);
         for flaw in found.flaws.iter() {
             owner.tell(Notice::Lost(Loss::File(flaw)));
         }
-        let logs = [Some(&log), side.as_ref()].into_iter().flatten();
+        let logs = [Some(&log), compacted.as_ref()].into_iter().flatten();
         let messages = logs.map(|log| log.end().seq - log.start().seq).sum();
         for (channel, _) in found.channels.iter().filter(|(_, found)| found.state.is_none()) {
             owner.tell(Notice::Lost(Loss::Channel { channel, messages }));
@@ -113,14 +113,14 @@ impl<D: Disk> StoredTopic<D> {
         if is_lost {
             owner.tell(Notice::Lost(Loss::Topic));
         }
-        for lost in missing(&log, side.as_ref(), &found)? {
+        for lost in missing(&log, compacted.as_ref(), &found)? {
             owner.tell(Notice::Lost(Loss::Messages(&lost)));
         }
         // With replicas the own log is empty, so that says nothing about the channels.
         let lacks_channels = found.topic.is_none();
-        let core = Topic::recover(name, log, side, found, settings, now)?;
+        let core = Topic::recover(name, log, compacted, found, settings, now)?;
         let highest_id = recovery.highest_id.max(core.highest_pending_id());
-        let topic = Self::new(core, Some((journal, files.side)), options);
+        let topic = Self::new(core, Some((journal, files.compacted)), options);
         topic.lacks_channels.store(lacks_channels, std::sync::atomic::Ordering::Relaxed);
         Ok((topic, highest_id))
     }
@@ -137,7 +137,7 @@ impl<D: Disk> StoredTopic<D> {
         settings: Arc<Settings>,
     ) -> io::Result<Self> {
         let (log, _) = Log::open(files.log, options.log.clone())?;
-        let files = (!name.is_ephemeral()).then(|| (Journal::new(files.journal), files.side));
+        let files = (!name.is_ephemeral()).then(|| (Journal::new(files.journal), files.compacted));
         Ok(Self::new(Topic::new(name, log, settings), files, options))
     }
 
@@ -147,11 +147,11 @@ impl<D: Disk> StoredTopic<D> {
         options: FileOptions,
     ) -> Self {
         let is_doubtful = AtomicBool::new(core.is_doubtful());
-        let (journal, side) = files.unzip();
+        let (journal, compacted) = files.unzip();
         let ids = IdFiles::new(core.logs.own.records.disk().clone());
         Self {
             core: Lock::new(core),
-            side,
+            compacted,
             options,
             files: Lock::new(Files {
                 journal,
@@ -269,7 +269,7 @@ impl<D: Disk> StoredTopic<D> {
         };
         let written = match (&mut files.journal, &checkpoint.frame) {
             (Some(journal), Some(frame)) => {
-                self.write(journal, frame, (is_whole, checkpoint.has_side), owner)
+                self.write(journal, frame, (is_whole, checkpoint.has_compacted), owner)
             }
             (None, _) | (_, None) => Ok(()),
         };
@@ -312,18 +312,18 @@ impl<D: Disk> StoredTopic<D> {
         &self,
         journal: &mut Journal<D>,
         frame: &Frame,
-        (is_whole, has_side): (bool, bool),
+        (is_whole, has_compacted): (bool, bool),
         owner: &dyn TopicOwner,
     ) -> io::Result<()> {
         #[cfg(feature = "mutants")]
         let frame = &with_planted_bugs(frame, is_whole);
-        if has_side {
-            self.sync(LogId::SIDE, owner)?;
+        if has_compacted {
+            self.sync(LogId::COMPACTED, owner)?;
         }
         if !frame.created.is_empty() {
             self.has_unsynced_names.store(true, Ordering::Relaxed);
         }
-        let is_durable = self.options.is_fsync || has_side;
+        let is_durable = self.options.is_fsync || has_compacted;
         if !is_whole {
             return journal.append(frame, is_durable);
         }
@@ -399,7 +399,7 @@ impl<D: Disk> StoredTopic<D> {
         let damaged = self.lock().take_damage();
         owner.tell(Notice::Damaged(&damaged));
         self.is_thorough.fetch_or(is_quiet || lacks_room, Ordering::Relaxed);
-        if self.make_room(is_quiet || lacks_room, owner) {
+        if self.compact(is_quiet || lacks_room, owner) {
             is_written = self.save(now, owner);
             // There may be more to move.
             self.is_touched.fetch_or(!is_quiet, Ordering::Relaxed);
@@ -412,28 +412,28 @@ impl<D: Disk> StoredTopic<D> {
 
     /// The regular round for parts with copies: ends a move of old messages, and begins the next.
     /// Returns whether the copies have [updates](Topic::updates).
-    pub fn move_copied(&self, copier: &mut dyn Copier<D>, owner: &dyn TopicOwner) -> bool {
-        let has_moved = self.lock().end_move(copier);
+    pub fn compact_chapters(&self, copier: &mut dyn Copier<D>, owner: &dyn TopicOwner) -> bool {
+        let has_moved = self.lock().end_compaction(copier);
         if has_moved {
             self.touch();
-            owner.tell(Notice::Moved);
+            owner.tell(Notice::Compacted);
         }
         let is_thorough = self.is_thorough.load(Ordering::Relaxed);
-        if self.lock().is_moving() || !has_moved && !is_thorough && self.quiet_rounds() > 0 {
+        if self.lock().is_compacting() || !has_moved && !is_thorough && self.quiet_rounds() > 0 {
             return has_moved;
         }
-        let begun = self.lock().begin_move(is_thorough, copier);
+        let begun = self.lock().begin_compaction(is_thorough, copier);
         // There may be more to move.
         self.is_thorough.fetch_and(matches!(begun, Ok(Some(_))), Ordering::Relaxed);
         let result = match begun {
-            Ok(Some(to)) => self.sync(to.log_id, owner).inspect_err(|_| self.lock().give_up_move()),
+            Ok(Some(to)) => self.sync(to.log_id, owner).inspect_err(|_| self.lock().abort_compaction()),
             Err(PublishError::Disk(error)) => Err(error),
             Ok(None) | Err(_) => Ok(()),
         };
         if result.is_err() {
             self.touch(); // the next round tries again
         }
-        owner.tell(Notice::Tried(FileTask::Move, &result));
+        owner.tell(Notice::Tried(FileTask::Compaction, &result));
         true
     }
 
@@ -450,7 +450,7 @@ impl<D: Disk> StoredTopic<D> {
         wakes: &mut Wakes,
         owner: &dyn TopicOwner,
     ) -> Result<Option<Stored>, PublishError> {
-        let mut open = || self.open_side();
+        let mut open = || self.open_compacted();
         let given =
             self.unless_gone(|| self.lock().keep_for(channel, letters, (&mut open, copier), wakes));
         self.touch();
@@ -462,9 +462,9 @@ impl<D: Disk> StoredTopic<D> {
         }
     }
 
-    fn open_side(&self) -> io::Result<Log<D>> {
-        let side = self.side.clone().ok_or(io::ErrorKind::Unsupported)?;
-        Ok(Log::open(side, self.options.side.clone())?.0)
+    fn open_compacted(&self) -> io::Result<Log<D>> {
+        let compacted = self.compacted.clone().ok_or(io::ErrorKind::Unsupported)?;
+        Ok(Log::open(compacted, self.options.compacted.clone())?.0)
     }
 
     /// Gives a part that another process wrote to the channels. Returns the channels that were
@@ -539,9 +539,9 @@ impl<D: Disk> StoredTopic<D> {
     }
 
     /// Moves old unfinished messages to the side log. Returns whether there were any.
-    fn make_room(&self, is_thorough: bool, owner: &dyn TopicOwner) -> bool {
-        let mut open = || self.open_side();
-        let moved = self.unless_gone(|| self.lock().relocate(is_thorough, &mut open));
+    fn compact(&self, is_thorough: bool, owner: &dyn TopicOwner) -> bool {
+        let mut open = || self.open_compacted();
+        let moved = self.unless_gone(|| self.lock().compact(is_thorough, &mut open));
         let (has_moved, result) = match moved.unwrap_or(Ok(false)) {
             Ok(has_moved) => (has_moved, Ok(())),
             Err(error) => (false, Err(error)),
@@ -549,9 +549,9 @@ impl<D: Disk> StoredTopic<D> {
         if result.is_err() {
             self.touch(); // the next round tries again
         }
-        owner.tell(Notice::Tried(FileTask::Move, &result));
+        owner.tell(Notice::Tried(FileTask::Compaction, &result));
         if has_moved {
-            owner.tell(Notice::Moved);
+            owner.tell(Notice::Compacted);
         }
         has_moved
     }
@@ -607,7 +607,7 @@ pub enum FileTask {
     /// Writing checkpoints.
     Checkpoint,
     /// Moving old messages to a side part.
-    Move,
+    Compaction,
 }
 
 /// An event of a topic's files.
@@ -616,7 +616,7 @@ pub enum Notice<'a> {
     /// The result of a task. The next round tries a failed task again.
     Tried(FileTask, &'a io::Result<()>),
     /// Old unfinished messages were moved to a side part.
-    Moved,
+    Compacted,
     /// Policies have refused or dropped messages of this topic for the first time.
     Bounded,
     /// Damaged parts of the log were skipped.
@@ -700,13 +700,13 @@ mod tests {
 
     fn files() -> TopicFiles<MemoryDisk> {
         let disk = MemoryDisk::default();
-        TopicFiles { log: disk.clone(), side: MemoryDisk::default(), journal: disk }
+        TopicFiles { log: disk.clone(), compacted: MemoryDisk::default(), journal: disk }
     }
 
     fn options(mode: Mode) -> FileOptions {
         let log = LogOptions { mode, segment_bytes_max: 10_000, cache: Arc::default() };
-        let side = LogOptions { mode: Mode::WriteThrough, ..log.clone() };
-        FileOptions { log, side, is_fsync: false }
+        let compacted = LogOptions { mode: Mode::WriteThrough, ..log.clone() };
+        FileOptions { log, compacted, is_fsync: false }
     }
 
     fn settings() -> Arc<Settings> {
@@ -839,7 +839,7 @@ mod tests {
         for at in 0..files.journal.read("journal").unwrap().unwrap().len() {
             let disk = files.log.snapshot();
             disk.damage("journal", |bytes| bytes[at] ^= 0x10);
-            let files = TopicFiles { log: disk.clone(), journal: disk, side: files.side.clone() };
+            let files = TopicFiles { log: disk.clone(), journal: disk, compacted: files.compacted.clone() };
             assert_eq!(load(&files).0, 1, "byte {at}");
         }
     }

@@ -12,7 +12,7 @@ use crate::checkpoint::WHOLE_BYTES_MAX;
 use crate::clock::{ClockSteps, Now};
 use crate::in_flight::{PendingMessage, Turn};
 use crate::lines::NO_KEY;
-use crate::moving::Move;
+use crate::compaction::PendingMove;
 use crate::once::Once;
 use crate::topic_log::{DeferredPublish, TopicLogs};
 use crate::{Channel, IdSource, OrderLimits, Signal};
@@ -88,9 +88,9 @@ pub struct Topic<D: Disk> {
     /// The open parts with copies: for publishes, and for moved messages.
     pub(crate) written: Option<LogId>,
     pub(crate) moved_to: Option<LogId>,
-    pub(crate) moving: Option<Move>,
+    pub(crate) moving: Option<PendingMove>,
     /// The last move, if it was given up.
-    pub(crate) given_up_move: Option<Move>,
+    pub(crate) given_up_move: Option<PendingMove>,
     /// Parts of the last process that the topic does not deliver yet (see `take_over`).
     pub(crate) inactive: BTreeMap<LogId, SavedChapter>,
     /// Parts of the last process that channels with `in_order` wait for.
@@ -110,7 +110,7 @@ pub struct Topic<D: Disk> {
     /// records in the side log.
     pub(crate) is_dirty: bool,
     pub(crate) has_changed_chapters: bool,
-    pub(crate) has_unsaved_side: bool,
+    pub(crate) has_unsaved_compacted: bool,
     /// Lasting channels that were deleted, and that were created, since the last checkpoint.
     pub(crate) unsaved_names: (BTreeSet<ChannelName>, BTreeSet<ChannelName>),
     /// How far the own log was released at the last checkpoint.
@@ -148,13 +148,13 @@ impl<D: Disk> Topic<D> {
             freed: Vec::new(),
             once: None,
             has_void_ids: false,
-            last_log_id: LogId::SIDE,
+            last_log_id: LogId::COMPACTED,
             channels: BTreeMap::new(),
             is_paused: false,
             is_exiting: false,
             is_dirty: true,
             has_changed_chapters: false,
-            has_unsaved_side: false,
+            has_unsaved_compacted: false,
             unsaved_names: Default::default(),
             whole_bytes_max: WHOLE_BYTES_MAX,
             keeps_finished: false,

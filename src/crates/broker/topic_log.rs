@@ -12,7 +12,7 @@ use crate::clock::{Due, Now};
 use crate::chapter::{Copied, Role};
 use crate::in_flight::PendingMessage;
 use crate::lines::NO_KEY;
-use crate::moving::Emptying;
+use crate::compaction::Emptying;
 use crate::retention::Retention;
 
 /// Channels read parts in this order. Parts of this process come last: a part that is still written
@@ -127,9 +127,9 @@ impl<D: Disk> TopicLogs<D> {
     }
 
     /// Adds the side log.
-    pub(crate) fn insert_side(&mut self, log: Log<D>) {
+    pub(crate) fn insert_compacted(&mut self, log: Log<D>) {
         let end = log.end();
-        self.insert(LogId::SIDE, TopicLog::new(log, end, None));
+        self.insert(LogId::COMPACTED, TopicLog::new(log, end, None));
     }
 
     pub(crate) fn remove(&mut self, id: LogId) -> Option<TopicLog<D>> {

@@ -73,7 +73,7 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
         host.wake_driver();
         let chapter = begun.map_err(|TooFew| PublishError::TooFew)?;
         let options = host.file_options(name);
-        let options = if part.is_side { options.side } else { options.log };
+        let options = if part.is_compacted { options.compacted } else { options.log };
         let opened = host.chapter_disk(&chapter).and_then(|disk| Log::open(disk, options));
         let ended = Input::Ended { chapter: &chapter, end: Position::default() };
         let (log, _) = opened.inspect_err(|_| self.executor.submit(ended))?;

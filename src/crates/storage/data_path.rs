@@ -236,8 +236,8 @@ impl TopicDir {
 
     /// The disks of the topic.
     pub fn files(&self) -> TopicFiles<DirDisk> {
-        let side = DirDisk::sharing(self.dir.join(SIDE_DIR), Arc::clone(&self.open_files));
-        TopicFiles { log: self.disk(), side, journal: self.disk() }
+        let compacted = DirDisk::sharing(self.dir.join(COMPACTED_DIR), Arc::clone(&self.open_files));
+        TopicFiles { log: self.disk(), compacted, journal: self.disk() }
     }
 }
 
@@ -288,7 +288,7 @@ fn topics_in(dir: &Path) -> io::Result<Vec<String>> {
 
 pub(crate) const TOPICS_DIR: &str = "topics";
 /// The folder of the side log.
-const SIDE_DIR: &str = "~.side";
+const COMPACTED_DIR: &str = "~.side";
 /// Written and removed to see whether the directory can be written at all.
 const PROBE_FILE: &str = ".writable";
 

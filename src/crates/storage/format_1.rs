@@ -37,7 +37,7 @@ const CHANGES_HEADER_BYTES: usize = 24;
 const MESSAGE_BYTES: usize = 43;
 
 /// These files do not say how far they know the side log. They are synced with it.
-const ALL_OF_SIDE: Position = Position { seq: u64::MAX, offset: u64::MAX };
+const ALL_OF_COMPACTED: Position = Position { seq: u64::MAX, offset: u64::MAX };
 
 /// Whether a file belongs to format 1.
 pub(crate) fn is_its_file(name: &str) -> bool {
@@ -76,8 +76,8 @@ pub fn read<D: Disk>(disk: &D, files: &[String]) -> io::Result<Found> {
                 applied => drop(sound(applied, &file, &mut found.flaws)),
             }
         }
-        let side_end = if state.is_some() { ALL_OF_SIDE } else { Position::default() };
-        found.channels.insert(name.to_owned(), FoundChannel { state, side_end });
+        let compacted_end = if state.is_some() { ALL_OF_COMPACTED } else { Position::default() };
+        found.channels.insert(name.to_owned(), FoundChannel { state, compacted_end });
     }
     Ok(found)
 }
@@ -148,7 +148,7 @@ fn decode_topic(bytes: &[u8]) -> Result<SavedTopic, DecodeError> {
     let mut input = Decoder::sealed(bytes, TOPIC_MAGIC)?;
     let is_paused = input.bool()?;
     let high_watermark = input.position()?;
-    input.finish().map(|()| SavedTopic { is_paused, high_watermark, side_end: ALL_OF_SIDE })
+    input.finish().map(|()| SavedTopic { is_paused, high_watermark, compacted_end: ALL_OF_COMPACTED })
 }
 
 /// `None`: the channel does not read `log_id`.
@@ -160,11 +160,11 @@ fn encode_channel(state: &SavedChannel, log_id: LogId) -> Option<Vec<u8>> {
     out.position(cursor.known_end);
     out.u64(cursor.deferred_ahead);
     out.list(cursor.jumps.iter(), |out, jump| jump.encode(out));
-    let is_of_log = |of: LogId| of == log_id || (of, log_id) == (LogId::SIDE, LogId::OWN);
+    let is_of_log = |of: LogId| of == log_id || (of, log_id) == (LogId::COMPACTED, LogId::OWN);
     let pending = Vec::from_iter(state.pending.iter().filter(|pending| is_of_log(pending.log_id)));
     out.list(pending.iter(), |out, pending| {
         out.position(pending.position);
-        out.bool(pending.log_id == LogId::SIDE);
+        out.bool(pending.log_id == LogId::COMPACTED);
         pending.encode_figures(out);
     });
     Some(out.seal())
@@ -185,7 +185,7 @@ fn decode_channel(bytes: &[u8]) -> Result<SavedChannel, DecodeError> {
 fn decode_pending(input: &mut Decoder<'_>) -> Result<Vec<SavedMessage>, DecodeError> {
     input.list(MESSAGE_BYTES, |input| {
         let position = input.position()?;
-        let log_id = if input.bool()? { LogId::SIDE } else { LogId::OWN };
+        let log_id = if input.bool()? { LogId::COMPACTED } else { LogId::OWN };
         SavedMessage::decode_figures(log_id, position, input)
     })
 }
@@ -236,7 +236,7 @@ mod tests {
         let jumps = vec![Jump { at: 9, to: Position { seq: 12, offset: 600 } }];
         let cursor = SavedCursor { jumps, deferred_ahead: 2, ..SavedCursor::default() };
         let pending = |log_id| SavedMessage { log_id, id: 7, attempts: 3, ..SavedMessage::default() };
-        let pending = vec![pending(LogId::OWN), pending(LogId::SIDE)];
+        let pending = vec![pending(LogId::OWN), pending(LogId::COMPACTED)];
         SavedChannel { is_paused: true, cursors: [(LogId::OWN, cursor)].into(), pending }
     }
 

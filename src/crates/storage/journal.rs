@@ -39,7 +39,7 @@ pub struct TopicFiles<D> {
     /// Disk of the own log.
     pub log: D,
     /// Disk of the side log.
-    pub side: D,
+    pub compacted: D,
     /// Disk of the journal. The same directory as `log`, with its own open files.
     pub journal: D,
 }

@@ -161,7 +161,7 @@ impl<D: Disk> Log<D> {
         let is_written = match self.options.mode {
             Mode::WriteThrough => true,
             Mode::WriteBehind { messages_max } => {
-                self.make_room_unwritten(messages, messages_max)?;
+                self.limit_unwritten(messages, messages_max)?;
                 messages > messages_max
                     || !self.tail.push(span, batch.records(), self.written.offset, false)
             }
@@ -382,7 +382,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Flushes first if `messages` more would exceed the limit of unwritten ones.
-    fn make_room_unwritten(&mut self, messages: u64, messages_max: u64) -> io::Result<()> {
+    fn limit_unwritten(&mut self, messages: u64, messages_max: u64) -> io::Result<()> {
         let unwritten = self.unwritten_messages();
         let is_full = unwritten > 0 && unwritten.saturating_add(messages) > messages_max;
         if is_full { self.flush() } else { Ok(()) }

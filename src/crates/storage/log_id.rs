@@ -13,22 +13,22 @@ impl LogId {
     /// The topic's own log. No other node has it.
     pub const OWN: Self = Self(0);
     /// The side log. No other node has it.
-    pub const SIDE: Self = Self(1);
+    pub const COMPACTED: Self = Self(1);
 
     /// Whether the part began with copies on other nodes.
     pub const fn has_copies(self) -> bool {
-        self.0 > Self::SIDE.0
+        self.0 > Self::COMPACTED.0
     }
 
     /// Whether this is a side part.
-    pub const fn is_side(self) -> bool {
+    pub const fn is_compacted(self) -> bool {
         self.0 % 2 == 1
     }
 
     /// The next number of the wanted kind.
     #[must_use]
-    pub const fn next(self, is_side: bool) -> Self {
-        Self((self.0 / 2 + 1) * 2 + is_side as u32)
+    pub const fn next(self, is_compacted: bool) -> Self {
+        Self((self.0 / 2 + 1) * 2 + is_compacted as u32)
     }
 }
 

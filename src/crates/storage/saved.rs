@@ -14,7 +14,7 @@ pub struct SavedTopic {
     /// Channels may read the own log up to here.
     pub high_watermark: Position,
     /// The end of the side log.
-    pub side_end: Position,
+    pub compacted_end: Position,
 }
 
 /// A part with copies, as the node that delivers it knows it.
@@ -226,7 +226,7 @@ impl Frame {
         let mut out = Encoder::default();
         out.bool(self.topic.is_paused);
         out.position(self.topic.high_watermark);
-        out.position(self.topic.side_end);
+        out.position(self.topic.compacted_end);
         out.bool(self.chapters.is_some());
         if let Some(chapters) = &self.chapters {
             out.list(chapters.iter(), |out, (id, chapter)| {
@@ -253,7 +253,7 @@ impl Frame {
         let input = &mut Decoder::new(bytes);
         let is_paused = input.bool()?;
         let high_watermark = input.position()?;
-        let side_end = input.position()?;
+        let compacted_end = input.position()?;
         let chapter = |input: &mut Decoder<'_>| Ok((LogId(input.u32()?), SavedChapter::decode(input)?));
         let chapters = if input.bool()? { Some(input.list(CHAPTER_BYTES, chapter)?) } else { None };
         let deleted = input.list(NAME_BYTES, Decoder::name)?;
@@ -261,7 +261,7 @@ impl Frame {
         let channels =
             input.list(CHANNEL_BYTES, |input| Ok((input.name()?, ChannelEntry::decode(input)?)))?;
         input.finish()?;
-        let topic = SavedTopic { is_paused, high_watermark, side_end };
+        let topic = SavedTopic { is_paused, high_watermark, compacted_end };
         Ok(Self { topic, chapters: chapters.map(BTreeMap::from_iter), deleted, created, channels })
     }
 }
@@ -272,7 +272,7 @@ pub struct FoundChannel {
     /// `None`: its state is lost, and it gets all that is left.
     pub state: Option<SavedChannel>,
     /// The state knows the side log up to here. Later records may be messages of this channel.
-    pub side_end: Position,
+    pub compacted_end: Position,
 }
 
 /// A topic as a start finds it.

@@ -44,7 +44,7 @@ impl Stored {
     pub(super) fn with_repeats(self, batch: &Batch, core: &Core) -> Self {
         // The side log stands for nothing to wait for.
         let own =
-            if batch.is_empty() { Self::without_copies(LogId::SIDE, self.end) } else { self };
+            if batch.is_empty() { Self::without_copies(LogId::COMPACTED, self.end) } else { self };
         Self {
             firsts: core.firsts_of_repeats(),
             repeated_ids: batch.repeated_ids().to_vec(),
@@ -132,7 +132,7 @@ impl Topic {
         }
         let syncing = async {
             // The side log is synced when it is written.
-            if !self.registry.is_fsync || part == LogId::SIDE {
+            if !self.registry.is_fsync || part == LogId::COMPACTED {
                 return Ok(());
             }
             let synced = awaited.as_ref().map_or(&self.synced, |awaited| awaited.synced());

@@ -26,7 +26,7 @@ impl TopicOwner for Owner<'_> {
             Notice::Bounded => {
                 warn!(%topic, "policies are refusing or dropping messages; /metrics counts them");
             }
-            Notice::Moved => info!(%topic, "old unfinished messages compacted"),
+            Notice::Compacted => info!(%topic, "old unfinished messages compacted"),
             Notice::NotRemoved { segment, error } => {
                 error!(%topic, segment, %error, "cannot remove a finished segment");
             }
@@ -46,7 +46,7 @@ impl From<FileTask> for Task {
         match task {
             FileTask::Sync => Self::Sync,
             FileTask::Checkpoint => Self::Checkpoint,
-            FileTask::Move => Self::Compaction,
+            FileTask::Compaction => Self::Compaction,
         }
     }
 }

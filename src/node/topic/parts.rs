@@ -72,10 +72,10 @@ impl Topic {
         if !self.copies.flags.is_replicated() {
             return false;
         }
-        let has_moved = self.core.move_copied(&mut self.copier(self.now()), &self.owner());
+        let has_moved = self.core.compact_chapters(&mut self.copier(self.now()), &self.owner());
         if has_moved || has_worked {
             self.note_updates();
         }
-        has_moved || self.core.lock().is_moving()
+        has_moved || self.core.lock().is_compacting()
     }
 }

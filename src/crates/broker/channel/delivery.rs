@@ -151,7 +151,7 @@ impl Channel {
             is_known && ids.remove(&(log_id.has_copies(), record.id))
         };
         !cursor.elsewhere.is_empty() && cursor.elsewhere.contains(record.position.seq)
-            || !self.side_ids.is_empty() && is_moved(&mut self.side_ids)
+            || !self.compacted_ids.is_empty() && is_moved(&mut self.compacted_ids)
             || record.deliver_at != 0 && self.pass_deferred((log_id, cursor), record, now)
     }
 
@@ -343,9 +343,9 @@ impl Filling<'_> {
         if !self.wants_more() || !channel.learn_keys(logs, self.keys)? {
             return Ok(());
         }
-        while let Some(side) = channel.unread_side() {
+        while let Some(compacted) = channel.unread_compacted() {
             if !self.wants_more()
-                || !self.read_log(channel, logs, (side, 0), deliver)?
+                || !self.read_log(channel, logs, (compacted, 0), deliver)?
                 || channel.cursors.wait_for_repair()
             {
                 return Ok(());
@@ -430,8 +430,8 @@ impl Filling<'_> {
         channel.cursors.put(id, cursor);
         channel.is_dirty = true;
         self.fresh += self.count - before;
-        if !channel.side_ids.is_empty() && channel.cursors.first_unread().is_none() {
-            channel.side_ids.clear();
+        if !channel.compacted_ids.is_empty() && channel.cursors.first_unread().is_none() {
+            channel.compacted_ids.clear();
         }
         read.map(|()| has_moved)
     }
@@ -449,7 +449,7 @@ impl Filling<'_> {
         let from = cursor.next;
         let mut is_early = false;
         let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
-            if channel.is_ordered() && cursor.next > from && !id.is_side() {
+            if channel.is_ordered() && cursor.next > from && !id.is_compacted() {
                 is_early = record.id > self.until_id || channel.reads_no_further();
                 if is_early {
                     mutant!(DropsOnKeyQueueOverflow, cursor.next = record.next);

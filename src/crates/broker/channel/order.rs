@@ -113,7 +113,7 @@ impl Channel {
     /// published before. That happens after a failover. No line may go on until it has.
     pub(super) fn lacks_older_messages(&self) -> bool {
         let is_pending =
-            |log_id: LogId| !log_id.is_side() && self.pending.places().floor(log_id).is_some();
+            |log_id: LogId| !log_id.is_compacted() && self.pending.places().floor(log_id).is_some();
         self.cursors.has_unread_before(is_pending)
     }
 
@@ -127,7 +127,7 @@ impl Channel {
         let may_read = self.cursors.first_readable().is_some() && !self.reads_no_further();
         let readable = self.cursors.depth() - self.cursors.stalled_depth();
         let unread = if may_read { readable.max(1) } else { 0 };
-        let has_chores = lines.is_busy(UNKNOWN_KEY) || self.unread_side().is_some();
+        let has_chores = lines.is_busy(UNKNOWN_KEY) || self.unread_compacted().is_some();
         match order.is_held_up || self.waits_for_chapter() {
             true => 0,
             false => {
@@ -149,14 +149,14 @@ impl Channel {
         if keys.is_outdated(record) {
             self.pending.merge_lines_until(pending.id);
         }
-        pending.log_id.is_side()
+        pending.log_id.is_compacted()
             || self.pending.lines().is_some_and(|lines| lines.is_busy(pending.key))
     }
 
     /// Puts it there. `is_new`: it is neither deferred nor replayed.
     #[inline(never)]
     pub(super) fn pass(&mut self, pending: PendingMessage, is_new: bool) {
-        let turn = if is_new && !pending.log_id.is_side() { Turn::Fresh } else { Turn::Passed };
+        let turn = if is_new && !pending.log_id.is_compacted() { Turn::Fresh } else { Turn::Passed };
         self.pending.add_behind(PendingMessage { turn, ..pending });
     }
 
@@ -174,8 +174,8 @@ impl Channel {
     }
 
     /// A part with moved messages that is not read yet. These are old, and in no order.
-    pub(super) fn unread_side(&self) -> Option<LogId> {
-        self.cursors.readable().find(|log_id| log_id.is_side())
+    pub(super) fn unread_compacted(&self) -> Option<LogId> {
+        self.cursors.readable().find(|log_id| log_id.is_compacted())
     }
 
     /// The part with the oldest unread message, and the id at which another part is older.
@@ -242,7 +242,7 @@ impl Channel {
             pending.bytes = bytes;
             if pending.attempts == 0 && record.deliver_at == 0 {
                 // A side part also has letters that were given back, and these do not expire.
-                pending.turn = if pending.log_id.is_side() { Turn::Passed } else { Turn::Fresh };
+                pending.turn = if pending.log_id.is_compacted() { Turn::Passed } else { Turn::Fresh };
             }
             if keys.is_outdated(&record) {
                 self.pending.merge_lines_until(pending.id);

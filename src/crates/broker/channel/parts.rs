@@ -11,7 +11,7 @@ use crate::Wakes;
 use crate::clock::Now;
 use crate::copies::Updates;
 use crate::in_flight::{PendingMessage, Turn};
-use crate::moving::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
+use crate::compaction::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
 use crate::topic_log::DeferredPublish;
 use crate::cursor::ChannelCursor;
 
@@ -303,7 +303,7 @@ impl Channel {
         self.clear_pending(wakes);
         for (due, pending) in all {
             match due {
-                _ if !keeps(&pending) && pending.log_id.is_side() => {
+                _ if !keeps(&pending) && pending.log_id.is_compacted() => {
                     self.pending.updates.finish_one(&pending)
                 }
                 _ if !keeps(&pending) => {}
@@ -311,12 +311,12 @@ impl Channel {
                 None => self.pending.add_ready(pending),
             }
         }
-        self.note_side_ids();
+        self.note_compacted_ids();
     }
 
     /// Notes the messages in side parts. Their old files may still be there for a replay.
-    pub(crate) fn note_side_ids(&mut self) {
-        let moved = self.pending.iter().filter(|(_, pending)| pending.log_id.is_side());
-        self.side_ids = moved.map(|(_, pending)| (pending.log_id.has_copies(), pending.id)).collect();
+    pub(crate) fn note_compacted_ids(&mut self) {
+        let moved = self.pending.iter().filter(|(_, pending)| pending.log_id.is_compacted());
+        self.compacted_ids = moved.map(|(_, pending)| (pending.log_id.has_copies(), pending.id)).collect();
     }
 }

@@ -150,12 +150,12 @@ impl Channel {
         let mut of_own = channel.inactive.remove(&LogId::OWN).unwrap_or_default();
         channel.inactive.retain(|id, _| is_inactive(id));
         for pending in pending {
-            match (pending.log_id, logs.get(LogId::SIDE)) {
+            match (pending.log_id, logs.get(LogId::COMPACTED)) {
                 (LogId::OWN, _) => of_own.pending.push(pending),
-                (LogId::SIDE, Some(side)) if is_in(&side.records, &pending) => {
+                (LogId::COMPACTED, Some(compacted)) if is_in(&compacted.records, &pending) => {
                     channel.take_in(&pending, now)
                 }
-                (LogId::SIDE, _) => channel.is_dirty = true,
+                (LogId::COMPACTED, _) => channel.is_dirty = true,
                 (id, _) => {
                     if let Some(it) = channel.inactive.get_mut(&id) {
                         it.pending.push(pending);
@@ -163,7 +163,7 @@ impl Channel {
                 }
             }
         }
-        channel.note_side_ids();
+        channel.note_compacted_ids();
         let cursor = ChannelCursor::new(Age::default(), logs.own.high_watermark);
         channel.restore((LogId::OWN, &logs.own.records), cursor, of_own, deferred, now);
         channel
@@ -246,7 +246,7 @@ impl Channel {
         }
         let from = saved.known_end.max(cursor.deferred_from);
         for publish in deferred.iter().filter(|publish| publish.pending.position.seq >= from.seq) {
-            if id.has_copies() || !self.side_ids.contains(&(false, publish.pending.id)) {
+            if id.has_copies() || !self.compacted_ids.contains(&(false, publish.pending.id)) {
                 self.defer_publish(&mut cursor, publish, now);
             }
         }

@@ -61,7 +61,7 @@ impl<D: Disk> StoredTopic<D> {
     pub(super) fn save_ids(&self, files: &mut IdFiles<D>, now: Now) -> io::Result<()> {
         let mut core = self.lock();
         let is_void = std::mem::take(&mut core.has_void_ids);
-        if self.side.is_none() || !is_void && core.once.is_none() {
+        if self.compacted.is_none() || !is_void && core.once.is_none() {
             return Ok(());
         }
         let lines = core.safe_ids(now);

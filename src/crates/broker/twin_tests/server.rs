@@ -21,7 +21,7 @@ const MEM_QUEUE_SIZE: u64 = 30;
 fn options() -> FileOptions {
     let cache = Arc::new(CacheBudget::new(1 << 20));
     let log = LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 300, cache };
-    FileOptions { side: log.clone(), log, is_fsync: false }
+    FileOptions { compacted: log.clone(), log, is_fsync: false }
 }
 
 /// A part as the other nodes know it.
@@ -89,8 +89,8 @@ fn name() -> TopicName {
 
 impl Server {
     pub(super) fn new(has_copies: bool, policies: &Arc<Policies>) -> Self {
-        let [log, side, journal] = [(); 3].map(|()| MemoryDisk::default());
-        let files = TopicFiles { log, side, journal };
+        let [log, compacted, journal] = [(); 3].map(|()| MemoryDisk::default());
+        let files = TopicFiles { log, compacted, journal };
         let topic = StoredTopic::create(name(), files.clone(), options(), settings(MEM_QUEUE_SIZE));
         let topic = topic.expect("a memory disk opens");
         topic.lock().set_policies(policies);
@@ -163,12 +163,12 @@ impl Server {
         }
         let before = copies.chapters.iter().map(|(&name, it)| (name, (it.disk.snapshot(), it.end)));
         let mut before = BTreeMap::from_iter(before);
-        self.topic.move_copied(copies, &Owner);
+        self.topic.compact_chapters(copies, &Owner);
         for (name, chapter) in &mut copies.chapters {
             chapter.shipped =
                 Some(before.remove(name).unwrap_or_default()).filter(|it| it.1 < chapter.end);
         }
-        self.topic.lock().end_move(copies);
+        self.topic.lock().end_compaction(copies);
     }
 
     /// Stops in order, and starts again.

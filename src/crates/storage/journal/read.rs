@@ -26,7 +26,7 @@ struct Replay {
     found: Found,
     channels: BTreeMap<String, Channel>,
     /// The greatest end of the side log before any damage.
-    side_end: Position,
+    compacted_end: Position,
 }
 
 /// Returns the number of the file, and its state. Without any good frame that has no topic.
@@ -79,7 +79,7 @@ fn frame_at(bytes: &[u8], number: u32) -> Option<(Frame, usize)> {
 impl Replay {
     fn apply(&mut self, frame: Frame) {
         self.found.topic = Some(frame.topic);
-        self.side_end = frame.topic.side_end;
+        self.compacted_end = frame.topic.compacted_end;
         if let Some(chapters) = frame.chapters {
             self.found.chapters = chapters;
         }
@@ -98,7 +98,7 @@ impl Replay {
         // The lost frame may have given the number of an old part to a new one.
         self.found.chapters.clear();
         for channel in self.channels.values_mut() {
-            channel.stale_from.get_or_insert(self.side_end);
+            channel.stale_from.get_or_insert(self.compacted_end);
         }
     }
 
@@ -107,8 +107,8 @@ impl Replay {
             if let (Some(state), Some(pending)) = (&mut state, pending) {
                 state.pending = pending.into_values().collect();
             }
-            let side_end = state.as_ref().map(|_| stale_from.unwrap_or(self.side_end));
-            let found = FoundChannel { state, side_end: side_end.unwrap_or_default() };
+            let compacted_end = state.as_ref().map(|_| stale_from.unwrap_or(self.compacted_end));
+            let found = FoundChannel { state, compacted_end: compacted_end.unwrap_or_default() };
             self.found.channels.insert(name, found);
         }
         self.found

@@ -26,7 +26,7 @@ fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
 }
 
 fn frame(number: u64, channel: &str, entry: ChannelEntry) -> Frame {
-    let topic = SavedTopic { is_paused: false, high_watermark: place(99), side_end: place(number) };
+    let topic = SavedTopic { is_paused: false, high_watermark: place(99), compacted_end: place(number) };
     Frame { topic, channels: vec![(channel.to_owned(), entry)], ..Frame::default() }
 }
 
@@ -37,7 +37,7 @@ fn history() -> (MemoryDisk, Vec<u64>) {
     let created = |name: &str, frame| Frame { created: vec![name.to_owned()], ..frame };
     let name = ChapterName { epoch: 7, writer: 8, number: 9 };
     let chapter = SavedChapter { name, deleted: [("x".to_owned(), 3)].into(), ..SavedChapter::default() };
-    let chapters = Some([(LogId::SIDE.next(false), chapter)].into());
+    let chapters = Some([(LogId::COMPACTED.next(false), chapter)].into());
     let first = Frame { chapters, ..created("c", frame(0, "c", entry(10, &[1, 2, 3], None))) };
     journal.rewrite(&first, false).unwrap();
     let mut lengths = vec![disk.len(JOURNAL_FILE).unwrap()];
@@ -80,7 +80,7 @@ fn a_cut_anywhere_leaves_the_frames_before_it() {
         disk.truncate(JOURNAL_FILE, len).unwrap();
         let (journal, found) = Journal::open(disk.clone()).unwrap();
         let whole = lengths.iter().filter(|&&end| end <= len).count() as u64;
-        let last = found.topic.unwrap().side_end.seq;
+        let last = found.topic.unwrap().compacted_end.seq;
         assert!(last + 1 == whole || (last, whole) == (2, 2), "cut at {len}");
         assert_eq!(journal.wants_whole(0), !found.flaws.is_empty(), "no frame behind a torn one");
     }
@@ -98,7 +98,7 @@ fn a_flipped_byte_anywhere_is_told_and_finishes_no_message() {
         for (name, owed) in &sound {
             assert!(owed.iter().all(|seq| left[name].contains(seq)), "byte {at}, {name}");
             let is_behind = left[name] != *owed;
-            assert!(!is_behind || found.channels[name].side_end.seq < 4, "byte {at}, {name}");
+            assert!(!is_behind || found.channels[name].compacted_end.seq < 4, "byte {at}, {name}");
         }
         disk.damage(JOURNAL_FILE, |bytes| bytes[at] ^= 0x10);
     }

@@ -72,7 +72,7 @@ impl Host for Machine<'_> {
     }
 
     fn replica_options(&self) -> LogOptions {
-        self.process.borrow().file_options().side
+        self.process.borrow().file_options().compacted
     }
 
     fn is_fsync(&self) -> bool {

@@ -94,7 +94,7 @@ impl World<'_> {
             let is_saved = process.round(topic, now) == Some(true);
             let compacted_into = self.on_topic(b, index, topic, |machine, topic| {
                 let mut copier = Executor::new(machine).copier(topic, now);
-                topic.move_copied(&mut copier, &NoLog);
+                topic.compact_chapters(&mut copier, &NoLog);
                 copier.chapter().cloned()
             });
             b.replica_ledger.compacted(places_in(&b.hosts[index].store, compacted_into.flatten()));

@@ -116,7 +116,7 @@ fn what_is_removed_is_gone_and_removing_it_again_is_fine() {
     topic_dir.create(false).unwrap();
     Journal::new(topic_dir.disk()).rewrite(&Frame::default(), true).unwrap();
     assert!(topic_dir.is_empty().unwrap());
-    append(&mut Log::open(topic_dir.files().side, options()).unwrap().0, &[b"aside"]);
+    append(&mut Log::open(topic_dir.files().compacted, options()).unwrap().0, &[b"aside"]);
     for _ in 0..2 {
         topic_dir.remove_all().unwrap();
     }

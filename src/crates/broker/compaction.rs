@@ -38,7 +38,7 @@ const THOROUGH_BYTES_MIN: u64 = 256 * 1024;
 const CHAPTERS_MAX: usize = 64;
 
 /// Opens the side log on first use.
-pub type OpenSide<'a, D> = &'a mut dyn FnMut() -> io::Result<Log<D>>;
+pub type OpenCompacted<'a, D> = &'a mut dyn FnMut() -> io::Result<Log<D>>;
 
 /// A record in a part.
 pub(crate) type Spot = (LogId, Position);
@@ -54,12 +54,12 @@ struct Cargo {
 
 /// Messages that are in their new places too, and wait for the copies of these.
 #[derive(Debug)]
-pub(crate) struct Move {
+pub(crate) struct PendingMove {
     to: Stored,
     places: BTreeMap<Spot, Position>,
 }
 
-impl Move {
+impl PendingMove {
     /// The records of a part that are being moved.
     pub(crate) fn seqs_in(&self, log_id: LogId) -> Ranges {
         let of_log = self.places.keys().filter(|(id, _)| *id == log_id);
@@ -89,7 +89,7 @@ impl<D: Disk> Topic<D> {
     ///
     /// When a log cannot be opened, read or written. Messages that were not moved stay where they
     /// are.
-    pub fn relocate(&mut self, is_thorough: bool, open_side: OpenSide<'_, D>) -> io::Result<bool> {
+    pub fn compact(&mut self, is_thorough: bool, open_compacted: OpenCompacted<'_, D>) -> io::Result<bool> {
         if self.name.is_ephemeral() {
             return Ok(false);
         }
@@ -98,24 +98,24 @@ impl<D: Disk> Topic<D> {
         if cargo.records.is_empty() {
             return Ok(false);
         }
-        self.open_side(open_side)?;
-        let (places, result) = self.unload(LogId::SIDE, cargo);
+        self.open_compacted(open_compacted)?;
+        let (places, result) = self.unload(LogId::COMPACTED, cargo);
         for &(id, position) in places.keys() {
             if let Some(log) = self.logs.get_mut(id) {
                 log.unsaved = Some(log.unsaved.map_or(position, |before| before.min(position)));
             }
         }
-        self.point_to(LogId::SIDE, &places);
+        self.point_to(LogId::COMPACTED, &places);
         result.map(|()| true)
     }
 
-    /// As [`relocate`](Self::relocate), for messages with copies. Returns where they are stored, if
-    /// there were any. Sync that, then call [`end_move`](Self::end_move) until the move is over.
+    /// As [`compact`](Self::compact), for messages with copies. Returns where they are stored, if
+    /// there were any. Sync that, then call [`end_compaction`](Self::end_compaction) until the move is over.
     ///
     /// # Errors
     ///
     /// No part can begin, or a log cannot be read or written.
-    pub fn begin_move(
+    pub fn begin_compaction(
         &mut self,
         is_thorough: bool,
         copier: &mut dyn Copier<D>,
@@ -131,25 +131,25 @@ impl<D: Disk> Topic<D> {
         let (places, result) = self.unload(id, cargo);
         let end = self.logs.get(id).map(|log| log.records.end()).unwrap_or_default();
         let to = self.ship(id, end, copier);
-        self.moving = Some(Move { to, places });
+        self.moving = Some(PendingMove { to, places });
         self.given_up_move = None;
-        result.inspect_err(|_| self.give_up_move())?;
+        result.inspect_err(|_| self.abort_compaction())?;
         Ok(Some(to))
     }
 
     /// Whether a move waits for its copies.
-    pub const fn is_moving(&self) -> bool {
+    pub const fn is_compacting(&self) -> bool {
         self.moving.is_some()
     }
 
     /// Gives up the old places of a move, if the new ones have as many copies. Returns whether it
     /// did.
-    pub fn end_move(&mut self, copier: &dyn Copier<D>) -> bool {
+    pub fn end_compaction(&mut self, copier: &dyn Copier<D>) -> bool {
         let copies_of = |id: LogId, end| {
             let name = self.logs.get(id)?.copies.as_ref()?.name;
             copier.copies_of(name, end)
         };
-        let is_copied = |Move { to, places }: &Move| {
+        let is_copied = |PendingMove { to, places }: &PendingMove| {
             mutant!(FinishesCompactedEarly, return true);
             let after = |position: Position| Position { seq: position.seq + 1, ..position };
             let before = places.keys().map(|&(id, position)| copies_of(id, after(position))).max();
@@ -158,7 +158,7 @@ impl<D: Disk> Topic<D> {
         if !self.moving.as_ref().is_some_and(is_copied) {
             return false;
         }
-        let Some(Move { to, mut places }) = self.moving.take() else { return false };
+        let Some(PendingMove { to, mut places }) = self.moving.take() else { return false };
         // Another node delivers those of a part that has ceased meanwhile.
         let is_given = |id| self.logs.get(id).is_some_and(|it| it.role() == Some(Role::Given));
         places.retain(|&(id, _), _| is_given(id));
@@ -167,7 +167,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Leaves the messages of a move in their old places.
-    pub fn give_up_move(&mut self) {
+    pub fn abort_compaction(&mut self) {
         if let Some(moving) = self.moving.take() {
             self.point_to(moving.to.log_id, &BTreeMap::new());
             self.given_up_move = Some(moving);
@@ -184,16 +184,16 @@ impl<D: Disk> Topic<D> {
         &mut self,
         channel: &str,
         letters: &[Letter],
-        (open_side, mut copier): (OpenSide<'_, D>, Option<&mut dyn Copier<D>>),
+        (open_compacted, mut copier): (OpenCompacted<'_, D>, Option<&mut dyn Copier<D>>),
         wakes: &mut Wakes,
     ) -> Result<Option<Stored>, PublishError> {
         let name = self.channels.get_key_value(channel).filter(|_| !self.is_exiting);
         let Some(is_lasting) = name.map(|(name, _)| !name.is_ephemeral()) else { return Ok(None) };
         copier.take_if(|_| !is_lasting);
-        self.give_up_move();
+        self.abort_compaction();
         let id = match &mut copier {
             Some(copier) => self.open_chapter(true, *copier)?,
-            None => self.open_side(open_side)?,
+            None => self.open_compacted(open_compacted)?,
         };
         let Some(log) = self.logs.get_mut(id) else { return Ok(None) };
         let mut batch = Batch::new();
@@ -207,7 +207,7 @@ impl<D: Disk> Topic<D> {
             all.push(PendingMessage::new(id, &record));
             ControlFlow::Continue(())
         })?;
-        self.pass_side(id, |name| {
+        self.pass_compacted(id, |name| {
             if name == channel { Vec::from_iter(first.seq..end.seq) } else { Vec::new() }
         });
         if let Some(channel) = self.channels.get_mut(channel) {
@@ -217,11 +217,11 @@ impl<D: Disk> Topic<D> {
         Ok(Some(copier.map_or(without_copies, |copier| self.ship(id, end, copier))))
     }
 
-    fn open_side(&mut self, open: OpenSide<'_, D>) -> io::Result<LogId> {
-        if self.logs.get(LogId::SIDE).is_none() {
-            self.logs.insert_side(open()?);
+    fn open_compacted(&mut self, open: OpenCompacted<'_, D>) -> io::Result<LogId> {
+        if self.logs.get(LogId::COMPACTED).is_none() {
+            self.logs.insert_compacted(open()?);
         }
-        Ok(LogId::SIDE)
+        Ok(LogId::COMPACTED)
     }
 
     /// Reads the unfinished messages of old segments: those that have copies, or the others.
@@ -252,7 +252,7 @@ impl<D: Disk> Topic<D> {
             {
                 continue;
             }
-            let is_thorough = id != LogId::SIDE && is_thorough
+            let is_thorough = id != LogId::COMPACTED && is_thorough
                 || !log.is_open() && newer >= SEGMENTS_BEHIND_MAX;
             let mut old = behind(&log.records, head, is_thorough, is_forced);
             if let Some(kept) = log.retention.from {
@@ -360,18 +360,18 @@ impl<D: Disk> Topic<D> {
         for (name, channel) in self.channels.iter_mut().filter(|_| !places.is_empty()) {
             needed.insert(name.clone(), channel.point_to(to, places));
         }
-        self.pass_side(to, |name| needed.remove(name).unwrap_or_default());
+        self.pass_compacted(to, |name| needed.remove(name).unwrap_or_default());
     }
 
     /// Lets all channels pass the new records of a side part. `pending`: the seqs that a channel
     /// holds. The others are finished for it.
-    fn pass_side(&mut self, id: LogId, mut pending: impl FnMut(&str) -> Vec<u64>) {
+    fn pass_compacted(&mut self, id: LogId, mut pending: impl FnMut(&str) -> Vec<u64>) {
         let Some(log) = self.logs.get_mut(id) else { return };
         let age = log.age();
         let end = log.records.end();
         let from = std::mem::replace(&mut log.high_watermark, end);
         if !id.has_copies() {
-            self.has_unsaved_side = true;
+            self.has_unsaved_compacted = true;
             self.is_dirty = true;
             return;
         }
@@ -482,7 +482,7 @@ impl<D: Disk> Topic<D> {
         if !self.channels.keys().any(|name| name.is_ephemeral()) {
             return Ok(());
         }
-        let ids = self.logs.oldest_first(|id, _| !id.is_side());
+        let ids = self.logs.oldest_first(|id, _| !id.is_compacted());
         let mut newer: usize = ids.iter().skip(1).map(|&id| self.segments(id).len()).sum();
         for (index, &id) in ids.iter().enumerate() {
             let Some(log) = self.logs.get_mut(id) else { continue };
