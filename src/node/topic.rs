@@ -77,7 +77,7 @@ impl Topic {
             core.lock().set_policies(&policies);
         }
         let (replicas, _) = registry.replicas_of(&name);
-        let marks = marks::Marking::new(core.lock().marker());
+        let marks = marks::Marking::new(core.lock().key_extractor());
         let figures = figures::LastFigures::new(&mut core.lock(), registry.now());
         let topic = Arc::new(Self {
             name,

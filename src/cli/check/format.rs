@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use grapevine_replication::ChapterState;
 use grapevine_storage::{
-    BACKLOG, ChapterDir, DataPath, DirDisk, DryDisk, Found, Journal, Log, Marks, LogId, Record,
+    BACKLOG, ChapterDir, DataPath, DirDisk, DryDisk, Found, Journal, Log, MessageKeys, LogId, Record,
     SavedTopic, format_1,
 };
 
@@ -27,7 +27,7 @@ pub(super) fn write_format_1(data_path: &DataPath) -> Result<(), String> {
             with_letters.join(", ")
         ));
     }
-    let with_marks = topics_with(data_path, |_| true, |it| it.marks() != Marks::default());
+    let with_marks = topics_with(data_path, |_| true, |it| it.keys() != MessageKeys::default());
     if let [first, ..] = &with_marks.map_err(|error| error.to_string())?[..] {
         return Err(format!(
             "older builds cannot read the keys and ids in topic {first}; take key, once, id and \

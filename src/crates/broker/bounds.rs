@@ -15,7 +15,7 @@ use crate::clock::{ClockSteps, Stamp};
 use crate::order::KeyCheck;
 use crate::topic_log::TopicLog;
 use crate::policy::{Overflow, Policies, Rules};
-use crate::{Marker, Now, PublishError, Topic};
+use crate::{KeyExtractor, Now, PublishError, Topic};
 
 /// Most bytes of messages that one call drops. Bounds the time the topic's lock is held.
 const DROPPED_BYTES_MAX: usize = 4 << 20;
@@ -62,8 +62,8 @@ pub(crate) type Oldest = Option<(u64, Stamp)>;
 pub(crate) struct Bounds {
     pub(crate) policies: Arc<Policies>,
     pub(crate) rules: Rules,
-    pub(crate) marker: Option<Arc<Marker>>,
-    pub(crate) keys: KeyCheck,
+    pub(crate) extractor: Option<Arc<KeyExtractor>>,
+    pub(crate) key_check: KeyCheck,
     /// Messages that were stored without the key, and without the id, that a policy names.
     pub(crate) unmarked: [u64; 2],
     /// Whether any of the topic's queues has bounds.
@@ -97,26 +97,26 @@ impl<D: Disk> Topic<D> {
         let rules = policies.rules(&self.name, None);
         let is_held_up = !self.awaited.is_empty();
         let mut is_used = rules.is_bounded();
-        let marker = policies.marker(&self.name);
-        let has_new_key = self.bounds.keys.change(self.bounds.marker.as_ref(), marker.as_ref());
+        let extractor = policies.key_extractor(&self.name);
+        let has_new_key = self.bounds.key_check.change(self.bounds.extractor.as_ref(), extractor.as_ref());
         for (name, channel) in &mut self.channels {
             let was_ordered = channel.is_ordered();
             channel.set_rules(policies.rules(&self.name, Some(name)), &self.settings, is_held_up);
             if channel.is_ordered() && (has_new_key || !was_ordered) {
-                channel.check_pending_keys(&self.bounds.keys);
+                channel.check_pending_keys(&self.bounds.key_check);
             }
             is_used |= channel.rules().is_bounded();
             self.freed.extend((was_ordered || channel.is_ordered()).then(|| name.clone()));
         }
-        let old_id = self.bounds.marker.as_ref().map(|it| &it.fields.id);
-        let new_id = marker.as_ref().map(|it| &it.fields.id);
+        let old_id = self.bounds.extractor.as_ref().map(|it| &it.fields.id);
+        let new_id = extractor.as_ref().map(|it| &it.fields.id);
         if old_id.zip(new_id).is_some_and(|(old, new)| old != new) {
             // The ids of earlier builds have no domain, and order 7 is no repeat of event 7.
             self.forget_ids();
         }
         // An equal marker stays the same one, so that `KeyCheck` sees all publishers that have it.
-        if self.bounds.marker.as_deref() != marker.as_ref() {
-            self.bounds.marker = marker.map(Arc::new);
+        if self.bounds.extractor.as_deref() != extractor.as_ref() {
+            self.bounds.extractor = extractor.map(Arc::new);
         }
         self.bounds.rules = rules;
         self.bounds.is_used = is_used;
@@ -131,8 +131,8 @@ impl<D: Disk> Topic<D> {
     }
 
     /// What marks the topic's messages, if a policy does.
-    pub fn marker(&self) -> Option<Arc<Marker>> {
-        self.bounds.marker.clone()
+    pub fn key_extractor(&self) -> Option<Arc<KeyExtractor>> {
+        self.bounds.extractor.clone()
     }
 
     /// Whether any of the topic's queues has bounds.

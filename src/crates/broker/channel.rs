@@ -22,7 +22,7 @@ use crate::clock::{Due, Now, Stamp};
 use crate::consumers::Consumers;
 use crate::gauge::{Gauge, first_at};
 use crate::in_flight::PendingMessage;
-use crate::lines::Lines;
+use crate::key_queues::Lines;
 use crate::topic_log::TopicLogs;
 use crate::pending_messages::PendingMessages;
 use crate::cursor::ChannelCursors;

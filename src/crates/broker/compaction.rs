@@ -407,7 +407,7 @@ impl Cargo {
             log.read_one(spot.1, &mut |record| {
                 let Record { id, timestamp, deliver_at, body, .. } = record;
                 let mut batch = Batch::new();
-                batch.push_keyed(body, (id, timestamp), deliver_at, record.marks().key);
+                batch.push_keyed(body, (id, timestamp), deliver_at, record.keys().key);
                 records.push((spot, batch));
                 bytes += body.len() as u64;
             })?;

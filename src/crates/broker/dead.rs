@@ -197,7 +197,7 @@ impl<D: Disk> Topic<D> {
                 &mut |record: Record<'_>| {
                     let body = record.body.to_vec();
                     let origin = record.origin.to_vec();
-                    let key = record.marks().key;
+                    let key = record.keys().key;
                     letters.push(Letter {
                         id: record.id,
                         timestamp: record.timestamp,

@@ -75,7 +75,7 @@ impl<D: Disk> Topic<D> {
             logs: &mut self.logs,
             keeps_bodies,
             steps: &self.settings.clock_steps,
-            keys: &self.bounds.keys,
+            key_check: &self.bounds.key_check,
         };
         let pulled = channel.pull(source, (consumer, limits), now, wakes, deliver);
         self.next_due = self.next_due.min(channel.next_due());

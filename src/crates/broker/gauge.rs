@@ -71,7 +71,7 @@ impl<D: Disk> Topic<D> {
             channel: Some(name.clone()),
             oldest: channel.first_waiting(&mut self.logs).map(|it| steps.published(it, now)),
             is_full: self.bounds.refuses(channel.rules(), channel.bounded()),
-            blocked: blocked(channel, &mut self.logs, &self.bounds.marker),
+            blocked: blocked(channel, &mut self.logs, &self.bounds.extractor),
             reads_no_further: channel.reads_no_further(),
             ..channel.gauge()
         });

@@ -8,7 +8,7 @@ use rustc_hash::FxHashMap;
 
 use crate::ConsumerId;
 use crate::bounds::Waiting;
-use crate::lines::{NO_KEY, UNKNOWN_KEY};
+use crate::key_queues::{NO_KEY, UNKNOWN_KEY};
 
 /// Why a FIN, REQ or TOUCH did nothing. `Display` is the end of the error frame's text.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -69,7 +69,7 @@ impl PendingMessage {
             timestamp: record.timestamp,
             is_saved: false,
             body: None,
-            key: record.marks().key.unwrap_or(NO_KEY),
+            key: record.keys().key.unwrap_or(NO_KEY),
             turn: Turn::Waits,
             bytes: (record.next.offset - record.position.offset) as u32,
         }

@@ -18,7 +18,7 @@ use rustc_hash::FxHashSet;
 
 use self::originals::Index;
 use crate::gauge::first_at;
-use crate::{Marker, Now, Role, Stored, Topic};
+use crate::{KeyExtractor, Now, Role, Stored, Topic};
 
 /// A set of ids spans at most this share of the window. The oldest set goes whole, so no id needs
 /// a date.
@@ -40,7 +40,7 @@ pub(crate) struct Once {
     pub(crate) ids_max: usize,
     /// The oldest first.
     sets: VecDeque<Set>,
-    /// See [`Marker::domains`].
+    /// See [`KeyExtractor::domains`].
     domains: Vec<u128>,
     /// Whether the last set that went was still within the window.
     is_cut: bool,
@@ -109,7 +109,7 @@ impl Once {
         let mut seen = FxHashSet::default();
         let has_several = batch.len() > 1;
         let repeats = Vec::from_iter(batch.messages().filter_map(|message| {
-            let id = message.marks.id?;
+            let id = message.keys.id?;
             let is_known = self.is_known(id);
             mutant!(NotesIdBeforeStore, self.remember(id, mono(now)));
             (is_known || has_several && !seen.insert(id)).then_some(message.index)
@@ -193,7 +193,7 @@ pub(crate) fn ids_from<D: Disk>(
 ) -> io::Result<VecDeque<Noted>> {
     let mut all = VecDeque::new();
     log.read(from.min(log.end()), u64::MAX, &mut |record| {
-        all.extend(record.marks().id.map(|id| (record.position.seq, record.timestamp, id)));
+        all.extend(record.keys().id.map(|id| (record.position.seq, record.timestamp, id)));
         if all.len() > ids_max {
             all.pop_front();
         }
@@ -231,7 +231,7 @@ impl<D: Disk> Topic<D> {
         let once = self.once.get_or_insert_default();
         once.window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
         once.ids_max = self.settings.order.ids_max.max(1);
-        once.domains = self.bounds.marker.as_deref().map(Marker::domains).unwrap_or_default();
+        once.domains = self.bounds.extractor.as_deref().map(KeyExtractor::domains).unwrap_or_default();
         if !had_ids {
             self.forget_ids();
         }
@@ -258,17 +258,17 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Notes the ids of a batch that a part has just got, and counts missing fields.
-    pub(crate) fn note_marks(&mut self, id: LogId, batch: &Batch, now: Now) {
-        let Some((log, marker)) = self.logs.get(id).zip(self.bounds.marker.as_ref()) else {
+    pub(crate) fn note_keys(&mut self, id: LogId, batch: &Batch, now: Now) {
+        let Some((log, extractor)) = self.logs.get(id).zip(self.bounds.extractor.as_ref()) else {
             return;
         };
         let source = log.copies.as_ref().map(|copied| copied.name);
         let first = log.records.end().seq - batch.len() as u64;
         let unmarked = &mut self.bounds.unmarked;
         let noted = batch.messages().filter_map(|message| {
-            unmarked[0] += u64::from(marker.fields.key.is_some() && message.marks.key.is_none());
-            unmarked[1] += u64::from(marker.has_ids && message.marks.id.is_none());
-            Some((first + message.index as u64, now.wall, message.marks.id?))
+            unmarked[0] += u64::from(extractor.fields.key.is_some() && message.keys.key.is_none());
+            unmarked[1] += u64::from(extractor.has_ids && message.keys.id.is_none());
+            Some((first + message.index as u64, now.wall, message.keys.id?))
         });
         match &mut self.once {
             Some(once) => {
@@ -287,7 +287,7 @@ impl<D: Disk> Topic<D> {
     /// Whether a batch has nothing but repeats, and so takes no disk space.
     pub fn has_only_repeats(&self, batch: &Batch) -> bool {
         let Some(once) = &self.once else { return false };
-        batch.messages().all(|message| message.marks.id.is_some_and(|id| once.is_known(id)))
+        batch.messages().all(|message| message.keys.id.is_some_and(|id| once.is_known(id)))
     }
 
     /// Where messages with known ids are. A repeat gets `OK` when these are as safe as any other.
@@ -410,7 +410,7 @@ impl<D: Disk> Topic<D> {
     pub fn once_figures(&self, now: Now) -> Option<OnceFigures> {
         let [without_key, without_id] = self.bounds.unmarked;
         let figures = OnceFigures { without_key, without_id, ..OnceFigures::default() };
-        let Some(once) = &self.once else { return self.bounds.marker.as_ref().map(|_| figures) };
+        let Some(once) = &self.once else { return self.bounds.extractor.as_ref().map(|_| figures) };
         let first = once.sets.front().filter(|_| once.is_cut);
         let window =
             first.map_or(once.window, |set| (mono(now) - set.times.0).clamp(0, once.window));

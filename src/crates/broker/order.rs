@@ -9,7 +9,7 @@ use grapevine_storage::{Disk, ChapterName};
 
 pub(crate) use self::key_check::KeyCheck;
 use crate::topic_log::TopicLogs;
-use crate::{Channel, Marker, Named, Now, Policy, Topic, Wakes};
+use crate::{Channel, KeyExtractor, Named, Now, Policy, Topic, Wakes};
 
 /// Most keys of a channel that a [`Gauge`](crate::Gauge) names.
 const BLOCKED_MAX: usize = 10;
@@ -58,19 +58,19 @@ pub struct Blocked {
 pub(crate) fn blocked<D: Disk>(
     channel: &Channel,
     logs: &mut TopicLogs<D>,
-    marker: &Option<Arc<Marker>>,
+    extractor: &Option<Arc<KeyExtractor>>,
 ) -> Vec<Blocked> {
     let longest = channel.pending().lines().map(|lines| lines.longest(BLOCKED_MAX));
     let all = longest.into_iter().flatten().map(|((id, attempts), behind, first)| {
         let mut key = String::new();
-        if let Some((marker, pointer)) =
-            marker.as_ref().and_then(|it| Some((it, it.fields.key.as_ref()?)))
+        if let Some((extractor, pointer)) =
+            extractor.as_ref().and_then(|it| Some((it, it.fields.key.as_ref()?)))
         {
             // A delivery reports the errors of a log.
             let _ = logs.body_of(first, &mut |body| {
                 let text = pointer.find(body).unwrap_or_default();
                 let named = Named { key: &text, ..Named::default() };
-                if marker.marks(&[], named).key == Some(first.key) {
+                if extractor.extract(&[], named).key == Some(first.key) {
                     key = String::from_utf8_lossy(&text).chars().take(KEY_CHARS_MAX).collect();
                 }
             });

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, Disk, LogOptions, Marks, MemoryDisk, Mode, TopicFiles,
+    Batch, CacheBudget, Disk, LogOptions, MessageKeys, MemoryDisk, Mode, TopicFiles,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -91,12 +91,12 @@ impl Bench {
     /// Returns the number of repeats.
     fn try_publish(&self, bodies: &str, delay: Duration) -> Result<usize, PublishError> {
         let mut batch = Batch::new();
-        let marker = self.topic.lock().marker().unwrap_or_default();
+        let extractor = self.topic.lock().key_extractor().unwrap_or_default();
         let at = if delay.is_zero() { 0 } else { self.now.wall + delay.as_nanos() as i64 };
         for body in bodies.split(' ') {
             let key = if body.starts_with('[') { "" } else { body.split(':').next().unwrap() };
             let named = Named { key: key.as_bytes(), ..Named::default() };
-            batch.push_marked(body.as_bytes(), at, marker.marks(body.as_bytes(), named));
+            batch.push_with_keys(body.as_bytes(), at, extractor.extract(body.as_bytes(), named));
         }
         self.topic.lock().publish(&mut batch, &self.ids, self.now, &mut Wakes::default())?;
         Ok(batch.repeats().len())
@@ -404,12 +404,12 @@ fn a_deferred_publish_from_before_the_pointer_comes_beside_no_other_message() {
 fn a_batch_that_was_under_way_when_the_pointer_changed_is_not_passed() {
     let mut bench = Bench::new(IN_ORDER);
     bench.set_key("/0");
-    let old_marker = bench.topic.lock().marker().unwrap();
+    let old_extractor = bench.topic.lock().key_extractor().unwrap();
     let mut batch = Batch::new();
-    batch.push_marked(b"[1,7]", 0, old_marker.marks(b"[1,7]", Named::default()));
+    batch.push_with_keys(b"[1,7]", 0, old_extractor.extract(b"[1,7]", Named::default()));
     bench.set_key("/1");
     bench.topic.lock().publish(&mut batch, &bench.ids, bench.now, &mut Wakes::default()).unwrap();
-    drop(old_marker);
+    drop(old_extractor);
     bench.publish("[2,7]");
     assert_eq!([bench.pull(), bench.finish("[1,7]")], ["[1,7]", "[2,7]"]);
 }
@@ -540,8 +540,8 @@ fn the_ids_of_another_pointer_are_forgotten() {
 fn the_ids_of_an_earlier_build_count_for_their_window() {
     let mut bench = Bench::new(once());
     let mut batch = Batch::new();
-    let marks = Marks { key: None, id: Some(xxhash_rust::xxh3::xxh3_128(b"[1]")) };
-    batch.push_marked(b"[1]", 0, marks);
+    let keys = MessageKeys { key: None, id: Some(xxhash_rust::xxh3::xxh3_128(b"[1]")) };
+    batch.push_with_keys(b"[1]", 0, keys);
     bench.topic.lock().publish(&mut batch, &bench.ids, bench.now, &mut Wakes::default()).unwrap();
     bench.crash();
     assert_eq!(bench.publish("[1] [2]"), 1);

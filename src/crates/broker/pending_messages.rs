@@ -11,7 +11,7 @@ use crate::checkpoint::{Changes, Slot};
 use crate::clock::{Due, Now};
 use crate::copies::Updates;
 use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
-use crate::lines::Lines;
+use crate::key_queues::Lines;
 use crate::places::Places;
 use crate::{ConsumerId, Unanswered};
 

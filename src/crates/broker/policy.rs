@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, TopicName, is_ephemeral};
 
-use crate::{DEAD_SUFFIX, Fields, Marker};
+use crate::{DEAD_SUFFIX, Fields, KeyExtractor};
 
 /// What happens to a publish when the queue is full.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -138,10 +138,10 @@ impl Policies {
     }
 
     /// What marks the messages of a topic; `None` if no policy does.
-    pub fn marker(&self, topic: &TopicName) -> Option<Marker> {
+    pub fn key_extractor(&self, topic: &TopicName) -> Option<KeyExtractor> {
         let fields = self.fields(topic);
         let has_ids = self.rules(topic, None).once.is_some();
-        (has_ids || fields.key.is_some()).then_some(Marker { fields, has_ids })
+        (has_ids || fields.key.is_some()).then_some(KeyExtractor { fields, has_ids })
     }
 
     /// Where the messages of a topic have their keys and ids.

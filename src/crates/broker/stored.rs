@@ -3,7 +3,7 @@
 //! `load` reads the files at a start, `device` syncs them. Nodes and simulated brokers run this
 //! code, on real and on simulated disks.
 
-mod marks;
+mod message_keys;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -11,7 +11,7 @@ use crate::bounds::Bounds;
 use crate::checkpoint::WHOLE_BYTES_MAX;
 use crate::clock::{ClockSteps, Now};
 use crate::in_flight::{PendingMessage, Turn};
-use crate::lines::NO_KEY;
+use crate::key_queues::NO_KEY;
 use crate::compaction::PendingMove;
 use crate::once::Once;
 use crate::topic_log::{DeferredPublish, TopicLogs};
@@ -197,7 +197,7 @@ impl<D: Disk> Topic<D> {
         if self.is_exiting {
             return Err(PublishError::Exiting);
         }
-        if let Some(once) = self.once.as_mut().filter(|_| batch.has_marks()) {
+        if let Some(once) = self.once.as_mut().filter(|_| batch.has_keys()) {
             once.drop_repeats(batch, now);
         }
         if self.bounds.is_used && !batch.is_empty() { self.check_room(batch) } else { Ok(()) }
@@ -228,9 +228,9 @@ impl<D: Disk> Topic<D> {
         }
         let end = log.records.end();
         log.retention.last = Some(now.mono);
-        self.bounds.keys.note_stored(batch);
-        if self.bounds.marker.is_some() {
-            self.note_marks(id, batch, now);
+        self.bounds.key_check.note_stored(batch);
+        if self.bounds.extractor.is_some() {
+            self.note_keys(id, batch, now);
         }
         self.message_count += count;
         self.message_bytes += bytes;
@@ -473,7 +473,7 @@ fn deferred(
             timestamp: message.timestamp,
             is_saved: false,
             body: keeps_bodies.then(|| message.body.into()),
-            key: message.marks.key.unwrap_or(NO_KEY),
+            key: message.keys.key.unwrap_or(NO_KEY),
             turn: Turn::Waits,
             bytes: 0,
         };

@@ -11,7 +11,7 @@ use crate::bounds::Oldest;
 use crate::clock::{Due, Now};
 use crate::chapter::{Copied, Role};
 use crate::in_flight::PendingMessage;
-use crate::lines::NO_KEY;
+use crate::key_queues::NO_KEY;
 use crate::compaction::Emptying;
 use crate::retention::Retention;
 
@@ -203,7 +203,7 @@ impl<D: Disk> TopicLogs<D> {
             return Ok(true);
         }
         let Some(log) = self.get_mut(pending.log_id) else { return Ok(false) };
-        log.records.read_one(pending.position, &mut |record| visit(record.body, record.marks().key))
+        log.records.read_one(pending.position, &mut |record| visit(record.body, record.keys().key))
     }
 }
 

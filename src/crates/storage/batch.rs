@@ -1,7 +1,7 @@
 //! Messages to append to a log.
 
 use crate::record::{
-    HEADER_BYTES, Header, Marks, ORIGIN_BYTES_MAX, Record, encode, encode_marked, mark_origin,
+    HEADER_BYTES, Header, MessageKeys, ORIGIN_BYTES_MAX, Record, encode, encode_with_keys, mark_origin,
     seal, set_stamp, u32_at,
 };
 
@@ -20,7 +20,7 @@ pub struct Batch {
     is_stored: bool,
     is_divisible: bool,
     is_exempt: bool,
-    has_marks: bool,
+    has_keys: bool,
     /// The places that repeats had among all messages, ascending.
     repeats: Vec<usize>,
     /// The publisher's ids of these.
@@ -50,10 +50,10 @@ impl Batch {
     }
 
     /// As [`push`](Self::push), with a key or the publisher's id.
-    pub fn push_marked(&mut self, body: &[u8], deliver_at: i64, marks: Marks) {
+    pub fn push_with_keys(&mut self, body: &[u8], deliver_at: i64, keys: MessageKeys) {
         let at = self.buffer.len();
-        encode_marked(&mut self.buffer, body, deliver_at, marks);
-        self.has_marks |= marks != Marks::default();
+        encode_with_keys(&mut self.buffer, body, deliver_at, keys);
+        self.has_keys |= keys != MessageKeys::default();
         self.pushed(at, body, deliver_at);
     }
 
@@ -84,7 +84,7 @@ impl Batch {
     ) {
         debug_assert!(self.is_stored || self.is_empty(), "a batch is of one kind or the other");
         let at = self.buffer.len();
-        self.push_marked(body, deliver_at, Marks { key, id: None });
+        self.push_with_keys(body, deliver_at, MessageKeys { key, id: None });
         set_stamp(&mut self.buffer[at..], id, timestamp);
         self.is_stored = true;
     }
@@ -105,11 +105,11 @@ impl Batch {
         debug_assert!(self.is_stored || self.is_empty(), "a batch is of one kind or the other");
         let at = self.buffer.len();
         if record.origin.is_empty() {
-            self.push_marked(record.body, record.deliver_at, record.marks());
+            self.push_with_keys(record.body, record.deliver_at, record.keys());
         } else {
             let len = (record.origin.len() as u16).to_le_bytes();
             let content = [record.body, record.origin, &len].concat();
-            self.push_marked(&content, record.deliver_at, record.marks());
+            self.push_with_keys(&content, record.deliver_at, record.keys());
             mark_origin(&mut self.buffer[at..]);
             self.body_bytes -= (record.origin.len() + len.len()) as u64;
         }
@@ -124,7 +124,7 @@ impl Batch {
         self.body_crcs.extend_from_slice(&other.body_crcs);
         self.body_bytes += other.body_bytes;
         self.has_deferred |= other.has_deferred;
-        self.has_marks |= other.has_marks;
+        self.has_keys |= other.has_keys;
     }
 
     /// Number of messages.
@@ -167,27 +167,27 @@ impl Batch {
             next += HEADER_BYTES + header.len as usize;
             let (prefix, body, _) = header.split(self.buffer.get(offset + HEADER_BYTES..next)?);
             let Header { id, timestamp, deliver_at, .. } = header;
-            let marks = Marks::decode(prefix);
-            Some(BatchedMessage { index, offset, id, timestamp, deliver_at, body, marks })
+            let keys = MessageKeys::decode(prefix);
+            Some(BatchedMessage { index, offset, id, timestamp, deliver_at, body, keys })
         })
     }
 
     /// Whether any message has a key or the publisher's id.
-    pub fn has_marks(&self) -> bool {
-        self.has_marks
+    pub fn has_keys(&self) -> bool {
+        self.has_keys
     }
 
     /// Takes the keys and ids out of new messages.
-    pub fn drop_marks(&mut self) {
-        self.rebuild(|_| Some(Marks::default()));
+    pub fn drop_keys(&mut self) {
+        self.rebuild(|_| Some(MessageKeys::default()));
     }
 
     /// Takes out the new messages at these places, which are ascending.
     pub fn drop_repeats(&mut self, repeats: Vec<usize>) {
         if !repeats.is_empty() {
             let is_repeat = |it: &BatchedMessage<'_>| repeats.binary_search(&it.index).is_ok();
-            let ids = self.messages().filter(is_repeat).filter_map(|it| it.marks.id).collect();
-            self.rebuild(|it| (!is_repeat(it)).then_some(it.marks));
+            let ids = self.messages().filter(is_repeat).filter_map(|it| it.keys.id).collect();
+            self.rebuild(|it| (!is_repeat(it)).then_some(it.keys));
             self.repeated_ids = ids;
         }
         self.repeats = repeats;
@@ -208,13 +208,13 @@ impl Batch {
         self.repeats.iter().fold(self.len(), |taken, &at| taken + usize::from(at <= taken))
     }
 
-    /// Keeps the messages for which `marks` returns some.
-    fn rebuild(&mut self, marks: impl Fn(&BatchedMessage<'_>) -> Option<Marks>) {
+    /// Keeps the messages for which `keys` returns some.
+    fn rebuild(&mut self, keys: impl Fn(&BatchedMessage<'_>) -> Option<MessageKeys>) {
         let Self { is_divisible, is_exempt, .. } = *self;
         let mut new = Self { is_divisible, is_exempt, ..Self::with_capacity(self.bytes()) };
         for message in self.messages() {
-            if let Some(marks) = marks(&message) {
-                new.push_marked(message.body, message.deliver_at, marks);
+            if let Some(keys) = keys(&message) {
+                new.push_with_keys(message.body, message.deliver_at, keys);
             }
         }
         *self = new;
@@ -267,7 +267,7 @@ impl Batch {
         self.is_stored = false;
         self.is_divisible = false;
         self.is_exempt = false;
-        self.has_marks = false;
+        self.has_keys = false;
         self.repeats.clear();
         self.repeated_ids.clear();
     }
@@ -313,7 +313,7 @@ pub struct BatchedMessage<'a> {
     /// The message itself.
     pub body: &'a [u8],
     /// Its key and the publisher's id.
-    pub marks: Marks,
+    pub keys: MessageKeys,
 }
 
 /// A publisher's buffer above this is freed: a rare large MPUB must not pin memory for ever.

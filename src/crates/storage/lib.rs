@@ -103,7 +103,7 @@ pub use open_files::{OpenFiles, lacks_handles};
 pub use log_id::{BACKLOG, LogId, ChapterName};
 pub use ranges::Ranges;
 pub use record::HEADER_BYTES as RECORD_HEADER_BYTES;
-pub use record::{Position, Fingerprint, Marks, ORIGIN_BYTES_MAX, Record};
+pub use record::{Position, Fingerprint, MessageKeys, ORIGIN_BYTES_MAX, Record};
 pub use recovery::{Damage, Recovery};
 pub use reserve::{Reserve, lacks_room};
 pub use rewrite::{Rewrite, Rewritten};

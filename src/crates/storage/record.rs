@@ -47,7 +47,7 @@ pub struct Record<'a> {
     pub body: &'a [u8],
     /// Where a dead letter comes from. Empty for all other messages.
     pub origin: &'a [u8],
-    /// The key and the publisher's id, as they are stored. See [`marks`](Self::marks).
+    /// The key and the publisher's id, as they are stored. See [`keys`](Self::keys).
     pub(crate) prefix: &'a [u8],
     pub(crate) checksum: u32,
 }
@@ -65,21 +65,21 @@ pub struct Fingerprint {
 impl Record<'_> {
     /// The key and the publisher's id.
     #[inline]
-    pub fn marks(&self) -> Marks {
-        Marks::decode(self.prefix)
+    pub fn keys(&self) -> MessageKeys {
+        MessageKeys::decode(self.prefix)
     }
 }
 
 /// What a record has for the policies `in_order` and `once`.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Marks {
+pub struct MessageKeys {
     /// The hash of the message's key.
     pub key: Option<u32>,
     /// The hash of the publisher's id for the message.
     pub id: Option<u128>,
 }
 
-impl Marks {
+impl MessageKeys {
     /// The length of `prefix` tells which of the two it has.
     #[inline]
     pub(crate) fn decode(prefix: &[u8]) -> Self {
@@ -159,16 +159,16 @@ pub(crate) fn encode(buffer: &mut Vec<u8>, body: &[u8], deliver_at: i64) {
     append_body(buffer, body);
 }
 
-/// As [`encode`], with `marks` before the body.
-pub(crate) fn encode_marked(buffer: &mut Vec<u8>, body: &[u8], deliver_at: i64, marks: Marks) {
+/// As [`encode`], with `keys` before the body.
+pub(crate) fn encode_with_keys(buffer: &mut Vec<u8>, body: &[u8], deliver_at: i64, keys: MessageKeys) {
     let at = buffer.len();
     let mut flags = 0;
     buffer.extend_from_slice(&[0; HEADER_BYTES]);
-    if let Some(key) = marks.key {
+    if let Some(key) = keys.key {
         flags |= HAS_KEY;
         buffer.extend_from_slice(&key.to_le_bytes());
     }
-    if let Some(id) = marks.id {
+    if let Some(id) = keys.id {
         flags |= HAS_ID;
         buffer.extend_from_slice(&id.to_le_bytes());
     }
@@ -195,8 +195,8 @@ fn append_body(buffer: &mut Vec<u8>, body: &[u8]) {
 
 fn split_by(flags: u32, content: &[u8]) -> (&[u8], &[u8], &[u8]) {
     let bytes_of = |flag: u32, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
-    let marks = bytes_of(HAS_KEY, KEY_BYTES) + bytes_of(HAS_ID, ID_BYTES);
-    let (prefix, content) = content.split_at_checked(marks).unwrap_or_default();
+    let keys = bytes_of(HAS_KEY, KEY_BYTES) + bytes_of(HAS_ID, ID_BYTES);
+    let (prefix, content) = content.split_at_checked(keys).unwrap_or_default();
     let (body, origin) = match content.split_last_chunk() {
         Some((both, len)) if flags & HAS_ORIGIN != 0 => {
             both.split_at(both.len().saturating_sub(u16::from_le_bytes(*len).into()))

@@ -32,7 +32,7 @@ impl TopicFigures {
             disk_bytes: core.disk_bytes(),
             is_bounded: core.is_bounded(),
             bounds: core.bound_figures(),
-            once: core.marker().and_then(|_| core.once_figures(now)),
+            once: core.key_extractor().and_then(|_| core.once_figures(now)),
         }
     }
 

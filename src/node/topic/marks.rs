@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use grapevine_broker::{Marker, Named, OnceFigures, PublishError, Stored};
+use grapevine_broker::{KeyExtractor, Named, OnceFigures, PublishError, Stored};
 use grapevine_executor::Originals;
 use grapevine_net::task;
 use grapevine_replication::Chapter;
@@ -22,7 +22,7 @@ const COPIES_LOOKS: (u32, Duration) = (200, Duration::from_millis(25));
 #[derive(Debug, Default)]
 pub(super) struct Marking {
     is_used: AtomicBool,
-    marker: RwLock<Option<Arc<Marker>>>,
+    marker: RwLock<Option<Arc<KeyExtractor>>>,
     /// Whether the log has the line, for each [`Warning`].
     is_told: [AtomicBool; 4],
 }
@@ -37,13 +37,13 @@ enum Warning {
 }
 
 impl Marking {
-    pub(super) fn new(marker: Option<Arc<Marker>>) -> Self {
+    pub(super) fn new(marker: Option<Arc<KeyExtractor>>) -> Self {
         let marking = Self::default();
         marking.set(marker);
         marking
     }
 
-    pub(super) fn set(&self, marker: Option<Arc<Marker>>) {
+    pub(super) fn set(&self, marker: Option<Arc<KeyExtractor>>) {
         self.is_used.store(marker.is_some(), Ordering::Relaxed);
         *self.marker.write() = marker;
     }
@@ -59,19 +59,19 @@ impl Marking {
 pub(crate) fn push_marked(
     batch: &mut Batch,
     (body, deliver_at): (&[u8], i64),
-    marker: Option<&Marker>,
+    marker: Option<&KeyExtractor>,
     named: Named<'_>,
 ) {
     match marker {
-        Some(marker) => batch.push_marked(body, deliver_at, marker.marks(body, named)),
+        Some(marker) => batch.push_with_keys(body, deliver_at, marker.extract(body, named)),
         None if named.key.is_empty() => batch.push(body, deliver_at),
-        None => batch.push_marked(body, deliver_at, Marker::default().marks(body, named)),
+        None => batch.push_with_keys(body, deliver_at, KeyExtractor::default().extract(body, named)),
     }
 }
 
 impl Topic {
     /// `None` if no policy marks the topic's messages.
-    pub(crate) fn marker(&self) -> Option<Arc<Marker>> {
+    pub(crate) fn marker(&self) -> Option<Arc<KeyExtractor>> {
         self.marks.is_used.load(Ordering::Relaxed).then(|| self.marks.marker.read().clone())?
     }
 
@@ -87,7 +87,7 @@ impl Topic {
         }
         if self.marker().is_none() && !self.is_ordered() {
             // No policy reads the key that the publisher has named.
-            batch.drop_marks();
+            batch.drop_keys();
             return Ok(());
         }
         if self.marks.tells(Warning::OlderMember, true) {

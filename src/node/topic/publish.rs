@@ -67,7 +67,7 @@ impl Topic {
         now: Now,
     ) -> Result<Stored, StoreError> {
         let count = batch.len() as u64;
-        if with_copies && batch.has_marks() && source == Source::Publisher {
+        if with_copies && batch.has_keys() && source == Source::Publisher {
             self.check_marks(batch)?;
         }
         let mut copier = with_copies.then(|| self.copier(now));
@@ -94,7 +94,7 @@ impl Topic {
     pub(super) fn publish_merged(self: &Arc<Self>, merged: &mut Batch) -> Option<Stored> {
         let registry = &self.registry;
         let with_copies = self.copies.are_wanted();
-        if with_copies && merged.has_marks() && registry.replication.has_older_member() {
+        if with_copies && merged.has_keys() && registry.replication.has_older_member() {
             return None;
         }
         let now = self.now();

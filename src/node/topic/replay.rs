@@ -38,7 +38,7 @@ impl Topic {
         let mut wakes = grapevine_broker::Wakes::default();
         core.set_policies(policies);
         core.wake_for_free_keys(&mut wakes);
-        self.marks.set(core.marker());
+        self.marks.set(core.key_extractor());
         drop(core);
         wakes.wake();
         self.core.touch();

@@ -33,7 +33,7 @@ pub(crate) struct PullSource<'a, D: Disk> {
     /// Whether the topic is ephemeral, so that its log cannot be read again.
     pub(crate) keeps_bodies: bool,
     pub(crate) steps: &'a ClockSteps,
-    pub(crate) keys: &'a KeyCheck,
+    pub(crate) key_check: &'a KeyCheck,
 }
 
 /// A consumer being filled: what a delivery needs besides the record itself.
@@ -49,7 +49,7 @@ struct Filling<'a> {
     has_twins: bool,
     /// For `in_order`: the id at which the part that is read stops being the oldest.
     until_id: u64,
-    keys: &'a KeyCheck,
+    key_check: &'a KeyCheck,
 }
 
 impl Channel {
@@ -62,7 +62,7 @@ impl Channel {
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<Pulled> {
-        let PullSource { logs, keeps_bodies, steps, keys } = source;
+        let PullSource { logs, keeps_bodies, steps, key_check } = source;
         self.expire(now, wakes);
         let Some((mut taker, share)) = self.consumers.begin_pull(consumer, self.waiting()) else {
             return Ok(Pulled::default());
@@ -77,7 +77,7 @@ impl Channel {
             keeps_bodies,
             has_twins: logs.has_others(),
             until_id: u64::MAX,
-            keys,
+            key_check,
             consumer: &mut taker,
         };
         let result = match self.is_ordered() {
@@ -340,7 +340,7 @@ impl Filling<'_> {
         steps: &ClockSteps,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
-        if !self.wants_more() || !channel.learn_keys(logs, self.keys)? {
+        if !self.wants_more() || !channel.learn_keys(logs, self.key_check)? {
             return Ok(());
         }
         while let Some(compacted) = channel.unread_compacted() {
@@ -500,7 +500,7 @@ impl Filling<'_> {
             turn: Turn::Has,
             ..PendingMessage::new(log_id, record)
         };
-        if channel.is_ordered() && channel.must_wait(&pending, record, self.keys) {
+        if channel.is_ordered() && channel.must_wait(&pending, record, self.key_check) {
             self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
             return channel
                 .pass(pending, record.deliver_at == 0 && record.position >= cursor.new_from);
@@ -550,7 +550,7 @@ impl Filling<'_> {
         logs: &mut TopicLogs<D>,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
-        if channel.learn_repaired_key(logs, self.keys)? || channel.sets_aside() {
+        if channel.learn_repaired_key(logs, self.key_check)? || channel.sets_aside() {
             // This counts, so that a pull that sets many aside ends.
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
             return Ok(());

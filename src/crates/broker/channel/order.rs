@@ -11,7 +11,7 @@ use crate::checkpoint::Slot;
 use crate::clock::Now;
 use crate::gauge::first_at;
 use crate::in_flight::{PendingMessage, Turn};
-use crate::lines::{Lines, UNKNOWN_KEY, UNREADABLE_KEY};
+use crate::key_queues::{Lines, UNKNOWN_KEY, UNREADABLE_KEY};
 use crate::order::KeyCheck;
 use crate::topic_log::TopicLogs;
 use crate::{OrderLimits, Rules, Settings, Wakes};
@@ -65,10 +65,10 @@ impl Channel {
 
     /// Lets no message pass those that the channel holds with the key of another pointer. Call it
     /// when the pointer has changed, and when the order begins.
-    pub(crate) fn check_pending_keys(&mut self, keys: &KeyCheck) {
+    pub(crate) fn check_pending_keys(&mut self, key_check: &KeyCheck) {
         let known =
             self.pending.iter().map(|(_, pending)| pending).filter(|it| it.key != UNKNOWN_KEY);
-        let outdated = known.filter(|it| keys.may_be_outdated(it.id, it.timestamp));
+        let outdated = known.filter(|it| key_check.may_be_outdated(it.id, it.timestamp));
         if let Some(newest) = outdated.map(|it| it.id).max() {
             self.pending.merge_lines_until(newest);
         }
@@ -144,9 +144,9 @@ impl Channel {
         &mut self,
         pending: &PendingMessage,
         record: &Record<'_>,
-        keys: &KeyCheck,
+        key_check: &KeyCheck,
     ) -> bool {
-        if keys.is_outdated(record) {
+        if key_check.is_outdated(record) {
             self.pending.merge_lines_until(pending.id);
         }
         pending.log_id.is_compacted()
@@ -198,7 +198,7 @@ impl Channel {
     pub(super) fn learn_keys<D: Disk>(
         &mut self,
         logs: &mut TopicLogs<D>,
-        keys: &KeyCheck,
+        key_check: &KeyCheck,
     ) -> io::Result<bool> {
         for _ in 0..LEARNED_MAX {
             let may_go_on = !self.waits_for_chapter();
@@ -214,11 +214,11 @@ impl Channel {
                 }
                 let Some(place) = order.unknown.pop() else { break };
                 let Some(pending) = self.pending.get_mut(place).cloned() else { continue };
-                let key = self.with_key(logs, keys, pending)?.key;
+                let key = self.with_key(logs, key_check, pending)?.key;
                 self.pending.set_key(place, key);
             } else if let Some(pending) = self.pending.take_behind(UNKNOWN_KEY, |_| true) {
                 self.is_dirty = true;
-                let read = self.with_key(logs, keys, pending.clone());
+                let read = self.with_key(logs, key_check, pending.clone());
                 self.pending.add_behind(read.as_ref().map_or(pending, PendingMessage::clone));
                 read?;
             }
@@ -231,7 +231,7 @@ impl Channel {
     fn with_key<D: Disk>(
         &mut self,
         logs: &mut TopicLogs<D>,
-        keys: &KeyCheck,
+        key_check: &KeyCheck,
         mut pending: PendingMessage,
     ) -> io::Result<PendingMessage> {
         pending.key = UNREADABLE_KEY;
@@ -244,7 +244,7 @@ impl Channel {
                 // A side part also has letters that were given back, and these do not expire.
                 pending.turn = if pending.log_id.is_compacted() { Turn::Passed } else { Turn::Fresh };
             }
-            if keys.is_outdated(&record) {
+            if key_check.is_outdated(&record) {
                 self.pending.merge_lines_until(pending.id);
             }
         })?;
@@ -259,11 +259,11 @@ impl Channel {
     pub(super) fn learn_repaired_key<D: Disk>(
         &mut self,
         logs: &mut TopicLogs<D>,
-        keys: &KeyCheck,
+        key_check: &KeyCheck,
     ) -> io::Result<bool> {
         let first = self.pending.first_ready().filter(|pending| pending.key == UNREADABLE_KEY);
         let Some(pending) = first.filter(|_| self.is_ordered()).cloned() else { return Ok(false) };
-        let pending = self.with_key(logs, keys, pending)?;
+        let pending = self.with_key(logs, key_check, pending)?;
         if pending.key == UNREADABLE_KEY {
             return Ok(false);
         }

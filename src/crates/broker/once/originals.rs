@@ -50,7 +50,7 @@ impl<D: Disk> Topic<D> {
         let mut is_cut_short = false;
         if from < end {
             index.next = log.records.read(from, end.seq, &mut |record| {
-                if let Some(id) = record.marks().id.filter(is_known) {
+                if let Some(id) = record.keys().id.filter(is_known) {
                     index.seqs.insert(id, record.position.seq);
                 }
                 is_cut_short = record.next.offset - from.offset >= STEP_BYTES_MAX;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 use grapevine_storage::{Batch, Record};
 
-use crate::{IdSource, Marker, Pointer};
+use crate::{IdSource, KeyExtractor, Pointer};
 
 /// The pointer `key` of a topic, and which messages are known to be published under it.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct KeyCheck {
     /// The first message that this process has stored under `pointer`.
     first: Option<First>,
     /// The marker of the pointer before. Publishers may still have batches that it has marked.
-    previous: Weak<Marker>,
+    previous: Weak<KeyExtractor>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -30,8 +30,8 @@ struct First {
 
 impl KeyCheck {
     /// Follows a change of the topic's marker. Returns whether the pointer has changed.
-    pub(crate) fn change(&mut self, old: Option<&Arc<Marker>>, new: Option<&Marker>) -> bool {
-        let pointer = new.and_then(|marker| marker.fields.key.as_ref());
+    pub(crate) fn change(&mut self, old: Option<&Arc<KeyExtractor>>, new: Option<&KeyExtractor>) -> bool {
+        let pointer = new.and_then(|extractor| extractor.fields.key.as_ref());
         if pointer == self.pointer.as_ref() {
             return false;
         }
@@ -60,7 +60,7 @@ impl KeyCheck {
 
     /// Whether the key of a record says nothing about the newer messages that belong to it.
     pub(crate) fn is_outdated(&self, record: &Record<'_>) -> bool {
-        let stored = record.marks().key;
+        let stored = record.keys().key;
         if stored.is_some() && !self.may_be_outdated(record.id, record.timestamp) {
             return false;
         }

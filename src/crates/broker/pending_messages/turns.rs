@@ -4,7 +4,7 @@
 use super::PendingMessages;
 use crate::checkpoint::Slot;
 use crate::in_flight::{PendingMessage, Turn};
-use crate::lines::{Lines, UNKNOWN_KEY};
+use crate::key_queues::{Lines, UNKNOWN_KEY};
 
 /// Has the key of a message that stands in no line read again when it enters one. Only its record
 /// tells whether the key is outdated by then.

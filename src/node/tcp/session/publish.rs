@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use grapevine_broker::{Marker, Named, PublishError};
+use grapevine_broker::{KeyExtractor, Named, PublishError};
 use grapevine_protocol::{ClientError, Messages, TopicName, Verb, frame};
 
 use super::Session;
@@ -16,7 +16,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 pub(super) struct PendingPublish {
     pub(super) topic: Arc<Topic>,
     pub(super) verb: Verb,
-    marker: Option<Arc<Marker>>,
+    marker: Option<Arc<KeyExtractor>>,
     /// Number of commands to acknowledge.
     pub(super) commands: usize,
     /// Where the first of them begins in the input.

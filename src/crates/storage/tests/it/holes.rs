@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use grapevine_storage::{
-    Batch, Position, Disk as _, Log, LogOptions, Marks, MemoryDisk, Mode, Salvage, SyncHandle as _,
+    Batch, Position, Disk as _, Log, LogOptions, MessageKeys, MemoryDisk, Mode, Salvage, SyncHandle as _,
     set_aside_behind_hole,
 };
 
@@ -23,8 +23,8 @@ fn written() -> (MemoryDisk, Vec<String>) {
     let mut log = open(&disk);
     for number in 0..RECORDS {
         let mut batch = Batch::new();
-        let marks = Marks { key: Some(7), id: None };
-        batch.push_marked(format!("message {number:012}").as_bytes(), 0, marks);
+        let keys = MessageKeys { key: Some(7), id: None };
+        batch.push_with_keys(format!("message {number:012}").as_bytes(), 0, keys);
         log.append(&mut batch, number, 1, 0).expect("writes");
     }
     let names = disk.list().expect("lists");

@@ -6,11 +6,11 @@ use std::borrow::Cow;
 use std::ffi::CString;
 
 use grapevine_protocol::{ClientError, Code, Verb, go_quote};
-use grapevine_storage::Marks;
+use grapevine_storage::MessageKeys;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
 use self::canonical::{any_value, canonical};
-use crate::lines::NO_KEY;
+use crate::key_queues::NO_KEY;
 
 /// Keeps the ids that are made of a key and a body apart from all others.
 const KEYED_BODY_SEED: u64 = 1;
@@ -111,16 +111,16 @@ impl<'a> Named<'a> {
 
 /// The policies of a topic that mark its messages.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Marker {
+pub struct KeyExtractor {
     /// Where the key and the id are.
     pub fields: Fields,
     /// Whether the topic has `once`.
     pub has_ids: bool,
 }
 
-impl Marker {
+impl KeyExtractor {
     /// The marks of one message.
-    pub fn marks(&self, body: &[u8], named: Named<'_>) -> Marks {
+    pub fn extract(&self, body: &[u8], named: Named<'_>) -> MessageKeys {
         let key = match (named.key, &self.fields.key) {
             ([], pointer) => pointer.as_ref().and_then(|pointer| pointer.key_of(body)),
             (key, _) => Some(hash_key(key)),
@@ -132,7 +132,7 @@ impl Marker {
             (id, Some(pointer)) => Some(xxh3_128(id) ^ pointer.domain),
             (id, None) => Some(xxh3_128(id) ^ NAMED_DOMAIN),
         };
-        Marks { key, id }
+        MessageKeys { key, id }
     }
 
     /// The domains that its ids can have. An id without its domain is the one that earlier builds
@@ -342,10 +342,10 @@ mod tests {
     #[test]
     fn the_publisher_wins_over_the_policy() {
         let fields = Fields { key: Pointer::new("/k"), id: Pointer::new("/i") };
-        let marker = Marker { fields, has_ids: true };
-        let of_body = marker.marks(br#"{"k":42,"i":"e7"}"#, Named::default());
-        assert_eq!(marker.marks(br#"{"k":1,"i":2}"#, named(b"id=e7 key=42")), of_body);
-        assert_eq!(Marker::default().marks(b"x", named(b"id=e7 key=")), Marks::default());
+        let extractor = KeyExtractor { fields, has_ids: true };
+        let of_body = extractor.extract(br#"{"k":42,"i":"e7"}"#, Named::default());
+        assert_eq!(extractor.extract(br#"{"k":1,"i":2}"#, named(b"id=e7 key=42")), of_body);
+        assert_eq!(KeyExtractor::default().extract(b"x", named(b"id=e7 key=")), MessageKeys::default());
     }
 
     fn named(words: &[u8]) -> Named<'_> {
@@ -363,8 +363,8 @@ mod tests {
 
     #[test]
     fn an_empty_id_is_no_id() {
-        let marker = Marker { fields: Fields { key: None, id: Pointer::new("/i") }, has_ids: true };
-        let id_of = |value: &[u8]| marker.marks(&[b"{\"i\":", value, b"}"].concat(), named(b"")).id;
+        let extractor = KeyExtractor { fields: Fields { key: None, id: Pointer::new("/i") }, has_ids: true };
+        let id_of = |value: &[u8]| extractor.extract(&[b"{\"i\":", value, b"}"].concat(), named(b"")).id;
         for empty in [r#""""#, "null", "{ }", "[]"] {
             assert_eq!(id_of(empty.as_bytes()), None, "{empty}");
         }
@@ -375,9 +375,9 @@ mod tests {
 
     #[test]
     fn a_named_key_is_part_of_the_default_id_only() {
-        let marker = Marker { fields: Fields::default(), has_ids: true };
+        let extractor = KeyExtractor { fields: Fields::default(), has_ids: true };
         let id_of = |words: &str, body: &str| {
-            marker.marks(body.as_bytes(), named(words.as_bytes())).id.unwrap()
+            extractor.extract(body.as_bytes(), named(words.as_bytes())).id.unwrap()
         };
         assert_eq!(id_of("key=7", "close"), id_of("key=7", "close"));
         assert_ne!(id_of("key=7", "close"), id_of("key=8", "close"));
@@ -389,7 +389,7 @@ mod tests {
 
     fn id_under(pointer: &str, words: &str, body: &str) -> Option<u128> {
         let fields = Fields { key: None, id: Pointer::new(pointer) };
-        Marker { fields, has_ids: true }.marks(body.as_bytes(), named(words.as_bytes())).id
+        KeyExtractor { fields, has_ids: true }.keys(body.as_bytes(), named(words.as_bytes())).id
     }
 
     #[test]
