@@ -22,7 +22,7 @@ use crate::clock::{Due, Now, Stamp};
 use crate::consumers::Consumers;
 use crate::gauge::{Gauge, first_at};
 use crate::in_flight::PendingMessage;
-use crate::key_queues::Lines;
+use crate::key_queues::KeyQueues;
 use crate::topic_log::TopicLogs;
 use crate::pending_messages::PendingMessages;
 use crate::cursor::ChannelCursors;
@@ -391,7 +391,7 @@ impl Channel {
             .pending
             .first_ready()
             .into_iter()
-            .chain(self.pending.lines().and_then(Lines::oldest));
+            .chain(self.pending.key_queues().and_then(KeyQueues::oldest));
         let again = again.map(|pending| (pending.id, pending.timestamp));
         new.into_iter().chain(again).min_by_key(|(_, published)| *published)
     }
@@ -409,14 +409,14 @@ impl Channel {
         let records =
             BTreeSet::from_iter(self.pending.iter().map(|(_, it)| (it.log_id, it.position.seq)));
         assert_eq!(records.len(), self.pending.len(), "no record is held twice");
-        if let Some(lines) = self.pending.lines() {
+        if let Some(key_queues) = self.pending.key_queues() {
             let turns =
                 self.pending.iter().filter(|(_, it)| it.turn == crate::in_flight::Turn::Has);
             let mut keys = BTreeMap::<u32, u32>::new();
             for (_, it) in turns {
-                *keys.entry(lines.line_of(it.key)).or_default() += 1;
+                *keys.entry(key_queues.queue_of(it.key)).or_default() += 1;
             }
-            assert!(keys.iter().all(|(key, turns)| lines.turns(*key) == *turns), "turns add up");
+            assert!(keys.iter().all(|(key, turns)| key_queues.turns(*key) == *turns), "turns add up");
         }
         assert!(self.inactive.keys().all(|&log_id| self.cursors.get(log_id).is_none()));
     }

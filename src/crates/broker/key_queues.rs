@@ -28,8 +28,8 @@ pub(crate) const UNREADABLE_KEY: u32 = u32::MAX;
 
 /// The keys that have a message with the turn, or in their line.
 #[derive(Debug, Default)]
-pub(crate) struct Lines {
-    by_key: FxHashMap<u32, Line>,
+pub(crate) struct KeyQueues {
+    by_key: FxHashMap<u32, KeyQueue>,
     /// Keys whose first message may get the turn.
     free: VecDeque<u32>,
     /// Number of messages with the turn.
@@ -45,17 +45,17 @@ pub(crate) struct Lines {
 }
 
 #[derive(Debug, Default)]
-struct Line {
+struct KeyQueue {
     /// Messages with the turn. Several only if they were in flight when the policy came.
     turns: u32,
     /// The id and the attempts of the last of them.
-    holder: (u64, u16),
+    current: (u64, u16),
     /// Whether `free` has the key.
     is_listed: bool,
     waiting: VecDeque<PendingMessage>,
 }
 
-impl Line {
+impl KeyQueue {
     fn place_of(&self, id: u64, log_id: LogId) -> usize {
         self.waiting.partition_point(|it| (it.id, it.log_id) < (id, log_id))
     }
@@ -67,7 +67,7 @@ impl Line {
     }
 }
 
-impl Lines {
+impl KeyQueues {
     pub(crate) const fn len(&self) -> usize {
         self.len
     }
@@ -89,7 +89,7 @@ impl Lines {
 
     /// Whether no key has a message on its way, or could have. Each line then begins with a
     /// deferred publish that waits for the channel to read up to it.
-    pub(crate) fn wait_for_reading(&self) -> bool {
+    pub(crate) fn wait_for_cursor(&self) -> bool {
         self.turns == 0 && self.free.is_empty()
     }
 
@@ -99,7 +99,7 @@ impl Lines {
     }
 
     /// The key of the line in which the messages of `key` stand.
-    pub(crate) const fn line_of(&self, key: u32) -> u32 {
+    pub(crate) const fn queue_of(&self, key: u32) -> u32 {
         if self.is_merged() && key != UNKNOWN_KEY { NO_KEY } else { key }
     }
 
@@ -110,25 +110,25 @@ impl Lines {
         if was_merged {
             return;
         }
-        let mut merged = Line::default();
-        for (_, line) in self.by_key.extract_if(|key, _| *key != UNKNOWN_KEY) {
-            if line.turns > 0 && (merged.turns == 0 || line.holder < merged.holder) {
-                merged.holder = line.holder;
+        let mut merged = KeyQueue::default();
+        for (_, queue) in self.by_key.extract_if(|key, _| *key != UNKNOWN_KEY) {
+            if queue.turns > 0 && (merged.turns == 0 || queue.current < merged.current) {
+                merged.current = queue.current;
             }
-            merged.turns += line.turns;
-            merged.waiting.extend(line.waiting);
+            merged.turns += queue.turns;
+            merged.waiting.extend(queue.waiting);
         }
         merged.waiting.make_contiguous().sort_unstable_by_key(|it| (it.id, it.log_id, it.position));
         self.free.clear();
         self.by_key.insert(NO_KEY, merged);
-        self.look_again(NO_KEY);
+        self.recheck(NO_KEY);
     }
 
     /// Gives each key its own line again, if no message with an outdated key is left.
     fn split_if_due(&mut self) {
         let Some(until) = self.merged_until else { return };
         let is_needed =
-            |line: &Line| line.turns > 0 || line.waiting.front().is_some_and(|it| it.id <= until);
+            |queue: &KeyQueue| queue.turns > 0 || queue.waiting.front().is_some_and(|it| it.id <= until);
         if self.by_key.get(&NO_KEY).is_some_and(is_needed) {
             return;
         }
@@ -143,41 +143,41 @@ impl Lines {
 
     /// Whether a new message of this key must wait.
     pub(crate) fn is_busy(&self, key: u32) -> bool {
-        self.by_key.contains_key(&self.line_of(key))
+        self.by_key.contains_key(&self.queue_of(key))
     }
 
     /// Number of messages that have the turn of a key.
     pub(crate) fn turns(&self, key: u32) -> u32 {
-        self.by_key.get(&self.line_of(key)).map_or(0, |line| line.turns)
+        self.by_key.get(&self.queue_of(key)).map_or(0, |queue| queue.turns)
     }
 
     #[inline(never)] // channels without the policy pay for code in their way
     pub(crate) fn begin_turn(&mut self, pending: &PendingMessage) {
-        let line = self.by_key.entry(self.line_of(pending.key)).or_default();
-        line.turns += 1;
-        line.holder = (pending.id, pending.attempts);
+        let queue = self.by_key.entry(self.queue_of(pending.key)).or_default();
+        queue.turns += 1;
+        queue.current = (pending.id, pending.attempts);
         self.turns += 1;
     }
 
     #[inline(never)]
     pub(crate) fn end_turn(&mut self, key: u32) {
-        self.turns -= usize::from(self.change(key, |line| line.turns -= 1).is_some());
+        self.turns -= usize::from(self.change(key, |queue| queue.turns -= 1).is_some());
     }
 
     /// Lets a key go on whose first message was not due before.
-    pub(crate) fn look_again(&mut self, key: u32) {
+    pub(crate) fn recheck(&mut self, key: u32) {
         self.change(key, |_| ());
     }
 
     /// Changes a line. Removes it if it is empty, and lists it if it is free.
-    fn change<R>(&mut self, key: u32, change: impl FnOnce(&mut Line) -> R) -> Option<R> {
-        let key = self.line_of(key);
+    fn change<R>(&mut self, key: u32, change: impl FnOnce(&mut KeyQueue) -> R) -> Option<R> {
+        let key = self.queue_of(key);
         let Entry::Occupied(mut entry) = self.by_key.entry(key) else { return None };
-        let line = entry.get_mut();
-        let result = change(line);
-        if line.gets_free(key) {
+        let queue = entry.get_mut();
+        let result = change(queue);
+        if queue.gets_free(key) {
             self.free.push_back(key);
-        } else if line.turns == 0 && line.waiting.is_empty() {
+        } else if queue.turns == 0 && queue.waiting.is_empty() {
             entry.remove();
         }
         Some(result)
@@ -188,36 +188,36 @@ impl Lines {
         self.len += 1;
         self.fresh = self.fresh.and(pending.counted());
         self.passed += usize::from(matches!(pending.turn, Turn::Passed | Turn::Fresh));
-        let key = self.line_of(pending.key);
-        let line = self.by_key.entry(key).or_default();
-        match line.waiting.back().is_none_or(|last| last.id < pending.id) {
-            true => line.waiting.push_back(pending),
-            false => line.waiting.insert(line.place_of(pending.id, pending.log_id), pending),
+        let key = self.queue_of(pending.key);
+        let queue = self.by_key.entry(key).or_default();
+        match queue.waiting.back().is_none_or(|last| last.id < pending.id) {
+            true => queue.waiting.push_back(pending),
+            false => queue.waiting.insert(queue.place_of(pending.id, pending.log_id), pending),
         }
-        if line.gets_free(key) {
+        if queue.gets_free(key) {
             self.free.push_back(key);
         }
     }
 
-    /// Takes the first message of a free key. `is_due` may leave it for [`look_again`].
+    /// Takes the first message of a free key. `is_due` may leave it for [`recheck`].
     ///
-    /// [`look_again`]: Self::look_again
+    /// [`recheck`]: Self::recheck
     pub(crate) fn take_free(
         &mut self,
         mut is_due: impl FnMut(&PendingMessage) -> bool,
     ) -> Option<PendingMessage> {
         self.split_if_due();
         while let Some(key) = self.free.pop_front() {
-            let Some(line) = self.by_key.get_mut(&key) else { continue };
-            line.is_listed = false;
-            if line.turns == 0
-                && let Some(mut pending) = line.waiting.pop_front_if(|first| is_due(first))
+            let Some(queue) = self.by_key.get_mut(&key) else { continue };
+            queue.is_listed = false;
+            if queue.turns == 0
+                && let Some(mut pending) = queue.waiting.pop_front_if(|first| is_due(first))
             {
-                if line.waiting.capacity() > 4 * line.waiting.len() + 16 {
-                    line.waiting.shrink_to(2 * line.waiting.len());
+                if queue.waiting.capacity() > 4 * queue.waiting.len() + 16 {
+                    queue.waiting.shrink_to(2 * queue.waiting.len());
                 }
-                line.turns = 1;
-                line.holder = (pending.id, pending.attempts);
+                queue.turns = 1;
+                queue.current = (pending.id, pending.attempts);
                 self.turns += 1;
                 self.forget(&pending);
                 pending.turn = Turn::Has;
@@ -233,7 +233,7 @@ impl Lines {
         key: u32,
         is_taken: impl Fn(&PendingMessage) -> bool,
     ) -> Option<PendingMessage> {
-        let pending = self.change(key, |line| line.waiting.pop_front_if(|it| is_taken(it)))??;
+        let pending = self.change(key, |queue| queue.waiting.pop_front_if(|it| is_taken(it)))??;
         self.forget(&pending);
         Some(pending)
     }
@@ -241,7 +241,7 @@ impl Lines {
     /// Takes one message out of its line.
     pub(crate) fn take(&mut self, key: u32, id: u64, log_id: LogId) -> Option<PendingMessage> {
         self.get_mut(key, id, log_id)?;
-        let pending = self.change(key, |line| line.waiting.remove(line.place_of(id, log_id)))??;
+        let pending = self.change(key, |queue| queue.waiting.remove(queue.place_of(id, log_id)))??;
         self.forget(&pending);
         Some(pending)
     }
@@ -253,11 +253,11 @@ impl Lines {
     ) -> Vec<PendingMessage> {
         let mut taken = Vec::new();
         for key in self.keys() {
-            self.change(key, |line| {
-                if line.waiting.iter().any(&is_taken) {
+            self.change(key, |queue| {
+                if queue.waiting.iter().any(&is_taken) {
                     let (gone, kept): (Vec<_>, Vec<_>) =
-                        line.waiting.drain(..).partition(&is_taken);
-                    line.waiting = kept.into();
+                        queue.waiting.drain(..).partition(&is_taken);
+                    queue.waiting = kept.into();
                     taken.extend(gone);
                 }
             });
@@ -280,15 +280,15 @@ impl Lines {
         id: u64,
         log_id: LogId,
     ) -> Option<&mut PendingMessage> {
-        let line = self.by_key.get_mut(&self.line_of(key))?;
-        let place = line.place_of(id, log_id);
-        line.waiting.get_mut(place).filter(|it| (it.id, it.log_id) == (id, log_id))
+        let queue = self.by_key.get_mut(&self.queue_of(key))?;
+        let place = queue.place_of(id, log_id);
+        queue.waiting.get_mut(place).filter(|it| (it.id, it.log_id) == (id, log_id))
     }
 
     /// The keys that have a line. They are sorted, so that nothing depends on the hash.
     pub(crate) fn keys(&self) -> Vec<u32> {
-        let with_line = self.by_key.iter().filter(|(_, line)| !line.waiting.is_empty());
-        let mut keys = Vec::from_iter(with_line.map(|(key, _)| *key));
+        let with_queue = self.by_key.iter().filter(|(_, queue)| !queue.waiting.is_empty());
+        let mut keys = Vec::from_iter(with_queue.map(|(key, _)| *key));
         keys.sort_unstable();
         keys
     }
@@ -299,23 +299,23 @@ impl Lines {
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut PendingMessage> {
-        self.by_key.values_mut().flat_map(|line| &mut line.waiting)
+        self.by_key.values_mut().flat_map(|queue| &mut queue.waiting)
     }
 
     /// The message that was published first.
     pub(crate) fn oldest(&self) -> Option<&PendingMessage> {
         self.by_key
             .values()
-            .filter_map(|line| line.waiting.front())
+            .filter_map(|queue| queue.waiting.front())
             .min_by_key(|it| (it.timestamp, it.id))
     }
 
     /// Lines behind a message with the turn: its id and attempts, the length, and the first that
     /// waits. Those behind a second attempt come first, then the longest.
     pub(crate) fn longest(&self, count: usize) -> Vec<((u64, u16), usize, &PendingMessage)> {
-        let busy = self.by_key.values().filter(|line| line.turns > 0);
+        let busy = self.by_key.values().filter(|queue| queue.turns > 0);
         let mut all = Vec::from_iter(
-            busy.filter_map(|it| Some((it.holder, it.waiting.len(), it.waiting.front()?))),
+            busy.filter_map(|it| Some((it.current, it.waiting.len(), it.waiting.front()?))),
         );
         let rank = |((id, attempts), len, _): &((u64, u16), usize, _)| {
             (*attempts < 2, usize::MAX - len, *id)

@@ -1,4 +1,4 @@
-//! The policy `in_order`, as a topic and its owner see it. `lines` has the messages.
+//! The policy `in_order`, as a topic and its owner see it. `key_queues` has the messages.
 
 mod key_check;
 
@@ -60,7 +60,7 @@ pub(crate) fn blocked<D: Disk>(
     logs: &mut TopicLogs<D>,
     extractor: &Option<Arc<KeyExtractor>>,
 ) -> Vec<Blocked> {
-    let longest = channel.pending().lines().map(|lines| lines.longest(BLOCKED_MAX));
+    let longest = channel.pending().key_queues().map(|key_queues| key_queues.longest(BLOCKED_MAX));
     let all = longest.into_iter().flatten().map(|((id, attempts), behind, first)| {
         let mut key = String::new();
         if let Some((extractor, pointer)) =
@@ -111,9 +111,9 @@ impl<D: Disk> Topic<D> {
     }
 
     /// The regular look at all lines. It also finds keys that another node has freed.
-    pub(crate) fn sweep_lines(&mut self, now: Now) {
+    pub(crate) fn sweep_key_queues(&mut self, now: Now) {
         for (name, channel) in self.channels.iter_mut().filter(|(_, it)| it.is_ordered()) {
-            channel.sweep_lines(now, &self.settings);
+            channel.sweep_key_queues(now, &self.settings);
             self.freed.extend(channel.has_free_key().then(|| name.clone()));
         }
     }

@@ -11,7 +11,7 @@ use crate::checkpoint::{Changes, Slot};
 use crate::clock::{Due, Now};
 use crate::copies::Updates;
 use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
-use crate::key_queues::Lines;
+use crate::key_queues::KeyQueues;
 use crate::places::Places;
 use crate::{ConsumerId, Unanswered};
 
@@ -36,7 +36,7 @@ pub(crate) struct PendingMessages {
     /// By due time, part and seq. Two parts may have the same id.
     deferred: BTreeMap<(Moment, LogId, u64), (PendingMessage, Due)>,
     in_flight: InFlight,
-    lines: Option<Box<Lines>>,
+    key_queues: Option<Box<KeyQueues>>,
     /// The records that are needed.
     places: Places,
     /// The attempts of some failing messages, by id.
@@ -48,7 +48,7 @@ pub(crate) struct PendingMessages {
 impl PendingMessages {
     /// Adds a message that is ready.
     pub(crate) fn add_ready(&mut self, mut pending: PendingMessage) {
-        if self.lines.is_some() {
+        if self.key_queues.is_some() {
             turns::forget_key(&mut pending);
             return self.add_behind(pending);
         }
@@ -60,7 +60,7 @@ impl PendingMessages {
 
     /// Adds a message that is deferred until `due`.
     pub(crate) fn add_deferred(&mut self, mut pending: PendingMessage, due: Due) {
-        if self.lines.is_some() {
+        if self.key_queues.is_some() {
             turns::forget_key(&mut pending);
         }
         self.enter(&pending);
@@ -150,7 +150,7 @@ impl PendingMessages {
                 }
             }
         }
-        taken.extend(self.lines.iter_mut().flat_map(|lines| lines.take_all(&is_taken)));
+        taken.extend(self.key_queues.iter_mut().flat_map(|key_queues| key_queues.take_all(&is_taken)));
         taken.into_iter().map(|pending| self.left(pending)).collect()
     }
 
@@ -178,8 +178,8 @@ impl PendingMessages {
         self.ready.clear();
         self.deferred.clear();
         self.in_flight.clear();
-        for lines in self.lines.iter_mut() {
-            **lines = Lines::default();
+        for key_queues in self.key_queues.iter_mut() {
+            **key_queues = KeyQueues::default();
         }
         self.places.clear();
         self.failing.clear();
@@ -234,7 +234,7 @@ impl PendingMessages {
             .deferred
             .iter()
             .map(|(&(due, log_id, seq), (pending, _))| (Slot::Deferred(due, log_id, seq), pending));
-        let behind = self.lines.iter().flat_map(|lines| lines.iter());
+        let behind = self.key_queues.iter().flat_map(|key_queues| key_queues.iter());
         let behind =
             behind.map(|pending| (Slot::Behind(pending.key, pending.id, pending.log_id), pending));
         in_flight.chain(ready).chain(behind).chain(deferred)
@@ -248,8 +248,8 @@ impl PendingMessages {
             self.updates.finish_one(&pending);
             return self.add_deferred(PendingMessage { log_id, position, ..pending }, due);
         }
-        if let (Slot::Behind(key, id, old), Some(lines)) = (place, &mut self.lines) {
-            let Some(pending) = lines.take(key, id, old) else { return };
+        if let (Slot::Behind(key, id, old), Some(key_queues)) = (place, &mut self.key_queues) {
+            let Some(pending) = key_queues.take(key, id, old) else { return };
             let pending = self.left(pending);
             self.updates.finish_one(&pending);
             return self.add_behind(PendingMessage { log_id, position, ..pending });
@@ -272,13 +272,13 @@ impl PendingMessages {
             Slot::Deferred(due, log_id, seq) => {
                 self.deferred.get_mut(&(due, log_id, seq)).map(|(pending, _)| pending)
             }
-            Slot::Behind(key, id, log_id) => self.lines.as_mut()?.get_mut(key, id, log_id),
+            Slot::Behind(key, id, log_id) => self.key_queues.as_mut()?.get_mut(key, id, log_id),
         }
     }
 
     /// Makes a message ready that was in flight or deferred. A checkpoint need not record that.
     fn is_ready_again(&mut self, pending: PendingMessage) {
-        if self.must_stand_in_line(&pending) {
+        if self.must_queue(&pending) {
             let pending = self.left(pending);
             return self.add_behind(pending);
         }
@@ -290,8 +290,8 @@ impl PendingMessages {
     }
 
     fn enter(&mut self, pending: &PendingMessage) {
-        if let Some(lines) = self.lines.as_mut().filter(|_| pending.turn == Turn::Has) {
-            lines.begin_turn(pending);
+        if let Some(key_queues) = self.key_queues.as_mut().filter(|_| pending.turn == Turn::Has) {
+            key_queues.begin_turn(pending);
         }
         if pending.body.is_none() {
             self.places.add(pending.log_id, pending.position);
@@ -302,8 +302,8 @@ impl PendingMessages {
     }
 
     fn left(&mut self, mut pending: PendingMessage) -> PendingMessage {
-        if let Some(lines) = self.lines.as_mut().filter(|_| pending.turn == Turn::Has) {
-            lines.end_turn(pending.key);
+        if let Some(key_queues) = self.key_queues.as_mut().filter(|_| pending.turn == Turn::Has) {
+            key_queues.end_turn(pending.key);
         }
         if pending.body.is_none() {
             self.places.remove(pending.log_id, pending.position);
@@ -330,7 +330,7 @@ impl PendingMessages {
         for (pending, _) in self.deferred.values_mut() {
             pending.is_saved = true;
         }
-        for pending in self.lines.iter_mut().flat_map(|it| it.iter_mut()) {
+        for pending in self.key_queues.iter_mut().flat_map(|it| it.iter_mut()) {
             pending.is_saved = true;
         }
         self.changes.begin();

@@ -394,7 +394,7 @@ impl<D: Disk> StoredTopic<D> {
         }
         self.lock().lacks_room = lacks_room;
         self.drop_excess(now, owner);
-        self.sweep_lines(now);
+        self.sweep_key_queues(now);
         let mut is_written = self.save(now, owner);
         let damaged = self.lock().take_damage();
         owner.tell(Notice::Damaged(&damaged));

@@ -166,7 +166,7 @@ impl Channel {
         if record.position >= cursor.deferred_from {
             // The deferred set has had this message since its release.
             cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(1);
-            self.pending.look_again(PendingMessage::new(log_id, record).key);
+            self.pending.recheck(PendingMessage::new(log_id, record).key);
             return true;
         }
         if record.deliver_at <= now.wall {

@@ -11,7 +11,7 @@ use crate::checkpoint::Slot;
 use crate::clock::Now;
 use crate::gauge::first_at;
 use crate::in_flight::{PendingMessage, Turn};
-use crate::key_queues::{Lines, UNKNOWN_KEY, UNREADABLE_KEY};
+use crate::key_queues::{KeyQueues, UNKNOWN_KEY, UNREADABLE_KEY};
 use crate::order::KeyCheck;
 use crate::topic_log::TopicLogs;
 use crate::{OrderLimits, Rules, Settings, Wakes};
@@ -70,7 +70,7 @@ impl Channel {
             self.pending.iter().map(|(_, pending)| pending).filter(|it| it.key != UNKNOWN_KEY);
         let outdated = known.filter(|it| key_check.may_be_outdated(it.id, it.timestamp));
         if let Some(newest) = outdated.map(|it| it.id).max() {
-            self.pending.merge_lines_until(newest);
+            self.pending.merge_queues_until(newest);
         }
     }
 
@@ -80,13 +80,13 @@ impl Channel {
 
     /// The messages that bounds count.
     pub(crate) fn bounded(&self) -> Waiting {
-        self.cursors.unread().and(self.pending.lines().map(Lines::fresh).unwrap_or_default())
+        self.cursors.unread().and(self.pending.key_queues().map(KeyQueues::fresh).unwrap_or_default())
     }
 
     /// Brings the node's count of messages in lines up to date.
     pub(super) fn count_behind(&mut self) {
         if let Some(order) = &mut self.order {
-            order.count(self.pending.lines().map_or(0, Lines::passed) as u64);
+            order.count(self.pending.key_queues().map_or(0, KeyQueues::passed) as u64);
         }
     }
 
@@ -98,9 +98,9 @@ impl Channel {
     /// A line that all keys share takes only one message, since none could pass another there.
     #[inline(never)]
     pub(crate) fn reads_no_further(&self) -> bool {
-        let lines = self.pending.lines().filter(|lines| !lines.wait_for_reading());
-        let behind = lines.map_or(0, Lines::passed) as u64;
-        let is_merged = behind > 0 && lines.is_some_and(Lines::is_merged);
+        let key_queues = self.pending.key_queues().filter(|key_queues| !key_queues.wait_for_cursor());
+        let behind = key_queues.map_or(0, KeyQueues::passed) as u64;
+        let is_merged = behind > 0 && key_queues.is_some_and(KeyQueues::is_merged);
         let is_at_bound = self.order.as_ref().is_some_and(|order| {
             let OrderLimits { channel_max, node_max, behind: of_node, .. } = &order.limits;
             let others = of_node.load(Ordering::Relaxed).saturating_sub(order.counted);
@@ -123,16 +123,16 @@ impl Channel {
     }
 
     pub(super) fn waiting_in_order(&self) -> u64 {
-        let Some((order, lines)) = self.order.as_ref().zip(self.pending.lines()) else { return 0 };
+        let Some((order, key_queues)) = self.order.as_ref().zip(self.pending.key_queues()) else { return 0 };
         let may_read = self.cursors.first_readable().is_some() && !self.reads_no_further();
         let readable = self.cursors.depth() - self.cursors.stalled_depth();
         let unread = if may_read { readable.max(1) } else { 0 };
-        let has_chores = lines.is_busy(UNKNOWN_KEY) || self.unread_compacted().is_some();
+        let has_chores = key_queues.is_busy(UNKNOWN_KEY) || self.unread_compacted().is_some();
         match order.is_held_up || self.waits_for_chapter() {
             true => 0,
             false => {
                 unread
-                    + (self.pending.ready_len() + lines.free_len()) as u64
+                    + (self.pending.ready_len() + key_queues.free_len()) as u64
                     + u64::from(has_chores)
             }
         }
@@ -147,10 +147,10 @@ impl Channel {
         key_check: &KeyCheck,
     ) -> bool {
         if key_check.is_outdated(record) {
-            self.pending.merge_lines_until(pending.id);
+            self.pending.merge_queues_until(pending.id);
         }
         pending.log_id.is_compacted()
-            || self.pending.lines().is_some_and(|lines| lines.is_busy(pending.key))
+            || self.pending.key_queues().is_some_and(|key_queues| key_queues.is_busy(pending.key))
     }
 
     /// Puts it there. `is_new`: it is neither deferred nor replayed.
@@ -205,10 +205,10 @@ impl Channel {
             let Some(order) = self.order.as_mut().filter(|it| !it.is_held_up && may_go_on) else {
                 break;
             };
-            let Some(lines) = self.pending.lines().filter(|it| it.is_busy(UNKNOWN_KEY)) else {
+            let Some(key_queues) = self.pending.key_queues().filter(|it| it.is_busy(UNKNOWN_KEY)) else {
                 return Ok(true);
             };
-            if lines.turns(UNKNOWN_KEY) > 0 {
+            if key_queues.turns(UNKNOWN_KEY) > 0 {
                 if order.unknown.is_empty() {
                     order.unknown = self.pending.unknown_turns();
                 }
@@ -245,7 +245,7 @@ impl Channel {
                 pending.turn = if pending.log_id.is_compacted() { Turn::Passed } else { Turn::Fresh };
             }
             if key_check.is_outdated(&record) {
-                self.pending.merge_lines_until(pending.id);
+                self.pending.merge_queues_until(pending.id);
             }
         })?;
         if !is_read && log.records.waits_at(pending.position) && self.wait_for_repair(pending.log_id) {
@@ -302,9 +302,9 @@ impl Channel {
     }
 
     /// Drops the messages in lines that are too old, and lets every free key go on.
-    pub(crate) fn sweep_lines(&mut self, now: Now, settings: &Settings) {
+    pub(crate) fn sweep_key_queues(&mut self, now: Now, settings: &Settings) {
         let cut = Cut::by_age(self.rules, now, &settings.clock_steps);
-        for key in self.pending.lines().map(Lines::keys).unwrap_or_default() {
+        for key in self.pending.key_queues().map(KeyQueues::keys).unwrap_or_default() {
             self.drop_expired(key, &cut);
         }
         self.count_behind();

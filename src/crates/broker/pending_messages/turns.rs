@@ -4,7 +4,7 @@
 use super::PendingMessages;
 use crate::checkpoint::Slot;
 use crate::in_flight::{PendingMessage, Turn};
-use crate::key_queues::{Lines, UNKNOWN_KEY};
+use crate::key_queues::{KeyQueues, UNKNOWN_KEY};
 
 /// Has the key of a message that stands in no line read again when it enters one. Only its record
 /// tells whether the key is outdated by then.
@@ -16,22 +16,22 @@ pub(super) fn forget_key(pending: &mut PendingMessage) {
 
 impl PendingMessages {
     /// `None` without `in_order`.
-    pub(crate) fn lines(&self) -> Option<&Lines> {
-        self.lines.as_deref()
+    pub(crate) fn key_queues(&self) -> Option<&KeyQueues> {
+        self.key_queues.as_deref()
     }
 
     /// Messages that stand in lines.
     pub(crate) fn behind_len(&self) -> usize {
-        self.lines().map_or(0, Lines::len)
+        self.key_queues().map_or(0, KeyQueues::len)
     }
 
     /// Begins or ends the order. Messages that consumers have had keep their keys busy.
     pub(crate) fn set_ordered(&mut self, is_ordered: bool) {
-        if is_ordered && self.lines.is_none() {
+        if is_ordered && self.key_queues.is_none() {
             self.begin_order();
         }
-        let Some(mut lines) = self.lines.take_if(|_| !is_ordered) else { return };
-        let mut all = lines.take_all(|_| true);
+        let Some(mut key_queues) = self.key_queues.take_if(|_| !is_ordered) else { return };
+        let mut all = key_queues.take_all(|_| true);
         all.sort_by_key(|pending| pending.id);
         for pending in all {
             self.ready.push(pending);
@@ -40,12 +40,12 @@ impl PendingMessages {
     }
 
     fn begin_order(&mut self) {
-        let mut lines = Box::<Lines>::default();
+        let mut key_queues = Box::<KeyQueues>::default();
         let mut begin = |pending: &mut PendingMessage| {
             pending.turn = if pending.attempts > 0 { Turn::Has } else { Turn::Waits };
             mutant!(ForgetsBusyKeysOnRestart, pending.turn = Turn::Waits);
             if pending.turn == Turn::Has {
-                lines.begin_turn(pending);
+                key_queues.begin_turn(pending);
             }
         };
         self.in_flight.for_each_pending(&mut begin);
@@ -56,9 +56,9 @@ impl PendingMessages {
         let mut ready = Vec::from_iter(std::iter::from_fn(|| self.ready.pop()));
         ready.sort_by_key(|pending| pending.id);
         for pending in ready {
-            lines.push(PendingMessage { turn: Turn::Waits, ..pending });
+            key_queues.push(PendingMessage { turn: Turn::Waits, ..pending });
         }
-        self.lines = Some(lines);
+        self.key_queues = Some(key_queues);
         self.changes.write_all();
     }
 
@@ -70,37 +70,37 @@ impl PendingMessages {
         self.enter(&pending);
         self.updates.tried(&pending, 0);
         let place = Slot::Behind(pending.key, pending.id, pending.log_id);
-        self.lines.get_or_insert_default().push(pending);
+        self.key_queues.get_or_insert_default().push(pending);
         self.note(place);
     }
 
     /// Whether a message that is due, or is given back, may not come at once.
-    pub(super) fn must_stand_in_line(&self, pending: &PendingMessage) -> bool {
+    pub(super) fn must_queue(&self, pending: &PendingMessage) -> bool {
         mutant!(DeferredIgnoresKey && pending.attempts == 0, return false);
-        let is_alone = |lines: &Lines| pending.key != UNKNOWN_KEY && lines.turns(pending.key) == 1;
-        self.lines().is_some_and(|lines| pending.turn != Turn::Has || !is_alone(lines))
+        let is_alone = |key_queues: &KeyQueues| pending.key != UNKNOWN_KEY && key_queues.turns(pending.key) == 1;
+        self.key_queues().is_some_and(|key_queues| pending.turn != Turn::Has || !is_alone(key_queues))
     }
 
     /// Makes the first message of a free key ready. Returns whether there was one.
     pub(crate) fn give_turn(&mut self, is_due: impl FnMut(&PendingMessage) -> bool) -> bool {
-        let Some(pending) = self.lines.as_mut().and_then(|it| it.take_free(is_due)) else {
+        let Some(pending) = self.key_queues.as_mut().and_then(|it| it.take_free(is_due)) else {
             return false;
         };
         self.is_ready_again(pending);
         true
     }
 
-    /// See [`Lines::merge_until`].
-    pub(crate) fn merge_lines_until(&mut self, id: u64) {
-        if let Some(lines) = &mut self.lines {
-            lines.merge_until(id);
+    /// See [`KeyQueues::merge_until`].
+    pub(crate) fn merge_queues_until(&mut self, id: u64) {
+        if let Some(key_queues) = &mut self.key_queues {
+            key_queues.merge_until(id);
         }
     }
 
-    /// See [`Lines::look_again`].
-    pub(crate) fn look_again(&mut self, key: u32) {
-        for lines in self.lines.iter_mut() {
-            lines.look_again(key);
+    /// See [`KeyQueues::recheck`].
+    pub(crate) fn recheck(&mut self, key: u32) {
+        for key_queues in self.key_queues.iter_mut() {
+            key_queues.recheck(key);
         }
     }
 
@@ -110,7 +110,7 @@ impl PendingMessages {
         key: u32,
         is_taken: impl Fn(&PendingMessage) -> bool,
     ) -> Option<PendingMessage> {
-        let pending = self.lines.as_mut()?.take_first(key, is_taken)?;
+        let pending = self.key_queues.as_mut()?.take_first(key, is_taken)?;
         Some(self.left(pending))
     }
 
@@ -126,9 +126,9 @@ impl PendingMessages {
         let Some(pending) = self.get_mut(place).filter(is_unknown) else { return };
         pending.key = key;
         let pending = pending.clone();
-        if let Some(lines) = &mut self.lines {
-            lines.end_turn(UNKNOWN_KEY);
-            lines.begin_turn(&pending);
+        if let Some(key_queues) = &mut self.key_queues {
+            key_queues.end_turn(UNKNOWN_KEY);
+            key_queues.begin_turn(&pending);
         }
     }
 }

@@ -77,11 +77,11 @@ impl<D: Disk> StoredTopic<D> {
         written
     }
 
-    /// See [`Topic::sweep_lines`](crate::Topic::sweep_lines).
-    pub(super) fn sweep_lines(&self, now: Now) {
+    /// See [`Topic::sweep_key_queues`](crate::Topic::sweep_key_queues).
+    pub(super) fn sweep_key_queues(&self, now: Now) {
         let mut core = self.lock();
         let mut wakes = Wakes::default();
-        core.sweep_lines(now);
+        core.sweep_key_queues(now);
         core.wake_for_free_keys(&mut wakes);
         drop(core);
         wakes.wake();
