@@ -27,7 +27,7 @@ use crate::topic_log::TopicLogs;
 use crate::pending_messages::PendingMessages;
 use crate::cursor::ChannelCursors;
 use crate::stats::Latency;
-use crate::take_over::InactiveCursor;
+use crate::failover::InactiveCursor;
 use crate::{ChannelStats, ConsumerId, ConsumerSettings, Rules, Settings, Unanswered, Wakes};
 
 /// What has happened to a channel since the start of the process.
@@ -361,14 +361,14 @@ impl Channel {
 
     /// The figures of a [`Gauge`] that the channel has alone.
     pub(crate) fn gauge(&self) -> Gauge {
-        let copied = self.cursors.iter().filter(|(log_id, _)| log_id.has_copies());
-        let copied =
-            copied.map(|(log_id, cursor)| cursor.depth() + self.pending.places().len(log_id));
+        let chapter = self.cursors.iter().filter(|(log_id, _)| log_id.is_chapter());
+        let chapter =
+            chapter.map(|(log_id, cursor)| cursor.depth() + self.pending.places().len(log_id));
         Gauge {
             waiting: self.depth(),
             in_flight: self.pending.in_flight().len() as u64,
             deferred: self.pending.deferred_len() as u64,
-            without_copies: self.unfinished().saturating_sub(copied.sum()),
+            unreplicated: self.unfinished().saturating_sub(chapter.sum()),
             consumers: self.consumers.len() as u64,
             received: self.counters.messages,
             finished: self.counters.finishes,

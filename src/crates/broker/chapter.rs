@@ -10,21 +10,21 @@ use grapevine_storage::{
     BACKLOG, Position, Disk, LogId, ChapterName, PriorAttempts, Ranges, SavedChapter,
 };
 
-use crate::copies::ChapterUpdates;
+use crate::replication::ChapterUpdates;
 use crate::handover::Handover;
 use crate::topic_log::TopicLog;
 use crate::cursor::ChannelCursor;
-use crate::{Channel, Copier};
+use crate::{Channel, ReplicationHandle};
 
 /// What this node does with a part that began with copies.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Role {
     /// It delivers the part.
-    Given,
+    Primary,
     /// Another node delivers it. Consumers may still answer, and ephemeral channels read on.
-    Ceased,
+    Demoted,
     /// The other nodes have forgotten it. It stays for ephemeral channels, replays and retention.
-    Alone,
+    LocalOnly,
 }
 
 /// What other nodes have told of a listed channel. Its reading takes that over.
@@ -36,7 +36,7 @@ pub(crate) struct ListedChannel {
 
 /// The state of a part with copies.
 #[derive(Debug)]
-pub(crate) struct Copied {
+pub(crate) struct ChapterInfo {
     pub(crate) name: ChapterName,
     pub(crate) role: Role,
     /// Whether the part began while the topic held messages back, or had no lasting channel. Then
@@ -67,7 +67,7 @@ pub(crate) struct Copied {
     updates: ChapterUpdates,
 }
 
-impl Copied {
+impl ChapterInfo {
     /// A part that this process begins.
     pub(crate) fn begun(name: ChapterName, listed: BTreeSet<ChannelName>, is_early: bool) -> Self {
         let listed = listed.into_iter().map(|name| (name, ListedChannel::default())).collect();
@@ -82,7 +82,7 @@ impl Copied {
     ) -> Self {
         Self {
             name,
-            role: Role::Given,
+            role: Role::Primary,
             is_early,
             is_of_this_process: false,
             is_open: false,
@@ -104,7 +104,7 @@ impl Copied {
         SavedChapter {
             name: self.name,
             backlog_from: self.is_early.then_some(high_watermark),
-            is_alone: self.role == Role::Alone,
+            is_local_only: self.role == Role::LocalOnly,
             deleted: self.deleted.iter().map(|(name, end)| (name.to_string(), *end)).collect(),
         }
     }
@@ -149,9 +149,9 @@ impl Copied {
     /// Lists the joining channels, for the records from `first` on. Returns `false` if the copies
     /// refuse, and the part must end.
     #[inline] // for each publish
-    pub(crate) fn list_joining<D: Disk>(&mut self, first: u64, copier: &mut dyn Copier<D>) -> bool {
+    pub(crate) fn list_joining<D: Disk>(&mut self, first: u64, replication: &mut dyn ReplicationHandle<D>) -> bool {
         while let Some(channel) = self.joining.pop() {
-            if self.is_listed(&channel) || !copier.list(self.name, &channel, first) {
+            if self.is_listed(&channel) || !replication.list(self.name, &channel, first) {
                 return false;
             }
             self.listed.insert(channel, ListedChannel::default());
@@ -160,7 +160,7 @@ impl Copied {
     }
 
     /// Notes what another node has told of a channel that has no reading.
-    pub(crate) fn hear(&mut self, channel: &ChannelName, done: &Ranges) {
+    pub(crate) fn apply_remote_progress(&mut self, channel: &ChannelName, done: &Ranges) {
         self.listed.entry(channel.clone()).or_default().finished.union(done);
     }
 
@@ -195,7 +195,7 @@ impl Copied {
 
     /// Finishes records for a channel that has no reading to remember it.
     fn finish_for_good(&mut self, channel: &ChannelName, done: Ranges) {
-        self.hear(channel, &done);
+        self.apply_remote_progress(channel, &done);
         self.updates.finished.push((channel.clone(), done));
         self.updates.must_save = true;
     }
@@ -257,21 +257,18 @@ impl<D: Disk> TopicLog<D> {
         from: Position,
     ) -> bool {
         let age = self.age();
-        let Some(copied) = self.copies.as_mut() else { return true };
-        let is_for_all = copied.is_early || name.is_ephemeral() && copied.is_of_this_process;
-        mutant!(
-            PausedChannelSkipsLog && !copied.is_listed(name) && !name.is_ephemeral(),
-            return false
-        );
-        if copied.role == Role::Ceased || !is_for_all && !copied.is_listed(name) {
+        let Some(chapter) = self.chapter.as_mut() else { return true };
+        let is_for_all = chapter.is_early || name.is_ephemeral() && chapter.is_of_this_process;
+        mutant!(PausedChannelSkipsLog && !chapter.is_listed(name) && !name.is_ephemeral(), return false);
+        if chapter.role == Role::Demoted || !is_for_all && !chapter.is_listed(name) {
             return false;
         }
-        copied.list(name, from.seq);
+        chapter.list(name, from.seq);
         match channel.cursors().get(id).map(|cursor| cursor.end) {
             Some(end) if end >= from => {}
             Some(end) => channel.skip(id, end.seq, from),
             None => {
-                let ListedChannel { finished, prior_attempts } = copied.take_known(name);
+                let ListedChannel { finished, prior_attempts } = chapter.take_known(name);
                 let mut cursor = ChannelCursor::new(age, from);
                 cursor.elsewhere = finished;
                 cursor.prior_attempts = prior_attempts;

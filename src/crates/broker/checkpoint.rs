@@ -37,7 +37,7 @@ pub struct Forgotten<D> {
     /// The names of the files.
     pub segments: Vec<String>,
     /// Whether other nodes have the part. Then its state must be synced first.
-    pub has_copies: bool,
+    pub has_replicas: bool,
 }
 
 impl<D: Disk> Topic<D> {
@@ -127,8 +127,8 @@ impl<D: Disk> Topic<D> {
 
     fn saved_chapters(&self) -> BTreeMap<LogId, SavedChapter> {
         let given = self.logs.iter().filter_map(|(id, log)| {
-            let copied = log.copies.as_ref().filter(|copied| copied.role != Role::Ceased)?;
-            Some((id, copied.saved(log.high_watermark)))
+            let chapter = log.chapter.as_ref().filter(|chapter| chapter.role != Role::Demoted)?;
+            Some((id, chapter.saved(log.high_watermark)))
         });
         given.chain(self.inactive.clone()).collect()
     }
@@ -152,8 +152,8 @@ impl<D: Disk> Topic<D> {
             let floor = log.free_below(log.unsaved.map_or(floor, |unsaved| unsaved.min(floor)));
             let segments = log.records.release(floor);
             if !segments.is_empty() {
-                let has_copies = log.role().is_some_and(|role| role != Role::Alone);
-                forgotten.push(Forgotten { disk: log.records.disk().clone(), segments, has_copies });
+                let has_replicas = log.role().is_some_and(|role| role != Role::LocalOnly);
+                forgotten.push(Forgotten { disk: log.records.disk().clone(), segments, has_replicas });
             }
         }
         forgotten
@@ -163,14 +163,14 @@ impl<D: Disk> Topic<D> {
 impl<D: Disk> TopicLog<D> {
     /// `floor`, or an earlier place if the saved state of the copies does not reach so far.
     pub(crate) fn free_below(&self, floor: Position) -> Position {
-        let Some(copied) = self.copies.as_ref().filter(|copied| copied.role != Role::Alone) else {
+        let Some(chapter) = self.chapter.as_ref().filter(|chapter| chapter.role != Role::LocalOnly) else {
             return floor;
         };
-        if floor.seq <= copied.free_below {
+        if floor.seq <= chapter.free_below {
             return floor;
         }
         let firsts = self.records.segments().into_iter().map(|segment| segment.first);
-        firsts.take_while(|first| first.seq <= copied.free_below).last().unwrap_or_default()
+        firsts.take_while(|first| first.seq <= chapter.free_below).last().unwrap_or_default()
     }
 }
 

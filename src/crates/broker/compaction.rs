@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 use grapevine_storage::{Batch, Position, Disk, Log, LogId, Ranges, Record, SegmentInfo};
 
 use crate::chapter::Role;
-use crate::copies::{Copier, Stored};
+use crate::replication::{ReplicationHandle, Stored};
 use crate::in_flight::PendingMessage;
 use crate::topic_log::TopicLog;
 use crate::cursor::ChannelCursor;
@@ -118,19 +118,19 @@ impl<D: Disk> Topic<D> {
     pub fn begin_compaction(
         &mut self,
         is_thorough: bool,
-        copier: &mut dyn Copier<D>,
+        replication: &mut dyn ReplicationHandle<D>,
     ) -> Result<Option<Stored>, PublishError> {
         if self.moving.is_some() || self.is_exiting {
             return Ok(None);
         }
-        let cargo = self.gather(Some(&*copier), is_thorough)?;
+        let cargo = self.gather(Some(&*replication), is_thorough)?;
         if cargo.records.is_empty() {
             return Ok(None);
         }
-        let id = self.open_chapter(true, copier)?;
+        let id = self.open_chapter(true, replication)?;
         let (places, result) = self.unload(id, cargo);
         let end = self.logs.get(id).map(|log| log.records.end()).unwrap_or_default();
-        let to = self.ship(id, end, copier);
+        let to = self.ship(id, end, replication);
         self.moving = Some(PendingMove { to, places });
         self.given_up_move = None;
         result.inspect_err(|_| self.abort_compaction())?;
@@ -144,24 +144,24 @@ impl<D: Disk> Topic<D> {
 
     /// Gives up the old places of a move, if the new ones have as many copies. Returns whether it
     /// did.
-    pub fn end_compaction(&mut self, copier: &dyn Copier<D>) -> bool {
-        let copies_of = |id: LogId, end| {
-            let name = self.logs.get(id)?.copies.as_ref()?.name;
-            copier.copies_of(name, end)
+    pub fn end_compaction(&mut self, replication: &dyn ReplicationHandle<D>) -> bool {
+        let replica_count = |id: LogId, end| {
+            let name = self.logs.get(id)?.chapter.as_ref()?.name;
+            replication.replica_count(name, end)
         };
-        let is_copied = |PendingMove { to, places }: &PendingMove| {
+        let is_replicated = |PendingMove { to, places }: &PendingMove| {
             mutant!(FinishesCompactedEarly, return true);
             let after = |position: Position| Position { seq: position.seq + 1, ..position };
-            let before = places.keys().map(|&(id, position)| copies_of(id, after(position))).max();
-            copies_of(to.log_id, to.end) >= before.flatten()
+            let before = places.keys().map(|&(id, position)| replica_count(id, after(position))).max();
+            replica_count(to.log_id, to.end) >= before.flatten()
         };
-        if !self.moving.as_ref().is_some_and(is_copied) {
+        if !self.moving.as_ref().is_some_and(is_replicated) {
             return false;
         }
         let Some(PendingMove { to, mut places }) = self.moving.take() else { return false };
         // Another node delivers those of a part that has ceased meanwhile.
-        let is_given = |id| self.logs.get(id).is_some_and(|it| it.role() == Some(Role::Given));
-        places.retain(|&(id, _), _| is_given(id));
+        let is_primary = |id| self.logs.get(id).is_some_and(|it| it.role() == Some(Role::Primary));
+        places.retain(|&(id, _), _| is_primary(id));
         self.point_to(to.log_id, &places);
         true
     }
@@ -174,7 +174,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Gives messages to one channel alone. With a `copier` they get copies. Otherwise they are
+    /// Gives messages to one channel alone. With a `replication` they get copies. Otherwise they are
     /// safe once the next checkpoint is written. `None`: there is no such channel.
     ///
     /// # Errors
@@ -184,15 +184,15 @@ impl<D: Disk> Topic<D> {
         &mut self,
         channel: &str,
         letters: &[Letter],
-        (open_compacted, mut copier): (OpenCompacted<'_, D>, Option<&mut dyn Copier<D>>),
+        (open_compacted, mut replication): (OpenCompacted<'_, D>, Option<&mut dyn ReplicationHandle<D>>),
         wakes: &mut Wakes,
     ) -> Result<Option<Stored>, PublishError> {
         let name = self.channels.get_key_value(channel).filter(|_| !self.is_exiting);
         let Some(is_lasting) = name.map(|(name, _)| !name.is_ephemeral()) else { return Ok(None) };
-        copier.take_if(|_| !is_lasting);
+        replication.take_if(|_| !is_lasting);
         self.abort_compaction();
-        let id = match &mut copier {
-            Some(copier) => self.open_chapter(true, *copier)?,
+        let id = match &mut replication {
+            Some(replication) => self.open_chapter(true, *replication)?,
             None => self.open_compacted(open_compacted)?,
         };
         let Some(log) = self.logs.get_mut(id) else { return Ok(None) };
@@ -213,8 +213,8 @@ impl<D: Disk> Topic<D> {
         if let Some(channel) = self.channels.get_mut(channel) {
             channel.add_ready(all, wakes);
         }
-        let without_copies = Stored { log_id: id, name: None, end };
-        Ok(Some(copier.map_or(without_copies, |copier| self.ship(id, end, copier))))
+        let unreplicated = Stored { log_id: id, name: None, end };
+        Ok(Some(replication.map_or(unreplicated, |replication| self.ship(id, end, replication))))
     }
 
     fn open_compacted(&mut self, open: OpenCompacted<'_, D>) -> io::Result<LogId> {
@@ -225,30 +225,30 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Reads the unfinished messages of old segments: those that have copies, or the others.
-    fn gather(&mut self, copier: Option<&dyn Copier<D>>, is_thorough: bool) -> io::Result<Cargo> {
-        let with_copies = copier.is_some();
+    fn gather(&mut self, replication: Option<&dyn ReplicationHandle<D>>, is_thorough: bool) -> io::Result<Cargo> {
+        let with_replicas = replication.is_some();
         let is_ordered = self.is_ordered();
         let has_lasting = self.channels.keys().any(|name| !name.is_ephemeral());
-        let has_copies = |log: &TopicLog<D>| has_lasting && log.role() == Some(Role::Given);
+        let has_replicas = |log: &TopicLog<D>| has_lasting && log.role() == Some(Role::Primary);
         let mut cargo = Cargo::default();
         let mut pending = None;
-        let copied = self.logs.oldest_first(|id, _| id.has_copies());
-        let too_many = &copied[..copied.len().saturating_sub(CHAPTERS_MAX)];
-        let mut newer: usize = copied.iter().map(|&id| self.segments(id).len()).sum();
+        let chapter = self.logs.oldest_first(|id, _| id.is_chapter());
+        let too_many = &chapter[..chapter.len().saturating_sub(CHAPTERS_MAX)];
+        let mut newer: usize = chapter.iter().map(|&id| self.segments(id).len()).sum();
         for id in self.logs.oldest_first(|_, _| true) {
-            newer -= if id.has_copies() { self.segments(id).len() } else { 0 };
+            newer -= if id.is_chapter() { self.segments(id).len() } else { 0 };
             let Some(log) = self.logs.get(id) else { continue };
-            if has_copies(log) != with_copies || Some(id) == self.moved_to {
+            if has_replicas(log) != with_replicas || Some(id) == self.moved_to {
                 continue;
             }
             let heads = self.channels.values().filter_map(|it| Some(it.cursors().get(id)?.next));
             let head = heads.fold(log.high_watermark, Position::min);
             let is_forced = !log.is_open() && too_many.contains(&id);
             // A writer takes back only its own parts, so its next messages would pass moved ones.
-            let name = log.copies.as_ref().map(|copied| copied.name);
+            let name = log.chapter.as_ref().map(|chapter| chapter.name);
             if is_ordered
                 && !is_forced
-                && name.zip(copier).is_some_and(|(name, it)| !it.is_own(name))
+                && name.zip(replication).is_some_and(|(name, it)| !it.is_own(name))
             {
                 continue;
             }
@@ -370,7 +370,7 @@ impl<D: Disk> Topic<D> {
         let age = log.age();
         let end = log.records.end();
         let from = std::mem::replace(&mut log.high_watermark, end);
-        if !id.has_copies() {
+        if !id.is_chapter() {
             self.has_unsaved_compacted = true;
             self.is_dirty = true;
             return;
@@ -486,7 +486,7 @@ impl<D: Disk> Topic<D> {
         let mut newer: usize = ids.iter().skip(1).map(|&id| self.segments(id).len()).sum();
         for (index, &id) in ids.iter().enumerate() {
             let Some(log) = self.logs.get_mut(id) else { continue };
-            newer -= if id.has_copies() { log.records.segments().len() } else { 0 };
+            newer -= if id.is_chapter() { log.records.segments().len() } else { 0 };
             let is_thorough = !log.is_open() && newer >= SEGMENTS_BEHIND_MAX;
             let is_forced = !log.is_open() && ids.len() - index > LINGERING_MAX;
             let old = behind(&log.records, log.high_watermark, is_thorough, is_forced);

@@ -187,9 +187,9 @@ impl<D: Disk> Topic<D> {
             let Some(log) = self.logs.get_mut(id).filter(|_| letters.is_empty()) else { break };
             let first = if end.log_id == id { end.position.max(log.high_watermark) } else { log.high_watermark };
             // The caller drops all before the end, so that must not pass letters that may return.
-            let copied = log.copies.as_ref();
+            let chapter = log.chapter.as_ref();
             let awaited =
-                copied.map(|it| log.records.skipped().without(&it.given_up)).unwrap_or_default();
+                chapter.map(|it| log.records.skipped().without(&it.given_up)).unwrap_or_default();
             let gap = awaited.iter().find(|(_, until)| *until > first.seq);
             log.records.read_gapless(
                 first,

@@ -22,7 +22,7 @@ pub struct Gauge {
     /// Messages that wait for their time.
     pub deferred: u64,
     /// Those of all three kinds that are in parts without copies.
-    pub without_copies: u64,
+    pub unreplicated: u64,
     /// Subscribed connections.
     pub consumers: u64,
     /// Messages that have come since the start of the process.
@@ -61,7 +61,7 @@ impl<D: Disk> Topic<D> {
         for id in self.logs.with_backlog() {
             let Some(log) = self.logs.get_mut(id) else { continue };
             own.waiting += log.backlog();
-            own.without_copies += if id.has_copies() { 0 } else { log.backlog() };
+            own.unreplicated += if id.is_chapter() { 0 } else { log.backlog() };
             if own.oldest.is_none() {
                 let first = first_at(&mut log.records, log.high_watermark, &mut log.oldest);
                 own.oldest = first.map(|stamp| steps.published(stamp, now));
@@ -121,7 +121,7 @@ mod tests {
         publish(&mut topic, &IdSource::new(1, 0), &["a", "b"], 0);
         let seen = |topic: &mut Topic<MemoryDisk>| {
             let gauges = topic.gauges(later(NOW, MINUTE)).into_iter();
-            Vec::from_iter(gauges.map(|it| (it.waiting, it.without_copies, it.oldest)))
+            Vec::from_iter(gauges.map(|it| (it.waiting, it.unreplicated, it.oldest)))
         };
         assert_eq!(seen(&mut topic), [(2, 2, Some(NOW.wall))]);
         channel(&mut topic, "c");

@@ -32,10 +32,10 @@ impl<D: Disk> Topic<D> {
         handover: Option<Handover>,
         wakes: &mut Wakes,
     ) -> bool {
-        let Some((id, Role::Given)) = self.chapter(name) else { return false };
-        if let Some(copied) = self.logs.get_mut(id).and_then(|log| log.copies.as_mut()) {
-            copied.waits_for_answers = handover;
-            copied.is_suspended = handover.is_some();
+        let Some((id, Role::Primary)) = self.chapter(name) else { return false };
+        if let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) {
+            chapter.waits_for_answers = handover;
+            chapter.is_suspended = handover.is_some();
         }
         for (_, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
             channel.set_handed_over(id, handover.is_some(), wakes);

@@ -254,7 +254,7 @@ impl<D: Disk> Topic<D> {
     /// The logs that publishers have written to.
     fn sources(&self) -> impl Iterator<Item = (Source, LogId)> {
         let all = self.logs.iter().filter(|(id, _)| !id.is_compacted());
-        all.map(|(id, log)| (log.copies.as_ref().map(|copied| copied.name), id))
+        all.map(|(id, log)| (log.chapter.as_ref().map(|chapter| chapter.name), id))
     }
 
     /// Notes the ids of a batch that a part has just got, and counts missing fields.
@@ -262,7 +262,7 @@ impl<D: Disk> Topic<D> {
         let Some((log, extractor)) = self.logs.get(id).zip(self.bounds.extractor.as_ref()) else {
             return;
         };
-        let source = log.copies.as_ref().map(|copied| copied.name);
+        let source = log.chapter.as_ref().map(|chapter| chapter.name);
         let first = log.records.end().seq - batch.len() as u64;
         let unmarked = &mut self.bounds.unmarked;
         let noted = batch.messages().filter_map(|message| {
@@ -300,7 +300,7 @@ impl<D: Disk> Topic<D> {
                 return Some(Stored { log_id: LogId::OWN, name, end: self.end_of(LogId::OWN) });
             };
             match self.chapter(found) {
-                Some((log_id, Role::Given)) => Some(Stored { log_id, name, end: self.end_of(log_id) }),
+                Some((log_id, Role::Primary)) => Some(Stored { log_id, name, end: self.end_of(log_id) }),
                 None if self.awaited.contains(&found) => {
                     Some(Stored { log_id: LogId::OWN, name, end: Position { seq, offset: 0 } })
                 }

@@ -9,7 +9,7 @@ use grapevine_storage::{Position, LogId};
 
 use crate::checkpoint::{Changes, Slot};
 use crate::clock::{Due, Now};
-use crate::copies::Updates;
+use crate::replication::Updates;
 use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
 use crate::key_queues::KeyQueues;
 use crate::places::Places;

@@ -102,7 +102,7 @@ impl Policies {
     }
 
     /// Whether any topic can have copies.
-    pub fn has_copies(&self) -> bool {
+    pub fn has_replicas(&self) -> bool {
         self.0.iter().any(|policy| policy.rules.replicas > Some(1))
     }
 

@@ -30,7 +30,7 @@ impl<D: Disk> Topic<D> {
         log.high_watermark = to;
         let deferred = std::mem::take(&mut log.deferred);
         for (name, channel) in &mut self.channels {
-            if log.copies.is_some() && !log.admit(id, (name, channel), from) {
+            if log.chapter.is_some() && !log.admit(id, (name, channel), from) {
                 continue;
             }
             let mut from = from;
@@ -50,14 +50,14 @@ impl<D: Disk> Topic<D> {
                 kept = room.min(to.seq.saturating_sub(from.seq));
             }
             channel.receive(id, (from, to), kept, deferred, now);
-            if log.copies.as_ref().is_some_and(|it| it.is_suspended) && !name.is_ephemeral() {
+            if log.chapter.as_ref().is_some_and(|it| it.is_suspended) && !name.is_ephemeral() {
                 channel.set_handed_over(id, true, wakes); // the channel may be new
             }
             channel.wake_for(kept, wakes);
             self.next_due = self.next_due.min(channel.next_due());
         }
-        if let Some(copied) = log.copies.as_mut().filter(|copied| copied.is_early) {
-            copied.released_backlog();
+        if let Some(chapter) = log.chapter.as_mut().filter(|chapter| chapter.is_early) {
+            chapter.released_backlog();
             self.has_changed_chapters = true;
         }
     }
@@ -72,8 +72,8 @@ impl<D: Disk> Topic<D> {
             let next = channel.cursors().get(id).map_or(from, |cursor| cursor.next.max(from));
             channel.skip(id, next.seq, to);
         }
-        if let Some(copied) = &mut log.copies {
-            copied.dropped_backlog(from, to);
+        if let Some(chapter) = &mut log.chapter {
+            chapter.dropped_backlog(from, to);
             self.has_changed_chapters = true;
         }
         self.is_dirty = true;

@@ -75,8 +75,8 @@ impl<D: Disk> Topic<D> {
         let Some(id) = self.logs.id_of(name) else { return };
         if let Some(log) = self.logs.get_mut(id) {
             log.records.skip_damage(span.first);
-            if let Some(copied) = log.copies.as_mut().filter(|_| !may_return) {
-                copied.given_up.insert(span.first.seq, span.end.seq);
+            if let Some(chapter) = log.chapter.as_mut().filter(|_| !may_return) {
+                chapter.given_up.insert(span.first.seq, span.end.seq);
             }
         }
         self.end_wait_for_repair(id, wakes);

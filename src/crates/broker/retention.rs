@@ -31,7 +31,7 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn retained_from(&mut self, id: LogId, floor: Position, now: Now) -> Position {
         mutant!(IgnoresRetention, return floor);
         let Some(log) = self.logs.get_mut(id) else { return floor };
-        let is_history = !id.is_compacted() && log.role() != Some(Role::Ceased);
+        let is_history = !id.is_compacted() && log.role() != Some(Role::Demoted);
         let Some(time) = self.bounds.rules.retention.filter(|_| is_history && !self.lacks_room)
         else {
             log.retention.from = None;

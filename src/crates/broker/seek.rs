@@ -108,7 +108,7 @@ impl<D: Disk> Topic<D> {
     pub fn search(&mut self, seek: &mut Seek, now: Now) -> io::Result<bool> {
         let is_searched = |id: LogId, log: &TopicLog<D>| {
             let is_over = seek.searches.get(&id).is_some_and(|search| search.is_over);
-            !is_over && !id.is_compacted() && log.role() != Some(Role::Ceased)
+            !is_over && !id.is_compacted() && log.role() != Some(Role::Demoted)
         };
         let Some((id, log)) = self.logs.iter_mut().find(|(id, log)| is_searched(*id, log))
         else {
@@ -216,7 +216,7 @@ impl<D: Disk> Topic<D> {
     /// before it anyway.
     fn steps(&self, channel: &Channel, seek: &Seek) -> BTreeMap<LogId, Step> {
         let steps = seek.searches.iter().filter_map(|(&id, search)| {
-            let log = self.logs.get(id).filter(|log| log.role() != Some(Role::Ceased))?;
+            let log = self.logs.get(id).filter(|log| log.role() != Some(Role::Demoted))?;
             // Files may have been removed since the search.
             let to = search.from.max(log.records.start()).min(log.high_watermark);
             let end = log.high_watermark;

@@ -17,7 +17,7 @@ use grapevine_storage::{
 
 use crate::recovery::missing;
 use crate::{
-    Copier, Deleted, Forgotten, KnownChapter, Letter, Missing, Now, PublishError, Searched, Settings,
+    ReplicationHandle, Deleted, Forgotten, KnownChapter, Letter, Missing, Now, PublishError, Searched, Settings,
     Stored, Topic, Wakes,
 };
 
@@ -412,8 +412,8 @@ impl<D: Disk> StoredTopic<D> {
 
     /// The regular round for parts with copies: ends a move of old messages, and begins the next.
     /// Returns whether the copies have [updates](Topic::updates).
-    pub fn compact_chapters(&self, copier: &mut dyn Copier<D>, owner: &dyn TopicOwner) -> bool {
-        let has_moved = self.lock().end_compaction(copier);
+    pub fn compact_chapters(&self, replication: &mut dyn ReplicationHandle<D>, owner: &dyn TopicOwner) -> bool {
+        let has_moved = self.lock().end_compaction(replication);
         if has_moved {
             self.touch();
             owner.tell(Notice::Compacted);
@@ -422,7 +422,7 @@ impl<D: Disk> StoredTopic<D> {
         if self.lock().is_compacting() || !has_moved && !is_thorough && self.quiet_rounds() > 0 {
             return has_moved;
         }
-        let begun = self.lock().begin_compaction(is_thorough, copier);
+        let begun = self.lock().begin_compaction(is_thorough, replication);
         // There may be more to move.
         self.is_thorough.fetch_and(matches!(begun, Ok(Some(_))), Ordering::Relaxed);
         let result = match begun {
@@ -445,14 +445,14 @@ impl<D: Disk> StoredTopic<D> {
     pub fn keep_for(
         &self,
         (channel, letters): (&str, &[Letter]),
-        copier: Option<&mut dyn Copier<D>>,
+        replication: Option<&mut dyn ReplicationHandle<D>>,
         now: Now,
         wakes: &mut Wakes,
         owner: &dyn TopicOwner,
     ) -> Result<Option<Stored>, PublishError> {
         let mut open = || self.open_compacted();
         let given =
-            self.unless_gone(|| self.lock().keep_for(channel, letters, (&mut open, copier), wakes));
+            self.unless_gone(|| self.lock().keep_for(channel, letters, (&mut open, replication), wakes));
         self.touch();
         let Some(stored) = given.transpose()?.flatten() else { return Ok(None) };
         self.sync(stored.log_id, owner)?;
@@ -558,9 +558,9 @@ impl<D: Disk> StoredTopic<D> {
 }
 
 fn remove_segments<D: Disk>(forgotten: &Forgotten<D>, owner: &dyn TopicOwner) {
-    let Forgotten { disk, segments, has_copies } = forgotten;
+    let Forgotten { disk, segments, has_replicas } = forgotten;
     // The state says that the records are finished. Without it a start takes the gap for damage.
-    let synced = if *has_copies { disk.sync_replaced(&[CHAPTER_STATE_FILE]) } else { Ok(()) };
+    let synced = if *has_replicas { disk.sync_replaced(&[CHAPTER_STATE_FILE]) } else { Ok(()) };
     for segment in segments {
         let removed = synced.is_ok().then(|| disk.remove(segment));
         if let Err(error) = removed.as_ref().unwrap_or(&synced) {

@@ -9,7 +9,7 @@ use grapevine_storage::{Position, Disk, Lock, Log, LogId, ChapterName, Record};
 
 use crate::bounds::Oldest;
 use crate::clock::{Due, Now};
-use crate::chapter::{Copied, Role};
+use crate::chapter::{ChapterInfo, Role};
 use crate::in_flight::PendingMessage;
 use crate::key_queues::NO_KEY;
 use crate::compaction::Emptying;
@@ -40,7 +40,7 @@ pub(crate) struct TopicLog<D: Disk> {
     /// The message at `high_watermark`.
     pub(crate) oldest: Oldest,
     /// `None`: the part never had copies.
-    pub(crate) copies: Option<Copied>,
+    pub(crate) chapter: Option<ChapterInfo>,
     /// The segment whose messages were moved last.
     pub(crate) emptying: Emptying,
     /// The first old position of messages moved since the last written checkpoint. These records
@@ -53,11 +53,11 @@ pub(crate) struct TopicLog<D: Disk> {
 }
 
 impl<D: Disk> TopicLog<D> {
-    pub(crate) fn new(records: Log<D>, high_watermark: Position, copies: Option<Copied>) -> Self {
+    pub(crate) fn new(records: Log<D>, high_watermark: Position, chapter: Option<ChapterInfo>) -> Self {
         Self { records, high_watermark,
             deferred: Vec::new(),
             oldest: None,
-            copies,
+            chapter,
             emptying: Emptying::default(),
             unsaved: None,
             retention: Retention::default(),
@@ -66,20 +66,20 @@ impl<D: Disk> TopicLog<D> {
     }
 
     pub(crate) fn age(&self) -> Age {
-        self.copies.as_ref().map_or_else(Age::default, |copied| Age {
-            is_of_this_process: copied.is_of_this_process,
-            name: copied.name,
+        self.chapter.as_ref().map_or_else(Age::default, |chapter| Age {
+            is_of_this_process: chapter.is_of_this_process,
+            name: chapter.name,
         })
     }
 
     /// What this node does with a part that began with copies.
     pub(crate) fn role(&self) -> Option<Role> {
-        self.copies.as_ref().map(|copied| copied.role)
+        self.chapter.as_ref().map(|chapter| chapter.role)
     }
 
     /// Whether a pause, or the lack of a channel, keeps its messages back.
     pub(crate) fn may_hold_back(&self) -> bool {
-        self.copies.as_ref().is_none_or(|copied| copied.is_early && copied.role != Role::Ceased)
+        self.chapter.as_ref().is_none_or(|chapter| chapter.is_early && chapter.role != Role::Demoted)
     }
 
     /// Messages that wait for their release.
@@ -89,7 +89,7 @@ impl<D: Disk> TopicLog<D> {
 
     /// Whether new records may come.
     pub(crate) fn is_open(&self) -> bool {
-        self.copies.as_ref().is_none_or(|copied| copied.is_open)
+        self.chapter.as_ref().is_none_or(|chapter| chapter.is_open)
     }
 }
 
@@ -122,7 +122,7 @@ impl<D: Disk> TopicLogs<D> {
 
     /// Adds any part but the own log.
     pub(crate) fn insert(&mut self, id: LogId, log: TopicLog<D>) {
-        self.by_name.extend(log.copies.as_ref().map(|copied| (copied.name, id)));
+        self.by_name.extend(log.chapter.as_ref().map(|chapter| (chapter.name, id)));
         self.others.insert(id, log);
     }
 
@@ -134,7 +134,7 @@ impl<D: Disk> TopicLogs<D> {
 
     pub(crate) fn remove(&mut self, id: LogId) -> Option<TopicLog<D>> {
         let log = self.others.remove(&id)?;
-        self.by_name.remove(&log.copies.as_ref()?.name);
+        self.by_name.remove(&log.chapter.as_ref()?.name);
         Some(log)
     }
 
@@ -144,7 +144,7 @@ impl<D: Disk> TopicLogs<D> {
     }
 
     /// Number of parts that began with copies.
-    pub(crate) fn copied_len(&self) -> usize {
+    pub(crate) fn chapter_count(&self) -> usize {
         self.by_name.len()
     }
 

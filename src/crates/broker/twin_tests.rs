@@ -14,10 +14,10 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::edge_tests::{BY, MINUTE, NOW, Owner, consumer, later};
 use crate::{Now, Overflow, Pattern, Policies, Policy, PullLimits, Rules, Seek, Target, Wakes};
-use server::Server;
+use node::Node;
 
 mod cases;
-mod server;
+mod node;
 
 const HISTORIES: u64 = 250;
 
@@ -111,7 +111,7 @@ type Got = (u64, u16);
 
 /// A server and its consumers.
 struct Twin {
-    server: Server,
+    node: Node,
     now: Now,
     published: u64,
     /// For each channel with a consumer: the ids of its messages in flight, by their numbers.
@@ -119,8 +119,8 @@ struct Twin {
 }
 
 impl Twin {
-    fn new(server: Server, now: Now) -> Self {
-        Self { server, now, published: 0, pending: BTreeMap::new() }
+    fn new(node: Node, now: Now) -> Self {
+        Self { node, now, published: 0, pending: BTreeMap::new() }
     }
 
     /// Takes a step. Returns the deliveries.
@@ -129,63 +129,63 @@ impl Twin {
         self.now = later(self.now, Duration::from_micros(1));
         let now = self.now;
         let wakes = &mut Wakes::default();
-        let server = &mut self.server;
+        let node = &mut self.node;
         match step {
             Step::Publish { count, delay_ms } => self.publish(count, delay_ms),
             Step::Create(channel) => {
-                server.lock().create_channel(
+                node.lock().create_channel(
                     &ChannelName::new(channel).expect("valid"),
                     now,
                     wakes,
                 );
             }
             Step::Delete(channel) => {
-                server.lock().delete_channel(channel);
+                node.lock().delete_channel(channel);
                 self.pending.remove(channel);
             }
             Step::Pull { channel, rdy } => return self.pull(channel, rdy),
             Step::Finish { channel, pick, count } => {
                 for id in self.pick(channel, pick, count) {
-                    self.server.lock().finish(channel, BY, id, now).ok();
+                    self.node.lock().finish(channel, BY, id, now).ok();
                 }
             }
             Step::Requeue { channel, pick, delay_ms } => {
                 for id in self.pick(channel, pick, 1) {
                     let delay = Duration::from_millis(delay_ms);
-                    self.server.lock().requeue(channel, BY, id, delay, now, wakes).ok();
+                    self.node.lock().requeue(channel, BY, id, delay, now, wakes).ok();
                 }
             }
             Step::Leave(channel) => {
-                server.lock().unsubscribe(channel, BY, wakes);
+                node.lock().unsubscribe(channel, BY, wakes);
                 self.pending.remove(channel);
             }
             Step::Pass { ms } => {
                 self.now = later(now, Duration::from_millis(ms));
-                server.lock().expire(self.now, wakes);
-                while server.lock().drop_excess(self.now).expect("reads") {}
+                node.lock().expire(self.now, wakes);
+                while node.lock().drop_excess(self.now).expect("reads") {}
             }
-            Step::Pause(is_paused) => server.lock().set_paused(is_paused, now, wakes),
+            Step::Pause(is_paused) => node.lock().set_paused(is_paused, now, wakes),
             Step::PauseChannel(channel, is) => {
-                _ = server.lock().set_channel_paused(channel, is, wakes)
+                _ = node.lock().set_channel_paused(channel, is, wakes)
             }
-            Step::EmptyTopic => server.lock().empty(),
-            Step::Empty(channel) => _ = server.lock().empty_channel(channel, wakes),
+            Step::EmptyTopic => node.lock().empty(),
+            Step::Empty(channel) => _ = node.lock().empty_channel(channel, wakes),
             Step::Replay { channel, ms } => {
                 let mut seek =
                     Seek::new(Target::Time(now.wall - ms.cast_signed() * 1_000_000), true);
-                while !server.lock().search(&mut seek, now).expect("reads") {}
-                server.lock().seek(channel, &seek, now, wakes);
+                while !node.lock().search(&mut seek, now).expect("reads") {}
+                node.lock().seek(channel, &seek, now, wakes);
             }
             Step::Restart => {
-                server.restart(now);
+                node.restart(now);
                 self.pending.clear();
             }
-            Step::EndChapters => server.lock().end_chapters(),
+            Step::EndChapters => node.lock().end_chapters(),
             Step::Forget => {
-                assert!(server.topic.save(now, &Owner));
-                server.forget(now);
+                assert!(node.topic.save(now, &Owner));
+                node.forget(now);
             }
-            Step::Round { is_thorough } => server.round(is_thorough, now),
+            Step::Round { is_thorough } => node.round(is_thorough, now),
         }
         Vec::new()
     }
@@ -198,11 +198,11 @@ impl Twin {
             batch.push(&(self.published + index).to_be_bytes(), due);
         }
         self.published += count;
-        assert!(self.server.publish(&mut batch, self.now));
+        assert!(self.node.publish(&mut batch, self.now));
     }
 
     fn pull(&mut self, channel: &'static str, rdy: u64) -> Vec<Got> {
-        let mut topic = self.server.lock();
+        let mut topic = self.node.lock();
         let mut got = Vec::new();
         if !topic.has_channel(channel) {
             return got;
@@ -236,7 +236,7 @@ impl Twin {
 
     /// The figures of `/stats` that do not say where messages are stored.
     fn stats(&self) -> String {
-        let stats = self.server.lock().stats(self.now, &|_| true);
+        let stats = self.node.lock().stats(self.now, &|_| true);
         let channels = stats.channels.iter().map(|it| {
             let queues = (it.depth, it.in_flight_count, it.deferred_count);
             let counts = (it.message_count, it.requeue_count, it.timeout_count);
@@ -268,11 +268,11 @@ impl Twin {
 
 /// Runs a history. Returns the first difference.
 fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
-    let twin = |has_copies| Twin::new(Server::new(has_copies, &policies(kind)), NOW);
+    let twin = |has_replicas| Twin::new(Node::new(has_replicas, &policies(kind)), NOW);
     let mut plain = twin(false);
-    let mut copied = twin(true);
+    let mut chapter = twin(true);
     for &step in steps {
-        let [a, b] = [&mut plain, &mut copied].map(|twin| {
+        let [a, b] = [&mut plain, &mut chapter].map(|twin| {
             let mut got = twin.take(step);
             if kind == Kind::Moves {
                 got.sort_unstable();
@@ -284,7 +284,7 @@ fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
         }
     }
     let mut channels = CHANNELS[..2].to_vec();
-    channels.retain(|name| plain.server.lock().has_channel(name));
+    channels.retain(|name| plain.node.lock().has_channel(name));
     if channels.is_empty() {
         channels.push(CHANNELS[0]);
     }
@@ -293,14 +293,14 @@ fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
         // The consumers hand their messages back, as at a clean stop.
         for &channel in &channels {
             plain.take(Step::Leave(channel));
-            copied.take(Step::Leave(channel));
+            chapter.take(Step::Leave(channel));
         }
     }
-    let is_there = |name: &&str| plain.server.lock().has_channel(name);
-    let mut heir = Twin::new(copied.server.heir(copied.now), copied.now);
+    let is_there = |name: &&str| plain.node.lock().has_channel(name);
+    let mut heir = Twin::new(chapter.node.heir(chapter.now), chapter.now);
     // A replay ends with a takeover. Backlog goes to a channel that was deleted during the pause.
-    let has_more = heir.server.lock().channel_names().any(|name| !is_there(&&**name));
-    let [a, b, c] = [&mut plain, &mut copied, &mut heir].map(|twin| twin.rest(&channels));
+    let has_more = heir.node.lock().channel_names().any(|name| !is_there(&&**name));
+    let [a, b, c] = [&mut plain, &mut chapter, &mut heir].map(|twin| twin.rest(&channels));
     let is_same = a == b && (a == c || kind == Kind::Replays || has_more);
     (!is_same).then(|| format!("left without copies {a:?}\nwith copies {b:?}\nat the heir {c:?}"))
 }

@@ -46,7 +46,7 @@ impl<H: Host> Executor<'_, H> {
             let Some(mut core) = core.flatten() else { continue };
             self.host().replicator().set_ordered(topic.name(), core.may_be_ordered());
             for (name, role) in core.unneeded_chapters(self.host().now()) {
-                let work = if role == PartRole::Alone { Work::Remove } else { Work::Close };
+                let work = if role == PartRole::LocalOnly { Work::Remove } else { Work::Close };
                 jobs.push(BackgroundJob(work(Chapter::of(topic.name(), name))));
             }
         }

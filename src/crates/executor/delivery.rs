@@ -8,7 +8,7 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{KeptCopy, KnownChapter, Role};
+use grapevine_broker::{ReplicaLog, KnownChapter, Role};
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_replication::{Chapter, Input, Report};
 use grapevine_storage::{CHAPTER_STATE_FILE, Position, Disk as _, Ranges};
@@ -132,7 +132,7 @@ impl<H: Host> Executor<'_, H> {
         }
         self.host().with_topic(topic, |core, _, _| {
             for name in chapters.iter().map(Chapter::name) {
-                if !matches!(core.chapter(name), Some((_, Role::Given))) {
+                if !matches!(core.chapter(name), Some((_, Role::Primary))) {
                     core.await_chapter(name);
                 }
             }
@@ -163,7 +163,7 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn close(self, chapter: &Chapter) -> io::Result<()> {
         let Some(topic) = self.places().topic_of(chapter) else { return Ok(()) };
         match self.detach(chapter, &topic, true)? {
-            Some(log) => self.places().set(chapter, Place::Replica(Arc::new(KeptCopy::new(log)))),
+            Some(log) => self.places().set(chapter, Place::Replica(Arc::new(ReplicaLog::new(log)))),
             None => drop(self.places().remove(chapter)),
         }
         Ok(())
@@ -177,7 +177,7 @@ impl<H: Host> Executor<'_, H> {
         let is_needed = |topic: &Arc<H::Topic>| {
             host.with_topic(topic, |core, now, wakes| {
                 core.forget_chapter(name, wakes);
-                !core.unneeded_chapters(now).contains(&(name, Role::Alone))
+                !core.unneeded_chapters(now).contains(&(name, Role::LocalOnly))
             })
         };
         let Some(topic) = self.places().topic_of(chapter).filter(is_needed) else {

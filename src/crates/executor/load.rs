@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{KeptCopy, KnownChapter};
+use grapevine_broker::{ReplicaLog, KnownChapter};
 use grapevine_gossip::mutant;
 use grapevine_replication::{Chapter, ChapterState, Input};
 use grapevine_storage::{Disk as _, Salvage, format_1, has_records, read_chapter_state};
@@ -35,9 +35,9 @@ impl<H: Host> Executor<'_, H> {
         Ok(place)
     }
 
-    fn open_replica(self, chapter: &Chapter) -> io::Result<Arc<KeptCopy<DiskOf<H>>>> {
+    fn open_replica(self, chapter: &Chapter) -> io::Result<Arc<ReplicaLog<DiskOf<H>>>> {
         let host = self.host();
-        KeptCopy::open(host.chapter_disk(chapter)?, host.replica_options()).map(Arc::new)
+        ReplicaLog::open(host.chapter_disk(chapter)?, host.replica_options()).map(Arc::new)
     }
 
     /// Loads all chapters from the disk, after the topics. Returns whether there are any.

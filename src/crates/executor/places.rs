@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use grapevine_broker::KeptCopy;
+use grapevine_broker::ReplicaLog;
 use grapevine_replication::Chapter;
 use parking_lot::Mutex;
 
@@ -13,7 +13,7 @@ use crate::HostedTopic;
 /// The place of one chapter.
 pub(crate) enum Place<T: HostedTopic> {
     /// A log that belongs to no topic here, because another node is the primary.
-    Replica(Arc<KeptCopy<T::Disk>>),
+    Replica(Arc<ReplicaLog<T::Disk>>),
     /// One of the logs of this topic.
     Topic(Arc<T>),
     /// One of the logs of this topic, which the replicator has forgotten.

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use grapevine_broker::{Copier, NewChapter, Now, PublishError, Stored, Topic, Wakes};
+use grapevine_broker::{ReplicationHandle, NewChapter, Now, PublishError, Stored, Topic, Wakes};
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, TooFew};
 use grapevine_storage::{Batch, Position, Log, ChapterName};
@@ -16,7 +16,7 @@ use crate::{Executor, Host, HostedTopic};
 
 type WaitersOf<H> = <<H as Host>::Topic as HostedTopic>::Waiters;
 
-/// The [`Copier`] of one topic. New records go out when it is dropped, so drop it after the topic's
+/// The [`ReplicationHandle`] of one topic. New records go out when it is dropped, so drop it after the topic's
 /// lock.
 pub struct TopicCopier<'a, H: Host> {
     executor: Executor<'a, H>,
@@ -49,7 +49,7 @@ impl<H: Host> TopicCopier<'_, H> {
         if self.topic.flags().note_stalls(self.executor.state().stalls(self.now.mono)) {
             core.end_chapters();
         }
-        core.publish_with_copies(batch, self.executor.host().ids(), self.now, wakes, self)
+        core.publish_replicated(batch, self.executor.host().ids(), self.now, wakes, self)
     }
 
     /// The chapter that has got records last.
@@ -63,7 +63,7 @@ impl<H: Host> TopicCopier<'_, H> {
     }
 }
 
-impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
+impl<H: Host> ReplicationHandle<DiskOf<H>> for TopicCopier<'_, H> {
     fn begin(&mut self, part: &NewChapter) -> Result<(ChapterName, Log<DiskOf<H>>), PublishError> {
         let host = self.executor.host();
         let name = self.topic.name();
@@ -96,7 +96,7 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
         self.appended = Some((chapter, end));
     }
 
-    fn copies_of(&self, part: ChapterName, end: Position) -> Option<usize> {
+    fn replica_count(&self, part: ChapterName, end: Position) -> Option<usize> {
         self.executor
             .host()
             .replicator()

@@ -40,7 +40,7 @@ impl<H: Host> Executor<'_, H> {
         let Some(now) = firsts.into_iter().find(|it| it.name == Some(name)) else {
             return Ok(Originals::Durable(Stored { end: Position::default(), ..first }));
         };
-        if !now.log_id.has_copies() {
+        if !now.log_id.is_chapter() {
             return Ok(Originals::AwaitingDurability); // the topic still waits for the chapter
         }
         if is_durable(0..first.end.seq) {

@@ -155,7 +155,7 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn apply_updates(self, chapter: &Chapter, done: &BTreeMap<ChannelName, Ranges>) {
         let Some(topic) = self.places().topic_of(chapter) else { return };
         let created = self.change(&topic, |core, now, wakes| {
-            let created = core.hear(chapter.name(), done, now, wakes);
+            let created = core.apply_remote_progress(chapter.name(), done, now, wakes);
             self.apply_channel_pauses(&topic, core, &created, wakes);
             created
         });

@@ -16,7 +16,7 @@ impl LogId {
     pub const COMPACTED: Self = Self(1);
 
     /// Whether the part began with copies on other nodes.
-    pub const fn has_copies(self) -> bool {
+    pub const fn is_chapter(self) -> bool {
         self.0 > Self::COMPACTED.0
     }
 

@@ -25,7 +25,7 @@ pub struct SavedChapter {
     /// Where the topic's backlog begins, if the part may have any.
     pub backlog_from: Option<Position>,
     /// Whether the other nodes have forgotten the part.
-    pub is_alone: bool,
+    pub is_local_only: bool,
     /// Channels that were deleted before the release, and the number of records at that time.
     pub deleted: BTreeMap<String, u64>,
 }
@@ -204,7 +204,7 @@ impl SavedChapter {
         out.u32(self.name.number);
         out.bool(self.backlog_from.is_some());
         out.position(self.backlog_from.unwrap_or_default());
-        out.bool(self.is_alone);
+        out.bool(self.is_local_only);
         out.list(self.deleted.iter(), |out, (channel, records)| {
             out.name(channel);
             out.u64(*records);
@@ -214,9 +214,9 @@ impl SavedChapter {
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let name = ChapterName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
         let backlog_from = input.bool()?.then_some(input.position()?);
-        let is_alone = input.bool()?;
+        let is_local_only = input.bool()?;
         let deleted = input.list(NAME_BYTES, |input| Ok((input.name()?, input.u64()?)))?;
-        Ok(Self { name, backlog_from, is_alone, deleted: deleted.into_iter().collect() })
+        Ok(Self { name, backlog_from, is_local_only, deleted: deleted.into_iter().collect() })
     }
 }
 

@@ -204,7 +204,7 @@ impl Registry {
         };
         let has_chapters = self.executor().load_chapters().map_err(in_data_path)?;
         let has_factors = self.replication.state.lock().core.factor_settings().next().is_some();
-        if has_chapters || has_factors || self.policies.policies().has_copies() {
+        if has_chapters || has_factors || self.policies.policies().has_replicas() {
             self.activate_replication();
         }
         Ok(())

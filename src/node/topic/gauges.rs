@@ -213,7 +213,7 @@ impl Topic {
         measured.letter = first.and_then(|letter| serde_json::from_slice(&letter.origin).ok());
         measured.backlog = Backlog {
             unfinished: gauges.iter().map(|it| it.waiting + it.in_flight + it.deferred).sum(),
-            only_here: gauges.iter().map(|it| it.without_copies).sum(),
+            only_here: gauges.iter().map(|it| it.unreplicated).sum(),
         };
         // Both lists are in the order of their names.
         let mut known = std::mem::take(&mut measured.queues).into_iter().peekable();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{Copier, DeadLetter, KeptEnd, Letter, PublishError, Wakes};
+use grapevine_broker::{ReplicationHandle, DeadLetter, KeptEnd, Letter, PublishError, Wakes};
 use grapevine_protocol::documents::LetterView;
 use grapevine_protocol::{ChannelName, MessageId};
 use grapevine_storage::{Batch, DirDisk, Disk};
@@ -127,7 +127,7 @@ impl Topic {
             letter.id = self.registry.ids.reserve(1, now.wall);
         }
         let mut copier = self.copier(now);
-        let wanted = self.copies.are_wanted().then_some(&mut copier as &mut dyn Copier<DirDisk>);
+        let wanted = self.copies.are_wanted().then_some(&mut copier as &mut dyn ReplicationHandle<DirDisk>);
         let given = self.core.keep_for((channel, &letters), wanted, now, &mut wakes, &self.owner());
         // Before the records go out, their holders must know that other channels need none of them.
         self.change(|_, _, _| ());

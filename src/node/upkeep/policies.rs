@@ -217,7 +217,7 @@ impl Registry {
             // So a file that is named later is a change. Without this mark it only counts less.
             let _ = self.data_path().replace_file(LAST_TEXT_FILE, b"", false);
         }
-        if policies.has_copies() {
+        if policies.has_replicas() {
             self.activate_replication();
         }
         for topic in self.all_topics().iter().filter(|_| !is_same) {

@@ -114,7 +114,7 @@ impl Channel {
 
     /// Whether a message is still held, although another node delivers it or has finished it.
     pub(super) fn is_elsewhere(&self, pending: &PendingMessage) -> bool {
-        pending.log_id.has_copies()
+        pending.log_id.is_chapter()
             && self
                 .cursors
                 .get(pending.log_id)
@@ -147,8 +147,8 @@ impl Channel {
     ) -> bool {
         let is_moved = |ids: &mut std::collections::BTreeSet<_>| {
             // Outside a replay, a message of another node may have the id of a moved one.
-            let is_known = !log_id.has_copies() || record.position < cursor.new_from;
-            is_known && ids.remove(&(log_id.has_copies(), record.id))
+            let is_known = !log_id.is_chapter() || record.position < cursor.new_from;
+            is_known && ids.remove(&(log_id.is_chapter(), record.id))
         };
         !cursor.elsewhere.is_empty() && cursor.elsewhere.contains(record.position.seq)
             || !self.compacted_ids.is_empty() && is_moved(&mut self.compacted_ids)

@@ -9,7 +9,7 @@ use grapevine_storage::{Position, Disk, Log, LogId, PriorAttempts, Ranges, Recor
 use super::Channel;
 use crate::Wakes;
 use crate::clock::Now;
-use crate::copies::Updates;
+use crate::replication::Updates;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::compaction::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
 use crate::topic_log::DeferredPublish;
@@ -117,7 +117,7 @@ impl Channel {
     }
 
     /// Stops reading a part that another node delivers. Its messages in flight stay.
-    pub(crate) fn cease(&mut self, log_id: LogId) {
+    pub(crate) fn demote(&mut self, log_id: LogId) {
         self.cursors.take(log_id);
         self.drop_waiting(|pending| pending.log_id == log_id);
         self.write_whole();
@@ -176,7 +176,7 @@ impl Channel {
         let Updates { mut finished, tried } = std::mem::take(&mut self.pending.updates);
         // All before the first unfinished message is finished, except for what nobody could read.
         let behind = self.cursors.iter().filter(|(log_id, it)| {
-            log_id.has_copies() && it.told < it.end.seq && it.told < self.floor(*log_id, it.next).seq
+            log_id.is_chapter() && it.told < it.end.seq && it.told < self.floor(*log_id, it.next).seq
         });
         for log_id in Vec::from_iter(behind.map(|(log_id, _)| log_id)) {
             let pending = self.pending.places().floor(log_id);
@@ -317,6 +317,6 @@ impl Channel {
     /// Notes the messages in side parts. Their old files may still be there for a replay.
     pub(crate) fn note_compacted_ids(&mut self) {
         let moved = self.pending.iter().filter(|(_, pending)| pending.log_id.is_compacted());
-        self.compacted_ids = moved.map(|(_, pending)| (pending.log_id.has_copies(), pending.id)).collect();
+        self.compacted_ids = moved.map(|(_, pending)| (pending.log_id.is_chapter(), pending.id)).collect();
     }
 }

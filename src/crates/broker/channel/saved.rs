@@ -11,7 +11,7 @@ use crate::in_flight::{PendingMessage, Turn};
 use crate::topic_log::{Age, DeferredPublish, TopicLogs};
 use crate::cursor::ChannelCursor;
 use crate::recovery::is_in;
-use crate::take_over::InactiveCursor;
+use crate::failover::InactiveCursor;
 use crate::{Settings, Wakes};
 
 /// Pending messages up to which a checkpoint of a debug build checks the channel.
@@ -246,7 +246,7 @@ impl Channel {
         }
         let from = saved.known_end.max(cursor.deferred_from);
         for publish in deferred.iter().filter(|publish| publish.pending.position.seq >= from.seq) {
-            if id.has_copies() || !self.compacted_ids.contains(&(false, publish.pending.id)) {
+            if id.is_chapter() || !self.compacted_ids.contains(&(false, publish.pending.id)) {
                 self.defer_publish(&mut cursor, publish, now);
             }
         }

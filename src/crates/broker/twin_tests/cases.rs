@@ -5,7 +5,7 @@ use grapevine_storage::{Position, MemoryDisk, ChapterName, Ranges};
 use super::*;
 
 fn after(steps: &[Step]) -> Twin {
-    let mut twin = Twin::new(Server::new(true, &Arc::default()), NOW);
+    let mut twin = Twin::new(Node::new(true, &Arc::default()), NOW);
     for &step in steps.iter() {
         twin.take(step);
     }
@@ -17,12 +17,12 @@ fn with_messages(count: u64) -> Twin {
 }
 
 fn heir_of(twin: &mut Twin) -> Twin {
-    Twin::new(twin.server.heir(twin.now), twin.now)
+    Twin::new(twin.node.heir(twin.now), twin.now)
 }
 
-fn first_chapter(twin: &Twin) -> (ChapterName, server::Chapter) {
-    let copies = twin.server.copies.as_ref().expect("it has copies");
-    copies.chapters.first_key_value().map(|(&name, chapter)| (name, chapter.clone())).expect("one part")
+fn first_chapter(twin: &Twin) -> (ChapterName, node::Chapter) {
+    let replication = twin.node.replication.as_ref().expect("it has copies");
+    replication.chapters.first_key_value().map(|(&name, chapter)| (name, chapter.clone())).expect("one part")
 }
 
 fn numbers(got: &[Got]) -> Vec<u64> {
@@ -32,16 +32,16 @@ fn numbers(got: &[Got]) -> Vec<u64> {
 /// Brings the records that `to` lacks of the first part.
 fn send(from: &Twin, to: &Twin) {
     let (name, _) = first_chapter(from);
-    let (id, _) = to.server.lock().chapter(name).expect("it has the part");
+    let (id, _) = to.node.lock().chapter(name).expect("it has the part");
     loop {
-        let (end, mut bytes): (Position, _) = (to.server.lock().end_of(id), Vec::new());
-        let mut core = from.server.lock();
+        let (end, mut bytes): (Position, _) = (to.node.lock().end_of(id), Vec::new());
+        let mut core = from.node.lock();
         let span = core.log_of(name).and_then(|log| log.read_span(end, 60, &mut bytes));
         drop(core);
         let span = span.expect("reads");
         let Some(span) = span else { return };
         let wakes = &mut Wakes::default();
-        to.server.lock().append_span(name, (end, span, &bytes), to.now, wakes).expect("writes");
+        to.node.lock().append_span(name, (end, span, &bytes), to.now, wakes).expect("writes");
     }
 }
 
@@ -50,8 +50,8 @@ fn what_was_finished_elsewhere_does_not_come() {
     let mut heir = heir_of(&mut with_messages(10));
     assert_eq!(numbers(&heir.pull("c", 3)), [0, 1, 2]);
     let done = [(ChannelName::new("c").expect("valid"), Ranges::from_iter([(2, 5), (8, 9)]))];
-    heir.server.lock().hear(first_chapter(&heir).0, &done.into(), NOW, &mut Wakes::default());
-    assert_eq!(heir.server.lock().stats(NOW, &|_| true).channels[0].depth, 4, "5, 6, 7 and 9");
+    heir.node.lock().apply_remote_progress(first_chapter(&heir).0, &done.into(), NOW, &mut Wakes::default());
+    assert_eq!(heir.node.lock().stats(NOW, &|_| true).channels[0].depth, 4, "5, 6, 7 and 9");
     heir.take(Step::Finish { channel: "c", pick: 1, count: 1 });
     assert_eq!(heir.rest(&["c"]), [[0, 5, 6, 7, 9].into()]);
 }
@@ -64,7 +64,7 @@ fn records_of_another_copy_come_like_published_ones() {
     writer.publish(1, 5_000);
     send(&writer, &heir);
     assert_eq!(heir.pull("c", 100), writer.pull("c", 100));
-    assert_eq!(heir.server.lock().stats(NOW, &|_| true).channels[0].deferred_count, 1);
+    assert_eq!(heir.node.lock().stats(NOW, &|_| true).channels[0].deferred_count, 1);
 }
 
 #[test]
@@ -86,12 +86,12 @@ fn another_node_goes_on_counting_and_waiting() {
 fn a_copy_that_lost_its_end_with_the_power_gets_it_from_another() {
     let mut writer = with_messages(1);
     let mut heir = heir_of(&mut writer);
-    heir.server.topic.sync_all(&Owner).expect("syncs");
+    heir.node.topic.sync_all(&Owner).expect("syncs");
     let name = first_chapter(&heir).0;
     let short = first_chapter(&heir).1.disk.snapshot();
     writer.publish(5, 0);
     send(&writer, &heir);
-    for chapter in heir.server.copies.iter_mut().flat_map(|it| it.chapters.get_mut(&name)) {
+    for chapter in heir.node.replication.iter_mut().flat_map(|it| it.chapters.get_mut(&name)) {
         chapter.disk = MemoryDisk::clone(&short);
     }
     heir.take(Step::Restart);
@@ -100,7 +100,7 @@ fn a_copy_that_lost_its_end_with_the_power_gets_it_from_another() {
 }
 
 fn lose_states(twin: &mut Twin) {
-    for chapter in twin.server.copies.iter_mut().flat_map(|it| it.chapters.values_mut()) {
+    for chapter in twin.node.replication.iter_mut().flat_map(|it| it.chapters.values_mut()) {
         chapter.known = crate::KnownChapter::default();
     }
 }
@@ -111,10 +111,10 @@ pub(super) fn all_durable_channels_get_a_part_whose_state_is_lost() {
     writer.publish(3, 0);
     writer.pull("d", 2);
     writer.take(Step::Finish { channel: "d", pick: 0, count: 2 });
-    writer.server.tell_updates();
+    writer.node.tell_updates();
     lose_states(&mut writer);
     writer.take(Step::Restart);
-    writer.server.tell_updates();
+    writer.node.tell_updates();
     assert_eq!(first_chapter(&writer).1.known.channels.len(), 2, "the other nodes are told");
     assert_eq!(numbers(&writer.pull("c", 100)), [0, 1, 2]);
     assert_eq!(numbers(&writer.pull("d", 100)), [2], "the journal knows what is finished");
@@ -123,7 +123,7 @@ pub(super) fn all_durable_channels_get_a_part_whose_state_is_lost() {
 #[test]
 fn a_part_whose_state_is_lost_waits_for_the_first_channel() {
     let mut writer = with_messages(3);
-    writer.server.tell_updates();
+    writer.node.tell_updates();
     lose_states(&mut writer);
     let mut heir = heir_of(&mut writer);
     heir.take(Step::Restart);
@@ -134,7 +134,7 @@ fn a_part_whose_state_is_lost_waits_for_the_first_channel() {
 #[test]
 fn a_backlog_that_was_finished_elsewhere_does_not_wait_for_the_first_channel() {
     let mut writer = after(&[Step::Publish { count: 3, delay_ms: 0 }]);
-    let chapters = writer.server.copies.iter_mut().flat_map(|it| it.chapters.values_mut());
+    let chapters = writer.node.replication.iter_mut().flat_map(|it| it.chapters.values_mut());
     for chapter in chapters {
         chapter.known = crate::KnownChapter::finished(BTreeMap::new());
     }
@@ -158,7 +158,7 @@ pub(super) fn two_messages_with_one_id_come_one_after_the_other() {
     let mut writer = with_messages(1);
     let mut heir = heir_of(&mut writer);
     let (name, chapter) = first_chapter(&writer);
-    heir.server.add(ChapterName { writer: 7, ..name }, &chapter.disk.snapshot(), chapter.known, NOW);
+    heir.node.add(ChapterName { writer: 7, ..name }, &chapter.disk.snapshot(), chapter.known, NOW);
     for _ in 0..2 {
         assert_eq!(heir.pull("c", 100), [(0, 1)]);
         heir.take(Step::Finish { channel: "c", pick: 0, count: 1 });
@@ -177,10 +177,10 @@ pub(super) fn a_moved_message_is_finished_only_when_it_has_its_copies() {
     twin.take(Step::Finish { channel: "c", pick: 0, count: 100 });
     twin.take(Step::EndChapters);
     let (old, _) = first_chapter(&twin);
-    for is_copied in [false, true] {
+    for is_replicated in [false, true] {
         twin.take(Step::Round { is_thorough: true });
         twin.take(Step::Forget);
-        assert_eq!(twin.server.lock().chapter(old).is_none(), is_copied);
+        assert_eq!(twin.node.lock().chapter(old).is_none(), is_replicated);
         assert_eq!(heir_of(&mut twin).rest(&["c"]), [[0].into()]);
     }
 }

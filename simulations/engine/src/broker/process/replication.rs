@@ -75,7 +75,7 @@ impl Process {
             return BTreeMap::new();
         };
         let primary_chapters = core.chapter_names().into_iter().filter_map(|name| {
-            let (id, _) = core.chapter(name).filter(|(_, role)| *role == Role::Given)?;
+            let (id, _) = core.chapter(name).filter(|(_, role)| *role == Role::Primary)?;
             Some((Chapter::of(&names::topic(topic), name), core.end_of(id).seq))
         });
         primary_chapters.collect()
@@ -85,7 +85,7 @@ impl Process {
     pub(crate) fn forgotten_chapters(&self, topic: u32) -> Vec<Chapter> {
         let Some(core) = self.topic(topic).map(|topic| topic.lock()) else { return Vec::new() };
         let mut parts = core.chapter_names();
-        parts.retain(|name| matches!(core.chapter(*name), Some((_, Role::Alone))));
+        parts.retain(|name| matches!(core.chapter(*name), Some((_, Role::LocalOnly))));
         parts.into_iter().map(|name| Chapter::of(&names::topic(topic), name)).collect()
     }
 

@@ -245,7 +245,7 @@ impl World<'_> {
             Output::StartDelivery { .. } | Output::StopDelivery(_) | Output::Remove(_) => true,
             Output::Salvage(job) => job.is_diverged(),
             // Another node has brought a forgotten chapter back. Its folder begins anew.
-            Output::Save { .. } => process.role_of(chapter) == Some(Role::Alone),
+            Output::Save { .. } => process.role_of(chapter) == Some(Role::LocalOnly),
             _ => false,
         };
         if changes_primary {

@@ -11,7 +11,7 @@ use grapevine_storage::{
 
 use crate::edge_tests::{Owner, settings};
 use crate::{
-    Copier, FileOptions, IdSource, KnownChapter, NewChapter, Now, Policies, PublishError, Role,
+    ReplicationHandle, FileOptions, IdSource, KnownChapter, NewChapter, Now, Policies, PublishError, Role,
     StoredTopic, Topic, Wakes,
 };
 
@@ -36,14 +36,14 @@ pub(super) struct Chapter {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Copies {
+pub(super) struct FakeReplication {
     pub(super) chapters: BTreeMap<ChapterName, Chapter>,
     last: ChapterName,
     /// The disks of parts that the other nodes have forgotten.
     alone: BTreeMap<ChapterName, MemoryDisk>,
 }
 
-impl Copier<MemoryDisk> for Copies {
+impl ReplicationHandle<MemoryDisk> for FakeReplication {
     fn is_own(&self, _: ChapterName) -> bool {
         true
     }
@@ -68,35 +68,35 @@ impl Copier<MemoryDisk> for Copies {
         self.chapters.get_mut(&chapter).expect("it has begun").end = end;
     }
 
-    fn copies_of(&self, chapter: ChapterName, end: Position) -> Option<usize> {
+    fn replica_count(&self, chapter: ChapterName, end: Position) -> Option<usize> {
         let is_late = self.chapters.get(&chapter)?.shipped.as_ref().is_some_and(|it| it.1.seq < end.seq);
         Some(if is_late { 1 } else { 2 })
     }
 }
 
-pub(super) struct Server {
+pub(super) struct Node {
     files: TopicFiles<MemoryDisk>,
     pub(super) topic: StoredTopic<MemoryDisk>,
     ids: IdSource,
     policies: Arc<Policies>,
     /// `None`: messages have no copies.
-    pub(super) copies: Option<Copies>,
+    pub(super) replication: Option<FakeReplication>,
 }
 
 fn name() -> TopicName {
     TopicName::new("t").expect("valid")
 }
 
-impl Server {
-    pub(super) fn new(has_copies: bool, policies: &Arc<Policies>) -> Self {
+impl Node {
+    pub(super) fn new(has_replicas: bool, policies: &Arc<Policies>) -> Self {
         let [log, compacted, journal] = [(); 3].map(|()| MemoryDisk::default());
         let files = TopicFiles { log, compacted, journal };
         let topic = StoredTopic::create(name(), files.clone(), options(), settings(MEM_QUEUE_SIZE));
         let topic = topic.expect("a memory disk opens");
         topic.lock().set_policies(policies);
         let ids = IdSource::new(1, 0);
-        let copies = has_copies.then(Copies::default);
-        Self { files, topic, ids, policies: Arc::clone(policies), copies }
+        let replication = has_replicas.then(FakeReplication::default);
+        Self { files, topic, ids, policies: Arc::clone(policies), replication }
     }
 
     pub(super) fn lock(&self) -> LockGuard<'_, Topic<MemoryDisk>> {
@@ -109,17 +109,17 @@ impl Server {
         let mut core = self.topic.lock();
         let wakes = &mut Wakes::default();
         self.topic.touch();
-        match &mut self.copies {
-            Some(copies) => core.publish_with_copies(batch, &self.ids, now, wakes, copies).is_ok(),
+        match &mut self.replication {
+            Some(replication) => core.publish_replicated(batch, &self.ids, now, wakes, replication).is_ok(),
             None => core.publish(batch, &self.ids, now, wakes).is_ok(),
         }
     }
 
     /// Passes the topic's updates on to the copies.
     pub(super) fn tell_updates(&mut self) {
-        let Some(copies) = &mut self.copies else { return };
+        let Some(replication) = &mut self.replication else { return };
         for (name, updates) in self.topic.lock().updates() {
-            let chapter = copies.chapters.get_mut(&name).expect("news are about known parts");
+            let chapter = replication.chapters.get_mut(&name).expect("news are about known parts");
             chapter.is_ended |= updates.ended.is_some();
             for (channel, done) in updates.finished {
                 chapter.known.channels.entry(channel).or_default().union(&done);
@@ -133,7 +133,7 @@ impl Server {
     /// Lets the copies forget finished parts and records, and closes the parts that can go.
     pub(super) fn forget(&mut self, now: Now) {
         self.tell_updates();
-        let Some(Copies { chapters, alone, .. }) = &mut self.copies else { return };
+        let Some(FakeReplication { chapters, alone, .. }) = &mut self.replication else { return };
         chapters.retain(|&name, chapter| {
             let finished = chapter.known.channels.values().map(|done| done.first_missing(0)).min();
             let is_over = chapter.is_ended && finished.unwrap_or(0) >= chapter.end.seq;
@@ -147,7 +147,7 @@ impl Server {
         });
         let unneeded = self.topic.lock().unneeded_chapters(now);
         for (name, role) in unneeded {
-            assert_eq!(role, Role::Alone);
+            assert_eq!(role, Role::LocalOnly);
             self.topic.close_chapter(name, false, &mut Wakes::default(), &Owner).expect("closes");
             alone.remove(&name);
         }
@@ -157,18 +157,18 @@ impl Server {
     pub(super) fn round(&mut self, is_thorough: bool, now: Now) {
         self.topic.touch();
         self.topic.round(is_thorough, now, &Owner);
-        let Some(copies) = &mut self.copies else { return };
-        for chapter in copies.chapters.values_mut() {
+        let Some(replication) = &mut self.replication else { return };
+        for chapter in replication.chapters.values_mut() {
             chapter.shipped = None;
         }
-        let before = copies.chapters.iter().map(|(&name, it)| (name, (it.disk.snapshot(), it.end)));
+        let before = replication.chapters.iter().map(|(&name, it)| (name, (it.disk.snapshot(), it.end)));
         let mut before = BTreeMap::from_iter(before);
-        self.topic.compact_chapters(copies, &Owner);
-        for (name, chapter) in &mut copies.chapters {
+        self.topic.compact_chapters(replication, &Owner);
+        for (name, chapter) in &mut replication.chapters {
             chapter.shipped =
                 Some(before.remove(name).unwrap_or_default()).filter(|it| it.1 < chapter.end);
         }
-        self.topic.lock().end_compaction(copies);
+        self.topic.lock().end_compaction(replication);
     }
 
     /// Stops in order, and starts again.
@@ -181,12 +181,12 @@ impl Server {
         let loaded = StoredTopic::load(name(), files, options(), settings, now, &Owner);
         self.topic = loaded.expect("loads").0;
         self.lock().set_policies(&self.policies);
-        let Some(mut copies) = self.copies.take() else { return };
-        copies.last.epoch += 1;
-        for (&name, disk) in &copies.alone {
+        let Some(mut replication) = self.replication.take() else { return };
+        replication.last.epoch += 1;
+        for (&name, disk) in &replication.alone {
             self.add(name, disk, KnownChapter::default(), now);
         }
-        for (&name, chapter) in &mut copies.chapters {
+        for (&name, chapter) in &mut replication.chapters {
             chapter.is_ended = true;
             chapter.shipped = None;
             self.add(name, &chapter.disk, chapter.known.clone(), now);
@@ -195,7 +195,7 @@ impl Server {
         for (name, _) in inactive {
             self.lock().drop_inactive(name);
         }
-        self.copies = Some(copies);
+        self.replication = Some(replication);
     }
 
     pub(super) fn add(&self, name: ChapterName, disk: &MemoryDisk, known: KnownChapter, now: Now) {
@@ -208,17 +208,17 @@ impl Server {
     pub(super) fn heir(&mut self, now: Now) -> Self {
         self.tell_updates();
         let mut heir = Self::new(true, &self.policies);
-        let mut copies =
-            Copies { last: ChapterName { epoch: 1_000, ..Default::default() }, ..Default::default() };
+        let mut replication =
+            FakeReplication { last: ChapterName { epoch: 1_000, ..Default::default() }, ..Default::default() };
         heir.lock().set_paused(self.topic.lock().is_paused(), now, &mut Wakes::default());
-        for (&name, chapter) in self.copies.iter().flat_map(|copies| &copies.chapters) {
+        for (&name, chapter) in self.replication.iter().flat_map(|replication| &replication.chapters) {
             let (disk, end) = chapter.shipped.clone().unwrap_or((chapter.disk.clone(), chapter.end));
             let disk = disk.snapshot();
             let known = chapter.known.clone();
             heir.add(name, &disk, known.clone(), now);
-            copies.chapters.insert(name, Chapter { disk, known, end, is_ended: true, shipped: None });
+            replication.chapters.insert(name, Chapter { disk, known, end, is_ended: true, shipped: None });
         }
-        heir.copies = Some(copies);
+        heir.replication = Some(replication);
         heir
     }
 }

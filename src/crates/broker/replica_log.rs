@@ -10,7 +10,7 @@ use grapevine_storage::{Position, Disk, Lock, Log, LogOptions, Span};
 ///
 /// A process opens each log once, and then passes it between this type and a topic. Opening it
 /// again would take damage at its end for a torn write, and cut it off.
-pub struct KeptCopy<D: Disk> {
+pub struct ReplicaLog<D: Disk> {
     /// `None` once a topic has taken it.
     log: Lock<Option<Log<D>>>,
     /// Held during a sync until the log has the result: the system reports a failure only once.
@@ -19,7 +19,7 @@ pub struct KeptCopy<D: Disk> {
     is_unsynced: AtomicBool,
 }
 
-impl<D: Disk> KeptCopy<D> {
+impl<D: Disk> ReplicaLog<D> {
     /// Opens the log on this disk, or an empty one. It ends at its last record: other nodes bring
     /// the rest.
     ///
@@ -201,15 +201,15 @@ mod tests {
     #[test]
     fn records_behind_a_failed_write_are_refused() {
         let disk = MemoryDisk::default();
-        let copy = KeptCopy::open(disk.clone(), options()).unwrap();
+        let replica = ReplicaLog::open(disk.clone(), options()).unwrap();
         let spans = records();
-        let write = |i: usize| copy.write(spans[i].0.first, spans[i].0, &spans[i].1);
+        let write = |i: usize| replica.write(spans[i].0.first, spans[i].0, &spans[i].1);
         write(0).unwrap();
         disk.set_room(Some(0));
         write(1).unwrap_err();
         disk.set_room(None);
         write(2).unwrap_err();
-        assert_eq!(copy.end(), spans[0].0.end);
+        assert_eq!(replica.end(), spans[0].0.end);
         for (i, (span, _)) in spans.iter().enumerate().skip(1) {
             assert_eq!(write(i).unwrap(), span.end);
         }
@@ -219,24 +219,24 @@ mod tests {
     fn an_empty_file_does_not_count() {
         let disk = MemoryDisk::default();
         disk.append("00000000000000000023.seg", 0, &[0; 45]).unwrap();
-        assert_eq!(KeptCopy::open(disk, options()).unwrap().end(), Position::default());
+        assert_eq!(ReplicaLog::open(disk, options()).unwrap().end(), Position::default());
     }
 
     #[test]
     fn what_a_failed_sync_may_have_lost_is_written_again() {
         let disk = MemoryDisk::default();
-        let copy = KeptCopy::open(disk.clone(), options()).unwrap();
+        let replica = ReplicaLog::open(disk.clone(), options()).unwrap();
         for (span, bytes) in records() {
-            copy.write(span.first, span, &bytes).unwrap();
+            replica.write(span.first, span, &bytes).unwrap();
         }
-        assert!(copy.must_sync());
+        assert!(replica.must_sync());
         disk.set_bad_syncs(true);
-        copy.sync().unwrap_err();
-        assert!(copy.must_sync());
+        replica.sync().unwrap_err();
+        assert!(replica.must_sync());
         disk.set_bad_syncs(false);
-        copy.sync().unwrap();
-        assert!(!copy.must_sync());
+        replica.sync().unwrap();
+        assert!(!replica.must_sync());
         disk.crash(&mut |_| 0);
-        assert_eq!(KeptCopy::open(disk, options()).unwrap().end(), copy.end());
+        assert_eq!(ReplicaLog::open(disk, options()).unwrap().end(), replica.end());
     }
 }

@@ -1,7 +1,7 @@
 //! The life of a topic's parts with copies: they begin, end, hear of other nodes, and go.
 //!
 //! `ARCHITECTURE.md` has the rules K1 to K8. The topic does not know where the copies are. Its
-//! owner does, and implements [`Copier`].
+//! owner does, and implements [`ReplicationHandle`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,7 +12,7 @@ use grapevine_storage::{
 };
 
 use crate::clock::Now;
-use crate::chapter::{Copied, Role};
+use crate::chapter::{ChapterInfo, Role};
 use crate::handover::Handover;
 use crate::in_flight::PendingMessage;
 use crate::topic_log::{DeferredPublish, TopicLog};
@@ -36,7 +36,7 @@ pub struct NewChapter {
 }
 
 /// The owner of a topic, as far as it keeps copies on other nodes. Called under the topic's lock.
-pub trait Copier<D: Disk> {
+pub trait ReplicationHandle<D: Disk> {
     /// Begins a part. Returns its name and its empty log.
     ///
     /// # Errors
@@ -52,7 +52,7 @@ pub trait Copier<D: Disk> {
     fn appended(&mut self, chapter: ChapterName, end: Position);
 
     /// Number of nodes that have a part up to `end`. `None`: it is finished and forgotten.
-    fn copies_of(&self, chapter: ChapterName, end: Position) -> Option<usize>;
+    fn replica_count(&self, chapter: ChapterName, end: Position) -> Option<usize>;
 
     /// Whether this node has written a part.
     fn is_own(&self, chapter: ChapterName) -> bool;
@@ -74,13 +74,13 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn open_chapter(
         &mut self,
         is_compacted: bool,
-        copier: &mut dyn Copier<D>,
+        replication: &mut dyn ReplicationHandle<D>,
     ) -> Result<LogId, PublishError> {
         let open = if is_compacted { self.moved_to } else { self.written };
         if let Some((id, log)) = open.and_then(|id| Some((id, self.logs.get_mut(id)?))) {
             let end = log.records.end();
             if end.offset / CHAPTER_SEGMENTS_MAX < log.records.options().segment_bytes_max
-                && log.copies.as_mut().is_some_and(|it| it.list_joining(end.seq, copier))
+                && log.chapter.as_mut().is_some_and(|it| it.list_joining(end.seq, replication))
             {
                 return Ok(id);
             }
@@ -90,11 +90,11 @@ impl<D: Disk> Topic<D> {
         let listed: BTreeSet<_> = lasting.cloned().collect();
         let is_early = listed.is_empty() || self.is_paused && !is_compacted;
         let new = NewChapter { listed, is_early, is_compacted };
-        let (name, mut log) = copier.begin(&new)?;
+        let (name, mut log) = replication.begin(&new)?;
         log.set_replicated(true);
         let id = self.next_log_id(is_compacted);
-        let copied = Copied::begun(name, new.listed, is_early);
-        self.logs.insert(id, TopicLog::new(log, Position::default(), Some(copied)));
+        let chapter = ChapterInfo::begun(name, new.listed, is_early);
+        self.logs.insert(id, TopicLog::new(log, Position::default(), Some(chapter)));
         *(if is_compacted { &mut self.moved_to } else { &mut self.written }) = Some(id);
         Ok(id)
     }
@@ -111,13 +111,13 @@ impl<D: Disk> Topic<D> {
     /// # Errors
     ///
     /// [`PublishError`]; nothing of the batch is stored then.
-    pub fn publish_with_copies(
+    pub fn publish_replicated(
         &mut self,
         batch: &mut Batch,
         ids: &IdSource,
         now: Now,
         wakes: &mut Wakes,
-        copier: &mut dyn Copier<D>,
+        replication: &mut dyn ReplicationHandle<D>,
     ) -> Result<Stored, PublishError> {
         self.accept(batch, now)?;
         if batch.is_empty() && !batch.repeats().is_empty() {
@@ -125,16 +125,16 @@ impl<D: Disk> Topic<D> {
             let end = self.store(LogId::OWN, batch, ids, now, wakes)?;
             return Ok(Stored { log_id: LogId::OWN, name: None, end });
         }
-        let log_id = self.open_chapter(false, copier)?;
+        let log_id = self.open_chapter(false, replication)?;
         let end = self.store(log_id, batch, ids, now, wakes)?;
-        Ok(self.ship(log_id, end, copier))
+        Ok(self.ship(log_id, end, replication))
     }
 
     /// Has new records of a part sent to the other nodes.
-    pub(crate) fn ship(&self, log_id: LogId, end: Position, copier: &mut dyn Copier<D>) -> Stored {
-        let name = self.logs.get(log_id).and_then(|log| Some(log.copies.as_ref()?.name));
+    pub(crate) fn ship(&self, log_id: LogId, end: Position, replication: &mut dyn ReplicationHandle<D>) -> Stored {
+        let name = self.logs.get(log_id).and_then(|log| Some(log.chapter.as_ref()?.name));
         if let Some(name) = name {
-            copier.appended(name, end);
+            replication.appended(name, end);
         }
         Stored { log_id, name, end }
     }
@@ -158,18 +158,18 @@ impl<D: Disk> Topic<D> {
         if self.moved_to.take_if(|open| *open == id).is_some() {
             self.abort_compaction();
         }
-        if let Some(TopicLog { records: log, copies: Some(copied), .. }) = self.logs.get_mut(id)
-            && copied.is_open
+        if let Some(TopicLog { records: log, chapter: Some(chapter), .. }) = self.logs.get_mut(id)
+            && chapter.is_open
         {
-            copied.end(log.end());
+            chapter.end(log.end());
         }
     }
 
     /// Notes a new lasting channel. It gets the next message, and any backlog.
     pub(crate) fn list_channel(&mut self, channel: &ChannelName) {
         mutant!(PausedChannelSkipsLog, return self.end_chapters());
-        let written = self.written.and_then(|id| self.logs.get_mut(id)?.copies.as_mut());
-        if written.is_some_and(|copied| copied.join(channel)) {
+        let written = self.written.and_then(|id| self.logs.get_mut(id)?.chapter.as_mut());
+        if written.is_some_and(|chapter| chapter.join(channel)) {
             if let Some(id) = self.moved_to {
                 self.end(id);
             }
@@ -177,8 +177,8 @@ impl<D: Disk> Topic<D> {
             self.end_chapters();
         }
         for (_, log) in self.logs.iter_mut().filter(|(_, log)| log.backlog() > 0) {
-            if let Some(copied) = &mut log.copies {
-                copied.list(channel, log.high_watermark.seq);
+            if let Some(chapter) = &mut log.chapter {
+                chapter.list(channel, log.high_watermark.seq);
                 self.has_changed_chapters = true;
             }
         }
@@ -188,8 +188,8 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn unlist_channel(&mut self, channel: &ChannelName) {
         self.end_chapters();
         for (_, log) in self.logs.iter_mut() {
-            if let Some(copied) = log.copies.as_mut().filter(|it| it.role == Role::Given) {
-                copied.delete(channel, log.high_watermark.seq, log.records.end().seq);
+            if let Some(chapter) = log.chapter.as_mut().filter(|it| it.role == Role::Primary) {
+                chapter.delete(channel, log.high_watermark.seq, log.records.end().seq);
                 self.has_changed_chapters = true;
             }
         }
@@ -204,7 +204,7 @@ impl<D: Disk> Topic<D> {
 
     /// The names of all parts that began with copies.
     pub fn chapter_names(&self) -> Vec<ChapterName> {
-        self.logs.iter().filter_map(|(_, log)| Some(log.copies.as_ref()?.name)).collect()
+        self.logs.iter().filter_map(|(_, log)| Some(log.chapter.as_ref()?.name)).collect()
     }
 
     /// Unfinished messages of a part, of the channel with the most, or its backlog.
@@ -234,11 +234,11 @@ impl<D: Disk> Topic<D> {
         let id = self.logs.id_of(name).filter(|_| !self.is_exiting);
         let found = id.and_then(|id| Some((id, self.logs.get_mut(id)?)));
         let (id, log) = found.ok_or(io::ErrorKind::NotFound)?;
-        crate::kept::must_reach(log.records.end(), after)?;
+        crate::replica_log::must_reach(log.records.end(), after)?;
         let first = span.first.max(log.records.end());
         log.records.append_span(span, bytes)?;
         let end = log.records.end();
-        if log.role() == Some(Role::Ceased) {
+        if log.role() == Some(Role::Demoted) {
             return Ok((end, Vec::new()));
         }
         log.deferred.extend(DeferredPublish::all_from((id, &mut log.records), first, now)?);
@@ -254,14 +254,14 @@ impl<D: Disk> Topic<D> {
 
     /// Takes channels that are new to a part, and records that were finished at other nodes.
     /// Consumers may still answer those in flight. Returns the channels that were created.
-    pub fn hear(
+    pub fn apply_remote_progress(
         &mut self,
         name: ChapterName,
         finished: &BTreeMap<ChannelName, Ranges>,
         now: Now,
         wakes: &mut Wakes,
     ) -> Vec<ChannelName> {
-        let Some((id, Role::Given)) = self.chapter(name).filter(|_| !self.is_exiting) else {
+        let Some((id, Role::Primary)) = self.chapter(name).filter(|_| !self.is_exiting) else {
             return Vec::new();
         };
         // If this process has gone back to a snapshot, others may know the end of its own move. The
@@ -269,20 +269,20 @@ impl<D: Disk> Topic<D> {
         let last_move = self.moving.as_ref().or(self.given_up_move.as_ref());
         let moving = last_move.map(|moving| moving.seqs_in(id)).unwrap_or_default();
         for (name, done) in finished.iter().filter(|(name, _)| !name.is_ephemeral()) {
-            let Some(copied) = self.logs.get_mut(id).and_then(|it| it.copies.as_mut()) else {
+            let Some(chapter) = self.logs.get_mut(id).and_then(|it| it.chapter.as_mut()) else {
                 break;
             };
             let channel = self.channels.get_mut(name).filter(|it| it.cursors().get(id).is_some());
             match channel {
-                Some(channel) if copied.is_listed(name) => {
+                Some(channel) if chapter.is_listed(name) => {
                     channel.finish_elsewhere(id, &done.without(&moving));
                 }
                 // It had only gone back to the part, and begins again as a listed channel.
                 Some(channel) => {
                     channel.leave_log(id, wakes);
-                    copied.hear(name, done);
+                    chapter.apply_remote_progress(name, done);
                 }
-                None => copied.hear(name, done),
+                None => chapter.apply_remote_progress(name, done),
             }
         }
         self.give_to_listed(id, now, wakes)
@@ -301,18 +301,18 @@ impl<D: Disk> Topic<D> {
         let age = log.age();
         let start = log.records.start();
         let high_watermark = log.high_watermark;
-        let Some(copied) = log.copies.as_mut() else { return created };
-        for name in Vec::from_iter(copied.with_something_left(high_watermark.seq).cloned()) {
+        let Some(chapter) = log.chapter.as_mut() else { return created };
+        for name in Vec::from_iter(chapter.with_something_left(high_watermark.seq).cloned()) {
             let channel = self.channels.get_mut(&name).filter(|it| it.cursors().get(id).is_none());
             let Some(channel) = channel else { continue };
             // A search for deferred publishes would read the whole part under the lock.
-            let known = copied.take_known(&name);
+            let known = chapter.take_known(&name);
             let mut cursor = ChannelCursor::new(age, start);
             cursor.end = high_watermark;
             cursor.deferred_from = high_watermark;
             cursor.prior_attempts = known.prior_attempts;
             cursor.finish_elsewhere(&known.finished);
-            cursor.is_handed_over = copied.is_suspended;
+            cursor.is_handed_over = chapter.is_suspended;
             channel.add_released(id, cursor, wakes);
         }
         self.release(id, now, wakes);
@@ -325,10 +325,10 @@ impl<D: Disk> Topic<D> {
     /// Creates the listed channels that the topic lacks and that have something left.
     pub(crate) fn create_listed(&mut self, id: LogId, now: Now) -> Vec<ChannelName> {
         mutant!(FailoverOmitsChannels, return Vec::new());
-        let Some(TopicLog { records: log, copies: Some(copied), .. }) = self.logs.get(id) else {
+        let Some(TopicLog { records: log, chapter: Some(chapter), .. }) = self.logs.get(id) else {
             return Vec::new();
         };
-        let left = copied.with_something_left(log.end().seq);
+        let left = chapter.with_something_left(log.end().seq);
         let missing = Vec::from_iter(left.filter(|name| !self.has_channel(name)).cloned());
         for name in missing.iter() {
             self.insert_channel(name, now);
@@ -339,10 +339,10 @@ impl<D: Disk> Topic<D> {
     /// Stops delivering a part, because another node does. Take the [`updates`](Self::updates)
     /// first.
     pub fn demote_chapter(&mut self, name: ChapterName) {
-        let Some((id, Role::Given)) = self.chapter(name) else { return };
-        self.set_role(id, Role::Ceased);
+        let Some((id, Role::Primary)) = self.chapter(name) else { return };
+        self.set_role(id, Role::Demoted);
         for (_, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
-            channel.cease(id);
+            channel.demote(id);
         }
     }
 
@@ -350,7 +350,7 @@ impl<D: Disk> Topic<D> {
     pub fn forget_chapter(&mut self, name: ChapterName, wakes: &mut Wakes) {
         if let Some(id) = self.logs.id_of(name) {
             self.set_handed_over(name, None, wakes);
-            self.set_role(id, Role::Alone);
+            self.set_role(id, Role::LocalOnly);
             if let Some(log) = self.logs.get_mut(id) {
                 log.records.set_replicated(false);
             }
@@ -360,8 +360,8 @@ impl<D: Disk> Topic<D> {
 
     fn set_role(&mut self, id: LogId, role: Role) {
         self.end(id);
-        if let Some(copied) = self.logs.get_mut(id).and_then(|log| log.copies.as_mut()) {
-            copied.role = role;
+        if let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) {
+            chapter.role = role;
             self.has_changed_chapters = true;
         }
     }
@@ -369,29 +369,29 @@ impl<D: Disk> Topic<D> {
     /// Notes that the saved state of a part shows its records below `seq` as finished.
     pub fn free_chapter(&mut self, name: ChapterName, seq: u64) {
         let log = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id));
-        if let Some(copied) = log.and_then(|log| log.copies.as_mut()) {
-            copied.free_below = copied.free_below.max(seq);
+        if let Some(chapter) = log.and_then(|log| log.chapter.as_mut()) {
+            chapter.free_below = chapter.free_below.max(seq);
         }
     }
 
     /// The parts that no other node expects this one to deliver, and that nothing here needs.
     pub fn unneeded_chapters(&mut self, now: Now) -> Vec<(ChapterName, Role)> {
         let mut unneeded = Vec::new();
-        for id in self.logs.oldest_first(|_, it| it.role().is_some_and(|it| it != Role::Given)) {
+        for id in self.logs.oldest_first(|_, it| it.role().is_some_and(|it| it != Role::Primary)) {
             let readers = self.channels.iter_mut().filter(|(_name, _)| {
                 mutant!(DropsLogOfEphemeralReader && _name.is_ephemeral(), return false);
                 true
             });
             // Each channel drops what another node delivers, so all are asked.
             let is_read = readers.fold(false, |is_read, (_, channel)| channel.needs(id) | is_read);
-            let Some(TopicLog { records: log, copies: Some(copied), .. }) = self.logs.get(id) else { continue };
-            let name = copied.name;
-            let role = copied.role;
+            let Some(TopicLog { records: log, chapter: Some(chapter), .. }) = self.logs.get(id) else { continue };
+            let name = chapter.name;
+            let role = chapter.role;
             let end = log.end();
             let is_busy = |log: &TopicLog<D>| log.backlog() > 0 || log.unsaved.is_some();
             let is_needed = is_read
                 || self.logs.get(id).is_some_and(is_busy)
-                || role == Role::Alone && self.retained_from(id, end, now) < end;
+                || role == Role::LocalOnly && self.retained_from(id, end, now) < end;
             unneeded.extend((!is_needed).then_some((name, role)));
         }
         unneeded
@@ -437,7 +437,7 @@ impl Updates {
     /// Notes that the records from `from` up to `until` are finished.
     #[inline] // for each FIN
     pub(crate) fn finish(&mut self, log_id: LogId, from: u64, until: u64) {
-        if !log_id.has_copies() {
+        if !log_id.is_chapter() {
             return;
         }
         match self.finished.last_mut() {
@@ -454,7 +454,7 @@ impl Updates {
 
     /// Notes the attempts of a message. `due`: the end of its delay, or 0.
     pub(crate) fn tried(&mut self, pending: &PendingMessage, due: i64) {
-        if pending.log_id.has_copies() && pending.attempts > 0 {
+        if pending.log_id.is_chapter() && pending.attempts > 0 {
             self.tried.push((
                 pending.log_id,
                 pending.position.seq,
@@ -468,7 +468,7 @@ impl<D: Disk> Topic<D> {
     /// Takes the updates for the copies. Pass them on before the topic's lock is released, so that
     /// they keep their order.
     pub fn updates(&mut self) -> Vec<(ChapterName, ChapterUpdates)> {
-        if self.logs.copied_len() == 0 {
+        if self.logs.chapter_count() == 0 {
             return Vec::new();
         }
         for (name, channel) in &mut self.channels {
@@ -477,22 +477,22 @@ impl<D: Disk> Topic<D> {
                 self.logs.get(id).map(|log| log.records.skipped()).unwrap_or_default()
             };
             for (id, (done, prior_attempts)) in channel.take_updates(skipped) {
-                if let Some(copied) = self.logs.get_mut(id).and_then(|log| log.copies.as_mut()) {
-                    copied.note(name, done, prior_attempts);
+                if let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) {
+                    chapter.note(name, done, prior_attempts);
                 }
             }
         }
         let durable = || self.channels.iter().filter(|(name, _)| !name.is_ephemeral());
         let updates = self.logs.iter_mut().filter_map(|(id, log)| {
-            let copied = log.copies.as_mut()?;
-            let mut updates = copied.take_updates(log.high_watermark);
+            let chapter = log.chapter.as_mut()?;
+            let mut updates = chapter.take_updates(log.high_watermark);
             updates.damage = log.records.take_unrepaired();
             let is_answered = |handover: &mut Handover| {
                 !durable().any(|(_, it)| handover.waits_for(it) && it.has_in_flight(id))
             };
-            updates.is_answered = copied.waits_for_answers.take_if(is_answered).is_some();
-            (copied.role != Role::Alone && updates != ChapterUpdates::default())
-                .then_some((copied.name, updates))
+            updates.is_answered = chapter.waits_for_answers.take_if(is_answered).is_some();
+            (chapter.role != Role::LocalOnly && updates != ChapterUpdates::default())
+                .then_some((chapter.name, updates))
         });
         updates.collect()
     }

@@ -15,7 +15,7 @@ use grapevine_storage::{
 
 use crate::catch_up::Progress;
 use crate::clock::Now;
-use crate::chapter::{Copied, ListedChannel, Role};
+use crate::chapter::{ChapterInfo, ListedChannel, Role};
 use crate::topic_log::{DeferredPublish, TopicLog};
 use crate::cursor::ChannelCursor;
 use crate::topic::{Topic, Wakes};
@@ -158,7 +158,7 @@ impl<D: Disk> Topic<D> {
     /// The resting parts, and for each whether the other nodes have forgotten it.
     pub fn inactive_chapters(&self) -> Vec<(ChapterName, bool)> {
         let unsaved = self.awaited.iter().filter(|name| self.inactive_id(**name).is_none());
-        let inactive = self.inactive.values().map(|log_id| (log_id.name, log_id.is_alone));
+        let inactive = self.inactive.values().map(|log_id| (log_id.name, log_id.is_local_only));
         inactive.chain(unsaved.map(|name| (*name, false))).collect()
     }
 
@@ -218,7 +218,7 @@ impl<D: Disk> Topic<D> {
     ) -> Vec<ChannelName> {
         mutant!(LostStateHasNoChannels, return Vec::new());
         let saved = self.inactive_id(name).map(|id| &self.inactive[&id]);
-        if !known.lacks_channels() || saved.is_some_and(|saved| saved.is_alone) {
+        if !known.lacks_channels() || saved.is_some_and(|saved| saved.is_local_only) {
             return Vec::new();
         }
         let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
@@ -232,8 +232,8 @@ impl<D: Disk> Topic<D> {
     /// Has the other nodes told that these channels get a part.
     pub(crate) fn announce_channels(&mut self, name: ChapterName, channels: Vec<ChannelName>) {
         let log = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id));
-        if let Some(copied) = log.and_then(|log| log.copies.as_mut()) {
-            copied.announce(channels);
+        if let Some(chapter) = log.and_then(|log| log.chapter.as_mut()) {
+            chapter.announce(channels);
         }
     }
 
@@ -280,9 +280,9 @@ impl<D: Disk> Topic<D> {
             None => known.is_early.then_some(told),
         };
         let high_watermark = backlog_from.map_or(end, |from| from.clamp(start, end));
-        let copied = copied(name, known, saved, backlog_from.map(|_| high_watermark.seq), end.seq);
-        log.set_replicated(copied.role != Role::Alone);
-        let mut log = TopicLog::new(log, high_watermark, Some(copied));
+        let chapter = chapter(name, known, saved, backlog_from.map(|_| high_watermark.seq), end.seq);
+        log.set_replicated(chapter.role != Role::LocalOnly);
+        let mut log = TopicLog::new(log, high_watermark, Some(chapter));
         log.deferred =
             deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));
         self.logs.insert(id, log);
@@ -292,11 +292,11 @@ impl<D: Disk> Topic<D> {
         let Some(log) = self.logs.get_mut(id) else { return Ok(created) };
         let age = log.age();
         let has_backlog = log.backlog() > 0;
-        let Some(copied) = &mut log.copies else { return Ok(created) };
+        let Some(chapter) = &mut log.chapter else { return Ok(created) };
         for (name, channel) in &mut self.channels {
             let saved_end = channel.inactive(id).map(|saved| saved.cursor.known_end);
-            if saved_end.is_some() || copied.is_listed(name) {
-                let ListedChannel { finished, prior_attempts } = copied.take_known(name);
+            if saved_end.is_some() || chapter.is_listed(name) {
+                let ListedChannel { finished, prior_attempts } = chapter.take_known(name);
                 let first = first_unfinished(&places, &finished, from, start..end).min(high_watermark);
                 let fresh = SavedCursor { next: first, known_end: first, ..Default::default() };
                 let fresh = InactiveCursor { cursor: fresh, pending: Vec::new() };
@@ -314,7 +314,7 @@ impl<D: Disk> Topic<D> {
                 self.next_due = self.next_due.min(channel.next_due());
             }
             if has_backlog {
-                copied.list(name, high_watermark.seq);
+                chapter.list(name, high_watermark.seq);
             }
         }
         self.release_all(now, wakes);
@@ -323,27 +323,27 @@ impl<D: Disk> Topic<D> {
 }
 
 /// The state of a part that is added. `high_watermark`: where its backlog begins, if it may have any.
-fn copied(
+fn chapter(
     name: ChapterName,
     KnownChapter { channels, mut prior_attempts, .. }: KnownChapter,
     saved: Option<SavedChapter>,
     high_watermark: Option<u64>,
     end: u64,
-) -> Copied {
+) -> ChapterInfo {
     let real = channels.into_iter().filter(|(name, _)| !name.is_ephemeral());
     let listed = real.map(|(name, finished)| {
         let prior_attempts = prior_attempts.remove(&name).unwrap_or_default();
         (name, ListedChannel { finished, prior_attempts })
     });
-    let mut copied = Copied::found(name, listed.collect(), high_watermark.is_some());
+    let mut chapter = ChapterInfo::found(name, listed.collect(), high_watermark.is_some());
     let saved = saved.unwrap_or_default();
-    if saved.is_alone && !copied.has_listed() {
-        copied.role = Role::Alone;
+    if saved.is_local_only && !chapter.has_listed() {
+        chapter.role = Role::LocalOnly;
     }
     for (channel, records) in saved.deleted {
         if let Ok(channel) = ChannelName::new(channel) {
-            copied.delete(&channel, high_watermark.unwrap_or(end), records.min(end));
+            chapter.delete(&channel, high_watermark.unwrap_or(end), records.min(end));
         }
     }
-    copied
+    chapter
 }
