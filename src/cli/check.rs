@@ -12,7 +12,7 @@ use grapevine_clock::Clock;
 use grapevine_protocol::TopicName;
 use grapevine_storage::{
     CacheBudget, Position, Damage, DataPath, Disk, DryDisk, Flaw, Log, LogOptions, Mode, Recovery,
-    TopicFiles, mend,
+    TopicFiles, cut_damage,
 };
 use parking_lot::Mutex;
 
@@ -144,7 +144,7 @@ fn of_topic<D: Disk>(name: &str, files: &TopicFiles<D>, repairs: bool) -> io::Re
         let damage = damage(disk)?;
         lines.extend(damage.iter().map(describe));
         if repairs {
-            mend(disk, &damage)?;
+            cut_damage(disk, &damage)?;
         }
     }
     // A start finds the rest: unfinished writes, the journal, files that are gone.

@@ -17,7 +17,7 @@ use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{Position, Disk, LogId};
 
 pub(crate) use self::delivery::PullSource;
-use crate::bounds::Dropped;
+use crate::limits::Dropped;
 use crate::clock::{Due, Now, Stamp};
 use crate::consumers::Consumers;
 use crate::gauge::{Gauge, first_at};
@@ -63,7 +63,7 @@ pub struct Channel {
     /// `None` without `in_order`.
     order: Option<Box<order::Order>>,
     /// Ids of messages that are set aside as dead letters.
-    dying: BTreeSet<u64>,
+    exhausted: BTreeSet<u64>,
     consumers: Consumers,
     is_paused: bool,
     /// Changed since the last checkpoint.
@@ -87,7 +87,7 @@ impl Channel {
             is_turn_of_new: false,
             rules: Rules::default(),
             order: None,
-            dying: BTreeSet::new(),
+            exhausted: BTreeSet::new(),
             consumers: Consumers::default(),
             is_paused: false,
             is_dirty: true,
@@ -323,7 +323,7 @@ impl Channel {
     /// Forgets all messages that it holds. Consumers have room again.
     pub(crate) fn clear_pending(&mut self, wakes: &mut Wakes) {
         self.pending.clear();
-        self.dying.clear();
+        self.exhausted.clear();
         self.next_due = Moment::MAX;
         self.is_dirty = true;
         self.consumers.forget_in_flight(wakes);
@@ -405,7 +405,7 @@ impl Channel {
     fn assert_one_place(&self) {
         let with_consumers: u64 = self.consumers.stats().map(|(_, it)| it.in_flight_count).sum();
         let in_flight = self.pending.in_flight().len() as u64;
-        assert_eq!(with_consumers + self.dying.len() as u64, in_flight, "each has one owner");
+        assert_eq!(with_consumers + self.exhausted.len() as u64, in_flight, "each has one owner");
         let records =
             BTreeSet::from_iter(self.pending.iter().map(|(_, it)| (it.log_id, it.position.seq)));
         assert_eq!(records.len(), self.pending.len(), "no record is held twice");

@@ -219,10 +219,10 @@ fn a_sampled_share_is_delivered_and_the_rest_is_gone() {
         let share = pull(&mut topic, NEAR);
         // One draw of 0 to 99 for each message; 0 to 20 are delivered. Six deviations are 77.
         assert!((133..=287).contains(&share), "{share} of 1,000");
-        let figures = topic.stats(NOW, &|_| true).channels.remove(0);
-        assert_eq!((figures.depth, figures.in_flight_count), (0, share));
-        assert_eq!(figures.consumers[&NEAR].message_count, share);
-        assert_eq!(figures.zone_local_count, 1_000, "counted before the draw, as in nsqd");
+        let stats = topic.stats(NOW, &|_| true).channels.remove(0);
+        assert_eq!((stats.depth, stats.in_flight_count), (0, share));
+        assert_eq!(stats.consumers[&NEAR].message_count, share);
+        assert_eq!(stats.zone_local_count, 1_000, "counted before the draw, as in nsqd");
         shares.push(share);
     }
     shares.dedup();

@@ -180,7 +180,7 @@ impl<D: Disk> Topic<D> {
     /// # Errors
     ///
     /// When the side part cannot be opened or written. No message was given then.
-    pub fn keep_for(
+    pub fn return_to_channel(
         &mut self,
         channel: &str,
         letters: &[Letter],
@@ -188,8 +188,8 @@ impl<D: Disk> Topic<D> {
         wakes: &mut Wakes,
     ) -> Result<Option<Stored>, PublishError> {
         let name = self.channels.get_key_value(channel).filter(|_| !self.is_exiting);
-        let Some(is_lasting) = name.map(|(name, _)| !name.is_ephemeral()) else { return Ok(None) };
-        replication.take_if(|_| !is_lasting);
+        let Some(is_durable) = name.map(|(name, _)| !name.is_ephemeral()) else { return Ok(None) };
+        replication.take_if(|_| !is_durable);
         self.abort_compaction();
         let id = match &mut replication {
             Some(replication) => self.open_chapter(true, *replication)?,
@@ -228,8 +228,8 @@ impl<D: Disk> Topic<D> {
     fn gather(&mut self, replication: Option<&dyn ReplicationHandle<D>>, is_thorough: bool) -> io::Result<Cargo> {
         let with_replicas = replication.is_some();
         let is_ordered = self.is_ordered();
-        let has_lasting = self.channels.keys().any(|name| !name.is_ephemeral());
-        let has_replicas = |log: &TopicLog<D>| has_lasting && log.role() == Some(Role::Primary);
+        let has_durable = self.channels.keys().any(|name| !name.is_ephemeral());
+        let has_replicas = |log: &TopicLog<D>| has_durable && log.role() == Some(Role::Primary);
         let mut cargo = Cargo::default();
         let mut pending = None;
         let chapter = self.logs.oldest_first(|id, _| id.is_chapter());

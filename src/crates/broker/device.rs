@@ -25,8 +25,8 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Whether a failed sync left data that must be written again.
-    pub fn is_doubtful(&self) -> bool {
-        self.logs.iter().any(|(_, log)| log.records.is_doubtful())
+    pub fn needs_rewrite(&self) -> bool {
+        self.logs.iter().any(|(_, log)| log.records.needs_rewrite())
     }
 
     fn log_ids(&self) -> Vec<LogId> {
@@ -129,8 +129,8 @@ impl<D: Disk> StoredTopic<D> {
     }
 
     /// Writes again what failed syncs may have lost.
-    pub(crate) fn mend(&self, owner: &dyn TopicOwner) {
-        if self.is_doubtful.load(Ordering::Relaxed) {
+    pub(crate) fn rewrite_unsynced(&self, owner: &dyn TopicOwner) {
+        if self.needs_rewrite.load(Ordering::Relaxed) {
             let logs = self.lock().log_ids();
             for log_id in logs {
                 let device = self.device(log_id);
@@ -150,13 +150,13 @@ impl<D: Disk> StoredTopic<D> {
     }
 
     fn note(&self, result: &io::Result<()>, owner: &dyn TopicOwner) {
-        let is_doubtful = self.lock().is_doubtful();
-        self.is_doubtful.store(is_doubtful, Ordering::Relaxed);
-        if is_doubtful {
+        let needs_rewrite = self.lock().needs_rewrite();
+        self.needs_rewrite.store(needs_rewrite, Ordering::Relaxed);
+        if needs_rewrite {
             self.report_activity();
         }
         // No success is reported while another log still fails.
-        if result.is_err() || !is_doubtful {
+        if result.is_err() || !needs_rewrite {
             owner.tell(Notice::Tried(FileTask::Sync, result));
         }
         // The topic was deleted meanwhile, so no later sync would end this trouble.

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Position, Disk, Log, Record};
 
-use crate::bounds::Oldest;
+use crate::limits::Oldest;
 use crate::clock::{Now, Stamp};
 use crate::order::{Blocked, blocked};
 use crate::topic::Topic;
@@ -52,8 +52,8 @@ impl<D: Disk> Topic<D> {
     pub fn gauges(&mut self, now: Now) -> Vec<Gauge> {
         let mut own = Gauge {
             received: self.message_count,
-            overflowed: self.bounds.dropped.overflow,
-            is_full: self.is_held_back() && self.bounds.refuses(&self.bounds.rules, self.backlog()),
+            overflowed: self.limits.dropped.overflow,
+            is_full: self.is_held_back() && self.limits.refuses(&self.limits.rules, self.backlog()),
             is_paused: self.is_paused,
             ..Gauge::default()
         };
@@ -70,8 +70,8 @@ impl<D: Disk> Topic<D> {
         let channels = self.channels.iter_mut().map(|(name, channel)| Gauge {
             channel: Some(name.clone()),
             oldest: channel.first_waiting(&mut self.logs).map(|it| steps.published(it, now)),
-            is_full: self.bounds.refuses(channel.rules(), channel.bounded()),
-            blocked: blocked(channel, &mut self.logs, &self.bounds.extractor),
+            is_full: self.limits.refuses(channel.rules(), channel.limited()),
+            blocked: blocked(channel, &mut self.logs, &self.limits.extractor),
             reads_no_further: channel.reads_no_further(),
             ..channel.gauge()
         });

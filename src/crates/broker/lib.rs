@@ -14,7 +14,7 @@ macro_rules! mutant {
     };
 }
 
-mod bounds;
+mod limits;
 mod catch_up;
 mod channel;
 mod checkpoint;
@@ -24,7 +24,7 @@ mod clock;
 mod consumers;
 mod chapter;
 mod replication;
-mod dead;
+mod dead_letters;
 mod deliver;
 mod device;
 #[cfg(test)]
@@ -72,13 +72,13 @@ pub use self::replication::ChapterUpdates;
 pub use self::device::Waited;
 pub use self::recovery::{Missing, missing};
 pub use self::stored::{FileTask, Loss, Notice, TopicOwner};
-pub use bounds::{BoundFigures, Dropped};
+pub use limits::{LimitStats, Dropped};
 pub use channel::Channel;
 pub use checkpoint::{Checkpoint, Forgotten};
 pub use clock::{ClockStep, ClockSteps, Now};
 pub use chapter::Role;
 pub use replication::{ReplicationHandle, NewChapter, Stored};
-pub use dead::{DEAD_SUFFIX, DeadLetter, KeptEnd, Letter, dead_topic};
+pub use dead_letters::{DEAD_SUFFIX, DeadLetter, BacklogEnd, Letter, dead_topic};
 pub use deliver::{Delivery, PullLimits, Pulled};
 pub use gauge::Gauge;
 pub use handover::Handover;
@@ -87,7 +87,7 @@ pub use in_flight::Unanswered;
 pub use replica_log::ReplicaLog;
 pub use key_extractor::{Fields, KeyExtractor, Named, Pointer};
 pub use compaction::OpenCompacted;
-pub use once::OnceFigures;
+pub use once::DedupStats;
 pub use order::{Blocked, OrderLimits};
 pub use peek::{MessageState, PeekLimits, Seen, ShownId, Wants};
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules};

@@ -275,9 +275,9 @@ impl World {
         self.files.log.set_failure(failure);
         self.files.compacted.set_failure(failure);
         // Room for the start of some changes, which a crash then leaves unfinished.
-        self.files.journal.set_room(is_failing.then_some(100));
-        self.topic.mend(&Owner);
-        assert!(is_failing || !self.topic.lock().is_doubtful(), "the disk is well again");
+        self.files.journal.set_free_space(is_failing.then_some(100));
+        self.topic.rewrite_unsynced(&Owner);
+        assert!(is_failing || !self.topic.lock().needs_rewrite(), "the disk is well again");
     }
 
     fn restart(&mut self) {

@@ -25,7 +25,7 @@ use crate::{KeyExtractor, Now, Role, Stored, Topic};
 const SETS_PER_WINDOW: i64 = 4;
 
 /// A set has at most this share of the ids. A fifth of a million fills its table well.
-const SETS_PER_BOUND: usize = 5;
+const SETS_PER_LIMIT: usize = 5;
 
 /// A log: a part with copies, or the own one.
 type Source = Option<ChapterName>;
@@ -35,7 +35,7 @@ pub(crate) type Noted = (u64, i64, u128);
 
 /// The ids of one topic.
 #[derive(Debug, Default)]
-pub(crate) struct Once {
+pub(crate) struct Dedup {
     window: i64,
     pub(crate) ids_max: usize,
     /// The oldest first.
@@ -74,7 +74,7 @@ struct Unsaved {
 
 /// What the policies `key` and `once` have done, since the start of the process.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct OnceFigures {
+pub struct DedupStats {
     /// Messages that were not stored, because their ids were known.
     pub repeats: u64,
     /// Messages in whose bodies the pointer `key` has led nowhere.
@@ -93,7 +93,7 @@ const fn mono(now: Now) -> i64 {
     now.mono.as_nanos().cast_signed()
 }
 
-impl Once {
+impl Dedup {
     /// Whether a new message with this id is a repeat. The ids of earlier builds have no domain.
     /// They expire like all others, so they count for one window after an upgrade.
     fn is_known(&self, id: u128) -> bool {
@@ -127,7 +127,7 @@ impl Once {
     fn remember(&mut self, id: u128, at: i64) {
         let has_room = |set: &&mut Set| {
             at - set.times.0 <= self.window / SETS_PER_WINDOW
-                && set.ids.len() < self.ids_max.div_ceil(SETS_PER_BOUND)
+                && set.ids.len() < self.ids_max.div_ceil(SETS_PER_LIMIT)
         };
         if let Some(set) = self.sets.back_mut().filter(has_room) {
             set.times.1 = set.times.1.max(at);
@@ -231,7 +231,7 @@ impl<D: Disk> Topic<D> {
         let once = self.once.get_or_insert_default();
         once.window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
         once.ids_max = self.settings.order.ids_max.max(1);
-        once.domains = self.bounds.extractor.as_deref().map(KeyExtractor::domains).unwrap_or_default();
+        once.domains = self.limits.extractor.as_deref().map(KeyExtractor::domains).unwrap_or_default();
         if !had_ids {
             self.forget_ids();
         }
@@ -259,12 +259,12 @@ impl<D: Disk> Topic<D> {
 
     /// Notes the ids of a batch that a part has just got, and counts missing fields.
     pub(crate) fn note_keys(&mut self, id: LogId, batch: &Batch, now: Now) {
-        let Some((log, extractor)) = self.logs.get(id).zip(self.bounds.extractor.as_ref()) else {
+        let Some((log, extractor)) = self.logs.get(id).zip(self.limits.extractor.as_ref()) else {
             return;
         };
         let source = log.chapter.as_ref().map(|chapter| chapter.name);
         let first = log.records.end().seq - batch.len() as u64;
-        let unmarked = &mut self.bounds.unmarked;
+        let unmarked = &mut self.limits.unmarked;
         let noted = batch.messages().filter_map(|message| {
             unmarked[0] += u64::from(extractor.fields.key.is_some() && message.keys.key.is_none());
             unmarked[1] += u64::from(extractor.has_ids && message.keys.id.is_none());
@@ -361,7 +361,7 @@ impl<D: Disk> Topic<D> {
 
     /// The window and the bound of the files. Without the policy they keep nothing.
     pub(crate) fn id_limits(&self) -> (Duration, usize) {
-        (self.bounds.rules.once.unwrap_or_default(), self.settings.order.ids_max.max(1))
+        (self.limits.rules.once.unwrap_or_default(), self.settings.order.ids_max.max(1))
     }
 
     /// Begins to read the files at a start. Without the policy they are void.
@@ -407,19 +407,19 @@ impl<D: Disk> Topic<D> {
     }
 
     /// `None` if no policy marks the topic's messages.
-    pub fn once_figures(&self, now: Now) -> Option<OnceFigures> {
-        let [without_key, without_id] = self.bounds.unmarked;
-        let figures = OnceFigures { without_key, without_id, ..OnceFigures::default() };
-        let Some(once) = &self.once else { return self.bounds.extractor.as_ref().map(|_| figures) };
+    pub fn dedup_stats(&self, now: Now) -> Option<DedupStats> {
+        let [without_key, without_id] = self.limits.unmarked;
+        let stats = DedupStats { without_key, without_id, ..DedupStats::default() };
+        let Some(once) = &self.once else { return self.limits.extractor.as_ref().map(|_| stats) };
         let first = once.sets.front().filter(|_| once.is_cut);
         let window =
             first.map_or(once.window, |set| (mono(now) - set.times.0).clamp(0, once.window));
-        Some(OnceFigures {
+        Some(DedupStats {
             repeats: once.repeats,
             ids: once.sets.iter().map(|set| set.ids.len() as u64).sum(),
             window: Duration::from_nanos(window.unsigned_abs()),
             is_cut: window < once.window,
-            ..figures
+            ..stats
         })
     }
 }

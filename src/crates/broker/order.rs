@@ -84,7 +84,7 @@ impl<D: Disk> Topic<D> {
     /// Whether any channel has `in_order`, or a future one may have it.
     pub fn may_be_ordered(&self) -> bool {
         let orders = |it: &Policy| it.rules.in_order == Some(true) && it.topic.fits(&self.name);
-        self.is_ordered() || self.channels.is_empty() && self.bounds.policies.iter().any(orders)
+        self.is_ordered() || self.channels.is_empty() && self.limits.policies.iter().any(orders)
     }
 
     /// Whether any channel has `in_order`.

@@ -279,11 +279,11 @@ fn a_message_that_is_given_up_frees_its_key_when_it_is_stored_and_returns_with_i
     assert_eq!(bench.pull(), "");
     let DeadLetter { id, body, key, timestamp, .. } =
         bench.topic.lock().dead_letters().unwrap().remove(0);
-    bench.topic.lock().bury("c", id);
+    bench.topic.lock().finish_dead_letter("c", id);
     assert_eq!(bench.pull(), "a:2");
     let letter =
         Letter { id: bench.ids.reserve(1, timestamp), timestamp, body, key, origin: Vec::new() };
-    bench.topic.keep_for(("c", &[letter]), None, bench.now, &mut Wakes::default(), &Quiet).unwrap();
+    bench.topic.return_to_channel(("c", &[letter]), None, bench.now, &mut Wakes::default(), &Quiet).unwrap();
     assert_eq!([bench.pull(), bench.finish("a:2")], ["", "a:1"]);
 }
 
@@ -568,10 +568,10 @@ fn ids_that_never_repeat_take_bounded_memory() {
         bench.topic.sync_all(&Quiet).unwrap();
         bench.pass(SECOND / 100);
     }
-    let figures = bench.topic.lock().once_figures(bench.now).unwrap();
+    let stats = bench.topic.lock().dedup_stats(bench.now).unwrap();
     assert!(
-        (100..=140).contains(&figures.ids) && figures.is_cut && figures.window < 2 * SECOND,
-        "{figures:?}"
+        (100..=140).contains(&stats.ids) && stats.is_cut && stats.window < 2 * SECOND,
+        "{stats:?}"
     );
     bench.crash();
     assert_eq!([bench.publish("900"), bench.publish("800")], [1, 0]);

@@ -60,7 +60,7 @@ impl Rules {
     }
 
     /// Whether a queue with these rules must count its messages.
-    pub(crate) const fn is_bounded(&self) -> bool {
+    pub(crate) const fn has_limits(&self) -> bool {
         self.max_bytes.is_some() || self.max_messages.is_some() || self.message_ttl.is_some()
     }
 

@@ -109,12 +109,12 @@ impl<D: Disk> ReplicaLog<D> {
     /// Whether a sync is due: there are new records, or an earlier sync has failed. After a failure
     /// the log takes no records before the next [`sync`](Self::sync).
     pub fn must_sync(&self) -> bool {
-        self.is_unsynced.load(Ordering::Relaxed) || self.is_doubtful()
+        self.is_unsynced.load(Ordering::Relaxed) || self.needs_rewrite()
     }
 
     /// Whether a sync has failed, and its records were not written again.
-    pub fn is_doubtful(&self) -> bool {
-        self.log.lock().as_ref().is_some_and(Log::is_doubtful)
+    pub fn needs_rewrite(&self) -> bool {
+        self.log.lock().as_ref().is_some_and(Log::needs_rewrite)
     }
 
     /// Brings the records to the device. After a failure, writes again what may be lost.
@@ -124,7 +124,7 @@ impl<D: Disk> ReplicaLog<D> {
     /// The device's error. Nothing written since the last good sync counts as stored.
     pub fn sync(&self) -> io::Result<()> {
         let _one_at_a_time = self.device.lock();
-        self.mend()?;
+        self.rewrite_unsynced()?;
         self.is_unsynced.store(false, Ordering::Relaxed);
         let syncing = self.log.lock().as_mut().map_or(Ok(None), Log::begin_sync)?;
         let Some(syncing) = syncing else { return Ok(()) };
@@ -132,12 +132,12 @@ impl<D: Disk> ReplicaLog<D> {
         let result = self.with_log(|log| log.end_sync(synced));
         if result.is_err() {
             self.is_unsynced.store(true, Ordering::Relaxed);
-            drop(self.mend()); // the next sync tries again
+            drop(self.rewrite_unsynced()); // the next sync tries again
         }
         result
     }
 
-    fn mend(&self) -> io::Result<()> {
+    fn rewrite_unsynced(&self) -> io::Result<()> {
         let rewrite = self.log.lock().as_mut().and_then(Log::begin_rewrite);
         let Some(rewrite) = rewrite else { return Ok(()) };
         let rewritten = rewrite.run();
@@ -205,9 +205,9 @@ mod tests {
         let spans = records();
         let write = |i: usize| replica.write(spans[i].0.first, spans[i].0, &spans[i].1);
         write(0).unwrap();
-        disk.set_room(Some(0));
+        disk.set_free_space(Some(0));
         write(1).unwrap_err();
-        disk.set_room(None);
+        disk.set_free_space(None);
         write(2).unwrap_err();
         assert_eq!(replica.end(), spans[0].0.end);
         for (i, (span, _)) in spans.iter().enumerate().skip(1) {

@@ -86,8 +86,8 @@ impl<D: Disk> Topic<D> {
             }
             self.end(id);
         }
-        let lasting = self.channels.keys().filter(|name| !name.is_ephemeral());
-        let listed: BTreeSet<_> = lasting.cloned().collect();
+        let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
+        let listed: BTreeSet<_> = durable.cloned().collect();
         let is_early = listed.is_empty() || self.is_paused && !is_compacted;
         let new = NewChapter { listed, is_early, is_compacted };
         let (name, mut log) = replication.begin(&new)?;

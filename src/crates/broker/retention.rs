@@ -32,7 +32,7 @@ impl<D: Disk> Topic<D> {
         mutant!(IgnoresRetention, return floor);
         let Some(log) = self.logs.get_mut(id) else { return floor };
         let is_history = !id.is_compacted() && log.role() != Some(Role::Demoted);
-        let Some(time) = self.bounds.rules.retention.filter(|_| is_history && !self.lacks_room)
+        let Some(time) = self.limits.rules.retention.filter(|_| is_history && !self.is_disk_full)
         else {
             log.retention.from = None;
             return floor;
@@ -170,7 +170,7 @@ mod tests {
         assert!((10..14).contains(&files), "{files}");
         seek(&mut topic, Seek::new(Target::Oldest, true), now);
         assert!(drain(&mut topic, "c", now).len() >= 10 * 14);
-        topic.lacks_room = true;
+        topic.is_disk_full = true;
         save(&mut topic, later(now, Duration::from_secs(1)));
         assert_eq!(disk.list().expect("lists").len(), 1);
     }

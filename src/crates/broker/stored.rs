@@ -53,7 +53,7 @@ pub struct StoredTopic<D: Disk> {
     /// Whether the start has found no saved state that names the channels.
     pub(crate) lacks_channels: AtomicBool,
     /// Whether data must be written again after a failed sync.
-    pub(crate) is_doubtful: AtomicBool,
+    pub(crate) needs_rewrite: AtomicBool,
     /// Messages appended since the last background sync.
     pub(crate) unsynced: AtomicU64,
     /// Whether the journal has a channel or a pause that is not synced.
@@ -146,7 +146,7 @@ impl<D: Disk> StoredTopic<D> {
         files: Option<(Journal<D>, D)>,
         options: FileOptions,
     ) -> Self {
-        let is_doubtful = AtomicBool::new(core.is_doubtful());
+        let needs_rewrite = AtomicBool::new(core.needs_rewrite());
         let (journal, compacted) = files.unzip();
         let ids = IdFiles::new(core.logs.own.records.disk().clone());
         Self {
@@ -161,7 +161,7 @@ impl<D: Disk> StoredTopic<D> {
             }),
             is_deleted: AtomicBool::new(false),
             lacks_channels: AtomicBool::new(false),
-            is_doubtful,
+            needs_rewrite,
             unsynced: AtomicU64::new(0),
             has_unsynced_names: AtomicBool::new(false),
             is_touched: AtomicBool::new(true),
@@ -205,7 +205,7 @@ impl<D: Disk> StoredTopic<D> {
     pub fn is_idle(&self) -> bool {
         !self.is_touched()
             && self.quiet_rounds() > QUIET_ROUNDS_MAX
-            && !self.is_doubtful.load(Ordering::Relaxed)
+            && !self.needs_rewrite.load(Ordering::Relaxed)
     }
 
     /// Lets the next round of an idle topic check for messages and files that are too old.
@@ -375,9 +375,9 @@ impl<D: Disk> StoredTopic<D> {
     /// The regular round: writes a checkpoint, and moves old messages to the side log. Returns
     /// whether all writes succeeded; `None` if there was nothing to do.
     ///
-    /// `lacks_room`: the disk is full, so all finished data must go.
-    pub fn round(&self, lacks_room: bool, now: Now, owner: &dyn TopicOwner) -> Option<bool> {
-        self.mend(owner);
+    /// `is_disk_full`: the disk is full, so all finished data must go.
+    pub fn round(&self, is_disk_full: bool, now: Now, owner: &dyn TopicOwner) -> Option<bool> {
+        self.rewrite_unsynced(owner);
         let quiet_rounds = match self.is_touched.swap(false, Ordering::Relaxed) {
             true => 0,
             false => self.quiet_rounds().saturating_add(1),
@@ -386,20 +386,20 @@ impl<D: Disk> StoredTopic<D> {
         let is_quiet = quiet_rounds == QUIET_ROUNDS_MAX;
         let is_aging =
             quiet_rounds > 0 && quiet_rounds.is_multiple_of(EXPIRY_ROUNDS) && self.lock().ages();
-        if quiet_rounds > 0 && !is_quiet && !lacks_room && !is_aging {
+        if quiet_rounds > 0 && !is_quiet && !is_disk_full && !is_aging {
             return None;
         }
-        if is_quiet || lacks_room {
+        if is_quiet || is_disk_full {
             self.lock().give_up_last();
         }
-        self.lock().lacks_room = lacks_room;
+        self.lock().is_disk_full = is_disk_full;
         self.drop_excess(now, owner);
         self.sweep_key_queues(now);
         let mut is_written = self.save(now, owner);
         let damaged = self.lock().take_damage();
         owner.tell(Notice::Damaged(&damaged));
-        self.is_thorough.fetch_or(is_quiet || lacks_room, Ordering::Relaxed);
-        if self.compact(is_quiet || lacks_room, owner) {
+        self.is_thorough.fetch_or(is_quiet || is_disk_full, Ordering::Relaxed);
+        if self.compact(is_quiet || is_disk_full, owner) {
             is_written = self.save(now, owner);
             // There may be more to move.
             self.is_touched.fetch_or(!is_quiet, Ordering::Relaxed);
@@ -437,12 +437,12 @@ impl<D: Disk> StoredTopic<D> {
         true
     }
 
-    /// See [`Topic::keep_for`]. The messages are on the device afterwards.
+    /// See [`Topic::return_to_channel`]. The messages are on the device afterwards.
     ///
     /// # Errors
     ///
     /// The disk's error, or too few nodes for the copies. `Unsupported` for an ephemeral topic.
-    pub fn keep_for(
+    pub fn return_to_channel(
         &self,
         (channel, letters): (&str, &[Letter]),
         replication: Option<&mut dyn ReplicationHandle<D>>,
@@ -452,7 +452,7 @@ impl<D: Disk> StoredTopic<D> {
     ) -> Result<Option<Stored>, PublishError> {
         let mut open = || self.open_compacted();
         let given =
-            self.unless_gone(|| self.lock().keep_for(channel, letters, (&mut open, replication), wakes));
+            self.unless_gone(|| self.lock().return_to_channel(channel, letters, (&mut open, replication), wakes));
         self.touch();
         let Some(stored) = given.transpose()?.flatten() else { return Ok(None) };
         self.sync(stored.log_id, owner)?;
@@ -490,7 +490,7 @@ impl<D: Disk> StoredTopic<D> {
         let created = core.add_chapter(name, (searched, known), now, wakes)?;
         core.announce_channels(name, assumed);
         core.wake_for_free_keys(wakes);
-        self.is_doubtful.fetch_or(core.is_doubtful(), Ordering::Relaxed);
+        self.needs_rewrite.fetch_or(core.needs_rewrite(), Ordering::Relaxed);
         self.touch();
         Ok(created)
     }
@@ -528,13 +528,13 @@ impl<D: Disk> StoredTopic<D> {
 
     /// Drops messages that are too old or too many, in steps. The lock is free between two steps.
     fn drop_excess(&self, now: Now, owner: &dyn TopicOwner) {
-        if !self.lock().is_bounded() {
+        if !self.lock().has_limits() {
             return;
         }
         // The next pull meets the same error and reports it.
         while self.lock().drop_excess(now).unwrap_or(false) {}
         if self.lock().takes_first_loss() {
-            owner.tell(Notice::Bounded);
+            owner.tell(Notice::LimitReached);
         }
     }
 
@@ -618,7 +618,7 @@ pub enum Notice<'a> {
     /// Old unfinished messages were moved to a side part.
     Compacted,
     /// Policies have refused or dropped messages of this topic for the first time.
-    Bounded,
+    LimitReached,
     /// Damaged parts of the log were skipped.
     Damaged(&'a [Damage]),
     /// A finished segment could not be removed.

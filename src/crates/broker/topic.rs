@@ -7,13 +7,13 @@ use std::time::Duration;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Batch, Position, Damage, Disk, Log, LogId, ChapterName, SavedChapter};
 
-use crate::bounds::Bounds;
+use crate::limits::Limits;
 use crate::checkpoint::WHOLE_BYTES_MAX;
 use crate::clock::{ClockSteps, Now};
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_queues::NO_KEY;
 use crate::compaction::PendingMove;
-use crate::once::Once;
+use crate::once::Dedup;
 use crate::topic_log::{DeferredPublish, TopicLogs};
 use crate::{Channel, IdSource, OrderLimits, Signal};
 
@@ -98,7 +98,7 @@ pub struct Topic<D: Disk> {
     /// Channels with `in_order` that may be able to go on.
     pub(crate) freed: Vec<ChannelName>,
     /// The ids of the last messages; `None` without the policy `once`.
-    pub(crate) once: Option<Box<Once>>,
+    pub(crate) once: Option<Box<Dedup>>,
     /// Whether the ids in the topic's files must go.
     pub(crate) has_void_ids: bool,
     /// The highest number of any part.
@@ -121,9 +121,9 @@ pub struct Topic<D: Disk> {
     pub(crate) whole_bytes_max: u64,
     /// Whether finished segments stay.
     pub(crate) keeps_finished: bool,
-    pub(crate) bounds: Bounds,
+    pub(crate) limits: Limits,
     /// Whether retention is off because the disk is full.
-    pub(crate) lacks_room: bool,
+    pub(crate) is_disk_full: bool,
     /// No later than the `next_due` of any channel.
     pub(crate) next_due: Moment,
     pub(crate) message_count: u64,
@@ -158,8 +158,8 @@ impl<D: Disk> Topic<D> {
             unsaved_names: Default::default(),
             whole_bytes_max: WHOLE_BYTES_MAX,
             keeps_finished: false,
-            bounds: Bounds::default(),
-            lacks_room: false,
+            limits: Limits::default(),
+            is_disk_full: false,
             next_due: Moment::MAX,
             message_count: 0,
             message_bytes: 0,
@@ -189,7 +189,7 @@ impl<D: Disk> Topic<D> {
     /// Whether the batches of several publishers may be stored as one. They may not if the topic
     /// can cut a batch or drop repeats from it, because each publisher needs its own answer then.
     pub fn may_merge_batches(&self) -> bool {
-        !self.bounds.is_used && self.once.is_none() && !self.name.is_ephemeral()
+        !self.limits.is_used && self.once.is_none() && !self.name.is_ephemeral()
     }
 
     /// Checks that the topic takes a batch. Drops repeats. Cuts a divisible one to what fits.
@@ -200,7 +200,7 @@ impl<D: Disk> Topic<D> {
         if let Some(once) = self.once.as_mut().filter(|_| batch.has_keys()) {
             once.drop_repeats(batch, now);
         }
-        if self.bounds.is_used && !batch.is_empty() { self.check_room(batch) } else { Ok(()) }
+        if self.limits.is_used && !batch.is_empty() { self.check_limits(batch) } else { Ok(()) }
     }
 
     /// Appends a batch to an open part, and releases it. Returns the new end of the part.
@@ -228,14 +228,14 @@ impl<D: Disk> Topic<D> {
         }
         let end = log.records.end();
         log.retention.last = Some(now.mono);
-        self.bounds.key_check.note_stored(batch);
-        if self.bounds.extractor.is_some() {
+        self.limits.key_check.note_stored(batch);
+        if self.limits.extractor.is_some() {
             self.note_keys(id, batch, now);
         }
         self.message_count += count;
         self.message_bytes += bytes;
         self.release(id, now, wakes);
-        if self.bounds.is_used {
+        if self.limits.is_used {
             drop(self.drop_excess(now)); // the next pull reports an error
         }
         if is_ephemeral {

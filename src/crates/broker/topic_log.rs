@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use grapevine_storage::{Position, Disk, Lock, Log, LogId, ChapterName, Record};
 
-use crate::bounds::Oldest;
+use crate::limits::Oldest;
 use crate::clock::{Due, Now};
 use crate::chapter::{ChapterInfo, Role};
 use crate::in_flight::PendingMessage;

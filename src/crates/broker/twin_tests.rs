@@ -31,7 +31,7 @@ enum Kind {
     /// Restarts and moves. Consumers take all that is ready, since a move changes the order.
     Moves,
     /// Restarts, a bound, and a time to live.
-    Bounds,
+    Limits,
     /// Retention and replays.
     Replays,
 }
@@ -89,7 +89,7 @@ fn step(kind: Kind, rng: &mut SmallRng) -> Step {
 fn policies(kind: Kind) -> Arc<Policies> {
     let rules = match kind {
         Kind::Restarts | Kind::Moves => return Arc::default(),
-        Kind::Bounds => Rules {
+        Kind::Limits => Rules {
             max_messages: Some(25),
             overflow: Some(Overflow::DropOldest),
             message_ttl: Some(2 * MINUTE),
@@ -288,7 +288,7 @@ fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
     if channels.is_empty() {
         channels.push(CHANNELS[0]);
     }
-    if kind == Kind::Bounds {
+    if kind == Kind::Limits {
         // Replicas do not hear of a first delivery, so the heir's limits would count it as unread.
         // The consumers hand their messages back, as at a clean stop.
         for &channel in &channels {
@@ -337,7 +337,7 @@ fn moves_change_nothing_but_the_order() {
 
 #[test]
 fn bounds_drop_the_same_messages() {
-    compare(Kind::Bounds);
+    compare(Kind::Limits);
 }
 
 #[test]

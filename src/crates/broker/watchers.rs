@@ -14,8 +14,8 @@ use crate::topic::{Topic, Wakes};
 impl<D: Disk> Topic<D> {
     /// The channels that take messages out of the topic, in the order of their names.
     pub fn consuming_channels(&self) -> impl Iterator<Item = &ChannelName> {
-        let has_letters = self.name.ends_with(DEAD_SUFFIX);
-        self.channels.keys().filter(move |name| !(has_letters && name.is_ephemeral()))
+        let has_dead_letters = self.name.ends_with(DEAD_SUFFIX);
+        self.channels.keys().filter(move |name| !(has_dead_letters && name.is_ephemeral()))
     }
 
     /// Whether the topic keeps its messages for a channel that is still to come.
@@ -73,7 +73,7 @@ mod tests {
     }
 
     fn letters(topic: &mut Topic<MemoryDisk>) -> Vec<String> {
-        let (letters, _) = topic.kept_letters(None).expect("reads");
+        let (letters, _) = topic.read_backlog(None).expect("reads");
         letters.into_iter().map(|it| String::from_utf8(it.body).expect("text")).collect()
     }
 
@@ -126,8 +126,8 @@ mod tests {
             if has_read {
                 drain(&mut topic, TAIL, NOW);
             }
-            let (_, end) = topic.some_kept_letters(None, 2).expect("reads");
-            assert!(topic.drop_kept(end));
+            let (_, end) = topic.read_backlog_up_to(None, 2).expect("reads");
+            assert!(topic.drop_backlog_before(end));
             publish(&mut topic, &ids, &["d"], 0);
             let expected: &[&str] = if has_read { &["d"] } else { &["c", "d"] };
             assert_eq!(topic.channels[TAIL].depth(), expected.len() as u64);

@@ -144,7 +144,7 @@ impl<H: Host> Executor<'_, H> {
         let place = self.place(chapter)?;
         let end = match &place {
             Place::Replica(replica) => {
-                let repaired = if replica.is_doubtful() { replica.sync() } else { Ok(()) };
+                let repaired = if replica.needs_rewrite() { replica.sync() } else { Ok(()) };
                 let end = repaired.and_then(|()| replica.write(after, span, bytes));
                 self.places().note_unsynced(chapter);
                 end?

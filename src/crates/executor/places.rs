@@ -120,6 +120,6 @@ impl<T: HostedTopic> Places<T> {
         drop(places);
         of_topic
             .iter()
-            .any(|place| matches!(place, Place::Replica(replica) if replica.is_doubtful()))
+            .any(|place| matches!(place, Place::Replica(replica) if replica.needs_rewrite()))
     }
 }

@@ -165,7 +165,7 @@ fn encode_channel(state: &SavedChannel, log_id: LogId) -> Option<Vec<u8>> {
     out.list(pending.iter(), |out, pending| {
         out.position(pending.position);
         out.bool(pending.log_id == LogId::COMPACTED);
-        pending.encode_figures(out);
+        pending.encode_fields(out);
     });
     Some(out.seal())
 }
@@ -186,7 +186,7 @@ fn decode_pending(input: &mut Decoder<'_>) -> Result<Vec<SavedMessage>, DecodeEr
     input.list(MESSAGE_BYTES, |input| {
         let position = input.position()?;
         let log_id = if input.bool()? { LogId::COMPACTED } else { LogId::OWN };
-        SavedMessage::decode_figures(log_id, position, input)
+        SavedMessage::decode_fields(log_id, position, input)
     })
 }
 
@@ -254,10 +254,10 @@ mod tests {
         assert_eq!(found.channels["c"].state, Some(channel()));
         assert!(journal.wants_whole(0));
         let whole = Frame { created: vec!["c".to_owned()], ..Frame::default() };
-        disk.set_room(Some(10));
+        disk.set_free_space(Some(10));
         journal.rewrite(&whole, false).unwrap_err();
         assert_eq!(Journal::open(disk.clone()).unwrap().1, found);
-        disk.set_room(None);
+        disk.set_free_space(None);
         journal.rewrite(&whole, false).unwrap();
         assert_eq!(disk.list().unwrap(), ["journal"]);
     }

@@ -7,7 +7,7 @@
 use std::io;
 
 use crate::disk::Disk;
-use crate::mend::copy_rest;
+use crate::cut_damage::copy_rest;
 use crate::record::Position;
 use crate::recovery::{Recovered, read_file_of, recover};
 use crate::salvage::unused_name;

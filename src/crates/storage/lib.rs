@@ -29,7 +29,7 @@
 //! | `format_1` | the files with that state in format 1 |
 //! | `disk`, `files`, `memory_disk` | [`Disk`], and its two implementations |
 //! | `device` | [`sync_all`]: syncs of open files, also where macOS refuses its usual way |
-//! | `dry_disk`, `mend` | [`DryDisk`]: reading without a change; [`mend`]: taking damage out |
+//! | `dry_disk`, `cut_damage` | [`DryDisk`]: reading without a change; [`cut_damage`]: taking damage out |
 //! | `open_files` | [`OpenFiles`]: the node-wide bound on open segment files |
 //! | `chapter_dir` | [`ChapterDir`]: the files of a copy that other nodes have too |
 //! | `data_path` | [`DataPath`]: the lock, and the files of the data path |
@@ -58,7 +58,7 @@ mod journal;
 mod lock;
 mod log;
 mod memory_disk;
-mod mend;
+mod cut_damage;
 mod open_files;
 mod log_id;
 mod preallocation;
@@ -98,14 +98,14 @@ pub use journal::{JOURNAL_FILE, Journal, TopicFiles};
 pub use lock::{Lock, LockGuard};
 pub use log::{Gap, Log, Scrub, Scrubbed, Synced, Syncing};
 pub use memory_disk::{MemoryDisk, MemoryHandle};
-pub use mend::mend;
+pub use cut_damage::cut_damage;
 pub use open_files::{OpenFiles, lacks_handles};
 pub use log_id::{BACKLOG, LogId, ChapterName};
 pub use ranges::Ranges;
 pub use record::HEADER_BYTES as RECORD_HEADER_BYTES;
 pub use record::{Position, Fingerprint, MessageKeys, ORIGIN_BYTES_MAX, Record};
 pub use recovery::{Damage, Recovery};
-pub use reserve::{Reserve, lacks_room};
+pub use reserve::{Reserve, is_disk_full};
 pub use rewrite::{Rewrite, Rewritten};
 pub use run::Span;
 pub use salvage::{Salvage, has_records, readable_records};

@@ -91,7 +91,7 @@ impl<D: Disk> Log<D> {
             Mode::MemoryOnly => Recovered::default(),
             Mode::WriteThrough | Mode::WriteBehind { .. } => recover(&disk)?,
         };
-        let Recovered { segments, end, is_torn, is_doubtful, report, last, .. } = recovered;
+        let Recovered { segments, end, is_torn, needs_rewrite, report, last, .. } = recovered;
         let current = segments
             .back()
             .filter(|last| last.end == end)
@@ -114,7 +114,7 @@ impl<D: Disk> Log<D> {
             highest_found_id: report.highest_id,
             gives_up_last: false,
         };
-        if is_doubtful {
+        if needs_rewrite {
             log.doubt_and_rewrite();
         }
         Ok((log, report))

@@ -90,7 +90,7 @@ impl MemoryDisk {
 
     /// Lets only `room` more bytes be written. The write that exceeds this is cut short and fails
     /// with [`io::ErrorKind::StorageFull`]. `None` lifts the bound.
-    pub fn set_room(&self, room: Option<u64>) {
+    pub fn set_free_space(&self, room: Option<u64>) {
         self.state.lock().room = room;
     }
 

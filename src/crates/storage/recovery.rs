@@ -72,7 +72,7 @@ pub(crate) struct Recovered {
     /// Whether invalid bytes lie past the end of the last segment and could not be cut.
     pub(crate) is_torn: bool,
     /// Whether a sync had failed, and the last process ended before it had written the data again.
-    pub(crate) is_doubtful: bool,
+    pub(crate) needs_rewrite: bool,
     pub(crate) report: Recovery,
     /// The last good record.
     pub(crate) last: Option<Fingerprint>,
@@ -86,7 +86,7 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> io::Result<Recovered> {
     let (names, others): (Vec<String>, Vec<String>) =
         disk.list()?.into_iter().partition(|name| seq_in_name(name).is_some());
     for copy in others.iter().filter(|name| name.ends_with(COPY_SUFFIX)) {
-        recovered.is_doubtful = true;
+        recovered.needs_rewrite = true;
         if copy != DOUBT_MARK {
             drop(disk.remove(copy)); // an unfinished copy is useless
         }

@@ -75,7 +75,7 @@ impl Reserve {
 }
 
 /// Whether an operation failed because the disk, or this user's share of it, is full.
-pub fn lacks_room(error: &io::Error) -> bool {
+pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
@@ -109,6 +109,6 @@ mod tests {
         reserve.give_up();
         assert!(reserve.is_given_up() && !file.exists());
         assert!(reserve.restore() && file.exists());
-        assert!(lacks_room(&Errno::DQUOT.into()) && lacks_room(&Errno::NOSPC.into()));
+        assert!(is_disk_full(&Errno::DQUOT.into()) && is_disk_full(&Errno::NOSPC.into()));
     }
 }

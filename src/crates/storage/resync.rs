@@ -28,10 +28,10 @@ pub(crate) fn resync_in<D: Disk>(
     at: Position,
 ) -> io::Result<Option<Position>> {
     let mut search = Search::new(disk, name, segment, at);
-    match search.after_believed_length(at)? {
-        Believed::Good(found) => Ok(Some(found)),
-        Believed::End => search.after_wrong_length(at),
-        Believed::Nothing => search.scan(at, 0),
+    match search.after_trusted_length(at)? {
+        Trusted::Good(found) => Ok(Some(found)),
+        Trusted::End => search.after_wrong_length(at),
+        Trusted::Nothing => search.scan(at, 0),
     }
 }
 
@@ -61,7 +61,7 @@ struct Search<'a, D> {
     scratch: Vec<u8>,
 }
 
-enum Believed {
+enum Trusted {
     Good(Position),
     End,
     Nothing,
@@ -82,18 +82,18 @@ impl<'a, D: Disk> Search<'a, D> {
         Ok(self.is_intact(at.offset, next.offset - at.offset)?.then_some(next))
     }
 
-    fn after_believed_length(&mut self, at: Position) -> io::Result<Believed> {
-        let Some(header) = self.header_at(at.offset)? else { return Ok(Believed::Nothing) };
+    fn after_trusted_length(&mut self, at: Position) -> io::Result<Trusted> {
+        let Some(header) = self.header_at(at.offset)? else { return Ok(Trusted::Nothing) };
         let offset = at.offset + header.record_bytes();
         if offset == self.segment.end.offset {
-            return Ok(Believed::End);
+            return Ok(Trusted::End);
         }
         let expected = (at.seq - self.segment.index_base).saturating_add(1);
         match self.header_at(offset)? {
             Some(next) if u64::from(next.index) == expected && self.is_record(offset, &next)? => {
-                Ok(Believed::Good(Position { seq: at.seq + 1, offset }))
+                Ok(Trusted::Good(Position { seq: at.seq + 1, offset }))
             }
-            Some(_) | None => Ok(Believed::Nothing),
+            Some(_) | None => Ok(Trusted::Nothing),
         }
     }
 

@@ -133,7 +133,7 @@ impl ChannelEntry {
         out.list(self.state.pending.iter(), |out, pending| {
             out.u32(pending.log_id.0);
             out.position(pending.position);
-            pending.encode_figures(out);
+            pending.encode_fields(out);
         });
         out.bool(self.left.is_some());
         out.list(self.left.as_deref().unwrap_or_default().iter(), |out, (log_id, seq)| {
@@ -155,7 +155,7 @@ impl ChannelEntry {
         let pending = input.list(MESSAGE_BYTES, |input| {
             let log_id = LogId(input.u32()?);
             let position = input.position()?;
-            SavedMessage::decode_figures(log_id, position, input)
+            SavedMessage::decode_fields(log_id, position, input)
         })?;
         let has_left = input.bool()?;
         let left = input.list(LEFT_BYTES, |input| Ok((LogId(input.u32()?), input.u64()?)))?;
@@ -177,14 +177,14 @@ impl Jump {
 
 impl SavedMessage {
     /// Writes all fields but the place.
-    pub(crate) fn encode_figures(&self, out: &mut Encoder) {
+    pub(crate) fn encode_fields(&self, out: &mut Encoder) {
         out.u64(self.id);
         out.u16(self.attempts);
         out.u64(self.timestamp.cast_unsigned());
         out.u64(self.deliver_at.cast_unsigned());
     }
 
-    pub(crate) fn decode_figures(
+    pub(crate) fn decode_fields(
         log_id: LogId,
         position: Position,
         input: &mut Decoder<'_>,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{BoundFigures, Now, OnceFigures, TopicStats};
+use grapevine_broker::{LimitStats, Now, DedupStats, TopicStats};
 use parking_lot::Mutex;
 
 use super::{Core, Topic};
@@ -14,8 +14,8 @@ pub(crate) struct TopicFigures {
     stats: TopicStats,
     disk_bytes: u64,
     is_bounded: bool,
-    bounds: BoundFigures,
-    once: Option<OnceFigures>,
+    bounds: LimitStats,
+    once: Option<DedupStats>,
 }
 
 impl TopicFigures {
@@ -30,9 +30,9 @@ impl TopicFigures {
         Self {
             stats,
             disk_bytes: core.disk_bytes(),
-            is_bounded: core.is_bounded(),
-            bounds: core.bound_figures(),
-            once: core.key_extractor().and_then(|_| core.once_figures(now)),
+            is_bounded: core.has_limits(),
+            bounds: core.limit_stats(),
+            once: core.key_extractor().and_then(|_| core.dedup_stats(now)),
         }
     }
 
@@ -52,12 +52,12 @@ impl TopicFigures {
     }
 
     /// Counters of the messages that policies have refused, dropped or made dead letters.
-    pub(crate) const fn bounds(&self) -> &BoundFigures {
+    pub(crate) const fn bounds(&self) -> &LimitStats {
         &self.bounds
     }
 
     /// `None` if no policy marks the topic's messages.
-    pub(crate) const fn once(&self) -> Option<&OnceFigures> {
+    pub(crate) const fn once(&self) -> Option<&DedupStats> {
         self.once.as_ref()
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{ReplicationHandle, DeadLetter, KeptEnd, Letter, PublishError, Wakes};
+use grapevine_broker::{ReplicationHandle, DeadLetter, BacklogEnd, Letter, PublishError, Wakes};
 use grapevine_protocol::documents::LetterView;
 use grapevine_protocol::{ChannelName, MessageId};
 use grapevine_storage::{Batch, DirDisk, Disk};
@@ -56,7 +56,7 @@ impl Topic {
 
     /// Finishes messages that are stored as dead letters.
     pub(crate) fn bury(self: &Arc<Self>, letters: &[&DeadLetter]) {
-        self.with(|core, _, _| letters.iter().for_each(|it| core.bury(&it.channel, it.id)));
+        self.with(|core, _, _| letters.iter().for_each(|it| core.finish_dead_letter(&it.channel, it.id)));
     }
 
     /// Stores dead letters of another topic of this node, even if the node drains. They get copies
@@ -91,10 +91,10 @@ impl Topic {
     /// When the log cannot be read.
     pub(crate) fn kept_letters(
         &self,
-        from: Option<KeptEnd>,
+        from: Option<BacklogEnd>,
         count: usize,
-    ) -> io::Result<(Vec<Letter>, KeptEnd)> {
-        self.core.lock().some_kept_letters(from, count)
+    ) -> io::Result<(Vec<Letter>, BacklogEnd)> {
+        self.core.lock().read_backlog_up_to(from, count)
     }
 
     /// Keeps out other requests that take letters. Two at once would double some.
@@ -103,8 +103,8 @@ impl Topic {
     }
 
     /// Drops the letters before `end`. `false`: the topic has a channel, which got them.
-    pub(crate) fn drop_kept(self: &Arc<Self>, end: KeptEnd) -> bool {
-        let is_dropped = self.change(|core, _, _| core.drop_kept(end));
+    pub(crate) fn drop_kept(self: &Arc<Self>, end: BacklogEnd) -> bool {
+        let is_dropped = self.change(|core, _, _| core.drop_backlog_before(end));
         self.save();
         is_dropped
     }
@@ -128,7 +128,7 @@ impl Topic {
         }
         let mut copier = self.copier(now);
         let wanted = self.copies.are_wanted().then_some(&mut copier as &mut dyn ReplicationHandle<DirDisk>);
-        let given = self.core.keep_for((channel, &letters), wanted, now, &mut wakes, &self.owner());
+        let given = self.core.return_to_channel((channel, &letters), wanted, now, &mut wakes, &self.owner());
         // Before the records go out, their holders must know that other channels need none of them.
         self.change(|_, _, _| ());
         // Consumers wake after the save, so that each message is stored before it is finished.

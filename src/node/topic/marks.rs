@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use grapevine_broker::{KeyExtractor, Named, OnceFigures, PublishError, Stored};
+use grapevine_broker::{KeyExtractor, Named, DedupStats, PublishError, Stored};
 use grapevine_executor::Originals;
 use grapevine_net::task;
 use grapevine_replication::Chapter;
@@ -166,8 +166,8 @@ impl Topic {
     }
 
     /// `None` if no policy marks the topic's messages.
-    pub(crate) fn once_figures(&self) -> Option<OnceFigures> {
-        self.marker().and_then(|_| self.core.lock().once_figures(self.now()))
+    pub(crate) fn once_figures(&self) -> Option<DedupStats> {
+        self.marker().and_then(|_| self.core.lock().dedup_stats(self.now()))
     }
 
     /// Logs once what keeps a policy from working.

@@ -23,7 +23,7 @@ impl TopicOwner for Owner<'_> {
         match notice {
             Notice::Tried(task, it) => health.tried(task.into(), Some(topic), it.as_ref().err()),
             Notice::Deleted => health.forget(topic),
-            Notice::Bounded => {
+            Notice::LimitReached => {
                 warn!(%topic, "policies are refusing or dropping messages; /metrics counts them");
             }
             Notice::Compacted => info!(%topic, "old unfinished messages compacted"),

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use grapevine_admin::health::{Backlog, Kind, OwnTrouble};
 use grapevine_admin::words::{count, counted};
 use grapevine_protocol::TopicName;
-use grapevine_storage::{lacks_handles, lacks_room};
+use grapevine_storage::{lacks_handles, is_disk_full};
 use parking_lot::Mutex;
 use tracing::{error, info};
 
@@ -153,7 +153,7 @@ impl Health {
             error!(%error, "more topics have the same problem; they are not listed");
         }
         let is_of_disk = !lacks_handles(error);
-        let is_disk_full = lacks_room(error);
+        let is_disk_full = is_disk_full(error);
         let trouble = Trouble { error: text, is_of_disk, is_disk_full, is_logged, is_recent: true };
         troubles.insert((task, topic.cloned()), trouble);
         self.is_troubled.store(true, Ordering::Release);

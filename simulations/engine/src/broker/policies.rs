@@ -77,10 +77,10 @@ impl Process {
         let Some(hosted) = self.topics.get(&topic) else { return Ok(Vec::new()) };
         let mut core = hosted.stored.lock();
         let mut all = Vec::new();
-        if !core.is_bounded() {
+        if !core.has_limits() {
             return Ok(all);
         }
-        let figures = core.bound_figures();
+        let figures = core.limit_stats();
         let channels = figures.channels.iter().map(|(name, dropped)| {
             (names::channel_number(name), dropped.overflow + dropped.expired)
         });
@@ -113,7 +113,7 @@ impl Process {
         }
         let mut core = hosted.stored.lock();
         for letter in stored.iter() {
-            core.bury(&letter.channel, letter.id);
+            core.finish_dead_letter(&letter.channel, letter.id);
         }
         let next = core.dead_letters()?;
         let mut wakes = Wakes::default();
@@ -130,7 +130,7 @@ impl Process {
         let name = names::channel(channel);
         let of_channel = letters.iter().filter(|letter| letter.channel == name);
         for letter in of_channel.clone() {
-            hosted.stored.lock().bury(&name, letter.id);
+            hosted.stored.lock().finish_dead_letter(&name, letter.id);
         }
         Ok(of_channel.filter_map(|letter| number(&letter.body)).collect())
     }
@@ -149,7 +149,7 @@ fn left(core: &mut Topic<MemoryDisk>, channel: Option<u32>, now: Now) -> io::Res
     }
     let mut from = None;
     loop {
-        let (letters, end) = core.kept_letters(from)?;
+        let (letters, end) = core.read_backlog(from)?;
         if letters.is_empty() {
             return Ok(left);
         }

@@ -157,7 +157,7 @@ impl Store {
 
     /// Gives a disk the present troubles. If it is full, `free_bytes` bytes still fit.
     fn trouble(&self, disk: &MemoryDisk, free_bytes: u64) {
-        disk.set_room(self.is_full.then_some(free_bytes));
+        disk.set_free_space(self.is_full.then_some(free_bytes));
         disk.set_lies(self.lies);
         disk.set_bad_syncs(self.has_bad_syncs);
     }

@@ -8,10 +8,10 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Disk, Log, LogId, Record};
 
 use super::Channel;
-use crate::bounds::Cut;
+use crate::limits::Cut;
 use crate::clock::{ClockSteps, Now};
 use crate::consumers::Consumer;
-use crate::dead::{LETTERS_MAX, NO_CONSUMER};
+use crate::dead_letters::{DEAD_LETTERS_MAX, NO_CONSUMER};
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
 use crate::order::KeyCheck;
 use crate::topic_log::TopicLogs;
@@ -177,9 +177,9 @@ impl Channel {
     }
 
     /// Sets aside the messages that have had all their deliveries. Returns all that are aside.
-    pub(crate) fn dying(&mut self) -> impl Iterator<Item = &PendingMessage> {
-        while self.dying.len() < LETTERS_MAX && self.sets_aside() {}
-        self.dying.iter().filter_map(|&id| Some(&self.pending.in_flight().get(id)?.pending))
+    pub(crate) fn exhausted(&mut self) -> impl Iterator<Item = &PendingMessage> {
+        while self.exhausted.len() < DEAD_LETTERS_MAX && self.sets_aside() {}
+        self.exhausted.iter().filter_map(|&id| Some(&self.pending.in_flight().get(id)?.pending))
     }
 
     fn has_no_attempt_left(&self, pending: &PendingMessage) -> bool {
@@ -205,7 +205,7 @@ impl Channel {
         } else {
             pending
         };
-        self.dying.insert(pending.id);
+        self.exhausted.insert(pending.id);
         self.pending.add_in_flight(InFlightEntry {
             pending,
             consumer: NO_CONSUMER,
@@ -216,8 +216,8 @@ impl Channel {
     }
 
     /// Finishes a message that was set aside.
-    pub(crate) fn bury(&mut self, id: u64) {
-        self.dying.remove(&id);
+    pub(crate) fn finish_dead_letter(&mut self, id: u64) {
+        self.exhausted.remove(&id);
         if let Ok(pending) = self.pending.take(id, NO_CONSUMER) {
             self.pending.updates.finish_one(&pending);
             self.counters.dead += 1;
@@ -233,7 +233,7 @@ impl Channel {
         bytes_left: &mut usize,
     ) -> io::Result<()> {
         // The oldest part loses first. Any part may have messages that are too old.
-        let mut newer = self.bounded();
+        let mut newer = self.limited();
         for id in Vec::from_iter(self.cursors.with_unread()) {
             let Some(log) = logs.get_mut(id) else { continue };
             let Some(mut cursor) = self.cursors.take(id) else { continue };

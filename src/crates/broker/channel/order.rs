@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use grapevine_storage::{Disk, LogId, Record};
 
 use super::Channel;
-use crate::bounds::{Cut, Waiting};
+use crate::limits::{Cut, Waiting};
 use crate::checkpoint::Slot;
 use crate::clock::Now;
 use crate::gauge::first_at;
@@ -79,7 +79,7 @@ impl Channel {
     }
 
     /// The messages that bounds count.
-    pub(crate) fn bounded(&self) -> Waiting {
+    pub(crate) fn limited(&self) -> Waiting {
         self.cursors.unread().and(self.pending.key_queues().map(KeyQueues::fresh).unwrap_or_default())
     }
 
@@ -101,12 +101,12 @@ impl Channel {
         let key_queues = self.pending.key_queues().filter(|key_queues| !key_queues.wait_for_cursor());
         let behind = key_queues.map_or(0, KeyQueues::passed) as u64;
         let is_merged = behind > 0 && key_queues.is_some_and(KeyQueues::is_merged);
-        let is_at_bound = self.order.as_ref().is_some_and(|order| {
+        let is_at_limit = self.order.as_ref().is_some_and(|order| {
             let OrderLimits { channel_max, node_max, behind: of_node, .. } = &order.limits;
             let others = of_node.load(Ordering::Relaxed).saturating_sub(order.counted);
             behind >= *channel_max || behind > 0 && behind + others >= *node_max
         });
-        (is_merged || is_at_bound) && !self.lacks_older_messages()
+        (is_merged || is_at_limit) && !self.lacks_older_messages()
     }
 
     /// Whether the channel holds messages of a part, and has not read all that their writer has
@@ -314,7 +314,7 @@ impl Channel {
     /// such a message.
     pub(crate) fn give_up(&mut self, id: u64, wakes: &mut Wakes) -> bool {
         let pending = match self.pending.in_flight().get(id).map(|entry| entry.consumer) {
-            _ if self.dying.contains(&id) => return true,
+            _ if self.exhausted.contains(&id) => return true,
             Some(by) => {
                 let taken = self.pending.take(id, by);
                 self.consumers.withdrawn(by, self.pending.in_flight(), wakes);

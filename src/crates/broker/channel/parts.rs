@@ -158,7 +158,7 @@ impl Channel {
         let in_flight = self.pending.in_flight().sorted().into_iter();
         let of_log = in_flight.filter(|entry| entry.pending.log_id == log_id);
         for (id, by) in Vec::from_iter(of_log.map(|entry| (entry.pending.id, entry.consumer))) {
-            self.dying.remove(&id);
+            self.exhausted.remove(&id);
             if self.pending.take(id, by).is_ok() {
                 self.consumers.withdrawn(by, self.pending.in_flight(), wakes);
                 self.is_dirty = true;

@@ -110,13 +110,13 @@ fn a_full_disk_in_a_rewrite_leaves_the_journal_and_a_lost_one_the_one_before() {
     let before = unfinished(&disk);
     let (mut journal, _) = Journal::open(disk.clone()).unwrap();
     let whole = frame(5, "c", entry(49, &[], None));
-    disk.set_room(Some(60));
+    disk.set_free_space(Some(60));
     journal.append(&whole, false).unwrap_err();
     assert!(journal.wants_whole(0));
     journal.rewrite(&whole, false).unwrap_err();
     assert_eq!(unfinished(&disk), before);
 
-    disk.set_room(None);
+    disk.set_free_space(None);
     journal.rewrite(&whole, false).unwrap();
     disk.crash(&mut |_| 0);
     assert_eq!(unfinished(&disk), [("c".to_owned(), vec![49])].into());

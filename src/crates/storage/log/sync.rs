@@ -73,7 +73,7 @@ impl<D: Disk> Log<D> {
     /// Makes the next syncs cheaper, for a log whose writers wait for each one: keeps its file
     /// longer than its records. Call it before each sync.
     pub fn preallocate(&mut self) {
-        if !self.is_doubtful() {
+        if !self.needs_rewrite() {
             self.files.preallocate(self.options.segment_bytes_max);
         }
     }
@@ -120,12 +120,12 @@ impl<D: Disk> Log<D> {
     pub fn begin_rewrite(&mut self) -> Option<Rewrite<D>> {
         let doubt = self.files.device.begin_rewrite()?;
         let from = doubt.max(self.floor);
-        let is_doubtful = |segment: &&Segment| segment.end.offset > from.offset;
+        let needs_rewrite = |segment: &&Segment| segment.end.offset > from.offset;
         Some(Rewrite {
             disk: self.files.disk.clone(),
             is_whole: from == doubt,
             from,
-            segments: self.files.list().iter().filter(is_doubtful).copied().collect(),
+            segments: self.files.list().iter().filter(needs_rewrite).copied().collect(),
             memory: self.tail.copy(from.offset, self.written.offset),
         })
     }
@@ -144,7 +144,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Writes again what a failed sync of the last process may have lost. If that fails, the log
-    /// opens all the same, and [`is_doubtful`](Self::is_doubtful).
+    /// opens all the same, and [`needs_rewrite`](Self::needs_rewrite).
     pub(super) fn doubt_and_rewrite(&mut self) {
         self.files.device.failed(&io::Error::other("a sync failed before the last restart"));
         self.files.device.is_inherited = true;
@@ -155,7 +155,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Whether a failed sync left data that must be written again. No I/O.
-    pub fn is_doubtful(&self) -> bool {
+    pub fn needs_rewrite(&self) -> bool {
         self.files.device.check().is_err()
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use grapevine_broker::{BoundFigures, ChannelStats, OnceFigures, TopicStats};
+use grapevine_broker::{LimitStats, ChannelStats, DedupStats, TopicStats};
 
 use super::exposition::Exposition;
 use crate::node::topic::TopicFigures;
@@ -54,7 +54,7 @@ const OF_CHANNELS: [Column<ChannelStats>; 8] = [
     ("grapevine_channel_paused", "1 if the channel is paused.", |it| it.is_paused.into()),
 ];
 
-const OF_KEYS: [Column<OnceFigures>; 5] = [
+const OF_KEYS: [Column<DedupStats>; 5] = [
     ("grapevine_once_repeats_total", "Duplicate publishes that were not stored.", |it| it.repeats),
     ("grapevine_once_ids", "Deduplication ids that the topic remembers.", |it| it.ids),
     ("grapevine_once_window_seconds", "Effective deduplication window.", |it| it.window.as_secs()),
@@ -174,7 +174,7 @@ fn write_policies(
     let lossy = topics.iter().filter_map(|(topic, figures)| {
         let may_count = registry.disk_space.limit_and_used().is_some() || figures.is_bounded();
         let figures = figures.bounds().clone();
-        (may_count || figures != BoundFigures::default()).then(|| (topic.name().clone(), figures))
+        (may_count || figures != LimitStats::default()).then(|| (topic.name().clone(), figures))
     });
     let mut lossy: Vec<_> = lossy.take(names_max).collect();
     let mut dead = 0..names_max;

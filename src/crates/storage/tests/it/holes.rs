@@ -126,7 +126,7 @@ fn a_full_disk_or_lost_power_loses_nothing_that_is_being_set_aside() {
     whole.damage(&names[2], |bytes| bytes[80 + 2 * 64 + 50] ^= 1);
     for room in (0..700).step_by(50) {
         let disk = whole.snapshot();
-        disk.set_room(Some(room));
+        disk.set_free_space(Some(room));
         drop(set_aside_behind_hole(&disk, |_, _| true));
         disk.crash(&mut |_| 0);
         assert_eq!(lost(&disk), [32], "room for {room} bytes");

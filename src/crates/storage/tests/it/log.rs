@@ -331,12 +331,12 @@ fn a_full_disk_refuses_the_whole_batch_keeps_the_rest_and_recovers_by_itself() {
             if is_new_segment {
                 log.roll();
             }
-            disk.set_room(Some(room));
+            disk.set_free_space(Some(room));
             let error = append(&mut log, 5..25).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::StorageFull);
             assert_eq!(log.end(), end);
             assert_eq!(ids(&mut log), (0..5).collect::<Vec<_>>());
-            disk.set_room(None);
+            disk.set_free_space(None);
         }
         append(&mut log, 5..25).unwrap();
         assert_eq!(ids(&mut log), (0..25).collect::<Vec<_>>());

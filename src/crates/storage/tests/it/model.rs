@@ -91,9 +91,9 @@ impl Model {
         match *step {
             Step::Append { messages, body_bytes } => self.append(messages, body_bytes),
             Step::AppendToFullDisk { messages, room } => {
-                self.disk.set_room(Some(room));
+                self.disk.set_free_space(Some(room));
                 self.append(messages, 100);
-                self.disk.set_room(None);
+                self.disk.set_free_space(None);
             }
             Step::Read { channel, messages } => self.read(channel, messages),
             Step::ReadOne { back } => self.read_one(back),

@@ -102,9 +102,9 @@ fn a_rewrite_that_fails_is_tried_again() {
     append(&mut log, 0..60).unwrap();
     disk.set_bad_syncs(true);
     log.sync().unwrap_err();
-    disk.set_room(Some(100));
+    disk.set_free_space(Some(100));
     assert_eq!(rewrite(&mut log).unwrap_err().kind(), io::ErrorKind::StorageFull);
-    disk.set_room(None);
+    disk.set_free_space(None);
     disk.set_bad_syncs(true);
     rewrite(&mut log).unwrap_err();
     append(&mut log, 60..61).unwrap_err();
@@ -121,12 +121,12 @@ fn a_restart_does_not_end_the_doubt() {
     append(&mut log, 0..60).unwrap();
     disk.set_bad_syncs(true);
     log.sync().unwrap_err();
-    disk.set_room(Some(0));
+    disk.set_free_space(Some(0));
     rewrite(&mut log).unwrap_err();
 
     let mut log = open(&disk, 10_000, 0);
     append(&mut log, 60..61).unwrap_err();
-    disk.set_room(None);
+    disk.set_free_space(None);
     disk.set_bad_syncs(false);
     rewrite(&mut log).unwrap();
     append(&mut log, 60..80).unwrap();
@@ -145,9 +145,9 @@ fn what_is_finished_need_not_be_written_anew() {
     for name in log.release(log.end()) {
         disk.remove(&name).unwrap();
     }
-    disk.set_room(Some(0));
+    disk.set_free_space(Some(0));
     rewrite(&mut log).unwrap();
-    disk.set_room(None);
+    disk.set_free_space(None);
     append(&mut log, 60..61).unwrap();
     assert_eq!(ids(&mut log), [60]);
 }

@@ -1,7 +1,7 @@
 //! Dead letters: messages that were delivered too often.
 //!
 //! A message that has had all its deliveries is set aside: it is in flight without a consumer. The
-//! owner first stores it in another topic, then calls [`Topic::bury`]. After a crash in between,
+//! owner first stores it in another topic, then calls [`Topic::finish_dead_letter`]. After a crash in between,
 //! the message is set aside again. It may be stored twice, but is never lost.
 //!
 //! An ephemeral channel drops such a message instead. Nothing of it may outlive its last consumer.
@@ -20,8 +20,8 @@ use crate::{ConsumerId, Wakes};
 pub(crate) const NO_CONSUMER: ConsumerId = ConsumerId(u64::MAX);
 
 /// Most letters read at a time, and bytes of bodies after which reading stops.
-pub(crate) const LETTERS_MAX: usize = 256;
-const LETTER_BYTES_MAX: usize = 4 << 20;
+pub(crate) const DEAD_LETTERS_MAX: usize = 256;
+const DEAD_LETTER_BYTES_MAX: usize = 4 << 20;
 
 /// End of the names of topics with dead letters. Their channels have no dead letters themselves.
 pub const DEAD_SUFFIX: &str = ".dead";
@@ -77,10 +77,10 @@ const KEPT_CHARS: usize = 64 - 9 - DEAD_SUFFIX.len();
 impl<D: Disk> Topic<D> {
     /// Whether [`dead_letters`](Self::dead_letters) would return any. No I/O.
     pub fn has_dead_letters(&mut self) -> bool {
-        self.channels.values_mut().any(|channel| channel.dying().next().is_some())
+        self.channels.values_mut().any(|channel| channel.exhausted().next().is_some())
     }
 
-    /// Messages to store as dead letters. Each call returns the same until [`bury`](Self::bury) is
+    /// Messages to store as dead letters. Each call returns the same until [`finish_dead_letter`](Self::finish_dead_letter) is
     /// called.
     ///
     /// # Errors
@@ -89,10 +89,10 @@ impl<D: Disk> Topic<D> {
     pub fn dead_letters(&mut self) -> io::Result<Vec<DeadLetter>> {
         let mut letters = Vec::new();
         let mut bytes = 0;
-        self.drop_letters_of_ephemeral_channels();
+        self.drop_exhausted_of_ephemeral_channels();
         for (name, channel) in &mut self.channels {
-            for pending in Vec::from_iter(channel.dying().take(LETTERS_MAX).cloned()) {
-                if letters.len() == LETTERS_MAX || bytes > LETTER_BYTES_MAX {
+            for pending in Vec::from_iter(channel.exhausted().take(DEAD_LETTERS_MAX).cloned()) {
+                if letters.len() == DEAD_LETTERS_MAX || bytes > DEAD_LETTER_BYTES_MAX {
                     return Ok(letters);
                 }
                 let PendingMessage { id, attempts, timestamp, .. } = pending;
@@ -118,7 +118,7 @@ impl<D: Disk> Topic<D> {
                     None if self.logs.may_repair(&pending) => {}
                     // The record is damaged, so the message could not be delivered either.
                     None => {
-                        channel.bury(id);
+                        channel.finish_dead_letter(id);
                         self.freed.push(name.clone());
                     }
                 }
@@ -128,15 +128,15 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Finishes the messages that ephemeral channels have set aside.
-    fn drop_letters_of_ephemeral_channels(&mut self) {
+    fn drop_exhausted_of_ephemeral_channels(&mut self) {
         for (name, channel) in self.channels.iter_mut().filter(|(name, _)| name.is_ephemeral()) {
             loop {
-                let ids = Vec::from_iter(channel.dying().map(|pending| pending.id));
+                let ids = Vec::from_iter(channel.exhausted().map(|pending| pending.id));
                 if ids.is_empty() {
                     break;
                 }
                 for id in ids {
-                    channel.bury(id);
+                    channel.finish_dead_letter(id);
                 }
                 self.freed.push(name.clone());
             }
@@ -144,9 +144,9 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Finishes a message that is stored as a dead letter.
-    pub fn bury(&mut self, channel: &str, id: u64) {
+    pub fn finish_dead_letter(&mut self, channel: &str, id: u64) {
         if let Some(found) = self.channels.get_mut(channel) {
-            found.bury(id);
+            found.finish_dead_letter(id);
             self.note_free_key(channel);
         }
     }
@@ -163,20 +163,20 @@ impl<D: Disk> Topic<D> {
     /// # Errors
     ///
     /// When the log cannot be read.
-    pub fn kept_letters(&mut self, from: Option<KeptEnd>) -> io::Result<(Vec<Letter>, KeptEnd)> {
-        self.some_kept_letters(from, LETTERS_MAX)
+    pub fn read_backlog(&mut self, from: Option<BacklogEnd>) -> io::Result<(Vec<Letter>, BacklogEnd)> {
+        self.read_backlog_up_to(from, DEAD_LETTERS_MAX)
     }
 
-    /// As [`kept_letters`](Self::kept_letters), and `count` at most.
+    /// As [`read_backlog`](Self::read_backlog), and `count` at most.
     ///
     /// # Errors
     ///
     /// When the log cannot be read.
-    pub fn some_kept_letters(
+    pub fn read_backlog_up_to(
         &mut self,
-        from: Option<KeptEnd>,
+        from: Option<BacklogEnd>,
         count: usize,
-    ) -> io::Result<(Vec<Letter>, KeptEnd)> {
+    ) -> io::Result<(Vec<Letter>, BacklogEnd)> {
         let mut logs = self.logs.with_backlog();
         let done = from.and_then(|from| logs.iter().position(|&id| id == from.log_id));
         logs.drain(..done.unwrap_or(0));
@@ -206,8 +206,8 @@ impl<D: Disk> Topic<D> {
                         key,
                     });
                     bytes += record.body.len();
-                    end = KeptEnd { log_id: id, position: record.next };
-                    match letters.len() < count.min(LETTERS_MAX) && bytes < LETTER_BYTES_MAX {
+                    end = BacklogEnd { log_id: id, position: record.next };
+                    match letters.len() < count.min(DEAD_LETTERS_MAX) && bytes < DEAD_LETTER_BYTES_MAX {
                         true => ControlFlow::Continue(()),
                         false => ControlFlow::Break(()),
                     }
@@ -219,7 +219,7 @@ impl<D: Disk> Topic<D> {
 
     /// Drops the messages of one part before `end`, if no channel consumes the topic yet. Returns
     /// whether it did.
-    pub fn drop_kept(&mut self, KeptEnd { log_id: id, position }: KeptEnd) -> bool {
+    pub fn drop_backlog_before(&mut self, BacklogEnd { log_id: id, position }: BacklogEnd) -> bool {
         let log = self.logs.get(id).filter(|log| self.waits_for_channel() && log.backlog() > 0);
         let may_drop = log.is_some_and(|log| log.high_watermark < position && position <= log.records.end());
         if may_drop {
@@ -246,7 +246,7 @@ pub struct Letter {
 
 /// The place after some messages that a topic keeps back.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct KeptEnd {
+pub struct BacklogEnd {
     log_id: LogId,
     position: Position,
 }
@@ -306,7 +306,7 @@ mod tests {
         again.set_policies(&policies(3));
         assert_eq!(again.dead_letters().expect("reads"), letters, "not stored yet");
 
-        topic.bury("c", letter.id);
+        topic.finish_dead_letter("c", letter.id);
         assert_eq!(topic.dead_letters().expect("reads"), []);
         let stats = topic.stats(NOW, &|_| true);
         assert_eq!((stats.channels[0].in_flight_count, stats.channels[0].depth), (0, 0));
@@ -315,7 +315,7 @@ mod tests {
     #[test]
     fn an_ephemeral_channel_drops_what_fails_too_often_and_has_no_letters() {
         const TAIL: &str = "c#ephemeral";
-        let count = 2 * LETTERS_MAX as u64 + 1;
+        let count = 2 * DEAD_LETTERS_MAX as u64 + 1;
         let mut topic = topic_named("t", &MemoryDisk::default(), count);
         topic.set_policies(&policies(1));
         channel(&mut topic, TAIL);
@@ -330,7 +330,7 @@ mod tests {
         }
         assert_eq!(topic.dead_letters().expect("reads"), []);
         assert_eq!(topic.channels[TAIL].unfinished(), 0);
-        assert_eq!(topic.bound_figures().dead[0].1, count);
+        assert_eq!(topic.limit_stats().dead[0].1, count);
     }
 
     #[test]
@@ -345,7 +345,7 @@ mod tests {
         let mut open_compacted = || Ok(open(&compacted));
         for (name, is_there) in [("c", true), ("e", false)] {
             let given =
-                topic.keep_for(name, &letters, (&mut open_compacted, None), &mut Wakes::default());
+                topic.return_to_channel(name, &letters, (&mut open_compacted, None), &mut Wakes::default());
             assert_eq!(given.expect("writes").is_some(), is_there);
         }
         assert_eq!(drain(&mut topic, "c", NOW), ["again"]);
@@ -356,13 +356,13 @@ mod tests {
     fn a_topic_without_a_channel_gives_its_letters_away_in_parts() {
         let mut topic = topic_named("t.c.dead", &MemoryDisk::default(), 100);
         let ids = IdSource::new(1, 0);
-        publish(&mut topic, &ids, &["x"; LETTERS_MAX + 1], 0);
-        let (first, end) = topic.kept_letters(None).expect("reads");
-        let (second, last) = topic.kept_letters(Some(end)).expect("reads");
-        assert_eq!((first.len(), second.len()), (LETTERS_MAX, 1));
+        publish(&mut topic, &ids, &["x"; DEAD_LETTERS_MAX + 1], 0);
+        let (first, end) = topic.read_backlog(None).expect("reads");
+        let (second, last) = topic.read_backlog(Some(end)).expect("reads");
+        assert_eq!((first.len(), second.len()), (DEAD_LETTERS_MAX, 1));
         publish(&mut topic, &ids, &["new"], 0);
-        assert!(topic.drop_kept(last) && !topic.drop_kept(end));
-        assert_eq!(topic.kept_letters(None).expect("reads").0[0].body, b"new");
+        assert!(topic.drop_backlog_before(last) && !topic.drop_backlog_before(end));
+        assert_eq!(topic.read_backlog(None).expect("reads").0[0].body, b"new");
     }
 
     #[test]

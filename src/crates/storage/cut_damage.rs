@@ -22,7 +22,7 @@ const COPY_BYTES: u64 = 256 * 1024;
 /// # Errors
 ///
 /// The disk's error. What was done before is complete.
-pub fn mend<D: Disk>(disk: &D, damage: &[Damage]) -> io::Result<usize> {
+pub fn cut_damage<D: Disk>(disk: &D, damage: &[Damage]) -> io::Result<usize> {
     let mut done = 0;
     // The last one first, so that positions in a file stay valid.
     for damage in damage.iter().rev() {
@@ -137,8 +137,8 @@ mod tests {
         assert_eq!((good.len(), damage.iter().map(|damage| damage.messages).sum::<u64>()), (197, 3));
         assert_eq!(disk.read(&name).unwrap(), before, "it was only read");
 
-        assert_eq!(mend(&disk, &damage).unwrap(), damage.len());
+        assert_eq!(cut_damage(&disk, &damage).unwrap(), damage.len());
         assert_eq!(read(disk.clone()), (good, Vec::new()));
-        assert_eq!(mend(&disk, &[]).unwrap(), 0);
+        assert_eq!(cut_damage(&disk, &[]).unwrap(), 0);
     }
 }

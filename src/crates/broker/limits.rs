@@ -42,7 +42,7 @@ impl Dropped {
 
 /// Messages that policies have kept out of a topic's queues, since the start of the process.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct BoundFigures {
+pub struct LimitStats {
     /// Messages whose publishers were refused.
     pub rejected: u64,
     /// Messages dropped before a channel had them.
@@ -59,7 +59,7 @@ pub(crate) type Oldest = Option<(u64, Stamp)>;
 
 /// The policies of a topic, and counters of their effects.
 #[derive(Debug, Default)]
-pub(crate) struct Bounds {
+pub(crate) struct Limits {
     pub(crate) policies: Arc<Policies>,
     pub(crate) rules: Rules,
     pub(crate) extractor: Option<Arc<KeyExtractor>>,
@@ -76,7 +76,7 @@ pub(crate) struct Bounds {
     is_told: bool,
 }
 
-impl Bounds {
+impl Limits {
     /// Whether a queue refuses even a small message, or still has no room for the refused publish.
     pub(crate) fn refuses(&self, rules: &Rules, waiting: Waiting) -> bool {
         let next = self.refused.unwrap_or(Waiting { messages: 1, bytes: 1 });
@@ -87,62 +87,62 @@ impl Bounds {
 impl<D: Disk> Topic<D> {
     /// Sets the policies of the topic and its channels.
     pub fn set_policies(&mut self, policies: &Arc<Policies>) {
-        self.bounds.policies = Arc::clone(policies);
+        self.limits.policies = Arc::clone(policies);
         self.apply_policies();
     }
 
     /// Gives every queue its rules.
     pub(crate) fn apply_policies(&mut self) {
-        let policies = &self.bounds.policies;
+        let policies = &self.limits.policies;
         let rules = policies.rules(&self.name, None);
         let is_held_up = !self.awaited.is_empty();
-        let mut is_used = rules.is_bounded();
+        let mut is_used = rules.has_limits();
         let extractor = policies.key_extractor(&self.name);
-        let has_new_key = self.bounds.key_check.change(self.bounds.extractor.as_ref(), extractor.as_ref());
+        let has_new_key = self.limits.key_check.change(self.limits.extractor.as_ref(), extractor.as_ref());
         for (name, channel) in &mut self.channels {
             let was_ordered = channel.is_ordered();
             channel.set_rules(policies.rules(&self.name, Some(name)), &self.settings, is_held_up);
             if channel.is_ordered() && (has_new_key || !was_ordered) {
-                channel.check_pending_keys(&self.bounds.key_check);
+                channel.check_pending_keys(&self.limits.key_check);
             }
-            is_used |= channel.rules().is_bounded();
+            is_used |= channel.rules().has_limits();
             self.freed.extend((was_ordered || channel.is_ordered()).then(|| name.clone()));
         }
-        let old_id = self.bounds.extractor.as_ref().map(|it| &it.fields.id);
+        let old_id = self.limits.extractor.as_ref().map(|it| &it.fields.id);
         let new_id = extractor.as_ref().map(|it| &it.fields.id);
         if old_id.zip(new_id).is_some_and(|(old, new)| old != new) {
             // The ids of earlier builds have no domain, and order 7 is no repeat of event 7.
             self.forget_ids();
         }
         // An equal marker stays the same one, so that `KeyCheck` sees all publishers that have it.
-        if self.bounds.extractor.as_deref() != extractor.as_ref() {
-            self.bounds.extractor = extractor.map(Arc::new);
+        if self.limits.extractor.as_deref() != extractor.as_ref() {
+            self.limits.extractor = extractor.map(Arc::new);
         }
-        self.bounds.rules = rules;
-        self.bounds.is_used = is_used;
+        self.limits.rules = rules;
+        self.limits.is_used = is_used;
         self.set_once(rules.once);
     }
 
     /// The rules of a new channel.
     pub(crate) fn rules_for(&mut self, channel: &ChannelName) -> Rules {
-        let rules = self.bounds.policies.rules(&self.name, Some(channel));
-        self.bounds.is_used |= rules.is_bounded();
+        let rules = self.limits.policies.rules(&self.name, Some(channel));
+        self.limits.is_used |= rules.has_limits();
         rules
     }
 
     /// What marks the topic's messages, if a policy does.
     pub fn key_extractor(&self) -> Option<Arc<KeyExtractor>> {
-        self.bounds.extractor.clone()
+        self.limits.extractor.clone()
     }
 
     /// Whether any of the topic's queues has bounds.
-    pub const fn is_bounded(&self) -> bool {
-        self.bounds.is_used
+    pub const fn has_limits(&self) -> bool {
+        self.limits.is_used
     }
 
     /// Whether messages or files of the topic may become too old.
     pub const fn ages(&self) -> bool {
-        self.bounds.is_used || self.bounds.rules.retention.is_some() || self.once.is_some()
+        self.limits.is_used || self.limits.rules.retention.is_some() || self.once.is_some()
     }
 
     /// Checks that `batch` fits into every queue that refuses publishes when full. A divisible
@@ -151,15 +151,15 @@ impl<D: Disk> Topic<D> {
     /// # Errors
     ///
     /// [`PublishError::Full`]
-    pub(crate) fn check_room(&mut self, batch: &mut Batch) -> Result<(), PublishError> {
+    pub(crate) fn check_limits(&mut self, batch: &mut Batch) -> Result<(), PublishError> {
         mutant!(AcceptsWhenFull, return Ok(()));
         let size = (batch.len(), batch.bytes());
         let full = self.full_with(size).filter(|_| !batch.is_exempt());
         let refused = Waiting { messages: size.0 as u64, bytes: size.1 as u64 };
-        self.bounds.refused = full.as_ref().map(|_| refused);
+        self.limits.refused = full.as_ref().map(|_| refused);
         let Some(full) = full else { return Ok(()) };
         let fitting = batch.beginnings().take_while(|&some| self.full_with(some).is_none()).count();
-        self.bounds.rejected += (batch.len() - fitting) as u64;
+        self.limits.rejected += (batch.len() - fitting) as u64;
         if fitting == 0 {
             return Err(PublishError::Full(full));
         }
@@ -170,16 +170,16 @@ impl<D: Disk> Topic<D> {
     /// Names a queue that has no room for so many more messages and bytes.
     fn full_with(&self, (messages, bytes): (usize, usize)) -> Option<String> {
         let new = Waiting { messages: messages as u64, bytes: bytes as u64 };
-        let lacks_room =
+        let is_disk_full =
             |rules: &Rules, waiting: Waiting| rules.rejects() && waiting.and(new).exceeds(rules);
         match self.is_held_back() {
             true => {
                 let waiting = self.backlog();
-                lacks_room(&self.bounds.rules, waiting).then(|| format!("topic {}", self.name))
+                is_disk_full(&self.limits.rules, waiting).then(|| format!("topic {}", self.name))
             }
             false => self.channels.iter().find_map(|(name, channel)| {
-                let waiting = channel.bounded();
-                lacks_room(channel.rules(), waiting).then(|| format!("channel {name}"))
+                let waiting = channel.limited();
+                is_disk_full(channel.rules(), waiting).then(|| format!("channel {name}"))
             }),
         }
     }
@@ -191,7 +191,7 @@ impl<D: Disk> Topic<D> {
 
     /// Counts messages that were refused because of the node's own bound.
     pub const fn count_rejected(&mut self, messages: u64) {
-        self.bounds.rejected += messages;
+        self.limits.rejected += messages;
     }
 
     /// Drops messages that are too old or too many. Returns whether there are more to drop.
@@ -201,13 +201,13 @@ impl<D: Disk> Topic<D> {
     /// When the log cannot be read.
     pub fn drop_excess(&mut self, now: Now) -> io::Result<bool> {
         let mut bytes_left = DROPPED_BYTES_MAX;
-        if !self.bounds.is_used || self.is_exiting {
+        if !self.limits.is_used || self.is_exiting {
             return Ok(false);
         }
         if self.is_held_back() {
             self.drop_unreleased(now, &mut bytes_left)?;
         }
-        for channel in self.channels.values_mut().filter(|channel| channel.rules().is_bounded()) {
+        for channel in self.channels.values_mut().filter(|channel| channel.rules().has_limits()) {
             mutant!(DeliversExpired, break);
             channel.drop_excess(
                 &mut self.logs,
@@ -228,7 +228,7 @@ impl<D: Disk> Topic<D> {
             let end = log.records.end();
             let waiting = log.waiting();
             newer = newer.without(waiting);
-            let rules = self.bounds.rules;
+            let rules = self.limits.rules;
             let waiting = (waiting, newer);
             let mut cut = Cut::new(rules, waiting, end, now, &self.settings.clock_steps);
             if !cut.is_too_long(from) && !cut.may_expire(from, log.oldest) {
@@ -245,25 +245,25 @@ impl<D: Disk> Topic<D> {
                 to = record.next;
                 ControlFlow::Continue(())
             })?;
-            self.bounds.dropped.add(cut.dropped);
+            self.limits.dropped.add(cut.dropped);
             self.drop_backlog(id, to);
         }
         Ok(())
     }
 
     /// Counters of the messages that policies have refused, dropped or made dead letters.
-    pub fn bound_figures(&self) -> BoundFigures {
+    pub fn limit_stats(&self) -> LimitStats {
         let channels = self
             .channels
             .iter()
-            .filter(|(_, it)| it.rules().is_bounded() || it.counters().dropped.is_some());
+            .filter(|(_, it)| it.rules().has_limits() || it.counters().dropped.is_some());
         let dead = self
             .channels
             .iter()
             .filter(|(_, it)| it.rules().max_attempts.is_some() || it.counters().dead > 0);
-        BoundFigures {
-            rejected: self.bounds.rejected,
-            topic: self.bounds.dropped,
+        LimitStats {
+            rejected: self.limits.rejected,
+            topic: self.limits.dropped,
             channels: channels
                 .map(|(name, channel)| (name.clone(), channel.counters().dropped))
                 .collect(),
@@ -274,12 +274,12 @@ impl<D: Disk> Topic<D> {
     /// Returns `true` once, after the first message was refused or dropped.
     pub fn takes_first_loss(&mut self) -> bool {
         let has_lost = self.has_lost();
-        has_lost && !std::mem::replace(&mut self.bounds.is_told, has_lost)
+        has_lost && !std::mem::replace(&mut self.limits.is_told, has_lost)
     }
 
     fn has_lost(&self) -> bool {
-        self.bounds.rejected > 0
-            || self.bounds.dropped.is_some()
+        self.limits.rejected > 0
+            || self.limits.dropped.is_some()
             || self.channels.values().any(|channel| channel.counters().dropped.is_some())
     }
 }
@@ -463,7 +463,7 @@ mod tests {
         batch.push(b"too many", 0);
         let refused = topic.publish(&mut batch, &ids, NOW, &mut Wakes::default()).unwrap_err();
         assert_eq!(refused.to_string(), "channel c is full");
-        assert_eq!(topic.bound_figures().rejected, 1);
+        assert_eq!(topic.limit_stats().rejected, 1);
         consumer(&mut topic, "c", BY, 1);
         assert_eq!(drain(&mut topic, "c", NOW), numbers(0..10), "nothing was dropped");
         publish_numbers(&mut topic, &ids, 10..20);
@@ -496,7 +496,7 @@ mod tests {
             got.sort();
             assert_eq!(got, [numbers(10..13), numbers(40..50)].concat());
             let dropped = Dropped { overflow: 21, expired: 0 };
-            assert_eq!(topic.bound_figures().channels[0].1, dropped);
+            assert_eq!(topic.limit_stats().channels[0].1, dropped);
             assert_eq!(drain(&mut topic, "c", later(NOW, 2 * MINUTE)), ["99"]);
         }
     }
@@ -545,7 +545,7 @@ mod tests {
         }
         consumer(&mut topic, "c", BY, 5);
         assert_eq!(drain(&mut topic, "c", later(NOW, 12 * MINUTE)), ["young"]);
-        assert_eq!(topic.bound_figures().channels[0].1, Dropped { overflow: 0, expired: 2 });
+        assert_eq!(topic.limit_stats().channels[0].1, Dropped { overflow: 0, expired: 2 });
     }
 
     #[test]
@@ -573,6 +573,6 @@ mod tests {
         channel(&mut topic, "late");
         consumer(&mut topic, "late", BY, 5);
         assert_eq!(drain(&mut topic, "late", NOW), numbers(15..20));
-        assert_eq!(topic.bound_figures().topic, Dropped { overflow: 15, expired: 0 });
+        assert_eq!(topic.limit_stats().topic, Dropped { overflow: 15, expired: 0 });
     }
 }
