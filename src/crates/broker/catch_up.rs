@@ -14,7 +14,7 @@ use grapevine_storage::{Position, Disk, Log, LogId, Ranges, Record, SavedMessage
 use grapevine_storage::{PRIOR_ATTEMPTS_MAX, PriorAttempts};
 
 use crate::KnownChapter;
-use crate::failover::InactiveCursor;
+use crate::topic::failover::InactiveCursor;
 
 /// Most messages that a channel holds this way: those with attempts, and as many behind busy keys.
 /// Later ones stay unread, and get their attempts when they are read.

@@ -17,17 +17,17 @@ use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{Position, Disk, LogId};
 
 pub(crate) use self::delivery::PullSource;
-use crate::limits::Dropped;
+use crate::topic::limits::Dropped;
 use crate::clock::{Due, Now, Stamp};
 use crate::consumers::Consumers;
-use crate::gauge::{Gauge, first_at};
+use crate::topic::gauge::{Gauge, first_at};
 use crate::in_flight::PendingMessage;
 use crate::key_queues::KeyQueues;
 use crate::topic_log::TopicLogs;
 use crate::pending_messages::PendingMessages;
 use crate::cursor::ChannelCursors;
-use crate::stats::Latency;
-use crate::failover::InactiveCursor;
+use crate::topic::stats::Latency;
+use crate::topic::failover::InactiveCursor;
 use crate::{ChannelStats, ConsumerId, ConsumerSettings, Rules, Settings, Unanswered, Wakes};
 
 /// What has happened to a channel since the start of the process.

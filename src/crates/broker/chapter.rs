@@ -10,8 +10,8 @@ use grapevine_storage::{
     BACKLOG, Position, Disk, LogId, ChapterName, PriorAttempts, Ranges, SavedChapter,
 };
 
-use crate::replication::ChapterUpdates;
-use crate::handover::Handover;
+use crate::topic::replication::ChapterUpdates;
+use crate::topic::handover::Handover;
 use crate::topic_log::TopicLog;
 use crate::cursor::ChannelCursor;
 use crate::{Channel, ReplicationHandle};

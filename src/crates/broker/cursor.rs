@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use grapevine_storage::{Position, Jump, LogId, PriorAttempts, Ranges, SavedCursor};
 
-use crate::limits::{Oldest, Waiting};
+use crate::topic::limits::{Oldest, Waiting};
 use crate::topic_log::Age;
 
 /// A channel's place in one part.

@@ -542,7 +542,7 @@ fn messages_whose_file_is_gone_are_counted_for_who_still_wants_them() {
     let missing_for = |wanted: &str| {
         let mut found = found(&checkpoint);
         found.channels.retain(|name, _| name == wanted);
-        crate::recovery::missing(&open(&disk), None, &found).expect("reads")
+        crate::topic::recovery::missing(&open(&disk), None, &found).expect("reads")
     };
     assert_eq!(missing_for("read"), []);
     assert_eq!(missing_for("unread"), [Missing { file: names[1].clone(), messages }]);

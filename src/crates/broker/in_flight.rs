@@ -7,7 +7,7 @@ use grapevine_storage::{Position, LogId, Record, SavedMessage};
 use rustc_hash::FxHashMap;
 
 use crate::ConsumerId;
-use crate::limits::Waiting;
+use crate::topic::limits::Waiting;
 use crate::key_queues::{NO_KEY, UNKNOWN_KEY};
 
 /// Why a FIN, REQ or TOUCH did nothing. `Display` is the end of the error frame's text.

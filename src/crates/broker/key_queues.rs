@@ -13,7 +13,7 @@ use std::collections::hash_map::Entry;
 use grapevine_storage::LogId;
 use rustc_hash::FxHashMap;
 
-use crate::limits::Waiting;
+use crate::topic::limits::Waiting;
 use crate::in_flight::{PendingMessage, Turn};
 
 /// The key of a message from the journal, until its record is read.

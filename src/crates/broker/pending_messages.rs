@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 use grapevine_protocol::Moment;
 use grapevine_storage::{Position, LogId};
 
-use crate::checkpoint::{Changes, Slot};
+use crate::topic::checkpoint::{Changes, Slot};
 use crate::clock::{Due, Now};
-use crate::replication::Updates;
+use crate::topic::replication::Updates;
 use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
 use crate::key_queues::KeyQueues;
 use crate::places::Places;

@@ -15,7 +15,7 @@ use grapevine_storage::{
     LogOptions, LogId, ChapterName, Recovery, TopicFiles, read_backlog_mark, write_backlog_mark,
 };
 
-use crate::recovery::missing;
+use crate::topic::recovery::missing;
 use crate::{
     ReplicationHandle, Deleted, Forgotten, KnownChapter, Letter, Missing, Now, PublishError, Searched, Settings,
     Stored, Topic, Wakes,

@@ -1,5 +1,26 @@
 //! A topic: its parts, which are append-only logs of messages, and the channels that read them.
 
+pub(crate) mod checkpoint;
+pub(crate) mod compaction;
+pub(crate) mod dead_letters;
+pub(crate) mod deliver;
+pub(crate) mod failover;
+pub(crate) mod gauge;
+pub(crate) mod handover;
+pub(crate) mod limits;
+pub(crate) mod dedup;
+pub(crate) mod order;
+pub(crate) mod peek;
+pub(crate) mod recovery;
+pub(crate) mod release;
+pub(crate) mod repair;
+pub(crate) mod replication;
+pub(crate) mod retention;
+pub(crate) mod seek;
+pub(crate) mod stats;
+pub(crate) mod subscription;
+pub(crate) mod watchers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,13 +28,13 @@ use std::time::Duration;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Batch, Position, Damage, Disk, Log, LogId, ChapterName, SavedChapter};
 
-use crate::limits::Limits;
-use crate::checkpoint::WHOLE_BYTES_MAX;
+use crate::topic::limits::Limits;
+use crate::topic::checkpoint::WHOLE_BYTES_MAX;
 use crate::clock::{ClockSteps, Now};
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_queues::NO_KEY;
-use crate::compaction::PendingMove;
-use crate::once::Dedup;
+use crate::topic::compaction::PendingMove;
+use crate::topic::dedup::Dedup;
 use crate::topic_log::{DeferredPublish, TopicLogs};
 use crate::{Channel, IdSource, OrderLimits, Signal};
 

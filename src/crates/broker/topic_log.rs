@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use grapevine_storage::{Position, Disk, Lock, Log, LogId, ChapterName, Record};
 
-use crate::limits::Oldest;
+use crate::topic::limits::Oldest;
 use crate::clock::{Due, Now};
 use crate::chapter::{ChapterInfo, Role};
 use crate::in_flight::PendingMessage;
 use crate::key_queues::NO_KEY;
-use crate::compaction::Emptying;
-use crate::retention::Retention;
+use crate::topic::compaction::Emptying;
+use crate::topic::retention::Retention;
 
 /// Channels read parts in this order. Parts of this process come last: a part that is still written
 /// must not keep one that was taken over waiting.

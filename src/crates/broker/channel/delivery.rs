@@ -8,12 +8,12 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Disk, Log, LogId, Record};
 
 use super::Channel;
-use crate::limits::Cut;
+use crate::topic::limits::Cut;
 use crate::clock::{ClockSteps, Now};
 use crate::consumers::Consumer;
-use crate::dead_letters::{DEAD_LETTERS_MAX, NO_CONSUMER};
+use crate::topic::dead_letters::{DEAD_LETTERS_MAX, NO_CONSUMER};
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
-use crate::order::KeyCheck;
+use crate::topic::order::KeyCheck;
 use crate::topic_log::TopicLogs;
 use crate::cursor::ChannelCursor;
 use crate::{ConsumerId, Delivery, PullLimits, Pulled, Wakes};

@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering;
 use grapevine_storage::{Disk, LogId, Record};
 
 use super::Channel;
-use crate::limits::{Cut, Waiting};
-use crate::checkpoint::Slot;
+use crate::topic::limits::{Cut, Waiting};
+use crate::topic::checkpoint::Slot;
 use crate::clock::Now;
-use crate::gauge::first_at;
+use crate::topic::gauge::first_at;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_queues::{KeyQueues, UNKNOWN_KEY, UNREADABLE_KEY};
-use crate::order::KeyCheck;
+use crate::topic::order::KeyCheck;
 use crate::topic_log::TopicLogs;
 use crate::{OrderLimits, Rules, Settings, Wakes};
 

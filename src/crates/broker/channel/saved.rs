@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use grapevine_storage::{Attempt, ChannelEntry, Disk, Log, LogId, SavedChannel, SavedMessage};
 
 use super::Channel;
-use crate::checkpoint::remembered;
+use crate::topic::checkpoint::remembered;
 use crate::clock::Now;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::topic_log::{Age, DeferredPublish, TopicLogs};
 use crate::cursor::ChannelCursor;
-use crate::recovery::is_in;
-use crate::failover::InactiveCursor;
+use crate::topic::recovery::is_in;
+use crate::topic::failover::InactiveCursor;
 use crate::{Settings, Wakes};
 
 /// Pending messages up to which a checkpoint of a debug build checks the channel.

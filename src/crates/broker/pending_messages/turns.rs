@@ -2,7 +2,7 @@
 //! line.
 
 use super::PendingMessages;
-use crate::checkpoint::Slot;
+use crate::topic::checkpoint::Slot;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_queues::{KeyQueues, UNKNOWN_KEY};
 

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use grapevine_storage::{Disk, Log, Record};
 
 use crate::ConsumerId;
-use crate::checkpoint::Slot;
+use crate::topic::checkpoint::Slot;
 use crate::clock::Now;
 use crate::in_flight::PendingMessage;
 use crate::pending_messages::PendingMessages;

@@ -9,9 +9,9 @@ use grapevine_storage::{Position, Disk, Log, LogId, PriorAttempts, Ranges, Recor
 use super::Channel;
 use crate::Wakes;
 use crate::clock::Now;
-use crate::replication::Updates;
+use crate::topic::replication::Updates;
 use crate::in_flight::{PendingMessage, Turn};
-use crate::compaction::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
+use crate::topic::compaction::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
 use crate::topic_log::DeferredPublish;
 use crate::cursor::ChannelCursor;
 
@@ -283,7 +283,7 @@ impl Channel {
     }
 
     /// Moves the place in a part. `fresh` is the reading for a part that the channel has finished.
-    pub(crate) fn go_to(&mut self, log_id: LogId, fresh: ChannelCursor, step: &crate::seek::Step) {
+    pub(crate) fn go_to(&mut self, log_id: LogId, fresh: ChannelCursor, step: &crate::topic::seek::Step) {
         let mut cursor = self.cursors.take(log_id).unwrap_or(fresh);
         cursor.go_to(step);
         self.cursors.put(log_id, cursor);

@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 use grapevine_storage::{Batch, Position, Disk, Log, LogId, Ranges, Record, SegmentInfo};
 
 use crate::chapter::Role;
-use crate::replication::{ReplicationHandle, Stored};
+use crate::topic::replication::{ReplicationHandle, Stored};
 use crate::in_flight::PendingMessage;
 use crate::topic_log::TopicLog;
 use crate::cursor::ChannelCursor;

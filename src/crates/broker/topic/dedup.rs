@@ -17,7 +17,7 @@ use grapevine_storage::{Batch, Position, Disk, IdLine, Log, LogId, ChapterName};
 use rustc_hash::FxHashSet;
 
 use self::originals::Index;
-use crate::gauge::first_at;
+use crate::topic::gauge::first_at;
 use crate::{KeyExtractor, Now, Role, Stored, Topic};
 
 /// A set of ids spans at most this share of the window. The oldest set goes whole, so no id needs

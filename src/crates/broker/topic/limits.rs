@@ -12,7 +12,7 @@ use grapevine_protocol::ChannelName;
 use grapevine_storage::{Batch, Position, Disk, Record};
 
 use crate::clock::{ClockSteps, Stamp};
-use crate::order::KeyCheck;
+use crate::topic::order::KeyCheck;
 use crate::topic_log::TopicLog;
 use crate::policy::{Overflow, Policies, Rules};
 use crate::{KeyExtractor, Now, PublishError, Topic};

@@ -13,7 +13,7 @@ use grapevine_storage::{
 
 use crate::clock::Now;
 use crate::chapter::{ChapterInfo, Role};
-use crate::handover::Handover;
+use crate::topic::handover::Handover;
 use crate::in_flight::PendingMessage;
 use crate::topic_log::{DeferredPublish, TopicLog};
 use crate::cursor::ChannelCursor;
@@ -245,7 +245,7 @@ impl<D: Disk> Topic<D> {
         if let Some(once) = &mut self.once {
             once.recall(
                 Some(name),
-                crate::once::ids_from(&mut log.records, first, once.ids_max)?,
+                crate::topic::dedup::ids_from(&mut log.records, first, once.ids_max)?,
                 now,
             );
         }

@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Position, Disk, Log, Record};
 
-use crate::limits::Oldest;
+use crate::topic::limits::Oldest;
 use crate::clock::{Now, Stamp};
-use crate::order::{Blocked, blocked};
+use crate::topic::order::{Blocked, blocked};
 use crate::topic::Topic;
 
 /// One queue at one moment: a channel, or the messages that its topic keeps back.
