@@ -11,7 +11,7 @@ use grapevine_broker::{FileOptions, Loss, Notice, Settings, StoredTopic, TopicOw
 use grapevine_clock::Clock;
 use grapevine_protocol::TopicName;
 use grapevine_storage::{
-    CacheBudget, Position, Damage, DataPath, Disk, DryDisk, Flaw, Log, LogOptions, Mode, Recovery,
+    CacheBudget, Damage, DataPath, Disk, DryDisk, Flaw, Log, LogOptions, Mode, Position, Recovery,
     TopicFiles, cut_damage,
 };
 use parking_lot::Mutex;

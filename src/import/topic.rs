@@ -17,8 +17,8 @@ use std::sync::Arc;
 use grapevine_broker::IdSource;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, Position, DirDisk, Journal, Jump, Log, LogOptions, Mode, LogId,
-    SavedChannel, SavedMessage, SavedCursor, SavedTopic, TopicDir, format_1,
+    Batch, CacheBudget, DirDisk, Journal, Jump, Log, LogId, LogOptions, Mode, Position,
+    SavedChannel, SavedCursor, SavedMessage, SavedTopic, TopicDir, format_1,
 };
 use serde::{Deserialize, Serialize};
 use tracing::warn;

@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 
 use grapevine_replication::ChapterState;
 use grapevine_storage::{
-    BACKLOG, ChapterDir, DataPath, DirDisk, DryDisk, Found, Journal, Log, MessageKeys, LogId, Record,
-    SavedTopic, format_1,
+    BACKLOG, ChapterDir, DataPath, DirDisk, DryDisk, Found, Journal, Log, LogId, MessageKeys,
+    Record, SavedTopic, format_1,
 };
 
 /// Writes all topics in format 1, and lets older builds in. Each step can be repeated: while a

@@ -10,7 +10,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Position, Disk, Log, LogId, Ranges, Record, SavedMessage};
+use grapevine_storage::{Disk, Log, LogId, Position, Ranges, Record, SavedMessage};
 use grapevine_storage::{PRIOR_ATTEMPTS_MAX, PriorAttempts};
 
 use crate::KnownChapter;
@@ -116,7 +116,14 @@ impl Progress {
                 let log_id = LogId::OWN;
                 let attempts = 0;
                 let deliver_at = 0;
-                unfinished.push(SavedMessage { log_id, position, id, attempts, timestamp, deliver_at });
+                unfinished.push(SavedMessage {
+                    log_id,
+                    position,
+                    id,
+                    attempts,
+                    timestamp,
+                    deliver_at,
+                });
             }
             match searches.iter().any(|search| record.next.seq < search.until) {
                 true => ControlFlow::Continue(()),

@@ -5,8 +5,8 @@
 //! `order` has what `in_order` adds.
 
 mod delivery;
-mod order;
 mod logs;
+mod order;
 mod repair;
 mod saved;
 
@@ -14,20 +14,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment};
-use grapevine_storage::{Position, Disk, LogId};
+use grapevine_storage::{Disk, LogId, Position};
 
 pub(crate) use self::delivery::PullSource;
-use crate::topic::limits::Dropped;
 use crate::clock::{Due, Now, Stamp};
 use crate::consumers::Consumers;
-use crate::topic::gauge::{Gauge, first_at};
+use crate::cursor::ChannelCursors;
 use crate::in_flight::PendingMessage;
 use crate::key_queues::KeyQueues;
-use crate::topic_log::TopicLogs;
 use crate::pending_messages::PendingMessages;
-use crate::cursor::ChannelCursors;
-use crate::topic::stats::Latency;
 use crate::topic::failover::InactiveCursor;
+use crate::topic::gauge::{Gauge, first_at};
+use crate::topic::limits::Dropped;
+use crate::topic::stats::Latency;
+use crate::topic_log::TopicLogs;
 use crate::{ChannelStats, ConsumerId, ConsumerSettings, Rules, Settings, Unanswered, Wakes};
 
 /// What has happened to a channel since the start of the process.
@@ -416,7 +416,10 @@ impl Channel {
             for (_, it) in turns {
                 *keys.entry(key_queues.queue_of(it.key)).or_default() += 1;
             }
-            assert!(keys.iter().all(|(key, turns)| key_queues.turns(*key) == *turns), "turns add up");
+            assert!(
+                keys.iter().all(|(key, turns)| key_queues.turns(*key) == *turns),
+                "turns add up"
+            );
         }
         assert!(self.inactive.keys().all(|&log_id| self.cursors.get(log_id).is_none()));
     }

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    BACKLOG, Position, Disk, LogId, ChapterName, PriorAttempts, Ranges, SavedChapter,
+    BACKLOG, ChapterName, Disk, LogId, Position, PriorAttempts, Ranges, SavedChapter,
 };
 
-use crate::topic::replication::ChapterUpdates;
-use crate::topic::handover::Handover;
-use crate::topic_log::TopicLog;
 use crate::cursor::ChannelCursor;
+use crate::topic::handover::Handover;
+use crate::topic::replication::ChapterUpdates;
+use crate::topic_log::TopicLog;
 use crate::{Channel, ReplicationHandle};
 
 /// What this node does with a part that began with copies.
@@ -149,7 +149,11 @@ impl ChapterInfo {
     /// Lists the joining channels, for the records from `first` on. Returns `false` if the copies
     /// refuse, and the part must end.
     #[inline] // for each publish
-    pub(crate) fn list_joining<D: Disk>(&mut self, first: u64, replication: &mut dyn ReplicationHandle<D>) -> bool {
+    pub(crate) fn list_joining<D: Disk>(
+        &mut self,
+        first: u64,
+        replication: &mut dyn ReplicationHandle<D>,
+    ) -> bool {
         while let Some(channel) = self.joining.pop() {
             if self.is_listed(&channel) || !replication.list(self.name, &channel, first) {
                 return false;
@@ -259,7 +263,10 @@ impl<D: Disk> TopicLog<D> {
         let age = self.age();
         let Some(chapter) = self.chapter.as_mut() else { return true };
         let is_for_all = chapter.is_early || name.is_ephemeral() && chapter.is_of_this_process;
-        mutant!(PausedChannelSkipsLog && !chapter.is_listed(name) && !name.is_ephemeral(), return false);
+        mutant!(
+            PausedChannelSkipsLog && !chapter.is_listed(name) && !name.is_ephemeral(),
+            return false
+        );
         if chapter.role == Role::Demoted || !is_for_all && !chapter.is_listed(name) {
             return false;
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use grapevine_storage::{Position, Jump, LogId, PriorAttempts, Ranges, SavedCursor};
+use grapevine_storage::{Jump, LogId, Position, PriorAttempts, Ranges, SavedCursor};
 
 use crate::topic::limits::{Oldest, Waiting};
 use crate::topic_log::Age;

@@ -99,12 +99,16 @@ impl<D: Disk> StoredTopic<D> {
         syncing: Syncing<D>,
         owner: &dyn TopicOwner,
     ) -> io::Result<()> {
-        mutant!(RetriesFailedSync, return self.synced(log_id, self.sync_twice(log_id, syncing), owner));
+        mutant!(
+            RetriesFailedSync,
+            return self.synced(log_id, self.sync_twice(log_id, syncing), owner)
+        );
         self.synced(log_id, syncing.run(), owner)
     }
 
     fn synced(&self, log_id: LogId, synced: Synced, owner: &dyn TopicOwner) -> io::Result<()> {
-        let result = self.lock().logs.get_mut(log_id).map_or(Ok(()), |it| it.records.end_sync(synced));
+        let result =
+            self.lock().logs.get_mut(log_id).map_or(Ok(()), |it| it.records.end_sync(synced));
         if self.is_deleted.load(Ordering::SeqCst) {
             // The files were removed during the sync. They must not be written again: a new topic
             // of this name may have its own files there.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, Disk as _, Found, FoundChannel, Frame, Log, LogOptions, MemoryDisk, Mode,
-    LogId,
+    Batch, CacheBudget, Disk as _, Found, FoundChannel, Frame, Log, LogId, LogOptions, MemoryDisk,
+    Mode,
 };
 
 use crate::{
@@ -189,9 +189,14 @@ pub(crate) fn recover(
     recover_from(disk, compacted, found(checkpoint))
 }
 
-fn recover_from(disk: &MemoryDisk, compacted: Option<&MemoryDisk>, found: Found) -> Topic<MemoryDisk> {
+fn recover_from(
+    disk: &MemoryDisk,
+    compacted: Option<&MemoryDisk>,
+    found: Found,
+) -> Topic<MemoryDisk> {
     let name = TopicName::new("t").expect("valid");
-    Topic::recover(name, open(disk), compacted.map(open), found, settings(100), NOW).expect("recovers")
+    Topic::recover(name, open(disk), compacted.map(open), found, settings(100), NOW)
+        .expect("recovers")
 }
 
 #[test]

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Position, LogId, Record, SavedMessage};
+use grapevine_storage::{LogId, Position, Record, SavedMessage};
 use rustc_hash::FxHashMap;
 
 use crate::ConsumerId;
-use crate::topic::limits::Waiting;
 use crate::key_queues::{NO_KEY, UNKNOWN_KEY};
+use crate::topic::limits::Waiting;
 
 /// Why a FIN, REQ or TOUCH did nothing. `Display` is the end of the error frame's text.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]

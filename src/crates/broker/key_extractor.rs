@@ -345,7 +345,10 @@ mod tests {
         let extractor = KeyExtractor { fields, has_ids: true };
         let of_body = extractor.extract(br#"{"k":42,"i":"e7"}"#, Named::default());
         assert_eq!(extractor.extract(br#"{"k":1,"i":2}"#, named(b"id=e7 key=42")), of_body);
-        assert_eq!(KeyExtractor::default().extract(b"x", named(b"id=e7 key=")), MessageKeys::default());
+        assert_eq!(
+            KeyExtractor::default().extract(b"x", named(b"id=e7 key=")),
+            MessageKeys::default()
+        );
     }
 
     fn named(words: &[u8]) -> Named<'_> {
@@ -363,8 +366,10 @@ mod tests {
 
     #[test]
     fn an_empty_id_is_no_id() {
-        let extractor = KeyExtractor { fields: Fields { key: None, id: Pointer::new("/i") }, has_ids: true };
-        let id_of = |value: &[u8]| extractor.extract(&[b"{\"i\":", value, b"}"].concat(), named(b"")).id;
+        let extractor =
+            KeyExtractor { fields: Fields { key: None, id: Pointer::new("/i") }, has_ids: true };
+        let id_of =
+            |value: &[u8]| extractor.extract(&[b"{\"i\":", value, b"}"].concat(), named(b"")).id;
         for empty in [r#""""#, "null", "{ }", "[]"] {
             assert_eq!(id_of(empty.as_bytes()), None, "{empty}");
         }
@@ -389,7 +394,7 @@ mod tests {
 
     fn id_under(pointer: &str, words: &str, body: &str) -> Option<u128> {
         let fields = Fields { key: None, id: Pointer::new(pointer) };
-        KeyExtractor { fields, has_ids: true }.keys(body.as_bytes(), named(words.as_bytes())).id
+        KeyExtractor { fields, has_ids: true }.extract(body.as_bytes(), named(words.as_bytes())).id
     }
 
     #[test]

@@ -13,8 +13,8 @@ use std::collections::hash_map::Entry;
 use grapevine_storage::LogId;
 use rustc_hash::FxHashMap;
 
-use crate::topic::limits::Waiting;
 use crate::in_flight::{PendingMessage, Turn};
+use crate::topic::limits::Waiting;
 
 /// The key of a message from the journal, until its record is read.
 pub(crate) const UNKNOWN_KEY: u32 = 0;
@@ -127,8 +127,9 @@ impl KeyQueues {
     /// Gives each key its own line again, if no message with an outdated key is left.
     fn split_if_due(&mut self) {
         let Some(until) = self.merged_until else { return };
-        let is_needed =
-            |queue: &KeyQueue| queue.turns > 0 || queue.waiting.front().is_some_and(|it| it.id <= until);
+        let is_needed = |queue: &KeyQueue| {
+            queue.turns > 0 || queue.waiting.front().is_some_and(|it| it.id <= until)
+        };
         if self.by_key.get(&NO_KEY).is_some_and(is_needed) {
             return;
         }
@@ -241,7 +242,8 @@ impl KeyQueues {
     /// Takes one message out of its line.
     pub(crate) fn take(&mut self, key: u32, id: u64, log_id: LogId) -> Option<PendingMessage> {
         self.get_mut(key, id, log_id)?;
-        let pending = self.change(key, |queue| queue.waiting.remove(queue.place_of(id, log_id)))??;
+        let pending =
+            self.change(key, |queue| queue.waiting.remove(queue.place_of(id, log_id)))??;
         self.forget(&pending);
         Some(pending)
     }

@@ -16,65 +16,65 @@ macro_rules! mutant {
 
 mod catch_up;
 mod channel;
+mod chapter;
 #[cfg(test)]
 mod choice_tests;
 mod clock;
 mod consumers;
-mod chapter;
+mod cursor;
 mod device;
 #[cfg(test)]
 mod edge_tests;
 mod ids;
 mod in_flight;
-mod replica_log;
-mod key_queues;
 mod key_extractor;
+mod key_queues;
 #[cfg(test)]
 mod model_tests;
 #[cfg(test)]
 mod order_tests;
-mod topic_log;
 mod pending_messages;
 mod places;
 mod policy;
 mod policy_change;
-mod cursor;
+mod replica_log;
 mod steps;
 mod stored;
 mod topic;
+mod topic_log;
 #[cfg(test)]
 mod twin_tests;
 #[cfg(test)]
 mod work_tests;
 
-pub use consumers::{ConsumerId, ConsumerSettings, Locality, Signal};
-pub use topic::replication::ChapterUpdates;
-pub use device::Waited;
-pub use topic::recovery::{Missing, missing};
-pub use stored::{FileTask, Loss, Notice, TopicOwner};
-pub use topic::limits::{LimitStats, Dropped};
 pub use channel::Channel;
-pub use topic::checkpoint::{Checkpoint, Forgotten};
-pub use clock::{ClockStep, ClockSteps, Now};
 pub use chapter::Role;
-pub use topic::replication::{ReplicationHandle, NewChapter, Stored};
-pub use topic::dead_letters::{DEAD_SUFFIX, DeadLetter, BacklogEnd, Letter, dead_topic};
-pub use topic::deliver::{Delivery, PullLimits, Pulled};
-pub use topic::gauge::Gauge;
-pub use topic::handover::Handover;
+pub use clock::{ClockStep, ClockSteps, Now};
+pub use consumers::{ConsumerId, ConsumerSettings, Locality, Signal};
+pub use device::Waited;
 pub use ids::{IDS_FILE, IdSource};
 pub use in_flight::Unanswered;
-pub use replica_log::ReplicaLog;
 pub use key_extractor::{Fields, KeyExtractor, Named, Pointer};
-pub use topic::compaction::OpenCompacted;
-pub use topic::dedup::DedupStats;
-pub use topic::order::{Blocked, OrderLimits};
-pub use topic::peek::{MessageState, PeekLimits, Seen, ShownId, Wants};
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules};
 pub use policy_change::{DropCause, QueueChange, QueueName, example_queues};
+pub use replica_log::ReplicaLog;
+pub use stored::{EXPIRY_ROUNDS, FileOptions, QUIET_ROUNDS_MAX, StoredTopic};
+pub use stored::{FileTask, Loss, Notice, TopicOwner};
+pub use topic::checkpoint::{Checkpoint, Forgotten};
+pub use topic::compaction::OpenCompacted;
+pub use topic::dead_letters::{BacklogEnd, DEAD_SUFFIX, DeadLetter, Letter, dead_topic};
+pub use topic::dedup::DedupStats;
+pub use topic::deliver::{Delivery, PullLimits, Pulled};
+pub use topic::failover::{KnownChapter, Searched};
+pub use topic::gauge::Gauge;
+pub use topic::handover::Handover;
+pub use topic::limits::{Dropped, LimitStats};
+pub use topic::order::{Blocked, OrderLimits};
+pub use topic::peek::{MessageState, PeekLimits, Seen, ShownId, Wants};
+pub use topic::recovery::{Missing, missing};
+pub use topic::replication::ChapterUpdates;
+pub use topic::replication::{NewChapter, ReplicationHandle, Stored};
 pub use topic::seek::{Moved, Seek, Target};
 pub use topic::stats::{ChannelStats, ConsumerStats, TopicStats};
-pub use stored::{EXPIRY_ROUNDS, FileOptions, QUIET_ROUNDS_MAX, StoredTopic};
 pub use topic::subscription::{SubscribeError, Unsubscribed};
-pub use topic::failover::{KnownChapter, Searched};
 pub use topic::{Deleted, PublishError, Settings, Topic, Wakes};

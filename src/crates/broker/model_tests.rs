@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, Journal, LockGuard, LogOptions, MemoryDisk, Mode, LogId, SavedChannel,
+    Batch, CacheBudget, Journal, LockGuard, LogId, LogOptions, MemoryDisk, Mode, SavedChannel,
     TopicFiles,
 };
 use proptest::prelude::*;

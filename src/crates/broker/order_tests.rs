@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, Disk, LogOptions, MessageKeys, MemoryDisk, Mode, TopicFiles,
+    Batch, CacheBudget, Disk, LogOptions, MemoryDisk, MessageKeys, Mode, TopicFiles,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -283,7 +283,10 @@ fn a_message_that_is_given_up_frees_its_key_when_it_is_stored_and_returns_with_i
     assert_eq!(bench.pull(), "a:2");
     let letter =
         Letter { id: bench.ids.reserve(1, timestamp), timestamp, body, key, origin: Vec::new() };
-    bench.topic.return_to_channel(("c", &[letter]), None, bench.now, &mut Wakes::default(), &Quiet).unwrap();
+    bench
+        .topic
+        .return_to_channel(("c", &[letter]), None, bench.now, &mut Wakes::default(), &Quiet)
+        .unwrap();
     assert_eq!([bench.pull(), bench.finish("a:2")], ["", "a:1"]);
 }
 

@@ -5,14 +5,14 @@ mod turns;
 use std::collections::{BTreeMap, VecDeque};
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Position, LogId};
+use grapevine_storage::{LogId, Position};
 
-use crate::topic::checkpoint::{Changes, Slot};
 use crate::clock::{Due, Now};
-use crate::topic::replication::Updates;
 use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
 use crate::key_queues::KeyQueues;
 use crate::places::Places;
+use crate::topic::checkpoint::{Changes, Slot};
+use crate::topic::replication::Updates;
 use crate::{ConsumerId, Unanswered};
 
 /// Most delays that end in one call. The others stay due, so the next call follows at once.
@@ -150,7 +150,9 @@ impl PendingMessages {
                 }
             }
         }
-        taken.extend(self.key_queues.iter_mut().flat_map(|key_queues| key_queues.take_all(&is_taken)));
+        taken.extend(
+            self.key_queues.iter_mut().flat_map(|key_queues| key_queues.take_all(&is_taken)),
+        );
         taken.into_iter().map(|pending| self.left(pending)).collect()
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_storage::{Position, LogId};
+use grapevine_storage::{LogId, Position};
 
 /// Bytes of the log per entry of [`Places`]: few entries, and small beside a segment.
 const STRETCH_BYTES: u64 = 64 * 1024;

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use grapevine_storage::{Position, Disk, Lock, Log, LogOptions, Span};
+use grapevine_storage::{Disk, Lock, Log, LogOptions, Position, Span};
 
 /// The log of a copy behind a short lock.
 ///

@@ -11,14 +11,14 @@ use std::sync::{Arc, OnceLock};
 
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    CHAPTER_STATE_FILE, Position, Damage, Disk, Flaw, Frame, IdFiles, Journal, Lock, LockGuard, Log,
-    LogOptions, LogId, ChapterName, Recovery, TopicFiles, read_backlog_mark, write_backlog_mark,
+    CHAPTER_STATE_FILE, ChapterName, Damage, Disk, Flaw, Frame, IdFiles, Journal, Lock, LockGuard,
+    Log, LogId, LogOptions, Position, Recovery, TopicFiles, read_backlog_mark, write_backlog_mark,
 };
 
 use crate::topic::recovery::missing;
 use crate::{
-    ReplicationHandle, Deleted, Forgotten, KnownChapter, Letter, Missing, Now, PublishError, Searched, Settings,
-    Stored, Topic, Wakes,
+    Deleted, Forgotten, KnownChapter, Letter, Missing, Now, PublishError, ReplicationHandle,
+    Searched, Settings, Stored, Topic, Wakes,
 };
 
 /// Number of quiet rounds after which a topic frees its buffers and file handles, and removes all
@@ -412,7 +412,11 @@ impl<D: Disk> StoredTopic<D> {
 
     /// The regular round for parts with copies: ends a move of old messages, and begins the next.
     /// Returns whether the copies have [updates](Topic::updates).
-    pub fn compact_chapters(&self, replication: &mut dyn ReplicationHandle<D>, owner: &dyn TopicOwner) -> bool {
+    pub fn compact_chapters(
+        &self,
+        replication: &mut dyn ReplicationHandle<D>,
+        owner: &dyn TopicOwner,
+    ) -> bool {
         let has_moved = self.lock().end_compaction(replication);
         if has_moved {
             self.touch();
@@ -426,7 +430,9 @@ impl<D: Disk> StoredTopic<D> {
         // There may be more to move.
         self.is_thorough.fetch_and(matches!(begun, Ok(Some(_))), Ordering::Relaxed);
         let result = match begun {
-            Ok(Some(to)) => self.sync(to.log_id, owner).inspect_err(|_| self.lock().abort_compaction()),
+            Ok(Some(to)) => {
+                self.sync(to.log_id, owner).inspect_err(|_| self.lock().abort_compaction())
+            }
             Err(PublishError::Disk(error)) => Err(error),
             Ok(None) | Err(_) => Ok(()),
         };
@@ -451,8 +457,9 @@ impl<D: Disk> StoredTopic<D> {
         owner: &dyn TopicOwner,
     ) -> Result<Option<Stored>, PublishError> {
         let mut open = || self.open_compacted();
-        let given =
-            self.unless_gone(|| self.lock().return_to_channel(channel, letters, (&mut open, replication), wakes));
+        let given = self.unless_gone(|| {
+            self.lock().return_to_channel(channel, letters, (&mut open, replication), wakes)
+        });
         self.touch();
         let Some(stored) = given.transpose()?.flatten() else { return Ok(None) };
         self.sync(stored.log_id, owner)?;
@@ -839,7 +846,8 @@ mod tests {
         for at in 0..files.journal.read("journal").unwrap().unwrap().len() {
             let disk = files.log.snapshot();
             disk.damage("journal", |bytes| bytes[at] ^= 0x10);
-            let files = TopicFiles { log: disk.clone(), journal: disk, compacted: files.compacted.clone() };
+            let files =
+                TopicFiles { log: disk.clone(), journal: disk, compacted: files.compacted.clone() };
             assert_eq!(load(&files).0, 1, "byte {at}");
         }
     }

@@ -3,12 +3,12 @@
 pub(crate) mod checkpoint;
 pub(crate) mod compaction;
 pub(crate) mod dead_letters;
+pub(crate) mod dedup;
 pub(crate) mod deliver;
 pub(crate) mod failover;
 pub(crate) mod gauge;
 pub(crate) mod handover;
 pub(crate) mod limits;
-pub(crate) mod dedup;
 pub(crate) mod order;
 pub(crate) mod peek;
 pub(crate) mod recovery;
@@ -26,15 +26,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Batch, Position, Damage, Disk, Log, LogId, ChapterName, SavedChapter};
+use grapevine_storage::{Batch, ChapterName, Damage, Disk, Log, LogId, Position, SavedChapter};
 
-use crate::topic::limits::Limits;
-use crate::topic::checkpoint::WHOLE_BYTES_MAX;
 use crate::clock::{ClockSteps, Now};
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_queues::NO_KEY;
+use crate::topic::checkpoint::WHOLE_BYTES_MAX;
 use crate::topic::compaction::PendingMove;
 use crate::topic::dedup::Dedup;
+use crate::topic::limits::Limits;
 use crate::topic_log::{DeferredPublish, TopicLogs};
 use crate::{Channel, IdSource, OrderLimits, Signal};
 

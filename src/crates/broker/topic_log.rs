@@ -5,14 +5,14 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use grapevine_storage::{Position, Disk, Lock, Log, LogId, ChapterName, Record};
+use grapevine_storage::{ChapterName, Disk, Lock, Log, LogId, Position, Record};
 
-use crate::topic::limits::Oldest;
-use crate::clock::{Due, Now};
 use crate::chapter::{ChapterInfo, Role};
+use crate::clock::{Due, Now};
 use crate::in_flight::PendingMessage;
 use crate::key_queues::NO_KEY;
 use crate::topic::compaction::Emptying;
+use crate::topic::limits::Oldest;
 use crate::topic::retention::Retention;
 
 /// Channels read parts in this order. Parts of this process come last: a part that is still written
@@ -53,8 +53,14 @@ pub(crate) struct TopicLog<D: Disk> {
 }
 
 impl<D: Disk> TopicLog<D> {
-    pub(crate) fn new(records: Log<D>, high_watermark: Position, chapter: Option<ChapterInfo>) -> Self {
-        Self { records, high_watermark,
+    pub(crate) fn new(
+        records: Log<D>,
+        high_watermark: Position,
+        chapter: Option<ChapterInfo>,
+    ) -> Self {
+        Self {
+            records,
+            high_watermark,
             deferred: Vec::new(),
             oldest: None,
             chapter,
@@ -79,7 +85,9 @@ impl<D: Disk> TopicLog<D> {
 
     /// Whether a pause, or the lack of a channel, keeps its messages back.
     pub(crate) fn may_hold_back(&self) -> bool {
-        self.chapter.as_ref().is_none_or(|chapter| chapter.is_early && chapter.role != Role::Demoted)
+        self.chapter
+            .as_ref()
+            .is_none_or(|chapter| chapter.is_early && chapter.role != Role::Demoted)
     }
 
     /// Messages that wait for their release.

@@ -133,11 +133,7 @@ impl Twin {
         match step {
             Step::Publish { count, delay_ms } => self.publish(count, delay_ms),
             Step::Create(channel) => {
-                node.lock().create_channel(
-                    &ChannelName::new(channel).expect("valid"),
-                    now,
-                    wakes,
-                );
+                node.lock().create_channel(&ChannelName::new(channel).expect("valid"), now, wakes);
             }
             Step::Delete(channel) => {
                 node.lock().delete_channel(channel);

@@ -8,10 +8,10 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{ReplicaLog, KnownChapter, Role};
+use grapevine_broker::{KnownChapter, ReplicaLog, Role};
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_replication::{Chapter, Input, Report};
-use grapevine_storage::{CHAPTER_STATE_FILE, Position, Disk as _, Ranges};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Ranges};
 use tracing::{error, info, warn};
 
 use crate::places::Place;

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{ReplicaLog, KnownChapter};
+use grapevine_broker::{KnownChapter, ReplicaLog};
 use grapevine_gossip::mutant;
 use grapevine_replication::{Chapter, ChapterState, Input};
 use grapevine_storage::{Disk as _, Salvage, format_1, has_records, read_chapter_state};

@@ -6,18 +6,18 @@
 
 use std::sync::Arc;
 
-use grapevine_broker::{ReplicationHandle, NewChapter, Now, PublishError, Stored, Topic, Wakes};
+use grapevine_broker::{NewChapter, Now, PublishError, ReplicationHandle, Stored, Topic, Wakes};
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, TooFew};
-use grapevine_storage::{Batch, Position, Log, ChapterName};
+use grapevine_storage::{Batch, ChapterName, Log, Position};
 
 use crate::host::DiskOf;
 use crate::{Executor, Host, HostedTopic};
 
 type WaitersOf<H> = <<H as Host>::Topic as HostedTopic>::Waiters;
 
-/// The [`ReplicationHandle`] of one topic. New records go out when it is dropped, so drop it after the topic's
-/// lock.
+/// The [`ReplicationHandle`] of one topic. New records go out when it is dropped, so drop it after
+/// the topic's lock.
 pub struct TopicCopier<'a, H: Host> {
     executor: Executor<'a, H>,
     topic: &'a Arc<H::Topic>,

@@ -6,7 +6,7 @@ use std::ops::{ControlFlow, Range};
 
 use grapevine_gossip::NodeId;
 use grapevine_replication::{Chapter, Input, SPAN_BYTES_MAX};
-use grapevine_storage::{Position, Fingerprint, Log, Span};
+use grapevine_storage::{Fingerprint, Log, Position, Span};
 use tracing::{error, warn};
 
 use crate::host::DiskOf;

@@ -3,7 +3,7 @@
 use std::io;
 
 use grapevine_replication::{Chapter, Input, SalvageFiles, SalvageJob, SalvageRest, Salvaged};
-use grapevine_storage::{Position, Log, Span};
+use grapevine_storage::{Log, Position, Span};
 use tracing::{error, info, warn};
 
 use crate::host::DiskOf;
@@ -50,7 +50,13 @@ impl<H: Host> SalvageFiles for Executor<'_, H> {
         self.host().chapter_disk(chapter)
     }
 
-    fn append(&mut self, to: &Chapter, end: Position, at: Span, bytes: &[u8]) -> io::Result<Position> {
+    fn append(
+        &mut self,
+        to: &Chapter,
+        end: Position,
+        at: Span,
+        bytes: &[u8],
+    ) -> io::Result<Position> {
         self.write(to, end, at, bytes)
     }
 

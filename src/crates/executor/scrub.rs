@@ -8,7 +8,7 @@ use std::time::Duration;
 use grapevine_gossip::mutant;
 use grapevine_protocol::Moment;
 use grapevine_replication::{Chapter, ChapterState, Input};
-use grapevine_storage::{Position, Disk as _, read_chapter_state};
+use grapevine_storage::{Disk as _, Position, read_chapter_state};
 use parking_lot::Mutex;
 use tracing::{debug, warn};
 

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{Handover, KnownChapter, Now, ChapterUpdates, Topic, Wakes};
+use grapevine_broker::{ChapterUpdates, Handover, KnownChapter, Now, Topic, Wakes};
 use grapevine_gossip::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, Leaving, Subject};
-use grapevine_storage::{Position, Log, Ranges, Span};
+use grapevine_storage::{Log, Position, Ranges, Span};
 use tracing::error;
 
 use crate::host::DiskOf;

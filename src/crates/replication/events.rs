@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{Position, DamagedSpan, Fingerprint, PriorAttempts, Ranges, Span};
+use grapevine_storage::{DamagedSpan, Fingerprint, Position, PriorAttempts, Ranges, Span};
 
 use crate::chapter::{Chapter, ChapterState};
 use crate::replicator::settings::{FactorSetting, Setting, Subject};

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use grapevine_gossip::mutant;
 use grapevine_storage::{
-    Batch, CHAPTER_STATE_FILE, Position, Disk, Log, Ranges, Salvage, Span, has_file_without_header,
+    Batch, CHAPTER_STATE_FILE, Disk, Log, Position, Ranges, Salvage, Span, has_file_without_header,
     readable_records, set_aside_behind_hole,
 };
 
@@ -52,12 +52,12 @@ pub trait SalvageFiles {
     /// It cannot be used.
     fn disk(&mut self, chapter: &Chapter) -> io::Result<Self::Disk>;
 
-    /// Appends records to the log of a chapter, which must reach `end`. Returns its new end.
+    /// Appends the bytes of a span to a chapter's log, which must reach `end`. Returns its new end.
     ///
     /// # Errors
     ///
     /// The disk's error.
-    fn append(&mut self, to: &Chapter, end: Position, at: Span, bytes: &[u8]) -> io::Result<Position>;
+    fn append(&mut self, to: &Chapter, end: Position, _: Span, _: &[u8]) -> io::Result<Position>;
 
     /// Makes the log of a chapter durable.
     ///
@@ -169,7 +169,11 @@ impl SalvageJob {
     }
 
     /// Moves `end` only over records that are durable.
-    fn salvage(&self, files: &mut impl SalvageFiles, end: &mut Position) -> io::Result<SalvageRest> {
+    fn salvage(
+        &self,
+        files: &mut impl SalvageFiles,
+        end: &mut Position,
+    ) -> io::Result<SalvageRest> {
         let Some(salvage) = Salvage::find(files.disk(&self.chapter)?)? else {
             return Ok(SalvageRest::Nothing);
         };

@@ -1,8 +1,8 @@
 //! Messages to append to a log.
 
 use crate::record::{
-    HEADER_BYTES, Header, MessageKeys, ORIGIN_BYTES_MAX, Record, encode, encode_with_keys, mark_origin,
-    seal, set_stamp, u32_at,
+    HEADER_BYTES, Header, MessageKeys, ORIGIN_BYTES_MAX, Record, encode, encode_with_keys,
+    mark_origin, seal, set_stamp, u32_at,
 };
 
 /// Messages encoded as records before the topic's lock is taken.

@@ -7,7 +7,7 @@
 use std::io;
 
 use crate::disk::{Disk, SyncHandle as _};
-use crate::record::{Position, HEADER_BYTES, Header};
+use crate::record::{HEADER_BYTES, Header, Position};
 use crate::recovery::Damage;
 use crate::rewrite::COPY_SUFFIX;
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment};
@@ -134,7 +134,10 @@ mod tests {
         }
         let before = disk.read(&name).unwrap();
         let (good, damage) = read(DryDisk(disk.clone()));
-        assert_eq!((good.len(), damage.iter().map(|damage| damage.messages).sum::<u64>()), (197, 3));
+        assert_eq!(
+            (good.len(), damage.iter().map(|damage| damage.messages).sum::<u64>()),
+            (197, 3)
+        );
         assert_eq!(disk.read(&name).unwrap(), before, "it was only read");
 
         assert_eq!(cut_damage(&disk, &damage).unwrap(), damage.len());

@@ -236,7 +236,8 @@ impl TopicDir {
 
     /// The disks of the topic.
     pub fn files(&self) -> TopicFiles<DirDisk> {
-        let compacted = DirDisk::sharing(self.dir.join(COMPACTED_DIR), Arc::clone(&self.open_files));
+        let compacted =
+            DirDisk::sharing(self.dir.join(COMPACTED_DIR), Arc::clone(&self.open_files));
         TopicFiles { log: self.disk(), compacted, journal: self.disk() }
     }
 }

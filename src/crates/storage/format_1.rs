@@ -22,7 +22,7 @@ use crate::log_id::LogId;
 use crate::ranges::Ranges;
 use crate::record::Position;
 use crate::saved::{
-    Flaw, Found, FoundChannel, Jump, SavedChannel, SavedMessage, SavedCursor, SavedTopic,
+    Flaw, Found, FoundChannel, Jump, SavedChannel, SavedCursor, SavedMessage, SavedTopic,
 };
 
 const STATE_FILE: &str = "topic.state";
@@ -84,8 +84,8 @@ pub fn read<D: Disk>(disk: &D, files: &[String]) -> io::Result<Found> {
 
 /// Writes the state of a topic, or of one part with copies. Call [`sync`] afterwards.
 ///
-/// Of the channels it writes the reading of `log_id` and its pending messages. For the own log these
-/// include the messages in the side log.
+/// Of the channels it writes the reading of `log_id` and its pending messages. For the own log
+/// these include the messages in the side log.
 ///
 /// # Errors
 ///
@@ -148,7 +148,11 @@ fn decode_topic(bytes: &[u8]) -> Result<SavedTopic, DecodeError> {
     let mut input = Decoder::sealed(bytes, TOPIC_MAGIC)?;
     let is_paused = input.bool()?;
     let high_watermark = input.position()?;
-    input.finish().map(|()| SavedTopic { is_paused, high_watermark, compacted_end: ALL_OF_COMPACTED })
+    input.finish().map(|()| SavedTopic {
+        is_paused,
+        high_watermark,
+        compacted_end: ALL_OF_COMPACTED,
+    })
 }
 
 /// `None`: the channel does not read `log_id`.
@@ -235,7 +239,8 @@ mod tests {
     fn channel() -> SavedChannel {
         let jumps = vec![Jump { at: 9, to: Position { seq: 12, offset: 600 } }];
         let cursor = SavedCursor { jumps, deferred_ahead: 2, ..SavedCursor::default() };
-        let pending = |log_id| SavedMessage { log_id, id: 7, attempts: 3, ..SavedMessage::default() };
+        let pending =
+            |log_id| SavedMessage { log_id, id: 7, attempts: 3, ..SavedMessage::default() };
         let pending = vec![pending(LogId::OWN), pending(LogId::COMPACTED)];
         SavedChannel { is_paused: true, cursors: [(LogId::OWN, cursor)].into(), pending }
     }

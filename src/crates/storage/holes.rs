@@ -6,8 +6,8 @@
 
 use std::io;
 
-use crate::disk::Disk;
 use crate::cut_damage::copy_rest;
+use crate::disk::Disk;
 use crate::record::Position;
 use crate::recovery::{Recovered, read_file_of, recover};
 use crate::salvage::unused_name;

@@ -66,7 +66,8 @@ impl IdLine {
 
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let has_chapter = input.bool()?;
-        let chapter = ChapterName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
+        let chapter =
+            ChapterName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
         let covered = input.position()?;
         let wall = input.u64()?.cast_signed();
         let ids = input

@@ -29,7 +29,8 @@
 //! | `format_1` | the files with that state in format 1 |
 //! | `disk`, `files`, `memory_disk` | [`Disk`], and its two implementations |
 //! | `device` | [`sync_all`]: syncs of open files, also where macOS refuses its usual way |
-//! | `dry_disk`, `cut_damage` | [`DryDisk`]: reading without a change; [`cut_damage`]: taking damage out |
+//! | `dry_disk` | [`DryDisk`]: reading without a change |
+//! | `cut_damage` | [`cut_damage()`]: taking damage out |
 //! | `open_files` | [`OpenFiles`]: the node-wide bound on open segment files |
 //! | `chapter_dir` | [`ChapterDir`]: the files of a copy that other nodes have too |
 //! | `data_path` | [`DataPath`]: the lock, and the files of the data path |
@@ -44,6 +45,7 @@ mod blocks;
 mod budget;
 mod chapter_dir;
 mod codec;
+mod cut_damage;
 mod damaged_spans;
 mod data_path;
 mod device;
@@ -57,10 +59,9 @@ mod id_files;
 mod journal;
 mod lock;
 mod log;
-mod memory_disk;
-mod cut_damage;
-mod open_files;
 mod log_id;
+mod memory_disk;
+mod open_files;
 mod preallocation;
 mod ranges;
 mod record;
@@ -85,6 +86,7 @@ pub use batch::{Batch, BatchedMessage};
 pub use budget::CacheBudget;
 pub use chapter_dir::{CHAPTER_STATE_FILE, ChapterDir, read_chapter_state};
 pub use codec::DecodeError;
+pub use cut_damage::cut_damage;
 pub use damaged_spans::DamagedSpan;
 pub use data_path::{DataPath, DataPathError, TopicDir};
 pub use device::sync_all;
@@ -97,21 +99,20 @@ pub use id_files::{IdFiles, IdLine};
 pub use journal::{JOURNAL_FILE, Journal, TopicFiles};
 pub use lock::{Lock, LockGuard};
 pub use log::{Gap, Log, Scrub, Scrubbed, Synced, Syncing};
+pub use log_id::{BACKLOG, ChapterName, LogId};
 pub use memory_disk::{MemoryDisk, MemoryHandle};
-pub use cut_damage::cut_damage;
 pub use open_files::{OpenFiles, lacks_handles};
-pub use log_id::{BACKLOG, LogId, ChapterName};
 pub use ranges::Ranges;
 pub use record::HEADER_BYTES as RECORD_HEADER_BYTES;
-pub use record::{Position, Fingerprint, MessageKeys, ORIGIN_BYTES_MAX, Record};
+pub use record::{ Fingerprint, MessageKeys, ORIGIN_BYTES_MAX, Position, Record};
 pub use recovery::{Damage, Recovery};
 pub use reserve::{Reserve, is_disk_full};
 pub use rewrite::{Rewrite, Rewritten};
 pub use run::Span;
 pub use salvage::{Salvage, has_records, readable_records};
 pub use saved::{
-    ChannelEntry, Flaw, Found, FoundChannel, Frame, Jump, SavedChannel, SavedMessage, SavedChapter,
-    SavedCursor, SavedTopic,
+    ChannelEntry, Flaw, Found, FoundChannel, Frame, Jump, SavedChannel, SavedChapter, SavedCursor,
+    SavedMessage, SavedTopic,
 };
 pub use segment::SegmentInfo;
 pub use staging::Staging;

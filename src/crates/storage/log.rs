@@ -9,7 +9,7 @@ use crate::blocks::{Blocks, Extent, Loaded};
 use crate::budget::CacheBudget;
 use crate::damaged_spans::DamagedSpans;
 use crate::disk::{Disk, of_file};
-use crate::record::{Position, Fingerprint, Record};
+use crate::record::{Fingerprint, Position, Record};
 use crate::recovery::{DAMAGE_REPORTS_MAX, Damage, Recovered, Recovery, recover};
 use crate::resync::resync;
 use crate::rewrite::EIO;
@@ -153,7 +153,8 @@ impl<D: Disk> Log<D> {
             return Ok(first);
         }
         let messages = batch.len() as u64;
-        let end = Position { seq: first.seq + messages, offset: first.offset + batch.bytes() as u64 };
+        let end =
+            Position { seq: first.seq + messages, offset: first.offset + batch.bytes() as u64 };
         let current = self.segment_for(end);
         let index = u32::try_from(first.seq - current.index_base).unwrap_or(u32::MAX);
         batch.seal(index, first_id, id_step, timestamp);
@@ -220,7 +221,11 @@ impl<D: Disk> Log<D> {
     /// # Errors
     ///
     /// When the disk fails for another reason than damage.
-    pub fn read_one(&mut self, at: Position, visit: &mut dyn FnMut(Record<'_>)) -> io::Result<bool> {
+    pub fn read_one(
+        &mut self,
+        at: Position,
+        visit: &mut dyn FnMut(Record<'_>),
+    ) -> io::Result<bool> {
         let mut is_found = false;
         self.read_by(at, at.seq.saturating_add(1), (Extent::One, AtDamage::Skip), &mut |record| {
             is_found = record.position == at;

@@ -160,7 +160,12 @@ pub(crate) fn encode(buffer: &mut Vec<u8>, body: &[u8], deliver_at: i64) {
 }
 
 /// As [`encode`], with `keys` before the body.
-pub(crate) fn encode_with_keys(buffer: &mut Vec<u8>, body: &[u8], deliver_at: i64, keys: MessageKeys) {
+pub(crate) fn encode_with_keys(
+    buffer: &mut Vec<u8>,
+    body: &[u8],
+    deliver_at: i64,
+    keys: MessageKeys,
+) {
     let at = buffer.len();
     let mut flags = 0;
     buffer.extend_from_slice(&[0; HEADER_BYTES]);

@@ -9,7 +9,7 @@ use crate::blocks::{Blocks, Extent, Loaded, READ_BLOCK_BYTES};
 use crate::budget::CacheBudget;
 use crate::disk::{Disk, of_file};
 use crate::preallocation::is_preallocated;
-use crate::record::{Position, Fingerprint};
+use crate::record::{Fingerprint, Position};
 use crate::resync::resync;
 use crate::rewrite::{COPY_SUFFIX, DOUBT_MARK};
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment, seq_in_name};

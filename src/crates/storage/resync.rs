@@ -3,7 +3,7 @@
 use std::io;
 
 use crate::disk::Disk;
-use crate::record::{Position, HEADER_BYTES, Header, is_intact};
+use crate::record::{HEADER_BYTES, Header, Position, is_intact};
 use crate::segment::Segment;
 
 /// Finds the first good record after the bad one at `at`. Returns `None` if the rest of the segment

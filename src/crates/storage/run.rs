@@ -2,7 +2,7 @@
 
 use std::ops::{ControlFlow, Range};
 
-use crate::record::{Position, Fingerprint, HEADER_BYTES, Header, Record};
+use crate::record::{Fingerprint, HEADER_BYTES, Header, Position, Record};
 
 /// Position of consecutive records of one segment.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

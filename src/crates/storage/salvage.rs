@@ -158,7 +158,8 @@ impl File {
             .filter(|segment| segment.first.seq == seq && segment.index_base <= seq);
         let mut segment = decoded.unwrap_or(Segment::empty(Position { seq, offset: 0 }, seq));
         let bytes = disk.len(name)?.saturating_sub(SEGMENT_HEADER_BYTES);
-        segment.end = Position { seq: u64::MAX, offset: segment.first.offset.saturating_add(bytes) };
+        segment.end =
+            Position { seq: u64::MAX, offset: segment.first.offset.saturating_add(bytes) };
         Ok(Self { name: name.to_owned(), segment, has_header: decoded.is_some() })
     }
 

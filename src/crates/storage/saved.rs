@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::codec::{DecodeError, Decoder, Encoder};
-use crate::log_id::{LogId, ChapterName};
+use crate::log_id::{ChapterName, LogId};
 use crate::record::Position;
 
 /// The state of the topic itself. Each frame has it.
@@ -254,7 +254,8 @@ impl Frame {
         let is_paused = input.bool()?;
         let high_watermark = input.position()?;
         let compacted_end = input.position()?;
-        let chapter = |input: &mut Decoder<'_>| Ok((LogId(input.u32()?), SavedChapter::decode(input)?));
+        let chapter =
+            |input: &mut Decoder<'_>| Ok((LogId(input.u32()?), SavedChapter::decode(input)?));
         let chapters = if input.bool()? { Some(input.list(CHAPTER_BYTES, chapter)?) } else { None };
         let deleted = input.list(NAME_BYTES, Decoder::name)?;
         let created = input.list(NAME_BYTES, Decoder::name)?;

@@ -13,7 +13,7 @@
 
 use crc32c::crc32c;
 
-use crate::record::{Position, Fingerprint, HEADER_BYTES, Header, is_intact, u32_at, u64_at};
+use crate::record::{Fingerprint, HEADER_BYTES, Header, Position, is_intact, u32_at, u64_at};
 
 /// One segment, oldest first in [`Log::segments`](crate::Log::segments).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

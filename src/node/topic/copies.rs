@@ -7,7 +7,7 @@ use grapevine_broker::{Now, PublishError};
 use grapevine_executor::{TopicCopier, TopicFlags};
 use grapevine_protocol::documents::ReplicationStats;
 use grapevine_replication::{ReplicaTarget, Summary};
-use grapevine_storage::{Batch, Position, LogId};
+use grapevine_storage::{Batch, LogId, Position};
 use tracing::{info, warn};
 
 use super::{Core, StoreError, Topic, files};

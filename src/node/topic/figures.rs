@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{LimitStats, Now, DedupStats, TopicStats};
+use grapevine_broker::{DedupStats, LimitStats, Now, TopicStats};
 use parking_lot::Mutex;
 
 use super::{Core, Topic};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use grapevine_broker::Waited;
 use grapevine_net::task;
-use grapevine_storage::{Position, LogId, Wait};
+use grapevine_storage::{LogId, Position, Wait};
 use tokio::sync::oneshot;
 use tracing::error;
 

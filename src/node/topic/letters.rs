@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{ReplicationHandle, DeadLetter, BacklogEnd, Letter, PublishError, Wakes};
+use grapevine_broker::{BacklogEnd, DeadLetter, Letter, PublishError, ReplicationHandle, Wakes};
 use grapevine_protocol::documents::LetterView;
 use grapevine_protocol::{ChannelName, MessageId};
 use grapevine_storage::{Batch, DirDisk, Disk};
@@ -56,7 +56,9 @@ impl Topic {
 
     /// Finishes messages that are stored as dead letters.
     pub(crate) fn bury(self: &Arc<Self>, letters: &[&DeadLetter]) {
-        self.with(|core, _, _| letters.iter().for_each(|it| core.finish_dead_letter(&it.channel, it.id)));
+        self.with(|core, _, _| {
+            letters.iter().for_each(|it| core.finish_dead_letter(&it.channel, it.id))
+        });
     }
 
     /// Stores dead letters of another topic of this node, even if the node drains. They get copies
@@ -127,8 +129,15 @@ impl Topic {
             letter.id = self.registry.ids.reserve(1, now.wall);
         }
         let mut copier = self.copier(now);
-        let wanted = self.copies.are_wanted().then_some(&mut copier as &mut dyn ReplicationHandle<DirDisk>);
-        let given = self.core.return_to_channel((channel, &letters), wanted, now, &mut wakes, &self.owner());
+        let wanted =
+            self.copies.are_wanted().then_some(&mut copier as &mut dyn ReplicationHandle<DirDisk>);
+        let given = self.core.return_to_channel(
+            (channel, &letters),
+            wanted,
+            now,
+            &mut wakes,
+            &self.owner(),
+        );
         // Before the records go out, their holders must know that other channels need none of them.
         self.change(|_, _, _| ());
         // Consumers wake after the save, so that each message is stored before it is finished.

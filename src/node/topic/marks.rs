@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use grapevine_broker::{KeyExtractor, Named, DedupStats, PublishError, Stored};
+use grapevine_broker::{DedupStats, KeyExtractor, Named, PublishError, Stored};
 use grapevine_executor::Originals;
 use grapevine_net::task;
 use grapevine_replication::Chapter;
@@ -65,7 +65,9 @@ pub(crate) fn push_marked(
     match marker {
         Some(marker) => batch.push_with_keys(body, deliver_at, marker.extract(body, named)),
         None if named.key.is_empty() => batch.push(body, deliver_at),
-        None => batch.push_with_keys(body, deliver_at, KeyExtractor::default().extract(body, named)),
+        None => {
+            batch.push_with_keys(body, deliver_at, KeyExtractor::default().extract(body, named))
+        }
     }
 }
 

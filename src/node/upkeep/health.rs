@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use grapevine_admin::health::{Backlog, Kind, OwnTrouble};
 use grapevine_admin::words::{count, counted};
 use grapevine_protocol::TopicName;
-use grapevine_storage::{lacks_handles, is_disk_full};
+use grapevine_storage::{is_disk_full, lacks_handles};
 use parking_lot::Mutex;
 use tracing::{error, info};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use grapevine_broker::{Gauge, Now};
-use grapevine_storage::{Position, LogId};
+use grapevine_storage::{LogId, Position};
 
 use super::process::Process;
 

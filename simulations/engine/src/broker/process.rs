@@ -15,7 +15,7 @@ use grapevine_gossip::mutant;
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_replication::Chapter;
 use grapevine_storage::{
-    Batch, CacheBudget, Position, LogOptions, MemoryDisk, Mode, LogId, Syncing,
+    Batch, CacheBudget, LogId, LogOptions, MemoryDisk, Mode, Position, Syncing,
 };
 
 use super::names;

@@ -8,14 +8,14 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Disk, Log, LogId, Record};
 
 use super::Channel;
-use crate::topic::limits::Cut;
 use crate::clock::{ClockSteps, Now};
 use crate::consumers::Consumer;
-use crate::topic::dead_letters::{DEAD_LETTERS_MAX, NO_CONSUMER};
+use crate::cursor::ChannelCursor;
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
+use crate::topic::dead_letters::{DEAD_LETTERS_MAX, NO_CONSUMER};
+use crate::topic::limits::Cut;
 use crate::topic::order::KeyCheck;
 use crate::topic_log::TopicLogs;
-use crate::cursor::ChannelCursor;
 use crate::{ConsumerId, Delivery, PullLimits, Pulled, Wakes};
 
 /// What a message that is set aside counts in a pull, in bytes.
@@ -172,7 +172,10 @@ impl Channel {
         if record.deliver_at <= now.wall {
             return false;
         }
-        self.defer(PendingMessage::new(log_id, record), now.due(record.deliver_at, record.timestamp));
+        self.defer(
+            PendingMessage::new(log_id, record),
+            now.due(record.deliver_at, record.timestamp),
+        );
         true
     }
 
@@ -355,12 +358,7 @@ impl Filling<'_> {
         channel.is_turn_of_new = !channel.is_turn_of_new;
         let cut = Cut::by_age(channel.rules, self.now, steps);
         let all = self.left;
-        self.fill_requeued(
-            channel,
-            logs,
-            (all + u64::from(!channel.is_turn_of_new)) / 2,
-            deliver,
-        )?;
+        self.fill_requeued(channel, logs, (all + u64::from(!channel.is_turn_of_new)) / 2, deliver)?;
         while self.wants_more() && !channel.lacks_older_messages() && channel.give_turn(&cut) {
             channel.is_dirty = true;
             self.redeliver(channel, logs, deliver)?;

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Position, Disk, Log, LogId, PriorAttempts, Ranges, Record};
+use grapevine_storage::{Disk, Log, LogId, Position, PriorAttempts, Ranges, Record};
 
 use super::Channel;
 use crate::Wakes;
 use crate::clock::Now;
-use crate::topic::replication::Updates;
+use crate::cursor::ChannelCursor;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::topic::compaction::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
+use crate::topic::replication::Updates;
 use crate::topic_log::DeferredPublish;
-use crate::cursor::ChannelCursor;
 
 impl Channel {
     /// Takes the messages from `from` up to `to` of a part. Only the first `kept` fit.
@@ -176,13 +176,14 @@ impl Channel {
         let Updates { mut finished, tried } = std::mem::take(&mut self.pending.updates);
         // All before the first unfinished message is finished, except for what nobody could read.
         let behind = self.cursors.iter().filter(|(log_id, it)| {
-            log_id.is_chapter() && it.told < it.end.seq && it.told < self.floor(*log_id, it.next).seq
+            log_id.is_chapter()
+                && it.told < it.end.seq
+                && it.told < self.floor(*log_id, it.next).seq
         });
         for log_id in Vec::from_iter(behind.map(|(log_id, _)| log_id)) {
             let pending = self.pending.places().floor(log_id);
             self.cursors.change(log_id, |cursor| {
-                cursor.told =
-                    pending.map_or(cursor.next, |pending| pending.min(cursor.next)).seq;
+                cursor.told = pending.map_or(cursor.next, |pending| pending.min(cursor.next)).seq;
                 let passed = Ranges::below(cursor.told).without(&skipped(log_id));
                 finished.extend(passed.iter().map(|(from, until)| (log_id, from, until)));
             });
@@ -213,13 +214,17 @@ impl Channel {
 
     /// The records that a move must take along.
     pub(crate) fn movable(&self) -> impl Iterator<Item = Spot> {
-        self.pending.iter().filter(|(_, it)| self.may_move(it)).map(|(_, it)| (it.log_id, it.position))
+        self.pending
+            .iter()
+            .filter(|(_, it)| self.may_move(it))
+            .map(|(_, it)| (it.log_id, it.position))
     }
 
     /// Points moved messages to their new places in part `to`. Returns the seqs of these.
     pub(crate) fn point_to(&mut self, to: LogId, places: &BTreeMap<Spot, Position>) -> Vec<u64> {
         let pending = self.pending.iter().filter(|(_, pending)| self.may_move(pending));
-        let moved = pending.filter_map(|(at, it)| Some((at, *places.get(&(it.log_id, it.position))?)));
+        let moved =
+            pending.filter_map(|(at, it)| Some((at, *places.get(&(it.log_id, it.position))?)));
         let moved = Vec::from_iter(moved);
         for &(slot, new) in moved.iter() {
             self.pending.move_record(slot, to, new);
@@ -283,7 +288,12 @@ impl Channel {
     }
 
     /// Moves the place in a part. `fresh` is the reading for a part that the channel has finished.
-    pub(crate) fn go_to(&mut self, log_id: LogId, fresh: ChannelCursor, step: &crate::topic::seek::Step) {
+    pub(crate) fn go_to(
+        &mut self,
+        log_id: LogId,
+        fresh: ChannelCursor,
+        step: &crate::topic::seek::Step,
+    ) {
         let mut cursor = self.cursors.take(log_id).unwrap_or(fresh);
         cursor.go_to(step);
         self.cursors.put(log_id, cursor);
@@ -317,6 +327,7 @@ impl Channel {
     /// Notes the messages in side parts. Their old files may still be there for a replay.
     pub(crate) fn note_compacted_ids(&mut self) {
         let moved = self.pending.iter().filter(|(_, pending)| pending.log_id.is_compacted());
-        self.compacted_ids = moved.map(|(_, pending)| (pending.log_id.is_chapter(), pending.id)).collect();
+        self.compacted_ids =
+            moved.map(|(_, pending)| (pending.log_id.is_chapter(), pending.id)).collect();
     }
 }

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 use grapevine_storage::{Disk, LogId, Record};
 
 use super::Channel;
-use crate::topic::limits::{Cut, Waiting};
-use crate::topic::checkpoint::Slot;
 use crate::clock::Now;
-use crate::topic::gauge::first_at;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_queues::{KeyQueues, UNKNOWN_KEY, UNREADABLE_KEY};
+use crate::topic::checkpoint::Slot;
+use crate::topic::gauge::first_at;
+use crate::topic::limits::{Cut, Waiting};
 use crate::topic::order::KeyCheck;
 use crate::topic_log::TopicLogs;
 use crate::{OrderLimits, Rules, Settings, Wakes};
@@ -80,7 +80,9 @@ impl Channel {
 
     /// The messages that bounds count.
     pub(crate) fn limited(&self) -> Waiting {
-        self.cursors.unread().and(self.pending.key_queues().map(KeyQueues::fresh).unwrap_or_default())
+        self.cursors
+            .unread()
+            .and(self.pending.key_queues().map(KeyQueues::fresh).unwrap_or_default())
     }
 
     /// Brings the node's count of messages in lines up to date.
@@ -98,7 +100,8 @@ impl Channel {
     /// A line that all keys share takes only one message, since none could pass another there.
     #[inline(never)]
     pub(crate) fn reads_no_further(&self) -> bool {
-        let key_queues = self.pending.key_queues().filter(|key_queues| !key_queues.wait_for_cursor());
+        let key_queues =
+            self.pending.key_queues().filter(|key_queues| !key_queues.wait_for_cursor());
         let behind = key_queues.map_or(0, KeyQueues::passed) as u64;
         let is_merged = behind > 0 && key_queues.is_some_and(KeyQueues::is_merged);
         let is_at_limit = self.order.as_ref().is_some_and(|order| {
@@ -123,7 +126,9 @@ impl Channel {
     }
 
     pub(super) fn waiting_in_order(&self) -> u64 {
-        let Some((order, key_queues)) = self.order.as_ref().zip(self.pending.key_queues()) else { return 0 };
+        let Some((order, key_queues)) = self.order.as_ref().zip(self.pending.key_queues()) else {
+            return 0;
+        };
         let may_read = self.cursors.first_readable().is_some() && !self.reads_no_further();
         let readable = self.cursors.depth() - self.cursors.stalled_depth();
         let unread = if may_read { readable.max(1) } else { 0 };
@@ -156,7 +161,8 @@ impl Channel {
     /// Puts it there. `is_new`: it is neither deferred nor replayed.
     #[inline(never)]
     pub(super) fn pass(&mut self, pending: PendingMessage, is_new: bool) {
-        let turn = if is_new && !pending.log_id.is_compacted() { Turn::Fresh } else { Turn::Passed };
+        let turn =
+            if is_new && !pending.log_id.is_compacted() { Turn::Fresh } else { Turn::Passed };
         self.pending.add_behind(PendingMessage { turn, ..pending });
     }
 
@@ -179,15 +185,17 @@ impl Channel {
     }
 
     /// The part with the oldest unread message, and the id at which another part is older.
-    pub(super) fn oldest_unread<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> Option<(LogId, u64)> {
+    pub(super) fn oldest_unread<D: Disk>(
+        &mut self,
+        logs: &mut TopicLogs<D>,
+    ) -> Option<(LogId, u64)> {
         if self.cursors.readable().nth(1).is_none() {
             return Some((self.cursors.first_readable()?, u64::MAX));
         }
         let mut firsts =
             Vec::from_iter(Vec::from_iter(self.cursors.readable()).into_iter().filter_map(|id| {
                 let log = &mut logs.get_mut(id)?.records;
-                let first =
-                    self.cursors.change(id, |it| first_at(log, it.next, &mut it.oldest))?;
+                let first = self.cursors.change(id, |it| first_at(log, it.next, &mut it.oldest))?;
                 Some((first.map_or(0, |(message, _)| message), id))
             }));
         firsts.sort_unstable();
@@ -205,7 +213,8 @@ impl Channel {
             let Some(order) = self.order.as_mut().filter(|it| !it.is_held_up && may_go_on) else {
                 break;
             };
-            let Some(key_queues) = self.pending.key_queues().filter(|it| it.is_busy(UNKNOWN_KEY)) else {
+            let Some(key_queues) = self.pending.key_queues().filter(|it| it.is_busy(UNKNOWN_KEY))
+            else {
                 return Ok(true);
             };
             if key_queues.turns(UNKNOWN_KEY) > 0 {
@@ -242,13 +251,17 @@ impl Channel {
             pending.bytes = bytes;
             if pending.attempts == 0 && record.deliver_at == 0 {
                 // A side part also has letters that were given back, and these do not expire.
-                pending.turn = if pending.log_id.is_compacted() { Turn::Passed } else { Turn::Fresh };
+                pending.turn =
+                    if pending.log_id.is_compacted() { Turn::Passed } else { Turn::Fresh };
             }
             if key_check.is_outdated(&record) {
                 self.pending.merge_queues_until(pending.id);
             }
         })?;
-        if !is_read && log.records.waits_at(pending.position) && self.wait_for_repair(pending.log_id) {
+        if !is_read
+            && log.records.waits_at(pending.position)
+            && self.wait_for_repair(pending.log_id)
+        {
             pending.key = UNKNOWN_KEY;
         }
         Ok(pending)

@@ -17,8 +17,9 @@ impl Channel {
 
     /// Lets the channel try a damaged part again.
     pub(crate) fn end_wait_for_repair(&mut self, log_id: LogId, wakes: &mut Wakes) {
-        let end =
-            |cursor: &mut crate::cursor::ChannelCursor| std::mem::take(&mut cursor.waits_for_repair);
+        let end = |cursor: &mut crate::cursor::ChannelCursor| {
+            std::mem::take(&mut cursor.waits_for_repair)
+        };
         if self.cursors.change(log_id, end) == Some(true) {
             self.wake_for(self.waiting(), wakes);
         }

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use grapevine_storage::{Attempt, ChannelEntry, Disk, Log, LogId, SavedChannel, SavedMessage};
 
 use super::Channel;
-use crate::topic::checkpoint::remembered;
 use crate::clock::Now;
-use crate::in_flight::{PendingMessage, Turn};
-use crate::topic_log::{Age, DeferredPublish, TopicLogs};
 use crate::cursor::ChannelCursor;
-use crate::topic::recovery::is_in;
+use crate::in_flight::{PendingMessage, Turn};
+use crate::topic::checkpoint::remembered;
 use crate::topic::failover::InactiveCursor;
+use crate::topic::recovery::is_in;
+use crate::topic_log::{Age, DeferredPublish, TopicLogs};
 use crate::{Settings, Wakes};
 
 /// Pending messages up to which a checkpoint of a debug build checks the channel.
@@ -66,8 +66,7 @@ impl Channel {
     }
 
     pub(crate) fn saved_bytes(&self) -> u64 {
-        let cursors =
-            self.cursors.iter().map(|(_, it)| ChannelEntry::bytes(1, it.jumps.len(), 0));
+        let cursors = self.cursors.iter().map(|(_, it)| ChannelEntry::bytes(1, it.jumps.len(), 0));
         let inactive = self.inactive.values().map(|it| ChannelEntry::bytes(1, 0, it.pending.len()));
         cursors.chain(inactive).sum::<u64>() + ChannelEntry::bytes(0, 0, self.pending.len())
     }

@@ -2,9 +2,9 @@
 //! line.
 
 use super::PendingMessages;
-use crate::topic::checkpoint::Slot;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_queues::{KeyQueues, UNKNOWN_KEY};
+use crate::topic::checkpoint::Slot;
 
 /// Has the key of a message that stands in no line read again when it enters one. Only its record
 /// tells whether the key is outdated by then.
@@ -77,8 +77,8 @@ impl PendingMessages {
     /// Whether a message that is due, or is given back, may not come at once.
     pub(super) fn must_queue(&self, pending: &PendingMessage) -> bool {
         mutant!(DeferredIgnoresKey && pending.attempts == 0, return false);
-        let is_alone = |key_queues: &KeyQueues| pending.key != UNKNOWN_KEY && key_queues.turns(pending.key) == 1;
-        self.key_queues().is_some_and(|key_queues| pending.turn != Turn::Has || !is_alone(key_queues))
+        let Some(queues) = self.key_queues() else { return false };
+        pending.turn != Turn::Has || pending.key == UNKNOWN_KEY || queues.turns(pending.key) != 1
     }
 
     /// Makes the first message of a free key ready. Returns whether there was one.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use grapevine_storage::{Disk, DryDisk, IdFiles, Log, ChapterName};
+use grapevine_storage::{ChapterName, Disk, DryDisk, IdFiles, Log};
 
 use super::StoredTopic;
 use crate::{Now, Wakes};

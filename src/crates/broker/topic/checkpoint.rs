@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Position, Disk, Frame, LogId, SavedMessage, SavedChapter, SavedTopic};
+use grapevine_storage::{Disk, Frame, LogId, Position, SavedChapter, SavedMessage, SavedTopic};
 
 use crate::Channel;
-use crate::clock::{Due, Now};
 use crate::chapter::Role;
+use crate::clock::{Due, Now};
 use crate::in_flight::{PendingMessage, Turn};
-use crate::topic_log::TopicLog;
 use crate::topic::Topic;
+use crate::topic_log::TopicLog;
 
 /// A snapshot to write. The owner then reports the result to [`Topic::checkpointed`].
 #[derive(Debug)]
@@ -65,7 +65,8 @@ impl<D: Disk> Topic<D> {
         if own.backlog() == 0 {
             return None;
         }
-        let until = own.deferred.first().map_or(own.records.end(), |publish| publish.pending.position);
+        let until =
+            own.deferred.first().map_or(own.records.end(), |publish| publish.pending.position);
         let mut segments = own.records.segments().into_iter();
         let next = segments.rfind(|it| it.first <= until && it.first < it.end)?;
         (own.high_watermark < next.first).then_some(own.high_watermark..next.first)
@@ -110,10 +111,15 @@ impl<D: Disk> Topic<D> {
         }
         frame.deleted = deleted.iter().map(ToString::to_string).collect();
         frame.created = created.iter().map(ToString::to_string).collect();
-        frame.chapters = (std::mem::take(&mut self.has_changed_chapters) || all).then(|| self.saved_chapters());
+        frame.chapters =
+            (std::mem::take(&mut self.has_changed_chapters) || all).then(|| self.saved_chapters());
         let is_changed = std::mem::take(&mut self.is_dirty) || frame != Frame::default();
         let high_watermark = self.logs.own.high_watermark;
-        let compacted_end = self.logs.get(LogId::COMPACTED).map(|compacted| compacted.records.end()).unwrap_or_default();
+        let compacted_end = self
+            .logs
+            .get(LogId::COMPACTED)
+            .map(|compacted| compacted.records.end())
+            .unwrap_or_default();
         frame.topic = SavedTopic { is_paused: self.is_paused, high_watermark, compacted_end };
         if is_changed {
             self.saved_high_watermark = high_watermark;
@@ -153,7 +159,11 @@ impl<D: Disk> Topic<D> {
             let segments = log.records.release(floor);
             if !segments.is_empty() {
                 let has_replicas = log.role().is_some_and(|role| role != Role::LocalOnly);
-                forgotten.push(Forgotten { disk: log.records.disk().clone(), segments, has_replicas });
+                forgotten.push(Forgotten {
+                    disk: log.records.disk().clone(),
+                    segments,
+                    has_replicas,
+                });
             }
         }
         forgotten
@@ -163,7 +173,8 @@ impl<D: Disk> Topic<D> {
 impl<D: Disk> TopicLog<D> {
     /// `floor`, or an earlier place if the saved state of the copies does not reach so far.
     pub(crate) fn free_below(&self, floor: Position) -> Position {
-        let Some(chapter) = self.chapter.as_ref().filter(|chapter| chapter.role != Role::LocalOnly) else {
+        let Some(chapter) = self.chapter.as_ref().filter(|chapter| chapter.role != Role::LocalOnly)
+        else {
             return floor;
         };
         if floor.seq <= chapter.free_below {

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Batch, Position, Disk, Log, LogId, Ranges, Record, SegmentInfo};
+use grapevine_storage::{Batch, Disk, Log, LogId, Position, Ranges, Record, SegmentInfo};
 
 use crate::chapter::Role;
-use crate::topic::replication::{ReplicationHandle, Stored};
-use crate::in_flight::PendingMessage;
-use crate::topic_log::TopicLog;
 use crate::cursor::ChannelCursor;
+use crate::in_flight::PendingMessage;
+use crate::topic::replication::{ReplicationHandle, Stored};
 use crate::topic::{PublishError, Wakes};
+use crate::topic_log::TopicLog;
 use crate::{Channel, Letter, Topic};
 
 /// Messages moved in one call. Bounds the time the topic's lock is held.
@@ -89,7 +89,11 @@ impl<D: Disk> Topic<D> {
     ///
     /// When a log cannot be opened, read or written. Messages that were not moved stay where they
     /// are.
-    pub fn compact(&mut self, is_thorough: bool, open_compacted: OpenCompacted<'_, D>) -> io::Result<bool> {
+    pub fn compact(
+        &mut self,
+        is_thorough: bool,
+        open_compacted: OpenCompacted<'_, D>,
+    ) -> io::Result<bool> {
         if self.name.is_ephemeral() {
             return Ok(false);
         }
@@ -110,7 +114,8 @@ impl<D: Disk> Topic<D> {
     }
 
     /// As [`compact`](Self::compact), for messages with copies. Returns where they are stored, if
-    /// there were any. Sync that, then call [`end_compaction`](Self::end_compaction) until the move is over.
+    /// there were any. Sync that, then call [`end_compaction`](Self::end_compaction) until the move
+    /// is over.
     ///
     /// # Errors
     ///
@@ -152,7 +157,8 @@ impl<D: Disk> Topic<D> {
         let is_replicated = |PendingMove { to, places }: &PendingMove| {
             mutant!(FinishesCompactedEarly, return true);
             let after = |position: Position| Position { seq: position.seq + 1, ..position };
-            let before = places.keys().map(|&(id, position)| replica_count(id, after(position))).max();
+            let before =
+                places.keys().map(|&(id, position)| replica_count(id, after(position))).max();
             replica_count(to.log_id, to.end) >= before.flatten()
         };
         if !self.moving.as_ref().is_some_and(is_replicated) {
@@ -174,8 +180,8 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Gives messages to one channel alone. With a `replication` they get copies. Otherwise they are
-    /// safe once the next checkpoint is written. `None`: there is no such channel.
+    /// Gives messages to one channel alone. With a `replication` they get copies. Otherwise they
+    /// are safe once the next checkpoint is written. `None`: there is no such channel.
     ///
     /// # Errors
     ///
@@ -184,7 +190,10 @@ impl<D: Disk> Topic<D> {
         &mut self,
         channel: &str,
         letters: &[Letter],
-        (open_compacted, mut replication): (OpenCompacted<'_, D>, Option<&mut dyn ReplicationHandle<D>>),
+        (open_compacted, mut replication): (
+            OpenCompacted<'_, D>,
+            Option<&mut dyn ReplicationHandle<D>>,
+        ),
         wakes: &mut Wakes,
     ) -> Result<Option<Stored>, PublishError> {
         let name = self.channels.get_key_value(channel).filter(|_| !self.is_exiting);
@@ -225,7 +234,11 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Reads the unfinished messages of old segments: those that have copies, or the others.
-    fn gather(&mut self, replication: Option<&dyn ReplicationHandle<D>>, is_thorough: bool) -> io::Result<Cargo> {
+    fn gather(
+        &mut self,
+        replication: Option<&dyn ReplicationHandle<D>>,
+        is_thorough: bool,
+    ) -> io::Result<Cargo> {
         let with_replicas = replication.is_some();
         let is_ordered = self.is_ordered();
         let has_durable = self.channels.keys().any(|name| !name.is_ephemeral());

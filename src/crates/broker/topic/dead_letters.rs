@@ -1,8 +1,8 @@
 //! Dead letters: messages that were delivered too often.
 //!
 //! A message that has had all its deliveries is set aside: it is in flight without a consumer. The
-//! owner first stores it in another topic, then calls [`Topic::finish_dead_letter`]. After a crash in between,
-//! the message is set aside again. It may be stored twice, but is never lost.
+//! owner first stores it in another topic, then calls [`Topic::finish_dead_letter`]. After a crash
+//! in between, the message is set aside again. It may be stored twice, but is never lost.
 //!
 //! An ephemeral channel drops such a message instead. Nothing of it may outlive its last consumer.
 
@@ -10,7 +10,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{Position, Disk, LogId, Record};
+use grapevine_storage::{Disk, LogId, Position, Record};
 
 use crate::in_flight::PendingMessage;
 use crate::topic::Topic;
@@ -80,8 +80,8 @@ impl<D: Disk> Topic<D> {
         self.channels.values_mut().any(|channel| channel.exhausted().next().is_some())
     }
 
-    /// Messages to store as dead letters. Each call returns the same until [`finish_dead_letter`](Self::finish_dead_letter) is
-    /// called.
+    /// Messages to store as dead letters. Each call returns the same until
+    /// [`finish_dead_letter`](Self::finish_dead_letter) is called.
     ///
     /// # Errors
     ///
@@ -163,7 +163,10 @@ impl<D: Disk> Topic<D> {
     /// # Errors
     ///
     /// When the log cannot be read.
-    pub fn read_backlog(&mut self, from: Option<BacklogEnd>) -> io::Result<(Vec<Letter>, BacklogEnd)> {
+    pub fn read_backlog(
+        &mut self,
+        from: Option<BacklogEnd>,
+    ) -> io::Result<(Vec<Letter>, BacklogEnd)> {
         self.read_backlog_up_to(from, DEAD_LETTERS_MAX)
     }
 
@@ -185,7 +188,11 @@ impl<D: Disk> Topic<D> {
         let mut end = from.unwrap_or_default();
         for id in logs {
             let Some(log) = self.logs.get_mut(id).filter(|_| letters.is_empty()) else { break };
-            let first = if end.log_id == id { end.position.max(log.high_watermark) } else { log.high_watermark };
+            let first = if end.log_id == id {
+                end.position.max(log.high_watermark)
+            } else {
+                log.high_watermark
+            };
             // The caller drops all before the end, so that must not pass letters that may return.
             let chapter = log.chapter.as_ref();
             let awaited =
@@ -207,7 +214,9 @@ impl<D: Disk> Topic<D> {
                     });
                     bytes += record.body.len();
                     end = BacklogEnd { log_id: id, position: record.next };
-                    match letters.len() < count.min(DEAD_LETTERS_MAX) && bytes < DEAD_LETTER_BYTES_MAX {
+                    match letters.len() < count.min(DEAD_LETTERS_MAX)
+                        && bytes < DEAD_LETTER_BYTES_MAX
+                    {
                         true => ControlFlow::Continue(()),
                         false => ControlFlow::Break(()),
                     }
@@ -221,7 +230,8 @@ impl<D: Disk> Topic<D> {
     /// whether it did.
     pub fn drop_backlog_before(&mut self, BacklogEnd { log_id: id, position }: BacklogEnd) -> bool {
         let log = self.logs.get(id).filter(|log| self.waits_for_channel() && log.backlog() > 0);
-        let may_drop = log.is_some_and(|log| log.high_watermark < position && position <= log.records.end());
+        let may_drop =
+            log.is_some_and(|log| log.high_watermark < position && position <= log.records.end());
         if may_drop {
             self.drop_backlog(id, position);
         }
@@ -344,8 +354,12 @@ mod tests {
         let letters = [Letter { id: 7, body: b"again".to_vec(), ..Letter::default() }];
         let mut open_compacted = || Ok(open(&compacted));
         for (name, is_there) in [("c", true), ("e", false)] {
-            let given =
-                topic.return_to_channel(name, &letters, (&mut open_compacted, None), &mut Wakes::default());
+            let given = topic.return_to_channel(
+                name,
+                &letters,
+                (&mut open_compacted, None),
+                &mut Wakes::default(),
+            );
             assert_eq!(given.expect("writes").is_some(), is_there);
         }
         assert_eq!(drain(&mut topic, "c", NOW), ["again"]);

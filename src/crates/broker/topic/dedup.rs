@@ -13,7 +13,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use grapevine_storage::{Batch, Position, Disk, IdLine, Log, LogId, ChapterName};
+use grapevine_storage::{Batch, ChapterName, Disk, IdLine, Log, LogId, Position};
 use rustc_hash::FxHashSet;
 
 use self::originals::Index;
@@ -231,7 +231,8 @@ impl<D: Disk> Topic<D> {
         let once = self.once.get_or_insert_default();
         once.window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
         once.ids_max = self.settings.order.ids_max.max(1);
-        once.domains = self.limits.extractor.as_deref().map(KeyExtractor::domains).unwrap_or_default();
+        once.domains =
+            self.limits.extractor.as_deref().map(KeyExtractor::domains).unwrap_or_default();
         if !had_ids {
             self.forget_ids();
         }
@@ -300,7 +301,9 @@ impl<D: Disk> Topic<D> {
                 return Some(Stored { log_id: LogId::OWN, name, end: self.end_of(LogId::OWN) });
             };
             match self.chapter(found) {
-                Some((log_id, Role::Primary)) => Some(Stored { log_id, name, end: self.end_of(log_id) }),
+                Some((log_id, Role::Primary)) => {
+                    Some(Stored { log_id, name, end: self.end_of(log_id) })
+                }
                 None if self.awaited.contains(&found) => {
                     Some(Stored { log_id: LogId::OWN, name, end: Position { seq, offset: 0 } })
                 }
@@ -352,7 +355,12 @@ impl<D: Disk> Topic<D> {
                 Vec::from_iter(unsaved.drain(..unsaved.partition_point(|it| it.0 < covered.seq)));
             let wall = noted.iter().map(|it| it.1).max().unwrap_or(now.wall);
             let covered = if covered.seq == u64::MAX { Position::default() } else { *covered };
-            lines.push(IdLine { chapter: source, covered, wall, ids: noted.iter().map(|it| it.2).collect() });
+            lines.push(IdLine {
+                chapter: source,
+                covered,
+                wall,
+                ids: noted.iter().map(|it| it.2).collect(),
+            });
         }
         files.is_new = false;
         files.ids.retain(|_, unsaved| !unsaved.is_empty());

@@ -9,16 +9,16 @@ use std::ops::{ControlFlow, Range};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    BACKLOG, Position, Disk, Found, Log, LogId, ChapterName, PriorAttempts, Ranges, SavedMessage,
-    SavedChapter, SavedCursor,
+    BACKLOG, ChapterName, Disk, Found, Log, LogId, Position, PriorAttempts, Ranges, SavedChapter,
+    SavedCursor, SavedMessage,
 };
 
 use crate::catch_up::Progress;
-use crate::clock::Now;
 use crate::chapter::{ChapterInfo, ListedChannel, Role};
-use crate::topic_log::{DeferredPublish, TopicLog};
+use crate::clock::Now;
 use crate::cursor::ChannelCursor;
 use crate::topic::{Topic, Wakes};
+use crate::topic_log::{DeferredPublish, TopicLog};
 
 /// What the nodes with copies know of a part.
 #[derive(Clone, Debug, Default)]
@@ -78,7 +78,12 @@ impl<D: Disk> Searched<D> {
     /// # Errors
     ///
     /// When the log cannot be read.
-    pub fn new(mut log: Log<D>, from: Position, known: &KnownChapter, now: Now) -> io::Result<Self> {
+    pub fn new(
+        mut log: Log<D>,
+        from: Position,
+        known: &KnownChapter,
+        now: Now,
+    ) -> io::Result<Self> {
         let firsts = known.channels.values().map(|done| done.first_missing(0));
         let mut wanted = Vec::from_iter(firsts.chain([known.backlog_from()]));
         wanted.sort_unstable_by(|a, b| b.cmp(a));
@@ -280,7 +285,8 @@ impl<D: Disk> Topic<D> {
             None => known.is_early.then_some(told),
         };
         let high_watermark = backlog_from.map_or(end, |from| from.clamp(start, end));
-        let chapter = chapter(name, known, saved, backlog_from.map(|_| high_watermark.seq), end.seq);
+        let chapter =
+            chapter(name, known, saved, backlog_from.map(|_| high_watermark.seq), end.seq);
         log.set_replicated(chapter.role != Role::LocalOnly);
         let mut log = TopicLog::new(log, high_watermark, Some(chapter));
         log.deferred =
@@ -297,7 +303,8 @@ impl<D: Disk> Topic<D> {
             let saved_end = channel.inactive(id).map(|saved| saved.cursor.known_end);
             if saved_end.is_some() || chapter.is_listed(name) {
                 let ListedChannel { finished, prior_attempts } = chapter.take_known(name);
-                let first = first_unfinished(&places, &finished, from, start..end).min(high_watermark);
+                let first =
+                    first_unfinished(&places, &finished, from, start..end).min(high_watermark);
                 let fresh = SavedCursor { next: first, known_end: first, ..Default::default() };
                 let fresh = InactiveCursor { cursor: fresh, pending: Vec::new() };
                 let mut saved = channel.inactive(id).cloned().unwrap_or(fresh);
@@ -308,8 +315,7 @@ impl<D: Disk> Topic<D> {
                 let mut cursor = ChannelCursor::new(age, high_watermark);
                 cursor.elsewhere = finished;
                 cursor.prior_attempts = prior_attempts;
-                cursor.deferred_from =
-                    if saved_end.unwrap_or(first) < from { from } else { start };
+                cursor.deferred_from = if saved_end.unwrap_or(first) < from { from } else { start };
                 channel.add_chapter((id, &log.records), (cursor, saved), &deferred, (now, wakes));
                 self.next_due = self.next_due.min(channel.next_due());
             }
@@ -322,7 +328,8 @@ impl<D: Disk> Topic<D> {
     }
 }
 
-/// The state of a part that is added. `high_watermark`: where its backlog begins, if it may have any.
+/// The state of a part that is added. `high_watermark`: where its backlog begins, if it may have
+/// any.
 fn chapter(
     name: ChapterName,
     KnownChapter { channels, mut prior_attempts, .. }: KnownChapter,

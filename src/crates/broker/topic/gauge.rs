@@ -3,12 +3,12 @@
 use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Position, Disk, Log, Record};
+use grapevine_storage::{Disk, Log, Position, Record};
 
-use crate::topic::limits::Oldest;
 use crate::clock::{Now, Stamp};
-use crate::topic::order::{Blocked, blocked};
 use crate::topic::Topic;
+use crate::topic::limits::Oldest;
+use crate::topic::order::{Blocked, blocked};
 
 /// One queue at one moment: a channel, or the messages that its topic keeps back.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

@@ -1,7 +1,7 @@
 //! A planned handover of a part: its deliveries stop, and consumers answer what they have. Only
 //! then another node gets it, so that no two consumers work on one message or one key.
 
-use grapevine_storage::{Disk, ChapterName};
+use grapevine_storage::{ChapterName, Disk};
 
 use crate::{Channel, Role, Topic, Wakes};
 

@@ -9,12 +9,12 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Batch, Position, Disk, Record};
+use grapevine_storage::{Batch, Disk, Position, Record};
 
 use crate::clock::{ClockSteps, Stamp};
+use crate::policy::{Overflow, Policies, Rules};
 use crate::topic::order::KeyCheck;
 use crate::topic_log::TopicLog;
-use crate::policy::{Overflow, Policies, Rules};
 use crate::{KeyExtractor, Now, PublishError, Topic};
 
 /// Most bytes of messages that one call drops. Bounds the time the topic's lock is held.
@@ -98,7 +98,8 @@ impl<D: Disk> Topic<D> {
         let is_held_up = !self.awaited.is_empty();
         let mut is_used = rules.has_limits();
         let extractor = policies.key_extractor(&self.name);
-        let has_new_key = self.limits.key_check.change(self.limits.extractor.as_ref(), extractor.as_ref());
+        let has_new_key =
+            self.limits.key_check.change(self.limits.extractor.as_ref(), extractor.as_ref());
         for (name, channel) in &mut self.channels {
             let was_ordered = channel.is_ordered();
             channel.set_rules(policies.rules(&self.name, Some(name)), &self.settings, is_held_up);

@@ -5,7 +5,7 @@ mod key_check;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use grapevine_storage::{Disk, ChapterName};
+use grapevine_storage::{ChapterName, Disk};
 
 pub(crate) use self::key_check::KeyCheck;
 use crate::topic_log::TopicLogs;

@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 use grapevine_storage::{Disk, Log, Record};
 
 use crate::ConsumerId;
-use crate::topic::checkpoint::Slot;
 use crate::clock::Now;
+use crate::cursor::ChannelCursor;
 use crate::in_flight::PendingMessage;
 use crate::pending_messages::PendingMessages;
-use crate::cursor::ChannelCursor;
 use crate::topic::Topic;
+use crate::topic::checkpoint::Slot;
 
 /// Most bytes of the log that one look reads. Many of the messages there may not be waiting.
 const READ_BYTES_MAX: usize = 16 << 20;
@@ -110,8 +110,7 @@ impl<D: Disk> Topic<D> {
         let is_late = state == MessageState::Deferred;
         for id in channel.cursors().with_unread().filter(|_| state != MessageState::InFlight) {
             // A channel that has gone back finds deferred messages only while it reads.
-            let cursor =
-                channel.cursors().get(id).filter(|it| !is_late || it.is_behind_deferred());
+            let cursor = channel.cursors().get(id).filter(|it| !is_late || it.is_behind_deferred());
             if let Some((cursor, log)) = cursor.zip(self.logs.get_mut(id)) {
                 peek_ahead(
                     cursor,

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, Position, Disk, Found, Gap, Log, LogId, Record, SavedChannel, SavedMessage, SavedCursor,
+    Batch, Disk, Found, Gap, Log, LogId, Position, Record, SavedChannel, SavedCursor, SavedMessage,
 };
 
 use crate::Channel;
 use crate::clock::Now;
 use crate::in_flight::PendingMessage;
-use crate::topic_log::DeferredPublish;
 use crate::topic::{Settings, Topic};
+use crate::topic_log::DeferredPublish;
 
 impl<D: Disk> Topic<D> {
     /// Builds a topic from its own log, its side log and its saved state. Parts with copies rest
@@ -41,7 +41,8 @@ impl<D: Disk> Topic<D> {
         let states = || found.channels.values().filter_map(|channel| channel.state.as_ref());
         let own = || states().filter_map(|state| state.cursors.get(&LogId::OWN));
         let known = own().map(|cursor| cursor.known_end.max(cursor.next));
-        let known = known.chain(found.topic.map(|topic| topic.high_watermark)).max().unwrap_or_default();
+        let known =
+            known.chain(found.topic.map(|topic| topic.high_watermark)).max().unwrap_or_default();
         log.advance_to(known);
         let mut topic = Self::new(name, log, settings);
         if let Some(compacted) = compacted {
@@ -66,7 +67,12 @@ impl<D: Disk> Topic<D> {
         let skipped = found.undeferred.filter(|it| from < it.end).unwrap_or(end..end);
         let mut deferred =
             DeferredPublish::all_in(LogId::OWN, &mut own.records, from..skipped.start, now)?;
-        deferred.extend(DeferredPublish::all_in(LogId::OWN, &mut own.records, skipped.end..end, now)?);
+        deferred.extend(DeferredPublish::all_in(
+            LogId::OWN,
+            &mut own.records,
+            skipped.end..end,
+            now,
+        )?);
         own.deferred =
             deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));
         own.high_watermark = high_watermark;
@@ -100,7 +106,9 @@ impl<D: Disk> Topic<D> {
     /// state tells which channels need them.
     fn only_in_compacted(&mut self, from: Position) -> io::Result<Vec<SavedMessage>> {
         let compacted = self.logs.get_mut(LogId::COMPACTED).map(|compacted| &mut compacted.records);
-        let Some(compacted) = compacted.filter(|compacted| from < compacted.end()) else { return Ok(Vec::new()) };
+        let Some(compacted) = compacted.filter(|compacted| from < compacted.end()) else {
+            return Ok(Vec::new());
+        };
         let mut only = BTreeMap::new();
         let mut older = BTreeSet::new();
         compacted.read(compacted.start(), compacted.end().seq, &mut |record: Record<'_>| {
@@ -147,8 +155,9 @@ impl<D: Disk> Topic<D> {
 /// Drops the messages that lost power has taken from the end of the own log.
 fn forget_from(state: &mut SavedChannel, end: Position) {
     let Some(cursor) = state.cursors.get_mut(&LogId::OWN) else { return };
-    for lost in
-        state.pending.extract_if(.., |pending| pending.log_id == LogId::OWN && pending.position >= end)
+    for lost in state
+        .pending
+        .extract_if(.., |pending| pending.log_id == LogId::OWN && pending.position >= end)
     {
         let is_ahead = lost.position >= cursor.next;
         cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(u64::from(is_ahead));
@@ -182,7 +191,8 @@ pub fn missing<D: Disk>(
     let states = found.channels.values().filter_map(|channel| channel.state.as_ref());
     let known = states.filter_map(|it| Some((it.cursors.get(&LogId::OWN)?, &it.pending[..])));
     let known: Vec<_> = known.collect();
-    let high_watermark = found.topic.map(|topic| topic.high_watermark).filter(|_| found.channels.is_empty());
+    let high_watermark =
+        found.topic.map(|topic| topic.high_watermark).filter(|_| found.channels.is_empty());
     let firsts =
         known.iter().map(|(it, pending)| places(pending, LogId::OWN).fold(it.next, Position::min));
     let wanted = firsts.chain(high_watermark).min();
@@ -191,12 +201,14 @@ pub fn missing<D: Disk>(
     let mut all = Vec::new();
     for gap in log.gaps(wanted.unwrap_or(end), end)? {
         let lacks = known.iter().map(|(cursor, pending)| lacks(cursor, pending, &gap));
-        let backlog = high_watermark.map(|high_watermark| gap.until.saturating_sub(gap.from.max(high_watermark.seq)));
+        let backlog = high_watermark
+            .map(|high_watermark| gap.until.saturating_sub(gap.from.max(high_watermark.seq)));
         let messages = lacks.chain(backlog).max().unwrap_or(0);
         all.extend((messages > 0).then_some(Missing { file: gap.file, messages }));
     }
     let moved = known.iter().flat_map(|(_, pending)| places(pending, LogId::COMPACTED));
-    let lost = moved.filter(|&position| !compacted.is_some_and(|compacted| compacted.holds(position)));
+    let lost =
+        moved.filter(|&position| !compacted.is_some_and(|compacted| compacted.holds(position)));
     let messages = BTreeSet::from_iter(lost).len() as u64;
     all.extend((messages > 0).then(|| Missing { file: "the side log".to_owned(), messages }));
     Ok(all)

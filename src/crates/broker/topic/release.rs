@@ -1,6 +1,6 @@
 //! Releasing a part's messages to the channels, or dropping them before that.
 
-use grapevine_storage::{Position, Disk, LogId};
+use grapevine_storage::{Disk, LogId, Position};
 
 use crate::clock::Now;
 use crate::topic::{Topic, Wakes};

@@ -8,7 +8,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Disk, Log, LogId, ChapterName, Ranges, Span};
+use grapevine_storage::{ChapterName, Disk, Log, LogId, Ranges, Span};
 
 use crate::in_flight::PendingMessage;
 use crate::topic_log::DeferredPublish;
@@ -51,10 +51,12 @@ impl<D: Disk> Topic<D> {
             }
             ControlFlow::Continue(())
         });
-        let unreleased = messages.iter().filter(|(it, _)| it.pending.position >= log.high_watermark);
+        let unreleased =
+            messages.iter().filter(|(it, _)| it.pending.position >= log.high_watermark);
         for (publish, _) in unreleased.filter(|(_, is_deferred)| *is_deferred) {
-            let found =
-                log.deferred.binary_search_by_key(&publish.pending.position, |it| it.pending.position);
+            let found = log
+                .deferred
+                .binary_search_by_key(&publish.pending.position, |it| it.pending.position);
             if let Err(at) = found {
                 log.deferred.insert(at, publish.clone());
             }
@@ -71,7 +73,13 @@ impl<D: Disk> Topic<D> {
 
     /// Lets the channels go on behind damage. `may_return`: an absent node may repair messages in
     /// it that are not finished.
-    pub fn skip_damage(&mut self, name: ChapterName, span: Span, may_return: bool, wakes: &mut Wakes) {
+    pub fn skip_damage(
+        &mut self,
+        name: ChapterName,
+        span: Span,
+        may_return: bool,
+        wakes: &mut Wakes,
+    ) {
         let Some(id) = self.logs.id_of(name) else { return };
         if let Some(log) = self.logs.get_mut(id) {
             log.records.skip_damage(span.first);

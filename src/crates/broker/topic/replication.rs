@@ -8,16 +8,17 @@ use std::io;
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    Attempt, Batch, Position, DamagedSpan, Disk, Log, LogId, ChapterName, PriorAttempts, Ranges, Span,
+    Attempt, Batch, ChapterName, DamagedSpan, Disk, Log, LogId, Position, PriorAttempts, Ranges,
+    Span,
 };
 
-use crate::clock::Now;
 use crate::chapter::{ChapterInfo, Role};
-use crate::topic::handover::Handover;
-use crate::in_flight::PendingMessage;
-use crate::topic_log::{DeferredPublish, TopicLog};
+use crate::clock::Now;
 use crate::cursor::ChannelCursor;
+use crate::in_flight::PendingMessage;
+use crate::topic::handover::Handover;
 use crate::topic::{PublishError, Wakes};
+use crate::topic_log::{DeferredPublish, TopicLog};
 use crate::{IdSource, Topic};
 
 /// Size of a part, in segments, after which the next one begins. It bounds what a node reads when
@@ -131,7 +132,12 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Has new records of a part sent to the other nodes.
-    pub(crate) fn ship(&self, log_id: LogId, end: Position, replication: &mut dyn ReplicationHandle<D>) -> Stored {
+    pub(crate) fn ship(
+        &self,
+        log_id: LogId,
+        end: Position,
+        replication: &mut dyn ReplicationHandle<D>,
+    ) -> Stored {
         let name = self.logs.get(log_id).and_then(|log| Some(log.chapter.as_ref()?.name));
         if let Some(name) = name {
             replication.appended(name, end);
@@ -384,7 +390,10 @@ impl<D: Disk> Topic<D> {
             });
             // Each channel drops what another node delivers, so all are asked.
             let is_read = readers.fold(false, |is_read, (_, channel)| channel.needs(id) | is_read);
-            let Some(TopicLog { records: log, chapter: Some(chapter), .. }) = self.logs.get(id) else { continue };
+            let Some(TopicLog { records: log, chapter: Some(chapter), .. }) = self.logs.get(id)
+            else {
+                continue;
+            };
             let name = chapter.name;
             let role = chapter.role;
             let end = log.end();

@@ -3,11 +3,11 @@
 use std::ops::ControlFlow;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Position, Disk, LogId, Record, SegmentInfo};
+use grapevine_storage::{Disk, LogId, Position, Record, SegmentInfo};
 
 use crate::Topic;
-use crate::clock::{Now, Stamp};
 use crate::chapter::Role;
+use crate::clock::{Now, Stamp};
 use crate::topic_log::TopicLog;
 
 /// State of a part's retention.

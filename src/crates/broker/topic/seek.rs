@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Position, Disk, LogId, Ranges, Record};
+use grapevine_storage::{Disk, LogId, Position, Ranges, Record};
 
 use crate::Channel;
-use crate::clock::{Now, Stamp};
 use crate::chapter::Role;
-use crate::in_flight::PendingMessage;
-use crate::topic_log::TopicLog;
+use crate::clock::{Now, Stamp};
 use crate::cursor::ChannelCursor;
+use crate::in_flight::PendingMessage;
 use crate::topic::{Topic, Wakes};
+use crate::topic_log::TopicLog;
 
 /// The place to which a channel moves.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -110,8 +110,7 @@ impl<D: Disk> Topic<D> {
             let is_over = seek.searches.get(&id).is_some_and(|search| search.is_over);
             !is_over && !id.is_compacted() && log.role() != Some(Role::Demoted)
         };
-        let Some((id, log)) = self.logs.iter_mut().find(|(id, log)| is_searched(*id, log))
-        else {
+        let Some((id, log)) = self.logs.iter_mut().find(|(id, log)| is_searched(*id, log)) else {
             return Ok(true);
         };
         let high_watermark = log.high_watermark;
@@ -125,8 +124,9 @@ impl<D: Disk> Topic<D> {
         };
         // First the files are halved, by their first messages. Then one of them is read.
         let mut files = log.records.segments();
-        files
-            .retain(|file| file.first > seek.from && file.first.seq < seek.until.min(high_watermark.seq));
+        files.retain(|file| {
+            file.first > seek.from && file.first.seq < seek.until.min(high_watermark.seq)
+        });
         let middle = files.get(files.len() / 2).map(|file| file.first);
         let (from, bytes_max) = middle.map_or((seek.from, STEP_BYTES_MAX), |first| (first, 0));
         let steps = &self.settings.clock_steps;
@@ -178,7 +178,8 @@ impl<D: Disk> Topic<D> {
             match steps.is_empty() || seek.keeps(pending, step) {
                 true => waiting += 1,
                 false => {
-                    dropped += u64::from(step.is_none_or(|it| pending.position < it.to.min(it.next)))
+                    dropped +=
+                        u64::from(step.is_none_or(|it| pending.position < it.to.min(it.next)))
                 }
             }
         }
@@ -293,7 +294,10 @@ mod tests {
     fn a_channel_gets_what_comes_from_its_new_place_on_and_nothing_else() {
         let disk = MemoryDisk::default();
         let (mut topic, ids) = topic_with_a_past(&disk);
-        assert!(topic.logs.own.records.segments().len() > 3, "places are searched in several files");
+        assert!(
+            topic.logs.own.records.segments().len() > 3,
+            "places are searched in several files"
+        );
         assert_eq!(drain(&mut topic, "c", NOW), numbers(0..100));
         let at = |second| later(NOW, Duration::from_secs(second)).wall;
         for (target, first) in [

@@ -36,7 +36,8 @@ impl<D: Disk> Topic<D> {
             if !log.admit(id, (name, channel), high_watermark) {
                 continue;
             }
-            let from = channel.cursors().get(id).map_or(high_watermark, |it| it.end.max(high_watermark));
+            let from =
+                channel.cursors().get(id).map_or(high_watermark, |it| it.end.max(high_watermark));
             if from >= end {
                 continue;
             }

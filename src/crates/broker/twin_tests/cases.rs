@@ -1,6 +1,6 @@
 //! Cases with parts that another node wrote.
 
-use grapevine_storage::{Position, MemoryDisk, ChapterName, Ranges};
+use grapevine_storage::{ChapterName, MemoryDisk, Position, Ranges};
 
 use super::*;
 
@@ -22,7 +22,11 @@ fn heir_of(twin: &mut Twin) -> Twin {
 
 fn first_chapter(twin: &Twin) -> (ChapterName, node::Chapter) {
     let replication = twin.node.replication.as_ref().expect("it has copies");
-    replication.chapters.first_key_value().map(|(&name, chapter)| (name, chapter.clone())).expect("one part")
+    replication
+        .chapters
+        .first_key_value()
+        .map(|(&name, chapter)| (name, chapter.clone()))
+        .expect("one part")
 }
 
 fn numbers(got: &[Got]) -> Vec<u64> {
@@ -50,7 +54,12 @@ fn what_was_finished_elsewhere_does_not_come() {
     let mut heir = heir_of(&mut with_messages(10));
     assert_eq!(numbers(&heir.pull("c", 3)), [0, 1, 2]);
     let done = [(ChannelName::new("c").expect("valid"), Ranges::from_iter([(2, 5), (8, 9)]))];
-    heir.node.lock().apply_remote_progress(first_chapter(&heir).0, &done.into(), NOW, &mut Wakes::default());
+    heir.node.lock().apply_remote_progress(
+        first_chapter(&heir).0,
+        &done.into(),
+        NOW,
+        &mut Wakes::default(),
+    );
     assert_eq!(heir.node.lock().stats(NOW, &|_| true).channels[0].depth, 4, "5, 6, 7 and 9");
     heir.take(Step::Finish { channel: "c", pick: 1, count: 1 });
     assert_eq!(heir.rest(&["c"]), [[0, 5, 6, 7, 9].into()]);

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, Position, LockGuard, Log, LogOptions, MemoryDisk, Mode, ChapterName, Ranges,
-    TopicFiles,
+    Batch, CacheBudget, ChapterName, LockGuard, Log, LogOptions, MemoryDisk, Mode, Position,
+    Ranges, TopicFiles,
 };
 
 use crate::edge_tests::{Owner, settings};
 use crate::{
-    ReplicationHandle, FileOptions, IdSource, KnownChapter, NewChapter, Now, Policies, PublishError, Role,
-    StoredTopic, Topic, Wakes,
+    FileOptions, IdSource, KnownChapter, NewChapter, Now, Policies, PublishError,
+    ReplicationHandle, Role, StoredTopic, Topic, Wakes,
 };
 
 /// Small, so that ephemeral channels drop messages.
@@ -52,7 +52,8 @@ impl ReplicationHandle<MemoryDisk> for FakeReplication {
         self.last.number += 1;
         let channels = new.listed.iter().map(|name| (name.clone(), Ranges::new())).collect();
         let known = KnownChapter { channels, is_early: new.is_early, ..KnownChapter::default() };
-        let chapter = self.chapters.entry(self.last).or_insert(Chapter { known, ..Chapter::default() });
+        let chapter =
+            self.chapters.entry(self.last).or_insert(Chapter { known, ..Chapter::default() });
         Ok((self.last, Log::open(chapter.disk.clone(), options().log)?.0))
     }
 
@@ -69,7 +70,8 @@ impl ReplicationHandle<MemoryDisk> for FakeReplication {
     }
 
     fn replica_count(&self, chapter: ChapterName, end: Position) -> Option<usize> {
-        let is_late = self.chapters.get(&chapter)?.shipped.as_ref().is_some_and(|it| it.1.seq < end.seq);
+        let is_late =
+            self.chapters.get(&chapter)?.shipped.as_ref().is_some_and(|it| it.1.seq < end.seq);
         Some(if is_late { 1 } else { 2 })
     }
 }
@@ -110,7 +112,9 @@ impl Node {
         let wakes = &mut Wakes::default();
         self.topic.touch();
         match &mut self.replication {
-            Some(replication) => core.publish_replicated(batch, &self.ids, now, wakes, replication).is_ok(),
+            Some(replication) => {
+                core.publish_replicated(batch, &self.ids, now, wakes, replication).is_ok()
+            }
             None => core.publish(batch, &self.ids, now, wakes).is_ok(),
         }
     }
@@ -161,7 +165,8 @@ impl Node {
         for chapter in replication.chapters.values_mut() {
             chapter.shipped = None;
         }
-        let before = replication.chapters.iter().map(|(&name, it)| (name, (it.disk.snapshot(), it.end)));
+        let before =
+            replication.chapters.iter().map(|(&name, it)| (name, (it.disk.snapshot(), it.end)));
         let mut before = BTreeMap::from_iter(before);
         self.topic.compact_chapters(replication, &Owner);
         for (name, chapter) in &mut replication.chapters {
@@ -208,15 +213,22 @@ impl Node {
     pub(super) fn heir(&mut self, now: Now) -> Self {
         self.tell_updates();
         let mut heir = Self::new(true, &self.policies);
-        let mut replication =
-            FakeReplication { last: ChapterName { epoch: 1_000, ..Default::default() }, ..Default::default() };
+        let mut replication = FakeReplication {
+            last: ChapterName { epoch: 1_000, ..Default::default() },
+            ..Default::default()
+        };
         heir.lock().set_paused(self.topic.lock().is_paused(), now, &mut Wakes::default());
-        for (&name, chapter) in self.replication.iter().flat_map(|replication| &replication.chapters) {
-            let (disk, end) = chapter.shipped.clone().unwrap_or((chapter.disk.clone(), chapter.end));
+        for (&name, chapter) in
+            self.replication.iter().flat_map(|replication| &replication.chapters)
+        {
+            let (disk, end) =
+                chapter.shipped.clone().unwrap_or((chapter.disk.clone(), chapter.end));
             let disk = disk.snapshot();
             let known = chapter.known.clone();
             heir.add(name, &disk, known.clone(), now);
-            replication.chapters.insert(name, Chapter { disk, known, end, is_ended: true, shipped: None });
+            replication
+                .chapters
+                .insert(name, Chapter { disk, known, end, is_ended: true, shipped: None });
         }
         heir.replication = Some(replication);
         heir

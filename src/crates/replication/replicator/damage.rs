@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::{Position, DamagedSpan, Ranges, Span};
+use grapevine_storage::{DamagedSpan, Position, Ranges, Span};
 
 use super::Replicator;
 use super::replica::Role;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::{Position, Fingerprint};
+use grapevine_storage::{Fingerprint, Position};
 
 use super::Replicator;
 use super::repair::RETRY_AFTER;

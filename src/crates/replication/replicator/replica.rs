@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{ChannelName, Moment};
-use grapevine_storage::{Position, Fingerprint, PriorAttempts, Ranges};
+use grapevine_storage::{Fingerprint, Position, PriorAttempts, Ranges};
 
 use super::damage::Damage;
 use super::handover::Handover;

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use grapevine_storage::{Batch, CacheBudget, Position, DirDisk, Disk, Log, LogOptions, Mode};
+use grapevine_storage::{Batch, CacheBudget, DirDisk, Disk, Log, LogOptions, Mode, Position};
 
 const BATCH_MESSAGES: usize = 200;
 const BATCHES: usize = 10_000;

@@ -6,8 +6,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::saved::{ChannelEntry, Jump, SavedChannel, SavedMessage, SavedChapter, SavedCursor};
-use crate::{Position, MemoryDisk, LogId, ChapterName, SavedTopic};
+use crate::saved::{ChannelEntry, Jump, SavedChannel, SavedChapter, SavedCursor, SavedMessage};
+use crate::{ChapterName, LogId, MemoryDisk, Position, SavedTopic};
 
 fn place(seq: u64) -> Position {
     Position { seq, offset: 50 * seq }
@@ -16,8 +16,7 @@ fn place(seq: u64) -> Position {
 /// A channel that has read up to `next`.
 fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
     let jumps = vec![Jump { at: 90, to: place(95) }];
-    let cursor =
-        SavedCursor { next: place(next), known_end: place(99), deferred_ahead: 1, jumps };
+    let cursor = SavedCursor { next: place(next), known_end: place(99), deferred_ahead: 1, jumps };
     let message = |&id: &u64| SavedMessage { id, position: place(id), ..SavedMessage::default() };
     let cursors = [(LogId::OWN, cursor)].into();
     let pending = pending.iter().map(message).collect();
@@ -26,7 +25,8 @@ fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
 }
 
 fn frame(number: u64, channel: &str, entry: ChannelEntry) -> Frame {
-    let topic = SavedTopic { is_paused: false, high_watermark: place(99), compacted_end: place(number) };
+    let topic =
+        SavedTopic { is_paused: false, high_watermark: place(99), compacted_end: place(number) };
     Frame { topic, channels: vec![(channel.to_owned(), entry)], ..Frame::default() }
 }
 
@@ -36,7 +36,8 @@ fn history() -> (MemoryDisk, Vec<u64>) {
     let mut journal = Journal::new(disk.clone());
     let created = |name: &str, frame| Frame { created: vec![name.to_owned()], ..frame };
     let name = ChapterName { epoch: 7, writer: 8, number: 9 };
-    let chapter = SavedChapter { name, deleted: [("x".to_owned(), 3)].into(), ..SavedChapter::default() };
+    let chapter =
+        SavedChapter { name, deleted: [("x".to_owned(), 3)].into(), ..SavedChapter::default() };
     let chapters = Some([(LogId::COMPACTED.next(false), chapter)].into());
     let first = Frame { chapters, ..created("c", frame(0, "c", entry(10, &[1, 2, 3], None))) };
     journal.rewrite(&first, false).unwrap();
@@ -68,7 +69,10 @@ fn a_start_reads_what_the_last_frame_says() {
     let (disk, _) = history();
     let (journal, found) = Journal::open(disk.clone()).unwrap();
     assert!(found.flaws.is_empty() && !journal.wants_whole(0));
-    assert_eq!(found.chapters.values().map(|chapter| chapter.deleted["x"]).collect::<Vec<_>>(), [3]);
+    assert_eq!(
+        found.chapters.values().map(|chapter| chapter.deleted["x"]).collect::<Vec<_>>(),
+        [3]
+    );
     assert_eq!(unfinished(&disk)["c"][..4], [3, 15, 25, 30]);
     assert_eq!(unfinished(&disk)["d"][..2], [35, 40]);
 }

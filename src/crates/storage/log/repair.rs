@@ -11,7 +11,7 @@ use crate::damaged_spans::{DAMAGED_SPANS_MAX, DamagedSpan};
 use crate::disk::Disk;
 use crate::dry_disk::DryDisk;
 use crate::ranges::Ranges;
-use crate::record::{Position, Fingerprint, HEADER_BYTES, Header};
+use crate::record::{Fingerprint, HEADER_BYTES, Header, Position};
 use crate::recovery::read_file_of;
 use crate::resync::resync;
 use crate::run::Span;
@@ -122,7 +122,11 @@ impl<D: Disk> Log<D> {
     }
 
     /// Notes the damage that a reader has met at `position`. Returns where the next record begins.
-    pub(super) fn pass_damage(&mut self, segment: &Segment, position: Position) -> io::Result<Position> {
+    pub(super) fn pass_damage(
+        &mut self,
+        segment: &Segment,
+        position: Position,
+    ) -> io::Result<Position> {
         self.find_damage(segment)?;
         if let Some(damaged) = self.damage_at(position) {
             return Ok(damaged.span.end);

@@ -148,6 +148,8 @@ impl<D: Disk> Log<D> {
 
     /// Whether a file holds this position. No I/O.
     pub fn holds(&self, position: Position) -> bool {
-        self.files.at(position.offset).is_some_and(|segment: &Segment| position.seq < segment.end.seq)
+        self.files
+            .at(position.offset)
+            .is_some_and(|segment: &Segment| position.seq < segment.end.seq)
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use grapevine_broker::{LimitStats, ChannelStats, DedupStats, TopicStats};
+use grapevine_broker::{ChannelStats, DedupStats, LimitStats, TopicStats};
 
 use super::exposition::Exposition;
 use crate::node::topic::TopicFigures;

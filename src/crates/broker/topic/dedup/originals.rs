@@ -6,7 +6,7 @@
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Position, Disk, ChapterName};
+use grapevine_storage::{ChapterName, Disk, Position};
 use rustc_hash::FxHashMap;
 
 use crate::Topic;

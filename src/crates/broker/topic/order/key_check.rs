@@ -30,7 +30,11 @@ struct First {
 
 impl KeyCheck {
     /// Follows a change of the topic's marker. Returns whether the pointer has changed.
-    pub(crate) fn change(&mut self, old: Option<&Arc<KeyExtractor>>, new: Option<&KeyExtractor>) -> bool {
+    pub(crate) fn change(
+        &mut self,
+        old: Option<&Arc<KeyExtractor>>,
+        new: Option<&KeyExtractor>,
+    ) -> bool {
         let pointer = new.and_then(|extractor| extractor.fields.key.as_ref());
         if pointer == self.pointer.as_ref() {
             return false;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CHAPTER_STATE_FILE, Position, Disk as _, Log, LogOptions, MemoryDisk, Mode, Salvage, Span,
+    Batch, CHAPTER_STATE_FILE, Disk as _, Log, LogOptions, MemoryDisk, Mode, Position, Salvage,
+    Span,
 };
 
 use crate::{
@@ -46,7 +47,13 @@ impl SalvageFiles for Files {
         Ok(self.disks.entry(chapter.clone()).or_default().clone())
     }
 
-    fn append(&mut self, of: &Chapter, _: Position, span: Span, bytes: &[u8]) -> io::Result<Position> {
+    fn append(
+        &mut self,
+        of: &Chapter,
+        _: Position,
+        span: Span,
+        bytes: &[u8],
+    ) -> io::Result<Position> {
         let log = self.log(of);
         log.append_span(span, bytes).map(|()| log.end())
     }

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use grapevine_storage::{
-    Batch, Position, DataPath, DataPathError, DirDisk, Disk, Frame, Journal, Log, LogOptions, Mode,
-    LogId, SavedChannel, SavedTopic, format_1,
+    Batch, DataPath, DataPathError, DirDisk, Disk, Frame, Journal, Log, LogId, LogOptions, Mode,
+    Position, SavedChannel, SavedTopic, format_1,
 };
 
 fn temporary() -> tempfile::TempDir {

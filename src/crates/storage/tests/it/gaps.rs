@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use grapevine_storage::{Batch, Position, Disk as _, Gap, Log, LogOptions, MemoryDisk, Mode};
+use grapevine_storage::{Batch, Disk as _, Gap, Log, LogOptions, MemoryDisk, Mode, Position};
 
 fn open(disk: &MemoryDisk, mode: Mode) -> Log<MemoryDisk> {
     let options = LogOptions { mode, segment_bytes_max: 1_000, cache: Arc::default() };

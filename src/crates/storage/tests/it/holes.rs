@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use grapevine_storage::{
-    Batch, Position, Disk as _, Log, LogOptions, MessageKeys, MemoryDisk, Mode, Salvage, SyncHandle as _,
-    set_aside_behind_hole,
+    Batch, Disk as _, Log, LogOptions, MemoryDisk, MessageKeys, Mode, Position, Salvage,
+    SyncHandle as _, set_aside_behind_hole,
 };
 
 const RECORDS: u64 = 40;

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use grapevine_storage::{
-    Batch, CacheBudget, Position, Disk, Log, LogOptions, MemoryDisk, Mode, Recovery,
+    Batch, CacheBudget, Disk, Log, LogOptions, MemoryDisk, Mode, Position, Recovery,
 };
 
 const SEGMENT_BYTES: u64 = 4_096;

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use grapevine_storage::{Batch, CacheBudget, Position, Disk, Log, LogOptions, MemoryDisk, Mode};
+use grapevine_storage::{Batch, CacheBudget, Disk, Log, LogOptions, MemoryDisk, Mode, Position};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

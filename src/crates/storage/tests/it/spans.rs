@@ -4,7 +4,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use grapevine_storage::{Batch, Position, Disk, Log, LogOptions, MemoryDisk, Mode, Span};
+use grapevine_storage::{Batch, Disk, Log, LogOptions, MemoryDisk, Mode, Position, Span};
 
 fn open(disk: &MemoryDisk, mode: Mode) -> Log<MemoryDisk> {
     let options = LogOptions { mode, segment_bytes_max: 4_000, cache: Arc::default() };

@@ -4,7 +4,9 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use grapevine_storage::{Batch, CacheBudget, Position, Disk as _, Log, LogOptions, MemoryDisk, Mode};
+use grapevine_storage::{
+    Batch, CacheBudget, Disk as _, Log, LogOptions, MemoryDisk, Mode, Position,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -187,7 +189,7 @@ proptest! {
         let disk = MemoryDisk::new();
         let mut log = open(&disk, segment_bytes_max, cache_bytes);
         let mut next = 0;
-        let mut high_watermark = 0;
+        let mut released = 0;
         let mut safe = Vec::new();
         let mut appended = Vec::new();
         for step in steps {
@@ -214,7 +216,7 @@ proptest! {
                     let mut to = log.start();
                     log.read(to, to.seq + count, &mut |record| {
                         to = record.next;
-                        high_watermark = high_watermark.max(record.id + 1);
+                        released = released.max(record.id + 1);
                         ControlFlow::Continue(())
                     }).unwrap();
                     for name in log.release(to) {
@@ -228,7 +230,7 @@ proptest! {
                     disk.crash(&mut |unsynced| unsynced * u64::from(keep) / 255);
                     log = open(&disk, segment_bytes_max, cache_bytes);
                     appended = ids(&mut log);
-                    let lost = safe.iter().filter(|id| **id >= high_watermark && !appended.contains(id));
+                    let lost = safe.iter().filter(|id| **id >= released && !appended.contains(id));
                     prop_assert_eq!(lost.collect::<Vec<_>>(), Vec::<&u64>::new());
                     safe.clear();
                 }
