@@ -357,5 +357,5 @@ fn each_planted_bug_is_found() {
     let is_missed = |&mutant: &Mutant| {
         tests.iter().all(|test| std::panic::catch_unwind(|| plant(Some(mutant), test)).is_ok())
     };
-    assert_eq!(Vec::from_iter(Mutant::on(Set::TopicLogs).filter(is_missed)), []);
+    assert_eq!(Vec::from_iter(Mutant::on(Set::Parts).filter(is_missed)), []);
 }

@@ -165,7 +165,7 @@ impl Process {
         let segment_bytes_max = self.options.segment_bytes_max;
         let log = LogOptions { mode, segment_bytes_max, cache: Arc::clone(&self.cache) };
         let side = LogOptions { mode: Mode::WriteThrough, ..log.clone() };
-        FileOptions { log, side, is_fsync: self.options.is_fsync }
+        FileOptions { log, compacted: side, is_fsync: self.options.is_fsync }
     }
 
     fn empty(options: Options, ids: IdSource) -> Self {

@@ -34,7 +34,7 @@ impl TopicDir {
     /// The disks of the topic.
     pub(crate) fn files(&self) -> TopicFiles<MemoryDisk> {
         let log = self.main.clone();
-        TopicFiles { log, side: self.compacted.clone(), journal: self.main.clone() }
+        TopicFiles { log, compacted: self.compacted.clone(), journal: self.main.clone() }
     }
 
     fn disks(&self) -> [&MemoryDisk; 2] {
