@@ -115,7 +115,7 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
         topics.into_iter().map(|name| (name.clone(), data_path.topic_dir(&name).files(), false));
     let copies = data_path.chapters().map_err(failed)?.into_iter().map(|(topic, folder)| {
         let disk = data_path.chapter_dir(&topic, &folder).disk();
-        let files = TopicFiles { log: disk.clone(), side: disk.clone(), journal: disk };
+        let files = TopicFiles { log: disk.clone(), compacted: disk.clone(), journal: disk };
         (format!("{topic} (replica {folder})"), files, true)
     });
     for (name, files, is_copy) in topics.chain(copies) {
@@ -155,7 +155,7 @@ fn of_topic<D: Disk>(name: &str, files: &TopicFiles<D>, repairs: bool) -> io::Re
             let dry = |disk: &D| DryDisk(disk.clone());
             let log = dry(&files.log);
             let side = dry(&files.compacted);
-            let files = TopicFiles { log, side, journal: dry(&files.journal) };
+            let files = TopicFiles { log, compacted: side, journal: dry(&files.journal) };
             start(name, files, &findings)?;
         }
     }
@@ -192,7 +192,7 @@ fn damage<D: Disk>(disk: &D) -> io::Result<Vec<Damage>> {
 /// Loads a topic as a node does, and saves it.
 fn start<D: Disk>(name: &str, files: TopicFiles<D>, findings: &Findings) -> io::Result<()> {
     let name = TopicName::new(name).map_err(io::Error::other)?;
-    let options = FileOptions { log: options(), side: options(), is_fsync: true };
+    let options = FileOptions { log: options(), compacted: options(), is_fsync: true };
     let settings = Settings {
         mem_queue_size: 0,
         msg_timeout_max: Duration::ZERO,

@@ -170,7 +170,7 @@ impl Writer<'_> {
         self.queue(&planned.queue, Pick::Tried, &mut |record, (position, id)| {
             entries.push(SavedMessage {
                 position,
-                part: LogId::OWN,
+                log_id: LogId::OWN,
                 id,
                 attempts: record.attempts,
                 timestamp: record.timestamp,

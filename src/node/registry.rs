@@ -196,7 +196,7 @@ impl Registry {
         // Small, so that files with few unfinished messages can be removed.
         let segment_bytes_max = segment_bytes_max.min(SIDE_SEGMENT_BYTES_MAX);
         let side = LogOptions { mode: Mode::WriteThrough, segment_bytes_max, cache };
-        FileOptions { log, side, is_fsync: self.is_fsync }
+        FileOptions { log, compacted: side, is_fsync: self.is_fsync }
     }
 
     fn loaded(&self, topic: Arc<Topic>) {
@@ -308,7 +308,7 @@ impl Registry {
         let no_disk = || DirDisk::new("");
         let files = match &dir {
             Some(dir) => dir.files(),
-            None => TopicFiles { log: no_disk(), side: no_disk(), journal: no_disk() },
+            None => TopicFiles { log: no_disk(), compacted: no_disk(), journal: no_disk() },
         };
         let options = self.file_options(name);
         let settings = Arc::clone(&self.settings);

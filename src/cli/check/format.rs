@@ -83,7 +83,7 @@ fn has_record(disk: DirDisk, is_such: fn(&Record<'_>) -> bool) -> io::Result<boo
 fn write_topic(data_path: &DataPath, name: &str) -> io::Result<()> {
     let disk = data_path.topic_dir(name).disk();
     let (journal, found) = Journal::open(disk.clone())?;
-    let Found { topic: Some(topic), parts, channels, .. } = found else { return Ok(()) };
+    let Found { topic: Some(topic), chapters: parts, channels, .. } = found else { return Ok(()) };
     let channels = || channels.iter().filter_map(|(name, it)| Some((&**name, it.state.as_ref()?)));
     for (&id, part) in &parts {
         let dir = data_path.chapter_dir(name, &part.name.to_string());

@@ -135,7 +135,8 @@ impl<H: Host> Executor<'_, H> {
         mutant!(ForgetsOldChaptersOnStart, return Ok(()));
         let host = self.host();
         let me = self.state().me();
-        let Some(topic) = host.topic(&chapter.topic).filter(|it| it.stored().awaits_chapters()) else {
+        let Some(topic) = host.topic(&chapter.topic).filter(|it| it.stored().awaits_chapters())
+        else {
             return Ok(());
         };
         if topic.stored().lock().inactive_chapters().contains(&(chapter.name(), true)) {

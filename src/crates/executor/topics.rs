@@ -68,7 +68,8 @@ impl<H: Host> Executor<'_, H> {
 
     pub(crate) fn end(self, chapter: &Chapter) {
         let topic = self.places().topic_of(chapter);
-        let end = topic.and_then(|it| self.change(&it, |core, _, _| core.end_chapter(chapter.name())));
+        let end =
+            topic.and_then(|it| self.change(&it, |core, _, _| core.end_chapter(chapter.name())));
         // The replicator needs an answer even if the chapter is gone, or never began.
         self.answer(Input::Ended { chapter, end: end.unwrap_or_default() });
     }

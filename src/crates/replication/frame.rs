@@ -8,7 +8,7 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::{self, BorrowDecode, CodecError, Decode, Encode};
 use grapevine_gossip::message::FRAME_BYTES_MAX;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{Cursor, Span};
+use grapevine_storage::{Position, Span};
 
 use crate::chapter::{Chapter, ChapterState, Term};
 
@@ -109,20 +109,20 @@ pub(crate) enum StatusKind {
     Keep,
 }
 
-/// A [`Cursor`] in a frame: number, then offset.
+/// A [`Position`] in a frame: number, then offset.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Decode, Encode)]
 pub(crate) struct WireCursor {
     seq: u64,
     offset: u64,
 }
 
-impl From<Cursor> for WireCursor {
-    fn from(cursor: Cursor) -> Self {
+impl From<Position> for WireCursor {
+    fn from(cursor: Position) -> Self {
         Self { seq: cursor.seq, offset: cursor.offset }
     }
 }
 
-impl From<WireCursor> for Cursor {
+impl From<WireCursor> for Position {
     fn from(cursor: WireCursor) -> Self {
         Self { seq: cursor.seq, offset: cursor.offset }
     }

@@ -104,7 +104,7 @@ pub use memory_disk::{MemoryDisk, MemoryHandle};
 pub use open_files::{OpenFiles, lacks_handles};
 pub use ranges::Ranges;
 pub use record::HEADER_BYTES as RECORD_HEADER_BYTES;
-pub use record::{ Fingerprint, MessageKeys, ORIGIN_BYTES_MAX, Position, Record};
+pub use record::{Fingerprint, MessageKeys, ORIGIN_BYTES_MAX, Position, Record};
 pub use recovery::{Damage, Recovery};
 pub use reserve::{Reserve, is_disk_full};
 pub use rewrite::{Rewrite, Rewritten};

@@ -6,7 +6,7 @@
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, Fingerprint, RECORD_HEADER_BYTES, Span};
+use grapevine_storage::{Fingerprint, Position, RECORD_HEADER_BYTES, Span};
 
 use super::Replicator;
 use super::replica::{Replica, Role};
@@ -37,7 +37,7 @@ struct FrameSender {
 #[derive(Clone, Copy, Debug)]
 struct Status {
     kind: StatusKind,
-    end: Cursor,
+    end: Position,
     finished_mark: u64,
 }
 
@@ -205,7 +205,7 @@ impl Replicator {
             return self.send(
                 sender.from,
                 &chapter,
-                Payload::Full { end: Cursor::default().into() },
+                Payload::Full { end: Position::default().into() },
             );
         }
         if let Some(replica) = self.replicas.get(&chapter) {
@@ -222,7 +222,7 @@ impl Replicator {
             };
             state.replica_nodes.extend([sender.from, self.me]);
             mutant!(ReplicaOmitsChannel, state.channels.pop_first());
-            let mut replica = Replica::new(state, Cursor::default(), now);
+            let mut replica = Replica::new(state, Position::default(), now);
             replica.peer(sender.from).is_compared = true;
             self.replicas.insert(chapter.clone(), replica);
             // Saved before the records, so that a start knows which channels they are for.
@@ -264,7 +264,7 @@ impl Replicator {
         now: Moment,
         chapter: &Chapter,
         from: NodeId,
-        end: Cursor,
+        end: Position,
         is_written: bool,
     ) {
         match self.lost_writes.get_mut(&from).filter(|writes| **writes > 0) {
@@ -372,7 +372,7 @@ impl Replicator {
 
     /// Whether to drop this replica, as its primary asks. The primary must lack nothing that is
     /// here.
-    fn may_drop(&self, chapter: &Chapter, updates: &ChapterState, end: Cursor) -> bool {
+    fn may_drop(&self, chapter: &Chapter, updates: &ChapterState, end: Position) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return false };
         let is_current_term = updates.term >= replica.state.term || mutant!(ObeysAnyDropRequest);
         let has_more = replica.state.needs_any(end.seq, replica.end_with_salvage());
@@ -403,7 +403,7 @@ impl Replicator {
     }
 
     /// Notes that the sender's disk refuses records, so that it gets no new replicas for a while.
-    fn receive_full(&mut self, now: Moment, sender: FrameSender, chapter: &Chapter, end: Cursor) {
+    fn receive_full(&mut self, now: Moment, sender: FrameSender, chapter: &Chapter, end: Position) {
         let Some(stream) = self.streams.get_mut(&sender.from) else { return };
         if !stream.is_full(now) {
             self.active.insert_all();
@@ -413,7 +413,13 @@ impl Replicator {
     }
 
     /// Notes how far the sender has written the records, and acknowledges publishes accordingly.
-    fn receive_stored(&mut self, now: Moment, sender: FrameSender, chapter: &Chapter, end: Cursor) {
+    fn receive_stored(
+        &mut self,
+        now: Moment,
+        sender: FrameSender,
+        chapter: &Chapter,
+        end: Position,
+    ) {
         if self.has_diverged(now, sender.from, chapter, end) {
             return;
         }

@@ -2,7 +2,7 @@
 
 use grapevine_broker::Named;
 use grapevine_gossip::mutant;
-use grapevine_storage::{Batch, Marks};
+use grapevine_storage::{Batch, MessageKeys};
 
 use super::order;
 use crate::broker::order::key_of;
@@ -25,17 +25,22 @@ impl Messages {
         let mut body = vec![b'x'; b.plan.body_bytes.max(8)];
         let topic_core =
             b.hosts[home.node].process.as_ref().and_then(|process| process.topic(home.topic));
-        let marker = topic_core.and_then(|it| it.lock().marker()).filter(|_| b.has_json_bodies());
+        let marker =
+            topic_core.and_then(|it| it.lock().key_extractor()).filter(|_| b.has_json_bodies());
         for (at, number) in numbers.iter().enumerate() {
             if let Some(marker) = &marker {
                 let body = json_body(*number, ids[at], b.plan.body_bytes);
-                batch.push_marked(&body, deliver_at, marker.marks(&body, Named::default()));
+                batch.push_with_keys(&body, deliver_at, marker.extract(&body, Named::default()));
                 continue;
             }
             body[..8].copy_from_slice(&number.to_le_bytes());
             let id = ids.get(at).map(|id| u128::from(*id));
-            let marks = Marks { key: id.map(|_| key_of(*number)), id };
-            batch.push_marked(&body, if mutant!(IgnoresDeferral) { 0 } else { deliver_at }, marks);
+            let marks = MessageKeys { key: id.map(|_| key_of(*number)), id };
+            batch.push_with_keys(
+                &body,
+                if mutant!(IgnoresDeferral) { 0 } else { deliver_at },
+                marks,
+            );
         }
         Self { batch, numbers, ids }
     }
