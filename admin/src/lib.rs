@@ -1,4 +1,4 @@
-//! The web admin. [`health`] says what is wrong, [`nsqadmin`] sums the answers of many servers, and
+//! The web admin. [`health`] says what is wrong, [`sums`] sums the answers of many servers, and
 //! [`pages`] shows both.
 //!
 //! This package is internal to Grapevine: any release may change its items.
@@ -6,6 +6,6 @@
 //! This package asks no servers and accepts no connections. `grapevine-admin-server` does.
 
 pub mod health;
-pub mod nsqadmin;
 pub mod pages;
+pub mod sums;
 pub mod words;

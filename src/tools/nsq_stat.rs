@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use grapevine_admin::nsqadmin::{self, ChannelSums, HostStats};
+use grapevine_admin::sums::{self, ChannelSums, HostStats};
 use grapevine_admin_server::remote::patience::Patience;
 use grapevine_admin_server::remote::secret::SecretFlag;
 use grapevine_admin_server::remote::servers::{Servers, escaped};
@@ -163,7 +163,7 @@ async fn ask(servers: &Servers, flags: &StatFlags) -> Result<ChannelSums, String
             nodes.join(", ")
         )
     };
-    nsqadmin::channel(topic, channel, &hosts, wall_ns()).ok_or_else(none)
+    sums::channel(topic, channel, &hosts, wall_ns()).ok_or_else(none)
 }
 
 /// HTTP addresses of the nodes that have the topic, each once.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use axum::body::Body;
 use axum::extract::Path;
 use axum::response::{IntoResponse as _, Response};
-use grapevine_admin::nsqadmin::{self, TopicSums};
 use grapevine_admin::pages::{Action, Content, Wanted};
+use grapevine_admin::sums::{self, TopicSums};
 use grapevine_clock::wall_ns;
 use grapevine_http::{ApiError, Query, json, read_body};
 use grapevine_protocol::read_go_json;
@@ -89,7 +89,7 @@ impl Admin {
             tokio::join!(self.upstreams.topics(patience), self.upstreams.nodes(patience));
         let names = names?;
         let nodes = nodes?;
-        let inactive = nsqadmin::inactive(names.value, &nodes.value);
+        let inactive = sums::inactive(names.value, &nodes.value);
         Ok(Answers { value: inactive, missing: names.missing }.after(nodes.missing))
     }
 
@@ -102,7 +102,7 @@ impl Admin {
         let hosts = self.upstreams.hosts_of(name, patience).await?;
         let which = format!("&include_clients=false&topic={}", escaped(name));
         let stats = self.upstreams.stats(&hosts.value, &which, patience).await?;
-        let sums = stats.map(|stats| nsqadmin::topic(name, &stats, wall_ns()));
+        let sums = stats.map(|stats| sums::topic(name, &stats, wall_ns()));
         Ok(sums.after(hosts.missing))
     }
 
@@ -112,11 +112,11 @@ impl Admin {
         topic: &str,
         name: &str,
         patience: Patience,
-    ) -> Result<Answers<Option<nsqadmin::ChannelSums>>, Failure> {
+    ) -> Result<Answers<Option<sums::ChannelSums>>, Failure> {
         let hosts = self.upstreams.hosts_of(topic, patience).await?;
         let which = format!("&topic={}&channel={}", escaped(topic), escaped(name));
         let stats = self.upstreams.stats(&hosts.value, &which, patience).await?;
-        let sums = stats.map(|stats| nsqadmin::channel(topic, name, &stats, wall_ns()));
+        let sums = stats.map(|stats| sums::channel(topic, name, &stats, wall_ns()));
         Ok(sums.after(hosts.missing))
     }
 
@@ -201,7 +201,7 @@ pub(super) async fn node(OnBehalf(admin): OnBehalf, Path(address): Path<String>)
     let host = Host { node: address.clone(), hostname: row.producer.hostname.clone() };
     let stats = admin.upstreams.stats(&[host], "", Patience::Full).await?;
     let topics: Vec<TopicSums> =
-        stats.value.iter().flat_map(|host| nsqadmin::node(host, wall_ns())).collect();
+        stats.value.iter().flat_map(|host| sums::node(host, wall_ns())).collect();
     let channels = topics.iter().flat_map(|topic| &topic.channels);
     let document = Node {
         node: address,
@@ -251,7 +251,7 @@ pub(super) async fn counter(OnBehalf(admin): OnBehalf) -> Answer {
     let nodes = admin.upstreams.nodes(Patience::Full).await?;
     let hosts = hosts(&nodes.value);
     let stats = admin.upstreams.stats(&hosts, "&include_clients=false", Patience::Full).await?;
-    let stats = stats.map(|stats| nsqadmin::counter(&stats)).after(nodes.missing);
+    let stats = stats.map(|stats| sums::counter(&stats)).after(nodes.missing);
     Ok(with_warning(BTreeMap::from([("stats", stats.value)]), &stats.missing))
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
-use grapevine_admin::nsqadmin::Network;
+use grapevine_admin::sums::Network;
 use grapevine_config::values::duration;
 use grapevine_config::{
     Basics, Live, ServerOptions, auth_file_without_effect, go_flags, is_host_port, one_kind,

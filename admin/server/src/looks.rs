@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use grapevine_admin::health::Health;
-use grapevine_admin::nsqadmin::Past;
 use grapevine_admin::pages::Content;
+use grapevine_admin::sums::Past;
 use grapevine_net::task;
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -4,8 +4,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use grapevine_admin::health::{Health, Heard, Queue, Selection, channel_rows};
-use grapevine_admin::nsqadmin::{self, Cluster, Figured, HostStats, TopicRow};
 use grapevine_admin::pages::{ChannelPage, Content, TopicList, TopicPage, Wanted};
+use grapevine_admin::sums::{self, Cluster, Figured, HostStats, TopicRow};
 use grapevine_clock::wall_ns;
 use grapevine_http::ApiError;
 use grapevine_protocol::documents::StatsTotals;
@@ -108,7 +108,7 @@ impl Subject {
             Self::Copies => {
                 let nodes = admin.upstreams.nodes(Patience::Page).await?;
                 let heard = admin.upstreams.copies(&nodes.value).await.after(nodes.missing);
-                let content = heard.map(|found| Content::Copies(nsqadmin::copies(&found)));
+                let content = heard.map(|found| Content::Copies(sums::copies(&found)));
                 Ok(Found::plain(content))
             }
             Self::Counter => admin.counter().await,
@@ -173,7 +173,7 @@ impl Admin {
             list.totals = Some(totals(&heard.value));
             stats = Some(heard.value.as_slice());
         }
-        list.rows = nsqadmin::topic_rows(&found, &nodes.value, stats);
+        list.rows = sums::topic_rows(&found, &nodes.value, stats);
         if is_sorted {
             let number = |row: &TopicRow| match &*wanted.sort {
                 "nodes" => i64::try_from(row.nodes).ok(),
@@ -270,7 +270,7 @@ impl Admin {
         let mut missing = nodes.missing;
         let own = match self.upstreams.stats(&[host], NO_CLIENTS, Patience::Brief).await {
             Ok(stats) => {
-                let topics = stats.value.iter().flat_map(|host| nsqadmin::node(host, wall_ns()));
+                let topics = stats.value.iter().flat_map(|host| sums::node(host, wall_ns()));
                 Some((topics.collect(), totals(&stats.value)))
             }
             // A node that gossip regards as down answers if it is only cut off.
@@ -289,8 +289,8 @@ impl Admin {
         let nodes = self.upstreams.nodes(Patience::Page).await?;
         let heard = self.upstreams.views(&nodes.value).await.after(nodes.missing);
         let views: Vec<_> = heard.value.into_iter().map(|(_, view)| view).collect();
-        let mut cluster = nsqadmin::cluster(&views, wall_ns());
-        let behind = nsqadmin::behind(&cluster.members);
+        let mut cluster = sums::cluster(&views, wall_ns());
+        let behind = sums::behind(&cluster.members);
         let draining = cluster.members.iter_mut();
         let draining = draining.filter(|member| member.is_draining && member.is_node);
         let mut draining: Vec<_> = draining.take(DRAINING_MAX).collect();
@@ -300,7 +300,7 @@ impl Admin {
         for (member, left) in draining.iter_mut().zip(left) {
             member.left = left;
         }
-        cluster.disagreements = nsqadmin::disagreements(behind, &known);
+        cluster.disagreements = sums::disagreements(behind, &known);
         Ok(Answers { value: cluster, missing: heard.missing })
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grapevine_admin::health::{Heard, Queue, Report, Selection};
-use grapevine_admin::nsqadmin::{self, HostStats, NodeRow, View};
+use grapevine_admin::sums::{self, HostStats, NodeRow, View};
 use grapevine_broker::dead_topic;
 use grapevine_http::{ApiError, LookupSource};
 use grapevine_protocol::documents::{
@@ -106,7 +106,7 @@ impl Upstreams {
                     rows.push(NodeRow::of_member(member));
                 }
             }
-            nsqadmin::finish(rows)
+            sums::finish(rows)
         }))
     }
 
@@ -135,12 +135,12 @@ impl Upstreams {
     async fn listed(&self, patience: Patience) -> Result<Answers<Vec<NodeRow>>, Failure> {
         if let Some(gossip) = &self.gossip {
             let document = NodesDocument { producers: gossip.nodes() };
-            return Ok(certain(nsqadmin::nodes(vec![(GOSSIP.to_owned(), document)])));
+            return Ok(certain(sums::nodes(vec![(GOSSIP.to_owned(), document)])));
         }
         let lookups = self.lookups();
         if !lookups.is_empty() {
             let answers = self.servers.get_all::<NodesDocument>(&lookups, "/nodes", patience).await;
-            return Ok(heard("nsqlookupd", answers)?.map(nsqadmin::nodes));
+            return Ok(heard("nsqlookupd", answers)?.map(sums::nodes));
         }
         let rows = side_by_side(&self.named_nodes, patience, |address| {
             let servers = self.servers.clone();
@@ -153,7 +153,7 @@ impl Upstreams {
             }
         });
         let rows = heard("nsqd", rows.await)?;
-        Ok(rows.map(|rows| nsqadmin::finish(rows.into_iter().map(|(_, row)| row).collect())))
+        Ok(rows.map(|rows| sums::finish(rows.into_iter().map(|(_, row)| row).collect())))
     }
 
     /// How each server sees the cluster. NSQ's own servers have no such view and are left out.

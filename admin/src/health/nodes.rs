@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::{Backlog, Disk, Kind, Level, Report, Trouble};
-use crate::nsqadmin::NodeRow;
+use crate::sums::NodeRow;
 use crate::words::{Clock, count, counted, lasted, listed};
 
 /// Seconds by which a clock must differ from the others.

@@ -3,7 +3,7 @@
 use jiff::tz::TimeZone;
 
 use super::*;
-use crate::nsqadmin::NodeRow;
+use crate::sums::NodeRow;
 
 /// 08:00 in UTC.
 const NOW: i64 = 1_800_000_000_000_000_000;

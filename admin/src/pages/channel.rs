@@ -15,7 +15,7 @@ use super::replay::replay_form;
 use super::topic::{CHANNEL, latencies, settings};
 use super::troubles::About;
 use crate::health::Queue;
-use crate::nsqadmin::{ChannelSums, Figure, Figured, Key, row};
+use crate::sums::{ChannelSums, Figure, Figured, Key, row};
 use crate::words::{count, counted};
 
 /// Figures of the channel.

@@ -7,7 +7,7 @@ use super::list::Wanted;
 use super::numbers::{number, numbers, table, text};
 use super::troubles::About;
 use crate::health::NodeState;
-use crate::nsqadmin::{Cluster, Disagreement, MemberRow, Sight};
+use crate::sums::{Cluster, Disagreement, MemberRow, Sight};
 use crate::words::{count, counted, lasted, listed};
 
 /// Largest side of the picture, in pixels.
@@ -291,7 +291,7 @@ fn moves(frame: &Frame, found: &Cluster) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nsqadmin::MoveRow;
+    use crate::sums::MoveRow;
 
     fn member(name: &str, sights: &[Sight]) -> MemberRow {
         MemberRow { name: name.to_owned(), sights: sights.to_vec(), ..MemberRow::default() }

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::frame::{Frame, headline};
 use super::list::{Listed, Wanted};
 use super::numbers::{Column, number, numbers, table, text};
-use crate::nsqadmin::{ClientRow, Figure, Key, Process, processes, signed};
+use crate::sums::{ClientRow, Figure, Key, Process, processes, signed};
 use crate::words::{count, counted, lasted, rate};
 
 /// Most connections in the folded table.

@@ -11,7 +11,7 @@ use super::{
     topic, topics,
 };
 use crate::health::{ChannelRow, Health};
-use crate::nsqadmin::{Cluster, Copies, Key, NodeRow, TopicRow, TopicSums};
+use crate::sums::{Cluster, Copies, Key, NodeRow, TopicRow, TopicSums};
 
 /// The content of one page.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use super::frame::{Frame, Tab};
 use super::list::{Listed, Wanted};
 use super::numbers::{Column, number, row_head, text};
 use super::troubles::About;
-use crate::nsqadmin::{Copies, CopiesRow, signed};
+use crate::sums::{Copies, CopiesRow, signed};
 use crate::words::{count, counted, listed};
 
 /// Most nodes named in one cell. The others are only counted.

@@ -6,7 +6,7 @@ use maud::html;
 use super::frame::{Frame, Tab};
 use super::numbers::head;
 use super::troubles::About;
-use crate::nsqadmin::{Figure, Key, row};
+use crate::sums::{Figure, Key, row};
 use crate::words::counted;
 
 /// Shows the messages of all channels as the figure for messages.

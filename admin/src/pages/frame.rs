@@ -11,7 +11,7 @@ use super::graphs::Graphs;
 use super::login::User;
 use super::troubles::About;
 use crate::health::Health;
-use crate::nsqadmin::Past;
+use crate::sums::Past;
 use crate::words::{Clock, counted, escaped};
 
 /// Most servers that are named because they did not answer; more are only counted.

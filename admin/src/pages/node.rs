@@ -10,12 +10,12 @@ use super::nodes::{actions, facts, state};
 use super::numbers::{ACTION, TOTALS, cells, columns, head, text};
 use super::topic::{CHANNEL, tombstone};
 use super::troubles::About;
-use crate::nsqadmin::{ChannelSums, Figure, Figured, Key, NodeRow, TopicSums};
+use crate::sums::{ChannelSums, Figure, Figured, Key, NodeRow, TopicSums};
 use crate::words::counted;
 
 /// The figures that have a curve on this page.
 pub(super) fn moving(totals: &StatsTotals) -> Vec<(Key, i64)> {
-    crate::nsqadmin::row("", totals, &TOTALS)
+    crate::sums::row("", totals, &TOTALS)
 }
 
 /// A topic with the sums of its channels, or one of these.

@@ -8,7 +8,7 @@ use super::list::{Listed, Wanted};
 use super::numbers::{ACTION, number, numbers, past_cell, text};
 use super::troubles::About;
 use crate::health::{Backlog, Health, NodeHealth, NodeState};
-use crate::nsqadmin::{Figure, Key, signed};
+use crate::sums::{Figure, Key, signed};
 use crate::words::{count, counted, lasted, size};
 
 impl Listed for NodeHealth {
@@ -168,7 +168,7 @@ mod tests {
 
     use super::*;
     use crate::health::{Heard, Report};
-    use crate::nsqadmin::NodeRow;
+    use crate::sums::NodeRow;
 
     #[test]
     fn a_node_that_a_lookup_does_not_know_stands_out() {

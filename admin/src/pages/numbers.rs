@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::frame::{Frame, term};
 use super::list::Wanted;
-use crate::nsqadmin::{Figure, Figured};
+use crate::sums::{Figure, Figured};
 use crate::words::{column_key, count, rate};
 
 /// The size of a curve in its units.
@@ -193,7 +193,7 @@ mod tests {
     use grapevine_protocol::documents::StatsTotals;
 
     use super::*;
-    use crate::nsqadmin::{Past, row};
+    use crate::sums::{Past, row};
 
     #[test]
     fn a_figure_that_moves_has_a_rate_and_a_curve_and_one_at_rest_neither() {

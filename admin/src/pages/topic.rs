@@ -10,7 +10,7 @@ use super::numbers::{ACTION, cells, columns, head, row_head, text};
 use super::outcome::unknown;
 use super::troubles::About;
 use crate::health::Queue;
-use crate::nsqadmin::{ChannelSums, Figure, Figured, Key, LatencySums, TopicSums, row};
+use crate::sums::{ChannelSums, Figure, Figured, Key, LatencySums, TopicSums, row};
 use crate::words::{count, counted, latency, listed};
 
 /// Figures of the topic.
@@ -257,7 +257,7 @@ mod tests {
     use grapevine_protocol::documents::{ChannelStats, StatsDocument, TopicStats};
 
     use super::*;
-    use crate::nsqadmin::{self, HostStats};
+    use crate::sums::{self, HostStats};
 
     fn page(may_change: bool) -> String {
         let channel = ChannelStats { channel_name: "c#ephemeral".into(), ..Default::default() };
@@ -265,7 +265,7 @@ mod tests {
             TopicStats { topic_name: "t".into(), channels: vec![channel], ..Default::default() };
         let host = StatsDocument { topics: Some(vec![topic_stats]), ..StatsDocument::default() };
         let host = HostStats::new("n:1".into(), "<i>".into(), host);
-        let sums = nsqadmin::topic("t", &[host], 0);
+        let sums = sums::topic("t", &[host], 0);
         let frame = Frame { may_change, ..Frame::default() };
         topic(
             &frame,

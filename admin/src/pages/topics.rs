@@ -9,7 +9,7 @@ use super::list::Wanted;
 use super::numbers::{TOTALS, cells, columns, head, number, row_head, text};
 use super::troubles::About;
 use crate::health::NodeState;
-use crate::nsqadmin::{Figure, Key, TopicRow, row};
+use crate::sums::{Figure, Key, TopicRow, row};
 use crate::words::{count, counted};
 
 /// Figures of each topic.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use grapevine_admin::health::{Down, Health, Heard, Queue, Report, Selection};
-use grapevine_admin::nsqadmin::NodeRow;
+use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
 use grapevine_clock::wall_ns;
 use grapevine_config::settings_of;

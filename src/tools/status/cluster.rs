@@ -185,7 +185,7 @@ pub(super) fn disagreements(
 #[cfg(test)]
 mod tests {
     use grapevine_admin::health::{Heard, Report};
-    use grapevine_admin::nsqadmin::NodeRow;
+    use grapevine_admin::sums::NodeRow;
     use grapevine_admin::words::Clock;
     use grapevine_protocol::documents::{ChannelStats, TopicStats};
 

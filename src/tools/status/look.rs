@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use grapevine_admin::health::{Health, Heard, Selection};
-use grapevine_admin::nsqadmin;
+use grapevine_admin::sums;
 use grapevine_admin_server::remote::patience::{Patience, side_by_side, split};
 use grapevine_admin_server::remote::servers::Servers;
 use grapevine_admin_server::remote::survey::{self, STATS};
@@ -39,7 +39,7 @@ pub(super) async fn look(
     // An nsqlookupd of NSQ does not have this path.
     let first: MembersDocument = servers.get(&asked, "/members").await.unwrap_or_default();
     let servers = reaching(servers, &asked, &first);
-    let mut new = survey::roll(nsqadmin::nodes(vec![(asked.clone(), nodes)]), &first.members);
+    let mut new = survey::roll(sums::nodes(vec![(asked.clone(), nodes)]), &first.members);
     let mut heard = Vec::<Heard>::new();
     let mut figures = Figures::new();
     let mut views = Views::new();

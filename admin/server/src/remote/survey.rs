@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_admin::health::{Heard, Kind, OwnTrouble, Report, Selection, Silence};
-use grapevine_admin::nsqadmin::NodeRow;
+use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
 use grapevine_clock::wall_ns;
 use grapevine_protocol::documents::Member;
