@@ -1,6 +1,6 @@
 //! The warning of `nsq_tail` and `grapevine sub` before their channel takes a backlog.
 //!
-//! A topic keeps its messages for its first channel. If that is the ephemeral channel of a look,
+//! A topic keeps its messages for its first channel. If that is the ephemeral channel of a tail,
 //! they are gone with it.
 
 use std::io::IsTerminal as _;

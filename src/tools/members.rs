@@ -19,8 +19,8 @@ use super::plan::{Consent, Deed, verb};
 use super::table::table;
 use crate::terminal;
 
-/// Time between two looks at a node that drains.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time between two polls of a node that drains.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, Parser)]
 pub(crate) struct DrainFlags {
@@ -200,6 +200,6 @@ async fn emptied(servers: &Servers, node: &str, exits: bool) -> Result<&'static 
             Err(_) if exits && !has_failed => has_failed = true,
             Err(error) => return Err(error.to_string()),
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -26,7 +26,7 @@ use crate::terminal;
 
 const DOCUMENT: &str = "/config/policy?format=json";
 
-/// Longest wait for all nodes to have new policies, and the time between two looks.
+/// Longest wait for all nodes to have new policies, and the time between two polls.
 const SPREAD: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(100));
 
 /// The nodes that are up.

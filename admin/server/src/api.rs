@@ -127,7 +127,7 @@ impl Admin {
         change: &Change<'_>,
     ) -> Result<Report, Failure> {
         let report = change.make(&self.upstreams).await;
-        self.looks.changed();
+        self.polls.changed();
         info!(
             action = change.names().pop(),
             topic = change.topic,
@@ -239,9 +239,9 @@ pub(super) async fn probe(OnBehalf(admin): OnBehalf) -> Answer {
 }
 
 async fn judged(admin: &Admin, if_unwell: StatusCode) -> Answer {
-    let look = admin.looks.at(&Subject::Nodes, admin).await;
-    let found = look.found.as_ref().as_ref().map_err(Failure::clone)?;
-    let health = look.health().unwrap_or_default();
+    let poll = admin.polls.at(&Subject::Nodes, admin).await;
+    let found = poll.found.as_ref().as_ref().map_err(Failure::clone)?;
+    let health = poll.health().unwrap_or_default();
     let status = if health.is_well { StatusCode::OK } else { if_unwell };
     Ok((status, with_warning(&*health, &found.missing)).into_response())
 }

@@ -16,9 +16,9 @@ mod forms;
 mod graphite;
 mod live;
 mod login;
-mod looks;
 mod notify;
 mod on_behalf;
+mod polls;
 pub mod remote;
 mod settings;
 mod subject;
@@ -44,9 +44,9 @@ use tracing::{debug, info};
 
 use self::graphite::Graphite;
 use self::live::Viewers;
-use self::looks::Looks;
 use self::notify::Notifier;
 use self::on_behalf::Callers;
+use self::polls::PollCache;
 use self::subject::Subject;
 use self::upstreams::Upstreams;
 use crate::remote::servers::Servers;
@@ -62,7 +62,7 @@ struct Admin {
     upstreams: Upstreams,
     notifier: Arc<Notifier>,
     graphite: Option<Arc<Graphite>>,
-    looks: Looks,
+    polls: PollCache,
     viewers: Viewers,
     callers: Callers,
 }
@@ -161,7 +161,7 @@ impl Admin {
             upstreams,
             notifier: Arc::default(),
             graphite: None,
-            looks: Looks::new(),
+            polls: PollCache::new(),
             viewers: Viewers::default(),
             callers: Callers::default(),
         }

@@ -13,7 +13,7 @@ use http::StatusCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
-use super::looks::Look;
+use super::polls::Poll;
 use super::subject::Subject;
 use super::web::Visit;
 
@@ -60,11 +60,11 @@ async fn serve(visit: Visit, subject: Subject, events: Events, _place: OwnedSema
     let until = Instant::now() + STREAM_MAX;
     let mut shown = String::new();
     while Instant::now() < until {
-        let (look, frame) = tokio::select! {
-            seen = visit.look(&subject) => seen,
+        let (poll, frame) = tokio::select! {
+            seen = visit.poll(&subject) => seen,
             () = events.gone() => return,
         };
-        let (event, text) = shown_of(&visit, &look, frame);
+        let (event, text) = shown_of(&visit, &poll, frame);
         // An unchanged page is not sent again.
         let is_there = match text == shown {
             true => events.beat().await,
@@ -74,9 +74,9 @@ async fn serve(visit: Visit, subject: Subject, events: Events, _place: OwnedSema
             return;
         }
         shown = text;
-        let next = look.asked + PERIOD.max(look.took * REST);
-        // The next look adds to `past`, which is copied if this look still holds it.
-        drop(look);
+        let next = poll.asked + PERIOD.max(poll.took * REST);
+        // The next poll adds to `history`, which is copied if this poll still holds it.
+        drop(poll);
         tokio::select! {
             () = sleep_until(next) => {}
             () = events.gone() => return,
@@ -84,8 +84,8 @@ async fn serve(visit: Visit, subject: Subject, events: Events, _place: OwnedSema
     }
 }
 
-fn shown_of(visit: &Visit, look: &Look, frame: Frame) -> (&'static str, String) {
-    match &*look.found {
+fn shown_of(visit: &Visit, poll: &Poll, frame: Frame) -> (&'static str, String) {
+    match &*poll.found {
         Ok(found) => (PAGE, found.content.page(&Frame { is_part: true, ..frame }, &visit.wanted())),
         Err(failure) => (FAILURE, failure.message()),
     }

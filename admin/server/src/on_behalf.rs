@@ -63,7 +63,7 @@ impl Admin {
             upstreams: self.upstreams.with_secret(secret),
             notifier: Arc::clone(&self.notifier),
             graphite: self.graphite.clone(),
-            looks: self.looks.of_another(),
+            polls: self.polls.of_another(),
             viewers: self.viewers.clone(),
             callers: Callers::default(),
         }

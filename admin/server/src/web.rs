@@ -17,7 +17,7 @@ use super::api::Names;
 use super::caller::Caller;
 use super::failure::Failure;
 use super::login::user;
-use super::looks::Look;
+use super::polls::Poll;
 use super::subject::Subject;
 use super::{Admin, live};
 use crate::remote::patience::Patience;
@@ -66,18 +66,19 @@ impl axum::extract::FromRequestParts<Arc<Admin>> for Visit {
 
 impl Visit {
     /// The figures of a page, and its frame.
-    pub(super) async fn look(&self, subject: &Subject) -> (Look, Frame) {
-        let (look, frame) =
-            tokio::join!(self.admin.looks.at(subject, &self.admin), self.frame(&[]));
-        let missing = look.found.iter().flat_map(|found| &found.missing);
+    pub(super) async fn poll(&self, subject: &Subject) -> (Poll, Frame) {
+        let (poll, frame) =
+            tokio::join!(self.admin.polls.at(subject, &self.admin), self.frame(&[]));
+        let missing = poll.found.iter().flat_map(|found| &found.missing);
         let missing = missing.map(ToString::to_string).collect();
-        let frame = Frame { missing, past: Arc::clone(&look.past), json: subject.json(), ..frame };
-        (look, frame)
+        let frame =
+            Frame { missing, history: Arc::clone(&poll.history), json: subject.json(), ..frame };
+        (poll, frame)
     }
 
     /// What a page has around its content.
     pub(super) async fn frame(&self, missing: &[Unanswered]) -> Frame {
-        let health = self.admin.looks.at(&Subject::Nodes, &self.admin).await.health();
+        let health = self.admin.polls.at(&Subject::Nodes, &self.admin).await.health();
         let number = |name| self.query.first(name).and_then(|it| it.parse().ok()).unwrap_or(0);
         Frame {
             base: self.base.clone(),
@@ -160,8 +161,8 @@ pub(super) async fn show(mut visit: Visit, subject: Subject) -> Response {
     if let Some(client) = visit.client.take() {
         return live::stream(visit, subject, client);
     }
-    let (look, frame) = visit.look(&subject).await;
-    match &*look.found {
+    let (poll, frame) = visit.poll(&subject).await;
+    match &*poll.found {
         Ok(found) => {
             // Scripts that watch NSQ's nsqadmin get 200 for each name.
             let is_unknown = found.content.is_unknown() && visit.admin.upstreams.gossip.is_some();

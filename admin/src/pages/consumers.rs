@@ -45,7 +45,7 @@ pub(super) fn moving(clients: &[ClientRow]) -> Vec<(Key, i64)> {
 /// The section about the consumers of a channel.
 pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -> Markup {
     let rows = processes(clients).into_iter().map(|process| {
-        let lately = frame.past.rate(&process.name(), Figure::Finished);
+        let lately = frame.history.rate(&process.name(), Figure::Finished);
         let rate = lately.unwrap_or_else(|| process.mean_rate());
         Row(process, rate)
     });

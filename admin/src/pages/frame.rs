@@ -11,7 +11,7 @@ use super::graphs::Graphs;
 use super::login::User;
 use super::troubles::About;
 use crate::health::Health;
-use crate::sums::Past;
+use crate::sums::History;
 use crate::words::{Clock, counted, escaped};
 
 /// Most servers that are named because they did not answer; more are only counted.
@@ -33,7 +33,7 @@ pub struct Frame {
     /// Graphite's pictures of the last day, if there are any.
     pub graphs: Option<Graphs>,
     /// The recent values of this page's figures.
-    pub past: Arc<Past>,
+    pub history: Arc<History>,
     /// Whether only the part that changes is wanted, to refresh an open page.
     pub is_part: bool,
     /// The visitor; `None` if this server has no login.
@@ -81,7 +81,7 @@ impl Frame {
         }
     }
 
-    /// Links to the three looks at the nodes. `current`: the path of this one.
+    /// Links to the three views of the nodes. `current`: the path of this one.
     pub(super) fn views_of_nodes(&self, current: &str) -> Markup {
         let views = [("nodes", "All nodes"), ("cluster", "Who sees whom"), ("copies", "Replicas")];
         html! {

@@ -129,7 +129,7 @@ pub(super) fn row_head(frame: &Frame, path: &[&str], tags: Markup) -> Markup {
     html! { th scope="row" { a href=(frame.link(path)) { (name) } (tags) } }
 }
 
-/// The figures of one row, as cells. `row` is the row's name in `frame.past`.
+/// The figures of one row, as cells. `row` is the row's name in `frame.history`.
 pub(super) fn cells(frame: &Frame, row: &str, figures: &[Figure], of: &impl Figured) -> Markup {
     html! { @for it in figures { (past_cell(frame, row, *it, &count(of.figure(*it)))) } }
 }
@@ -153,13 +153,13 @@ pub(super) fn numbers<const N: usize>(values: [String; N]) -> Markup {
 
 /// The rate of a total. A table leaves out a rate of 0.
 fn shown_rate(frame: &Frame, row: &str, figure: Figure) -> Option<String> {
-    let found = frame.past.rate(row, figure).filter(|_| figure.is_total())?;
+    let found = frame.history.rate(row, figure).filter(|_| figure.is_total())?;
     (found > 0.0 || row.is_empty()).then(|| format!("{}/s", rate(found)))
 }
 
 /// The recent values of a figure. One that did not change has no curve, or an empty one.
 fn curve(frame: &Frame, row: &str, figure: Figure, is_place_kept: bool) -> Markup {
-    let values = Vec::from_iter(frame.past.curve(row, figure).into_iter().flatten());
+    let values = Vec::from_iter(frame.history.curve(row, figure).into_iter().flatten());
     let low = values.iter().copied().fold(f64::MAX, f64::min);
     let top = values.iter().copied().fold(0.0, f64::max);
     // A level shows its change, however high it is. A rate is seen against 0.
@@ -193,19 +193,19 @@ mod tests {
     use grapevine_protocol::documents::StatsTotals;
 
     use super::*;
-    use crate::sums::{Past, row};
+    use crate::sums::{History, row};
 
     #[test]
     fn a_figure_that_moves_has_a_rate_and_a_curve_and_one_at_rest_neither() {
-        let mut past = Past::default();
+        let mut history = History::default();
         let figures = [Figure::Messages, Figure::Waiting];
         let at =
             |messages| StatsTotals { message_count: messages, depth: 3, ..StatsTotals::default() };
         for second in 0..5 {
             let figures = row("t", &at(second * second), &figures);
-            past.add(Duration::from_secs(second), 0, figures);
+            history.add(Duration::from_secs(second), 0, figures);
         }
-        let frame = Frame { past: Arc::new(past), ..Frame::default() };
+        let frame = Frame { history: Arc::new(history), ..Frame::default() };
         let text = cells(&frame, "t", &figures, &at(16)).into_string();
         let expected = "<td class=\"n\">16<div class=\"past\">\
             <svg class=\"curve\" viewBox=\"0 0 60 12\" preserveAspectRatio=\"none\" \

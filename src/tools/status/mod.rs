@@ -1,7 +1,7 @@
 //! `grapevine status`: the cluster on one screen.
 
 mod cluster;
-mod look;
+mod poll;
 mod screen;
 
 use std::process::ExitCode;
@@ -29,7 +29,7 @@ pub(crate) fn main(mut flags: StatusFlags, words: &[String]) -> Started {
     command_line::no_more(words)?;
     flags.node.check()?;
     Ok(command_line::block_on(async {
-        let mut cluster = match look::look(&flags.node, &mut Progress::new()).await {
+        let mut cluster = match poll::poll(&flags.node, &mut Progress::new()).await {
             Ok(cluster) => cluster,
             Err(why) => return command_line::ended("status", Err(why)),
         };

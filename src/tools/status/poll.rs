@@ -16,7 +16,7 @@ use super::cluster::{ClusterDocument, Disagreement, Figures, disagreements, docu
 use crate::tools::any_node::{AnyNode, Progress, in_one_line, reaching};
 
 /// Time for a change to reach every node.
-const NEWS_TIME: Duration = Duration::from_secs(1);
+const PROPAGATION_TIME: Duration = Duration::from_secs(1);
 
 /// Time between two updates of the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
@@ -24,12 +24,12 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// The members that each node sees, with its name.
 type Views = Vec<(String, MembersDocument)>;
 
-/// Looks at the cluster of a node.
+/// Polls the cluster of a node.
 ///
 /// # Errors
 ///
 /// No address answers, or no server knows other nodes. The text is one line.
-pub(super) async fn look(
+pub(super) async fn poll(
     any: &AnyNode,
     progress: &mut Progress,
 ) -> Result<ClusterDocument, String> {
@@ -53,7 +53,8 @@ pub(super) async fn look(
         new = survey::roll(Vec::new(), &unknown);
     }
     let health = Health::of(&heard, &survey::clock());
-    let disagreements = lasting(&servers, views, (asked.clone(), first), progress).await;
+    let disagreements =
+        persistent_disagreements(&servers, views, (asked.clone(), first), progress).await;
     Ok(document(asked, health, &figures, disagreements))
 }
 
@@ -96,8 +97,8 @@ async fn figures_of(servers: &Servers, nodes: &[String], progress: &mut Progress
     }
 }
 
-/// Finds nodes with wrong information. If there are any, looks again after a moment.
-async fn lasting(
+/// Finds nodes with wrong information. If there are any, asks again after a moment.
+async fn persistent_disagreements(
     servers: &Servers,
     mut before: Views,
     first: (String, MembersDocument),
@@ -111,7 +112,7 @@ async fn lasting(
         return Vec::new();
     }
     progress.say("nodes disagree; asking again");
-    tokio::time::sleep(NEWS_TIME).await;
+    tokio::time::sleep(PROPAGATION_TIME).await;
     let (now, _) = split(servers.get_all(&names, "/members", Patience::Full).await);
     disagreements(&before, &now)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use grapevine_admin::health::Health;
 use grapevine_admin::pages::Content;
-use grapevine_admin::sums::Past;
+use grapevine_admin::sums::History;
 use grapevine_net::task;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -30,18 +30,18 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The answers from one time.
 #[derive(Clone, Debug)]
-pub(super) struct Look {
+pub(super) struct Poll {
     pub(super) found: Arc<Result<Found, Failure>>,
-    /// The figures of this look and of earlier ones.
-    pub(super) past: Arc<Past>,
+    /// The figures of this poll and of earlier ones.
+    pub(super) history: Arc<History>,
     /// When the servers were asked.
     pub(super) asked: Instant,
     /// How long the servers took.
     pub(super) took: Duration,
 }
 
-impl Look {
-    /// The state of the cluster, if this is a look at [`Subject::Nodes`] and a server has answered.
+impl Poll {
+    /// The state of the cluster, if this is a poll of [`Subject::Nodes`] and a server has answered.
     pub(super) fn health(&self) -> Option<Arc<Health>> {
         match &*self.found {
             Ok(Found { content: Content::Nodes { health, .. }, .. }) => Some(Arc::clone(health)),
@@ -52,7 +52,7 @@ impl Look {
 
 /// The subjects that were used recently.
 #[derive(Debug)]
-pub(super) struct Looks {
+pub(super) struct PollCache {
     subjects: Arc<Mutex<Subjects>>,
     started: Instant,
     /// When something was last changed here. Earlier answers are outdated.
@@ -65,10 +65,10 @@ type Subjects = HashMap<Subject, Remembered>;
 struct Remembered {
     used: Instant,
     /// Locked while the servers are asked.
-    latest: Arc<tokio::sync::Mutex<Option<Look>>>,
+    latest: Arc<tokio::sync::Mutex<Option<Poll>>>,
 }
 
-impl Looks {
+impl PollCache {
     pub(super) fn new() -> Self {
         let started = Instant::now();
         Self { subjects: Arc::default(), started, changed: Arc::new(Mutex::new(started)) }
@@ -84,30 +84,30 @@ impl Looks {
         *self.changed.lock() = Instant::now();
     }
 
-    /// The cached look at `subject`, if it is young enough. Otherwise asks the servers.
-    pub(super) async fn at(&self, subject: &Subject, admin: &Admin) -> Look {
+    /// The cached poll of `subject`, if it is young enough. Otherwise asks the servers.
+    pub(super) async fn at(&self, subject: &Subject, admin: &Admin) -> Poll {
         let wanted = Instant::now();
         let latest = self.remembered(subject);
         let mut latest = latest.lock().await;
         let is_fresh =
-            |look: &&Look| look.asked + AGE_MAX >= wanted && look.asked >= *self.changed.lock();
-        if let Some(look) = latest.as_ref().filter(is_fresh) {
-            return look.clone();
+            |poll: &&Poll| poll.asked + AGE_MAX >= wanted && poll.asked >= *self.changed.lock();
+        if let Some(poll) = latest.as_ref().filter(is_fresh) {
+            return poll.clone();
         }
         let asked = Instant::now();
         let found = subject.find(admin).await;
-        let mut past = latest.take().map(|look| look.past).unwrap_or_default();
+        let mut history = latest.take().map(|poll| poll.history).unwrap_or_default();
         if let Ok(found) = &found {
             let at = asked - self.started;
             let figures = found.content.figures();
-            Arc::make_mut(&mut past).add(at, found.answered, figures);
+            Arc::make_mut(&mut history).add(at, found.answered, figures);
         }
-        let look = Look { found: Arc::new(found), past, asked, took: asked.elapsed() };
-        *latest = Some(look.clone());
-        look
+        let poll = Poll { found: Arc::new(found), history, asked, took: asked.elapsed() };
+        *latest = Some(poll.clone());
+        poll
     }
 
-    fn remembered(&self, subject: &Subject) -> Arc<tokio::sync::Mutex<Option<Look>>> {
+    fn remembered(&self, subject: &Subject) -> Arc<tokio::sync::Mutex<Option<Poll>>> {
         let mut subjects = self.subjects.lock();
         if subjects.is_empty() {
             task::spawn(forget(Arc::downgrade(&self.subjects)));

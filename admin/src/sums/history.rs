@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::figure::{Figure, Figured};
 
-/// Most looks that are kept. A look is the figures of a page at one moment.
-const LOOKS_MAX: usize = 60;
+/// Maximum number of samples. A sample is the figures of a page at one moment.
+const SAMPLES_MAX: usize = 60;
 
-/// Most figures whose past is kept; further ones have no rate or curve.
+/// Maximum number of figures with a history; further ones have no rate or curve.
 const SERIES_MAX: usize = 2_000;
 
 /// A rate is the mean over this time, so that it is steady enough to read.
@@ -17,18 +17,18 @@ const RATE_OVER: Duration = Duration::from_secs(10);
 /// A row's name and a figure. The name is empty for the head of the page.
 pub type Key = (String, Figure);
 
-/// The figures at each look.
+/// The figures at each sample.
 #[derive(Clone, Debug, Default)]
-pub struct Past {
-    looks: VecDeque<Look>,
-    /// For each figure, its value at each of the looks.
+pub struct History {
+    samples: VecDeque<Sample>,
+    /// For each figure, its value at each of the samples.
     series: HashMap<Key, VecDeque<Option<i64>>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Look {
+struct Sample {
     at: Duration,
-    /// Equal in two looks if the same servers answered. Otherwise the sums are not comparable.
+    /// Equal in two samples if the same servers answered. Otherwise the sums are not comparable.
     answered: u64,
 }
 
@@ -37,11 +37,11 @@ pub fn row(name: &str, of: &impl Figured, figures: &[Figure]) -> Vec<(Key, i64)>
     figures.iter().map(|figure| ((name.to_owned(), *figure), of.figure(*figure))).collect()
 }
 
-impl Past {
-    /// Adds a look. `at` counts from any fixed moment; `answered` identifies the servers.
+impl History {
+    /// Adds a sample. `at` counts from any fixed moment; `answered` identifies the servers.
     pub fn add(&mut self, at: Duration, answered: u64, figures: Vec<(Key, i64)>) {
-        if self.looks.len() >= LOOKS_MAX {
-            self.looks.pop_front();
+        if self.samples.len() >= SAMPLES_MAX {
+            self.samples.pop_front();
             for values in self.series.values_mut() {
                 values.pop_front();
             }
@@ -53,12 +53,12 @@ impl Past {
                 None if is_full => continue,
                 None => self.series.entry(key).or_default(),
             };
-            values.resize(self.looks.len(), None);
+            values.resize(self.samples.len(), None);
             values.push_back(Some(value));
         }
-        self.looks.push_back(Look { at, answered });
+        self.samples.push_back(Sample { at, answered });
         for values in self.series.values_mut() {
-            values.resize(self.looks.len(), None);
+            values.resize(self.samples.len(), None);
         }
         self.series.retain(|_, values| values.iter().any(Option::is_some));
     }
@@ -66,32 +66,33 @@ impl Past {
     /// The growth of a figure per second over the last seconds; `None` if it is unknown.
     pub fn rate(&self, row: &str, figure: Figure) -> Option<f64> {
         let values = self.series.get(&(row.to_owned(), figure))?;
-        let newest = self.looks.back()?;
+        let newest = self.samples.back()?;
         let last = (*values.back()?)?;
         let mut since = newest.at;
         let mut first = last;
-        for (look, value) in self.looks.iter().zip(values).rev().skip(1) {
+        for (sample, value) in self.samples.iter().zip(values).rev().skip(1) {
             // A node that has restarted counts from 0.
-            let is_same = look.answered == newest.answered && value.is_some_and(|was| was <= first);
-            let is_lately = newest.at.saturating_sub(look.at) <= RATE_OVER || since == newest.at;
+            let is_same =
+                sample.answered == newest.answered && value.is_some_and(|was| was <= first);
+            let is_lately = newest.at.saturating_sub(sample.at) <= RATE_OVER || since == newest.at;
             if !is_same || !is_lately {
                 break;
             }
-            since = look.at;
+            since = sample.at;
             first = value.unwrap_or(first);
         }
         let seconds = newest.at.saturating_sub(since).as_secs_f64();
         (seconds > 0.0).then(|| (last - first) as f64 / seconds)
     }
 
-    /// The values of a figure's curve: for a total the rate between looks, else the figure itself.
+    /// The values of a figure's curve: for a total the rate between samples, else the figure itself.
     /// `None` where the value is unknown.
     pub fn curve(&self, row: &str, figure: Figure) -> Vec<Option<f64>> {
         let Some(values) = self.series.get(&(row.to_owned(), figure)) else { return Vec::new() };
         if !figure.is_total() {
             return values.iter().map(|value| value.map(|value| value as f64)).collect();
         }
-        let pairs = self.looks.iter().zip(values);
+        let pairs = self.samples.iter().zip(values);
         let between = pairs.clone().zip(pairs.skip(1)).map(|((before, was), (after, is))| {
             let seconds = after.at.saturating_sub(before.at).as_secs_f64();
             let grown = is.zip(*was).map(|(is, was)| (is - was) as f64 / seconds);
@@ -105,44 +106,44 @@ impl Past {
 mod tests {
     use super::*;
 
-    /// A past of one total with a look each second. `looks` has its values and `answered`.
-    fn past(looks: &[(i64, u64)]) -> Past {
-        let mut past = Past::default();
-        for (second, (value, answered)) in looks.iter().enumerate() {
+    /// A history of one total with a sample each second. `samples` has its values and `answered`.
+    fn history(samples: &[(i64, u64)]) -> History {
+        let mut history = History::default();
+        for (second, (value, answered)) in samples.iter().enumerate() {
             let figures = vec![((String::new(), Figure::Messages), *value)];
-            past.add(Duration::from_secs(second as u64), *answered, figures);
+            history.add(Duration::from_secs(second as u64), *answered, figures);
         }
-        past
+        history
     }
 
     #[test]
     fn a_rate_is_the_mean_of_the_last_seconds() {
-        assert_eq!(past(&[(5, 0)]).rate("", Figure::Messages), None);
-        assert_eq!(past(&[(5, 0), (9, 0)]).rate("", Figure::Messages), Some(4.0));
-        let looks: Vec<_> = (0..30).map(|second| (i64::from(second >= 20) * 100, 0)).collect();
-        assert_eq!(past(&looks).rate("", Figure::Messages), Some(10.0));
-        assert_eq!(past(&looks).rate("", Figure::Requeued), None);
+        assert_eq!(history(&[(5, 0)]).rate("", Figure::Messages), None);
+        assert_eq!(history(&[(5, 0), (9, 0)]).rate("", Figure::Messages), Some(4.0));
+        let samples: Vec<_> = (0..30).map(|second| (i64::from(second >= 20) * 100, 0)).collect();
+        assert_eq!(history(&samples).rate("", Figure::Messages), Some(10.0));
+        assert_eq!(history(&samples).rate("", Figure::Requeued), None);
     }
 
     #[test]
     fn a_node_that_falls_silent_or_starts_again_makes_no_jump() {
-        let looks = [(100, 0), (110, 0), (50, 1), (55, 1), (120, 0), (130, 0), (7, 0), (9, 0)];
-        let past = past(&looks);
-        assert_eq!(past.rate("", Figure::Messages), Some(2.0));
-        let curve = past.curve("", Figure::Messages);
+        let samples = [(100, 0), (110, 0), (50, 1), (55, 1), (120, 0), (130, 0), (7, 0), (9, 0)];
+        let history = history(&samples);
+        assert_eq!(history.rate("", Figure::Messages), Some(2.0));
+        let curve = history.curve("", Figure::Messages);
         let known = [Some(10.0), None, Some(5.0), None, Some(10.0), None, Some(2.0)];
         assert_eq!(curve, known);
     }
 
     #[test]
     fn what_is_remembered_is_bounded() {
-        let mut past = Past::default();
-        for look in 0..3 * LOOKS_MAX {
-            let rows = (0..SERIES_MAX).map(|row| ((format!("{look}.{row}"), Figure::Waiting), 1));
-            past.add(Duration::from_secs(look as u64), 0, rows.collect());
-            assert!(past.series.len() <= SERIES_MAX && past.looks.len() <= LOOKS_MAX);
+        let mut history = History::default();
+        for sample in 0..3 * SAMPLES_MAX {
+            let rows = (0..SERIES_MAX).map(|row| ((format!("{sample}.{row}"), Figure::Waiting), 1));
+            history.add(Duration::from_secs(sample as u64), 0, rows.collect());
+            assert!(history.series.len() <= SERIES_MAX && history.samples.len() <= SAMPLES_MAX);
         }
-        let lengths = past.series.values().map(VecDeque::len);
-        assert!(lengths.into_iter().all(|len| len == LOOKS_MAX), "each value has its look");
+        let lengths = history.series.values().map(VecDeque::len);
+        assert!(lengths.into_iter().all(|len| len == SAMPLES_MAX), "each value has its look");
     }
 }
