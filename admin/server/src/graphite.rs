@@ -21,10 +21,10 @@ use super::caller::Caller;
 use super::flags::NsqadminOptions;
 use crate::remote::servers::escaped;
 
-/// Maximum size of a picture or a list of figures.
+/// Maximum size of a picture or a list of metrics.
 const BODY_BYTES_MAX: usize = 32 << 20;
 
-/// A graphite server, which stores figures of the past.
+/// A graphite server, which stores metrics of the past.
 #[derive(Debug)]
 pub(super) struct Graphite {
     /// The URL without a slash at the end and without credentials.

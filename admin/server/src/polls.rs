@@ -25,14 +25,14 @@ const SUBJECTS_MAX: usize = 100;
 /// again.
 const REMEMBERED_FOR: Duration = Duration::from_secs(120);
 
-/// Maximum age of the figures on a page.
+/// Maximum age of the metrics on a page.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The answers from one time.
 #[derive(Clone, Debug)]
 pub(super) struct Poll {
     pub(super) found: Arc<Result<Found, Failure>>,
-    /// The figures of this poll and of earlier ones.
+    /// The metrics of this poll and of earlier ones.
     pub(super) history: Arc<History>,
     /// When the servers were asked.
     pub(super) asked: Instant,
@@ -99,8 +99,8 @@ impl PollCache {
         let mut history = latest.take().map(|poll| poll.history).unwrap_or_default();
         if let Ok(found) = &found {
             let at = asked - self.started;
-            let figures = found.content.figures();
-            Arc::make_mut(&mut history).add(at, found.answered, figures);
+            let metrics = found.content.metrics();
+            Arc::make_mut(&mut history).add(at, found.answered, metrics);
         }
         let poll = Poll { found: Arc::new(found), history, asked, took: asked.elapsed() };
         *latest = Some(poll.clone());

@@ -1,11 +1,11 @@
-//! The subjects of pages, and the requests for their figures.
+//! The subjects of pages, and the requests for their metrics.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use grapevine_admin::health::{Health, Heard, Queue, Selection, channel_rows};
 use grapevine_admin::pages::{ChannelPage, Content, TopicList, TopicPage, Wanted};
-use grapevine_admin::sums::{self, Cluster, Figured, HostStats, TopicRow};
+use grapevine_admin::sums::{self, Cluster, HostStats, MetricSource, TopicRow};
 use grapevine_clock::wall_ns;
 use grapevine_http::ApiError;
 use grapevine_protocol::documents::StatsTotals;
@@ -54,7 +54,7 @@ pub(super) struct Found {
     pub(super) content: Content,
     /// The servers that did not answer.
     pub(super) missing: Vec<Unanswered>,
-    /// A hash of the nodes whose figures were summed up.
+    /// A hash of the nodes whose metrics were summed up.
     pub(super) answered: u64,
 }
 
@@ -75,7 +75,7 @@ impl Found {
 }
 
 impl Subject {
-    /// The path of its figures in the API.
+    /// The path of its metrics in the API.
     pub(super) fn json(&self) -> Option<String> {
         Some(match self {
             Self::Topics(_) => "/api/topics".to_owned(),
@@ -177,7 +177,7 @@ impl Admin {
         if is_sorted {
             let number = |row: &TopicRow| match &*wanted.sort {
                 "nodes" => i64::try_from(row.nodes).ok(),
-                column => row.figures?.column(column),
+                column => row.metrics?.column(column),
             };
             list.rows.sort_by_cached_key(|row| std::cmp::Reverse(number(row)));
             list.rows = wanted.part(&list.rows).to_vec();

@@ -262,7 +262,7 @@ impl Upstreams {
             .map(|answers| producers_of(answers.into_iter().map(|(_, found)| found))))
     }
 
-    /// The figures of the topics on `hosts`. `which` has further parameters of `/stats`.
+    /// The metrics of the topics on `hosts`. `which` has further parameters of `/stats`.
     pub(super) async fn stats(
         &self,
         hosts: &[Host],

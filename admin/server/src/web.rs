@@ -65,7 +65,7 @@ impl axum::extract::FromRequestParts<Arc<Admin>> for Visit {
 }
 
 impl Visit {
-    /// The figures of a page, and its frame.
+    /// The metrics of a page, and its frame.
     pub(super) async fn poll(&self, subject: &Subject) -> (Poll, Frame) {
         let (poll, frame) =
             tokio::join!(self.admin.polls.at(subject, &self.admin), self.frame(&[]));

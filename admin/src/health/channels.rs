@@ -83,7 +83,7 @@ impl Selection {
 }
 
 impl Queue {
-    /// The figure by which a column sorts.
+    /// The metric by which a column sorts.
     pub fn number(&self, column: &str) -> Option<u64> {
         Some(match column {
             "waiting" => self.waiting,

@@ -15,12 +15,12 @@ use super::replay::replay_form;
 use super::topic::{CHANNEL, latencies, settings};
 use super::troubles::About;
 use crate::health::Queue;
-use crate::sums::{ChannelSums, Figure, Figured, Key, row};
+use crate::sums::{ChannelSums, Key, Metric, MetricSource, row};
 use crate::words::{count, counted};
 
-/// Figures of the channel.
-const HEAD: [Figure; 5] =
-    [Figure::Waiting, Figure::InFlight, Figure::Deferred, Figure::Requeued, Figure::TimedOut];
+/// Metrics of the channel.
+const HEAD: [Metric; 5] =
+    [Metric::Waiting, Metric::InFlight, Metric::Deferred, Metric::Requeued, Metric::TimedOut];
 
 /// A channel as its page has it.
 #[derive(Clone, Debug, Default)]
@@ -48,7 +48,7 @@ impl Listed for ChannelSums {
     }
 }
 
-/// The figures that have a curve on this page.
+/// The metrics that have a curve on this page.
 pub(super) fn moving(sums: &ChannelSums) -> Vec<(Key, i64)> {
     let nodes = sums.nodes.iter().flat_map(|node| row(&node.node, node, &CHANNEL));
     row("", sums, &HEAD).into_iter().chain(consumers::moving(&sums.clients)).chain(nodes).collect()

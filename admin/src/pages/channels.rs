@@ -10,7 +10,7 @@ use super::troubles::{About, tag};
 use crate::health::{ChannelRow, Queue};
 use crate::words::{count, lasted, rate};
 
-/// The figures of [`flow`].
+/// The metrics of [`flow`].
 pub(super) const FLOW: [Column; 4] = [
     number("Oldest").means("age of the oldest waiting message"),
     number("In per second").means("messages received, averaged over the last ten seconds"),

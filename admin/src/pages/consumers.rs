@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::frame::{Frame, headline};
 use super::list::{Listed, Wanted};
 use super::numbers::{Column, number, numbers, table, text};
-use crate::sums::{ClientRow, Figure, Key, Process, processes, signed};
+use crate::sums::{ClientRow, Key, Metric, Process, processes, signed};
 use crate::words::{count, counted, lasted, rate};
 
 /// Most connections in the folded table.
@@ -36,16 +36,16 @@ impl Listed for Row<'_> {
     }
 }
 
-/// The figures from which rates are made.
+/// The metrics from which rates are made.
 pub(super) fn moving(clients: &[ClientRow]) -> Vec<(Key, i64)> {
-    let finished = |it: Process<'_>| ((it.name(), Figure::Finished), it.counts()[2]);
+    let finished = |it: Process<'_>| ((it.name(), Metric::Finished), it.counts()[2]);
     processes(clients).into_iter().map(finished).collect()
 }
 
 /// The section about the consumers of a channel.
 pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -> Markup {
     let rows = processes(clients).into_iter().map(|process| {
-        let lately = frame.history.rate(&process.name(), Figure::Finished);
+        let lately = frame.history.rate(&process.name(), Metric::Finished);
         let rate = lately.unwrap_or_else(|| process.mean_rate());
         Row(process, rate)
     });

@@ -78,7 +78,7 @@ pub struct TopicList {
     pub nodes: usize,
     /// Sums over all topics; `None` if there are too many to ask for.
     pub totals: Option<StatsTotals>,
-    /// Whether the topics can be sorted by their figures.
+    /// Whether the topics can be sorted by their metrics.
     pub is_sortable: bool,
 }
 
@@ -110,8 +110,8 @@ impl Content {
         )
     }
 
-    /// The figures that have a curve on the page.
-    pub fn figures(&self) -> Vec<(Key, i64)> {
+    /// The metrics that have a curve on the page.
+    pub fn metrics(&self) -> Vec<(Key, i64)> {
         match self {
             Self::Topics(list) => topics::moving(list),
             Self::Topic(TopicPage { sums: Some(sums), .. }) => topic::moving(sums),

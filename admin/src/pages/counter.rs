@@ -6,17 +6,17 @@ use maud::html;
 use super::frame::{Frame, Tab};
 use super::numbers::head;
 use super::troubles::About;
-use crate::sums::{Figure, Key, row};
+use crate::sums::{Key, Metric, row};
 use crate::words::counted;
 
-/// Shows the messages of all channels as the figure for messages.
+/// Shows the messages of all channels as the metric for messages.
 fn taken(totals: &StatsTotals) -> StatsTotals {
     StatsTotals { message_count: totals.channel_message_count, ..*totals }
 }
 
-/// The figures that have a curve on this page.
+/// The metrics that have a curve on this page.
 pub(super) fn moving(totals: &StatsTotals) -> Vec<(Key, i64)> {
-    row("", &taken(totals), &[Figure::Messages])
+    row("", &taken(totals), &[Metric::Messages])
 }
 
 /// The page of the counter. `totals` is `None` if there are too many topics to ask for.
@@ -25,7 +25,7 @@ pub(super) fn counter(frame: &Frame, totals: Option<&StatsTotals>, nodes: usize)
         h1 { "Messages of all channels on " (counted(nodes, "node")) }
         @match totals {
             Some(totals) => {
-                div class="counter" { (head(frame, &[Figure::Messages], &taken(totals))) }
+                div class="counter" { (head(frame, &[Metric::Messages], &taken(totals))) }
                 p class="small" { "A message counts once for each channel that received it." }
             }
             None => p {

@@ -32,7 +32,7 @@ pub struct Frame {
     pub counts: SeekDocument,
     /// Graphite's pictures of the last day, if there are any.
     pub graphs: Option<Graphs>,
-    /// The recent values of this page's figures.
+    /// The recent values of this page's metrics.
     pub history: Arc<History>,
     /// Whether only the part that changes is wanted, to refresh an open page.
     pub is_part: bool,
@@ -42,7 +42,7 @@ pub struct Frame {
     pub health: Option<Arc<Health>>,
     /// The time of the page.
     pub clock: Clock,
-    /// The path of the page's figures as JSON, below the base path.
+    /// The path of the page's metrics as JSON, below the base path.
     pub json: Option<String>,
     /// The hosts that the request names. Forms of a browser that shows another one are refused.
     pub hosts: String,

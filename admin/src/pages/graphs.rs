@@ -1,11 +1,11 @@
-//! Pictures of the last day from graphite, which has the figures that nodes push to statsd.
+//! Pictures of the last day from graphite, which has the metrics that nodes push to statsd.
 
 use maud::{Markup, html};
 
 use super::frame::Frame;
 use crate::words::escaped;
 
-/// How a figure changes.
+/// How a metric changes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Kind {
     /// It grows and shrinks.
@@ -14,7 +14,7 @@ pub(super) enum Kind {
     Total,
 }
 
-/// The address of graphite, and its names of figures: `-graphite-url` and the `-statsd-` flags.
+/// The address of graphite, and its names of metrics: `-graphite-url` and the `-statsd-` flags.
 #[derive(Clone, Debug, Default)]
 pub struct Graphs {
     /// The address before `/render`, without credentials.
@@ -31,7 +31,7 @@ pub struct Graphs {
 }
 
 impl Graphs {
-    /// Graphite's target for a figure: its sum over all nodes, per second for a total.
+    /// Graphite's target for a metric: its sum over all nodes, per second for a total.
     fn target(&self, key: &str, kind: Kind) -> String {
         let prefix = self.prefix.replace("%s", "*");
         let dot = if prefix.is_empty() || prefix.ends_with('.') { "" } else { "." };
@@ -55,14 +55,14 @@ impl Graphs {
     }
 }
 
-/// Pictures of the figures below `key`. Each has its title, its last name and its kind.
-pub(super) fn graphs(frame: &Frame, key: &str, figures: &[(&str, &str, Kind)]) -> Markup {
+/// Pictures of the metrics below `key`. Each has its title, its last name and its kind.
+pub(super) fn graphs(frame: &Frame, key: &str, metrics: &[(&str, &str, Kind)]) -> Markup {
     let Some(graphs) = &frame.graphs else { return html! {} };
     html! {
         section {
             h2 { "The last day" }
             div class="graphs" {
-                @for (title, name, kind) in figures {
+                @for (title, name, kind) in metrics {
                     @let picture = graphs.picture(title, &format!("{key}.{name}"), *kind);
                     @if graphs.is_proxied {
                         img src=(picture) alt=(title) width="420" height="150";
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_named_as_nodes_push_them() {
+    fn metrics_are_named_as_nodes_push_them() {
         let graphs = Graphs {
             prefix: "nsq.%s".to_owned(),
             counter_format: "stats.counters.%s.count".to_owned(),

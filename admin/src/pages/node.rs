@@ -10,10 +10,10 @@ use super::nodes::{actions, facts, state};
 use super::numbers::{ACTION, TOTALS, cells, columns, head, text};
 use super::topic::{CHANNEL, tombstone};
 use super::troubles::About;
-use crate::sums::{ChannelSums, Figure, Figured, Key, NodeRow, TopicSums};
+use crate::sums::{ChannelSums, Key, Metric, MetricSource, NodeRow, TopicSums};
 use crate::words::counted;
 
-/// The figures that have a curve on this page.
+/// The metrics that have a curve on this page.
 pub(super) fn moving(totals: &StatsTotals) -> Vec<(Key, i64)> {
     crate::sums::row("", totals, &TOTALS)
 }
@@ -21,9 +21,9 @@ pub(super) fn moving(totals: &StatsTotals) -> Vec<(Key, i64)> {
 /// A topic with the sums of its channels, or one of these.
 struct Row<'a>(&'a TopicSums, Option<&'a ChannelSums>);
 
-impl Figured for Row<'_> {
-    fn figure(&self, figure: Figure) -> i64 {
-        self.1.map_or_else(|| self.0.figure(figure), |channel| channel.figure(figure))
+impl MetricSource for Row<'_> {
+    fn metric(&self, metric: Metric) -> i64 {
+        self.1.map_or_else(|| self.0.metric(metric), |channel| channel.metric(metric))
     }
 }
 

@@ -8,7 +8,7 @@ use super::list::{Listed, Wanted};
 use super::numbers::{ACTION, number, numbers, past_cell, text};
 use super::troubles::About;
 use crate::health::{Backlog, Health, NodeHealth, NodeState};
-use crate::sums::{Figure, Key, signed};
+use crate::sums::{Key, Metric, signed};
 use crate::words::{count, counted, lasted, size};
 
 impl Listed for NodeHealth {
@@ -31,10 +31,10 @@ impl Listed for NodeHealth {
     }
 }
 
-/// The figures that have a curve on this page.
+/// The metrics that have a curve on this page.
 pub(super) fn moving(health: &Health) -> Vec<(Key, i64)> {
     let backlog = |it: &NodeHealth| {
-        Some(((it.row.address.clone(), Figure::Waiting), it.number("unfinished")?))
+        Some(((it.row.address.clone(), Metric::Waiting), it.number("unfinished")?))
     };
     health.nodes.iter().filter_map(backlog).collect()
 }
@@ -90,7 +90,7 @@ fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {
                 (producer.hostname) " " (producer.topology_region) " " (producer.topology_zone)
             }
         }
-        (past_cell(frame, &row.address, Figure::Waiting, &unfinished))
+        (past_cell(frame, &row.address, Metric::Waiting, &unfinished))
         (numbers(others))
         td class="n" { @if is_hidden { "\u{2013}" } @else { (count(row.live_topics().count())) } }
         @if lookups > 0 {

@@ -1,4 +1,4 @@
-//! Tables, and the figures in them and at the head of a page, with their rates and small curves.
+//! Tables, and the metrics in them and at the head of a page, with their rates and small curves.
 
 use std::fmt::Write as _;
 
@@ -6,41 +6,41 @@ use maud::{Markup, html};
 
 use super::frame::{Frame, term};
 use super::list::Wanted;
-use crate::sums::{Figure, Figured};
+use crate::sums::{Metric, MetricSource};
 use crate::words::{column_key, count, rate};
 
 /// The size of a curve in its units.
 const CURVE_WIDTH: f64 = 60.0;
 const CURVE_HEIGHT: f64 = 12.0;
 
-/// Figures over all topics, of the cluster or of one node.
-pub(super) const TOTALS: [Figure; 5] =
-    [Figure::Waiting, Figure::InFlight, Figure::Deferred, Figure::Messages, Figure::Consumers];
+/// Metrics over all topics, of the cluster or of one node.
+pub(super) const TOTALS: [Metric; 5] =
+    [Metric::Waiting, Metric::InFlight, Metric::Deferred, Metric::Messages, Metric::Consumers];
 
-/// The figures of a whole page, side by side, each with its curve.
-pub(super) fn head(frame: &Frame, figures: &[Figure], of: &impl Figured) -> Markup {
-    head_with(frame, figures, of, &[])
+/// The metrics of a whole page, side by side, each with its curve.
+pub(super) fn head(frame: &Frame, metrics: &[Metric], of: &impl MetricSource) -> Markup {
+    head_with(frame, metrics, of, &[])
 }
 
-/// The same, with `more` figures after the first one.
+/// The same, with `more` metrics after the first one.
 pub(super) fn head_with(
     frame: &Frame,
-    figures: &[Figure],
-    of: &impl Figured,
+    metrics: &[Metric],
+    of: &impl MetricSource,
     more: &[(Column, String)],
 ) -> Markup {
     html! {
         dl class="figures" {
-            @for (index, figure) in figures.iter().enumerate() {
-                @let value = of.figure(*figure);
+            @for (index, metric) in metrics.iter().enumerate() {
+                @let value = of.metric(*metric);
                 div {
-                    dt { (term(figure.label(), figure.meaning())) }
-                    dd data-key=(format!("{figure:?}")) data-n=(value) {
+                    dt { (term(metric.label(), metric.meaning())) }
+                    dd data-key=(format!("{metric:?}")) data-n=(value) {
                         (count(value))
-                        @if let Some(rate) = shown_rate(frame, "", *figure) {
+                        @if let Some(rate) = shown_rate(frame, "", *metric) {
                             " " span class="rate" { (rate) }
                         }
-                        (curve(frame, "", *figure, true))
+                        (curve(frame, "", *metric, true))
                     }
                 }
                 @for (Column(label, _, meaning), value) in more.iter().filter(|_| index == 0) {
@@ -76,10 +76,10 @@ impl Column {
     }
 }
 
-/// The columns `before`, one for each figure, and those `after` them.
-pub(super) fn columns(before: &[Column], figures: &[Figure], after: Option<Column>) -> Vec<Column> {
-    let figures = figures.iter().map(|figure| number(figure.label()).means(figure.meaning()));
-    before.iter().copied().chain(figures).chain(after).collect()
+/// The columns `before`, one for each metric, and those `after` them.
+pub(super) fn columns(before: &[Column], metrics: &[Metric], after: Option<Column>) -> Vec<Column> {
+    let metrics = metrics.iter().map(|metric| number(metric.label()).means(metric.meaning()));
+    before.iter().copied().chain(metrics).chain(after).collect()
 }
 
 /// The head of a column of buttons, which only screen readers get.
@@ -129,15 +129,20 @@ pub(super) fn row_head(frame: &Frame, path: &[&str], tags: Markup) -> Markup {
     html! { th scope="row" { a href=(frame.link(path)) { (name) } (tags) } }
 }
 
-/// The figures of one row, as cells. `row` is the row's name in `frame.history`.
-pub(super) fn cells(frame: &Frame, row: &str, figures: &[Figure], of: &impl Figured) -> Markup {
-    html! { @for it in figures { (past_cell(frame, row, *it, &count(of.figure(*it)))) } }
+/// The metrics of one row, as cells. `row` is the row's name in `frame.history`.
+pub(super) fn cells(
+    frame: &Frame,
+    row: &str,
+    metrics: &[Metric],
+    of: &impl MetricSource,
+) -> Markup {
+    html! { @for it in metrics { (past_cell(frame, row, *it, &count(of.metric(*it)))) } }
 }
 
-/// A cell with `value`, and below it the curve and the rate of its figure.
-pub(super) fn past_cell(frame: &Frame, row: &str, figure: Figure, value: &str) -> Markup {
-    let rate = shown_rate(frame, row, figure);
-    let curve = curve(frame, row, figure, false);
+/// A cell with `value`, and below it the curve and the rate of its metric.
+pub(super) fn past_cell(frame: &Frame, row: &str, metric: Metric, value: &str) -> Markup {
+    let rate = shown_rate(frame, row, metric);
+    let curve = curve(frame, row, metric, false);
     html! { td class="n" {
         (value)
         @if rate.is_some() || !curve.0.is_empty() {
@@ -152,18 +157,18 @@ pub(super) fn numbers<const N: usize>(values: [String; N]) -> Markup {
 }
 
 /// The rate of a total. A table leaves out a rate of 0.
-fn shown_rate(frame: &Frame, row: &str, figure: Figure) -> Option<String> {
-    let found = frame.history.rate(row, figure).filter(|_| figure.is_total())?;
+fn shown_rate(frame: &Frame, row: &str, metric: Metric) -> Option<String> {
+    let found = frame.history.rate(row, metric).filter(|_| metric.is_total())?;
     (found > 0.0 || row.is_empty()).then(|| format!("{}/s", rate(found)))
 }
 
-/// The recent values of a figure. One that did not change has no curve, or an empty one.
-fn curve(frame: &Frame, row: &str, figure: Figure, is_place_kept: bool) -> Markup {
-    let values = Vec::from_iter(frame.history.curve(row, figure).into_iter().flatten());
+/// The recent values of a metric. One that did not change has no curve, or an empty one.
+fn curve(frame: &Frame, row: &str, metric: Metric, is_place_kept: bool) -> Markup {
+    let values = Vec::from_iter(frame.history.curve(row, metric).into_iter().flatten());
     let low = values.iter().copied().fold(f64::MAX, f64::min);
     let top = values.iter().copied().fold(0.0, f64::max);
     // A level shows its change, however high it is. A rate is seen against 0.
-    let range = (if figure.is_total() { 0.0 } else { low }, top);
+    let range = (if metric.is_total() { 0.0 } else { low }, top);
     let line = if low < top { path(&values, range) } else { String::new() };
     html! {
         @if low < top || is_place_kept {
@@ -196,17 +201,17 @@ mod tests {
     use crate::sums::{History, row};
 
     #[test]
-    fn a_figure_that_moves_has_a_rate_and_a_curve_and_one_at_rest_neither() {
+    fn a_metric_that_moves_has_a_rate_and_a_curve_and_one_at_rest_neither() {
         let mut history = History::default();
-        let figures = [Figure::Messages, Figure::Waiting];
+        let metrics = [Metric::Messages, Metric::Waiting];
         let at =
             |messages| StatsTotals { message_count: messages, depth: 3, ..StatsTotals::default() };
         for second in 0..5 {
-            let figures = row("t", &at(second * second), &figures);
-            history.add(Duration::from_secs(second), 0, figures);
+            let metrics = row("t", &at(second * second), &metrics);
+            history.add(Duration::from_secs(second), 0, metrics);
         }
         let frame = Frame { history: Arc::new(history), ..Frame::default() };
-        let text = cells(&frame, "t", &figures, &at(16)).into_string();
+        let text = cells(&frame, "t", &metrics, &at(16)).into_string();
         let expected = "<td class=\"n\">16<div class=\"past\">\
             <svg class=\"curve\" viewBox=\"0 0 60 12\" preserveAspectRatio=\"none\" \
             aria-hidden=\"true\"><path d=\"M0 9.9L20 6.8L40 3.6L60 0.5\"></path></svg>\

@@ -10,11 +10,11 @@ use super::numbers::{ACTION, cells, columns, head, row_head, text};
 use super::outcome::unknown;
 use super::troubles::About;
 use crate::health::Queue;
-use crate::sums::{ChannelSums, Figure, Figured, Key, LatencySums, TopicSums, row};
+use crate::sums::{ChannelSums, Key, LatencySums, Metric, MetricSource, TopicSums, row};
 use crate::words::{count, counted, latency, listed};
 
-/// Figures of the topic.
-const HEAD: [Figure; 3] = [Figure::Waiting, Figure::Held, Figure::Messages];
+/// Metrics of the topic.
+const HEAD: [Metric; 3] = [Metric::Waiting, Metric::Held, Metric::Messages];
 
 /// Most channels that a sentence names.
 const NAMED_MAX: usize = 10;
@@ -42,21 +42,21 @@ impl Listed for TopicSums {
     }
 }
 
-/// Figures of each channel.
-pub(super) const CHANNEL: [Figure; 7] = [
-    Figure::Waiting,
-    Figure::InFlight,
-    Figure::Deferred,
-    Figure::Requeued,
-    Figure::TimedOut,
-    Figure::Messages,
-    Figure::Consumers,
+/// Metrics of each channel.
+pub(super) const CHANNEL: [Metric; 7] = [
+    Metric::Waiting,
+    Metric::InFlight,
+    Metric::Deferred,
+    Metric::Requeued,
+    Metric::TimedOut,
+    Metric::Messages,
+    Metric::Consumers,
 ];
 
-/// Figures of the topic on each node.
-const NODE: [Figure; 4] = [Figure::Waiting, Figure::Held, Figure::Messages, Figure::Channels];
+/// Metrics of the topic on each node.
+const NODE: [Metric; 4] = [Metric::Waiting, Metric::Held, Metric::Messages, Metric::Channels];
 
-/// The figures that have a curve on this page.
+/// The metrics that have a curve on this page.
 pub(super) fn moving(sums: &TopicSums) -> Vec<(Key, i64)> {
     let channels = sums.channels.iter();
     let channels = channels.flat_map(|channel| row(&channel.channel_name, channel, &CHANNEL));
@@ -221,7 +221,7 @@ fn new_channel(to: &str) -> Markup {
 
 /// Messages in a topic and its channels.
 fn unfinished(sums: &TopicSums) -> i64 {
-    [Figure::Waiting, Figure::InFlight, Figure::Deferred].map(|it| sums.figure(it)).iter().sum()
+    [Metric::Waiting, Metric::InFlight, Metric::Deferred].map(|it| sums.metric(it)).iter().sum()
 }
 
 fn delete(to: &str, name: &str, sums: Option<&TopicSums>) -> Markup {
@@ -229,7 +229,7 @@ fn delete(to: &str, name: &str, sums: Option<&TopicSums>) -> Markup {
         "Deletes {name} on every node, with its channels and {}. Consumer connections that will be \
          closed: {}. This cannot be undone.",
         counted(sums.map_or(0, unfinished), "unfinished message"),
-        count(sums.map_or(0, |sums| sums.figure(Figure::Consumers))),
+        count(sums.map_or(0, |sums| sums.metric(Metric::Consumers))),
     );
     confirm(to, "delete", "Delete", "the topic", &consequence)
 }
@@ -299,6 +299,6 @@ mod tests {
 
     #[test]
     fn waiting_counts_what_the_topic_holds() {
-        assert_eq!(TopicSums { depth: 3_458, ..Default::default() }.figure(Figure::Waiting), 3_458);
+        assert_eq!(TopicSums { depth: 3_458, ..Default::default() }.metric(Metric::Waiting), 3_458);
     }
 }

@@ -9,12 +9,12 @@ use super::list::Wanted;
 use super::numbers::{TOTALS, cells, columns, head, number, row_head, text};
 use super::troubles::About;
 use crate::health::NodeState;
-use crate::sums::{Figure, Key, TopicRow, row};
+use crate::sums::{Key, Metric, TopicRow, row};
 use crate::words::{count, counted};
 
-/// Figures of each topic.
-const COLUMNS: [Figure; 4] =
-    [Figure::Waiting, Figure::InFlight, Figure::Messages, Figure::Channels];
+/// Metrics of each topic.
+const COLUMNS: [Metric; 4] =
+    [Metric::Waiting, Metric::InFlight, Metric::Messages, Metric::Channels];
 
 /// The page of all topics, or of those that match the search.
 pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> String {
@@ -70,30 +70,30 @@ pub(super) fn new_topic(frame: &Frame) -> Markup {
     folded(&frame.link(&["lookup"]), ("create", "New topic", "Create"), &fields)
 }
 
-/// The figures that have a curve on this page.
+/// The metrics that have a curve on this page.
 pub(super) fn moving(list: &TopicList) -> Vec<(Key, i64)> {
     let totals = list.totals.iter().flat_map(|totals| row("", totals, &TOTALS));
     let rows = list.rows.iter().filter_map(|topic| {
-        topic.figures.as_ref().map(|figures| row(&topic.name, figures, &COLUMNS[..3]))
+        topic.metrics.as_ref().map(|metrics| row(&topic.name, metrics, &COLUMNS[..3]))
     });
     totals.chain(rows.flatten()).collect()
 }
 
 fn topic_table(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Markup {
-    let figures =
-        if list.rows.iter().any(|row| row.figures.is_some()) { &COLUMNS[..] } else { &[] };
-    let row = |row @ TopicRow { name, figures, .. }: &TopicRow| {
+    let metrics =
+        if list.rows.iter().any(|row| row.metrics.is_some()) { &COLUMNS[..] } else { &[] };
+    let row = |row @ TopicRow { name, metrics, .. }: &TopicRow| {
         let tags = html! {
             (paused(row.is_paused)) (frame.tag_of(name, None))
             @if row.has_paused_channel { " " span class="tag paused" { "channel paused" } }
         };
         html! { tr data-row=(name) {
             (row_head(frame, &["topics", name], tags))
-            @if let Some(figures) = figures { (cells(frame, name, &COLUMNS, figures)) }
+            @if let Some(metrics) = metrics { (cells(frame, name, &COLUMNS, metrics)) }
             td class="n" { @if row.nodes == 0 { "none" } @else { (count(row.nodes)) } }
         } }
     };
-    let columns = columns(&[text("Topic")], figures, Some(number("Nodes")));
+    let columns = columns(&[text("Topic")], metrics, Some(number("Nodes")));
     wanted.found(("topic", &columns), list.found, list.rows.iter().map(row))
 }
 
@@ -105,8 +105,8 @@ mod tests {
 
     #[test]
     fn a_list_says_how_much_there_is_and_what_was_not_found() {
-        let figures = Some(StatsTotals { depth: 1_234, ..StatsTotals::default() });
-        let row = TopicRow { name: "orders".to_owned(), nodes: 1, figures, ..TopicRow::default() };
+        let metrics = Some(StatsTotals { depth: 1_234, ..StatsTotals::default() });
+        let row = TopicRow { name: "orders".to_owned(), nodes: 1, metrics, ..TopicRow::default() };
         let list =
             TopicList { rows: vec![row], found: 1, all: 3, nodes: 2, ..TopicList::default() };
         let show = |list: &TopicList, query| {

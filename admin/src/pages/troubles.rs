@@ -59,7 +59,7 @@ impl Frame {
         tag(all.find(|it| it.is_of_queue(topic, channel)).map(|it| it.kind))
     }
 
-    /// The nodes that are down or cut off. Figures and changes leave them out.
+    /// The nodes that are down or cut off. Metrics and changes leave them out.
     pub(super) fn away(&self) -> Vec<&String> {
         let nodes = self.health.iter().flat_map(|health| &health.nodes);
         let away = nodes.filter(|it| matches!(it.state, NodeState::Down | NodeState::CutOff));

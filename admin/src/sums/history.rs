@@ -1,27 +1,27 @@
-//! The recent values of figures, for rates and small curves.
+//! The recent values of metrics, for rates and small curves.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use super::figure::{Figure, Figured};
+use super::metric::{Metric, MetricSource};
 
-/// Maximum number of samples. A sample is the figures of a page at one moment.
+/// Maximum number of samples. A sample is the metrics of a page at one moment.
 const SAMPLES_MAX: usize = 60;
 
-/// Maximum number of figures with a history; further ones have no rate or curve.
+/// Maximum number of metrics with a history; further ones have no rate or curve.
 const SERIES_MAX: usize = 2_000;
 
 /// A rate is the mean over this time, so that it is steady enough to read.
 const RATE_OVER: Duration = Duration::from_secs(10);
 
-/// A row's name and a figure. The name is empty for the head of the page.
-pub type Key = (String, Figure);
+/// A row's name and a metric. The name is empty for the head of the page.
+pub type Key = (String, Metric);
 
-/// The figures at each sample.
+/// The metrics at each sample.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     samples: VecDeque<Sample>,
-    /// For each figure, its value at each of the samples.
+    /// For each metric, its value at each of the samples.
     series: HashMap<Key, VecDeque<Option<i64>>>,
 }
 
@@ -32,21 +32,21 @@ struct Sample {
     answered: u64,
 }
 
-/// The figures of a row.
-pub fn row(name: &str, of: &impl Figured, figures: &[Figure]) -> Vec<(Key, i64)> {
-    figures.iter().map(|figure| ((name.to_owned(), *figure), of.figure(*figure))).collect()
+/// The metrics of a row.
+pub fn row(name: &str, of: &impl MetricSource, metrics: &[Metric]) -> Vec<(Key, i64)> {
+    metrics.iter().map(|metric| ((name.to_owned(), *metric), of.metric(*metric))).collect()
 }
 
 impl History {
     /// Adds a sample. `at` counts from any fixed moment; `answered` identifies the servers.
-    pub fn add(&mut self, at: Duration, answered: u64, figures: Vec<(Key, i64)>) {
+    pub fn add(&mut self, at: Duration, answered: u64, metrics: Vec<(Key, i64)>) {
         if self.samples.len() >= SAMPLES_MAX {
             self.samples.pop_front();
             for values in self.series.values_mut() {
                 values.pop_front();
             }
         }
-        for (key, value) in figures {
+        for (key, value) in metrics {
             let is_full = self.series.len() >= SERIES_MAX;
             let values = match self.series.get_mut(&key) {
                 Some(values) => values,
@@ -63,9 +63,9 @@ impl History {
         self.series.retain(|_, values| values.iter().any(Option::is_some));
     }
 
-    /// The growth of a figure per second over the last seconds; `None` if it is unknown.
-    pub fn rate(&self, row: &str, figure: Figure) -> Option<f64> {
-        let values = self.series.get(&(row.to_owned(), figure))?;
+    /// The growth of a metric per second over the last seconds; `None` if it is unknown.
+    pub fn rate(&self, row: &str, metric: Metric) -> Option<f64> {
+        let values = self.series.get(&(row.to_owned(), metric))?;
         let newest = self.samples.back()?;
         let last = (*values.back()?)?;
         let mut since = newest.at;
@@ -85,11 +85,11 @@ impl History {
         (seconds > 0.0).then(|| (last - first) as f64 / seconds)
     }
 
-    /// The values of a figure's curve: for a total the rate between samples, else the figure itself.
+    /// The values of a metric's curve: for a total the rate between samples, else the metric itself.
     /// `None` where the value is unknown.
-    pub fn curve(&self, row: &str, figure: Figure) -> Vec<Option<f64>> {
-        let Some(values) = self.series.get(&(row.to_owned(), figure)) else { return Vec::new() };
-        if !figure.is_total() {
+    pub fn curve(&self, row: &str, metric: Metric) -> Vec<Option<f64>> {
+        let Some(values) = self.series.get(&(row.to_owned(), metric)) else { return Vec::new() };
+        if !metric.is_total() {
             return values.iter().map(|value| value.map(|value| value as f64)).collect();
         }
         let pairs = self.samples.iter().zip(values);
@@ -110,27 +110,27 @@ mod tests {
     fn history(samples: &[(i64, u64)]) -> History {
         let mut history = History::default();
         for (second, (value, answered)) in samples.iter().enumerate() {
-            let figures = vec![((String::new(), Figure::Messages), *value)];
-            history.add(Duration::from_secs(second as u64), *answered, figures);
+            let metrics = vec![((String::new(), Metric::Messages), *value)];
+            history.add(Duration::from_secs(second as u64), *answered, metrics);
         }
         history
     }
 
     #[test]
     fn a_rate_is_the_mean_of_the_last_seconds() {
-        assert_eq!(history(&[(5, 0)]).rate("", Figure::Messages), None);
-        assert_eq!(history(&[(5, 0), (9, 0)]).rate("", Figure::Messages), Some(4.0));
+        assert_eq!(history(&[(5, 0)]).rate("", Metric::Messages), None);
+        assert_eq!(history(&[(5, 0), (9, 0)]).rate("", Metric::Messages), Some(4.0));
         let samples: Vec<_> = (0..30).map(|second| (i64::from(second >= 20) * 100, 0)).collect();
-        assert_eq!(history(&samples).rate("", Figure::Messages), Some(10.0));
-        assert_eq!(history(&samples).rate("", Figure::Requeued), None);
+        assert_eq!(history(&samples).rate("", Metric::Messages), Some(10.0));
+        assert_eq!(history(&samples).rate("", Metric::Requeued), None);
     }
 
     #[test]
     fn a_node_that_falls_silent_or_starts_again_makes_no_jump() {
         let samples = [(100, 0), (110, 0), (50, 1), (55, 1), (120, 0), (130, 0), (7, 0), (9, 0)];
         let history = history(&samples);
-        assert_eq!(history.rate("", Figure::Messages), Some(2.0));
-        let curve = history.curve("", Figure::Messages);
+        assert_eq!(history.rate("", Metric::Messages), Some(2.0));
+        let curve = history.curve("", Metric::Messages);
         let known = [Some(10.0), None, Some(5.0), None, Some(10.0), None, Some(2.0)];
         assert_eq!(curve, known);
     }
@@ -139,7 +139,7 @@ mod tests {
     fn what_is_remembered_is_bounded() {
         let mut history = History::default();
         for sample in 0..3 * SAMPLES_MAX {
-            let rows = (0..SERIES_MAX).map(|row| ((format!("{sample}.{row}"), Figure::Waiting), 1));
+            let rows = (0..SERIES_MAX).map(|row| ((format!("{sample}.{row}"), Metric::Waiting), 1));
             history.add(Duration::from_secs(sample as u64), 0, rows.collect());
             assert!(history.series.len() <= SERIES_MAX && history.samples.len() <= SAMPLES_MAX);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::figure::signed;
+use super::metric::signed;
 use super::stats::ClientRow;
 
 /// The connections with one name, host and library. Clients tell no process id.

@@ -16,7 +16,7 @@ pub struct TopicRow {
     pub nodes: usize,
     /// Its channels, and its published, waiting and in-flight messages, over all nodes. `None` if
     /// the nodes were not asked.
-    pub figures: Option<StatsTotals>,
+    pub metrics: Option<StatsTotals>,
     /// Whether it is paused on one node at least.
     pub is_paused: bool,
     /// Whether one of its channels is paused.
@@ -31,7 +31,7 @@ pub fn topic_rows(
 ) -> Vec<TopicRow> {
     let row = |name: &String| TopicRow {
         name: name.clone(),
-        figures: stats.map(|_| StatsTotals::default()),
+        metrics: stats.map(|_| StatsTotals::default()),
         ..TopicRow::default()
     };
     let mut rows: Vec<TopicRow> = names.iter().map(row).collect();
@@ -53,17 +53,17 @@ pub fn topic_rows(
     for topic in stats.into_iter().flatten().flat_map(|host| &host.topics) {
         let Some(place) = places.get(topic.topic_name.as_str()) else { continue };
         let row = &mut rows[*place];
-        let figures = row.figures.get_or_insert_default();
-        figures.depth += topic.depth;
-        figures.message_count += topic.message_count;
+        let metrics = row.metrics.get_or_insert_default();
+        metrics.depth += topic.depth;
+        metrics.message_count += topic.message_count;
         row.is_paused |= topic.paused;
         for channel in &topic.channels {
-            figures.depth += channel.depth;
-            figures.in_flight_count += channel.in_flight_count;
+            metrics.depth += channel.depth;
+            metrics.in_flight_count += channel.in_flight_count;
             row.has_paused_channel |= channel.paused;
             channels[*place].insert(&channel.channel_name);
         }
-        figures.channels = channels[*place].len() as u64;
+        metrics.channels = channels[*place].len() as u64;
     }
     rows
 }
@@ -105,9 +105,9 @@ mod tests {
         let found: Vec<_> = rows.iter().map(|row| (row.name.as_str(), row.nodes)).collect();
         assert_eq!(found, [("a", 2), ("b", 1), ("c", 0)]);
         let rows = topic_rows(&names, &nodes, Some(&[host("x"), host("y"), host("x")]));
-        let figures = rows[0].figures.unwrap();
-        assert_eq!((figures.channels, figures.depth), (2, 9));
-        assert_eq!(rows[2].figures, Some(StatsTotals::default()));
+        let metrics = rows[0].metrics.unwrap();
+        assert_eq!((metrics.channels, metrics.depth), (2, 9));
+        assert_eq!(rows[2].metrics, Some(StatsTotals::default()));
         assert_eq!(inactive(names, &nodes), ["c"]);
     }
 }

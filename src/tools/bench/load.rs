@@ -1,7 +1,7 @@
 //! Publishes and consumes as fast as the server allows.
 //!
 //! Each connection has its own thread and runtime. On a shared one, connections would wait for each
-//! other, and the figures would include that.
+//! other, and the metrics would include that.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! `grapevine bench`: puts load on any NSQ server and measures what the load costs it.
 //!
-//! - `workloads.rs`: the kinds of load, and the figures of each.
+//! - `workloads.rs`: the kinds of load, and the metrics of each.
 //! - `load.rs`, `latency.rs`: publishing and consuming, at full speed and at a fixed rate.
 //! - `http.rs`: publishing over HTTP.
 //! - `echo.rs`: the latency of the machine itself, without a server.
 //! - `target.rs`, `process.rs`: a server, its topics, its CPU time and memory.
-//! - `results.rs`, `screen.rs`: the figures of all rounds, as JSON and as a table.
+//! - `results.rs`, `screen.rs`: the metrics of all rounds, as JSON and as a table.
 
 mod echo;
 mod flags;
@@ -112,8 +112,8 @@ async fn rounds(
                 let name = workload.name();
                 let address = &target.address;
                 progress.say(&format!("round {round} of {of}: {name}, {address}"));
-                let figures = workloads::run(workload, flags, target, halt).await?;
-                results.add(workload, index, figures);
+                let metrics = workloads::run(workload, flags, target, halt).await?;
+                results.add(workload, index, metrics);
             }
         }
     }

@@ -1,13 +1,13 @@
-//! The figures of all rounds.
+//! The metrics of all rounds.
 
 use serde::Serialize;
 
 use super::target::Target;
 use super::workloads::Workload;
 
-/// The kinds of figures, in the order of the table.
+/// The kinds of metrics, in the order of the table.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub(super) enum Figure {
+pub(super) enum Metric {
     /// Milliseconds to make a topic with a channel.
     #[serde(rename = "make_ms")]
     Make,
@@ -49,7 +49,7 @@ pub(super) enum Figure {
     EchoP999,
 }
 
-impl Figure {
+impl Metric {
     /// One value for all rounds.
     fn of_rounds(self, rounds: &[f64]) -> Option<f64> {
         match self {
@@ -60,7 +60,7 @@ impl Figure {
     }
 }
 
-/// The figures measured so far, as `-json` prints them. Names do not change; new ones may be added.
+/// The metrics measured so far, as `-json` prints them. Names do not change; new ones may be added.
 #[derive(Debug, Serialize)]
 pub(super) struct BenchDocument {
     /// False if a signal stopped the bench early.
@@ -68,7 +68,8 @@ pub(super) struct BenchDocument {
     /// The measured server, then that of `-against`.
     pub(super) servers: Vec<ServerDocument>,
     /// In the order of the table.
-    pub(super) figures: Vec<FigureDocument>,
+    #[serde(rename = "figures")]
+    pub(super) metrics: Vec<MetricDocument>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -80,9 +81,10 @@ pub(super) struct ServerDocument {
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct FigureDocument {
+pub(super) struct MetricDocument {
     pub(super) workload: Workload,
-    pub(super) figure: Figure,
+    #[serde(rename = "figure")]
+    pub(super) metric: Metric,
     /// For each server; `null` if it could not be measured.
     pub(super) values: Vec<Option<f64>>,
     /// For each server, the value of each round.
@@ -96,24 +98,24 @@ impl BenchDocument {
             version: target.version.clone(),
             process: target.process.map(|process| process.id),
         };
-        Self { complete: false, servers: targets.iter().map(server).collect(), figures: Vec::new() }
+        Self { complete: false, servers: targets.iter().map(server).collect(), metrics: Vec::new() }
     }
 
     /// Adds a round of a server.
-    pub(super) fn add(&mut self, workload: Workload, server: usize, figures: Vec<(Figure, f64)>) {
-        let all = &mut self.figures;
+    pub(super) fn add(&mut self, workload: Workload, server: usize, metrics: Vec<(Metric, f64)>) {
+        let all = &mut self.metrics;
         let count = self.servers.len();
-        for (figure, value) in figures {
+        for (metric, value) in metrics {
             let found =
-                all.binary_search_by_key(&(workload, figure), |it| (it.workload, it.figure));
+                all.binary_search_by_key(&(workload, metric), |it| (it.workload, it.metric));
             let (Ok(index) | Err(index)) = found;
             if found.is_err() {
                 let values = vec![None; count];
                 let rounds = vec![Vec::new(); count];
-                all.insert(index, FigureDocument { workload, figure, values, rounds });
+                all.insert(index, MetricDocument { workload, metric, values, rounds });
             }
             all[index].rounds[server].push((value * 1e4).round() / 1e4);
-            all[index].values[server] = figure.of_rounds(&all[index].rounds[server]);
+            all[index].values[server] = metric.of_rounds(&all[index].rounds[server]);
         }
     }
 }
@@ -148,19 +150,19 @@ mod tests {
             process,
         };
         let servers = vec![server(Some(7)), server(None)];
-        let mut results = BenchDocument { complete: true, servers, figures: Vec::new() };
+        let mut results = BenchDocument { complete: true, servers, metrics: Vec::new() };
         for value in [5.0, 1.0, 2.000_01] {
-            let figures = vec![(Figure::Memory, value), (Figure::PublishCpu, value)];
-            results.add(Workload::FanOut, 0, figures);
+            let metrics = vec![(Metric::Memory, value), (Metric::PublishCpu, value)];
+            results.add(Workload::FanOut, 0, metrics);
         }
         let document = serde_json::to_value(results).unwrap();
         assert_eq!(document["servers"][1]["process"], json!(null));
-        let figure = |name: &str, value: f64| {
+        let metric = |name: &str, value: f64| {
             let rounds = [vec![5.0, 1.0, 2.0], vec![]];
             json!({ "workload": "fan-out", "figure": name, "values": [value, null],
                 "rounds": rounds })
         };
-        let want = [figure("publish_cpu_us", 2.0), figure("memory_bytes", 5.0)];
+        let want = [metric("publish_cpu_us", 2.0), metric("memory_bytes", 5.0)];
         assert_eq!(document["figures"], json!(want));
     }
 }

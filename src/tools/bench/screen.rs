@@ -1,13 +1,13 @@
-//! The figures as a table.
+//! The metrics as a table.
 
 use super::flags::BenchFlags;
-use super::results::{BenchDocument, Figure, FigureDocument};
+use super::results::{BenchDocument, Metric, MetricDocument};
 use super::workloads::{PIPELINED, Workload};
 use crate::tools::table::{grouped, table};
 
 /// The whole output. With two servers, a column compares them.
 pub(super) fn text(document: &BenchDocument, flags: &BenchFlags) -> String {
-    let rounds = document.figures.iter().flat_map(|figure| &figure.rounds).map(Vec::len).max();
+    let rounds = document.metrics.iter().flat_map(|metric| &metric.rounds).map(Vec::len).max();
     let stopped = if document.complete { "" } else { "stopped early; " };
     let servers: Vec<Vec<String>> = document
         .servers
@@ -38,23 +38,23 @@ pub(super) fn text(document: &BenchDocument, flags: &BenchFlags) -> String {
     let mut rows = vec![head];
     let mut last = None;
     // The number of messages is for scripts: beside the rate it tells a reader nothing.
-    for figure in document.figures.iter().filter(|it| it.figure != Figure::PublishCount) {
-        if last.replace(figure.workload) != Some(figure.workload) {
-            rows.push(vec![title(figure.workload, flags)]);
+    for metric in document.metrics.iter().filter(|it| it.metric != Metric::PublishCount) {
+        if last.replace(metric.workload) != Some(metric.workload) {
+            rows.push(vec![title(metric.workload, flags)]);
         }
-        rows.push(row(figure));
+        rows.push(row(metric));
     }
-    if !document.figures.is_empty() {
+    if !document.metrics.is_empty() {
         text += &format!("\n{}", table(&rows, |column| column > 0));
     }
     text
 }
 
-fn row(figure: &FigureDocument) -> Vec<String> {
-    let mut row = vec![format!("  {}", label(figure.workload, figure.figure))];
+fn row(metric: &MetricDocument) -> Vec<String> {
+    let mut row = vec![format!("  {}", label(metric.workload, metric.metric))];
     let shown = |value: &Option<f64>| value.map_or("-".to_owned(), number);
-    row.extend(figure.values.iter().map(shown));
-    if let [first, second] = figure.values[..] {
+    row.extend(metric.values.iter().map(shown));
+    if let [first, second] = metric.values[..] {
         let ratio = first.zip(second).filter(|(_, second)| *second > 0.0);
         row.push(ratio.map_or("-".to_owned(), |(first, second)| format!("{:.2}", first / second)));
     }
@@ -75,27 +75,27 @@ fn title(workload: Workload, flags: &BenchFlags) -> String {
     }
 }
 
-fn label(workload: Workload, figure: Figure) -> &'static str {
-    match figure {
-        Figure::Make => "ms to make one",
-        Figure::IdleCpu => "CPU % at rest",
-        Figure::PublishCpu => "publish: CPU us/message",
-        Figure::PublishRate => "publish: messages/s",
-        Figure::PublishCount => "publish: messages",
-        Figure::ConsumeCpu => "consume: CPU us/message",
-        Figure::ConsumeRate => "consume: messages/s",
-        Figure::Memory => match workload {
+fn label(workload: Workload, metric: Metric) -> &'static str {
+    match metric {
+        Metric::Make => "ms to make one",
+        Metric::IdleCpu => "CPU % at rest",
+        Metric::PublishCpu => "publish: CPU us/message",
+        Metric::PublishRate => "publish: messages/s",
+        Metric::PublishCount => "publish: messages",
+        Metric::ConsumeCpu => "consume: CPU us/message",
+        Metric::ConsumeRate => "consume: messages/s",
+        Metric::Memory => match workload {
             Workload::Topics => "memory: bytes/topic",
             Workload::Connections => "memory: bytes/connection",
             _ => "memory: bytes/message",
         },
-        Figure::P50 => "p50 us",
-        Figure::P99 => "p99 us",
-        Figure::P999 => "p99.9 us",
-        Figure::Max => "max us",
-        Figure::EchoP50 => "bare echo: p50 us",
-        Figure::EchoP99 => "bare echo: p99 us",
-        Figure::EchoP999 => "bare echo: p99.9 us",
+        Metric::P50 => "p50 us",
+        Metric::P99 => "p99 us",
+        Metric::P999 => "p99.9 us",
+        Metric::Max => "max us",
+        Metric::EchoP50 => "bare echo: p50 us",
+        Metric::EchoP99 => "bare echo: p99 us",
+        Metric::EchoP999 => "bare echo: p99.9 us",
     }
 }
 
@@ -132,19 +132,19 @@ mod tests {
             version: "1.3.0".to_owned(),
             process,
         };
-        let figure = |workload, figure, values: [Option<f64>; 2]| FigureDocument {
+        let metric = |workload, metric, values: [Option<f64>; 2]| MetricDocument {
             workload,
-            figure,
+            metric,
             rounds: values.iter().map(|value| value.iter().copied().collect()).collect(),
             values: values.to_vec(),
         };
         let document = BenchDocument {
             complete: true,
             servers: vec![server("a:1", Some(7)), server("b:1", None)],
-            figures: vec![
-                figure(Workload::Single, Figure::PublishCpu, [Some(2.5), None]),
-                figure(Workload::Single, Figure::PublishRate, [Some(1_500.0), Some(1_000.0)]),
-                figure(Workload::Topics, Figure::Memory, [Some(90.0), Some(0.0)]),
+            metrics: vec![
+                metric(Workload::Single, Metric::PublishCpu, [Some(2.5), None]),
+                metric(Workload::Single, Metric::PublishRate, [Some(1_500.0), Some(1_000.0)]),
+                metric(Workload::Topics, Metric::Memory, [Some(90.0), Some(0.0)]),
             ],
         };
         let lines = [

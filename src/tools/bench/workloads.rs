@@ -1,4 +1,4 @@
-//! The kinds of load, and the figures of each.
+//! The kinds of load, and the metrics of each.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use super::flags::BenchFlags;
 use super::http::Publisher;
 use super::load::{self, Load, Manner, Tally};
 use super::process::Usage;
-use super::results::Figure;
+use super::results::Metric;
 use super::{Broken, Halt, Target, echo, latency};
 
 /// Timeout for consuming a backlog.
@@ -59,8 +59,8 @@ pub(super) async fn run(
     flags: &BenchFlags,
     target: &Target,
     halt: &Halt,
-) -> Result<Vec<(Figure, f64)>, Broken> {
-    let mut work = Work { flags, target, halt, figures: Vec::new() };
+) -> Result<Vec<(Metric, f64)>, Broken> {
+    let mut work = Work { flags, target, halt, metrics: Vec::new() };
     match workload {
         Workload::Batches => work.queue(1).await?,
         Workload::FanOut => work.queue(flags.channels).await?,
@@ -72,14 +72,14 @@ pub(super) async fn run(
         Workload::Connections => work.connections().await?,
     }
     target.remove_topics().await?;
-    Ok(work.figures)
+    Ok(work.metrics)
 }
 
 struct Work<'a> {
     flags: &'a BenchFlags,
     target: &'a Target,
     halt: &'a Halt,
-    figures: Vec<(Figure, f64)>,
+    metrics: Vec<(Metric, f64)>,
 }
 
 impl Work<'_> {
@@ -111,8 +111,8 @@ impl Work<'_> {
             let what = format!("{count} of {wanted} messages have come after {CONSUMED_MAX:?}");
             return Err(self.target.unfit(what));
         }
-        self.note(Figure::ConsumeRate, spent.rate());
-        self.note_cpu(Figure::ConsumeCpu, &spent);
+        self.note(Metric::ConsumeRate, spent.rate());
+        self.note_cpu(Metric::ConsumeCpu, &spent);
         Ok(())
     }
 
@@ -143,12 +143,12 @@ impl Work<'_> {
         let topic = self.target.make_topic(std::slice::from_ref(&channel)).await?;
         let ages = latency::measure(self.flags, self.target, self.halt, topic, channel).await?;
         let quantiles =
-            [(Figure::P50, 0.5), (Figure::P99, 0.99), (Figure::P999, 0.999), (Figure::Max, 1.0)];
+            [(Metric::P50, 0.5), (Metric::P99, 0.99), (Metric::P999, 0.999), (Metric::Max, 1.0)];
         self.note_quantiles(&ages, &quantiles);
 
         let ages = echo::measure(self.flags, self.target, self.halt).await?;
         let quantiles =
-            [(Figure::EchoP50, 0.5), (Figure::EchoP99, 0.99), (Figure::EchoP999, 0.999)];
+            [(Metric::EchoP50, 0.5), (Metric::EchoP99, 0.99), (Metric::EchoP999, 0.999)];
         self.note_quantiles(&ages, &quantiles);
         Ok(())
     }
@@ -163,7 +163,7 @@ impl Work<'_> {
             self.halt.check()?;
             topics.push(self.target.make_topic(&channels).await?);
         }
-        self.note(Figure::Make, started.elapsed().as_secs_f64() * 1e3 / count as f64);
+        self.note(Metric::Make, started.elapsed().as_secs_f64() * 1e3 / count as f64);
         self.note_memory(before.as_ref(), count);
 
         let before = self.target.usage();
@@ -171,7 +171,7 @@ impl Work<'_> {
         let _ = timeout(self.flags.duration, self.halt.called()).await;
         if let Some((before, after)) = before.zip(self.target.usage()) {
             let share = after.cpu_since(&before).as_secs_f64() / started.elapsed().as_secs_f64();
-            self.note(Figure::IdleCpu, share * 100.0);
+            self.note(Metric::IdleCpu, share * 100.0);
         }
         let manner = Manner::OneByOne(PIPELINED);
         self.publish(&topics, manner, self.flags.messages).await.map(drop)
@@ -238,9 +238,9 @@ impl Work<'_> {
         if spent.messages == 0 {
             return Err(self.target.unfit("no message was taken; want a longer -duration"));
         }
-        self.note(Figure::PublishRate, spent.rate());
-        self.note(Figure::PublishCount, spent.messages as f64);
-        self.note_cpu(Figure::PublishCpu, &spent);
+        self.note(Metric::PublishRate, spent.rate());
+        self.note(Metric::PublishCount, spent.messages as f64);
+        self.note_cpu(Metric::PublishCpu, &spent);
         Ok(spent.messages)
     }
 
@@ -260,26 +260,26 @@ impl Work<'_> {
         Ok(Spent { messages: tally.count(), time, cpu })
     }
 
-    fn note(&mut self, figure: Figure, value: f64) {
-        self.figures.push((figure, value));
+    fn note(&mut self, metric: Metric, value: f64) {
+        self.metrics.push((metric, value));
     }
 
-    fn note_quantiles(&mut self, ages: &Histogram<u64>, quantiles: &[(Figure, f64)]) {
-        for &(figure, quantile) in quantiles {
-            self.note(figure, ages.value_at_quantile(quantile) as f64 / 1e3);
+    fn note_quantiles(&mut self, ages: &Histogram<u64>, quantiles: &[(Metric, f64)]) {
+        for &(metric, quantile) in quantiles {
+            self.note(metric, ages.value_at_quantile(quantile) as f64 / 1e3);
         }
     }
 
-    fn note_cpu(&mut self, figure: Figure, spent: &Spent) {
+    fn note_cpu(&mut self, metric: Metric, spent: &Spent) {
         if let Some(cpu) = spent.cpu {
-            self.note(figure, cpu.as_secs_f64() * 1e6 / spent.messages as f64);
+            self.note(metric, cpu.as_secs_f64() * 1e6 / spent.messages as f64);
         }
     }
 
     /// Notes how much the process has grown for each of `count` items.
     fn note_memory(&mut self, before: Option<&Usage>, count: u64) {
         if let Some((before, after)) = before.zip(self.target.usage()) {
-            self.note(Figure::Memory, after.growth_since(before) as f64 / count as f64);
+            self.note(Metric::Memory, after.growth_since(before) as f64 / count as f64);
         }
     }
 }

@@ -77,12 +77,12 @@ pub(super) enum Mistake {
     Outdated,
 }
 
-/// The figures of each node that has sent them, by its name.
-pub(super) type Figures = BTreeMap<String, StatsDocument>;
+/// The statistics of each node that has sent them, by its name.
+pub(super) type StatsByNode = BTreeMap<String, StatsDocument>;
 
-fn status(node: NodeHealth, figures: &Figures) -> NodeStatus {
+fn status(node: NodeHealth, stats_by_node: &StatsByNode) -> NodeStatus {
     // A new node may have the address of one that is down.
-    let stats = figures.get(&node.row.address).filter(|_| node.uptime.is_some());
+    let stats = stats_by_node.get(&node.row.address).filter(|_| node.uptime.is_some());
     let topics = || stats.into_iter().flat_map(|stats| stats.topics.iter().flatten());
     let channels = || topics().flat_map(|topic| &topic.channels);
     NodeStatus {
@@ -105,22 +105,22 @@ fn status(node: NodeHealth, figures: &Figures) -> NodeStatus {
 pub(super) fn document(
     asked: String,
     health: Health,
-    figures: &Figures,
+    stats_by_node: &StatsByNode,
     disagreements: Vec<Disagreement>,
 ) -> ClusterDocument {
     ClusterDocument {
         asked,
         is_well: health.is_well && disagreements.is_empty(),
         troubles: health.troubles,
-        nodes: health.nodes.into_iter().map(|node| status(node, figures)).collect(),
-        channels: channels(figures),
+        nodes: health.nodes.into_iter().map(|node| status(node, stats_by_node)).collect(),
+        channels: channels(stats_by_node),
         disagreements,
     }
 }
 
-fn channels(figures: &Figures) -> Vec<ChannelStatus> {
+fn channels(stats_by_node: &StatsByNode) -> Vec<ChannelStatus> {
     let mut found: BTreeMap<(&str, Option<&str>), ChannelStatus> = BTreeMap::new();
-    for topic in figures.values().flat_map(|stats| stats.topics.iter().flatten()) {
+    for topic in stats_by_node.values().flat_map(|stats| stats.topics.iter().flatten()) {
         let name = topic.topic_name.as_str();
         if topic.depth > 0 {
             let held = found.entry((name, None)).or_default();
@@ -252,14 +252,15 @@ mod tests {
 
     #[test]
     fn channels_are_summed_over_nodes_and_a_sick_node_is_named() {
-        let figures = Figures::from([node("b", "NOK - disk full", 10), node("a", "OK", 5)]);
-        let heard = Vec::from_iter(figures.iter().map(|(name, stats)| Heard {
+        let stats_by_node =
+            StatsByNode::from([node("b", "NOK - disk full", 10), node("a", "OK", 5)]);
+        let heard = Vec::from_iter(stats_by_node.iter().map(|(name, stats)| Heard {
             row: NodeRow { address: name.clone(), ..NodeRow::default() },
             answer: Some(Ok(Report::of_stats(stats.clone()))),
             ..Heard::default()
         }));
         let health = Health::of(&heard, &Clock::default());
-        let cluster = document("a:4151".to_owned(), health, &figures, Vec::new());
+        let cluster = document("a:4151".to_owned(), health, &stats_by_node, Vec::new());
         assert!(!cluster.is_well);
         let nodes: Vec<_> =
             cluster.nodes.iter().map(|node| (node.node.as_str(), node.state, node.depth)).collect();

@@ -12,7 +12,7 @@ use grapevine_admin_server::remote::servers::Servers;
 use grapevine_admin_server::remote::survey::{self, STATS};
 use grapevine_protocol::documents::{MembersDocument, NodesDocument};
 
-use super::cluster::{ClusterDocument, Disagreement, Figures, disagreements, document};
+use super::cluster::{ClusterDocument, Disagreement, StatsByNode, disagreements, document};
 use crate::tools::any_node::{AnyNode, Progress, in_one_line, reaching};
 
 /// Time for a change to reach every node.
@@ -41,10 +41,10 @@ pub(super) async fn poll(
     let servers = reaching(servers, &asked, &first);
     let mut new = survey::roll(sums::nodes(vec![(asked.clone(), nodes)]), &first.members);
     let mut heard = Vec::<Heard>::new();
-    let mut figures = Figures::new();
+    let mut stats_by_node = StatsByNode::new();
     let mut views = Views::new();
     while !new.is_empty() {
-        views.extend(ask(&servers, &mut new, &mut figures, progress).await);
+        views.extend(ask(&servers, &mut new, &mut stats_by_node, progress).await);
         heard.append(&mut new);
         // Other nodes may know members that the first one does not.
         let known = BTreeSet::from_iter(heard.iter().map(|it| &it.id));
@@ -55,15 +55,15 @@ pub(super) async fn poll(
     let health = Health::of(&heard, &survey::clock());
     let disagreements =
         persistent_disagreements(&servers, views, (asked.clone(), first), progress).await;
-    Ok(document(asked, health, &figures, disagreements))
+    Ok(document(asked, health, &stats_by_node, disagreements))
 }
 
-/// Asks `nodes` for their reports and figures. Returns the views of members only: an nsqd that only
+/// Asks `nodes` for their reports and statistics. Returns the views of members only: an nsqd that only
 /// registers here may have a cluster of its own.
 async fn ask(
     servers: &Servers,
     nodes: &mut [Heard],
-    figures: &mut Figures,
+    stats_by_node: &mut StatsByNode,
     progress: &mut Progress,
 ) -> Views {
     let served = nodes.iter().filter(|it| it.row.producer.http_port > 0);
@@ -71,14 +71,14 @@ async fn ask(
         served.map(|it| (it.row.address.clone(), it.id.clone())).unzip();
     let views = servers.get_all::<MembersDocument>(&names, "/members", Patience::Full);
     let reports = survey::ask(servers, nodes, &Selection::Troubled, Patience::Full);
-    let (stats, views, ()) = tokio::join!(figures_of(servers, &names, progress), views, reports);
-    figures.extend(stats);
+    let (stats, views, ()) = tokio::join!(stats_of(servers, &names, progress), views, reports);
+    stats_by_node.extend(stats);
     let views = views.into_iter().zip(ids);
     views.filter_map(|((name, it), id)| Some((name, it.ok().filter(|it| it.node == id)?))).collect()
 }
 
-/// Asks `nodes` for their figures, and shows how many have answered or failed.
-async fn figures_of(servers: &Servers, nodes: &[String], progress: &mut Progress) -> Figures {
+/// Asks `nodes` for their statistics, and shows how many have answered or failed.
+async fn stats_of(servers: &Servers, nodes: &[String], progress: &mut Progress) -> StatsByNode {
     let done = Arc::new(AtomicUsize::new(0));
     let mut asking = std::pin::pin!(side_by_side(nodes, Patience::Full, |address| {
         let servers = servers.clone();
@@ -91,7 +91,7 @@ async fn figures_of(servers: &Servers, nodes: &[String], progress: &mut Progress
     }));
     loop {
         if let Ok(replies) = tokio::time::timeout(PROGRESS_INTERVAL, &mut asking).await {
-            return Figures::from_iter(split(replies).0);
+            return StatsByNode::from_iter(split(replies).0);
         }
         progress.say(&format!("{} of {} nodes have answered", done.load(Relaxed), nodes.len()));
     }

@@ -89,18 +89,18 @@ fn nodes(nodes: &[NodeStatus], has_versions: bool, now: i64) -> String {
         ["node", "state", "up", "topics", "channels", "depth", "in flight", "deferred", "clients"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     for node in sorted.iter().take(NODES_MAX) {
-        // A node may send its short report and not its figures, if large packets are lost.
+        // A node may send its short report and not its statistics, if large packets are lost.
         let has_reported = matches!(
             node.state,
             NodeState::Ok | NodeState::Draining | NodeState::Unwell | NodeState::CutOff
         );
         let is_known = has_reported && node.start_time != 0;
-        let figure = |value: i64| if is_known { grouped(value) } else { "-".to_owned() };
-        let count = |value: usize| figure(i64::try_from(value).unwrap_or(i64::MAX));
+        let cell = |value: i64| if is_known { grouped(value) } else { "-".to_owned() };
+        let count = |value: usize| cell(i64::try_from(value).unwrap_or(i64::MAX));
         let mut row = vec![node.node.clone(), node.state.words().to_owned()];
         row.push(if is_known { age(now - node.start_time) } else { "-".to_owned() });
-        row.extend([count(node.topics), count(node.channels), figure(node.depth)]);
-        row.extend([node.in_flight, node.deferred, node.clients].map(figure));
+        row.extend([count(node.topics), count(node.channels), cell(node.depth)]);
+        row.extend([node.in_flight, node.deferred, node.clients].map(cell));
         if has_versions {
             row.push(node.version.clone());
         }

@@ -14,14 +14,14 @@ use tokio::time::timeout;
 use super::patience::{Patience, late, side_by_side};
 use super::servers::{Servers, Unanswered};
 
-/// Maximum number of topics, counted on each of their nodes, whose figures are all read at once.
+/// Maximum number of topics, counted on each of their nodes, whose statistics are all read at once.
 pub(crate) const TOPICS_MAX: usize = 20_000;
 
 /// Time that a page waits for a member that is down, and for any other. The first may only be cut
 /// off from its peers, so it is asked too.
 const PAGE_WAITS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
 
-/// The figures of all topics, without consumers.
+/// The statistics of all topics, without consumers.
 pub const STATS: &str = "/stats?format=json&include_clients=false&include_mem=false";
 
 /// The present time in the zone of this machine.

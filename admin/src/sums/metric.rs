@@ -1,13 +1,13 @@
-//! The figures of topics and channels. Each has the same name and meaning on all pages.
+//! The metrics of topics and channels. Each has the same name and meaning on all pages.
 
 use grapevine_protocol::documents::StatsTotals;
 
 use super::stats::{ChannelSums, TopicSums};
 use crate::words::column_key;
 
-/// A figure of a topic or channel.
+/// A metric of a topic or channel.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub enum Figure {
+pub enum Metric {
     /// Messages received since the nodes started.
     Messages,
     /// Messages that no consumer has.
@@ -30,7 +30,7 @@ pub enum Figure {
     Channels,
 }
 
-impl Figure {
+impl Metric {
     /// Its name on a page.
     pub const fn label(self) -> &'static str {
         self.words().0
@@ -67,30 +67,30 @@ impl Figure {
         }
     }
 
-    /// Whether the figure only grows while nodes run. Pages show the rate of such figures.
+    /// Whether the metric only grows while nodes run. Pages show the rate of such metrics.
     pub const fn is_total(self) -> bool {
         matches!(self, Self::Messages | Self::Requeued | Self::TimedOut)
     }
 
-    /// The figure of a column, by the column's name in an address.
+    /// The metric of a column, by the column's name in an address.
     pub fn of_column(column: &str) -> Option<Self> {
-        use Figure::{
+        use Metric::{
             Channels, Consumers, Deferred, Held, InFlight, Messages, Requeued, TimedOut, Waiting,
         };
         let all =
             [Messages, Waiting, Held, InFlight, Deferred, Requeued, TimedOut, Consumers, Channels];
-        all.into_iter().find(|figure| column_key(figure.label()) == column)
+        all.into_iter().find(|metric| column_key(metric.label()) == column)
     }
 }
 
-/// A source of figures. A figure that it does not have is 0.
-pub trait Figured {
+/// A source of metrics. A metric that it does not have is 0.
+pub trait MetricSource {
     /// The value of one.
-    fn figure(&self, figure: Figure) -> i64;
+    fn metric(&self, metric: Metric) -> i64;
 
-    /// The value in a column, if that has a figure.
+    /// The value in a column, if that has a metric.
     fn column(&self, column: &str) -> Option<i64> {
-        Figure::of_column(column).map(|figure| self.figure(figure))
+        Metric::of_column(column).map(|metric| self.metric(metric))
     }
 }
 
@@ -99,51 +99,51 @@ pub(crate) fn signed(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-impl Figured for ChannelSums {
-    fn figure(&self, figure: Figure) -> i64 {
-        match figure {
-            Figure::Messages => signed(self.message_count),
-            Figure::Waiting => self.depth,
-            Figure::InFlight => self.in_flight_count,
-            Figure::Deferred => self.deferred_count,
-            Figure::Requeued => signed(self.requeue_count),
-            Figure::TimedOut => signed(self.timeout_count),
-            Figure::Consumers => self.client_count,
-            Figure::Held | Figure::Channels | Figure::Finished => 0,
+impl MetricSource for ChannelSums {
+    fn metric(&self, metric: Metric) -> i64 {
+        match metric {
+            Metric::Messages => signed(self.message_count),
+            Metric::Waiting => self.depth,
+            Metric::InFlight => self.in_flight_count,
+            Metric::Deferred => self.deferred_count,
+            Metric::Requeued => signed(self.requeue_count),
+            Metric::TimedOut => signed(self.timeout_count),
+            Metric::Consumers => self.client_count,
+            Metric::Held | Metric::Channels | Metric::Finished => 0,
         }
     }
 }
 
-impl Figured for TopicSums {
-    fn figure(&self, figure: Figure) -> i64 {
-        let of_channels = self.channels.iter().map(|channel| channel.figure(figure));
-        match figure {
-            Figure::Messages => signed(self.message_count),
-            Figure::Held => self.depth,
-            Figure::Channels => signed(self.channels.len() as u64),
-            Figure::Waiting => self.depth + of_channels.sum::<i64>(),
-            Figure::Finished
-            | Figure::InFlight
-            | Figure::Deferred
-            | Figure::Requeued
-            | Figure::TimedOut
-            | Figure::Consumers => of_channels.sum(),
+impl MetricSource for TopicSums {
+    fn metric(&self, metric: Metric) -> i64 {
+        let of_channels = self.channels.iter().map(|channel| channel.metric(metric));
+        match metric {
+            Metric::Messages => signed(self.message_count),
+            Metric::Held => self.depth,
+            Metric::Channels => signed(self.channels.len() as u64),
+            Metric::Waiting => self.depth + of_channels.sum::<i64>(),
+            Metric::Finished
+            | Metric::InFlight
+            | Metric::Deferred
+            | Metric::Requeued
+            | Metric::TimedOut
+            | Metric::Consumers => of_channels.sum(),
         }
     }
 }
 
-impl Figured for StatsTotals {
-    fn figure(&self, figure: Figure) -> i64 {
-        match figure {
-            Figure::Messages => signed(self.message_count),
-            Figure::Waiting => self.depth,
-            Figure::InFlight => self.in_flight_count,
-            Figure::Deferred => self.deferred_count,
-            Figure::Requeued => signed(self.requeue_count),
-            Figure::TimedOut => signed(self.timeout_count),
-            Figure::Consumers => self.client_count,
-            Figure::Channels => signed(self.channels),
-            Figure::Held | Figure::Finished => 0,
+impl MetricSource for StatsTotals {
+    fn metric(&self, metric: Metric) -> i64 {
+        match metric {
+            Metric::Messages => signed(self.message_count),
+            Metric::Waiting => self.depth,
+            Metric::InFlight => self.in_flight_count,
+            Metric::Deferred => self.deferred_count,
+            Metric::Requeued => signed(self.requeue_count),
+            Metric::TimedOut => signed(self.timeout_count),
+            Metric::Consumers => self.client_count,
+            Metric::Channels => signed(self.channels),
+            Metric::Held | Metric::Finished => 0,
         }
     }
 }
