@@ -4,7 +4,6 @@
 //! is left out.
 
 mod cluster;
-mod copies;
 mod disagreements;
 mod history;
 mod latency;
@@ -13,12 +12,12 @@ mod moves;
 mod network;
 mod nodes;
 mod processes;
+mod replicas;
 mod stats;
 mod topics;
 
 pub use self::stats::{Counted, counter};
 pub use cluster::{Cluster, MemberRow, Sight, View, cluster};
-pub use copies::{Copies, CopiesRow, copies};
 pub use disagreements::{Disagreement, behind, disagreements};
 pub use history::{History, Key, row};
 pub use latency::{LatencySums, PercentileSums};
@@ -28,5 +27,6 @@ pub use moves::MoveRow;
 pub use network::Network;
 pub use nodes::{NodeRow, TopicMark, finish, nodes};
 pub use processes::{Process, processes};
+pub use replicas::{Replicas, ReplicasRow, replicas};
 pub use stats::{ChannelSums, ClientRow, HostStats, TopicSums, channel, node, topic};
 pub use topics::{TopicRow, inactive, topic_rows};

@@ -94,7 +94,7 @@ fn summary(flags: &CheckFlags, found: Found) -> String {
     }
 }
 
-/// Checks all topics and copies.
+/// Checks all topics and replicas.
 fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
     let data_path = DataPath::open(path).map_err(|error| error.to_string())?;
     let failed = |error: io::Error| error.to_string();

@@ -138,7 +138,7 @@ impl<'a> Change<'a> {
             Action::Make => self.make_letter(upstreams).await,
             Action::Tombstone => self.tombstone(upstreams).await,
             Action::Publish => self.publish(upstreams).await,
-            Action::Copies => self.set_copies(upstreams).await,
+            Action::Replicas => self.set_replication_factor(upstreams).await,
             Action::Drain | Action::Undrain | Action::Forget => self.change_node(upstreams).await,
             Action::Policy => self.set_policies(upstreams).await,
         }
@@ -229,7 +229,7 @@ impl<'a> Change<'a> {
     }
 
     /// One node is enough, because it tells the others.
-    async fn set_copies(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+    async fn set_replication_factor(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         let mut report = Report::default();
         for node in self.any_nodes(upstreams).await? {
             report.add(upstreams.post(&[node], &self.path("replicas")).await, &[]);

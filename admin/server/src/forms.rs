@@ -145,14 +145,14 @@ impl<'a> Form<'a> {
 /// `POST /topics/<topic>[/<channel>]`
 pub(super) async fn queue(Path(names): Path<Names>, visit: Visit, body: Body) -> Response {
     use Action::{
-        Copies, Create, Delete, Drop, Empty, Make, Pause, Publish, Return, Seek, Unpause,
+        Create, Delete, Drop, Empty, Make, Pause, Publish, Replicas, Return, Seek, Unpause,
     };
     let topic = &*names.topic;
     let of_path = names.channel.as_deref();
     visit
         .page(async {
             let allowed: &[Action] = match of_path {
-                None => &[Create, Delete, Pause, Unpause, Empty, Publish, Copies],
+                None => &[Create, Delete, Pause, Unpause, Empty, Publish, Replicas],
                 Some(_) => &[Delete, Pause, Unpause, Empty, Seek, Return, Drop, Make],
             };
             let form = Form::read(&visit, body, allowed).await?;

@@ -240,7 +240,7 @@ fn page_routes(base: &str) -> Routes<Arc<Admin>> {
         .get(at("/nodes"), |visit| web::show(visit, Subject::Nodes))
         .get(at("/nodes/{node}"), web::node)
         .get(at("/cluster"), |visit| web::show(visit, Subject::Cluster))
-        .get(at("/copies"), |visit| web::show(visit, Subject::Copies))
+        .get(at("/copies"), |visit| web::show(visit, Subject::Replicas))
         .get(at("/counter"), |visit| web::show(visit, Subject::Counter))
         .get(at("/lookup"), |visit| web::show(visit, Subject::Lookup))
         .get(at("/policies"), web::policies)

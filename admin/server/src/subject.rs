@@ -43,7 +43,7 @@ pub(super) enum Subject {
     Nodes,
     Node(String),
     Cluster,
-    Copies,
+    Replicas,
     Counter,
     Lookup,
 }
@@ -91,7 +91,7 @@ impl Subject {
             Self::Cluster => "/api/cluster".to_owned(),
             Self::Counter => "/api/counter".to_owned(),
             Self::Lookup => "/api/topics?inactive=true".to_owned(),
-            Self::Copies => return None,
+            Self::Replicas => return None,
         })
     }
 
@@ -105,10 +105,10 @@ impl Subject {
             Self::Nodes => admin.all_nodes().await,
             Self::Node(address) => admin.node(address).await,
             Self::Cluster => Ok(Found::plain(admin.cluster().await?.map(Content::Cluster))),
-            Self::Copies => {
+            Self::Replicas => {
                 let nodes = admin.upstreams.nodes(Patience::Page).await?;
-                let heard = admin.upstreams.copies(&nodes.value).await.after(nodes.missing);
-                let content = heard.map(|found| Content::Copies(sums::copies(&found)));
+                let heard = admin.upstreams.replicas(&nodes.value).await.after(nodes.missing);
+                let content = heard.map(|found| Content::Replicas(sums::replicas(&found)));
                 Ok(Found::plain(content))
             }
             Self::Counter => admin.counter().await,

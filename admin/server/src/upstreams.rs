@@ -170,8 +170,8 @@ impl Upstreams {
         of_grapevine(answers.await)
     }
 
-    /// The copies that each node has. NSQ's own nsqds have none and are left out.
-    pub(super) async fn copies(
+    /// The replicas that each node has. NSQ's own nsqds have none and are left out.
+    pub(super) async fn replicas(
         &self,
         nodes: &[NodeRow],
     ) -> Answers<Vec<(String, ReplicasDocument)>> {

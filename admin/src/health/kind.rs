@@ -59,7 +59,7 @@ kinds! {
     Link "link" Warning "link problem";
     Clock "clock" Warning "clock skew";
     Damaged "damaged" Warning "damaged replica";
-    Copies "copies" Warning "under-replicated";
+    Replicas "copies" Warning "under-replicated";
     Alone "alone" Warning "alone";
     Overflow "overflow" Warning "dropping messages";
     Blocked "blocked" Warning "blocked key";

@@ -7,11 +7,11 @@ use grapevine_protocol::documents::StatsTotals;
 use super::frame::Frame;
 use super::list::Wanted;
 use super::{
-    ChannelPage, TopicPage, channel, channels, cluster, copies, counter, lookup, node, nodes,
+    ChannelPage, TopicPage, channel, channels, cluster, counter, lookup, node, nodes, replicas,
     topic, topics,
 };
 use crate::health::{ChannelRow, Health};
-use crate::sums::{Cluster, Copies, Key, NodeRow, TopicRow, TopicSums};
+use crate::sums::{Cluster, Key, NodeRow, Replicas, TopicRow, TopicSums};
 
 /// The content of one page.
 #[derive(Clone, Debug)]
@@ -45,8 +45,8 @@ pub enum Content {
     },
     /// Which member sees which.
     Cluster(Cluster),
-    /// Where the copies of messages are.
-    Copies(Copies),
+    /// Where the replicas of messages are.
+    Replicas(Replicas),
     /// How many messages all channels have received.
     Counter {
         /// `None` if there are too many topics to ask for.
@@ -93,7 +93,7 @@ impl Content {
             Self::Nodes { health, lookups } => nodes::nodes(frame, health, *lookups, wanted),
             Self::Node { row, own } => node::node(frame, row, own.as_ref(), wanted),
             Self::Cluster(found) => cluster::cluster(frame, found, wanted),
-            Self::Copies(found) => copies::copies(frame, found, wanted),
+            Self::Replicas(found) => replicas::replicas(frame, found, wanted),
             Self::Counter { totals, nodes } => counter::counter(frame, totals.as_ref(), *nodes),
             Self::Lookup { lookups, is_gossip, inactive } => {
                 lookup::lookup(frame, (lookups, *is_gossip, inactive), wanted)

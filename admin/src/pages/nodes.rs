@@ -102,7 +102,7 @@ fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {
     } }
 }
 
-/// Unfinished messages, those without a copy, free room, and time since the start.
+/// Unfinished messages, those without a replica, free room, and time since the start.
 pub(super) fn facts(node: &NodeHealth) -> [String; 4] {
     let facts = [
         node.backlog.map(|it| count(it.unfinished)),

@@ -146,7 +146,7 @@ fn node_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
     wanted.beside(&columns, &sums.nodes, row)
 }
 
-/// The policies and copies that apply to a queue.
+/// The policies and replicas that apply to a queue.
 pub(super) fn settings(frame: &Frame, queue: Option<&Queue>) -> Markup {
     html! {
         @if let Some(queue) = queue {
@@ -176,8 +176,8 @@ pub(super) fn tombstone(frame: &Frame, sums: &TopicSums, node: &str) -> Markup {
     .ask()
 }
 
-fn actions(frame: &Frame, to: &str, sums: &TopicSums, has_copies: bool) -> Markup {
-    let copies = html! {
+fn actions(frame: &Frame, to: &str, sums: &TopicSums, is_replicated: bool) -> Markup {
+    let replicas = html! {
         p { label {
             "Replication factor for new messages "
             input name="n" type="number" min="0" max="7" placeholder="2" required;
@@ -190,9 +190,9 @@ fn actions(frame: &Frame, to: &str, sums: &TopicSums, has_copies: bool) -> Marku
         section class="actions" aria-label="Actions on all nodes" {
             (publish(to))
             (new_channel(to))
-            @if has_copies { (folded(to, ("copies", "Replicas", "Set replicas"), &copies)) }
+            @if is_replicated { (folded(to, ("copies", "Replicas", "Set replicas"), &replicas)) }
             // A stock nsqd can no more show messages than copy them.
-            @if has_copies {
+            @if is_replicated {
                 a class="button" href=(frame.link(&["messages", &sums.topic_name])) { "Messages" }
             }
             (pause(to, sums.paused))

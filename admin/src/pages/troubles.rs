@@ -125,7 +125,7 @@ impl Frame {
             _ if !channel.is_empty() => self.link(&["topics", topic, channel]),
             _ if !topic.is_empty() => self.link(&["topics", topic]),
             (Kind::Split, _) => self.link(&["cluster"]),
-            (Kind::Copies, _) => self.link(&["copies"]),
+            (Kind::Replicas, _) => self.link(&["copies"]),
             (_, [node]) => self.link(&["nodes", node]),
             _ => self.link(&["nodes"]),
         }

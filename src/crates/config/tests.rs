@@ -329,7 +329,7 @@ fn a_file_sets_options_by_their_keys() {
 }
 
 #[test]
-fn the_number_of_copies_is_one_number_or_a_list_by_topic() {
+fn the_replication_factor_is_one_number_or_a_list_by_topic() {
     let rules = |options: Options| match options.config_value("replicas") {
         Some(ConfigValue::Texts(rules)) => rules.join(" "),
         other => panic!("{other:?}"),

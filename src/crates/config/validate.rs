@@ -184,7 +184,7 @@ impl Options {
     /// Warnings for the log about flags that were given and have no effect.
     pub(super) fn without_effect(&self) -> Vec<&'static str> {
         let has_tls = !self.tls_cert.is_empty();
-        let has_copies = ReplicasRule::most_replicas(&self.replicas) > 1;
+        let is_replicated = ReplicasRule::most_replicas(&self.replicas) > 1;
         let given = |flags: &[&str]| flags.iter().any(|it| self.basics.given.contains_key(*it));
         let phrases = [
             (self.worker_id, "-worker-id has no effect; use -node-id"),
@@ -209,7 +209,7 @@ impl Options {
                 "-sync-every and -sync-timeout have no effect with -durability=fsync",
             ),
             (
-                has_copies && self.gossip.address.is_off(),
+                is_replicated && self.gossip.address.is_off(),
                 "-replicas has no effect: gossip is off, so there are no other nodes",
             ),
             (
@@ -232,13 +232,13 @@ impl Options {
                  -e2e-processing-latency-percentile",
             ),
         ];
-        let phrases = phrases.into_iter().chain(self.topology_without_effect(has_copies));
+        let phrases = phrases.into_iter().chain(self.topology_without_effect(is_replicated));
         let held = phrases.filter(|(holds, _)| *holds).map(|(_, phrase)| phrase);
         held.chain(self.gossip.without_effect(&self.basics.given)).collect()
     }
 
     /// The warnings about zones and regions, each with whether it applies.
-    fn topology_without_effect(&self, has_copies: bool) -> [(bool, &'static str); 3] {
+    fn topology_without_effect(&self, is_replicated: bool) -> [(bool, &'static str); 3] {
         let is_aware = self.enable_experiment.iter().any(|name| name == EXPERIMENT);
         let is_nowhere = self.topology_zone.is_empty() && self.topology_region.is_empty();
         let is_given = |flag: &str| self.basics.given.contains_key(flag);
@@ -247,7 +247,7 @@ impl Options {
                 (is_given("topology-region") || is_given("topology-zone"))
                     && !is_nowhere
                     && !is_aware
-                    && !has_copies,
+                    && !is_replicated,
                 "-topology-region and -topology-zone are only reported without \
                  -enable-experiment=topology-aware-consumption",
             ),

@@ -328,7 +328,7 @@ impl Registry {
             (!is_ok).then(|| (Kind::Storage, storage())),
             self.why_alone().map(|text| (Kind::Alone, text)),
             self.damage_trouble().map(|text| (Kind::Damaged, text)),
-            (missing > 0).then(|| (Kind::Copies, under_replicated())),
+            (missing > 0).then(|| (Kind::Replicas, under_replicated())),
             (!self.startup.is_over()).then(|| (Kind::Starting, self.startup.text())),
             self.drain.is_on().then(|| {
                 (

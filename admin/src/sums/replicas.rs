@@ -1,44 +1,44 @@
-//! The copies of each topic's messages, summed up from the answers of all nodes.
+//! The replicas of each topic's messages, summed up from the answers of all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_protocol::documents::ReplicasDocument;
 
-/// The copies of all topics.
+/// The replicas of all topics.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Copies {
+pub struct Replicas {
     /// Number of nodes that answered.
     pub nodes: usize,
-    /// Topics with unfinished messages that have copies, or should have some.
-    pub rows: Vec<CopiesRow>,
+    /// Topics with unfinished messages that have replicas, or should have some.
+    pub rows: Vec<ReplicasRow>,
 }
 
 /// The unfinished messages of one topic. The name of a node is its `host:port`, or its id if it did
 /// not answer.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct CopiesRow {
+pub struct ReplicasRow {
     /// Name of the topic.
     pub topic: String,
     /// Number of nodes that should have each message.
-    pub replicas: u64,
+    pub replication_factor: u64,
     /// Number of messages.
     pub messages: u64,
     /// Nodes that deliver the messages.
-    pub servers: BTreeSet<String>,
+    pub primaries: BTreeSet<String>,
     /// Other nodes that have some of the messages.
-    pub holders: BTreeSet<String>,
-    /// Messages with fewer copies than wanted.
+    pub replicas: BTreeSet<String>,
+    /// Messages with fewer replicas than wanted.
     pub behind: u64,
     /// Messages that wait for an operator.
     pub old: u64,
 }
 
-/// Sums up the copies of all nodes. Each answer comes with the node's `host:port`.
-pub fn copies(answers: &[(String, ReplicasDocument)]) -> Copies {
+/// Sums up the replicas of all nodes. Each answer comes with the node's `host:port`.
+pub fn replicas(answers: &[(String, ReplicasDocument)]) -> Replicas {
     let names: BTreeMap<&str, &str> =
         answers.iter().map(|(address, found)| (found.node.as_str(), address.as_str())).collect();
     let name = |node: &str| names.get(node).copied().unwrap_or(node).to_owned();
-    let mut rows: BTreeMap<&str, CopiesRow> = BTreeMap::new();
+    let mut rows: BTreeMap<&str, ReplicasRow> = BTreeMap::new();
     let chapters = answers
         .iter()
         .flat_map(|(address, found)| found.chapters.iter().map(move |chapter| (address, chapter)));
@@ -49,19 +49,19 @@ pub fn copies(answers: &[(String, ReplicasDocument)]) -> Copies {
         }
         let row = rows.entry(&chapter.topic).or_default();
         row.topic.clone_from(&chapter.topic);
-        row.replicas = row.replicas.max(chapter.replicas);
+        row.replication_factor = row.replication_factor.max(chapter.replicas);
         if !is_served {
             row.old += chapter.unfinished();
-            row.holders.insert(address.clone());
+            row.replicas.insert(address.clone());
             continue;
         }
         row.messages += chapter.unfinished();
         row.behind += chapter.copies_missing;
-        row.servers.insert(address.clone());
+        row.primaries.insert(address.clone());
         let holders = chapter.holders.iter().filter(|holder| holder.messages > Some(0));
-        row.holders.extend(holders.map(|holder| name(&holder.node)));
+        row.replicas.extend(holders.map(|holder| name(&holder.node)));
     }
-    Copies { nodes: answers.len(), rows: rows.into_values().collect() }
+    Replicas { nodes: answers.len(), rows: rows.into_values().collect() }
 }
 
 #[cfg(test)]
@@ -104,10 +104,10 @@ mod tests {
                 node("dd", vec![chapter("serving", 2, &[]), chapter("serving", 5, &[("ee", 5)])]),
             ),
         ];
-        let found = copies(&answers);
+        let found = replicas(&answers);
         let [row] = &found.rows[..] else { panic!("{found:?}") };
         assert_eq!((found.nodes, row.messages, row.behind, row.old), (3, 11, 3, 2));
-        assert!(row.servers.iter().eq(["a:1", "d:1"]), "{row:?}");
-        assert!(row.holders.iter().eq(["b:1", "ee"]), "{row:?}");
+        assert!(row.primaries.iter().eq(["a:1", "d:1"]), "{row:?}");
+        assert!(row.replicas.iter().eq(["b:1", "ee"]), "{row:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Which nodes have copies of each topic's messages, and how many copies are missing.
+//! Which nodes have replicas of each topic's messages, and how many replicas are missing.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::frame::{Frame, Tab};
 use super::list::{Listed, Wanted};
 use super::numbers::{Column, number, row_head, text};
 use super::troubles::About;
-use crate::sums::{Copies, CopiesRow, signed};
+use crate::sums::{Replicas, ReplicasRow, signed};
 use crate::words::{count, counted, listed};
 
 /// Most nodes named in one cell. The others are only counted.
@@ -29,7 +29,7 @@ const COLUMNS: [Column; 6] = [
     ),
 ];
 
-impl Listed for CopiesRow {
+impl Listed for ReplicasRow {
     fn name(&self) -> String {
         self.topic.clone()
     }
@@ -37,15 +37,15 @@ impl Listed for CopiesRow {
     fn number(&self, column: &str) -> Option<i64> {
         Some(signed(match column {
             "messages" => self.messages,
-            "nodes_wanted" => self.replicas,
+            "nodes_wanted" => self.replication_factor,
             "to_be_copied" => self.behind,
             _ => return None,
         }))
     }
 }
 
-/// The page of copies.
-pub(super) fn copies(frame: &Frame, found: &Copies, wanted: &Wanted) -> String {
+/// The page of replicas.
+pub(super) fn replicas(frame: &Frame, found: &Replicas, wanted: &Wanted) -> String {
     let rows = &found.rows;
     let body = html! {
         (verdict(found))
@@ -57,7 +57,7 @@ pub(super) fn copies(frame: &Frame, found: &Copies, wanted: &Wanted) -> String {
     frame.page((Tab::Nodes, About::Nodes), "Replicas", &body)
 }
 
-fn verdict(found: &Copies) -> Markup {
+fn verdict(found: &Replicas) -> Markup {
     let behind: u64 = found.rows.iter().map(|row| row.behind).sum();
     let old: u64 = found.rows.iter().map(|row| row.old).sum();
     html! {
@@ -83,14 +83,14 @@ fn verdict(found: &Copies) -> Markup {
     }
 }
 
-fn table_row(frame: &Frame, row: &CopiesRow) -> Markup {
+fn table_row(frame: &Frame, row: &ReplicasRow) -> Markup {
     html! {
         tr data-row=(row.topic) {
             (row_head(frame, &["topics", &row.topic], html! {}))
             td class="n" { (count(row.messages)) }
-            td class="n" { (row.replicas) }
-            td { (nodes(&row.servers)) }
-            td { (nodes(&row.holders)) }
+            td class="n" { (row.replication_factor) }
+            td { (nodes(&row.primaries)) }
+            td { (nodes(&row.replicas)) }
             td class=(if row.behind > 0 { "n bad" } else { "n" }) { (count(row.behind)) }
         }
     }
@@ -104,25 +104,25 @@ fn nodes(names: &BTreeSet<String>) -> String {
 mod tests {
     use super::*;
 
-    fn show(rows: Vec<CopiesRow>) -> String {
-        copies(&Frame::default(), &Copies { nodes: 3, rows }, &Wanted::default())
+    fn show(rows: Vec<ReplicasRow>) -> String {
+        replicas(&Frame::default(), &Replicas { nodes: 3, rows }, &Wanted::default())
     }
 
     #[test]
-    fn the_headline_says_what_lacks_copies() {
-        let row = CopiesRow {
+    fn the_headline_says_what_lacks_replicas() {
+        let row = ReplicasRow {
             topic: "<t>".to_owned(),
-            replicas: 2,
+            replication_factor: 2,
             messages: 1_200,
-            servers: ["a:1".to_owned()].into(),
-            holders: (0..10).map(|number| format!("n{number}:1")).collect(),
-            ..CopiesRow::default()
+            primaries: ["a:1".to_owned()].into(),
+            replicas: (0..10).map(|number| format!("n{number}:1")).collect(),
+            ..ReplicasRow::default()
         };
         assert!(show(Vec::new()).contains("None of 3 nodes has"));
         let whole = show(vec![row.clone()]);
         assert!(whole.contains("All messages are fully replicated"), "{whole}");
         assert!(whole.contains("n7:1 and 2 more") && whole.contains("&lt;t&gt;"), "{whole}");
-        let behind = show(vec![CopiesRow { behind: 7, old: 4, ..row }]);
+        let behind = show(vec![ReplicasRow { behind: 7, old: 4, ..row }]);
         assert!(behind.contains("7 messages under-replicated"), "{behind}");
         assert!(behind.contains("decision: 4"), "{behind}");
     }
