@@ -17,8 +17,10 @@ use serde::Serialize;
 
 pub use self::channels::{ChannelRow, Selection, channel_rows};
 pub use self::kind::{Kind, Level};
-pub use self::nodes::{Heard, NodeHealth, NodeState, Silence};
-pub use self::report::{Backlog, Blocking, Disk, Down, Failing, OwnTrouble, Queue, Report, Told};
+pub use self::nodes::{NoReport, NodeHealth, NodeState, SurveyedNode};
+pub use self::report::{
+    Backlog, Blocking, Disk, Down, Failing, OwnTrouble, Queue, Report, ReportedBacklog,
+};
 use crate::words::Clock;
 
 /// One thing that an operator should know.
@@ -67,7 +69,7 @@ pub struct Health {
 
 impl Health {
     /// Judges what was heard of each member.
-    pub fn of(heard: &[Heard], clock: &Clock) -> Self {
+    pub fn of(heard: &[SurveyedNode], clock: &Clock) -> Self {
         let (nodes, mut troubles) = nodes::judge(heard, clock);
         troubles.extend(queues::judge(heard, clock));
         troubles.sort_by_key(|it| (it.level, it.kind, Reverse(it.messages)));

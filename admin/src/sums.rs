@@ -17,7 +17,7 @@ mod stats;
 mod topics;
 
 pub use self::stats::{Counted, counter};
-pub use cluster::{Cluster, MemberRow, Sight, View, cluster};
+pub use cluster::{Cluster, MemberRow, PeerStatus, View, cluster};
 pub use disagreements::{Disagreement, behind, disagreements};
 pub use history::{History, Key, row};
 pub use latency::{LatencySums, PercentileSums};
@@ -25,7 +25,7 @@ pub(crate) use metric::signed;
 pub use metric::{Metric, MetricSource};
 pub use moves::MoveRow;
 pub use network::Network;
-pub use nodes::{NodeRow, TopicMark, finish, nodes};
+pub use nodes::{NodeRow, NodeTopic, finish, nodes};
 pub use processes::{Process, processes};
 pub use replicas::{Replicas, ReplicasRow, replicas};
 pub use stats::{ChannelSums, ClientRow, HostStats, TopicSums, channel, node, topic};

@@ -1,4 +1,4 @@
-//! `grapevine check`: finds damage in a data path, says what it costs, and mends it.
+//! `grapevine check`: finds damage in a data path, says what it costs, and repairs it.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -137,7 +137,7 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
     Ok(found)
 }
 
-/// Checks the files of a topic, and mends them if `repairs`. Returns a line for each finding.
+/// Checks the files of a topic, and repairs them if `repairs`. Returns a line for each finding.
 fn of_topic<D: Disk>(name: &str, files: &TopicFiles<D>, repairs: bool) -> io::Result<Vec<String>> {
     let mut lines = Vec::new();
     for disk in [&files.log, &files.compacted] {
@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damage_is_told_with_its_cost_and_mended_only_if_asked() {
+    fn damage_is_reported_with_its_cost_and_repaired_only_if_asked() {
         let folder = tempfile::tempdir().unwrap();
         let files = DataPath::open(folder.path()).unwrap().topic_dir("t").files();
         let (mut log, _) = Log::open(files.log.clone(), options()).unwrap();

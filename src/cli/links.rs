@@ -14,7 +14,7 @@ use crate::{cli, terminal};
 enum Outcome {
     Made,
     /// The link existed and leads to this program.
-    Kept,
+    Present,
     /// Something else has the name; the text says what.
     Taken(String),
 }
@@ -28,12 +28,12 @@ pub(super) fn main(_: NoFlags, words: &[String]) -> Started {
         Err(error) => return Ok(failed(&format!("cannot tell where this program is: {error}"))),
     };
     let mut made = Vec::new();
-    let mut kept = Vec::new();
+    let mut present = Vec::new();
     let mut code = ExitCode::SUCCESS;
     for name in cli::linked().map(|tool| tool.name) {
         match link(&program, folder, name) {
             Ok(Outcome::Made) => made.push(name),
-            Ok(Outcome::Kept) => kept.push(name),
+            Ok(Outcome::Present) => present.push(name),
             Ok(Outcome::Taken(by)) => {
                 let path = folder.join(name);
                 code = failed(&format!("{} is {by}, and stays", path.display()));
@@ -41,7 +41,7 @@ pub(super) fn main(_: NoFlags, words: &[String]) -> Started {
             Err(error) => return Ok(failed(&format!("{}: {error}", folder.join(name).display()))),
         }
     }
-    for (what, names) in [("made", made), ("already there", kept)] {
+    for (what, names) in [("made", made), ("already there", present)] {
         if !names.is_empty() {
             terminal::out(&format!("{}: {what}: {}\n", folder.display(), names.join(", ")));
         }
@@ -56,7 +56,7 @@ fn link(program: &Path, folder: &Path, name: &str) -> io::Result<Outcome> {
         Ok(()) => Ok(Outcome::Made),
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         Err(_) if fs::canonicalize(&path).ok() == fs::canonicalize(program).ok() => {
-            Ok(Outcome::Kept)
+            Ok(Outcome::Present)
         }
         Err(_) => Ok(Outcome::Taken(match fs::read_link(&path) {
             Ok(target) => format!("a link to {}", target.display()),
@@ -77,7 +77,7 @@ mod tests {
         let made = |name| link(&program, folder.path(), name).unwrap();
         assert_eq!(made("nsqd"), Outcome::Made);
         assert_eq!(fs::read(folder.path().join("nsqd")).unwrap(), b"a program");
-        assert_eq!(made("nsqd"), Outcome::Kept);
+        assert_eq!(made("nsqd"), Outcome::Present);
 
         fs::write(folder.path().join("nsq_tail"), "the official one").unwrap();
         assert_eq!(made("nsq_tail"), Outcome::Taken("another file".to_owned()));

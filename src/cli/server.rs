@@ -64,10 +64,10 @@ where
     let command = T::command();
     let name = command.get_name();
     let ignored = T::ignored(args.clone());
-    let (mut options, slips) = match T::parse_like_go(args) {
-        Ok(Invocation::Run(options, slips)) => (*options, slips),
-        Ok(Invocation::Check(options, slips)) => {
-            return report_check(check_files(&options), &slips, &options.warnings());
+    let (mut options, lints) = match T::parse_like_go(args) {
+        Ok(Invocation::Run(options, lints)) => (*options, lints),
+        Ok(Invocation::Check(options, lints)) => {
+            return report_check(check_files(&options), &lints, &options.warnings());
         }
         Ok(Invocation::Help) => {
             terminal::err(&T::usage());
@@ -91,7 +91,7 @@ where
     let _flush = logging::write_in_background(log_style.clone());
     let warnings = options.warnings();
     let serving = serve(options);
-    for warning in slips.iter().map(String::as_str).chain(warnings) {
+    for warning in lints.iter().map(String::as_str).chain(warnings) {
         tracing::warn!("{warning}");
     }
     if !ignored.is_empty() {
@@ -127,15 +127,15 @@ fn version(name: &str) -> String {
     format!("{name} v{of_nsq} (built w/rust)\ngrapevine v{}\n", env!("CARGO_PKG_VERSION"))
 }
 
-/// Prints the result of `-check-config`. A server starts despite `slips`, such as a misspelt key,
+/// Prints the result of `-check-config`. A server starts despite `lints`, such as a misspelt key,
 /// but to find them is the purpose of the check, so they make it fail.
-fn report_check(files: Result<(), String>, slips: &[String], warnings: &[&str]) -> ExitCode {
-    for warning in slips.iter().map(String::as_str).chain(warnings.iter().copied()) {
+fn report_check(files: Result<(), String>, lints: &[String], warnings: &[&str]) -> ExitCode {
+    for warning in lints.iter().map(String::as_str).chain(warnings.iter().copied()) {
         terminal::err(&format!("warning: {warning}\n"));
     }
     match files {
         Err(reason) => terminal::err(&format!("error: {reason}\n")),
-        Ok(()) if slips.is_empty() => {
+        Ok(()) if lints.is_empty() => {
             terminal::out("The configuration is valid.\n");
             return ExitCode::SUCCESS;
         }

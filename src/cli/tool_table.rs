@@ -8,7 +8,7 @@ use grapevine_admin_server::NsqadminOptions;
 use super::{check, links, manual, server};
 use crate::tools::any_node::AnyNode;
 use crate::tools::command_line::{NoFlags, NsqTool, command_of_nsq, read, start};
-use crate::tools::plan::Consent;
+use crate::tools::plan::ChangeFlags;
 use crate::tools::{
     bench, changes, create, dead, key, lookup, members, nsq_stat, nsq_tail, nsq_to_file,
     nsq_to_http, nsq_to_nsq, peek, policy, publish, status, subscribe, to_nsq, topics,
@@ -83,21 +83,21 @@ pub(super) const OWN: &[Tool] = tools! {
         "show messages of a topic or channel without consuming them";
     "seek" "grapevine seek [flags] TOPIC/CHANNEL POSITION" changes::SeekFlags, changes::seek,
         "move a channel's position, to replay messages or skip them";
-    "pause" "grapevine pause [flags] TOPIC[/CHANNEL]" Consent, changes::pause,
+    "pause" "grapevine pause [flags] TOPIC[/CHANNEL]" ChangeFlags, changes::pause,
         "pause the delivery of a topic or channel on all nodes";
-    "resume" "grapevine resume [flags] TOPIC[/CHANNEL]" Consent, changes::resume,
+    "resume" "grapevine resume [flags] TOPIC[/CHANNEL]" ChangeFlags, changes::resume,
         "resume a paused topic or channel on all nodes";
-    "empty" "grapevine empty [flags] TOPIC[/CHANNEL]" Consent, changes::empty,
+    "empty" "grapevine empty [flags] TOPIC[/CHANNEL]" ChangeFlags, changes::empty,
         "drop the messages of a topic or channel on all nodes, after confirmation";
-    "delete" "grapevine delete [flags] TOPIC[/CHANNEL]" Consent, changes::delete,
+    "delete" "grapevine delete [flags] TOPIC[/CHANNEL]" ChangeFlags, changes::delete,
         "delete a topic or channel on all nodes, after confirmation";
     "dead" "grapevine dead list|return|drop|make [flags] TOPIC/CHANNEL" dead::DeadFlags, dead::main,
         "list, retry or drop the dead letters of a channel (dead list, return, drop, make)";
-    "policy" "grapevine policy get|set FILE|edit|remove [flags]" Consent, policy::main,
+    "policy" "grapevine policy get|set FILE|edit|remove [flags]" ChangeFlags, policy::main,
         "show or change limits, retention and retries (policy get, set, edit, remove)";
     "status" "grapevine status" status::StatusFlags, status::main,
         "report the cluster's problems, its nodes and its deepest channels";
-    "members" "grapevine members [forget NODE] [flags]" Consent, members::members,
+    "members" "grapevine members [forget NODE] [flags]" ChangeFlags, members::members,
         "list all members, or forget one that will not return (members forget NODE)";
     "drain" "grapevine drain [flags] NODE" members::DrainFlags, members::drain,
         "make a node refuse publishes, so that consumers can empty it";

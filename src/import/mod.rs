@@ -5,28 +5,28 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `take_over` | [`take_over`]: the steps, and how a start after a crash continues |
+//! | `steps` | [`import_data_path`]: the steps, and how a start after a crash continues |
 //! | `files` | recognizes nsqd's files, and moves them aside |
 //! | `plan` | the topics and channels to import, each with its queue |
 //! | `disk_queue` | a queue: its positions, and the messages in its files |
 //! | `queue_file` | the records of one file |
 //! | `topic` | how nsqd's queues, one for each channel, become one log |
-//! | `kept_ids` | which messages keep their ids |
+//! | `original_ids` | which messages keep their ids |
 //! | `error` | why an import fails |
 
 mod disk_queue;
 mod error;
 mod files;
-mod kept_ids;
 #[cfg(test)]
 #[path = "../../tests/it/support/nsqd_files.rs"]
 mod nsqd_files;
+mod original_ids;
 mod plan;
 mod queue_file;
-mod take_over;
+mod steps;
 #[cfg(test)]
 mod tests;
 mod topic;
 
 pub use error::ImportError;
-pub use take_over::{ImportLimits, take_over};
+pub use steps::{ImportLimits, import_data_path};

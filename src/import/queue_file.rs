@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_beyond_max_msg_size_is_believed_if_it_is_whole_and_has_an_id_of_nsqd() {
+    fn a_message_beyond_max_msg_size_is_trusted_if_it_is_whole_and_has_an_id_of_nsqd() {
         let large = QueueMessage::new(7, &"x".repeat(5_000));
         let small = QueueMessage::new(8, "small");
         let bytes = [large.record(), small.record()].concat();

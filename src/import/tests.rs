@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::nsqd_files::{QueueMessage, write_data, write_meta, write_metadata, write_queue};
-use super::take_over::Import;
+use super::steps::Import;
 use super::topic::ATTEMPTS_MAX;
-use super::{ImportError, ImportLimits, take_over};
+use super::{ImportError, ImportLimits, import_data_path};
 use crate::startup::Startup;
 use grapevine_broker::{
     ConsumerId, ConsumerSettings, IdSource, Locality, PullLimits, Settings, Signal, Topic, Wakes,
@@ -116,7 +116,7 @@ fn everything(dir: &Path) -> BTreeMap<String, Delivered> {
 }
 
 fn import(dir: &Path) -> Result<(), ImportError> {
-    take_over(&DataPath::open(dir).unwrap(), &ids(), &LIMITS, &Startup::default())
+    import_data_path(&DataPath::open(dir).unwrap(), &ids(), &LIMITS, &Startup::default())
 }
 
 fn messages(from: u64, to: u64) -> Vec<QueueMessage> {
@@ -222,8 +222,8 @@ fn a_crash_after_any_step_loses_nothing_and_doubles_nothing() {
                 });
             has_crashed |= ended.is_err() && steps_max == crashes;
         }
-        take_over(&data_path, &ids(), &LIMITS, &Startup::default()).unwrap();
-        take_over(&data_path, &ids(), &LIMITS, &Startup::default()).unwrap();
+        import_data_path(&data_path, &ids(), &LIMITS, &Startup::default()).unwrap();
+        import_data_path(&data_path, &ids(), &LIMITS, &Startup::default()).unwrap();
         drop(data_path);
         assert_eq!(everything(folder.path()), want, "after a crash at step {crashes}");
         assert_eq!(files_of(&folder.path().join("nsqd-files-imported")), old_files);
@@ -301,7 +301,8 @@ fn an_id_that_comes_twice_is_two_messages_and_new_ids_are_above_all() {
     write_queue(folder.path(), "t:c", &twice);
     write_queue(folder.path(), "t", &messages(high + 1, high + 3));
     let ids = ids();
-    take_over(&DataPath::open(folder.path()).unwrap(), &ids, &LIMITS, &Startup::default()).unwrap();
+    import_data_path(&DataPath::open(folder.path()).unwrap(), &ids, &LIMITS, &Startup::default())
+        .unwrap();
 
     let all = everything(folder.path());
     let bodies: Vec<&str> = all["t:c"].iter().map(|(_, _, body)| &**body).collect();
@@ -328,7 +329,7 @@ fn attempts_beyond_the_limit_start_over_and_no_message_is_lost() {
     }
     write_queue(folder.path(), "t:c", &all);
     let limits = ImportLimits { segment_bytes_max: 100 << 20, ..LIMITS };
-    take_over(&DataPath::open(folder.path()).unwrap(), &ids(), &limits, &Startup::default())
+    import_data_path(&DataPath::open(folder.path()).unwrap(), &ids(), &limits, &Startup::default())
         .unwrap();
 
     let data_path = DataPath::open(folder.path()).unwrap();
@@ -349,7 +350,7 @@ fn a_topic_that_is_here_already_is_never_replaced() {
     Journal::new(data_path.topic_dir("t").disk()).rewrite(&mine, false).unwrap();
     let before = files_of(folder.path());
     let error =
-        take_over(&data_path, &ids(), &LIMITS, &Startup::default()).unwrap_err().to_string();
+        import_data_path(&data_path, &ids(), &LIMITS, &Startup::default()).unwrap_err().to_string();
     assert!(error.starts_with("nsqd's topic t exists already: move away either"), "{error}");
     assert_eq!(files_of(folder.path()), before, "nothing has been changed");
     assert!(!data_path.dir().join("importing").exists());
@@ -370,13 +371,14 @@ fn an_nsqd_that_ran_between_the_commit_and_the_end_is_noticed() {
     drop(import);
     write_queue(folder.path(), "t:b", &messages(70, 90));
 
-    let error = take_over(&data_path, &ids, &LIMITS, &Startup::default()).unwrap_err().to_string();
+    let error =
+        import_data_path(&data_path, &ids, &LIMITS, &Startup::default()).unwrap_err().to_string();
     assert!(
         error.contains("t:b.diskqueue.000000.dat has changed since it was imported"),
         "{error}"
     );
     fs::rename(folder.path().join("importing"), folder.path().join("set aside")).unwrap();
-    take_over(&data_path, &ids, &LIMITS, &Startup::default()).unwrap();
+    import_data_path(&data_path, &ids, &LIMITS, &Startup::default()).unwrap();
     drop(data_path);
     assert_eq!(everything(folder.path())["t:b"], delivered((70..90).chain(30..40)));
 }
@@ -388,8 +390,13 @@ fn an_import_that_is_interrupted_keeps_the_topics_it_has_finished() {
     let expected = {
         let other = tempfile::tempdir().unwrap();
         write_all_kinds(other.path());
-        take_over(&DataPath::open(other.path()).unwrap(), &ids(), &LIMITS, &Startup::default())
-            .unwrap();
+        import_data_path(
+            &DataPath::open(other.path()).unwrap(),
+            &ids(),
+            &LIMITS,
+            &Startup::default(),
+        )
+        .unwrap();
         everything(other.path())
     };
     let data_path = DataPath::open(folder.path()).unwrap();
@@ -406,7 +413,7 @@ fn an_import_that_is_interrupted_keeps_the_topics_it_has_finished() {
     assert_eq!(first.len(), 1, "the half of the second is gone");
     let written = first[0].metadata().unwrap().modified().unwrap();
 
-    take_over(&data_path, &ids, &LIMITS, &Startup::default()).unwrap();
+    import_data_path(&data_path, &ids, &LIMITS, &Startup::default()).unwrap();
     let place = folder.path().join("topics").join(first[0].file_name());
     assert_eq!(fs::metadata(place).unwrap().modified().unwrap(), written, "not written again");
     drop(import);

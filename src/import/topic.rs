@@ -1,7 +1,7 @@
 //! Turns nsqd's queues, one for each channel and one for the topic, into one log.
 //!
 //! nsqd stores a message in the queue of each channel. Here all channels share a log, and each
-//! knows where its part begins. So the import writes the queues one behind the other:
+//! knows where its section begins. So the import writes the queues one behind the other:
 //!
 //! ```text
 //! | tried c1 | new c1 | tried c2 | new c2 | ... | the topic's own queue |
@@ -25,10 +25,10 @@ use tracing::warn;
 
 use super::disk_queue::{DiskQueue, Unread};
 use super::error::ImportError;
-use super::kept_ids::KeptIds;
+use super::original_ids::OriginalIds;
 use super::plan::{ChannelPlan, TopicPlan};
 use super::queue_file::QueueRecord;
-use super::take_over::ImportLimits;
+use super::steps::ImportLimits;
 use crate::startup::Startup;
 
 /// Totals of an imported topic.
@@ -63,8 +63,8 @@ pub(super) fn import_topic(
         startup,
         log: Log::open(dir.disk(), options.clone()).map_err(at())?.0,
         batch: Batch::new(),
-        ids: KeptIds::new(ids, limits.wall_ns),
-        parts: Vec::new(),
+        ids: OriginalIds::new(ids, limits.wall_ns),
+        sections: Vec::new(),
         imported: Imported::default(),
     };
     let mut channels = Vec::new();
@@ -72,7 +72,7 @@ pub(super) fn import_topic(
         channels.push((channel, writer.channel(planned)?));
     }
     let own = writer.end();
-    writer.begin_part();
+    writer.begin_section();
     writer.queue(&topic.queue, Pick::All, &mut |_, _| ())?;
     writer.flush()?;
     let end = writer.end();
@@ -86,12 +86,12 @@ pub(super) fn import_topic(
     // In format 1, which any build can finish after a crash. The start converts it.
     let channels = checkpoints.iter().map(|(name, state)| (&***name, state));
     format_1::write(&dir.disk(), (LogId::OWN, &state), channels).map_err(at())?;
-    let Writer { log, parts, imported, ids, .. } = writer;
+    let Writer { log, sections, imported, ids, .. } = writer;
     drop(log);
     if ids.renamed() > 0 {
         warn!(topic = %name, messages = ids.renamed(), "messages of nsqd got new ids");
     }
-    read_back(name, dir, options, (&parts, end), startup)?;
+    read_back(name, dir, options, (&sections, end), startup)?;
     read_back_states(name, dir, &state, &checkpoints)?;
     Ok(Imported { highest_id: ids.highest(), ..imported })
 }
@@ -132,16 +132,16 @@ enum Pick {
     All,
 }
 
-/// Totals of a part of the log, to compare with what is read back.
+/// Totals of a section of the log, to compare with what is read back.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-struct Part {
+struct Section {
     from: Position,
     messages: u64,
     /// Sum of the messages' checksums.
     checksums: u64,
 }
 
-impl Part {
+impl Section {
     fn add(&mut self, id: u64, timestamp: i64, body: &[u8]) {
         self.messages += 1;
         let checksum = crc32c::crc32c_append(crc32c::crc32c(body), &id.to_le_bytes());
@@ -157,15 +157,15 @@ struct Writer<'a> {
     startup: &'a Startup,
     log: Log<DirDisk>,
     batch: Batch,
-    ids: KeptIds<'a>,
-    parts: Vec<Part>,
+    ids: OriginalIds<'a>,
+    sections: Vec<Section>,
     imported: Imported,
 }
 
 impl Writer<'_> {
     fn channel(&mut self, planned: &ChannelPlan) -> Result<Written, ImportError> {
         self.ids.next_channel();
-        self.begin_part();
+        self.begin_section();
         let mut entries = Vec::new();
         self.queue(&planned.queue, Pick::Tried, &mut |record, (position, id)| {
             entries.push(SavedMessage {
@@ -232,8 +232,8 @@ impl Writer<'_> {
 
     fn push(&mut self, record: &QueueRecord<'_>, id: u64) -> Result<(), ImportError> {
         self.batch.push_stored(record.body, id, record.timestamp, 0);
-        if let Some(part) = self.parts.last_mut() {
-            part.add(id, record.timestamp, record.body);
+        if let Some(section) = self.sections.last_mut() {
+            section.add(id, record.timestamp, record.body);
         }
         self.imported.messages += 1;
         self.imported.bytes += record.body.len() as u64;
@@ -260,17 +260,17 @@ impl Writer<'_> {
         }
     }
 
-    fn begin_part(&mut self) {
-        self.parts.push(Part { from: self.end(), ..Part::default() });
+    fn begin_section(&mut self) {
+        self.sections.push(Section { from: self.end(), ..Section::default() });
     }
 }
 
-/// Reads the log as a node would and compares each part with what was written.
+/// Reads the log as a node would and compares each section with what was written.
 fn read_back(
     name: &TopicName,
     dir: &TopicDir,
     options: LogOptions,
-    (parts, end): (&[Part], Position),
+    (sections, end): (&[Section], Position),
     startup: &Startup,
 ) -> Result<(), ImportError> {
     let at = || ImportError::at(dir.path());
@@ -279,9 +279,9 @@ fn read_back(
     if recovery.torn_bytes > 0 || !recovery.damaged.is_empty() || log.end() != end {
         return Err(differs("the log read back is incomplete"));
     }
-    for (i, part) in parts.iter().enumerate() {
-        let until = parts.get(i + 1).map_or(end, |next| next.from);
-        let mut there = Part { from: part.from, ..Part::default() };
+    for (i, section) in sections.iter().enumerate() {
+        let until = sections.get(i + 1).map_or(end, |next| next.from);
+        let mut there = Section { from: section.from, ..Section::default() };
         let mut visit = |record: grapevine_storage::Record<'_>| {
             there.add(record.id, record.timestamp, record.body);
             match startup.is_cancelled() {
@@ -289,11 +289,11 @@ fn read_back(
                 false => ControlFlow::Continue(()),
             }
         };
-        log.read(part.from, until.seq, &mut visit).map_err(at())?;
+        log.read(section.from, until.seq, &mut visit).map_err(at())?;
         if startup.is_cancelled() {
             return Err(ImportError::Interrupted);
         }
-        if there != *part {
+        if there != *section {
             return Err(differs("messages read back are not those written"));
         }
     }

@@ -35,7 +35,7 @@ pub(super) enum Line {
 }
 
 impl Queue {
-    /// Adds a line, or counts it if there is no room.
+    /// Adds a line, or counts it if there is no capacity.
     pub(super) fn push(&self, line: String) {
         let mut state = self.state.lock();
         if state.bytes < BYTES_MAX {
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_without_room_are_counted_at_their_place() {
+    fn lines_that_do_not_fit_are_counted_at_their_place() {
         let queue = Queue::default();
         for line in ["x".repeat(BYTES_MAX), "a".to_owned(), "b".to_owned()] {
             queue.push(line);

@@ -235,7 +235,7 @@ async fn load(
     let loading = Arc::clone(registry);
     let loaded = task::blocking(move || {
         loading.data_path().check_format().map_err(StartError::Load)?;
-        import::take_over(loading.data_path(), &loading.ids, &limits, &loading.startup)?;
+        import::import_data_path(loading.data_path(), &loading.ids, &limits, &loading.startup)?;
         // On a full disk the node starts all the same. The first journal tries again.
         drop(loading.mark_format());
         loading.executor().load_settings().map_err(StartError::Load)?;

@@ -13,7 +13,7 @@ use grapevine_protocol::documents::{LookupDocument, SeekDocument, StatsDocument}
 
 use super::any_node::in_one_line;
 use super::command_line::Started;
-use super::plan::{Consent, Deed};
+use super::plan::{ChangeFlags, Wording};
 use super::queue::Queue;
 
 const PLACES: &str = "oldest, newest, an age (90m, 2d), yesterday, a time (2026-01-15 08:00), or a \
@@ -22,7 +22,7 @@ const PLACES: &str = "oldest, newest, an age (90m, 2d), yesterday, a time (2026-
 #[derive(Clone, Debug, Parser)]
 pub(crate) struct SeekFlags {
     #[command(flatten)]
-    consent: Consent,
+    consent: ChangeFlags,
     /// drop unfinished messages before POSITION, which is oldest, newest (always drops), an age
     /// (90m, 2d), yesterday, a time (2026-01-15 08:00), or a message id
     #[arg(long)]
@@ -47,35 +47,35 @@ pub(crate) fn seek(SeekFlags { mut consent, drop }: SeekFlags, words: &[String])
         let (servers, nodes) = consent.node.nodes_of(&queue.topic).await?;
         let query = format!("{}&drop={drop}", queue.query());
         let steps = replay::plan(&servers, &nodes, &query, place).await;
-        consent.make(&servers, &steps, Deed::Moving("moved")).await
+        consent.make(&servers, &steps, Wording::Moving("moved")).await
     }))
 }
 
-pub(crate) fn pause(consent: Consent, words: &[String]) -> Started {
-    change("pause", Deed::Keeping("paused"), consent, words)
+pub(crate) fn pause(consent: ChangeFlags, words: &[String]) -> Started {
+    change("pause", Wording::Keeping("paused"), consent, words)
 }
 
-pub(crate) fn resume(consent: Consent, words: &[String]) -> Started {
-    change("resume", Deed::Keeping("resumed"), consent, words)
+pub(crate) fn resume(consent: ChangeFlags, words: &[String]) -> Started {
+    change("resume", Wording::Keeping("resumed"), consent, words)
 }
 
-pub(crate) fn empty(consent: Consent, words: &[String]) -> Started {
-    change("empty", Deed::Moving("emptied"), consent, words)
+pub(crate) fn empty(consent: ChangeFlags, words: &[String]) -> Started {
+    change("empty", Wording::Moving("emptied"), consent, words)
 }
 
-pub(crate) fn delete(consent: Consent, words: &[String]) -> Started {
-    change("delete", Deed::Moving("deleted"), consent, words)
+pub(crate) fn delete(consent: ChangeFlags, words: &[String]) -> Started {
+    change("delete", Wording::Moving("deleted"), consent, words)
 }
 
 /// Changes the topic or channel that `words` name. Exit code 1 if that fails on a node.
-fn change(command: &str, deed: Deed, mut consent: Consent, words: &[String]) -> Started {
+fn change(command: &str, wording: Wording, mut consent: ChangeFlags, words: &[String]) -> Started {
     let queue = Queue::named(words)?;
     consent.node.check()?;
     let action = if command == "resume" { "unpause" } else { command };
     let kind = if queue.channel.is_some() { "channel" } else { "topic" };
     let query = queue.query();
-    let counts = |count| match deed {
-        Deed::Keeping(_) => SeekDocument { waiting: count, ..SeekDocument::default() },
+    let counts = |count| match wording {
+        Wording::Keeping(_) => SeekDocument { waiting: count, ..SeekDocument::default() },
         _ => SeekDocument { dropped: count, ..SeekDocument::default() },
     };
     let mut path = format!("/{kind}/{action}?{query}");
@@ -90,14 +90,18 @@ fn change(command: &str, deed: Deed, mut consent: Consent, words: &[String]) -> 
         let stats = servers.get_all(&nodes, &format!("{STATS}&{query}"), Patience::Full).await;
         match &Step::at_each(stats, &path, |stats| count(&queue, &stats, action).map(counts))[..] {
             [] => Err(format!("no node has this {kind}")),
-            steps => consent.make(&servers, steps, deed).await,
+            steps => consent.make(&servers, steps, wording).await,
         }
     }))
 }
 
 /// Deletes a queue that the cluster knows by name, but no running node has. Returns `false` for any
 /// other queue.
-async fn delete_bare_name(consent: &Consent, queue: &Queue, path: &str) -> Result<bool, String> {
+async fn delete_bare_name(
+    consent: &ChangeFlags,
+    queue: &Queue,
+    path: &str,
+) -> Result<bool, String> {
     let servers = consent.node.servers();
     let found = consent.node.ask::<LookupDocument>(&servers, &queue.lookup()).await;
     let (asked, found) = found.map_err(|refused| in_one_line(&refused))?;
@@ -115,7 +119,7 @@ async fn delete_bare_name(consent: &Consent, queue: &Queue, path: &str) -> Resul
     if is_bare {
         let step =
             Step { node: asked, path: path.to_owned(), preview: Ok(SeekDocument::default()) };
-        consent.make(&servers, &[step], Deed::Plain("deleted: only its name was left")).await?;
+        consent.make(&servers, &[step], Wording::Plain("deleted: only its name was left")).await?;
     }
     Ok(is_bare)
 }

@@ -12,7 +12,7 @@ use grapevine_protocol::documents::{LettersDocument, MessagesDocument, SeekDocum
 use super::any_node::nodes_up;
 use super::command_line::Started;
 use super::peek::{BODY_CHARS_MAX, OfNode, show, single_value, time};
-use super::plan::{Consent, Deed, verb};
+use super::plan::{ChangeFlags, Wording, verb};
 use super::queue::Queue;
 use super::table::table;
 
@@ -21,7 +21,7 @@ use super::table::table;
 #[command(mut_arg("http_client_request_timeout", |arg| arg.default_value("5m")))]
 pub(crate) struct DeadFlags {
     #[command(flatten)]
-    consent: Consent,
+    consent: ChangeFlags,
     /// only the dead letter with this id, or with this original id (may be given multiple times)
     #[arg(long = "id", value_name = "string")]
     ids: Vec<String>,
@@ -61,7 +61,7 @@ pub(crate) fn main(flags: DeadFlags, words: &[String]) -> Started {
 
 /// Lists, returns or drops the letters that `filter` selects. `ids`: those that it names.
 async fn handle(
-    consent: &Consent,
+    consent: &ChangeFlags,
     queue: &Queue,
     verb: &str,
     filter: &str,
@@ -87,16 +87,16 @@ async fn handle(
         }
         return consent.end(&[], &[]);
     }
-    let (deed, is_drop) = match verb {
+    let (wording, is_drop) = match verb {
         "list" => return show(answers, consent.node.json, text),
-        "return" => (Deed::Letters("returned"), false),
-        _ => (Deed::Letters("dropped"), true),
+        "return" => (Wording::Letters("returned"), false),
+        _ => (Wording::Letters("dropped"), true),
     };
     let steps = Step::at_each(answers, &format!("/dead/{verb}?{query}"), |found| match is_drop {
         true => Some(SeekDocument { dropped: found.count, ..SeekDocument::default() }),
         false => Some(SeekDocument { again: found.count, ..SeekDocument::default() }),
     });
-    consent.make(&servers, &steps, deed).await?;
+    consent.make(&servers, &steps, wording).await?;
     all_found
 }
 
@@ -119,7 +119,7 @@ fn check_found(ids: &[String], answers: &Replies<LettersDocument>) -> Result<(),
 }
 
 /// Makes a dead letter of a message, at the node that has it.
-async fn make(consent: &Consent, queue: &Queue, id: &str) -> Result<(), String> {
+async fn make(consent: &ChangeFlags, queue: &Queue, id: &str) -> Result<(), String> {
     let query = format!("{}&id={}", queue.query(), escaped(id));
     let (servers, nodes) = consent.node.nodes_of(&queue.topic).await?;
     let path = format!("/channel/peek?{query}");
@@ -128,7 +128,7 @@ async fn make(consent: &Consent, queue: &Queue, id: &str) -> Result<(), String> 
     let has_it = |it: MessagesDocument| (!it.messages.is_empty()).then(SeekDocument::default);
     match &Step::at_each(found, &format!("/dead/make?{query}"), has_it)[..] {
         [] => Err(format!("no node has message {id} in this channel")),
-        steps => consent.make(&servers, steps, Deed::Plain("made a dead letter")).await,
+        steps => consent.make(&servers, steps, Wording::Plain("made a dead letter")).await,
     }
 }
 

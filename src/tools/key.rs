@@ -51,7 +51,7 @@ pub(crate) fn main(mut flags: KeyFlags, words: &[String]) -> Started {
 #[derive(Debug, Eq, PartialEq, Serialize)]
 struct KeyStatus {
     id: u8,
-    /// Members that seal with it.
+    /// Members that encrypt with it.
     used_by: usize,
     /// Members that accept it.
     accepted_by: usize,

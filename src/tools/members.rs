@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use super::any_node::{Progress, nodes_up};
 use super::command_line::{Started, json_line, run};
-use super::plan::{Consent, Deed, verb};
+use super::plan::{ChangeFlags, Wording, verb};
 use super::table::table;
 use crate::terminal;
 
@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug, Parser)]
 pub(crate) struct DrainFlags {
     #[command(flatten)]
-    consent: Consent,
+    consent: ChangeFlags,
     /// end the drain: the node accepts publishes again
     #[arg(long)]
     undo: bool,
@@ -73,7 +73,7 @@ fn find<'a>(members: &'a [Member], name: &str, is_down: bool) -> Result<&'a Memb
 }
 
 /// Lists the members, or forgets one. Exit code 1 if that fails.
-pub(crate) fn members(mut consent: Consent, words: &[String]) -> Started {
+pub(crate) fn members(mut consent: ChangeFlags, words: &[String]) -> Started {
     let forgotten = match words {
         [] => None,
         _ => Some(one_node(verb(words, &["forget"])?.1)?),
@@ -101,12 +101,12 @@ fn text(mut members: Vec<Member>) -> String {
 }
 
 async fn forget(
-    consent: &Consent,
+    consent: &ChangeFlags,
     servers: &Servers,
     members: &[Member],
     gone: &Member,
 ) -> Result<(), String> {
-    let mut heard = survey::roll(Vec::new(), members);
+    let mut heard = survey::all_nodes(Vec::new(), members);
     survey::ask(servers, &mut heard, &Selection::Troubled, Patience::Page).await;
     let health = Health::of(&heard, &survey::clock());
     let backlog = health.nodes.iter().find(|it| it.id == gone.node).and_then(|it| it.backlog);
@@ -164,7 +164,7 @@ pub(crate) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
             consent
                 .confirm("", "no other node accepts messages, so all publishers will be refused")?;
         }
-        let (path, deed) = match (flags.undo, flags.exit_when_empty) {
+        let (path, wording) = match (flags.undo, flags.exit_when_empty) {
             (true, _) => ("/undrain", "taking messages"),
             (false, true) => ("/drain?exit_when_empty=true", "draining"),
             (false, false) => ("/drain", "draining"),
@@ -173,7 +173,7 @@ pub(crate) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
         let preview =
             preview.map(|it| SeekDocument { waiting: it.unfinished, ..SeekDocument::default() });
         let step = Step { node: node.clone(), path: path.to_owned(), preview };
-        consent.make(&servers, &[step], Deed::Keeping(deed)).await?;
+        consent.make(&servers, &[step], Wording::Keeping(wording)).await?;
         if flags.wait && !consent.dry_run {
             let end = emptied(&servers, &node, flags.exit_when_empty).await?;
             consent.say(&format!("{node}: {end}\n"));

@@ -14,7 +14,7 @@ use crate::terminal;
 
 /// The flags of a command that changes something.
 #[derive(clap::Parser, Clone, Debug)]
-pub(crate) struct Consent {
+pub(crate) struct ChangeFlags {
     #[command(flatten)]
     pub(super) node: AnyNode,
     /// only print what would happen, and change nothing
@@ -27,7 +27,7 @@ pub(crate) struct Consent {
 
 /// The words for a change.
 #[derive(Clone, Copy)]
-pub(super) enum Deed {
+pub(super) enum Wording {
     /// Messages are moved or dropped, and the node's answer counts them.
     Moving(&'static str),
     /// Messages stay as they are.
@@ -38,7 +38,7 @@ pub(super) enum Deed {
     Plain(&'static str),
 }
 
-impl Deed {
+impl Wording {
     fn line(self, node: &str, would: &str, preview: &SeekDocument, made: &SeekDocument) -> String {
         match self {
             Self::Plain(done) => format!("{node}: {would}{done}\n"),
@@ -54,7 +54,7 @@ impl Deed {
     }
 }
 
-impl Consent {
+impl ChangeFlags {
     /// Prints a line for people. With `-json`, stdout has JSON only.
     pub(super) fn say(&self, text: &str) {
         if self.node.json { terminal::err(text) } else { terminal::out(text) }
@@ -89,15 +89,19 @@ impl Consent {
         &self,
         servers: &Servers,
         steps: &[Step],
-        deed: Deed,
+        wording: Wording,
     ) -> Result<(), String> {
         let previews = steps.iter().filter_map(|it| Some((&it.node, it.preview.as_ref().ok()?)));
         let dropped: u64 = previews.clone().map(|(_, it)| it.dropped).sum();
         if dropped > 0 {
-            let plan =
-                String::from_iter(previews.map(|(node, it)| deed.line(node, "would be ", it, it)));
-            let what =
-                if let Deed::Letters(_) = deed { "dead letters" } else { "unfinished messages" };
+            let plan = String::from_iter(
+                previews.map(|(node, it)| wording.line(node, "would be ", it, it)),
+            );
+            let what = if let Wording::Letters(_) = wording {
+                "dead letters"
+            } else {
+                "unfinished messages"
+            };
             self.confirm(&plan, &format!("this drops {dropped} {what} permanently"))?;
         }
         let would = if self.dry_run { "would be " } else { "" };
@@ -110,7 +114,7 @@ impl Consent {
             };
             match made {
                 Ok(made) => {
-                    self.say(&deed.line(node, would, preview.as_ref().unwrap_or(&made), &made));
+                    self.say(&wording.line(node, would, preview.as_ref().unwrap_or(&made), &made));
                     changed.push(node);
                 }
                 Err(error) => refused.push(error),

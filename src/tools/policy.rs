@@ -20,7 +20,7 @@ use http::Method;
 
 use super::any_node::{in_one_line, nodes_up};
 use super::command_line::{Started, json_line, no_more, run};
-use super::plan::{Consent, verb};
+use super::plan::{ChangeFlags, verb};
 use super::policy_matches::matches;
 use crate::terminal;
 
@@ -38,7 +38,7 @@ struct Nodes {
 }
 
 /// Runs the command. Exit code 1 if it fails.
-pub(crate) fn main(mut consent: Consent, words: &[String]) -> Started {
+pub(crate) fn main(mut consent: ChangeFlags, words: &[String]) -> Started {
     let (verb, file) = match verb(words, &["get", "set", "edit", "remove"])? {
         ("set", [file]) => ("set", if file == "-" { "/dev/stdin" } else { file }),
         ("set", _) => return Err("name one file with policies; - is stdin".to_owned()),
@@ -70,7 +70,7 @@ fn read(file: &Path) -> Result<String, String> {
 }
 
 /// Opens the user's editor. A text that is not saved on the nodes stays in its file.
-async fn edit(nodes: &Nodes, consent: &Consent, old: &PolicyDocument) -> Result<(), String> {
+async fn edit(nodes: &Nodes, consent: &ChangeFlags, old: &PolicyDocument) -> Result<(), String> {
     let made = tempfile::Builder::new()
         .prefix("policies-")
         .suffix(".toml")
@@ -112,7 +112,7 @@ impl Nodes {
     /// Shows what changes, and asks if that can drop messages or takes a setting away.
     fn review(
         &self,
-        consent: &Consent,
+        consent: &ChangeFlags,
         old: &str,
         new: &str,
         depths: &Depths,
@@ -150,7 +150,7 @@ impl Nodes {
     /// Replaces the policies after a review, and waits until all nodes have `new`.
     async fn replace(
         &self,
-        consent: &Consent,
+        consent: &ChangeFlags,
         old: &PolicyDocument,
         new: String,
     ) -> Result<(), String> {

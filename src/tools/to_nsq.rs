@@ -162,7 +162,7 @@ async fn publish(node: &Producer, topic: &TopicName, records: &[Bytes]) -> Resul
 
 /// Whether a record, or the whole batch, is too long for the node.
 fn is_about_size(error: &ClientError) -> bool {
-    // A bounded queue may have room for a smaller batch.
+    // A bounded queue may have capacity for a smaller batch.
     matches!(error.code(), Some("E_BAD_MESSAGE" | "E_BAD_BODY"))
         || error.code() == Some("E_MPUB_FAILED") && error.to_string().ends_with(" is full")
 }

@@ -222,10 +222,10 @@ pub(super) async fn cluster(OnBehalf(admin): OnBehalf) -> Answer {
 pub(super) async fn channels(OnBehalf(admin): OnBehalf, query: Query) -> Answer {
     let Wanted { search, sort, .. } = Wanted::of(&query);
     let found = Subject::Channels { search, sort }.find(&admin).await?;
-    let Content::Channels { rows, is_cut } = &found.content else {
+    let Content::Channels { rows, is_truncated } = &found.content else {
         return Err(ApiError::INTERNAL_ERROR.into());
     };
-    Ok(with_warning(serde_json::json!({ "channels": rows, "cut": is_cut }), &found.missing))
+    Ok(with_warning(serde_json::json!({ "channels": rows, "cut": is_truncated }), &found.missing))
 }
 
 /// `GET /api/health`: what is wrong in the cluster.

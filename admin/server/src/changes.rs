@@ -242,7 +242,7 @@ impl<'a> Change<'a> {
 
     async fn change_node(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         // Only known nodes get requests, not any address that a user names.
-        let all = upstreams.roll(Patience::Page).await?.value;
+        let all = upstreams.all_nodes(Patience::Page).await?.value;
         let named = all.iter().filter(|it| Some(&*it.row.address) == self.node);
         // A new node may have the address of one that is down.
         let named = named.min_by_key(|it| it.is_down != (self.action == Action::Forget));

@@ -96,9 +96,9 @@ pub async fn serve(
     let mut connections = Tasks::default();
     tokio::pin!(stopped);
     loop {
-        let has_room = connections.len() < CONNECTIONS_MAX;
+        let has_capacity = connections.len() < CONNECTIONS_MAX;
         tokio::select! {
-            (stream, remote) = accepting.next(|cx| listener.poll_accept(cx)), if has_room => {
+            (stream, remote) = accepting.next(|cx| listener.poll_accept(cx)), if has_capacity => {
                 sockets::ready(&stream);
                 sockets::limit_unread(&stream);
                 let remote = Remote(sockets::canonical(remote).to_string().into());

@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use grapevine_admin::health::{Health, Heard, Queue, Selection, channel_rows};
+use grapevine_admin::health::{Health, Queue, Selection, SurveyedNode, channel_rows};
 use grapevine_admin::pages::{ChannelPage, Content, TopicList, TopicPage, Wanted};
 use grapevine_admin::sums::{self, Cluster, HostStats, MetricSource, TopicRow};
 use grapevine_clock::wall_ns;
@@ -107,8 +107,8 @@ impl Subject {
             Self::Cluster => Ok(Found::plain(admin.cluster().await?.map(Content::Cluster))),
             Self::Replicas => {
                 let nodes = admin.upstreams.nodes(Patience::Page).await?;
-                let heard = admin.upstreams.replicas(&nodes.value).await.after(nodes.missing);
-                let content = heard.map(|found| Content::Replicas(sums::replicas(&found)));
+                let answers = admin.upstreams.replicas(&nodes.value).await.after(nodes.missing);
+                let content = answers.map(|found| Content::Replicas(sums::replicas(&found)));
                 Ok(Found::plain(content))
             }
             Self::Counter => admin.counter().await,
@@ -162,16 +162,16 @@ impl Admin {
         if !is_sorted {
             found = wanted.part(&found).to_vec();
         }
-        let mut heard = Answers { value: Vec::new(), missing: Vec::new() };
+        let mut answers = Answers { value: Vec::new(), missing: Vec::new() };
         let mut stats = None;
         if !nodes.value.is_empty() && topics_of_others(&nodes.value) <= TOPICS_MAX {
             let which = match is_sorted {
                 true => NO_CLIENTS.to_owned(),
                 false => format!("{NO_CLIENTS}&topics={}", escaped(&found.join(","))),
             };
-            heard = upstreams.stats(&hosts(&nodes.value), &which, Patience::Page).await?;
-            list.totals = Some(totals(&heard.value));
-            stats = Some(heard.value.as_slice());
+            answers = upstreams.stats(&hosts(&nodes.value), &which, Patience::Page).await?;
+            list.totals = Some(totals(&answers.value));
+            stats = Some(answers.value.as_slice());
         }
         list.rows = sums::topic_rows(&found, &nodes.value, stats);
         if is_sorted {
@@ -182,8 +182,8 @@ impl Admin {
             list.rows.sort_by_cached_key(|row| std::cmp::Reverse(number(row)));
             list.rows = wanted.part(&list.rows).to_vec();
         }
-        let answered: Vec<String> = heard.value.iter().map(|host| host.node.clone()).collect();
-        let content = Answers { value: Content::Topics(list), missing: heard.missing };
+        let answered: Vec<String> = answers.value.iter().map(|host| host.node.clone()).collect();
+        let content = Answers { value: Content::Topics(list), missing: answers.missing };
         Ok(Found::new(content.after(nodes.missing).after(names.missing), answered))
     }
 
@@ -230,7 +230,7 @@ impl Admin {
 
     async fn channel_list(&self, search: &str, sort: &str) -> Result<Found, Failure> {
         let mut nodes =
-            self.upstreams.nodes(Patience::Page).await?.map(|rows| survey::roll(rows, &[]));
+            self.upstreams.nodes(Patience::Page).await?.map(|rows| survey::all_nodes(rows, &[]));
         let count = QUEUES_MAX / nodes.value.len().max(1);
         let selection = Selection::List { search: search.to_owned(), sort: sort.to_owned(), count };
         survey::ask(&self.upstreams.servers, &mut nodes.value, &selection, Patience::Page).await;
@@ -240,17 +240,17 @@ impl Admin {
         });
         nodes.missing.extend(silent);
         Ok(Found::plain(nodes.map(|nodes| {
-            let reports = nodes.iter().filter_map(Heard::report);
-            let is_cut = reports.clone().any(|report| report.found > report.queues.len());
+            let reports = nodes.iter().filter_map(SurveyedNode::report);
+            let is_truncated = reports.clone().any(|report| report.found > report.queues.len());
             Content::Channels {
                 rows: channel_rows(reports.flat_map(|it| &it.queues), sort),
-                is_cut,
+                is_truncated,
             }
         })))
     }
 
     async fn all_nodes(&self) -> Result<Found, Failure> {
-        let mut all = self.upstreams.roll(Patience::Page).await?;
+        let mut all = self.upstreams.all_nodes(Patience::Page).await?;
         let servers = &self.upstreams.servers;
         survey::ask(servers, &mut all.value, &Selection::Troubled, Patience::Page).await;
         let health = Arc::new(Health::of(&all.value, &survey::clock()));
@@ -259,9 +259,10 @@ impl Admin {
     }
 
     async fn node(&self, address: &str) -> Result<Found, Failure> {
-        let nodes = self.upstreams.roll(Patience::Page).await?;
+        let nodes = self.upstreams.all_nodes(Patience::Page).await?;
         let found = nodes.value.into_iter().find(|it| it.row.address == address);
-        let Heard { row, is_down, .. } = found.ok_or(ApiError::not_found("NODE_NOT_FOUND"))?;
+        let SurveyedNode { row, is_down, .. } =
+            found.ok_or(ApiError::not_found("NODE_NOT_FOUND"))?;
         if row.producer.http_port == 0 {
             let value = Content::Node { row, own: None };
             return Ok(Found::plain(Answers { value, missing: nodes.missing }));
@@ -287,8 +288,8 @@ impl Admin {
     /// The cluster, as the page and the API show it.
     pub(super) async fn cluster(&self) -> Result<Answers<Cluster>, Failure> {
         let nodes = self.upstreams.nodes(Patience::Page).await?;
-        let heard = self.upstreams.views(&nodes.value).await.after(nodes.missing);
-        let views: Vec<_> = heard.value.into_iter().map(|(_, view)| view).collect();
+        let answers = self.upstreams.views(&nodes.value).await.after(nodes.missing);
+        let views: Vec<_> = answers.value.into_iter().map(|(_, view)| view).collect();
         let mut cluster = sums::cluster(&views, wall_ns());
         let behind = sums::behind(&cluster.members);
         let draining = cluster.members.iter_mut();
@@ -301,7 +302,7 @@ impl Admin {
             member.left = left;
         }
         cluster.disagreements = sums::disagreements(behind, &known);
-        Ok(Answers { value: cluster, missing: heard.missing })
+        Ok(Answers { value: cluster, missing: answers.missing })
     }
 
     async fn counter(&self) -> Result<Found, Failure> {

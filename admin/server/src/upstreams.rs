@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use grapevine_admin::health::{Heard, Queue, Report, Selection};
+use grapevine_admin::health::{Queue, Report, Selection, SurveyedNode};
 use grapevine_admin::sums::{self, HostStats, NodeRow, View};
 use grapevine_broker::dead_topic;
 use grapevine_http::{ApiError, LookupSource};
@@ -23,8 +23,8 @@ use crate::remote::survey;
 /// Stands for a lookup's address, if a node uses its own gossip.
 pub(super) const GOSSIP: &str = "gossip";
 
-/// Maximum number of connections that are kept for the next request. Unused ones are closed.
-const KEPT_MAX: usize = 512;
+/// Maximum number of connections that stay open for the next request. Unused ones are closed.
+const IDLE_MAX: usize = 512;
 
 /// A value made from answers, and the servers that did not answer.
 #[derive(Clone, Debug)]
@@ -72,7 +72,7 @@ pub(super) struct Upstreams {
 
 impl Upstreams {
     pub(super) fn new(servers: Servers, lookups: Vec<String>, nodes: Vec<String>) -> Self {
-        let servers = servers.keeping(KEPT_MAX);
+        let servers = servers.keeping(IDLE_MAX);
         let lookups = Arc::new(RwLock::new(Arc::new(lookups)));
         Self { servers, lookups, named_nodes: nodes.into(), gossip: None }
     }
@@ -111,14 +111,17 @@ impl Upstreams {
     }
 
     /// Every node and member, also those that are down.
-    pub(super) async fn roll(&self, patience: Patience) -> Result<Answers<Vec<Heard>>, Failure> {
+    pub(super) async fn all_nodes(
+        &self,
+        patience: Patience,
+    ) -> Result<Answers<Vec<SurveyedNode>>, Failure> {
         let (listed, members) = tokio::join!(self.listed(patience), self.members(patience));
         let Answers { value: mut rows, mut missing } = listed?;
         if self.has_only_nodes() {
             let named = |it: Unanswered| NodeRow { address: it.address, ..NodeRow::default() };
             rows.extend(missing.drain(..).map(named));
         }
-        Ok(Answers { value: survey::roll(rows, &members), missing })
+        Ok(Answers { value: survey::all_nodes(rows, &members), missing })
     }
 
     /// The members that the lookups see. NSQ's own lookups have none.

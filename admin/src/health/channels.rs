@@ -61,7 +61,7 @@ impl Selection {
         }
     }
 
-    /// Keeps the selected queues. Returns how many there were before the list was cut.
+    /// Keeps the selected queues. Returns how many there were before the list was truncated.
     pub fn apply(&self, queues: &mut Vec<Queue>) -> usize {
         queues.retain(|it| match self {
             Self::Troubled => it.troubles().next().is_some(),

@@ -19,7 +19,7 @@ const NODES_MAX: usize = 5;
 
 /// What is known of one member, or of an nsqd that only registers.
 #[derive(Clone, Debug, Default)]
-pub struct Heard {
+pub struct SurveyedNode {
     /// Its addresses.
     pub row: NodeRow,
     /// Its id; empty if it is no member.
@@ -29,27 +29,27 @@ pub struct Heard {
     /// Whether that server knows only its id and its gossip address.
     pub is_unknown: bool,
     /// `None`: it has no HTTP port, so it was not asked.
-    pub answer: Option<Result<Report, Silence>>,
+    pub answer: Option<Result<Report, NoReport>>,
     /// Seconds by which its clock is ahead of the asker's.
     pub ahead: i64,
 }
 
 /// Why there is no report.
 #[derive(Clone, Debug, Default)]
-pub struct Silence {
+pub struct NoReport {
     /// The words of the system, or of the server.
     pub reason: String,
     /// Whether its machine has answered at all. Then the network is not the cause.
     pub is_reached: bool,
 }
 
-impl Heard {
+impl SurveyedNode {
     /// Its report, if it has sent one.
     pub fn report(&self) -> Option<&Report> {
         self.answer.as_ref()?.as_ref().ok()
     }
 
-    fn silence(&self) -> Option<&Silence> {
+    fn silence(&self) -> Option<&NoReport> {
         self.answer.as_ref()?.as_ref().err()
     }
 }
@@ -119,7 +119,7 @@ pub struct NodeHealth {
     pub uptime: Option<u64>,
     /// Its messages. Without a report, what it has last told a neighbour.
     pub backlog: Option<Backlog>,
-    /// The room for its messages.
+    /// The disk space for its messages.
     pub disk: Option<Disk>,
 }
 
@@ -137,9 +137,9 @@ struct IndirectReports<'a> {
 }
 
 impl<'a> IndirectReports<'a> {
-    fn of(heard: &'a [Heard]) -> Self {
+    fn of(heard: &'a [SurveyedNode]) -> Self {
         let mut all = Self::default();
-        for report in heard.iter().filter_map(Heard::report) {
+        for report in heard.iter().filter_map(SurveyedNode::report) {
             for down in &report.down {
                 let seconds = all.down.entry(&down.node).or_default();
                 *seconds = down.seconds.max(*seconds);
@@ -165,12 +165,12 @@ impl<'a> IndirectReports<'a> {
 }
 
 /// The state of each member, and the troubles of all.
-pub(super) fn judge(heard: &[Heard], clock: &Clock) -> (Vec<NodeHealth>, Vec<Trouble>) {
+pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> (Vec<NodeHealth>, Vec<Trouble>) {
     let reports = IndirectReports::of(heard);
     let mut heard = Vec::from_iter(heard);
     heard.sort_by_key(|it| &it.row.address);
     let sides = sides(&heard);
-    let is_cut_off = |one: &Heard| sides.iter().skip(1).flatten().any(|it| it.id == one.id);
+    let is_cut_off = |one: &SurveyedNode| sides.iter().skip(1).flatten().any(|it| it.id == one.id);
     let nodes = heard.iter().map(|one| node(one, &reports, is_cut_off(one), clock));
     let nodes = Vec::from_iter(nodes);
     let mut troubles = own_troubles(&heard);
@@ -195,7 +195,12 @@ pub(super) fn judge(heard: &[Heard], clock: &Clock) -> (Vec<NodeHealth>, Vec<Tro
     (nodes, troubles)
 }
 
-fn node(one: &Heard, reports: &IndirectReports<'_>, is_cut_off: bool, clock: &Clock) -> NodeHealth {
+fn node(
+    one: &SurveyedNode,
+    reports: &IndirectReports<'_>,
+    is_cut_off: bool,
+    clock: &Clock,
+) -> NodeHealth {
     let report = one.report();
     // A bad link is more often the fault of the member that its sentence names.
     let said = report.into_iter().flat_map(|it| &it.troubles).filter(|it| it.kind != Kind::Link);
@@ -233,7 +238,7 @@ fn node(one: &Heard, reports: &IndirectReports<'_>, is_cut_off: bool, clock: &Cl
 }
 
 /// What nodes say about themselves. Nodes with the same words share a sentence.
-fn own_troubles(heard: &[&Heard]) -> Vec<Trouble> {
+fn own_troubles(heard: &[&SurveyedNode]) -> Vec<Trouble> {
     let mut said: BTreeMap<(Kind, &str), Vec<String>> = BTreeMap::new();
     for one in heard {
         for trouble in one.report().into_iter().flat_map(|it| &it.troubles) {
@@ -248,11 +253,11 @@ fn own_troubles(heard: &[&Heard]) -> Vec<Trouble> {
 }
 
 /// The members that answer, grouped by which of them they see. The largest group comes first.
-fn sides<'a>(heard: &[&'a Heard]) -> Vec<Vec<&'a Heard>> {
+fn sides<'a>(heard: &[&'a SurveyedNode]) -> Vec<Vec<&'a SurveyedNode>> {
     let members = heard.iter().filter(|it| !it.id.is_empty());
     let answering = members.filter_map(|one| Some((*one, one.report()?)));
     let ids = BTreeSet::from_iter(answering.clone().map(|(one, _)| &one.id));
-    let mut sides: BTreeMap<BTreeSet<&String>, Vec<&Heard>> = BTreeMap::new();
+    let mut sides: BTreeMap<BTreeSet<&String>, Vec<&SurveyedNode>> = BTreeMap::new();
     for (one, report) in answering {
         let unseen = report.down.iter().map(|it| &it.node).filter(|id| ids.contains(id));
         sides.entry(unseen.collect()).or_default().push(one);
@@ -262,8 +267,9 @@ fn sides<'a>(heard: &[&'a Heard]) -> Vec<Vec<&'a Heard>> {
     sides
 }
 
-fn split(sides: &[Vec<&Heard>], since: &str, why: &str) -> Trouble {
-    let names = |side: &Vec<&Heard>| Vec::from_iter(side.iter().map(|it| it.row.address.clone()));
+fn split(sides: &[Vec<&SurveyedNode>], since: &str, why: &str) -> Trouble {
+    let names =
+        |side: &Vec<&SurveyedNode>| Vec::from_iter(side.iter().map(|it| it.row.address.clone()));
     let lists =
         sides.iter().take(NODES_MAX).map(|side| format!("[{}]", listed(&names(side), NODES_MAX)));
     let parts = match sides.len() {
@@ -276,7 +282,7 @@ fn split(sides: &[Vec<&Heard>], since: &str, why: &str) -> Trouble {
 
 /// The trouble of a member without a report, with what that costs.
 fn absence(
-    one: &Heard,
+    one: &SurveyedNode,
     node: &NodeHealth,
     reports: &IndirectReports<'_>,
     clock: &Clock,
@@ -303,7 +309,7 @@ fn absence(
 }
 
 /// Nodes whose clocks differ from the median. Of two, the one nearer to the asker is right.
-fn wrong_clocks(heard: &[&Heard]) -> Vec<Trouble> {
+fn wrong_clocks(heard: &[&SurveyedNode]) -> Vec<Trouble> {
     let timed = heard.iter().filter(|one| one.report().is_some_and(|it| it.now != 0));
     let mut all = Vec::from_iter(timed.clone().map(|one| one.ahead));
     all.sort_unstable();

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use grapevine_protocol::is_ephemeral;
 
-use super::{Heard, Kind, Queue, Trouble};
+use super::{Kind, Queue, SurveyedNode, Trouble};
 use crate::words::{Clock, count, counted, lasted, listed, rate};
 
 /// Seconds that messages must wait before that is a trouble. A consumer finds a new node earlier
-/// only with luck, but an operator who looks wants to know.
+/// only by chance, but an operator who looks wants to know.
 pub(super) const LAG_MIN: u64 = 3;
 
 /// Seconds without a finished message after which consumers are stuck: the usual message timeout.
@@ -106,7 +106,7 @@ impl Queue {
 }
 
 /// One trouble for each queue and kind, over the nodes that have it.
-pub(super) fn judge(heard: &[Heard], clock: &Clock) -> Vec<Trouble> {
+pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
     let mut found: BTreeMap<_, (Queue, Vec<String>)> = BTreeMap::new();
     for node in heard {
         for queue in node.report().into_iter().flat_map(|report| &report.queues) {

@@ -19,14 +19,14 @@ pub struct Report {
     pub start_time: i64,
     /// What is wrong with the node itself, and whether it starts or drains.
     pub troubles: Vec<OwnTrouble>,
-    /// The room for its messages.
+    /// The disk space for its messages.
     pub disk: Option<Disk>,
     /// Its messages.
     pub backlog: Backlog,
     /// The members that it regards as down.
     pub down: Vec<Down>,
     /// The last backlogs of some other members.
-    pub neighbours: Vec<Told>,
+    pub neighbours: Vec<ReportedBacklog>,
     /// Number of queues that the request selects.
     pub found: usize,
     /// The first of them.
@@ -75,7 +75,7 @@ pub struct Down {
 /// What a member has last said about its backlog.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
-pub struct Told {
+pub struct ReportedBacklog {
     /// Its id.
     pub node: String,
     /// What it has said.
@@ -157,10 +157,10 @@ pub struct Queue {
     /// Rate at which `waiting` grows; below 0 if it shrinks.
     #[serde(skip_serializing_if = "is_default")]
     pub growth: f64,
-    /// Rate of messages that its bound drops.
+    /// Rate of messages that its limit drops.
     #[serde(skip_serializing_if = "is_default")]
     pub overflow: f64,
-    /// Whether its bound refuses publishers.
+    /// Whether its limit refuses publishers.
     #[serde(skip_serializing_if = "is_default")]
     pub full: bool,
     /// Whether it is paused.

@@ -8,28 +8,28 @@ use crate::sums::NodeRow;
 /// 08:00 in UTC.
 const NOW: i64 = 1_800_000_000_000_000_000;
 
-fn node(name: &str, report: Report) -> Heard {
+fn node(name: &str, report: Report) -> SurveyedNode {
     let row = NodeRow { address: name.to_owned(), ..NodeRow::default() };
     let answer = Some(Ok(Report { now: NOW, ..report }));
-    Heard { row, id: name.to_owned(), answer, ..Heard::default() }
+    SurveyedNode { row, id: name.to_owned(), answer, ..SurveyedNode::default() }
 }
 
-fn silent(name: &str, is_reached: bool) -> Heard {
-    let answer = Some(Err(Silence { reason: "why".to_owned(), is_reached }));
-    Heard { answer, ..node(name, Report::default()) }
+fn silent(name: &str, is_reached: bool) -> SurveyedNode {
+    let answer = Some(Err(NoReport { reason: "why".to_owned(), is_reached }));
+    SurveyedNode { answer, ..node(name, Report::default()) }
 }
 
 /// A node that has regarded `down` as down for three minutes.
-fn missing(name: &str, down: &[&str]) -> Heard {
+fn missing(name: &str, down: &[&str]) -> SurveyedNode {
     let down = down.iter().map(|id| Down { node: (*id).to_owned(), seconds: Some(180) });
     node(name, Report { down: down.collect(), ..Report::default() })
 }
 
-fn health(heard: &[Heard]) -> Health {
+fn health(heard: &[SurveyedNode]) -> Health {
     Health::of(heard, &Clock::new(NOW, TimeZone::UTC))
 }
 
-fn texts(heard: &[Heard]) -> Vec<String> {
+fn texts(heard: &[SurveyedNode]) -> Vec<String> {
     health(heard).troubles.into_iter().map(|it| it.text).collect()
 }
 
@@ -40,7 +40,7 @@ fn late() -> Queue {
     Queue { topic, channel, waiting: 2_471, lag: 9, consumers: 1, in_flight: 1, ..Queue::default() }
 }
 
-fn with(name: &str, queue: Queue) -> Heard {
+fn with(name: &str, queue: Queue) -> SurveyedNode {
     node(name, Report { queues: vec![queue], ..Report::default() })
 }
 
@@ -89,7 +89,7 @@ fn ordinary_work_is_no_trouble() {
 fn consumers_at_other_nodes_do_not_hide_a_node_without_any() {
     let heard = [with("a", late()), with("b", Queue { consumers: 0, ..late() })];
     assert_eq!(texts(&heard), ["t/c: 2,471 wait at b, where no consumer is connected"]);
-    let queues = heard.iter().filter_map(Heard::report).flat_map(|it| &it.queues);
+    let queues = heard.iter().filter_map(SurveyedNode::report).flat_map(|it| &it.queues);
     let rows = channel_rows(queues, "");
     assert_eq!((rows[0].queue.waiting, rows[0].trouble), (4_942, Some(Kind::NoConsumer)));
 }
@@ -100,7 +100,7 @@ fn a_dead_node_is_named_with_what_it_has_last_told() {
     for (one, (milliseconds, unfinished)) in heard.iter_mut().zip([(900, 9_000), (100, 5_108)]) {
         let backlog = Backlog { unfinished, only_here: unfinished - 7 };
         let Some(Ok(report)) = &mut one.answer else { panic!("a report") };
-        report.neighbours.push(Told { node: "c".to_owned(), backlog, milliseconds });
+        report.neighbours.push(ReportedBacklog { node: "c".to_owned(), backlog, milliseconds });
     }
     let text =
         "c is down since 07:57 UTC; 5,101 messages wait there; other nodes have replicas of 7";
@@ -112,7 +112,7 @@ fn a_dead_node_is_named_with_what_it_has_last_told() {
 }
 
 #[test]
-fn a_cut_is_told_from_above_and_from_one_side() {
+fn a_partition_is_reported_from_above_and_from_one_side() {
     let both = [missing("a", &["b"]), missing("b", &["a", "c"]), missing("c", &["b"])];
     assert_eq!(texts(&both), ["network partition since 07:57 UTC: [a, c] and [b]"]);
     assert_eq!(health(&both).nodes[1].state, NodeState::CutOff);
@@ -126,7 +126,8 @@ fn a_cut_is_told_from_above_and_from_one_side() {
 #[test]
 fn a_clock_is_wrong_beside_the_other_nodes_not_beside_the_asker() {
     let wrong = |all: &[i64]| {
-        let heard = all.iter().map(|&ahead| Heard { ahead, ..missing(&format!("n{ahead}"), &[]) });
+        let heard =
+            all.iter().map(|&ahead| SurveyedNode { ahead, ..missing(&format!("n{ahead}"), &[]) });
         texts(&Vec::from_iter(heard))
     };
     assert_eq!([wrong(&[]), wrong(&[600]), wrong(&[600, 601])], [[""; 0]; 3]);
@@ -163,6 +164,6 @@ fn a_node_that_names_a_bad_link_is_well_itself() {
 
 #[test]
 fn a_member_whose_ports_are_not_known_is_not_taken_for_a_lookup() {
-    let unknown = Heard { answer: None, is_unknown: true, ..node("a", Report::default()) };
+    let unknown = SurveyedNode { answer: None, is_unknown: true, ..node("a", Report::default()) };
     assert_eq!(health(&[unknown]).nodes[0].state, NodeState::Unknown);
 }

@@ -16,16 +16,16 @@ pub(super) fn body(
 ) -> Markup {
     let is_base64 = encoding == "base64";
     let shown = if is_base64 { text.trim_end_matches('=').len() * 3 / 4 } else { text.len() };
-    let is_cut = (shown as u64) < bytes;
+    let is_truncated = (shown as u64) < bytes;
     let json = (!is_base64).then(|| laid_out(text)).flatten();
     html! {
         pre class=[filter.id.is_empty().then_some("short")] tabindex="0" role="group"
             aria-label={ "Body of " (id) } {
-            (json.as_deref().unwrap_or(text)) @if is_cut { "\u{2026}" }
+            (json.as_deref().unwrap_or(text)) @if is_truncated { "\u{2026}" }
         }
         p class="small" {
             (size(bytes)) @if is_base64 { ", binary, shown in base64" }
-            @if is_cut && filter.id.is_empty() {
+            @if is_truncated && filter.id.is_empty() {
                 ", truncated. " a href=(format!("?id={}", escaped(id))) { "Whole body of " (id) }
             }
         }

@@ -30,11 +30,12 @@ pub(super) fn flow(queue: &Queue) -> [String; 4] {
     [oldest, rate(queue.rate_in), rate(queue.rate_out), empty]
 }
 
-/// The page of `rows`, which are searched and sorted. `is_cut`: a node has more than it has named.
+/// The page of `rows`, which are searched and sorted. `is_truncated`: a node has more than it has
+/// named.
 pub(super) fn channels(
     frame: &Frame,
     rows: &[ChannelRow],
-    is_cut: bool,
+    is_truncated: bool,
     wanted: &Wanted,
 ) -> String {
     let mut columns = vec![
@@ -48,7 +49,7 @@ pub(super) fn channels(
     columns.extend(["In flight", "Deferred", "Consumers", "Dead letters"].map(number));
     let body = html! {
         h1 {
-            @if is_cut { "More than " } (headline(rows.len(), "channel"))
+            @if is_truncated { "More than " } (headline(rows.len(), "channel"))
             @if !wanted.search.is_empty() { " found" }
         }
         (frame.left_out())
@@ -59,7 +60,7 @@ pub(super) fn channels(
             @let drawn = wanted.part(rows).iter().map(|it| row(frame, it));
             (wanted.found(("channel", &columns), rows.len(), drawn))
         }
-        @if is_cut {
+        @if is_truncated {
             p class="small" { "Each node reported only its first channels in this sort order, so \
                 totals may be incomplete. Search to narrow the list." }
         }

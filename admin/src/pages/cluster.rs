@@ -7,7 +7,7 @@ use super::list::Wanted;
 use super::numbers::{number, numbers, table, text};
 use super::troubles::About;
 use crate::health::NodeState;
-use crate::sums::{Cluster, Disagreement, MemberRow, Sight};
+use crate::sums::{Cluster, Disagreement, MemberRow, PeerStatus};
 use crate::words::{count, counted, lasted, listed};
 
 /// Largest side of the picture, in pixels.
@@ -60,7 +60,7 @@ pub(super) fn cluster(frame: &Frame, found: &Cluster, wanted: &Wanted) -> String
 fn blind(members: &[MemberRow]) -> impl Iterator<Item = (usize, usize)> {
     members.iter().enumerate().flat_map(|(row, member)| {
         let sights = member.sights.iter().enumerate();
-        let missing = sights.filter(|(_, sight)| **sight == Sight::Missing);
+        let missing = sights.filter(|(_, sight)| **sight == PeerStatus::Missing);
         missing.map(move |(column, _)| (row, column))
     })
 }
@@ -69,7 +69,7 @@ fn blind(members: &[MemberRow]) -> impl Iterator<Item = (usize, usize)> {
 fn is_gone(members: &[MemberRow], column: usize) -> bool {
     let mut views = members.iter().filter(|member| !member.sights.is_empty());
     members[column].sights.is_empty()
-        && views.all(|member| member.sights.get(column) == Some(&Sight::Gone))
+        && views.all(|member| member.sights.get(column) == Some(&PeerStatus::Gone))
 }
 
 /// Whether a member that gossip regards as down answers over HTTP.
@@ -126,12 +126,12 @@ fn picture(members: &[MemberRow]) -> Markup {
     let height = cell * len + margin;
     let x = |index: usize| left + index * cell;
     let at = |index: usize| margin + index * cell;
-    let class = |sight: Sight| match sight {
-        Sight::Right => "right",
-        Sight::Behind => "behind",
-        Sight::Suspect => "suspect",
-        Sight::Missing => "missing",
-        Sight::Gone => "gone",
+    let class = |sight: PeerStatus| match sight {
+        PeerStatus::Right => "right",
+        PeerStatus::Behind => "behind",
+        PeerStatus::Suspect => "suspect",
+        PeerStatus::Missing => "missing",
+        PeerStatus::Gone => "gone",
     };
     html! {
         div {
@@ -149,7 +149,7 @@ fn picture(members: &[MemberRow]) -> Markup {
                     rect x=(left) y=(at(row)) width=(cell * len) height=(cell)
                         class=(if member.sights.is_empty() { "silent" } else { "right" }) {}
                     @for (column, sight) in member.sights.iter().enumerate() {
-                        @if *sight != Sight::Right {
+                        @if *sight != PeerStatus::Right {
                             rect x=(x(column)) y=(at(row)) width=(cell) height=(cell)
                                 class=(class(*sight)) {}
                         }
@@ -185,7 +185,7 @@ fn member_table(frame: &Frame, members: &[MemberRow], wanted: &Wanted) -> Markup
     let seen_by = |column: usize| {
         let sees = |member: &&MemberRow| {
             let sight = member.sights.get(column);
-            sight.is_some_and(|sight| !matches!(sight, Sight::Missing | Sight::Gone))
+            sight.is_some_and(|sight| !matches!(sight, PeerStatus::Missing | PeerStatus::Gone))
         };
         members.iter().filter(sees).count()
     };
@@ -293,7 +293,7 @@ mod tests {
     use super::*;
     use crate::sums::MoveRow;
 
-    fn member(name: &str, sights: &[Sight]) -> MemberRow {
+    fn member(name: &str, sights: &[PeerStatus]) -> MemberRow {
         MemberRow { name: name.to_owned(), sights: sights.to_vec(), ..MemberRow::default() }
     }
 
@@ -319,7 +319,7 @@ mod tests {
         };
         let found = Cluster {
             at: 63_000_000_000,
-            members: vec![member("a:1", &[Sight::Right])],
+            members: vec![member("a:1", &[PeerStatus::Right])],
             disagreements: vec![behind],
             moves: vec![moved],
         };
@@ -331,7 +331,8 @@ mod tests {
 
     #[test]
     fn members_that_are_open_to_all_are_named() {
-        let mut members = [member("a:1", &[Sight::Right; 2]), member("b:1", &[Sight::Right; 2])];
+        let mut members =
+            [member("a:1", &[PeerStatus::Right; 2]), member("b:1", &[PeerStatus::Right; 2])];
         assert!(!show(&members).contains("key new"));
         members[1].is_open = true;
         let page = show(&members);
@@ -341,7 +342,7 @@ mod tests {
 
     #[test]
     fn the_headline_says_what_is_wrong() {
-        use Sight::{Gone, Missing, Right};
+        use PeerStatus::{Gone, Missing, Right};
         let whole = show(&[member("a", &[Right, Right]), member("b", &[Right, Right])]);
         assert!(whole.contains("All 2 members see each other"), "{whole}");
         let cut = show(&[member("a", &[Right, Missing]), member("b", &[Missing, Right])]);
@@ -354,7 +355,7 @@ mod tests {
 
     #[test]
     fn a_big_cluster_is_a_small_page() {
-        let members: Vec<_> = (0..300).map(|_| member("n", &[Sight::Right; 300])).collect();
+        let members: Vec<_> = (0..300).map(|_| member("n", &[PeerStatus::Right; 300])).collect();
         assert!(show(&members).len() < 200_000);
     }
 }

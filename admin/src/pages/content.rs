@@ -27,7 +27,7 @@ pub enum Content {
         /// Searched and sorted.
         rows: Vec<ChannelRow>,
         /// Whether a node has more than it has named.
-        is_cut: bool,
+        is_truncated: bool,
     },
     /// All members, and what is wrong.
     Nodes {
@@ -89,7 +89,9 @@ impl Content {
             Self::Topics(list) => topics::topics(frame, list, wanted),
             Self::Topic(page) => topic::topic(frame, page, wanted),
             Self::Channel(page) => channel::channel(frame, page, wanted),
-            Self::Channels { rows, is_cut } => channels::channels(frame, rows, *is_cut, wanted),
+            Self::Channels { rows, is_truncated } => {
+                channels::channels(frame, rows, *is_truncated, wanted)
+            }
             Self::Nodes { health, lookups } => nodes::nodes(frame, health, *lookups, wanted),
             Self::Node { row, own } => node::node(frame, row, own.as_ref(), wanted),
             Self::Cluster(found) => cluster::cluster(frame, found, wanted),

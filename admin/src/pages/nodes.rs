@@ -102,7 +102,7 @@ fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {
     } }
 }
 
-/// Unfinished messages, those without a replica, free room, and time since the start.
+/// Unfinished messages, those without a replica, free disk space, and time since the start.
 pub(super) fn facts(node: &NodeHealth) -> [String; 4] {
     let facts = [
         node.backlog.map(|it| count(it.unfinished)),
@@ -167,7 +167,7 @@ mod tests {
     use grapevine_protocol::documents::Producer;
 
     use super::*;
-    use crate::health::{Heard, Report};
+    use crate::health::{Report, SurveyedNode};
     use crate::sums::NodeRow;
 
     #[test]
@@ -177,7 +177,8 @@ mod tests {
             out_of_date: true,
             ..NodeRow::new("n:1".to_owned(), Producer::default(), vec!["t".to_owned()])
         };
-        let heard = Heard { row, answer: Some(Ok(Report::default())), ..Heard::default() };
+        let heard =
+            SurveyedNode { row, answer: Some(Ok(Report::default())), ..SurveyedNode::default() };
         let health = Health::of(&[heard], &Default::default());
         let page = nodes(&Frame::default(), &health, 2, &Wanted::default());
         assert!(page.contains("<td class=\"n bad\">1 of 2</td>"), "{page}");

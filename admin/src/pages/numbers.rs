@@ -163,7 +163,7 @@ fn shown_rate(frame: &Frame, row: &str, metric: Metric) -> Option<String> {
 }
 
 /// The recent values of a metric. One that did not change has no curve, or an empty one.
-fn curve(frame: &Frame, row: &str, metric: Metric, is_place_kept: bool) -> Markup {
+fn curve(frame: &Frame, row: &str, metric: Metric, reserves_space: bool) -> Markup {
     let values = Vec::from_iter(frame.history.curve(row, metric).into_iter().flatten());
     let low = values.iter().copied().fold(f64::MAX, f64::min);
     let top = values.iter().copied().fold(0.0, f64::max);
@@ -171,7 +171,7 @@ fn curve(frame: &Frame, row: &str, metric: Metric, is_place_kept: bool) -> Marku
     let range = (if metric.is_total() { 0.0 } else { low }, top);
     let line = if low < top { path(&values, range) } else { String::new() };
     html! {
-        @if low < top || is_place_kept {
+        @if low < top || reserves_space {
             svg class="curve" viewBox=(format!("0 0 {CURVE_WIDTH} {CURVE_HEIGHT}"))
                 preserveAspectRatio="none" aria-hidden="true" { path d=(line) {} }
         }

@@ -35,7 +35,7 @@ pub struct View {
 /// How one member sees another.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Sight {
+pub enum PeerStatus {
     /// Up, with its newest topics.
     Right,
     /// Up, but the latest change of its topics has not arrived.
@@ -71,7 +71,7 @@ pub struct MemberRow {
     pub age: Option<Duration>,
     /// How it sees each member, in the order of the rows; empty if it did not answer.
     #[serde(rename = "sees")]
-    pub sights: Vec<Sight>,
+    pub sights: Vec<PeerStatus>,
     /// Whether other machines can take part in its gossip without a key.
     #[serde(rename = "gossip_open")]
     pub is_open: bool,
@@ -123,12 +123,12 @@ fn members(views: &[View], newest: &BTreeMap<&str, &Member>) -> Vec<MemberRow> {
     let sight = |by: &str, id: &str| {
         let Some(member) = seen[by].get(id).filter(|member| !member.is_down()) else {
             let is_gone = !by_id.contains_key(id) && seen.keys().all(|by| !is_seen(by, id));
-            return if is_gone { Sight::Gone } else { Sight::Missing };
+            return if is_gone { PeerStatus::Gone } else { PeerStatus::Missing };
         };
         match member.state() {
-            MemberState::Suspect => Sight::Suspect,
-            _ if revision(member) < revision(newest[id]) => Sight::Behind,
-            _ => Sight::Right,
+            MemberState::Suspect => PeerStatus::Suspect,
+            _ if revision(member) < revision(newest[id]) => PeerStatus::Behind,
+            _ => PeerStatus::Right,
         }
     };
     let row = |id: &&str| {
@@ -152,7 +152,7 @@ fn members(views: &[View], newest: &BTreeMap<&str, &Member>) -> Vec<MemberRow> {
     ids.iter().map(row).collect()
 }
 
-/// Whether the member accepts gossip that is not sealed, at an address beyond its own machine.
+/// Whether the member accepts gossip that is not encrypted, at an address beyond its own machine.
 fn is_open(member: &Member) -> bool {
     let address: Result<SocketAddr, _> = member.gossip_address.parse();
     member.accepts_keys.contains(&0) && address.is_ok_and(|address| !address.ip().is_loopback())
@@ -190,13 +190,13 @@ mod tests {
         View { document: MembersDocument { node, members, ..Default::default() }, age: None }
     }
 
-    fn found(views: &[View]) -> Vec<(String, Vec<Sight>)> {
+    fn found(views: &[View]) -> Vec<(String, Vec<PeerStatus>)> {
         cluster(views, 0).members.into_iter().map(|row| (row.name, row.sights)).collect()
     }
 
     #[test]
-    fn members_keep_their_places_in_a_cut() {
-        use Sight::{Missing, Right};
+    fn members_keep_their_places_in_a_partition() {
+        use PeerStatus::{Missing, Right};
         let side = |node, a, b| view(node, &[("a", a, 1), ("b", b, 1), ("c", a, 1), ("d", b, 1)]);
         let one = ["alive", "down"];
         let two = ["down", "alive"];
@@ -226,8 +226,8 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_all_hold_for_down_is_no_disagreement_and_old_news_is_told_apart() {
-        use Sight::{Behind, Gone, Right, Suspect};
+    fn a_node_that_all_regard_as_down_is_no_disagreement_and_stale_views_are_told_apart() {
+        use PeerStatus::{Behind, Gone, Right, Suspect};
         let views = [
             view("a", &[("a", "alive", 5), ("b", "suspect", 1), ("x", "down", 1)]),
             view("b", &[("a", "alive", 4), ("b", "alive", 1)]),

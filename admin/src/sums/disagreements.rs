@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_protocol::documents::NodesDocument;
 use serde::Serialize;
 
-use super::cluster::{MemberRow, Sight};
+use super::cluster::{MemberRow, PeerStatus};
 
 /// Most members that are asked for their topics. A few are enough to show a problem.
 const ASKED_MAX: usize = 8;
@@ -27,7 +27,7 @@ pub struct Disagreement {
 pub fn behind(members: &[MemberRow]) -> Vec<(String, String)> {
     let pairs = members.iter().flat_map(|member| {
         let seen = member.sights.iter().zip(members);
-        let old = seen.filter(|(sight, of)| **sight == Sight::Behind && of.is_node);
+        let old = seen.filter(|(sight, of)| **sight == PeerStatus::Behind && of.is_node);
         old.map(|(_, of)| (member.name.clone(), of.name.clone()))
     });
     let mut asked = BTreeSet::new();
@@ -70,7 +70,7 @@ mod tests {
 
     use super::*;
 
-    fn member(number: usize, sights: Vec<Sight>) -> MemberRow {
+    fn member(number: usize, sights: Vec<PeerStatus>) -> MemberRow {
         MemberRow { name: format!("n{number}:1"), is_node: true, sights, ..MemberRow::default() }
     }
 
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn who_is_behind_is_told_with_the_topics_it_has_wrong() {
-        use Sight::{Behind, Right};
+        use PeerStatus::{Behind, Right};
         let members = [
             member(0, vec![Right, Behind, Right]),
             member(1, vec![Right, Right, Right]),
@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn only_a_few_members_are_asked() {
-        let members: Vec<_> = (0..100).map(|it| member(it, vec![Sight::Behind; 100])).collect();
+        let members: Vec<_> =
+            (0..100).map(|it| member(it, vec![PeerStatus::Behind; 100])).collect();
         let pairs = behind(&members);
         let asked: BTreeSet<_> = pairs.iter().flat_map(|(one, other)| [one, other]).collect();
         assert_eq!(asked.len(), ASKED_MAX);

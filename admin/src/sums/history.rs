@@ -85,7 +85,7 @@ impl History {
         (seconds > 0.0).then(|| (last - first) as f64 / seconds)
     }
 
-    /// The values of a metric's curve: for a total the rate between samples, else the metric itself.
+    /// The values of a metric's curve: for a total the rate between samples, else its values.
     /// `None` where the value is unknown.
     pub fn curve(&self, row: &str, metric: Metric) -> Vec<Option<f64>> {
         let Some(values) = self.series.get(&(row.to_owned(), metric)) else { return Vec::new() };

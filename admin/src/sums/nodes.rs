@@ -17,14 +17,14 @@ pub struct NodeRow {
     #[serde(flatten)]
     pub producer: Producer,
     /// Sorted by name.
-    pub topics: Vec<TopicMark>,
+    pub topics: Vec<NodeTopic>,
     /// Whether another node has a newer version.
     pub out_of_date: bool,
 }
 
 /// A topic of a node.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize)]
-pub struct TopicMark {
+pub struct NodeTopic {
     /// Its name.
     pub topic: String,
     /// Whether it is tombstoned on this node: `/lookup` leaves the node out.
@@ -34,7 +34,7 @@ pub struct TopicMark {
 impl NodeRow {
     /// A node with its HTTP at `address`.
     pub fn new(address: String, producer: Producer, topics: Vec<String>) -> Self {
-        let topics = topics.into_iter().map(|topic| TopicMark { topic, tombstoned: false });
+        let topics = topics.into_iter().map(|topic| NodeTopic { topic, tombstoned: false });
         let topics = topics.collect();
         Self { address, producer, topics, ..Self::default() }
     }
@@ -69,7 +69,7 @@ pub fn nodes(answers: Vec<(String, NodesDocument)>) -> Vec<NodeRow> {
             row.remote_addresses.push(remote);
             let tombstones = tombstones.into_iter().chain(std::iter::repeat(false));
             let marks = topics.into_iter().zip(tombstones);
-            let marks = marks.map(|(topic, tombstoned)| TopicMark { topic, tombstoned });
+            let marks = marks.map(|(topic, tombstoned)| NodeTopic { topic, tombstoned });
             row.topics.extend(marks);
         }
     }
@@ -141,7 +141,7 @@ mod tests {
             rows.iter().map(|row| (row.address.as_str(), row.out_of_date)).collect();
         assert_eq!(names, [("n:11", false), ("n:6", true)]);
         assert_eq!(rows[0].remote_addresses, ["l1:1/r:10", "l2:1/r:10"]);
-        let mark = |topic: &str, tombstoned| TopicMark { topic: topic.to_owned(), tombstoned };
+        let mark = |topic: &str, tombstoned| NodeTopic { topic: topic.to_owned(), tombstoned };
         assert_eq!(rows[0].topics, [mark("a", false), mark("b", true), mark("c", false)]);
         assert_eq!(rows[0].live_topics().collect::<Vec<_>>(), ["a", "c"]);
     }

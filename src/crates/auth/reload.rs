@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_taken_over_and_a_bad_file_changes_nothing() {
+    fn a_change_takes_effect_and_a_bad_file_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("auth.toml");
         std::fs::write(&path, client("one")).unwrap();

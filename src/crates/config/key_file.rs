@@ -12,7 +12,7 @@ pub const KEY_FILE_BYTES_MAX: u64 = 64 << 10;
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Document {
-    /// Whether to accept unsealed gossip too, while a running cluster gets its first key.
+    /// Whether to accept unencrypted gossip too, while a running cluster gets its first key.
     #[serde(default)]
     unsealed: bool,
     #[serde(default)]

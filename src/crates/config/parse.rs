@@ -8,7 +8,7 @@ use clap::Parser;
 
 use super::file::CONFIG_FILE_BYTES_MAX;
 use super::go_flags::{self, FlagError, Words};
-use super::{Live, LogFormat, LogLevel, LogStyle, Options, file, read_text, slips};
+use super::{Live, LogFormat, LogLevel, LogStyle, Options, file, lints, read_text};
 
 /// The action that a valid command line asks for.
 #[derive(Debug)]
@@ -126,14 +126,14 @@ pub trait ServerOptions: Parser {
         let log_style = options.log_style();
         let path = options.basics().config.clone();
         let mut flags = words.flags;
-        let mut slips = Vec::new();
+        let mut lints = Vec::new();
         if !path.is_empty() {
-            (options, flags, slips) = with_file(&path, flags).map_err(|reason| {
+            (options, flags, lints) = with_file(&path, flags).map_err(|reason| {
                 let reason = format!("failed to load config file {path:?} - {reason}");
                 OptionsError::Fatal { log_style, reason }
             })?;
         }
-        slips.extend(slips::of_flags(&flags));
+        lints.extend(lints::of_flags(&flags));
         let basics = options.basics();
         for (name, value) in flags {
             basics.given.entry(name).or_default().push(value);
@@ -145,9 +145,9 @@ pub trait ServerOptions: Parser {
             reason: format!("failed to instantiate {} - {reason}", command.get_name()),
         })?;
         if options.basics().check_config {
-            return Ok(Invocation::Check(Box::new(options), slips));
+            return Ok(Invocation::Check(Box::new(options), lints));
         }
-        Ok(Invocation::Run(Box::new(options), slips))
+        Ok(Invocation::Run(Box::new(options), lints))
     }
 
     /// The words that [`parse_like_go`](Self::parse_like_go) ignores. Pairs end at the first word
@@ -173,7 +173,7 @@ fn with_file<T: Parser>(path: &str, flags: Pairs) -> Result<(T, Pairs, Vec<Strin
     all.extend(flags);
     let options = go_flags::values(&all)
         .map_err(|error| wrong_key::<T>(&all).unwrap_or_else(|| error.to_string()))?;
-    Ok((options, all, slips::of_file(&T::command(), &text)))
+    Ok((options, all, lints::of_file(&T::command(), &text)))
 }
 
 /// Describes the first value that is not accepted, by its key in the file instead of its flag.

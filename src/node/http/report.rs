@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_admin::health::{Down, Health, Heard, Queue, Report, Selection};
+use grapevine_admin::health::{Down, Health, Queue, Report, Selection, SurveyedNode};
 use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
 use grapevine_clock::wall_ns;
@@ -23,14 +23,14 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Respons
 /// The health of the cluster, as far as this node knows it without asking others.
 pub(super) fn own_health(node: &Node) -> Health {
     let report = report(node, &Selection::Troubled);
-    let named = |id: &String| Heard {
+    let named = |id: &String| SurveyedNode {
         row: NodeRow { address: id.clone(), ..NodeRow::default() },
         id: id.clone(),
-        ..Heard::default()
+        ..SurveyedNode::default()
     };
     let mut heard = Vec::from_iter(report.down.iter().map(|down| named(&down.node)));
     let own = named(&report.node);
-    heard.push(Heard { answer: Some(Ok(report)), ..own });
+    heard.push(SurveyedNode { answer: Some(Ok(report)), ..own });
     Health::of(&heard, &Clock::default())
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_admin::health::{Backlog, Told};
+use grapevine_admin::health::{Backlog, ReportedBacklog};
 use grapevine_gossip::agent::Member;
 use grapevine_gossip::{NodeId, side};
 use grapevine_net::task::{self, Tasks};
@@ -47,8 +47,8 @@ impl Neighbours {
     }
 
     /// What other members have told.
-    pub(crate) fn told(&self, now: Moment) -> Vec<Told> {
-        let told = |(node, &(at, backlog)): (&NodeId, &(Moment, Backlog))| Told {
+    pub(crate) fn told(&self, now: Moment) -> Vec<ReportedBacklog> {
+        let told = |(node, &(at, backlog)): (&NodeId, &(Moment, Backlog))| ReportedBacklog {
             node: node.to_string(),
             backlog,
             milliseconds: now.since(at).as_millis() as u64,

@@ -24,13 +24,13 @@ pub(super) async fn measure(
     halt: &Halt,
 ) -> Result<Histogram<u64>, Broken> {
     let (publisher, inlet) = socket_pair().map_err(Broken::Echo)?;
-    let (outlet, consumer) = socket_pair().map_err(Broken::Echo)?;
+    let (sink, consumer) = socket_pair().map_err(Broken::Echo)?;
     let schedule = Arc::new(Schedule::new(flags));
     let tally = schedule.tally();
 
     // Each thread closes its sockets when it ends, which ends the next one.
     let mut load = Load::new();
-    load.spawn_blocking(move || forward(inlet, outlet).map_err(Broken::Echo));
+    load.spawn_blocking(move || forward(inlet, sink).map_err(Broken::Echo));
     let shared = Arc::clone(&schedule);
     load.spawn_blocking(move || consume(consumer, &shared).map_err(Broken::Echo));
     let shared = Arc::clone(&schedule);
@@ -63,7 +63,7 @@ fn publish(socket: TcpStream, schedule: &Schedule, tally: &Tally) -> io::Result<
     Ok(())
 }
 
-fn forward(inlet: TcpStream, mut outlet: TcpStream) -> io::Result<()> {
+fn forward(inlet: TcpStream, mut sink: TcpStream) -> io::Result<()> {
     let mut inlet = BufReader::with_capacity(BUFFER_BYTES, inlet);
     loop {
         let bytes = inlet.fill_buf()?;
@@ -71,7 +71,7 @@ fn forward(inlet: TcpStream, mut outlet: TcpStream) -> io::Result<()> {
         if count == 0 {
             return Ok(());
         }
-        outlet.write_all(bytes)?;
+        sink.write_all(bytes)?;
         inlet.consume(count);
     }
 }

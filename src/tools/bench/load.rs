@@ -66,7 +66,7 @@ impl Tally {
 
 /// How messages are published.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Manner {
+pub(super) enum PublishMode {
     /// MPUBs of this many messages.
     AtOnce(u64),
     /// PUBs, of which this many are sent before their answers are read.
@@ -137,22 +137,22 @@ pub(super) async fn finish(
 pub(super) async fn publish(
     connection: &mut Connection,
     topics: &[TopicName],
-    manner: Manner,
+    mode: PublishMode,
     body: &Bytes,
     tally: &Tally,
 ) -> Result<(), ClientError> {
-    let (Manner::AtOnce(count) | Manner::OneByOne(count)) = manner;
+    let (PublishMode::AtOnce(count) | PublishMode::OneByOne(count)) = mode;
     let bodies: Vec<Bytes> = (0..count).map(|_| body.clone()).collect();
     let mut topics = topics.iter().cycle();
     while !tally.is_over() {
-        let answers = match manner {
-            Manner::AtOnce(_) => {
+        let answers = match mode {
+            PublishMode::AtOnce(_) => {
                 if let Some(topic) = topics.next() {
                     connection.note_publish_all(topic, &bodies);
                 }
                 1
             }
-            Manner::OneByOne(_) => {
+            PublishMode::OneByOne(_) => {
                 for (body, topic) in bodies.iter().zip(topics.by_ref()) {
                     connection.note_publish(topic, body);
                 }

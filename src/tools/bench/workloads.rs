@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::flags::BenchFlags;
 use super::http::Publisher;
-use super::load::{self, Load, Manner, Tally};
+use super::load::{self, Load, PublishMode, Tally};
 use super::process::Usage;
 use super::results::Metric;
 use super::{Broken, Halt, Target, echo, latency};
@@ -90,8 +90,8 @@ impl Work<'_> {
         let before = self.target.usage();
         let each = u64::try_from(channels.len()).unwrap_or(u64::MAX);
         let wanted = self.flags.messages.div_ceil(each);
-        let manner = Manner::AtOnce(self.flags.batch);
-        let published = self.publish(std::slice::from_ref(&topic), manner, wanted).await?;
+        let mode = PublishMode::AtOnce(self.flags.batch);
+        let published = self.publish(std::slice::from_ref(&topic), mode, wanted).await?;
         self.note_memory(before.as_ref(), published);
 
         let tally = Tally::new(published * each);
@@ -118,7 +118,9 @@ impl Work<'_> {
 
     async fn publish_singly(&mut self, pipelined: u64) -> Result<(), Broken> {
         let topic = self.target.make_topic(&names(1)).await?;
-        self.publish(&[topic], Manner::OneByOne(pipelined), self.flags.messages).await.map(drop)
+        self.publish(&[topic], PublishMode::OneByOne(pipelined), self.flags.messages)
+            .await
+            .map(drop)
     }
 
     async fn publish_over_http(&mut self) -> Result<(), Broken> {
@@ -173,8 +175,8 @@ impl Work<'_> {
             let share = after.cpu_since(&before).as_secs_f64() / started.elapsed().as_secs_f64();
             self.note(Metric::IdleCpu, share * 100.0);
         }
-        let manner = Manner::OneByOne(PIPELINED);
-        self.publish(&topics, manner, self.flags.messages).await.map(drop)
+        let mode = PublishMode::OneByOne(PIPELINED);
+        self.publish(&topics, mode, self.flags.messages).await.map(drop)
     }
 
     /// All connections publish at the same time, one message each. They share a thread, because
@@ -199,8 +201,8 @@ impl Work<'_> {
                 let body = body.clone();
                 let tally = Arc::clone(tally);
                 load.spawn(async move {
-                    let manner = Manner::OneByOne(1);
-                    Ok(load::publish(&mut connection, &*topics, manner, &body, &tally).await?)
+                    let mode = PublishMode::OneByOne(1);
+                    Ok(load::publish(&mut connection, &*topics, mode, &body, &tally).await?)
                 });
             }
             load
@@ -216,12 +218,12 @@ impl Work<'_> {
     async fn publish(
         &mut self,
         topics: &[TopicName],
-        manner: Manner,
+        mode: PublishMode,
         wanted: u64,
     ) -> Result<u64, Broken> {
         let (topics, body): (Arc<[_]>, _) = (topics.into(), self.body());
         let publish = async move |_: u64, connection: &mut Connection, tally: &Tally| {
-            load::publish(connection, &topics, manner, &body, tally).await
+            load::publish(connection, &topics, mode, &body, tally).await
         };
         let target = self.target;
         let clients = self.flags.clients;
@@ -250,14 +252,14 @@ impl Work<'_> {
         tally: &Arc<Tally>,
         time: Duration,
         start: impl FnOnce(&Arc<Tally>) -> Load,
-    ) -> Result<Spent, Broken> {
+    ) -> Result<Cost, Broken> {
         let before = self.target.usage();
         let started = Instant::now();
         load::finish(start(tally), tally, time, self.target, self.halt).await?;
         let time = started.elapsed();
         let after = self.target.wait_until_quiet(self.halt).await?;
         let cpu = before.zip(after).map(|(before, after)| after.cpu_since(&before));
-        Ok(Spent { messages: tally.count(), time, cpu })
+        Ok(Cost { messages: tally.count(), time, cpu })
     }
 
     fn note(&mut self, metric: Metric, value: f64) {
@@ -270,7 +272,7 @@ impl Work<'_> {
         }
     }
 
-    fn note_cpu(&mut self, metric: Metric, spent: &Spent) {
+    fn note_cpu(&mut self, metric: Metric, spent: &Cost) {
         if let Some(cpu) = spent.cpu {
             self.note(metric, cpu.as_secs_f64() * 1e6 / spent.messages as f64);
         }
@@ -285,14 +287,14 @@ impl Work<'_> {
 }
 
 /// The cost of a load.
-struct Spent {
+struct Cost {
     messages: u64,
     time: Duration,
     /// CPU time of the server.
     cpu: Option<Duration>,
 }
 
-impl Spent {
+impl Cost {
     fn rate(&self) -> f64 {
         self.messages as f64 / self.time.as_secs_f64()
     }

@@ -65,12 +65,12 @@ pub(super) struct Destinations {
 #[derive(Clone, Debug, Default)]
 struct Destination {
     /// Set from a failure to the next success.
-    rest: Option<Rest>,
+    rest: Option<Backoff>,
     speed: Speed,
 }
 
 #[derive(Clone, Debug)]
-struct Rest {
+struct Backoff {
     until: Instant,
     len: Duration,
 }
@@ -179,7 +179,7 @@ impl Destinations {
     /// Notes a failure that would have come with any message.
     pub(super) fn failed(&mut self, index: usize, now: Instant) {
         let (first, _) = self.mode.rests();
-        let rest = || Rest { until: now + first, len: first };
+        let rest = || Backoff { until: now + first, len: first };
         self.all[index].rest.get_or_insert_with(rest);
     }
 

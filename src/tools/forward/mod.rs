@@ -36,7 +36,7 @@ pub(super) enum Blame {
 }
 
 /// Sends messages to destinations, which are known by their index.
-pub(super) trait Outlet: Send + Sync {
+pub(super) trait Sink: Send + Sync {
     /// Returns when the destination has answered for the message.
     fn send(
         &self,
@@ -81,12 +81,12 @@ impl Forwarder {
     }
 
     /// Sends `body` in place of `message`, then finishes the message or requeues it.
-    pub(super) async fn forward(&self, message: Delivery, body: &Bytes, outlet: &impl Outlet) {
+    pub(super) async fn forward(&self, message: Delivery, body: &Bytes, sink: &impl Sink) {
         let began = Instant::now();
         let done = if self.state.lock().destinations.mode() == Mode::All {
-            self.send_to_all(body, outlet).await
+            self.send_to_all(body, sink).await
         } else {
-            self.send_to_one(body, outlet, || message.touch()).await
+            self.send_to_one(body, sink, || message.touch()).await
         };
         match done {
             Ok(()) => {
@@ -117,7 +117,7 @@ impl Forwarder {
     async fn send_to_one(
         &self,
         body: &Bytes,
-        outlet: &impl Outlet,
+        sink: &impl Sink,
         touch: impl Fn(),
     ) -> Result<(), Blame> {
         let mut tried = Vec::new();
@@ -127,7 +127,7 @@ impl Forwarder {
             if !tried.is_empty() {
                 touch();
             }
-            match self.send(index, body, outlet).await {
+            match self.send(index, body, sink).await {
                 Ok(()) => {
                     // Another destination has taken the message, so the message was not to blame.
                     let state = &mut *self.state.lock();
@@ -150,10 +150,10 @@ impl Forwarder {
         Err(blame)
     }
 
-    async fn send_to_all(&self, body: &Bytes, outlet: &impl Outlet) -> Result<(), Blame> {
+    async fn send_to_all(&self, body: &Bytes, sink: &impl Sink) -> Result<(), Blame> {
         let count = self.state.lock().destinations.len();
         for index in 0..count {
-            self.send(index, body, outlet).await?;
+            self.send(index, body, sink).await?;
         }
         Ok(())
     }
@@ -163,9 +163,9 @@ impl Forwarder {
         self.state.lock().destinations.choose(Instant::now(), random, tried)
     }
 
-    async fn send(&self, index: usize, body: &Bytes, outlet: &impl Outlet) -> Result<(), Blame> {
+    async fn send(&self, index: usize, body: &Bytes, sink: &impl Sink) -> Result<(), Blame> {
         let began = Instant::now();
-        let sent = outlet.send(index, body).await;
+        let sent = sink.send(index, body).await;
         let now = Instant::now();
         let Forwarding { destinations, report } = &mut *self.state.lock();
         match sent {
@@ -273,7 +273,7 @@ mod tests {
         }
     }
 
-    impl Outlet for Fixed {
+    impl Sink for Fixed {
         async fn send(&self, destination: usize, _: &Bytes) -> Result<(), Failure> {
             let (answer, asked) = &self.0[destination];
             *asked.lock() += 1;
@@ -288,17 +288,17 @@ mod tests {
     ) -> ([Option<Blame>; 3], Vec<usize>) {
         let names = vec![String::new(); N];
         let forwarder = Forwarder::new(&names, mode, 0, &Options::default());
-        let outlet = Fixed::new(answers);
+        let sink = Fixed::new(answers);
         let body = Bytes::new();
         let mut outcomes = [None; 3];
         for outcome in &mut outcomes {
             *outcome = match mode {
-                Mode::All => forwarder.send_to_all(&body, &outlet).await,
-                _ => forwarder.send_to_one(&body, &outlet, || ()).await,
+                Mode::All => forwarder.send_to_all(&body, &sink).await,
+                _ => forwarder.send_to_one(&body, &sink, || ()).await,
             }
             .err();
         }
-        (outcomes, outlet.asked())
+        (outcomes, sink.asked())
     }
 
     #[tokio::test]

@@ -17,7 +17,7 @@ pub(super) struct Report {
     all: Timings,
     /// Empty if there is only one destination.
     each: Vec<Timings>,
-    complaints: Vec<Complaints>,
+    complaints: Vec<FailureLog>,
 }
 
 impl Report {
@@ -27,7 +27,7 @@ impl Report {
         Self {
             all: Timings::new("[aggregate]:".to_owned(), every),
             each: each.iter().map(|name| Timings::new(format!("[{name}]:"), every)).collect(),
-            complaints: names.iter().map(|name| Complaints::new(name.clone())).collect(),
+            complaints: names.iter().map(|name| FailureLog::new(name.clone())).collect(),
         }
     }
 
@@ -63,14 +63,14 @@ impl Report {
 struct Timings {
     prefix: String,
     every: usize,
-    kept: Vec<Duration>,
-    /// Index of the next time in `kept`.
+    samples: Vec<Duration>,
+    /// Index of the next time in `samples`.
     next: usize,
 }
 
 impl Timings {
     const fn new(prefix: String, every: usize) -> Self {
-        Self { prefix, every, kept: Vec::new(), next: 0 }
+        Self { prefix, every, samples: Vec::new(), next: 0 }
     }
 
     /// Notes a time. The line about `every` messages comes with the first one after them.
@@ -82,16 +82,16 @@ impl Timings {
         if is_full {
             self.next = 0;
         }
-        match self.kept.get_mut(self.next) {
+        match self.samples.get_mut(self.next) {
             Some(oldest) => *oldest = took,
-            None => self.kept.push(took),
+            None => self.samples.push(took),
         }
         self.next += 1;
         is_full.then(|| self.line())
     }
 
     fn line(&self) -> String {
-        let mut sorted = self.kept.clone();
+        let mut sorted = self.samples.clone();
         sorted.sort_unstable();
         let ms = |duration: Duration| duration.as_secs_f64() * 1000.0;
         let mean = ms(sorted.iter().sum()) / sorted.len() as f64;
@@ -112,13 +112,13 @@ impl Timings {
 
 /// The failures of one destination. Only the first one of each second is logged.
 #[derive(Debug)]
-struct Complaints {
+struct FailureLog {
     name: String,
     told: Option<Instant>,
     untold: u64,
 }
 
-impl Complaints {
+impl FailureLog {
     const fn new(name: String) -> Self {
         Self { name, told: None, untold: 0 }
     }
@@ -171,7 +171,7 @@ mod tests {
         let mut report = Report::new(&["a:1".to_owned()], 0);
         assert_eq!(report.warning(), None);
         assert!((0..1000).all(|_| report.done(MS).is_none()));
-        assert_eq!(report.all.kept.len(), 0);
+        assert_eq!(report.all.samples.len(), 0);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::names::{DatedName, FileNames, Finder, REVISION_MAX};
 
 /// Repairs the ends of files that killed runs have left in the output folder. Other files, and
 /// those that a run writes to, are not touched.
-pub(super) fn mend_leftovers(flags: &FileFlags) {
+pub(super) fn repair_leftovers(flags: &FileFlags) {
     let Ok(names) = FileNames::of_all_topics(&flags.names) else { return };
     for path in find(&flags.output, &names.finder()) {
         let path = flags.output.join(path);

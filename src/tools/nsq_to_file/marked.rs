@@ -9,7 +9,7 @@ use std::time::Duration;
 use grapevine_storage::sync_all;
 
 use super::attribute;
-use super::torn::{Mark, Mend, mend};
+use super::torn::{Mark, Repair, needed_repair};
 
 /// Tries to get a lock. A starting run holds it for a moment, a writing run keeps it.
 const LOCK_TRIES: u32 = 20;
@@ -51,7 +51,7 @@ impl MarkedFile {
     }
 
     fn of_locked(file: File, has_lines: bool) -> io::Result<Self> {
-        mend_end(&file, has_lines)?;
+        repair_end(&file, has_lines)?;
         let whole = file.metadata()?.len();
         let is_marked = set_mark(&file, Mark { whole, end: whole });
         Ok(Self { file, is_marked, whole })
@@ -134,17 +134,17 @@ fn replace_mark(file: &File, mark: Mark) -> bool {
     attribute::set(file, mark.to_text().as_bytes(), false)
 }
 
-fn mend_end(file: &File, has_lines: bool) -> io::Result<()> {
+fn repair_end(file: &File, has_lines: bool) -> io::Result<()> {
     let mark = Mark::from_text(&attribute::get(file));
     let len = file.metadata()?.len();
     let mut last = [0];
     if has_lines && len > 0 {
         file.read_exact_at(&mut last, len - 1)?;
     }
-    match mend(mark, len, (has_lines && len > 0).then_some(last[0])) {
-        Mend::Nothing => return Ok(()),
-        Mend::CutTo(whole) => file.set_len(whole)?,
-        Mend::EndLine => (&*file).write_all(b"\n")?,
+    match needed_repair(mark, len, (has_lines && len > 0).then_some(last[0])) {
+        Repair::Nothing => return Ok(()),
+        Repair::CutTo(whole) => file.set_len(whole)?,
+        Repair::EndLine => (&*file).write_all(b"\n")?,
     }
     sync_all(file)
 }

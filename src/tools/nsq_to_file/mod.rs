@@ -38,8 +38,8 @@ use tokio::time::{interval, timeout};
 use self::archive::Archive;
 use self::flags::Settings;
 pub(crate) use self::flags::ToFileFlags;
-use self::leftovers::mend_leftovers;
-use self::topic::{Orders, Topic};
+use self::leftovers::repair_leftovers;
+use self::topic::{Signals, Topic};
 use super::command_line::{block_on, fail, stopped};
 use crate::logging;
 
@@ -59,14 +59,14 @@ fn main(settings: Settings) -> ExitCode {
     live.set_log_level(settings.log_level);
     logging::install(settings.flags.log_prefix.as_str(), Arc::new(live));
     // Repairs come before messages, so that records of this run go to readable files.
-    mend_leftovers(&settings.files);
+    repair_leftovers(&settings.files);
     block_on(run(Arc::new(settings)))
 }
 
 async fn run(settings: Arc<Settings>) -> ExitCode {
     let mut stopped = std::pin::pin!(stopped());
     let mut hangups = signal(SignalKind::hangup()).expect("the runtime listens for signals");
-    let orders = watch::Sender::new(Orders::default());
+    let signals = watch::Sender::new(Signals::default());
     let mut known = HashSet::new();
     let mut topics = Tasks::default();
     let (found, mut finds) = mpsc::channel(FOUND_MAX);
@@ -79,10 +79,10 @@ async fn run(settings: Arc<Settings>) -> ExitCode {
     let wait = loop {
         tokio::select! {
             () = &mut stopped => break STOP_WAIT,
-            Some(()) = hangups.recv() => orders.send_modify(|orders| orders.hangups += 1),
+            Some(()) = hangups.recv() => signals.send_modify(|signals| signals.hangups += 1),
             Some(topic) = finds.recv() => {
                 if known.insert(topic.clone()) && is_wanted(&settings, &topic) {
-                    topics.spawn(archive(Arc::clone(&settings), topic, orders.subscribe()));
+                    topics.spawn(archive(Arc::clone(&settings), topic, signals.subscribe()));
                 }
             }
             Some(Ok(Err(why))) = topics.join_next() => {
@@ -91,7 +91,7 @@ async fn run(settings: Arc<Settings>) -> ExitCode {
             }
         }
     };
-    orders.send_modify(|orders| orders.is_stopping = true);
+    signals.send_modify(|signals| signals.is_stopping = true);
     let all = async {
         while let Some(ended) = topics.join_next().await {
             ended.into_iter().filter_map(Result::err).for_each(&mut failed);
@@ -163,7 +163,7 @@ async fn send(topics: Vec<TopicName>, found: &mpsc::Sender<TopicName>) {
 async fn archive(
     settings: Arc<Settings>,
     topic: TopicName,
-    orders: watch::Receiver<Orders>,
+    signals: watch::Receiver<Signals>,
 ) -> Result<(), String> {
     let channel = settings.channel.clone();
     let failed = |why: &dyn Display| format!("[{topic}/{}] {why}", settings.channel);
@@ -176,7 +176,7 @@ async fn archive(
     // Otherwise messages would time out while they wait for the sync.
     let sync_interval = settings.flags.sync_interval.min(timeout.unwrap_or(MSG_TIMEOUT) / 2);
     let consumer = Consumer::start(subscription).await.map_err(|error| failed(&error))?;
-    let topic = Topic::new(consumer, files, orders, sync_interval);
+    let topic = Topic::new(consumer, files, signals, sync_interval);
     topic.run().await.map_err(|error| failed(&error))
 }
 

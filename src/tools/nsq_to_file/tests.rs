@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::archive::{Archive, FileFlags};
 use super::datetime::DateTimeFormat;
-use super::leftovers::mend_leftovers;
+use super::leftovers::repair_leftovers;
 use super::names::NameFlags;
 use super::rotation::{Now, Rotation};
 
@@ -56,7 +56,7 @@ impl Folder {
     }
 
     fn start(&self) -> Archive {
-        mend_leftovers(&self.flags);
+        repair_leftovers(&self.flags);
         Archive::new(Arc::new(self.flags.clone()), "t").unwrap()
     }
 
@@ -159,7 +159,7 @@ fn a_torn_record_is_cut_off_and_whole_ones_stay() {
 
 #[test]
 #[cfg_attr(target_os = "freebsd", ignore = "needs extended attributes")]
-fn a_torn_file_is_mended_even_if_nothing_is_added_to_it() {
+fn a_torn_file_is_repaired_even_if_nothing_is_added_to_it() {
     let folder = Folder::gzip();
     let mut archive = folder.start();
     add_and_sync(&mut archive, &["one"]);
@@ -191,7 +191,7 @@ fn an_unfinished_line_of_unknown_origin_stays_a_line_of_its_own() {
 }
 
 #[test]
-fn a_run_mends_no_file_that_another_writes_to() {
+fn a_run_repairs_no_file_that_another_writes_to() {
     let folder = Folder::new(false);
     let mut one = folder.start();
     let mut other = folder.start();

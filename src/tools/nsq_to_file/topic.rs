@@ -18,9 +18,9 @@ const GIVE_BACK_WAIT: Duration = Duration::from_secs(1);
 /// Maximum number of messages that are written together.
 const BATCH_MAX: usize = 10_000;
 
-/// Orders to all topics.
+/// The signals that the tool has received, for all topics.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Orders {
+pub(super) struct Signals {
     /// Number of SIGHUPs. Each closes the open files.
     pub(super) hangups: u64,
     /// Whether the tool is stopping, so that nodes must send no more.
@@ -30,7 +30,7 @@ pub(super) struct Orders {
 /// Writes a topic's messages, and finishes those that are on the device.
 pub(super) struct Topic {
     consumer: Consumer,
-    orders: watch::Receiver<Orders>,
+    signals: watch::Receiver<Signals>,
     sync_interval: Duration,
     /// `None` only while a thread for blocking work has it.
     writer: Option<Box<Writer>>,
@@ -59,11 +59,11 @@ impl Topic {
     pub(super) fn new(
         consumer: Consumer,
         archive: Archive,
-        orders: watch::Receiver<Orders>,
+        signals: watch::Receiver<Signals>,
         sync_interval: Duration,
     ) -> Self {
         let writer = Writer { archive, waiting: Vec::new(), written: 0 };
-        Self { consumer, orders, sync_interval, writer: Some(Box::new(writer)) }
+        Self { consumer, signals, sync_interval, writer: Some(Box::new(writer)) }
     }
 
     /// Runs until the consumer has ended.
@@ -82,7 +82,7 @@ impl Topic {
     async fn write_all(&mut self) -> Result<(), FileError> {
         let mut ticks = interval_at(Instant::now() + self.sync_interval, self.sync_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut hangups = self.orders.borrow().hangups;
+        let mut hangups = self.signals.borrow().hangups;
         let mut is_stopping = false;
         loop {
             let waiting = &mut self.writer.as_mut().expect("no work is under way").waiting;
@@ -95,13 +95,13 @@ impl Topic {
                     self.work(Work::Write { sync }).await?;
                 }
                 _ = ticks.tick() => self.work(Work::Tick).await?,
-                Ok(()) = self.orders.changed() => {
-                    let orders = *self.orders.borrow_and_update();
-                    if orders.hangups > hangups {
-                        hangups = orders.hangups;
+                Ok(()) = self.signals.changed() => {
+                    let signals = *self.signals.borrow_and_update();
+                    if signals.hangups > hangups {
+                        hangups = signals.hangups;
                         self.work(Work::End).await?;
                     }
-                    if orders.is_stopping {
+                    if signals.is_stopping {
                         is_stopping = true;
                         self.consumer.stopper().stop();
                         // The nodes wait for the answers to these messages.
@@ -126,9 +126,9 @@ impl Topic {
         };
         let writer = self.writer.insert(writer);
         match result? {
-            Kept::NotYet => return Ok(()),
-            Kept::All => writer.waiting.drain(..).for_each(Delivery::finish),
-            Kept::Lost => writer.waiting.drain(..).for_each(give_back),
+            WriteState::Buffered => return Ok(()),
+            WriteState::Durable => writer.waiting.drain(..).for_each(Delivery::finish),
+            WriteState::Lost => writer.waiting.drain(..).for_each(give_back),
         }
         writer.written = 0;
         Ok(())
@@ -152,26 +152,26 @@ impl Topic {
 }
 
 /// The state of the messages that wait to be finished.
-enum Kept {
+enum WriteState {
     /// Perhaps not on the device.
-    NotYet,
+    Buffered,
     /// On the device.
-    All,
+    Durable,
     /// Lost with a file that was deleted.
     Lost,
 }
 
 impl Writer {
-    fn work(&mut self, work: Work, now: &Now) -> Result<Kept, FileError> {
+    fn work(&mut self, work: Work, now: &Now) -> Result<WriteState, FileError> {
         let new = self.waiting[self.written..].iter().map(|delivery| &delivery.body()[..]);
         let has_closed = self.archive.add(new, now)?;
         self.written = self.waiting.len();
         match work {
-            Work::Write { sync } if !sync && !has_closed => return Ok(Kept::NotYet),
+            Work::Write { sync } if !sync && !has_closed => return Ok(WriteState::Buffered),
             Work::Write { .. } => {}
             Work::Tick => self.archive.tick(now)?,
             Work::End => self.archive.close()?,
         }
-        Ok(if self.archive.sync()? { Kept::All } else { Kept::Lost })
+        Ok(if self.archive.sync()? { WriteState::Durable } else { WriteState::Lost })
     }
 }

@@ -16,7 +16,7 @@ pub(super) struct Mark {
 
 /// The repair that a file needs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Mend {
+pub(super) enum Repair {
     /// None.
     Nothing,
     /// Cut off a torn write: the file gets this length.
@@ -40,11 +40,11 @@ impl Mark {
 
 /// The repair for a file of `len` bytes that no process writes to. `last` is its last byte, for
 /// files of lines.
-pub(super) fn mend(mark: Option<Mark>, len: u64, last: Option<u8>) -> Mend {
+pub(super) fn needed_repair(mark: Option<Mark>, len: u64, last: Option<u8>) -> Repair {
     match mark {
-        Some(mark) if mark.whole < len && len < mark.end => Mend::CutTo(mark.whole),
-        _ if last.is_some_and(|byte| byte != b'\n') => Mend::EndLine,
-        _ => Mend::Nothing,
+        Some(mark) if mark.whole < len && len < mark.end => Repair::CutTo(mark.whole),
+        _ if last.is_some_and(|byte| byte != b'\n') => Repair::EndLine,
+        _ => Repair::Nothing,
     }
 }
 
@@ -57,27 +57,27 @@ mod tests {
     #[test]
     fn a_torn_write_is_cut_off_and_a_whole_one_stays() {
         for (len, expected) in [
-            (100, Mend::Nothing),
-            (101, Mend::CutTo(100)),
-            (199, Mend::CutTo(100)),
-            (200, Mend::Nothing),
+            (100, Repair::Nothing),
+            (101, Repair::CutTo(100)),
+            (199, Repair::CutTo(100)),
+            (200, Repair::Nothing),
             // Another program has added to the file.
-            (201, Mend::Nothing),
+            (201, Repair::Nothing),
             // Another program has shortened the file.
-            (50, Mend::Nothing),
+            (50, Repair::Nothing),
         ] {
-            assert_eq!(mend(MARK, len, Some(b'\n')), expected, "{len}");
-            assert_eq!(mend(MARK, len, None), expected, "{len}");
+            assert_eq!(needed_repair(MARK, len, Some(b'\n')), expected, "{len}");
+            assert_eq!(needed_repair(MARK, len, None), expected, "{len}");
         }
-        assert_eq!(mend(MARK, 150, Some(b'x')), Mend::CutTo(100));
+        assert_eq!(needed_repair(MARK, 150, Some(b'x')), Repair::CutTo(100));
     }
 
     #[test]
     fn nothing_is_cut_off_without_a_mark() {
-        assert_eq!(mend(None, 7, Some(b'x')), Mend::EndLine);
-        assert_eq!(mend(MARK, 50, Some(b'x')), Mend::EndLine);
-        assert_eq!(mend(None, 7, Some(b'\n')), Mend::Nothing);
-        assert_eq!(mend(None, 0, None), Mend::Nothing);
+        assert_eq!(needed_repair(None, 7, Some(b'x')), Repair::EndLine);
+        assert_eq!(needed_repair(MARK, 50, Some(b'x')), Repair::EndLine);
+        assert_eq!(needed_repair(None, 7, Some(b'\n')), Repair::Nothing);
+        assert_eq!(needed_repair(None, 0, None), Repair::Nothing);
     }
 
     #[test]

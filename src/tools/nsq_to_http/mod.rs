@@ -16,7 +16,7 @@ use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::command_line::{NsqTool, Sources, run_or_fail};
-use super::forward::{Blame, Failure, Forwarder, Mode, Outlet, run, status_every};
+use super::forward::{Blame, Failure, Forwarder, Mode, Sink, run, status_every};
 use request::{Endpoint, redirected, without_password};
 
 const NAME: &str = "nsq_to_http";
@@ -166,7 +166,7 @@ impl Endpoints {
     }
 }
 
-impl Outlet for Endpoints {
+impl Sink for Endpoints {
     async fn send(&self, destination: usize, body: &Bytes) -> Result<(), Failure> {
         let endpoint = &self.all[destination];
         let request = endpoint.request(body, &self.headers);

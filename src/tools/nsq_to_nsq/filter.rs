@@ -22,7 +22,7 @@ pub(super) struct Filter {
     /// `value` as a number.
     number: Option<Decimal>,
     /// The only fields that are passed on; all, if it is empty.
-    kept: BTreeSet<String>,
+    allowed_fields: BTreeSet<String>,
 }
 
 /// The decision about a message.
@@ -41,13 +41,18 @@ pub(super) enum Verdict {
 impl Filter {
     /// From `-require-json-field`, `-require-json-value` and `-whitelist-json-field`. An empty
     /// value, or a value without a field, has no effect.
-    pub(super) fn new(field: String, value: String, kept: Vec<String>) -> Self {
-        Self { field, number: Decimal::read(&value), value, kept: kept.into_iter().collect() }
+    pub(super) fn new(field: String, value: String, allowed_fields: Vec<String>) -> Self {
+        Self {
+            field,
+            number: Decimal::read(&value),
+            value,
+            allowed_fields: allowed_fields.into_iter().collect(),
+        }
     }
 
     /// Decides about the message `body`.
     pub(super) fn judge(&self, body: &Bytes) -> Verdict {
-        if self.field.is_empty() && self.kept.is_empty() {
+        if self.field.is_empty() && self.allowed_fields.is_empty() {
             return Verdict::Pass(body.clone());
         }
         // `null` is an object without fields, as Go reads it.
@@ -63,12 +68,12 @@ impl Filter {
                 (Some(_), _) => {}
             }
         }
-        if self.kept.is_empty() {
+        if self.allowed_fields.is_empty() {
             return Verdict::Pass(body.clone());
         }
         let mut left = Vec::with_capacity(body.len());
-        let kept = fields.iter().filter(|(key, _)| self.kept.contains(*key));
-        json::write_object(kept.map(|(key, value)| (key, &**value)), 0, &mut left);
+        let allowed_fields = fields.iter().filter(|(key, _)| self.allowed_fields.contains(*key));
+        json::write_object(allowed_fields.map(|(key, value)| (key, &**value)), 0, &mut left);
         Verdict::Pass(left.into())
     }
 
@@ -94,9 +99,9 @@ fn shown(body: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn judge(field: &str, value: &str, kept: &[&str], body: &str) -> Verdict {
-        let kept = kept.iter().map(|field| (*field).to_owned()).collect();
-        Filter::new(field.to_owned(), value.to_owned(), kept)
+    fn judge(field: &str, value: &str, allowed_fields: &[&str], body: &str) -> Verdict {
+        let allowed_fields = allowed_fields.iter().map(|field| (*field).to_owned()).collect();
+        Filter::new(field.to_owned(), value.to_owned(), allowed_fields)
             .judge(&Bytes::copy_from_slice(body.as_bytes()))
     }
 
@@ -105,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_wish_everything_passes() {
+    fn without_a_filter_everything_passes() {
         for body in ["plain", "", "{ \"a\" : 1 }"] {
             assert_eq!(judge("", "7", &[], body), pass(body));
         }

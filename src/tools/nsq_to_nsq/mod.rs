@@ -17,7 +17,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use super::command_line::{
     NsqTool, Sources, client_option, client_options, log, run_or_fail, user_agent,
 };
-use super::forward::{Blame, Failure, Forwarder, Mode, Outlet, run, status_every};
+use super::forward::{Blame, Failure, Forwarder, Mode, Sink, run, status_every};
 use filter::{Filter, Verdict};
 
 const NAME: &str = "nsq_to_nsq";
@@ -175,7 +175,7 @@ struct Nodes<'a> {
     id: String,
 }
 
-impl Outlet for Nodes<'_> {
+impl Sink for Nodes<'_> {
     async fn send(&self, destination: usize, body: &Bytes) -> Result<(), Failure> {
         let node = &self.nodes[destination];
         let publishing =

@@ -184,7 +184,7 @@ pub(super) fn disagreements(
 
 #[cfg(test)]
 mod tests {
-    use grapevine_admin::health::{Heard, Report};
+    use grapevine_admin::health::{Report, SurveyedNode};
     use grapevine_admin::sums::NodeRow;
     use grapevine_admin::words::Clock;
     use grapevine_protocol::documents::{ChannelStats, TopicStats};
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn both_sides_of_a_cut_are_named_and_who_does_not_answer_is_not() {
+    fn both_sides_of_a_partition_are_named_and_who_does_not_answer_is_not() {
         let cut = [
             view("a", &[("a", "alive", 1), ("b", "down", 1), ("c", "down", 1)]),
             view("b", &[("b", "alive", 1)]),
@@ -254,12 +254,12 @@ mod tests {
     fn channels_are_summed_over_nodes_and_a_sick_node_is_named() {
         let stats_by_node =
             StatsByNode::from([node("b", "NOK - disk full", 10), node("a", "OK", 5)]);
-        let heard = Vec::from_iter(stats_by_node.iter().map(|(name, stats)| Heard {
+        let surveyed = Vec::from_iter(stats_by_node.iter().map(|(name, stats)| SurveyedNode {
             row: NodeRow { address: name.clone(), ..NodeRow::default() },
             answer: Some(Ok(Report::of_stats(stats.clone()))),
-            ..Heard::default()
+            ..SurveyedNode::default()
         }));
-        let health = Health::of(&heard, &Clock::default());
+        let health = Health::of(&surveyed, &Clock::default());
         let cluster = document("a:4151".to_owned(), health, &stats_by_node, Vec::new());
         assert!(!cluster.is_well);
         let nodes: Vec<_> =

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use grapevine_admin::health::{Health, Heard, Selection};
+use grapevine_admin::health::{Health, Selection, SurveyedNode};
 use grapevine_admin::sums;
 use grapevine_admin_server::remote::patience::{Patience, side_by_side, split};
 use grapevine_admin_server::remote::servers::Servers;
@@ -39,30 +39,30 @@ pub(super) async fn poll(
     // An nsqlookupd of NSQ does not have this path.
     let first: MembersDocument = servers.get(&asked, "/members").await.unwrap_or_default();
     let servers = reaching(servers, &asked, &first);
-    let mut new = survey::roll(sums::nodes(vec![(asked.clone(), nodes)]), &first.members);
-    let mut heard = Vec::<Heard>::new();
+    let mut new = survey::all_nodes(sums::nodes(vec![(asked.clone(), nodes)]), &first.members);
+    let mut surveyed = Vec::<SurveyedNode>::new();
     let mut stats_by_node = StatsByNode::new();
     let mut views = Views::new();
     while !new.is_empty() {
         views.extend(ask(&servers, &mut new, &mut stats_by_node, progress).await);
-        heard.append(&mut new);
+        surveyed.append(&mut new);
         // Other nodes may know members that the first one does not.
-        let known = BTreeSet::from_iter(heard.iter().map(|it| &it.id));
+        let known = BTreeSet::from_iter(surveyed.iter().map(|it| &it.id));
         let members = views.iter().flat_map(|(_, view)| &view.members);
         let unknown = Vec::from_iter(members.filter(|it| !known.contains(&it.node)).cloned());
-        new = survey::roll(Vec::new(), &unknown);
+        new = survey::all_nodes(Vec::new(), &unknown);
     }
-    let health = Health::of(&heard, &survey::clock());
+    let health = Health::of(&surveyed, &survey::clock());
     let disagreements =
         persistent_disagreements(&servers, views, (asked.clone(), first), progress).await;
     Ok(document(asked, health, &stats_by_node, disagreements))
 }
 
-/// Asks `nodes` for their reports and statistics. Returns the views of members only: an nsqd that only
-/// registers here may have a cluster of its own.
+/// Asks `nodes` for their reports and statistics. Returns the views of members only: an nsqd that
+/// only registers here may have a cluster of its own.
 async fn ask(
     servers: &Servers,
-    nodes: &mut [Heard],
+    nodes: &mut [SurveyedNode],
     stats_by_node: &mut StatsByNode,
     progress: &mut Progress,
 ) -> Views {

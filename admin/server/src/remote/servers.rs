@@ -19,7 +19,7 @@ use super::patience::{Patience, Replies, side_by_side};
 const BODY_BYTES_MAX: usize = 512 << 20;
 
 /// Maximum length of a server's text in an error.
-const SAID_CHARS_MAX: usize = 200;
+const MESSAGE_CHARS_MAX: usize = 200;
 
 /// Milliseconds since a node last compared its data with another node.
 const GOSSIP_AGE: &str = "x-nsq-gossip-age";
@@ -82,8 +82,8 @@ impl Published {
 #[derive(Clone, Debug)]
 pub struct Servers {
     limits: Limits,
-    /// Maximum number of connections that are kept from one GET to the next.
-    kept_max: usize,
+    /// Maximum number of connections that stay open from one GET to the next.
+    idle_max: usize,
     http: HttpClient,
     /// The client for servers that want TLS, with the system's certificates. It is made when
     /// needed, because reading them takes longer than most answers.
@@ -99,7 +99,7 @@ impl Servers {
         let limits = Limits { connect_timeout, request_timeout, body_bytes_max: BODY_BYTES_MAX };
         Self {
             limits,
-            kept_max: 0,
+            idle_max: 0,
             http: HttpClient::new(limits, None),
             https: Arc::default(),
             credentials: None,
@@ -107,12 +107,12 @@ impl Servers {
         }
     }
 
-    /// Keeps up to `kept_max` connections, for repeated requests.
-    pub fn keeping(self, kept_max: usize) -> Self {
-        let keeping = |client: HttpClient| client.keeping(kept_max);
+    /// Keeps up to `idle_max` connections, for repeated requests.
+    pub fn keeping(self, idle_max: usize) -> Self {
+        let keeping = |client: HttpClient| client.keeping(idle_max);
         let https = self.https.get().cloned().map(keeping);
         let https = https.map_or_else(OnceLock::new, OnceLock::from);
-        Self { kept_max, http: keeping(self.http), https: Arc::new(https), ..self }
+        Self { idle_max, http: keeping(self.http), https: Arc::new(https), ..self }
     }
 
     /// Uses `tls` for servers that want TLS, instead of the system's certificates.
@@ -242,7 +242,7 @@ impl Servers {
             Err(HttpError::NoTls) => {
                 let tls = || tls::client(tls::Believed::BySystem, None, tls::Versions::Both).ok();
                 let https = || {
-                    let client = HttpClient::new(self.limits, tls()).keeping(self.kept_max);
+                    let client = HttpClient::new(self.limits, tls()).keeping(self.idle_max);
                     match &self.credentials {
                         Some(credentials) => client.with_credentials(credentials.clone()),
                         None => client,
@@ -273,7 +273,7 @@ impl Servers {
 /// The beginning of an answer that is not in NSQ's format, on one line.
 fn shown(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
-    text.trim().chars().take(SAID_CHARS_MAX).flat_map(char::escape_debug).collect()
+    text.trim().chars().take(MESSAGE_CHARS_MAX).flat_map(char::escape_debug).collect()
 }
 
 /// Escapes a text for use as a value in a query.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use grapevine_admin::health::{Heard, Kind, OwnTrouble, Report, Selection, Silence};
+use grapevine_admin::health::{Kind, NoReport, OwnTrouble, Report, Selection, SurveyedNode};
 use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
 use grapevine_clock::wall_ns;
@@ -30,21 +30,21 @@ pub fn clock() -> Clock {
 }
 
 /// The nodes that lookups list and all `members`, each once. None is asked yet.
-pub fn roll(listed: Vec<NodeRow>, members: &[Member]) -> Vec<Heard> {
+pub fn all_nodes(listed: Vec<NodeRow>, members: &[Member]) -> Vec<SurveyedNode> {
     let mut listed = BTreeMap::from_iter(listed.into_iter().map(|row| (row.address.clone(), row)));
     let mut members = Vec::from_iter(members);
     // Of two members with one address, the one that is up has the listed topics.
     members.sort_by_key(|member| member.is_down());
     let mut ids = BTreeSet::new();
     members.retain(|member| ids.insert(&member.node));
-    let mut all = Vec::from_iter(members.into_iter().map(|member| Heard {
+    let mut all = Vec::from_iter(members.into_iter().map(|member| SurveyedNode {
         row: listed.remove(&member.name()).unwrap_or_else(|| NodeRow::of_member(member)),
         id: member.node.clone(),
         is_down: member.is_down(),
         is_unknown: !member.is_described(),
-        ..Heard::default()
+        ..SurveyedNode::default()
     }));
-    all.extend(listed.into_values().map(|row| Heard { row, ..Heard::default() }));
+    all.extend(listed.into_values().map(|row| SurveyedNode { row, ..SurveyedNode::default() }));
     all
 }
 
@@ -54,11 +54,16 @@ pub(crate) fn topics_of_others<'a>(nodes: impl IntoIterator<Item = &'a NodeRow>)
 }
 
 /// Asks each of `all` that has an HTTP port, and stores the answers.
-pub async fn ask(servers: &Servers, all: &mut [Heard], selection: &Selection, patience: Patience) {
+pub async fn ask(
+    servers: &Servers,
+    all: &mut [SurveyedNode],
+    selection: &Selection,
+    patience: Patience,
+) {
     // No topic has this name, so a stock nsqd tells its health only.
     let is_many = topics_of_others(all.iter().map(|it| &it.row)) > TOPICS_MAX;
     let stats = format!("{STATS}{}", if is_many { "&topic=%23" } else { "" });
-    let has_http = |it: &Heard| it.row.producer.http_port > 0 || it.id.is_empty();
+    let has_http = |it: &SurveyedNode| it.row.producer.http_port > 0 || it.id.is_empty();
     let mut is_up = BTreeMap::<String, bool>::new();
     for one in all.iter().filter(|it| has_http(it)) {
         *is_up.entry(one.row.address.clone()).or_default() |= !one.is_down;
@@ -88,10 +93,10 @@ pub async fn ask(servers: &Servers, all: &mut [Heard], selection: &Selection, pa
                 Ok(report.clone())
             }
             Ok(_) => {
-                Err(Silence { reason: "another node has its address".into(), is_reached: true })
+                Err(NoReport { reason: "another node has its address".into(), is_reached: true })
             }
             Err(error) => {
-                Err(Silence { reason: error.reason.clone(), is_reached: error.is_reached() })
+                Err(NoReport { reason: error.reason.clone(), is_reached: error.is_reached() })
             }
         });
     }

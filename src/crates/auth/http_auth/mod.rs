@@ -71,7 +71,7 @@ impl HttpAuth {
 
     /// The guard of a listener. `is_tls`: whether the listener uses TLS.
     pub fn guard(self: &Arc<Self>, is_tls: bool) -> Arc<dyn Guard> {
-        Arc::new(Entrance { auth: Arc::clone(self), is_tls })
+        Arc::new(ListenerGuard { auth: Arc::clone(self), is_tls })
     }
 
     /// Begins a session. Returns the value of its `Set-Cookie` header.
@@ -134,12 +134,12 @@ fn unix_seconds() -> i64 {
 
 /// The guard of one listener's routes.
 #[derive(Debug)]
-struct Entrance {
+struct ListenerGuard {
     auth: Arc<HttpAuth>,
     is_tls: bool,
 }
 
-impl Guard for Entrance {
+impl Guard for ListenerGuard {
     fn refusal(&self, need: Need, parts: &mut Parts) -> Option<Response> {
         let auth = &*self.auth;
         let found = auth.client(&parts.headers);

@@ -2,7 +2,7 @@
 //!
 //! The cookie holds the whole session, so every node with the same client in its auth file knows
 //! it. It has the end of the session and the client's secret, which pages need to ask other nodes.
-//! Both are sealed with a key made of the secret's digest and a random salt.
+//! Both are encrypted with a key made of the secret's digest and a random salt.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(super) const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3_600);
 /// Most logouts that are remembered of one client. Beyond it, its older sessions end too.
 const LOGOUTS_OF_CLIENT_MAX: usize = 100;
 
-/// Each key seals one cookie, so one nonce does for all.
+/// Each key encrypts one cookie, so one nonce does for all.
 const NONCE: [u8; NONCE_LEN] = [0; NONCE_LEN];
 
 /// The end of a session in Unix seconds, and its salt.
@@ -48,26 +48,27 @@ impl Session {
     pub(super) fn cookie(&self) -> String {
         let (end, salt) = self.id;
         let digest = self.client();
-        let mut sealed = [&end.to_be_bytes(), self.secret.as_bytes()].concat();
+        let mut encrypted = [&end.to_be_bytes(), self.secret.as_bytes()].concat();
         key(&digest, &salt)
             .seal_in_place_append_tag(
                 Nonce::assume_unique_for_key(NONCE),
                 Aad::empty(),
-                &mut sealed,
+                &mut encrypted,
             )
             .expect("a secret is far below 256 GiB");
-        HEXLOWER.encode(&[&digest.as_bytes()[..1], &salt, &sealed].concat())
+        HEXLOWER.encode(&[&digest.as_bytes()[..1], &salt, &encrypted].concat())
     }
 
     /// Reads a cookie. `digests` gives those of all clients that begin with a byte.
     pub(super) fn open(cookie: &str, digests: impl FnOnce(u8) -> Vec<Digest>) -> Option<Self> {
         let bytes = HEXLOWER.decode(cookie.as_bytes()).ok()?;
         let (first, rest) = bytes.split_first()?;
-        let (salt, sealed) = rest.split_first_chunk()?;
+        let (salt, encrypted) = rest.split_first_chunk()?;
         digests(*first).iter().find_map(|digest| {
             let nonce = Nonce::assume_unique_for_key(NONCE);
-            let mut sealed = sealed.to_vec();
-            let plain = key(digest, salt).open_in_place(nonce, Aad::empty(), &mut sealed).ok()?;
+            let mut encrypted = encrypted.to_vec();
+            let plain =
+                key(digest, salt).open_in_place(nonce, Aad::empty(), &mut encrypted).ok()?;
             let (end, secret) = plain.split_first_chunk()?;
             let session =
                 Self { id: (i64::from_be_bytes(*end), *salt), secret: Secret::new(secret) };

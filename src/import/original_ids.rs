@@ -10,7 +10,7 @@ use rustc_hash::FxHashSet;
 /// second message gets a new id. Otherwise a consumer could finish one message by the id of the
 /// other. Different channels may have the same id.
 #[derive(Debug)]
-pub(super) struct KeptIds<'a> {
+pub(super) struct OriginalIds<'a> {
     source: &'a IdSource,
     wall_ns: i64,
     /// Ids in the queue of the current channel.
@@ -21,7 +21,7 @@ pub(super) struct KeptIds<'a> {
     renamed: u64,
 }
 
-impl<'a> KeptIds<'a> {
+impl<'a> OriginalIds<'a> {
     /// For one topic. New ids come from `source`; `wall_ns`: Unix nanoseconds.
     pub(super) fn new(source: &'a IdSource, wall_ns: i64) -> Self {
         Self {
@@ -43,7 +43,7 @@ impl<'a> KeptIds<'a> {
     pub(super) fn in_channel(&mut self, id: MessageId) -> u64 {
         let kept = self.fit(id).filter(|kept| !self.of_channel.contains(kept));
         let id = self.or_new(kept);
-        if self.has_room() {
+        if self.has_capacity() {
             self.of_channel.insert(id);
         }
         id
@@ -67,10 +67,10 @@ impl<'a> KeptIds<'a> {
 
     /// The id as a number; `None` if it is not nsqd's, or if no more ids can be stored.
     fn fit(&self, id: MessageId) -> Option<u64> {
-        id.as_u64().filter(|id| self.has_room() && (1..ID_MAX).contains(id))
+        id.as_u64().filter(|id| self.has_capacity() && (1..ID_MAX).contains(id))
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.of_channel.len() + self.of_topic.len() < IDS_MAX
     }
 
@@ -84,7 +84,7 @@ impl<'a> KeptIds<'a> {
                 }
             }
         });
-        if self.has_room() {
+        if self.has_capacity() {
             self.of_topic.insert(id);
         }
         self.highest = self.highest.max(id);
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn an_id_is_kept_once_in_each_channel_and_once_in_the_topic() {
         let source = IdSource::new(1, 0);
-        let mut ids = KeptIds::new(&source, NOW);
+        let mut ids = OriginalIds::new(&source, NOW);
         let [a, b, c] = [0x18a2, 0x18a3, 0x18a4].map(MessageId::from_u64);
         for _ in 0..2 {
             ids.next_channel();
@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn ids_that_nsqd_does_not_give_are_replaced() {
         let source = IdSource::new(1, 0);
-        let mut ids = KeptIds::new(&source, NOW);
+        let mut ids = OriginalIds::new(&source, NOW);
         let strange = [*b"0123456789ABCDEF", *b"ffffffffffffffff", *b"0000000000000000"];
         for bytes in strange {
             let id = ids.in_channel(MessageId::from_bytes(&bytes).unwrap());

@@ -38,7 +38,7 @@ pub struct ImportLimits {
 /// # Errors
 ///
 /// See [`ImportError`]; the node must not start.
-pub fn take_over(
+pub fn import_data_path(
     data_path: &DataPath,
     ids: &IdSource,
     limits: &ImportLimits,

@@ -23,7 +23,7 @@ pub(super) fn of_file(command: &Command, text: &str) -> Vec<String> {
     let key_of = |arg: &Arg| key(arg.get_long()?);
     let keys: Vec<String> = command.get_arguments().filter_map(key_of).collect();
     let table: toml::Table = text.parse().unwrap_or_default();
-    let slips = table.iter().filter_map(|(name, value)| {
+    let lints = table.iter().filter_map(|(name, value)| {
         let arg = command.get_arguments().find(|arg| key_of(arg).as_ref() == Some(name));
         match (arg, value) {
             (Some(arg), Value::Integer(ms @ 1..)) if kind(arg) == "duration" => Some(format!(
@@ -42,12 +42,12 @@ pub(super) fn of_file(command: &Command, text: &str) -> Vec<String> {
             }
         }
     });
-    slips.collect()
+    lints.collect()
 }
 
 /// One warning for each address that is no `host:port`, but looks like a part of one.
 pub(super) fn of_flags(flags: &[(String, String)]) -> Vec<String> {
-    let slips = flags.iter().filter_map(|(name, value)| {
+    let lints = flags.iter().filter_map(|(name, value)| {
         let is_listener = matches!(name.as_str(), "tcp-address" | "http-address" | "https-address");
         let is_host = value == "localhost" || value.parse::<std::net::IpAddr>().is_ok();
         let what = match name.as_str() {
@@ -62,7 +62,7 @@ pub(super) fn of_flags(flags: &[(String, String)]) -> Vec<String> {
         };
         Some(format!("-{name}={value} {what}"))
     });
-    slips.collect()
+    lints.collect()
 }
 
 #[cfg(test)]
@@ -73,7 +73,7 @@ mod tests {
     use crate::Options;
 
     #[test]
-    fn each_slip_in_a_file_is_named() {
+    fn each_likely_mistake_in_a_file_is_named() {
         for (text, said) in [
             ("http-auth = true", "http-auth has no effect; did you mean http_auth?"),
             ("gossip_keyfile = 'k'", "did you mean gossip_key_file?"),
@@ -82,8 +82,8 @@ mod tests {
             ("[nsqd]\nreplicas = 2", "[nsqd] have no effect: replicas"),
             ("msg_timeout = 60", "60 ms; write a unit, as in \"60s\""),
         ] {
-            let slips = of_file(&Options::command(), text);
-            assert!(slips.len() == 1 && slips[0].ends_with(said), "{slips:?}");
+            let lints = of_file(&Options::command(), text);
+            assert!(lints.len() == 1 && lints[0].ends_with(said), "{lints:?}");
         }
         assert_eq!(of_file(&Options::command(), "msg_timeout = '60s'\nid = 3"), [""; 0]);
     }
