@@ -91,7 +91,7 @@ pub(super) fn import_topic(
     if ids.renamed() > 0 {
         warn!(topic = %name, messages = ids.renamed(), "messages of nsqd got new ids");
     }
-    read_back(name, dir, options, (&sections, end), startup)?;
+    read_back(name, dir, options, &sections, end, startup)?;
     read_back_states(name, dir, &state, &checkpoints)?;
     Ok(Imported { highest_id: ids.highest(), ..imported })
 }
@@ -270,7 +270,8 @@ fn read_back(
     name: &TopicName,
     dir: &TopicDir,
     options: LogOptions,
-    (sections, end): (&[Section], Position),
+    sections: &[Section],
+    end: Position,
     startup: &Startup,
 ) -> Result<(), ImportError> {
     let at = || ImportError::at(dir.path());

@@ -51,7 +51,8 @@ pub(crate) fn main(flags: DeadFlags, words: &[String]) -> Started {
         return Err(format!("-id={bad:?}: an id has 16 hexadecimal digits"));
     }
     consent.node.check()?;
-    let [reason, contains] = [reason, contains].map(Option::unwrap_or_default);
+    let reason = reason.unwrap_or_default();
+    let contains = contains.unwrap_or_default();
     let filter = query_of(&[("id", &ids.join(",")), ("reason", &reason), ("contains", &contains)]);
     Ok(match verb {
         "make" => queue.run("dead", &consent.node, make(&consent, &queue, &ids[0])),

@@ -91,10 +91,7 @@ impl<'a> Form<'a> {
         let what = format!("{} {names}", action.title());
         let back = format!("{}{back}", visit.base);
         let frame = visit.frame(&[]).await;
-        Ok(html(
-            StatusCode::OK,
-            pages::outcome(&frame, &what, (&report.done, &failed), &back, again),
-        ))
+        Ok(html(StatusCode::OK, pages::outcome(&frame, &what, &report.done, &failed, &back, again)))
     }
 
     /// Returns or drops the dead letters that the form selects.
@@ -103,7 +100,7 @@ impl<'a> Form<'a> {
         match (self.field("only"), &ids[..], self.action) {
             ("ticked", [], _) => return Err(ApiError::bad_request("NONE_TICKED").into()),
             ("ticked", ids, Action::Drop) => {
-                let page = pages::drop_letters(&self.visit.frame(&[]).await, (topic, channel), ids);
+                let page = pages::drop_letters(&self.visit.frame(&[]).await, topic, channel, ids);
                 return Ok(html(StatusCode::OK, page));
             }
             _ => {}
@@ -137,7 +134,7 @@ impl<'a> Form<'a> {
         let preview = preview.as_ref().copied().map_err(String::as_str);
         Ok(html(
             status,
-            pages::replay(&frame, (change.topic, channel), self.field("to"), preview, oldest),
+            pages::replay(&frame, change.topic, channel, self.field("to"), preview, oldest),
         ))
     }
 }

@@ -213,7 +213,7 @@ pub(super) async fn messages(Path(names): Path<Names>, visit: Visit) -> Response
             let filter = visit.filter("state");
             let hosts = upstreams.hosts_of(&topic, Patience::Page).await?;
             let nodes = Vec::from_iter(hosts.value.into_iter().map(|host| host.node));
-            let path = format!("/{kind}/peek?{}", filtered((&topic, &name), "state", &filter));
+            let path = format!("/{kind}/peek?{}", filtered(&topic, &name, "state", &filter));
             let (found, sums) =
                 tokio::join!(upstreams.messages(&nodes, &path), visit.admin.queue(&topic, &name));
             let found = found?.after(hosts.missing);
@@ -223,14 +223,14 @@ pub(super) async fn messages(Path(names): Path<Names>, visit: Visit) -> Response
             let frame = visit.frame(&found.missing).await;
             Ok(html(
                 StatusCode::OK,
-                pages::messages(&frame, (&topic, &name), (&found.value, all), &filter),
+                pages::messages(&frame, &topic, &name, &found.value, all, &filter),
             ))
         })
         .await
 }
 
 /// The parameters with which a node finds what `filter` wants.
-fn filtered((topic, channel): (&str, &str), kind: &str, filter: &Filter<'_>) -> String {
+fn filtered(topic: &str, channel: &str, kind: &str, filter: &Filter<'_>) -> String {
     let Filter { contains, id, .. } = *filter;
     query_of(&[
         ("topic", topic),
@@ -254,10 +254,10 @@ pub(super) async fn letters(Path((topic, name)): Path<(String, String)>, visit: 
             let upstreams = &visit.admin.upstreams;
             let filter = visit.filter("reason");
             let hosts = upstreams.hosts_of_letters(&topic, &name).await?;
-            let query = filtered((&topic, &name), "reason", &filter);
+            let query = filtered(&topic, &name, "reason", &filter);
             let found = upstreams.letters(&hosts.value, &query).await.after(hosts.missing);
             let frame = visit.frame(&found.missing).await;
-            Ok(html(StatusCode::OK, pages::letters(&frame, (&topic, &name), &found.value, &filter)))
+            Ok(html(StatusCode::OK, pages::letters(&frame, &topic, &name, &found.value, &filter)))
         })
         .await
 }

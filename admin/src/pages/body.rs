@@ -10,7 +10,9 @@ const DEPTH_MAX: usize = 12;
 
 /// Shows `text`, which is the beginning of a body of `bytes`, or all of it.
 pub(super) fn body(
-    (text, encoding, bytes): (&str, &str, u64),
+    text: &str,
+    encoding: &str,
+    bytes: u64,
     id: &str,
     filter: &Filter<'_>,
 ) -> Markup {
@@ -82,9 +84,11 @@ mod tests {
 
     #[test]
     fn a_body_says_if_it_is_cut_or_no_text() {
-        let show = |of| body(of, "ab", &Filter::default()).into_string();
-        assert!(show(("abc", "utf-8", 9)).contains(r#"truncated. <a href="?id=ab">"#));
-        let whole = show(("/wA=", "base64", 2));
+        let show = |text, encoding, bytes| {
+            body(text, encoding, bytes, "ab", &Filter::default()).into_string()
+        };
+        assert!(show("abc", "utf-8", 9).contains(r#"truncated. <a href="?id=ab">"#));
+        let whole = show("/wA=", "base64", 2);
         assert!(whole.contains("shown in base64") && !whole.contains("truncated"), "{whole}");
     }
 }

@@ -69,11 +69,7 @@ pub(super) fn channel(frame: &Frame, page: &ChannelPage, wanted: &Wanted) -> Str
                 subscribes.")),
         }
     };
-    frame.page(
-        (Tab::Channels, About::Queue(topic, Some(name))),
-        &format!("{topic} / {name}"),
-        &body,
-    )
+    frame.page(Tab::Channels, About::Queue(topic, Some(name)), &format!("{topic} / {name}"), &body)
 }
 
 fn found(frame: &Frame, sums: &ChannelSums, queue: Option<&Queue>, wanted: &Wanted) -> Markup {

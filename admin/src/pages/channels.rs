@@ -58,14 +58,14 @@ pub(super) fn channels(
                 every message of the topic." }
         } @else {
             @let drawn = wanted.part(rows).iter().map(|it| row(frame, it));
-            (wanted.found(("channel", &columns), rows.len(), drawn))
+            (wanted.found("channel", &columns, rows.len(), drawn))
         }
         @if is_truncated {
             p class="small" { "Each node reported only its first channels in this sort order, so \
                 totals may be incomplete. Search to narrow the list." }
         }
     };
-    frame.page((Tab::Channels, About::Nothing), "Channels", &body)
+    frame.page(Tab::Channels, About::Nothing, "Channels", &body)
 }
 
 fn row(frame: &Frame, ChannelRow { queue, trouble }: &ChannelRow) -> Markup {

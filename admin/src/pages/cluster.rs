@@ -53,7 +53,7 @@ pub(super) fn cluster(frame: &Frame, found: &Cluster, wanted: &Wanted) -> String
             (moves(frame, found))
         }
     };
-    frame.page((Tab::Nodes, About::Nodes), "Cluster", &body)
+    frame.page(Tab::Nodes, About::Nodes, "Cluster", &body)
 }
 
 /// Pairs of indexes: a member, and another that it does not see.

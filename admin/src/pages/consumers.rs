@@ -78,7 +78,7 @@ pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -
         h2 { (headline(rows.len(), "consumer")) }
         @if rows.is_empty() { p { "Nothing is delivered until a consumer subscribes." } }
         @else {
-            (wanted.list(("consumer", &columns), &rows, draw))
+            (wanted.list("consumer", &columns, &rows, draw))
             details class="legend" {
                 summary { (counted(clients.len(), "connection")) }
                 (connections(frame, clients, wanted))

@@ -98,7 +98,7 @@ impl Content {
             Self::Replicas(found) => replicas::replicas(frame, found, wanted),
             Self::Counter { totals, nodes } => counter::counter(frame, totals.as_ref(), *nodes),
             Self::Lookup { lookups, is_gossip, inactive } => {
-                lookup::lookup(frame, (lookups, *is_gossip, inactive), wanted)
+                lookup::lookup(frame, lookups, *is_gossip, inactive, wanted)
             }
         }
     }

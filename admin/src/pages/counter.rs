@@ -35,5 +35,5 @@ pub(super) fn counter(frame: &Frame, totals: Option<&StatsTotals>, nodes: usize)
             }
         }
     };
-    frame.page((Tab::Topics, About::Nothing), "Counter", &body)
+    frame.page(Tab::Topics, About::Nothing, "Counter", &body)
 }

@@ -29,11 +29,7 @@ pub(super) fn pause(to: &str, is_paused: bool) -> Markup {
 }
 
 /// A button that opens a form with `fields`, for an action that destroys nothing.
-pub(super) fn folded(
-    to: &str,
-    (action, label, yes): (&str, &str, &str),
-    fields: &Markup,
-) -> Markup {
+pub(super) fn folded(to: &str, action: &str, label: &str, yes: &str, fields: &Markup) -> Markup {
     html! {
         details class="ask" {
             summary { (label) "\u{2026}" }

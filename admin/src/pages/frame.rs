@@ -96,12 +96,7 @@ impl Frame {
     }
 
     /// A page that the browser refreshes.
-    pub(super) fn page(
-        &self,
-        (tab, about): (Tab, About<'_>),
-        title: &str,
-        body: &Markup,
-    ) -> String {
+    pub(super) fn page(&self, tab: Tab, about: About<'_>, title: &str, body: &Markup) -> String {
         // An element of its own, so that the others keep their places when a notice appears.
         let body = html! { div { (self.troubles(about)) (self.missing()) } (body) };
         match self.is_part {
@@ -246,7 +241,7 @@ mod tests {
             missing: vec!["<script>alert(1)</script>".to_owned()],
             ..Frame::default()
         };
-        let page = frame.page((Tab::Topics, About::All), "<b>", &html! { p { "x" } });
+        let page = frame.page(Tab::Topics, About::All, "<b>", &html! { p { "x" } });
         assert!(!page.contains("<script>alert") && !page.contains("<b>\u{20}"), "{page}");
         assert!(page.contains("&lt;script&gt;alert(1)"), "{page}");
         assert!(page.contains("href=\"/adm/static/admin.css\""), "{page}");

@@ -12,7 +12,8 @@ use crate::words::{count, counted};
 /// The page with the dead letters of channel `name` of `topic`, by node.
 pub fn letters(
     frame: &Frame,
-    (topic, name): (&str, &str),
+    topic: &str,
+    name: &str,
     nodes: &[(String, LettersDocument)],
     filter: &Filter<'_>,
 ) -> String {
@@ -67,7 +68,7 @@ fn for_all(to: &str, all: u64, filter: &Filter<'_>) -> Markup {
     let label = format!("Return all {}", count(all));
     html! {
         div class="actions" {
-            (folded(to, ("return", &label, "Return them"), &returning))
+            (folded(to, "return", &label, "Return them", &returning))
             (Question {
                 to,
                 fields,
@@ -94,7 +95,7 @@ fn card(frame: &Frame, node: &str, letter: &LetterView, filter: &Filter<'_>) -> 
             "published " (frame.clock.time(letter.timestamp)) " at " (node)
             @if letter.died != 0 { ", given up " (frame.clock.time(letter.died)) }
         }
-        (body((&letter.body, &letter.encoding, letter.bytes), id, filter))
+        (body(&letter.body, &letter.encoding, letter.bytes, id, filter))
     } }
 }
 
@@ -113,7 +114,7 @@ mod tests {
         };
         let of = LettersDocument { letters: vec![letter], count: 1_500, ..Default::default() };
         let nodes = [("n:1".to_owned(), of)];
-        let page = letters(&Frame::default(), ("t", "c"), &nodes, &Filter::default());
+        let page = letters(&Frame::default(), "t", "c", &nodes, &Filter::default());
         for text in
             ["1 of 1,500 dead letters", "5 attempts", "given up 00:02", "&lt;i&gt;", "all 1,500"]
         {

@@ -60,19 +60,21 @@ impl Wanted {
     /// The main list of a page: a search, and this page of the rows that it finds.
     pub(super) fn list<T: Listed>(
         &self,
-        (what, columns): (&str, &[Column]),
+        what: &str,
+        columns: &[Column],
         rows: &[T],
         draw: impl Fn(&T) -> Markup,
     ) -> Markup {
         let found = self.sorted(rows.iter().filter(|row| self.has(&row.name())));
         let drawn = self.part(&found).iter().map(|row| draw(row));
-        self.found((what, columns), found.len(), drawn)
+        self.found(what, columns, found.len(), drawn)
     }
 
     /// The same for rows that are searched, sorted and cut already. `len`: those of all pages.
     pub(super) fn found(
         &self,
-        (what, columns): (&str, &[Column]),
+        what: &str,
+        columns: &[Column],
         len: usize,
         rows: impl IntoIterator<Item = Markup>,
     ) -> Markup {
@@ -217,7 +219,7 @@ mod tests {
         let rows = Vec::from_iter(0..5_000);
         let columns = [text("Row"), number("In flight")];
         let draw = |row: &i64| html! { "[" (row) "]" };
-        let list = wanted("q=499+ROW&sort=in_flight").list(("row", &columns), &rows, draw);
+        let list = wanted("q=499+ROW&sort=in_flight").list("row", &columns, &rows, draw);
         let list = list.into_string();
         assert!(list.contains("<tbody>[4999][4998]") && list.contains("[499]</tbody>"), "{list}");
         assert!(list.contains(r#"name="sort" value="in_flight""#), "{list}");

@@ -13,7 +13,9 @@ use crate::words::{count, counted};
 /// node has.
 pub(super) fn lookup(
     frame: &Frame,
-    (lookups, is_gossip, inactive): (&[String], bool, &[String]),
+    lookups: &[String],
+    is_gossip: bool,
+    inactive: &[String],
     wanted: &Wanted,
 ) -> String {
     let body = html! {
@@ -44,7 +46,7 @@ pub(super) fn lookup(
             }
         }
     };
-    frame.page((Tab::Topics, About::Nothing), "Lookup", &body)
+    frame.page(Tab::Topics, About::Nothing, "Lookup", &body)
 }
 
 fn row(frame: &Frame, topic: &str) -> Markup {

@@ -52,8 +52,10 @@ impl Filter<'_> {
 /// With an empty `name` it is about the whole topic.
 pub fn messages(
     frame: &Frame,
-    (topic, name): (&str, &str),
-    (nodes, all): (&[(String, MessagesDocument)], i64),
+    topic: &str,
+    name: &str,
+    nodes: &[(String, MessagesDocument)],
+    all: i64,
     filter: &Filter<'_>,
 ) -> String {
     let found = nodes.iter().flat_map(|(node, of)| of.messages.iter().map(move |it| (node, it)));
@@ -96,7 +98,7 @@ fn card(frame: &Frame, node: &str, message: &MessageView, filter: &Filter<'_>) -
             @if message.due != 0 { ", " (due) (frame.clock.time(message.due)) }
             @if !message.client.is_empty() { ", held by the consumer at " (message.client) }
         }
-        (body((&message.body, &message.encoding, message.bytes), &message.id, filter))
+        (body(&message.body, &message.encoding, message.bytes, &message.id, filter))
     } }
 }
 
@@ -113,7 +115,7 @@ mod tests {
             ..MessageView::default()
         };
         let nodes = [("n:1".to_owned(), MessagesDocument { messages: vec![message] })];
-        let page = messages(&Frame::default(), ("t", "c"), (&nodes, 3_688), &Filter::default());
+        let page = messages(&Frame::default(), "t", "c", &nodes, 3_688, &Filter::default());
         assert!(page.contains("&lt;script&gt;alert(1)") && !page.contains("<script>alert"));
         assert!(page.contains("due 01:00:00") && page.contains("1 of 3,688 messages"), "{page}");
     }

@@ -78,7 +78,7 @@ pub(super) fn node(
             None => p { "Its topics are shown when it answers." }
         }
     };
-    frame.page((Tab::Nodes, About::Node(&row.address)), &row.address, &body)
+    frame.page(Tab::Nodes, About::Node(&row.address), &row.address, &body)
 }
 
 fn queues(frame: &Frame, node: &str, topics: &[TopicSums], wanted: &Wanted) -> Markup {
@@ -100,5 +100,5 @@ fn queues(frame: &Frame, node: &str, topics: &[TopicSums], wanted: &Wanted) -> M
         } }
     };
     let columns = columns(&[text("Topic, channel")], &CHANNEL, frame.may_change.then_some(ACTION));
-    wanted.list(("topic or channel", &columns), &Vec::from_iter(rows), draw)
+    wanted.list("topic or channel", &columns, &Vec::from_iter(rows), draw)
 }

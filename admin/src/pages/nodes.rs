@@ -70,9 +70,9 @@ pub(super) fn nodes(frame: &Frame, health: &Health, lookups: usize, wanted: &Wan
         (frame.views_of_nodes("nodes"))
         @if rows.is_empty() {
             p { "No nsqd is registered. Each node registers by itself when it starts." }
-        } @else { (wanted.list(("node", &columns), rows, |it| row(frame, it, lookups))) }
+        } @else { (wanted.list("node", &columns, rows, |it| row(frame, it, lookups))) }
     };
-    frame.page((Tab::Nodes, About::Nodes), "Nodes", &body)
+    frame.page(Tab::Nodes, About::Nodes, "Nodes", &body)
 }
 
 fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {

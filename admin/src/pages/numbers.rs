@@ -168,8 +168,8 @@ fn curve(frame: &Frame, row: &str, metric: Metric, reserves_space: bool) -> Mark
     let low = values.iter().copied().fold(f64::MAX, f64::min);
     let top = values.iter().copied().fold(0.0, f64::max);
     // A level shows its change, however high it is. A rate is seen against 0.
-    let range = (if metric.is_total() { 0.0 } else { low }, top);
-    let line = if low < top { path(&values, range) } else { String::new() };
+    let bottom = if metric.is_total() { 0.0 } else { low };
+    let line = if low < top { path(&values, bottom, top) } else { String::new() };
     html! {
         @if low < top || reserves_space {
             svg class="curve" viewBox=(format!("0 0 {CURVE_WIDTH} {CURVE_HEIGHT}"))
@@ -179,7 +179,7 @@ fn curve(frame: &Frame, row: &str, metric: Metric, reserves_space: bool) -> Mark
 }
 
 /// Draws two or more values over the whole width.
-fn path(values: &[f64], (low, top): (f64, f64)) -> String {
+fn path(values: &[f64], low: f64, top: f64) -> String {
     let mut path = String::new();
     for (index, value) in values.iter().enumerate() {
         let x = CURVE_WIDTH * index as f64 / (values.len() - 1) as f64;
@@ -221,6 +221,6 @@ mod tests {
 
     #[test]
     fn a_large_backlog_that_grows_a_little_is_no_flat_line() {
-        assert_eq!(path(&[9_000.0, 9_010.0], (9_000.0, 9_010.0)), "M0 11.5L60 0.5");
+        assert_eq!(path(&[9_000.0, 9_010.0], 9_000.0, 9_010.0), "M0 11.5L60 0.5");
     }
 }

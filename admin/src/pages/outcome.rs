@@ -12,7 +12,8 @@ use crate::words::counted;
 pub fn outcome(
     frame: &Frame,
     what: &str,
-    (done, failed): (&[String], &[(String, String)]),
+    done: &[String],
+    failed: &[(String, String)],
     back: &str,
     again: Option<&[(String, String)]>,
 ) -> String {
@@ -58,7 +59,7 @@ pub(super) fn unknown(frame: &Frame, what: &str, advice: &str) -> Markup {
 }
 
 /// The question before the dead letters with these `ids` are dropped.
-pub fn drop_letters(frame: &Frame, (topic, channel): (&str, &str), ids: &[&str]) -> String {
+pub fn drop_letters(frame: &Frame, topic: &str, channel: &str, ids: &[&str]) -> String {
     let to = &frame.link(&["topics", topic, channel]);
     let title = format!("Drop {} of {topic} / {channel}?", counted(ids.len(), "dead letter"));
     let fields = &[("action", "drop"), ("id", &ids.join(","))];
@@ -84,7 +85,7 @@ mod tests {
         let done = ["a:1".to_owned()];
         let fields = [("action".to_owned(), "pause".to_owned())];
         let page =
-            outcome(&Frame::default(), "Pause t", (&done, &failed), "/topics/t", Some(&fields));
+            outcome(&Frame::default(), "Pause t", &done, &failed, "/topics/t", Some(&fields));
         assert!(page.contains("Not done by 1 server") && page.contains("no answer within 5s"));
         assert!(page.contains("<li>a:1</li>") && page.contains("href=\"/topics/t\""));
         assert!(page.contains("value=\"pause\"") && page.contains("Try again"));

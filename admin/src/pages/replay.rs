@@ -26,7 +26,8 @@ pub(super) fn replay_form(to: &str, place: &str) -> Markup {
 /// the time of the oldest message that any node has, in Unix nanoseconds.
 pub fn replay(
     frame: &Frame,
-    (topic, channel): (&str, &str),
+    topic: &str,
+    channel: &str,
     place: &str,
     preview: Result<&SeekDocument, &str>,
     oldest: Option<i64>,

@@ -51,10 +51,10 @@ pub(super) fn replicas(frame: &Frame, found: &Replicas, wanted: &Wanted) -> Stri
         (verdict(found))
         (frame.views_of_nodes("copies"))
         @if !rows.is_empty() {
-            (wanted.list(("topic", &COLUMNS), rows, |row| table_row(frame, row)))
+            (wanted.list("topic", &COLUMNS, rows, |row| table_row(frame, row)))
         }
     };
-    frame.page((Tab::Nodes, About::Nodes), "Replicas", &body)
+    frame.page(Tab::Nodes, About::Nodes, "Replicas", &body)
 }
 
 fn verdict(found: &Replicas) -> Markup {

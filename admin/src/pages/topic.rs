@@ -69,7 +69,7 @@ pub(super) fn topic(frame: &Frame, page: &TopicPage, wanted: &Wanted) -> String 
     let body = html! {
         (frame.trail(&[]))
         @match (&page.sums, &page.known) {
-            (Some(sums), _) => (found(frame, &to, (sums, page.queue.as_ref()), wanted)),
+            (Some(sums), _) => (found(frame, &to, sums, page.queue.as_ref(), wanted)),
             (None, Some(channels)) => {
                 h1 { (name) }
                 @if frame.may_change {
@@ -87,13 +87,14 @@ pub(super) fn topic(frame: &Frame, page: &TopicPage, wanted: &Wanted) -> String 
                 consumer creates it.")),
         }
     };
-    frame.page((Tab::Topics, About::Queue(name, None)), name, &body)
+    frame.page(Tab::Topics, About::Queue(name, None), name, &body)
 }
 
 fn found(
     frame: &Frame,
     to: &str,
-    (sums, queue): (&TopicSums, Option<&Queue>),
+    sums: &TopicSums,
+    queue: Option<&Queue>,
     wanted: &Wanted,
 ) -> Markup {
     let name = &sums.topic_name;
@@ -130,7 +131,7 @@ fn channel_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
             (cells(frame, name, &CHANNEL, channel))
         } }
     };
-    wanted.list(("channel", &columns(&[text("Channel")], &CHANNEL, None)), &sums.channels, row)
+    wanted.list("channel", &columns(&[text("Channel")], &CHANNEL, None), &sums.channels, row)
 }
 
 fn node_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
@@ -190,7 +191,7 @@ fn actions(frame: &Frame, to: &str, sums: &TopicSums, is_replicated: bool) -> Ma
         section class="actions" aria-label="Actions on all nodes" {
             (publish(to))
             (new_channel(to))
-            @if is_replicated { (folded(to, ("copies", "Replicas", "Set replicas"), &replicas)) }
+            @if is_replicated { (folded(to, "copies", "Replicas", "Set replicas", &replicas)) }
             // A stock nsqd can no more show messages than copy them.
             @if is_replicated {
                 a class="button" href=(frame.link(&["messages", &sums.topic_name])) { "Messages" }
@@ -208,13 +209,15 @@ fn publish(to: &str) -> Markup {
         p class="small" { "Every channel receives it, and consumers process it like any other \
             message." }
     };
-    folded(to, ("publish", "Publish a test message", "Publish"), &fields)
+    folded(to, "publish", "Publish a test message", "Publish", &fields)
 }
 
 fn new_channel(to: &str) -> Markup {
     folded(
         to,
-        ("create", "New channel", "Create"),
+        "create",
+        "New channel",
+        "Create",
         &name_field("channel", "Name of the channel", true),
     )
 }

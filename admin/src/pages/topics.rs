@@ -50,7 +50,7 @@ pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> String
             }
         }
     };
-    frame.page((Tab::Topics, About::All), "Topics", &body)
+    frame.page(Tab::Topics, About::All, "Topics", &body)
 }
 
 /// A node that takes messages.
@@ -67,7 +67,7 @@ pub(super) fn new_topic(frame: &Frame) -> Markup {
         p class="small" { "A channel that exists before the first message is published receives \
             all messages." }
     };
-    folded(&frame.link(&["lookup"]), ("create", "New topic", "Create"), &fields)
+    folded(&frame.link(&["lookup"]), "create", "New topic", "Create", &fields)
 }
 
 /// The metrics that have a curve on this page.
@@ -94,7 +94,7 @@ fn topic_table(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Markup {
         } }
     };
     let columns = columns(&[text("Topic")], metrics, Some(number("Nodes")));
-    wanted.found(("topic", &columns), list.found, list.rows.iter().map(row))
+    wanted.found("topic", &columns, list.found, list.rows.iter().map(row))
 }
 
 #[cfg(test)]

@@ -87,8 +87,8 @@ pub fn values<T: Parser>(flags: &[(String, String)]) -> Result<T, FlagError> {
 }
 
 /// Why a flag of `T` does not accept its value; `None` if it does.
-pub(super) fn refusal<T: Parser>(flag: &(String, String)) -> Option<String> {
-    parsed::<T>(std::slice::from_ref(flag)).err().map(|error| reason(&error))
+pub(super) fn refusal<T: Parser>(name: &str, value: &str) -> Option<String> {
+    parsed::<T>(&[(name.to_owned(), value.to_owned())]).err().map(|error| reason(&error))
 }
 
 fn reason(error: &clap::Error) -> String {

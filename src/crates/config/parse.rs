@@ -178,9 +178,8 @@ fn with_file<T: Parser>(path: &str, flags: Pairs) -> Result<(T, Pairs, Vec<Strin
 
 /// Describes the first value that is not accepted, by its key in the file instead of its flag.
 fn wrong_key<T: Parser>(flags: &Pairs) -> Option<String> {
-    flags.iter().find_map(|flag| {
-        let reason = go_flags::refusal::<T>(flag)?;
-        let (name, value) = flag;
+    flags.iter().find_map(|(name, value)| {
+        let reason = go_flags::refusal::<T>(name, value)?;
         Some(format!("{} = {value:?}: {reason}", file::key(name)?))
     })
 }

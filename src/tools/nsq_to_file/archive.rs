@@ -119,7 +119,7 @@ impl Archive {
     fn rotate(&mut self, name: &DatedName, now: &Now) -> Result<bool, FileError> {
         let (Some(open), Some((last, _))) = (&self.open, &self.last) else { return Ok(false) };
         let size = open.file.size();
-        let Some(reason) = self.flags.rotation.reason((last, name), open.since, size, now.steady)
+        let Some(reason) = self.flags.rotation.reason(last, name, open.since, size, now.steady)
         else {
             return Ok(false);
         };

@@ -80,7 +80,9 @@ pub(super) fn hand_over(
             }
             linked => linked.at("move to the output directory", path)?,
         }
-        changed.iter().try_for_each(|folder| folders::sync(folder))?;
+        for folder in &changed {
+            folders::sync(folder)?;
+        }
         tracing::info!(path = %target.display(), "moved a finished file");
         return fs::remove_file(path).at("delete", path);
     }

@@ -94,7 +94,9 @@ async fn run(settings: Arc<Settings>) -> ExitCode {
     signals.send_modify(|signals| signals.is_stopping = true);
     let all = async {
         while let Some(ended) = topics.join_next().await {
-            ended.into_iter().filter_map(Result::err).for_each(&mut failed);
+            if let Ok(Err(error)) = ended {
+                failed(error);
+            }
         }
     };
     if timeout(wait, all).await.is_err() {

@@ -104,7 +104,9 @@ impl RecordFile {
             self.write()?;
             let synced = self.end_member().and_then(|()| self.file.sync());
             self.or_cut_back(synced, "sync")?;
-            self.folders.drain(..).try_for_each(|folder| folders::sync(&folder))?;
+            for folder in self.folders.drain(..) {
+                folders::sync(&folder)?;
+            }
             self.is_synced = true;
         }
         self.file.is_there().at("read", &self.path)

@@ -38,7 +38,8 @@ impl Rotation {
     /// Why a file called `name` takes no more records; `None` if it takes more.
     pub(super) fn reason(
         &self,
-        (name, current): (&DatedName, &DatedName),
+        name: &DatedName,
+        current: &DatedName,
         opened: Instant,
         size: u64,
         now: Instant,
@@ -72,7 +73,8 @@ mod tests {
         };
         let names = FileNames::new(&names, "t").unwrap();
         let noon: Zoned = "2026-12-05T12:00:00+00:00[UTC]".parse().unwrap();
-        let (noon, one) = (names.at(&noon), names.at(&(&noon + Duration::from_secs(3600))));
+        let one = names.at(&(&noon + Duration::from_secs(3600)));
+        let noon = names.at(&noon);
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let rotation = Rotation { size: Some(10), interval: Some(Duration::from_secs(5)) };
@@ -82,9 +84,9 @@ mod tests {
             (&noon, after(6), 0, Some("it is older than -rotate-interval")),
             (&one, after(0), 0, Some("the time gives another name")),
         ] {
-            assert_eq!(rotation.reason((&noon, name), start, size, now), reason);
+            assert_eq!(rotation.reason(&noon, name, start, size, now), reason);
         }
         let never = Rotation::default();
-        assert_eq!(never.reason((&noon, &noon), start, u64::MAX, after(1_000_000)), None);
+        assert_eq!(never.reason(&noon, &noon, start, u64::MAX, after(1_000_000)), None);
     }
 }

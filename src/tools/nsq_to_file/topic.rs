@@ -127,8 +127,16 @@ impl Topic {
         let writer = self.writer.insert(writer);
         match result? {
             WriteState::Buffered => return Ok(()),
-            WriteState::Durable => writer.waiting.drain(..).for_each(Delivery::finish),
-            WriteState::Lost => writer.waiting.drain(..).for_each(give_back),
+            WriteState::Durable => {
+                for delivery in writer.waiting.drain(..) {
+                    delivery.finish();
+                }
+            }
+            WriteState::Lost => {
+                for delivery in writer.waiting.drain(..) {
+                    give_back(delivery);
+                }
+            }
         }
         writer.written = 0;
         Ok(())

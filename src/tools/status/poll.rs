@@ -53,8 +53,7 @@ pub(super) async fn poll(
         new = survey::all_nodes(Vec::new(), &unknown);
     }
     let health = Health::of(&surveyed, &survey::clock());
-    let disagreements =
-        persistent_disagreements(&servers, views, (asked.clone(), first), progress).await;
+    let disagreements = persistent_disagreements(&servers, views, &asked, first, progress).await;
     Ok(document(asked, health, &stats_by_node, disagreements))
 }
 
@@ -101,12 +100,13 @@ async fn stats_of(servers: &Servers, nodes: &[String], progress: &mut Progress) 
 async fn persistent_disagreements(
     servers: &Servers,
     mut before: Views,
-    first: (String, MembersDocument),
+    asked: &str,
+    first: MembersDocument,
     progress: &mut Progress,
 ) -> Vec<Disagreement> {
     let names = Vec::from_iter(before.iter().map(|(name, _)| name.clone()));
-    if before.iter().all(|(_, view)| view.node != first.1.node) {
-        before.push(first);
+    if before.iter().all(|(_, view)| view.node != first.node) {
+        before.push((asked.to_owned(), first));
     }
     if disagreements(&before, &before).is_empty() {
         return Vec::new();
