@@ -33,14 +33,26 @@ pub(crate) struct DeadFlags {
     contains: Vec<String>,
 }
 
+/// What the command does with dead letters.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Verb {
+    List,
+    Return,
+    Drop,
+    Make,
+}
+
+const VERBS: [(&str, Verb); 4] =
+    [("list", Verb::List), ("return", Verb::Return), ("drop", Verb::Drop), ("make", Verb::Make)];
+
 /// Runs the command. Exit code 1 if a node fails.
 pub(crate) fn main(flags: DeadFlags, words: &[String]) -> Started {
     let DeadFlags { mut consent, ids, reason, contains } = flags;
-    let (verb, names) = verb(words, &["list", "return", "drop", "make"])?;
+    let (verb, names) = verb(words, &VERBS)?;
     let queue = Queue::channel(names)?;
     let reason = single_value("reason", reason)?;
     let contains = single_value("contains", contains)?;
-    if verb == "make" && (ids.len() != 1 || reason.is_some() || contains.is_some()) {
+    if verb == Verb::Make && (ids.len() != 1 || reason.is_some() || contains.is_some()) {
         return Err("make takes one -id: that of the message which blocks its key".to_owned());
     }
     // An empty variable of a script must not select all letters.
@@ -55,7 +67,7 @@ pub(crate) fn main(flags: DeadFlags, words: &[String]) -> Started {
     let contains = contains.unwrap_or_default();
     let filter = query_of(&[("id", &ids.join(",")), ("reason", &reason), ("contains", &contains)]);
     Ok(match verb {
-        "make" => queue.run("dead", &consent.node, make(&consent, &queue, &ids[0])),
+        Verb::Make => queue.run("dead", &consent.node, make(&consent, &queue, &ids[0])),
         _ => queue.run("dead", &consent.node, handle(&consent, &queue, verb, &filter, &ids)),
     })
 }
@@ -64,7 +76,7 @@ pub(crate) fn main(flags: DeadFlags, words: &[String]) -> Started {
 async fn handle(
     consent: &ChangeFlags,
     queue: &Queue,
-    verb: &str,
+    verb: Verb,
     filter: &str,
     ids: &[String],
 ) -> Result<(), String> {
@@ -77,7 +89,7 @@ async fn handle(
         Ok(found) => found.count > 0 || !found.channels.is_empty(),
         Err(error) => error.reason != "NO_DEAD_LETTERS",
     });
-    let all_found = if verb == "list" { Ok(()) } else { check_found(ids, &answers) };
+    let all_found = if verb == Verb::List { Ok(()) } else { check_found(ids, &answers) };
     if answers.is_empty() {
         // A misspelt topic is an error.
         consent.node.nodes_of(&queue.topic).await?;
@@ -88,14 +100,15 @@ async fn handle(
         }
         return consent.end(&[], &[]);
     }
-    let (wording, is_drop) = match verb {
-        "list" => return show(answers, consent.node.json, text),
-        "return" => (Wording::Letters("returned"), false),
-        _ => (Wording::Letters("dropped"), true),
+    let (wording, route) = match verb {
+        Verb::List => return show(answers, consent.node.json, text),
+        Verb::Return => (Wording::Letters("returned"), "return"),
+        Verb::Drop => (Wording::Letters("dropped"), "drop"),
+        Verb::Make => unreachable!("`make` selects no dead letters"),
     };
-    let steps = Step::at_each(answers, &format!("/dead/{verb}?{query}"), |found| match is_drop {
-        true => Some(SeekDocument { dropped: found.count, ..SeekDocument::default() }),
-        false => Some(SeekDocument { again: found.count, ..SeekDocument::default() }),
+    let steps = Step::at_each(answers, &format!("/dead/{route}?{query}"), |found| match verb {
+        Verb::Drop => Some(SeekDocument { dropped: found.count, ..SeekDocument::default() }),
+        _ => Some(SeekDocument { again: found.count, ..SeekDocument::default() }),
     });
     consent.make(&servers, &steps, wording).await?;
     all_found

@@ -76,7 +76,7 @@ fn find<'a>(members: &'a [Member], name: &str, is_down: bool) -> Result<&'a Memb
 pub(crate) fn members(mut consent: ChangeFlags, words: &[String]) -> Started {
     let forgotten = match words {
         [] => None,
-        _ => Some(one_node(verb(words, &["forget"])?.1)?),
+        _ => Some(one_node(verb(words, &[("forget", ())])?.1)?),
     };
     consent.node.check()?;
     Ok(run("members", async {

@@ -136,16 +136,17 @@ impl ChangeFlags {
     }
 }
 
-/// The first of `words`, which is one of the `known` ones, and the others.
-pub(super) fn verb<'a>(
+/// The meaning of the first of `words`, which is one of the `known` ones, and the other words.
+pub(super) fn verb<'a, T: Copy>(
     words: &'a [String],
-    known: &[&'static str],
-) -> Result<(&'static str, &'a [String]), String> {
-    let say = format!("say {}", known.join(" or "));
+    known: &[(&str, T)],
+) -> Result<(T, &'a [String]), String> {
+    let names = Vec::from_iter(known.iter().map(|(name, _)| (*name).to_owned()));
+    let say = format!("say {}", names.join(" or "));
     let (first, rest) = words.split_first().ok_or(&say)?;
-    let hint = || did_you_mean(first, &Vec::from_iter(known.iter().map(ToString::to_string)));
-    match known.iter().find(|it| *it == first) {
-        Some(verb) => Ok((verb, rest)),
+    let hint = || did_you_mean(first, &names);
+    match known.iter().find(|(name, _)| name == first) {
+        Some((_, verb)) => Ok((*verb, rest)),
         None => Err(format!("{say}, not {first:?}{}", hint())),
     }
 }

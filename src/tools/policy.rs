@@ -37,11 +37,23 @@ struct Nodes {
     older: Vec<String>,
 }
 
+/// What the command does with the policies.
+#[derive(Clone, Copy)]
+enum Verb {
+    Get,
+    Set,
+    Edit,
+    Remove,
+}
+
+const VERBS: [(&str, Verb); 4] =
+    [("get", Verb::Get), ("set", Verb::Set), ("edit", Verb::Edit), ("remove", Verb::Remove)];
+
 /// Runs the command. Exit code 1 if it fails.
 pub(crate) fn main(mut consent: ChangeFlags, words: &[String]) -> Started {
-    let (verb, file) = match verb(words, &["get", "set", "edit", "remove"])? {
-        ("set", [file]) => ("set", if file == "-" { "/dev/stdin" } else { file }),
-        ("set", _) => return Err("name one file with policies; - is stdin".to_owned()),
+    let (verb, file) = match verb(words, &VERBS)? {
+        (Verb::Set, [file]) => (Verb::Set, if file == "-" { "/dev/stdin" } else { file }),
+        (Verb::Set, _) => return Err("name one file with policies; - is stdin".to_owned()),
         (verb, rest) => no_more(rest).map(|()| (verb, ""))?,
     };
     consent.node.check()?;
@@ -52,10 +64,10 @@ pub(crate) fn main(mut consent: ChangeFlags, words: &[String]) -> Started {
         let nodes = Nodes { servers, names: nodes_up(&members), older };
         let (_, old) = nodes.newest().await?;
         match verb {
-            "get" => terminal::out(&if consent.node.json { json_line(&old) } else { old.text }),
-            "set" => nodes.replace(&consent, &old, read(Path::new(file))?).await?,
-            "edit" => edit(&nodes, &consent, &old).await?,
-            _ => nodes.replace(&consent, &old, String::new()).await?,
+            Verb::Get => terminal::out(&if consent.node.json { json_line(&old) } else { old.text }),
+            Verb::Set => nodes.replace(&consent, &old, read(Path::new(file))?).await?,
+            Verb::Edit => edit(&nodes, &consent, &old).await?,
+            Verb::Remove => nodes.replace(&consent, &old, String::new()).await?,
         }
         Ok(())
     }))
