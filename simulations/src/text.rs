@@ -9,7 +9,7 @@ use crate::trace::What;
 
 /// `12,345`
 pub(crate) fn count(number: u64) -> String {
-    indicatif::HumanCount(number).to_string()
+    grapevine_format::grouped(number)
 }
 
 /// Formats a time with few digits: `400 µs`, `472 ms`, `5.1 s`, `30 s`, `2 min 10 s`, `3.5 h`

@@ -1,6 +1,5 @@
 //! Tables of text.
 
-pub(super) use grapevine_admin::words::count as grouped;
 use grapevine_admin::words::plain;
 
 /// Formats a table whose first row is the head. `right` says which columns are aligned to the
@@ -29,6 +28,8 @@ pub(super) fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> Stri
 
 #[cfg(test)]
 mod tests {
+    use grapevine_format::count;
+
     use super::*;
 
     #[test]
@@ -40,7 +41,7 @@ mod tests {
 
     #[test]
     fn numbers_are_grouped_by_thousands() {
-        let texts = [0, 999, 1_000, -1_234_567_i64].map(grouped);
+        let texts = [0, 999, 1_000, -1_234_567_i64].map(count);
         assert_eq!(texts, ["0", "999", "1,000", "-1,234,567"]);
     }
 }

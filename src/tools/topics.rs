@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::any_node::{AnyNode, in_one_line, nodes_up};
 use super::command_line::{Started, json_line, no_more, run};
-use super::table::{grouped, table};
+use super::table::table;
 use crate::terminal;
 
 /// A topic or a channel, summed over its nodes. `-json` prints a list of these.
@@ -43,9 +43,9 @@ impl Row {
         } else if self.channel.is_none() {
             counts.truncate(1);
         }
-        cells.extend(counts.into_iter().map(grouped));
+        cells.extend(counts.into_iter().map(grapevine_format::count));
         cells.resize(5, String::new());
-        cells.extend([grouped(self.nodes), note.to_owned()]);
+        cells.extend([grapevine_format::count(self.nodes), note.to_owned()]);
         cells
     }
 }

@@ -1,9 +1,11 @@
 //! The metrics as a table.
 
+use grapevine_format::three_digits;
+
 use super::flags::BenchFlags;
 use super::results::{BenchDocument, Metric, MetricDocument};
 use super::workloads::{PIPELINED, Workload};
-use crate::tools::table::{grouped, table};
+use crate::tools::table::table;
 
 /// The whole output. With two servers, a column compares them.
 pub(super) fn text(document: &BenchDocument, flags: &BenchFlags) -> String {
@@ -52,7 +54,7 @@ pub(super) fn text(document: &BenchDocument, flags: &BenchFlags) -> String {
 
 fn row(metric: &MetricDocument) -> Vec<String> {
     let mut row = vec![format!("  {}", label(metric.workload, metric.metric))];
-    let shown = |value: &Option<f64>| value.map_or("-".to_owned(), number);
+    let shown = |value: &Option<f64>| value.map_or("-".to_owned(), three_digits);
     row.extend(metric.values.iter().map(shown));
     if let [first, second] = metric.values[..] {
         let ratio = first.zip(second).filter(|(_, second)| *second > 0.0);
@@ -62,7 +64,7 @@ fn row(metric: &MetricDocument) -> Vec<String> {
 }
 
 fn title(workload: Workload, flags: &BenchFlags) -> String {
-    let shown = |count: u64| grouped(i64::try_from(count).unwrap_or(i64::MAX));
+    let shown = |count: u64| grapevine_format::count(i64::try_from(count).unwrap_or(i64::MAX));
     match workload {
         Workload::Batches => format!("{} at once", shown(flags.batch)),
         Workload::FanOut => format!("{} at once, {} channels", shown(flags.batch), flags.channels),
@@ -99,17 +101,6 @@ fn label(workload: Workload, metric: Metric) -> &'static str {
     }
 }
 
-/// Three digits, or all of a large number.
-fn number(value: f64) -> String {
-    match value {
-        1_000.0.. => grouped(value.round() as i64),
-        99.95.. => format!("{value:.0}"),
-        9.995.. => format!("{value:.1}"),
-        0.9995.. => format!("{value:.2}"),
-        _ => format!("{value:.3}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
@@ -120,7 +111,7 @@ mod tests {
     #[test]
     fn numbers_have_three_digits_or_all() {
         let texts =
-            [0.0, 0.192_4, 0.999_6, 2.5, 9.996, 37.04, 99.96, 999.7, 5_507_209.4].map(number);
+            [0.0, 0.192_4, 0.999_6, 2.5, 9.996, 37.04, 99.96, 999.7, 5_507_209.4].map(three_digits);
         let want = ["0.000", "0.192", "1.00", "2.50", "10.0", "37.0", "100", "1000", "5,507,209"];
         assert_eq!(texts, want);
     }

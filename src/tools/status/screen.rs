@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use grapevine_admin::health::{Level, NodeState, Trouble};
 use grapevine_admin::words::{counted, plain};
+use grapevine_format::lasted_briefly;
 
 use super::cluster::{ChannelStatus, ClusterDocument, Mistake, NodeStatus};
-use crate::tools::table::{grouped, table};
+use crate::tools::table::table;
 
 /// Maximum number of nodes in the table. Those that need attention come first.
 const NODES_MAX: usize = 20;
@@ -95,10 +96,11 @@ fn nodes(nodes: &[NodeStatus], has_versions: bool, now: i64) -> String {
             NodeState::Ok | NodeState::Draining | NodeState::Unwell | NodeState::CutOff
         );
         let is_known = has_reported && node.start_time != 0;
-        let cell = |value: i64| if is_known { grouped(value) } else { "-".to_owned() };
+        let cell =
+            |value: i64| if is_known { grapevine_format::count(value) } else { "-".to_owned() };
         let count = |value: usize| cell(i64::try_from(value).unwrap_or(i64::MAX));
         let mut row = vec![node.node.clone(), node.state.words().to_owned()];
-        row.push(if is_known { age(now - node.start_time) } else { "-".to_owned() });
+        row.push(if is_known { lasted_briefly(now - node.start_time) } else { "-".to_owned() });
         row.extend([count(node.topics), count(node.channels), cell(node.depth)]);
         row.extend([node.in_flight, node.deferred, node.clients].map(cell));
         if has_versions {
@@ -123,27 +125,14 @@ fn channels(channels: &[ChannelStatus]) -> String {
         };
         let mut row = vec![name];
         row.extend(
-            [channel.depth, channel.in_flight, channel.deferred, channel.clients].map(grouped),
+            [channel.depth, channel.in_flight, channel.deferred, channel.clients]
+                .map(grapevine_format::count),
         );
         row.push(channel.nodes.to_string());
         row.push(if channel.paused { "paused".to_owned() } else { String::new() });
         rows.push(row);
     }
     table(&rows, |column| (1..6).contains(&column))
-}
-
-/// `3d 4h`, `5m 6s`: the two largest units.
-fn age(seconds: i64) -> String {
-    let seconds = seconds.max(0);
-    let days = seconds / 86_400;
-    let hours = seconds / 3_600 % 24;
-    let minutes = seconds / 60 % 60;
-    match (days, hours, minutes) {
-        (0, 0, 0) => format!("{seconds}s"),
-        (0, 0, _) => format!("{minutes}m {}s", seconds % 60),
-        (0, ..) => format!("{hours}h {minutes}m"),
-        _ => format!("{days}d {hours}h"),
-    }
 }
 
 fn more(count: usize, max: usize, what: &str) -> String {
