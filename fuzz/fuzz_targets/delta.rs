@@ -30,7 +30,7 @@ fuzz_target!(|data: &[u8]| {
             let applied = catalogue.apply_snapshot(PEER, &snapshot);
             head = after(&catalogue, head, &applied);
         }
-        let node_state = &catalogue.replica(PEER).expect("it is up").node_state;
+        let node_state = &catalogue.remote_state(PEER).expect("it is up").node_state;
         check(node_state);
         for (key, _) in node_state.live() {
             let _ = catalogue.row(&key.topic);
@@ -41,7 +41,7 @@ fuzz_target!(|data: &[u8]| {
 
 /// Checks the head after a delta or snapshot was applied to a replica with `head`. Returns it.
 fn after(catalogue: &Catalogue, head: (u64, u64), applied: &Applied) -> (u64, u64) {
-    let node_state = &catalogue.replica(PEER).expect("it is up").node_state;
+    let node_state = &catalogue.remote_state(PEER).expect("it is up").node_state;
     let after = (node_state.epoch, node_state.ver);
     match applied {
         Applied::Changed(_) => assert!(after > head, "{after:?} is not after {head:?}"),

@@ -7,7 +7,7 @@
 mod audit;
 mod names;
 mod owners;
-mod replica;
+mod remote_state;
 mod rows;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -26,8 +26,8 @@ use crate::repair::Digest;
 use owners::Owners;
 
 pub use self::names::{INHERITED_MAX, NAMES_FILE_BYTES_MAX, StoredNames, Witness};
-pub(crate) use self::replica::HeadOf;
-pub use replica::Replica;
+pub(crate) use self::remote_state::HeadOf;
+pub use remote_state::RemoteState;
 
 /// Most keys kept in the node states of all owners that are down; about 64 MiB.
 pub const DETACHED_KEYS_MAX: usize = 400_000;
@@ -37,7 +37,7 @@ pub const DETACHED_KEYS_MAX: usize = 400_000;
 pub struct Catalogue {
     me: NodeId,
     own: NodeState,
-    replicas: BTreeMap<NodeId, Replica>,
+    remote_states: BTreeMap<NodeId, RemoteState>,
     inactive: Inactive,
     /// Digest of the heads of this node's state and of active owners' node states.
     digest: Digest,
@@ -67,7 +67,7 @@ impl Catalogue {
         Self {
             me,
             own: NodeState::new(epoch),
-            replicas: BTreeMap::new(),
+            remote_states: BTreeMap::new(),
             inactive: Inactive::default(),
             digest: Digest::new(0),
             own_counted: 0,
@@ -102,26 +102,27 @@ impl Catalogue {
         if owner == self.me {
             return Some(&self.own);
         }
-        self.replicas.get(&owner).map(|replica| &replica.node_state)
+        self.remote_states.get(&owner).map(|remote| &remote.node_state)
     }
 
-    /// The replica of `owner`'s node state; `None` for this node.
-    pub fn replica(&self, owner: NodeId) -> Option<&Replica> {
-        self.replicas.get(&owner)
+    /// The remote state of `owner`'s node state; `None` for this node.
+    pub fn remote_state(&self, owner: NodeId) -> Option<&RemoteState> {
+        self.remote_states.get(&owner)
     }
 
-    /// The replicas of all other owners, in order.
-    pub fn replicas(&self) -> impl ExactSizeIterator<Item = (NodeId, &Replica)> {
-        self.replicas.iter().map(|(&owner, replica)| (owner, replica))
+    /// The remote states of all other owners, in order.
+    pub fn remote_states(&self) -> impl ExactSizeIterator<Item = (NodeId, &RemoteState)> {
+        self.remote_states.iter().map(|(&owner, remote)| (owner, remote))
     }
 
-    /// The replicas of all owners that are not active, in order.
-    pub fn inactive(&self) -> impl Iterator<Item = (NodeId, &Replica)> {
-        let known = |node| self.replicas.get(&node).map(|replica| (node, replica));
+    /// The remote states of all owners that are not active, in order.
+    pub fn inactive(&self) -> impl Iterator<Item = (NodeId, &RemoteState)> {
+        let known = |node| self.remote_states.get(&node).map(|remote| (node, remote));
         self.inactive.owners().filter_map(known)
     }
 
-    /// Number of keys in the replicas of owners that are not active; see [`DETACHED_KEYS_MAX`].
+    /// Number of keys in the remote states of owners that are not active; see
+    /// [`DETACHED_KEYS_MAX`].
     pub fn inactive_keys(&self) -> usize {
         self.inactive.total()
     }
@@ -132,12 +133,12 @@ impl Catalogue {
     }
 
     /// Change requests whose effect the owners' node states do not show yet.
-    pub fn change_requests_ref(&self) -> &ChangeRequests {
+    pub fn change_requests(&self) -> &ChangeRequests {
         &self.change_requests
     }
 
     /// The same change requests, to be changed.
-    pub fn change_requests(&mut self) -> &mut ChangeRequests {
+    pub fn change_requests_mut(&mut self) -> &mut ChangeRequests {
         &mut self.change_requests
     }
 
@@ -176,11 +177,11 @@ impl Catalogue {
         true
     }
 
-    /// Applies a delta to the replica of `owner`, which is never this node.
+    /// Applies a delta to the remote state of `owner`, which is never this node.
     pub fn apply_delta(&mut self, owner: NodeId, delta: &Delta) -> Applied {
         debug_assert_ne!(owner, self.me, "only this node writes its own section");
         let is_first = self.before_apply(owner, delta.epoch);
-        let applied = self.replica_mut(owner).node_state.apply_delta(delta);
+        let applied = self.remote_state_mut(owner).node_state.apply_delta(delta);
         self.after_apply(owner, &applied, is_first);
         applied
     }
@@ -189,24 +190,27 @@ impl Catalogue {
     pub fn apply_snapshot(&mut self, owner: NodeId, snapshot: &Snapshot) -> Applied {
         debug_assert_ne!(owner, self.me, "only this node writes its own section");
         let is_first = self.before_apply(owner, snapshot.epoch);
-        let applied = self.replica_mut(owner).node_state.apply_snapshot(snapshot);
+        let applied = self.remote_state_mut(owner).node_state.apply_snapshot(snapshot);
         self.after_apply(owner, &applied, is_first);
         applied
     }
 
     /// Marks `owner` as active in `epoch`.
     pub fn member_up(&mut self, owner: NodeId, epoch: u64) {
-        mutant!(HidesReturningMember && self.replica_mut(owner).detached_at().is_some(), return);
-        mutant!(RewindsRemoteVersion, self.replica_mut(owner).node_state.ver /= 2);
-        if self.replica_mut(owner).node_state.epoch < epoch {
+        mutant!(
+            HidesReturningMember && self.remote_state_mut(owner).detached_at().is_some(),
+            return
+        );
+        mutant!(RewindsRemoteVersion, self.remote_state_mut(owner).node_state.ver /= 2);
+        if self.remote_state_mut(owner).node_state.epoch < epoch {
             self.orphan_names_of(owner);
         }
-        let replica = self.replica_mut(owner);
-        if replica.active_epoch() != Some(epoch) {
-            if replica.detached_at().is_some() && replica.node_state.epoch == epoch {
+        let remote = self.remote_state_mut(owner);
+        if remote.active_epoch() != Some(epoch) {
+            if remote.detached_at().is_some() && remote.node_state.epoch == epoch {
                 sometimes!("detached_section_kept");
             }
-            replica.activate(epoch);
+            remote.activate(epoch);
             self.inactive.remove(owner);
             self.note_new_node_state();
             self.touch(owner);
@@ -217,11 +221,11 @@ impl Catalogue {
     /// Marks `owner` as down. Its producers are hidden, and its node state is kept for a while.
     pub fn member_down(&mut self, owner: NodeId, now: Moment) {
         self.orphan_names_of(owner);
-        if let Some(replica) = self.replicas.get_mut(&owner)
-            && replica.active_epoch().is_some()
+        if let Some(remote) = self.remote_states.get_mut(&owner)
+            && remote.active_epoch().is_some()
         {
-            replica.detach(now);
-            self.inactive.went_down(owner, replica.node_state.len(), now);
+            remote.detach(now);
+            self.inactive.went_down(owner, remote.node_state.len(), now);
             self.touch(owner);
             self.all_changed(owner);
         }
@@ -231,11 +235,11 @@ impl Catalogue {
     pub fn forget(&mut self, owner: NodeId) {
         mutant!(BumpsVersionOnForget, self.own.ver += 1);
         self.orphan_names_of(owner);
-        if let Some(replica) = self.replicas.remove(&owner) {
-            let _none = self.digest.replace(owner, replica.counted, None);
+        if let Some(remote) = self.remote_states.remove(&owner) {
+            let _none = self.digest.replace(owner, remote.counted, None);
             self.inactive.remove(owner);
             self.touch(owner);
-            let keys: Vec<Key> = replica.node_state.entries().map(|(key, _)| key.clone()).collect();
+            let keys: Vec<Key> = remote.node_state.entries().map(|(key, _)| key.clone()).collect();
             self.changed(owner, &keys);
             self.dirty_producers = true;
         }
@@ -357,16 +361,16 @@ impl Catalogue {
         any
     }
 
-    /// The replica of `owner`, created if missing. Call [`touch`](Self::touch) after a change.
-    fn replica_mut(&mut self, owner: NodeId) -> &mut Replica {
-        self.replicas.entry(owner).or_insert_with(|| {
-            let mut replica = Replica::default();
+    /// The remote state of `owner`, created if missing. Call [`touch`](Self::touch) after a change.
+    fn remote_state_mut(&mut self, owner: NodeId) -> &mut RemoteState {
+        self.remote_states.entry(owner).or_insert_with(|| {
+            let mut remote = RemoteState::default();
             if let Some(touched) = &mut self.touched {
-                replica.node_state.begin_audit();
+                remote.node_state.begin_audit();
                 touched.insert(owner);
             }
             self.inactive.insert(owner, 0);
-            replica
+            remote
         })
     }
 
@@ -381,7 +385,7 @@ impl Catalogue {
     }
 
     fn after_apply(&mut self, owner: NodeId, applied: &Applied, is_first: bool) {
-        mutant!(OvercountsRemoteVersion, self.replica_mut(owner).node_state.ver += 1);
+        mutant!(OvercountsRemoteVersion, self.remote_state_mut(owner).node_state.ver += 1);
         let Applied::Changed(keys) = applied else { return };
         self.touch(owner);
         self.changed(owner, keys);
@@ -391,7 +395,7 @@ impl Catalogue {
         } else {
             self.note_writes(owner, keys);
         }
-        let node_state = self.replicas.get(&owner).map(|replica| &replica.node_state);
+        let node_state = self.remote_states.get(&owner).map(|remote| &remote.node_state);
         if let Some(node_state) = node_state {
             self.change_requests.fulfilled_by(owner, node_state);
         }
@@ -440,8 +444,11 @@ impl Catalogue {
             return;
         }
         let is_own = owner == self.me;
-        let node_state =
-            if is_own { Some(&self.own) } else { self.replicas.get(&owner).map(|r| &r.node_state) };
+        let node_state = if is_own {
+            Some(&self.own)
+        } else {
+            self.remote_states.get(&owner).map(|r| &r.node_state)
+        };
         let mut last: Option<&Name> = None;
         for (key, _) in node_state.into_iter().flat_map(NodeState::live) {
             if !key.topic.is_empty() && last != Some(&key.topic) {

@@ -298,7 +298,7 @@ impl Cluster {
             return None;
         }
         let join = self.join.next_wake().filter(|_| !self.membership.has_left());
-        let change_requests = self.catalogue.change_requests_ref().next_send();
+        let change_requests = self.catalogue.change_requests().next_send();
         let others = [
             self.membership.next_wake(),
             self.broadcast_queue.next(),
@@ -481,12 +481,12 @@ impl Cluster {
     pub fn sizes(&self) -> Sizes {
         let (outbound, inbound, staged_bytes) = self.streams.sizes();
         Sizes {
-            owners: 1 + self.catalogue.replicas().len(),
+            owners: 1 + self.catalogue.remote_states().len(),
             broadcasts: self.broadcast_queue.len(),
             pulls: self.pulls.len(),
             members: self.membership.known_count(),
             left: self.membership.left().len(),
-            change_requests: self.catalogue.change_requests_ref().len(),
+            change_requests: self.catalogue.change_requests().len(),
             detached_keys: self.catalogue.inactive_keys(),
             inherited: self.catalogue.inherited_count(),
             outbound,

@@ -56,7 +56,7 @@ pub enum Set {
     Policies,
     /// Bugs of `in_order` and `once`, found by the scenario `order`.
     Order,
-    /// Bugs of copies on other nodes, found by scenarios with `replicas` and by the tests of
+    /// Bugs of copies on other nodes, found by scenarios with `remote_states` and by the tests of
     /// `grapevine-replication`.
     Copies,
     /// Bugs that show on bad disks, found by the scenario `bad-disks`.

@@ -365,8 +365,8 @@ fn op(key: &Key, entry: &Entry) -> Op {
 
 /// Whether a node state with `load` (keys, topics, bytes) may take `ops`.
 ///
-/// `margin` is 2 for a delta, 1 for a snapshot. Until a delta is applied, the replica still has
-/// keys that the owner has deleted and forgotten.
+/// `margin` is 2 for a delta, 1 for a snapshot. Until a delta is applied, the remote state still
+/// has keys that the owner has deleted and forgotten.
 fn is_bounded(load: (usize, usize, usize), ops: &[Op], margin: usize) -> bool {
     let (keys, topics, bytes) = load;
     let new_topics = ops.iter().filter(|op| op.key.is_topic()).count();

@@ -170,9 +170,9 @@ impl Handle {
     /// Whether another member runs that stores messages. An nsqlookupd does not.
     pub fn has_other_nodes(&self) -> bool {
         let cluster = self.shared.cluster.lock();
-        let shown = cluster.catalogue().replicas().filter(|(_, replica)| replica.is_shown());
+        let shown = cluster.catalogue().remote_states().filter(|(_, remote)| remote.is_shown());
         let mut records =
-            shown.filter_map(|(_, replica)| replica.node_state.record(ProducerId::NSQD));
+            shown.filter_map(|(_, remote)| remote.node_state.record(ProducerId::NSQD));
         records.any(|record| record.producer.tcp_port != 0 || record.producer.http_port != 0)
     }
 
@@ -180,7 +180,7 @@ impl Handle {
     pub fn is_member(&self, producer: &Producer) -> bool {
         let cluster = self.shared.cluster.lock();
         let catalogue = cluster.catalogue();
-        let shown = catalogue.replicas().filter(|(_, replica)| replica.is_shown());
+        let shown = catalogue.remote_states().filter(|(_, remote)| remote.is_shown());
         let node_states = std::iter::once(catalogue.own()).chain(shown.map(|(_, r)| &r.node_state));
         let mut records = node_states.filter_map(|node_state| node_state.record(ProducerId::NSQD));
         records.any(|record| record.producer.cmp_address(producer).is_eq())
@@ -240,7 +240,7 @@ impl Handle {
 /// Whether any node state has the channel, or still records its deletion.
 fn is_remembered(catalogue: &Catalogue, topic: &str, channel: &str) -> bool {
     let mut node_states = std::iter::once(catalogue.own())
-        .chain(catalogue.replicas().map(|(_, replica)| &replica.node_state));
+        .chain(catalogue.remote_states().map(|(_, remote)| &remote.node_state));
     node_states.any(|node_state| node_state.remembers(topic, channel))
 }
 

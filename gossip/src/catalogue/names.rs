@@ -191,8 +191,8 @@ impl Catalogue {
             }
         }
         if self
-            .replica(change_request.owner)
-            .is_some_and(|replica| change_request.applies_to(&replica.node_state))
+            .remote_state(change_request.owner)
+            .is_some_and(|remote| change_request.applies_to(&remote.node_state))
         {
             self.change_request(change_request, Audience::Nobody, now);
         }
@@ -344,8 +344,8 @@ impl Catalogue {
         if owner == self.me {
             return Some(&self.own);
         }
-        let replica = self.replica(owner)?;
-        (replica.active_epoch()? <= replica.node_state.epoch).then_some(&replica.node_state)
+        let remote = self.remote_state(owner)?;
+        (remote.active_epoch()? <= remote.node_state.epoch).then_some(&remote.node_state)
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use grapevine_protocol::is_ephemeral;
 
-use super::{Catalogue, Replica};
+use super::{Catalogue, RemoteState};
 use crate::NodeId;
 use crate::node_state::{NodeState, ProducerId, Value};
 use crate::producer::ProducerRecord;
@@ -73,7 +73,7 @@ impl Catalogue {
     /// are preferred, then the lowest node id, so that all nodes list the same record.
     pub fn producers(&self) -> Vec<Arc<ProducerRecord>> {
         let mut by_address: BTreeMap<String, (_, &Arc<ProducerRecord>)> = BTreeMap::new();
-        let shown = self.replicas.iter().filter(|(_, r)| r.is_shown());
+        let shown = self.remote_states.iter().filter(|(_, r)| r.is_shown());
         let shown = shown.map(|(&owner, r)| (owner, &r.node_state));
         for (owner, node_state) in std::iter::once((self.me, &self.own)).chain(shown) {
             for (_, entry) in node_state.topic("") {
@@ -92,7 +92,7 @@ impl Catalogue {
     }
 
     fn shows(&self, owner: NodeId) -> bool {
-        owner == self.me || self.replicas.get(&owner).is_some_and(Replica::is_shown)
+        owner == self.me || self.remote_states.get(&owner).is_some_and(RemoteState::is_shown)
     }
 }
 

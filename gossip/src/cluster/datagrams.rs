@@ -211,7 +211,7 @@ impl Cluster {
         }
     }
 
-    /// Spreads a replica's writes since `before`, and ends or continues its pull.
+    /// Spreads a remote state's writes since `before`, and ends or continues its pull.
     fn advanced(
         &mut self,
         now: Moment,

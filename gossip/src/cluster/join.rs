@@ -471,7 +471,7 @@ impl Cluster {
         self.say_goodbye(now);
         sometimes!("twin_detected");
         self.is_stopped = true;
-        // A stopped node updates no replicas, so it answers only for itself.
+        // A stopped node updates no remote states, so it answers only for itself.
         let owners: Vec<NodeId> = self.membership.active().keys().copied().collect();
         for owner in owners {
             self.catalogue.member_down(owner, now);

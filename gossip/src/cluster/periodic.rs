@@ -132,7 +132,7 @@ impl Cluster {
         if !self.pulls.is_empty() {
             self.retry_pulls(at);
         }
-        if !self.catalogue.change_requests_ref().is_empty() {
+        if !self.catalogue.change_requests().is_empty() {
             self.send_change_requests(at);
         }
         if !self.periodic.refusals.is_empty() {
@@ -328,7 +328,8 @@ impl Cluster {
     #[inline(never)]
     fn send_change_requests(&mut self, now: Moment) {
         let active = self.membership.active();
-        let due = self.catalogue.change_requests().due(now, |owner| active.contains_key(&owner));
+        let due =
+            self.catalogue.change_requests_mut().due(now, |owner| active.contains_key(&owner));
         for (change_request, attempt) in due {
             let is_late = buggify!("wish_late", self.boot.seed, now.0);
             let Some(owner) = self.membership.active().get(&change_request.owner).copied() else {

@@ -513,7 +513,8 @@ impl Cluster {
         }
         // Include owners that are down. If alive at the other end, it sends only newer writes.
         let own = self.catalogue.own();
-        let others = self.catalogue.replicas().map(|(owner, replica)| (owner, &replica.node_state));
+        let others =
+            self.catalogue.remote_states().map(|(owner, remote)| (owner, &remote.node_state));
         let mut heads = Vec::with_capacity(1 + others.len());
         for (owner, node_state) in std::iter::once((self.boot.node, own)).chain(others) {
             let epoch = node_state.epoch;

@@ -42,15 +42,16 @@ struct Model {
     rng: Xoshiro256PlusPlus,
     owner: NodeState,
     logs: BTreeMap<u64, Log>,
-    replicas: Vec<NodeState>,
+    remote_states: Vec<NodeState>,
     bag: Vec<(usize, Message)>,
-    /// The epoch each replica was last seen in, and the version of each key it has shown in it.
+    /// The epoch each remote state was last seen in, and the version of each key it has shown in
+    /// it.
     shown: Vec<(u64, BTreeMap<Key, u64>)>,
 }
 
 impl Model {
     fn new(seed: u64, mutant: Mutant) -> Self {
-        let replicas = (0..REPLICAS).map(|_| NodeState::default()).collect();
+        let remote_states = (0..REPLICAS).map(|_| NodeState::default()).collect();
         let rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let logs = BTreeMap::from([(1, Log::new())]);
         Self {
@@ -58,7 +59,7 @@ impl Model {
             rng,
             owner: NodeState::new(1),
             logs,
-            replicas,
+            remote_states,
             bag: Vec::new(),
             shown: vec![(0, BTreeMap::new()); REPLICAS],
         }
@@ -84,11 +85,11 @@ impl Model {
         }
     }
 
-    /// The owner or a random replica sends `to` what it lacks.
+    /// The owner or a random remote state sends `to` what it lacks.
     fn answer(&mut self, to: usize) {
         let from = self.rng.random_range(0..=REPLICAS);
-        let source = self.replicas.get(from).unwrap_or(&self.owner);
-        let asker = &self.replicas[to];
+        let source = self.remote_states.get(from).unwrap_or(&self.owner);
+        let asker = &self.remote_states[to];
         if source.epoch == 0 || source.epoch < asker.epoch {
             return;
         }
@@ -136,53 +137,53 @@ impl Model {
     }
 
     fn apply(&mut self, to: usize, message: Message) -> Applied {
-        let replica = &mut self.replicas[to];
+        let remote = &mut self.remote_states[to];
         match message {
             Message::Delta(mut delta) => {
                 match self.mutant {
-                    Mutant::DeltaOverGap if delta.epoch == replica.epoch => {
-                        delta.from = delta.from.min(replica.ver);
+                    Mutant::DeltaOverGap if delta.epoch == remote.epoch => {
+                        delta.from = delta.from.min(remote.ver);
                     }
-                    Mutant::NoResetOnNewEpoch if delta.epoch > replica.epoch && delta.from == 0 => {
-                        replica.epoch = delta.epoch;
+                    Mutant::NoResetOnNewEpoch if delta.epoch > remote.epoch && delta.from == 0 => {
+                        remote.epoch = delta.epoch;
                     }
-                    Mutant::OlderEpochAccepted if delta.epoch < replica.epoch => {
-                        *replica = NodeState::default();
+                    Mutant::OlderEpochAccepted if delta.epoch < remote.epoch => {
+                        *remote = NodeState::default();
                     }
                     _ => {}
                 }
-                replica.apply_delta(&delta)
+                remote.apply_delta(&delta)
             }
             Message::Snapshot(snapshot) => {
-                let is_newer = (snapshot.epoch, snapshot.ver) > (replica.epoch, replica.ver);
+                let is_newer = (snapshot.epoch, snapshot.ver) > (remote.epoch, remote.ver);
                 if self.mutant == Mutant::SnapshotSwappedIn && is_newer {
-                    *replica = NodeState::default();
+                    *remote = NodeState::default();
                 }
-                replica.apply_snapshot(&snapshot)
+                remote.apply_snapshot(&snapshot)
             }
         }
     }
 
-    /// Checks that every entry of a replica was written (S3), that none is missing up to its
+    /// Checks that every entry of a remote state was written (S3), that none is missing up to its
     /// version (S4), and that no key goes back to an older write (S5).
     fn check(&mut self, at: usize) -> Result<(), String> {
-        let replica = &self.replicas[at];
-        if replica.epoch == 0 {
+        let remote = &self.remote_states[at];
+        if remote.epoch == 0 {
             return Ok(());
         }
         let (epoch, shown) = &mut self.shown[at];
-        if *epoch != replica.epoch {
-            *epoch = replica.epoch;
+        if *epoch != remote.epoch {
+            *epoch = remote.epoch;
             *shown = BTreeMap::new();
         }
-        for (key, entry) in replica.entries() {
+        for (key, entry) in remote.entries() {
             let before = shown.insert(key.clone(), entry.ver).unwrap_or(0);
             if before > entry.ver {
                 return Err(format!("{key:?} went back from {before} to {}", entry.ver));
             }
         }
-        let log = self.logs.get(&replica.epoch).ok_or("an epoch that never was")?;
-        for (key, entry) in replica.entries() {
+        let log = self.logs.get(&remote.epoch).ok_or("an epoch that never was")?;
+        for (key, entry) in remote.entries() {
             if log.get(&entry.ver) != Some(&(key.clone(), entry.value.clone())) {
                 return Err(format!("{key:?} at {} was never written", entry.ver));
             }
@@ -191,9 +192,9 @@ impl Model {
         for (&ver, (key, value)) in log {
             last.insert(key, (ver, value.is_some()));
         }
-        for (key, (ver, is_live)) in last.into_iter().filter(|(_, (ver, _))| *ver <= replica.ver) {
-            let held = replica.entry(key).map(|entry| entry.ver);
-            let is_forgotten = !is_live && ver <= replica.floor && held.is_none();
+        for (key, (ver, is_live)) in last.into_iter().filter(|(_, (ver, _))| *ver <= remote.ver) {
+            let held = remote.entry(key).map(|entry| entry.ver);
+            let is_forgotten = !is_live && ver <= remote.floor && held.is_none();
             if held != Some(ver) && !is_forgotten {
                 return Err(format!("{key:?}: written at {ver}, held as {held:?}"));
             }
@@ -217,16 +218,16 @@ impl Model {
                 }
                 _ => self.deliver()?,
             }
-            for (epoch, replica) in epochs.iter_mut().zip(&self.replicas) {
-                if replica.epoch < *epoch {
+            for (epoch, remote) in epochs.iter_mut().zip(&self.remote_states) {
+                if remote.epoch < *epoch {
                     return Err("an older epoch came back".to_owned());
                 }
-                *epoch = replica.epoch;
+                *epoch = remote.epoch;
             }
         }
         for at in 0..REPLICAS {
             for _ in 0..KEYS {
-                let have = &self.replicas[at];
+                let have = &self.remote_states[at];
                 let have = if have.epoch == self.owner.epoch { have.ver } else { 0 };
                 let message = match self.owner.delta_since(have, usize::MAX, usize::MAX) {
                     Some(delta) => Message::Delta(delta),
@@ -234,7 +235,7 @@ impl Model {
                 };
                 self.apply(at, message);
             }
-            if !self.replicas[at].live().eq(self.owner.live()) {
+            if !self.remote_states[at].live().eq(self.owner.live()) {
                 return Err("the replica does not catch up".to_owned());
             }
         }

@@ -200,7 +200,7 @@ impl Catalogue {
 
     /// A number that changes with the names of running members.
     pub fn seen_revision(&self) -> u64 {
-        let running = self.replicas().filter_map(|(owner, _)| self.running_node_state(owner));
+        let running = self.remote_states().filter_map(|(owner, _)| self.running_node_state(owner));
         running.fold(0, |sum, node_state| {
             sum.wrapping_add(node_state.epoch).wrapping_add(node_state.ver)
         })
@@ -209,7 +209,7 @@ impl Catalogue {
     /// The durable names of running members that this node has not itself.
     fn seen_names(&self) -> BTreeMap<Key, NodeId> {
         let running =
-            self.replicas().filter_map(|(it, _)| Some((it, self.running_node_state(it)?)));
+            self.remote_states().filter_map(|(it, _)| Some((it, self.running_node_state(it)?)));
         let keys = running.flat_map(|(owner, all)| all.live().map(move |(key, _)| (key, owner)));
         let durable = keys.take(SEEN_KEYS_MAX).filter(|(key, _)| is_durable(key));
         let names = durable.map(|(key, owner)| (name_of(key), owner));

@@ -213,7 +213,7 @@ impl NodeStates {
         left: &BTreeMap<NodeId, u64>,
         touched: &Touched,
     ) -> Result<(), Broken> {
-        let replica = catalogue.replica(touched.owner);
+        let replica = catalogue.remote_state(touched.owner);
         let Some(owner) = self.truth.known(touched.owner) else {
             let ver = replica.map_or(0, |replica| replica.node_state.ver);
             let what = format!("owner={} ver={ver} written=0", touched.owner);

@@ -180,7 +180,7 @@ impl Views {
                 self.check_hidden(node, touched)?;
                 continue;
             }
-            let replica = cluster.catalogue().replica(touched.owner);
+            let replica = cluster.catalogue().remote_state(touched.owner);
             let active = cluster.membership().active().get(&touched.owner);
             if let Some(replica) = replica.filter(|replica| replica.is_shown())
                 && active.is_none_or(|active| active.epoch != replica.node_state.epoch)

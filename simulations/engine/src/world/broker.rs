@@ -446,7 +446,7 @@ fn of_the_living(cluster: &Cluster, topic: u32) -> Vec<u32> {
     let name = names::topic(topic);
     let active = cluster.membership().active();
     let catalogue = cluster.catalogue();
-    let alive = catalogue.replicas().filter(|(owner, _)| active.contains_key(owner));
+    let alive = catalogue.remote_states().filter(|(owner, _)| active.contains_key(owner));
     let keys = alive.flat_map(|(_, replica)| replica.node_state.topic(&name));
     let keys = keys.filter(|(key, _)| key.producer != ProducerId::NAMES);
     let channels = keys.filter_map(|(key, _)| names::channel_number(&key.channel));
@@ -457,7 +457,7 @@ fn of_the_living(cluster: &Cluster, topic: u32) -> Vec<u32> {
 fn channels_held(cluster: &Cluster, topic: u32) -> BTreeSet<u32> {
     let name = names::topic(topic);
     let catalogue = cluster.catalogue();
-    let replicas = catalogue.replicas().map(|(_, replica)| &replica.node_state);
+    let replicas = catalogue.remote_states().map(|(_, replica)| &replica.node_state);
     let keys = replicas.chain([catalogue.own()]).flat_map(|node_state| node_state.topic(&name));
     let live = keys.filter(|(_, entry)| entry.value.is_some());
     live.filter_map(|(key, _)| names::channel_number(&key.channel)).collect()

@@ -117,7 +117,7 @@ impl Views {
             let owners = &self.table.owners;
             self.nodes[at].detached.retain(|&(owner, _)| {
                 let id = owners[owner].id;
-                let replica = cluster.catalogue().replica(id);
+                let replica = cluster.catalogue().remote_state(id);
                 replica.is_some() && !cluster.membership().active().contains_key(&id)
             });
             for &(owner, since) in &self.nodes[at].detached {
@@ -382,7 +382,7 @@ impl Views {
 /// A key in which a remote state differs from its owner's state, and whether only the former has
 /// it.
 fn different_key(owner: &Owner, viewer: Option<&Cluster>, own: Option<&Cluster>) -> (bool, String) {
-    let held = viewer.and_then(|cluster| cluster.catalogue().replica(owner.id));
+    let held = viewer.and_then(|cluster| cluster.catalogue().remote_state(owner.id));
     let own = own.map(|cluster| cluster.catalogue().own());
     let held = held.filter(|replica| replica.is_shown()).map(|replica| &replica.node_state);
     match (held, own) {

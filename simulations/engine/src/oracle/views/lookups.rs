@@ -38,7 +38,7 @@ impl Answered {
     ) -> Result<(), Violation> {
         let members = cluster.membership().view_hash();
         // A producer that a change request hides is listed again when the change request ends.
-        let has_change_requests = !cluster.catalogue().change_requests_ref().is_empty();
+        let has_change_requests = !cluster.catalogue().change_requests().is_empty();
         if members != self.members || has_change_requests || self.topics.len() >= ANSWERED_MAX {
             self.members = members;
             self.clear();

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use grapevine_gossip::NodeId;
-use grapevine_gossip::catalogue::Replica;
+use grapevine_gossip::catalogue::RemoteState;
 use grapevine_gossip::node_state::NodeState;
 use grapevine_protocol::Moment;
 use rustc_hash::FxHashMap;
@@ -334,7 +334,7 @@ impl Table {
         &mut self,
         at: usize,
         index: usize,
-        replica: Option<&Replica>,
+        replica: Option<&RemoteState>,
         now: Moment,
     ) -> Option<Step> {
         let shown = replica.filter(|replica| replica.is_shown());

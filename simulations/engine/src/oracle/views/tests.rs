@@ -113,8 +113,8 @@ fn shown(clusters: &[Cluster]) -> Vec<NodeView<'_>> {
 
 fn replica(
     node_state: grapevine_gossip::node_state::NodeState,
-) -> grapevine_gossip::catalogue::Replica {
-    let mut replica = grapevine_gossip::catalogue::Replica::default();
+) -> grapevine_gossip::catalogue::RemoteState {
+    let mut replica = grapevine_gossip::catalogue::RemoteState::default();
     replica.activate(node_state.epoch);
     replica.node_state = node_state;
     replica

@@ -9,7 +9,7 @@ use crate::repair::Digest;
 
 /// Another owner's node state as this node knows it. It may be behind the owner's.
 #[derive(Debug, Default)]
-pub struct Replica {
+pub struct RemoteState {
     /// The copy.
     pub node_state: NodeState,
     standing: Standing,
@@ -30,7 +30,7 @@ enum Standing {
     Detached,
 }
 
-impl Replica {
+impl RemoteState {
     /// Whether its producers may be shown: the owner is active in the epoch of this copy.
     #[inline]
     pub fn is_shown(&self) -> bool {
@@ -81,7 +81,7 @@ pub(crate) type HeadOf = (NodeId, u64, u64);
 impl Catalogue {
     /// Sets the key of the digest's hashes. The catalogue must still be empty.
     pub fn set_digest_key(&mut self, key: u64) {
-        debug_assert!(self.replicas.is_empty() && self.own.ver == 0, "nothing counts yet");
+        debug_assert!(self.remote_states.is_empty() && self.own.ver == 0, "nothing counts yet");
         self.digest = Digest::new(key);
     }
 
@@ -94,9 +94,9 @@ impl Catalogue {
     pub(crate) fn heads(&self) -> impl Iterator<Item = HeadOf> {
         let own = (self.me, self.own.epoch, self.own.ver);
         let others = self
-            .replicas
+            .remote_states
             .iter()
-            .filter_map(|(&owner, replica)| replica.head().map(|(epoch, ver)| (owner, epoch, ver)));
+            .filter_map(|(&owner, remote)| remote.head().map(|(epoch, ver)| (owner, epoch, ver)));
         std::iter::once(own).chain(others).filter(|&(.., ver)| ver > 0)
     }
 
@@ -105,9 +105,9 @@ impl Catalogue {
         if owner == self.me {
             let head = Some((self.own.epoch, self.own.ver));
             self.own_counted = self.digest.replace(owner, self.own_counted, head);
-        } else if let Some(replica) = self.replicas.get_mut(&owner) {
-            replica.counted = self.digest.replace(owner, replica.counted, replica.head());
-            self.inactive.recount(owner, || replica.node_state.len());
+        } else if let Some(remote) = self.remote_states.get_mut(&owner) {
+            remote.counted = self.digest.replace(owner, remote.counted, remote.head());
+            self.inactive.recount(owner, || remote.node_state.len());
         }
         if let Some(touched) = &mut self.touched {
             touched.insert(owner);
@@ -170,7 +170,7 @@ mod tests {
                         catalogue.write(key, (at % 2 == 0).then_some(Value::REGISTERED), now);
                     }
                 }
-                let inactive = catalogue.inactive().map(|(_, replica)| replica.node_state.len());
+                let inactive = catalogue.inactive().map(|(_, remote)| remote.node_state.len());
                 prop_assert_eq!(catalogue.inactive_keys(), inactive.sum::<usize>());
                 for count in [1, 4, crate::repair::BUCKETS_MAX] {
                     let values = catalogue.digest().values(Some(count));
