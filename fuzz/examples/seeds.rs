@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use foca::Codec;
-use grapevine_fuzz::{PEER, PEER_EPOCH, joined, peer, sealed};
+use grapevine_fuzz::{PEER, PEER_EPOCH, joined, peer, envelope};
 use grapevine_gossip::change_request::{ChangeRequest, What};
 use grapevine_gossip::codec::{SwimCodec, encode};
 use grapevine_gossip::identity::{ClusterId, Identity};
@@ -19,7 +19,7 @@ use grapevine_gossip::{NodeId, Producer, ProducerId};
 
 fn main() -> io::Result<()> {
     let nothing = Datagram { swim: &[], message: None };
-    write("envelope", &[sealed(&encode(&nothing)), sealed(b"")])?;
+    write("envelope", &[envelope(&encode(&nothing)), envelope(b"")])?;
     write("codec", &[joined(&swim()), swim()[0].clone()])?;
     let messages: Vec<Vec<u8>> = messages().iter().map(encode).collect();
     let each = messages.iter().map(|message| joined(std::slice::from_ref(message)));

@@ -3,7 +3,7 @@
 #![no_main]
 
 use foca::Codec;
-use grapevine_fuzz::{Node, messages, sealed};
+use grapevine_fuzz::{Node, messages, envelope};
 use grapevine_gossip::codec::{SwimCodec, encode};
 use grapevine_gossip::message::Datagram;
 use libfuzzer_sys::fuzz_target;
@@ -21,6 +21,6 @@ fuzz_target!(|data: &[u8]| {
     }
     let mut node = Node::with_member();
     for swim in messages(data) {
-        node.datagram(&sealed(&encode(&Datagram { swim, message: None })));
+        node.datagram(&envelope(&encode(&Datagram { swim, message: None })));
     }
 });

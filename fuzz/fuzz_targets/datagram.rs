@@ -2,7 +2,7 @@
 //! must not panic or send anything too long. It must keep its own state.
 #![no_main]
 
-use grapevine_fuzz::{Node, messages, sealed};
+use grapevine_fuzz::{Node, messages, envelope};
 use grapevine_gossip::codec::{decode_datagram, encode};
 use grapevine_gossip::message::{Datagram, Message};
 use libfuzzer_sys::fuzz_target;
@@ -13,9 +13,9 @@ fuzz_target!(|data: &[u8]| {
         if let Ok(decoded) = decode_datagram::<Message>(message) {
             let again = decode_datagram::<Message>(&encode(&decoded));
             assert_eq!(again.expect("it was encoded"), decoded);
-            node.datagram(&sealed(&encode(&Datagram { swim: &[], message: Some(decoded) })));
+            node.datagram(&envelope(&encode(&Datagram { swim: &[], message: Some(decoded) })));
         }
-        node.datagram(&sealed(message));
+        node.datagram(&envelope(message));
         node.datagram(message);
     }
 });

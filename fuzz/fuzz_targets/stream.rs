@@ -2,7 +2,7 @@
 //! must not be too long.
 #![no_main]
 
-use grapevine_fuzz::{Node, messages, sealed};
+use grapevine_fuzz::{Node, messages, envelope};
 use grapevine_gossip::cluster::{ConnId, Input};
 use grapevine_gossip::codec::{decode_frame, encode};
 use grapevine_gossip::message::Frame;
@@ -25,7 +25,7 @@ fuzz_target!(|data: &[u8]| {
             let again = decode_frame::<Frame>(&encode(&decoded));
             assert_eq!(again.expect("it was encoded"), decoded);
         }
-        node.tell(Input::Frame(conn, &sealed(frame)));
+        node.tell(Input::Frame(conn, &envelope(frame)));
     }
     node.tell(Input::Closed { conn, is_refused: mode & 2 != 0 });
 });

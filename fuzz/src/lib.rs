@@ -7,7 +7,7 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::cluster::{Boot, Cluster, ClusterTime, ConnId, Input, Output};
 use grapevine_gossip::codec::encode;
 use grapevine_gossip::config::Timings;
-use grapevine_gossip::envelope::{Seal, Sender};
+use grapevine_gossip::envelope::{EnvelopeCodec, Sender};
 use grapevine_gossip::identity::{ClusterId, Identity};
 use grapevine_gossip::message::{DATAGRAM_BYTES_MAX, FRAME_BYTES_MAX, Frame, Purpose};
 use grapevine_protocol::Moment;
@@ -31,8 +31,8 @@ pub fn peer() -> Identity {
 }
 
 /// Puts a body into an envelope of the member.
-pub fn sealed(body: &[u8]) -> Vec<u8> {
-    Seal::none("fuzz").seal(Sender { node: PEER, epoch: PEER_EPOCH, counter: 1 }, body)
+pub fn envelope(body: &[u8]) -> Vec<u8> {
+    EnvelopeCodec::new("fuzz").wrap(Sender { node: PEER, epoch: PEER_EPOCH, counter: 1 }, body)
 }
 
 /// Splits the fuzzer's bytes into messages. Each has its length before it, in two bytes.
@@ -88,7 +88,7 @@ impl Node {
             purpose: Purpose::Join,
             cluster: ClusterId::NONE,
         });
-        node.tell(Input::Frame(conn, &sealed(&hello)));
+        node.tell(Input::Frame(conn, &envelope(&hello)));
         node.tell(Input::Closed { conn, is_refused: false });
         assert!(node.cluster.membership().active().contains_key(&PEER));
         node

@@ -67,7 +67,7 @@ pub struct Config {
     pub cluster_name: String,
     /// The kind of network, which sets the timings.
     pub profile: Profile,
-    /// Keys that seal gossip. Without keys it is not encrypted, and open to all.
+    /// Keys that encrypt gossip. Without keys it is not encrypted, and open to all.
     pub keys: Option<Keyring>,
     /// Directory of `node.id`, `cluster.id`, `gossip.epoch` and `gossip.peers`. Without it, each
     /// start makes a new node.

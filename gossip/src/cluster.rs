@@ -31,8 +31,8 @@ use crate::broadcast_queue::BroadcastQueue;
 use crate::catalogue::Catalogue;
 use crate::config::Timings;
 use crate::counters::COUNTERS;
-use crate::envelope::Seal;
-use crate::envelope::sealer::Sealer;
+use crate::envelope::EnvelopeCodec;
+use crate::envelope::datagram::DatagramCipher;
 use crate::identity::{ClusterId, Identity};
 use crate::membership::{Change, Membership};
 use crate::registrar::{Producers, Registrar};
@@ -207,9 +207,9 @@ pub struct Cluster {
     boot: Boot,
     belonging: Belonging,
     inheritance: Inheritance,
-    seal: Seal,
-    /// Seals with the cluster's keys, if this node has any.
-    sealer: Option<Sealer>,
+    codec: EnvelopeCodec,
+    /// Encrypts with the cluster's keys, if this node has any.
+    cipher: Option<DatagramCipher>,
     refusals: Refusals,
     counter: u64,
     rng: Xoshiro256PlusPlus,
@@ -226,15 +226,15 @@ impl Cluster {
     pub fn new(boot: Boot, now: ClusterTime) -> Self {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(boot.seed);
         let swim_rng = Xoshiro256PlusPlus::seed_from_u64(rng.random());
-        let seal = Seal::none(&boot.cluster_name);
+        let codec = EnvelopeCodec::new(&boot.cluster_name);
         // Drop flow and scope of IPv6, which only this host knows.
         let addr = SocketAddr::new(boot.addr.ip(), boot.addr.port());
         let me = Identity { addr, node: boot.node, epoch: boot.epoch, renew: 0 };
         let mut catalogue = Catalogue::new(boot.node, boot.epoch, &boot.timings);
         catalogue.set_tombstone_lifetime(boot.tombstone_lifetime);
-        catalogue.set_digest_key(seal.hash_key());
+        catalogue.set_digest_key(codec.hash_key());
         let mut cluster = Self {
-            membership: Membership::new(me, &boot.timings, seal.hash_key(), swim_rng),
+            membership: Membership::new(me, &boot.timings, codec.hash_key(), swim_rng),
             catalogue,
             producers: Producers::new(boot.inactive_producer_timeout),
             broadcast_queue: BroadcastQueue::default(),
@@ -247,8 +247,8 @@ impl Cluster {
             belonging: Belonging::new(boot.node, now.at),
             inheritance: Inheritance::default(),
             boot,
-            seal,
-            sealer: None,
+            codec,
+            cipher: None,
             refusals: Refusals::default(),
             counter: 0,
             rng,

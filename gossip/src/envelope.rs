@@ -3,15 +3,15 @@
 //! ```text
 //! version u8 | key id u8 | check u32 | sender u64 | epoch u64 | counter u64 | cluster u32 | body
 //! ```
-//! Integers are big-endian. Key id 0: the body is not encrypted. Other ids: see [`sealer`] for
+//! Integers are big-endian. Key id 0: the body is not encrypted. Other ids: see [`datagram`] for
 //! datagrams and [`stream`] for frames; `check` is 0, because a tag covers all bytes. Each datagram
 //! has a new `(sender, epoch, counter)`. `cluster` is a hash of the cluster's name. It detects
 //! mistakes, not attacks. `check` is the CRC-32C of the bytes after it, seeded with the two before
 //! it. UDP's checksum of 16 bits misses some flipped bits, and nodes would spread a damaged
 //! node state. Such damage stopped Amazon S3 for eight hours on 20 July 2008.
 
+pub mod datagram;
 mod keyring;
-pub mod sealer;
 pub mod stream;
 
 use std::hash::Hasher;
@@ -20,8 +20,8 @@ use siphasher::sip::SipHasher13;
 
 use crate::NodeId;
 
+pub use self::datagram::{WINDOW_COUNTERS, Window};
 pub use self::keyring::TAG_BYTES;
-pub use self::sealer::{WINDOW_COUNTERS, Window};
 pub use keyring::{KEY_BYTES, KEYS_MAX, Key, Keyring, KeyringError};
 
 /// Version of the wire format, envelope and body.
@@ -69,7 +69,7 @@ pub enum OpenError {
     Damaged,
     /// Not encrypted, but this node has a key.
     #[error("not encrypted")]
-    Unsealed,
+    Unencrypted,
     /// The tag is wrong: another key with this id, a changed byte, or another receiver.
     #[error("forged")]
     Forged,
@@ -90,7 +90,7 @@ impl OpenError {
             Self::Key => "dropped_unknown_key",
             Self::Cluster => "dropped_other_cluster",
             Self::Damaged => "dropped_damaged",
-            Self::Unsealed => "dropped_unsealed",
+            Self::Unencrypted => "dropped_unsealed",
             Self::Forged => "dropped_forged",
             Self::Replayed => "dropped_replayed",
             Self::OldEpoch => "dropped_old_epoch",
@@ -117,13 +117,13 @@ pub fn claimed_sender(bytes: &[u8]) -> Option<Sender> {
 }
 
 /// Whether the header says that the body is encrypted.
-pub fn is_sealed(bytes: &[u8]) -> bool {
+pub fn is_encrypted(bytes: &[u8]) -> bool {
     bytes.get(1).is_some_and(|&key| key != KEY_NONE)
 }
 
 /// Cluster and wire versions of a node's envelopes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Mark {
+pub struct WireFormat {
     /// Half of the hash of the cluster's name.
     pub cluster: [u8; 4],
     /// The wire version of envelopes that the node creates.
@@ -132,7 +132,7 @@ pub struct Mark {
     pub newest: u8,
 }
 
-impl Mark {
+impl WireFormat {
     /// Returns a copy that creates envelopes in `version`.
     pub fn in_version(self, version: u8) -> Self {
         Self { version, ..self }
@@ -146,39 +146,39 @@ impl Mark {
 
 /// Creates and opens the envelopes of one cluster, without encryption.
 #[derive(Clone, Debug)]
-pub struct Seal {
+pub struct EnvelopeCodec {
     /// Hash of the cluster's name.
     cluster: u64,
-    mark: Mark,
+    format: WireFormat,
 }
 
-impl Seal {
-    /// A seal for the cluster called `name`.
-    pub fn none(name: &str) -> Self {
+impl EnvelopeCodec {
+    /// The codec of the cluster called `name`.
+    pub fn new(name: &str) -> Self {
         let mut hasher = SipHasher13::new_with_keys(0x6772_6170_6576_696e, 0x6531);
         hasher.write(name.as_bytes());
         let hash = hasher.finish();
         let [a, b, c, d, ..] = hash.to_be_bytes();
         // A node that starts does not know yet what the others speak.
         let version = oldest_spoken(WIRE_VERSION);
-        let mark = Mark { cluster: [a, b, c, d], version, newest: WIRE_VERSION };
-        Self { cluster: hash, mark }
+        let format = WireFormat { cluster: [a, b, c, d], version, newest: WIRE_VERSION };
+        Self { cluster: hash, format }
     }
 
     /// The newest version that this node speaks.
     pub fn newest(&self) -> u8 {
-        self.mark.newest
+        self.format.newest
     }
 
     /// Opens versions up to `newest`, and creates envelopes in the oldest of them.
     pub fn set_newest(&mut self, newest: u8) {
-        self.mark.newest = newest;
+        self.format.newest = newest;
         self.speak(oldest_spoken(newest));
     }
 
     /// Creates envelopes in this version.
     pub fn speak(&mut self, version: u8) {
-        self.mark.version = version;
+        self.format.version = version;
     }
 
     /// A number that differs between clusters, for keyed hashes.
@@ -187,13 +187,13 @@ impl Seal {
     }
 
     /// Puts `body` into an envelope.
-    pub fn seal(&self, sender: Sender, body: &[u8]) -> Vec<u8> {
-        self.seal_in(self.mark.version, sender, body)
+    pub fn wrap(&self, sender: Sender, body: &[u8]) -> Vec<u8> {
+        self.wrap_in(self.format.version, sender, body)
     }
 
     /// Puts `body` into an envelope of this version.
-    pub fn seal_in(&self, version: u8, sender: Sender, body: &[u8]) -> Vec<u8> {
-        let header = header_of(KEY_NONE, sender, self.mark.in_version(version));
+    pub fn wrap_in(&self, version: u8, sender: Sender, body: &[u8]) -> Vec<u8> {
+        let header = header_of(KEY_NONE, sender, self.format.in_version(version));
         let mut bytes = [&header[..], body].concat();
         let check = check_of(&bytes);
         bytes[CHECK_AT..SENDER_AT].copy_from_slice(&check);
@@ -207,13 +207,13 @@ impl Seal {
     /// [`OpenError`] if the envelope is damaged, unreadable or from another cluster.
     pub fn open<'a>(&self, bytes: &'a [u8]) -> Result<(Sender, &'a [u8]), OpenError> {
         let (header, body) = bytes.split_at_checked(HEADER_BYTES).ok_or(OpenError::Truncated)?;
-        if !self.mark.speaks(header[0]) {
+        if !self.format.speaks(header[0]) {
             return Err(OpenError::Version);
         }
         if header[1] != KEY_NONE {
             return Err(OpenError::Key);
         }
-        if header[CLUSTER_AT..] != self.mark.cluster {
+        if header[CLUSTER_AT..] != self.format.cluster {
             return Err(OpenError::Cluster);
         }
         if header[CHECK_AT..SENDER_AT] != check_of(bytes) {
@@ -227,42 +227,42 @@ impl Seal {
     /// speak. This works because all versions have the same header.
     pub fn other_version(&self, bytes: &[u8]) -> Option<(u8, NodeId)> {
         let version = *bytes.first()?;
-        let is_ours = bytes.get(CLUSTER_AT..HEADER_BYTES)? == self.mark.cluster;
-        let is_other = is_ours && !self.mark.speaks(version);
+        let is_ours = bytes.get(CLUSTER_AT..HEADER_BYTES)? == self.format.cluster;
+        let is_other = is_ours && !self.format.speaks(version);
         is_other.then_some((version, claimed_sender(bytes)?.node))
     }
 
     /// Cluster and wire versions of this node's envelopes.
-    pub fn mark(&self) -> Mark {
-        self.mark
+    pub fn format(&self) -> WireFormat {
+        self.format
     }
 }
 
 /// The header of an envelope, with 0 in place of the checksum.
-fn header_of(key: u8, sender: Sender, mark: Mark) -> [u8; HEADER_BYTES] {
+fn header_of(key: u8, sender: Sender, format: WireFormat) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
-    header[..CHECK_AT].copy_from_slice(&[mark.version, key]);
+    header[..CHECK_AT].copy_from_slice(&[format.version, key]);
     let words = [sender.node.0, sender.epoch, sender.counter];
     for (place, word) in header[SENDER_AT..CLUSTER_AT].chunks_exact_mut(8).zip(words) {
         place.copy_from_slice(&word.to_be_bytes());
     }
-    header[CLUSTER_AT..].copy_from_slice(&mark.cluster);
+    header[CLUSTER_AT..].copy_from_slice(&format.cluster);
     header
 }
 
-/// Checks version and cluster of a sealed envelope. Returns the id of its key.
-fn key_of(header: &[u8; HEADER_BYTES], mark: Mark) -> Result<u8, OpenError> {
-    if !mark.speaks(header[0]) {
+/// Checks version and cluster of an encrypted envelope. Returns the id of its key.
+fn key_of(header: &[u8; HEADER_BYTES], format: WireFormat) -> Result<u8, OpenError> {
+    if !format.speaks(header[0]) {
         return Err(OpenError::Version);
     }
-    if header[CLUSTER_AT..] != mark.cluster {
+    if header[CLUSTER_AT..] != format.cluster {
         return Err(OpenError::Cluster);
     }
-    if header[1] == KEY_NONE { Err(OpenError::Unsealed) } else { Ok(header[1]) }
+    if header[1] == KEY_NONE { Err(OpenError::Unencrypted) } else { Ok(header[1]) }
 }
 
-/// The sender that a sealed envelope names.
-fn sealed_sender(header: &[u8; HEADER_BYTES]) -> Sender {
+/// The sender that an encrypted envelope names.
+fn sender_in(header: &[u8; HEADER_BYTES]) -> Sender {
     claimed_sender(header).expect("a whole header names a sender")
 }
 

@@ -5,7 +5,7 @@ use foca::{Codec, Header, Member, State};
 use crate::NodeId;
 use crate::change_request::ChangeRequest;
 use crate::codec::{BorrowDecode, Decode, Encode, SwimCodec, decode_datagram, decode_frame};
-use crate::envelope::{HEADER_BYTES, is_sealed};
+use crate::envelope::{HEADER_BYTES, is_encrypted};
 use crate::identity::{ClusterId, Identity};
 use crate::node_state::{Delta, Op};
 use crate::repair::BUCKETS_MAX;
@@ -257,10 +257,10 @@ pub(crate) fn split_swim(packet: &[u8]) -> Option<(Header<Identity>, &[u8])> {
     Some((header, rest))
 }
 
-/// The kind of a datagram, for traces: `ping`, `gossip`, `deltas`, ..., `sealed`; else `junk`.
+/// The kind of a datagram, for traces: `ping`, `gossip`, `deltas`, ..., `encrypted`; else `junk`.
 pub fn describe(datagram: &[u8]) -> &'static str {
     let body = datagram.get(HEADER_BYTES..).map(decode_datagram::<Datagram<'_>>);
-    if is_sealed(datagram) {
+    if is_encrypted(datagram) {
         return "sealed";
     }
     let Some(Ok(Datagram { swim, message })) = body else { return "junk" };
@@ -281,7 +281,7 @@ pub fn describe(datagram: &[u8]) -> &'static str {
 
 /// The same for a stream frame.
 pub fn describe_frame(frame: &[u8]) -> &'static str {
-    if is_sealed(frame) {
+    if is_encrypted(frame) {
         return "sealed";
     }
     match frame.get(HEADER_BYTES..).map(decode_frame::<Frame>) {

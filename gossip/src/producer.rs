@@ -109,7 +109,7 @@ pub struct ProducerRecord {
 }
 
 /// Ids of the keys that a node has: first the one it uses, then the others that it accepts. 0
-/// stands for unsealed gossip. Empty without a key file.
+/// stands for unencrypted gossip. Empty without a key file.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Decode, Encode)]
 pub struct KeyIds(Vec<u8>);
 

@@ -78,7 +78,7 @@ def print_verbatim(text: str) -> None:
 
 
 def parts(_: Settings) -> None:
-    for package, example in (("grapevine-storage", "figures"), ("grapevine-gossip", "seal")):
+    for package, example in (("grapevine-storage", "figures"), ("grapevine-gossip", "encryption")):
         print_verbatim(cargo(["run", "--release", "-p", package, "--example", example]).stdout)
 
 

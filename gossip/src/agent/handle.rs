@@ -75,7 +75,7 @@ impl Handle {
         });
     }
 
-    /// Seals gossip with other keys, if this node was started with keys. Without, it would lose
+    /// Encrypts gossip with other keys, if this node was started with keys. Without, it would lose
     /// sight of the others at once, so nothing changes.
     pub fn set_keys(&self, keys: Keyring) {
         self.change(|cluster, now| {

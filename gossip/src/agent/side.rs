@@ -1,11 +1,11 @@
-//! Streams at the gossip address that carry copies, policies or backlogs, not gossip.
+//! Streams at the gossip address that carry replication, policies or backlogs, not gossip.
 //!
 //! ```text
 //! opener    "gvcp", "plcy" or "bklg" | greeting | frame, ...
 //! acceptor  greeting | frame, ...
 //! ```
 //! Gossip's streams begin with the length of a frame, so their first byte is 0. The greeting is
-//! that of gossip's sealed streams, or an empty envelope if there is no key. Each frame is in an
+//! that of gossip's encrypted streams, or an empty envelope if there is no key. Each frame is in an
 //! envelope, after its length. So damaged frames, nodes of other clusters and nodes without a key
 //! are refused.
 
@@ -23,12 +23,12 @@ use tokio::sync::mpsc;
 use super::Handle;
 use crate::NodeId;
 use crate::cluster::SideKeys;
-use crate::envelope::stream::{Greeting, SealedStream};
-use crate::envelope::{OpenError, Seal, Sender, claimed_sender, is_sealed};
+use crate::envelope::stream::{EncryptedStream, Greeting};
+use crate::envelope::{EnvelopeCodec, OpenError, Sender, claimed_sender, is_encrypted};
 use crate::message;
 
-/// First bytes of a stream for copies, and content of the first frame of both ends.
-pub const COPIES: [u8; 4] = *b"gvcp";
+/// First bytes of a stream for replication, and content of the first frame of both ends.
+pub const REPLICATION: [u8; 4] = *b"gvcp";
 
 /// First bytes of a stream for policies. The first byte differs for each kind of stream.
 pub const POLICIES: [u8; 4] = *b"plcy";
@@ -79,52 +79,56 @@ pub struct Side {
     /// Its epoch.
     pub epoch: u64,
     /// For its frames.
-    pub takes: Takes,
+    pub inbound: Inbound,
     /// For the frames of this node.
-    pub gives: Gives,
+    pub outbound: Outbound,
 }
 
 /// Opens the frames of the other node.
 #[derive(Debug)]
-pub struct Takes(Envelopes, u64);
+pub struct Inbound(Envelopes, u64);
 
 /// Puts frames into envelopes.
 #[derive(Debug)]
-pub struct Gives(Envelopes, u64);
+pub struct Outbound(Envelopes, u64);
 
 #[derive(Clone, Debug)]
 struct Envelopes {
-    seal: Seal,
+    codec: EnvelopeCodec,
     me: (NodeId, u64),
-    sealed: Option<Arc<Mutex<SealedStream>>>,
+    encrypted: Option<Arc<Mutex<EncryptedStream>>>,
 }
 
-impl Takes {
+impl Inbound {
     /// Opens the next frame.
     ///
     /// # Errors
     ///
-    /// `InvalidData` if the frame is damaged, not sealed as required, or out of order.
+    /// `InvalidData` if the frame is damaged, not encrypted as required, or out of order.
     pub fn open(&mut self, frame: &[u8]) -> io::Result<Vec<u8>> {
-        let Self(Envelopes { seal, sealed, .. }, taken) = self;
-        if let Some(sealed) = sealed {
-            return sealed.lock().open(seal.mark(), frame).map_err(invalid);
+        let Self(Envelopes { codec, encrypted, .. }, received) = self;
+        if let Some(encrypted) = encrypted {
+            return encrypted.lock().open(codec.format(), frame).map_err(invalid);
         }
-        let (sender, body) = seal.open(frame).map_err(invalid)?;
-        *taken += 1;
-        if sender.counter == *taken { Ok(body.to_vec()) } else { Err(invalid(OpenError::Replayed)) }
+        let (sender, body) = codec.open(frame).map_err(invalid)?;
+        *received += 1;
+        if sender.counter == *received {
+            Ok(body.to_vec())
+        } else {
+            Err(invalid(OpenError::Replayed))
+        }
     }
 }
 
-impl Gives {
+impl Outbound {
     /// Puts the next frame into its envelope.
-    pub fn seal(&mut self, frame: &[u8]) -> Vec<u8> {
-        let Self(Envelopes { seal, me, sealed }, given) = self;
-        if let Some(sealed) = sealed {
-            return sealed.lock().seal(seal.mark(), *me, frame);
+    pub fn wrap(&mut self, frame: &[u8]) -> Vec<u8> {
+        let Self(Envelopes { codec, me, encrypted }, sent) = self;
+        if let Some(encrypted) = encrypted {
+            return encrypted.lock().encrypt(codec.format(), *me, frame);
         }
-        *given += 1;
-        seal.seal(Sender { node: me.0, epoch: me.1, counter: *given }, frame)
+        *sent += 1;
+        codec.wrap(Sender { node: me.0, epoch: me.1, counter: *sent }, frame)
     }
 }
 
@@ -162,58 +166,59 @@ impl Handle {
             return Err(invalid("unknown kind of stream"));
         }
         let keys = self.shared.cluster.lock().side_keys();
-        let (theirs, sealed) = match is_opener {
+        let (theirs, encrypted) = match is_opener {
             true => call(stream, &keys, me).await?,
             false => answer(stream, &keys, me).await?,
         };
-        let sealed = sealed.map(|sealed| Arc::new(Mutex::new(sealed)));
-        let envelopes = Envelopes { seal: keys.seal, me, sealed };
-        let mut takes = Takes(envelopes.clone(), 0);
-        let mut gives = Gives(envelopes, 0);
+        let encrypted = encrypted.map(|encrypted| Arc::new(Mutex::new(encrypted)));
+        let envelopes = Envelopes { codec: keys.codec, me, encrypted };
+        let mut inbound = Inbound(envelopes.clone(), 0);
+        let mut outbound = Outbound(envelopes, 0);
         // The first frame of each end proves that it has the key.
-        write(stream, &gives.seal(&COPIES)).await?;
-        if takes.open(&read(stream).await?)? != COPIES {
+        write(stream, &outbound.wrap(&REPLICATION)).await?;
+        if inbound.open(&read(stream).await?)? != REPLICATION {
             return Err(invalid("another version"));
         }
-        Ok(Side { node: theirs.node, epoch: theirs.epoch, takes, gives })
+        Ok(Side { node: theirs.node, epoch: theirs.epoch, inbound, outbound })
     }
 }
 
-type Greeted = (Sender, Option<SealedStream>);
+type Greeted = (Sender, Option<EncryptedStream>);
 
 async fn call(stream: &mut TcpStream, keys: &SideKeys, me: (NodeId, u64)) -> io::Result<Greeted> {
-    let Some(ring) = keys.ring.as_ref().filter(|_| keys.seals) else {
+    let Some(ring) = keys.ring.as_ref().filter(|_| keys.encrypts) else {
         write(stream, &greeting(keys, me)).await?;
         let theirs = read(stream).await?;
-        return Ok((keys.seal.open(&theirs).map_err(invalid)?.0, None));
+        return Ok((keys.codec.open(&theirs).map_err(invalid)?.0, None));
     };
-    let (greeting, bytes) = Greeting::new(ring, keys.seal.mark(), me, keys.nonce);
+    let (greeting, bytes) = Greeting::new(ring, keys.codec.format(), me, keys.nonce);
     write(stream, &bytes).await?;
     let theirs = read(stream).await?;
-    let sealed = greeting.finish(ring, keys.seal.mark(), &theirs).map_err(invalid)?;
-    Ok((sender_of(&theirs)?, Some(sealed)))
+    let encrypted = greeting.finish(ring, keys.codec.format(), &theirs).map_err(invalid)?;
+    Ok((sender_of(&theirs)?, Some(encrypted)))
 }
 
 async fn answer(stream: &mut TcpStream, keys: &SideKeys, me: (NodeId, u64)) -> io::Result<Greeted> {
     let theirs = read(stream).await?;
-    if !is_sealed(&theirs) {
+    if !is_encrypted(&theirs) {
         if !keys.is_open {
-            return Err(invalid(OpenError::Unsealed));
+            return Err(invalid(OpenError::Unencrypted));
         }
-        let sender = keys.seal.open(&theirs).map_err(invalid)?.0;
+        let sender = keys.codec.open(&theirs).map_err(invalid)?.0;
         write(stream, &greeting(keys, me)).await?;
         return Ok((sender, None));
     }
     let ring = keys.ring.as_ref().ok_or_else(|| invalid(OpenError::Key))?;
-    let (sealed, answer) =
-        SealedStream::answer(ring, keys.seal.mark(), me, keys.nonce, &theirs).map_err(invalid)?;
+    let (encrypted, answer) =
+        EncryptedStream::answer(ring, keys.codec.format(), me, keys.nonce, &theirs)
+            .map_err(invalid)?;
     write(stream, &answer).await?;
-    Ok((sender_of(&theirs)?, Some(sealed)))
+    Ok((sender_of(&theirs)?, Some(encrypted)))
 }
 
 /// A greeting without a key.
 fn greeting(keys: &SideKeys, (node, epoch): (NodeId, u64)) -> Vec<u8> {
-    keys.seal.seal(Sender { node, epoch, counter: 0 }, &[])
+    keys.codec.wrap(Sender { node, epoch, counter: 0 }, &[])
 }
 
 fn sender_of(greeting: &[u8]) -> io::Result<Sender> {

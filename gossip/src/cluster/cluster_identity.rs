@@ -156,19 +156,19 @@ impl Cluster {
     /// Speaks versions up to `newest`. Tests use this for an upgrade to a version that does not
     /// exist yet. The messages stay those of the current version.
     pub fn pretend_version(&mut self, newest: u8) {
-        self.seal.set_newest(newest);
+        self.codec.set_newest(newest);
         self.producers.wire = newest;
     }
 
     /// Sends in the oldest version until [`choose_version`](Self::choose_version), because a new
     /// member may not speak a newer one.
     pub(super) fn speak_oldest(&mut self) {
-        self.seal.speak(oldest_spoken(self.seal.newest()));
+        self.codec.speak(oldest_spoken(self.codec.newest()));
     }
 
     /// Sends in the newest version that all members speak.
     pub(super) fn choose_version(&mut self) {
-        let newest = self.seal.newest();
+        let newest = self.codec.newest();
         let oldest = oldest_spoken(newest);
         if oldest == newest {
             return;
@@ -179,14 +179,14 @@ impl Cluster {
         };
         let members = self.membership.active().keys();
         let common = members.map(|&node| speaks(node).unwrap_or(0)).min().unwrap_or(0);
-        self.seal.speak(common.clamp(oldest, newest));
+        self.codec.speak(common.clamp(oldest, newest));
     }
 
     /// Logs a node of this cluster that speaks another version, once for each node. `bytes` is a
     /// refused envelope.
     #[cold]
     pub(super) fn tell_version(&mut self, bytes: &[u8]) {
-        let Some((version, node)) = self.seal.other_version(bytes) else { return };
+        let Some((version, node)) = self.codec.other_version(bytes) else { return };
         if self.is_news(node) {
             tracing::warn!(
                 %node, version, own_version = WIRE_VERSION,

@@ -23,7 +23,7 @@ use crate::node_state::{Applied, Snapshot};
 /// Maximum number of writes to send by datagram: about four datagrams. More writes go by stream.
 const DATAGRAM_OPS_MAX: usize = 4 * DELTA_OPS_MAX;
 
-/// Bytes of IP, UDP, envelope and seal around a datagram's body, for the budget.
+/// Bytes of IP, UDP, envelope and authentication tag around a datagram's body, for the budget.
 const DATAGRAM_OVERHEAD: usize = 28 + HEADER_BYTES + TAG_BYTES;
 
 impl Cluster {
@@ -36,9 +36,9 @@ impl Cluster {
         if bytes.len() > DATAGRAM_BYTES_MAX {
             return self.count("dropped_too_large");
         }
-        // Limit strangers first, because opening a sealed datagram takes microseconds.
-        let is_sealed = self.sealer.is_some();
-        if is_sealed && !self.hears(now, from, claimed_sender(bytes)) {
+        // Limit strangers first, because opening an encrypted datagram takes microseconds.
+        let is_encrypted = self.cipher.is_some();
+        if is_encrypted && !self.hears(now, from, claimed_sender(bytes)) {
             return;
         }
         let (sender, body) = match self.opened(bytes) {
@@ -48,7 +48,7 @@ impl Cluster {
                 return self.refuse_envelope(now, Origin::Datagram(from), bytes, error);
             }
         };
-        if !is_sealed && !self.hears(now, from, Some(sender)) {
+        if !is_encrypted && !self.hears(now, from, Some(sender)) {
             return;
         }
         let is_member = self.membership.active().contains_key(&sender.node);
@@ -422,7 +422,7 @@ impl Cluster {
     pub(super) fn send_ping_with(&mut self, to: SocketAddr, ping: &[u8], message: Message) {
         let both = Datagram { swim: ping, message: Some(message) };
         let body = encode(&both);
-        let tag_bytes = if self.sealer.is_some() { TAG_BYTES } else { 0 };
+        let tag_bytes = if self.cipher.is_some() { TAG_BYTES } else { 0 };
         if HEADER_BYTES + body.len() + tag_bytes <= DATAGRAM_BYTES_MAX {
             return self.send_body(to, &body);
         }
@@ -434,10 +434,10 @@ impl Cluster {
     pub(super) fn send_body(&mut self, to: SocketAddr, body: &[u8]) {
         if !self.is_stopped {
             let sender = self.next_sender();
-            let seals = self.seals();
-            let bytes = match &mut self.sealer {
-                Some(sealer) if seals => sealer.seal(self.seal.mark(), sender, to, body),
-                Some(_) | None => self.seal.seal(sender, body),
+            let encrypts = self.encrypts();
+            let bytes = match &mut self.cipher {
+                Some(cipher) if encrypts => cipher.encrypt(self.codec.format(), sender, to, body),
+                Some(_) | None => self.codec.wrap(sender, body),
             };
             self.outputs.push_back(Output::Datagram { to, bytes });
         }

@@ -131,7 +131,7 @@ impl Cluster {
         me.addr.set_port(port);
         self.boot.addr.set_port(port);
         let rng = Xoshiro256PlusPlus::seed_from_u64(self.rng.random());
-        self.membership = Membership::new(me, &self.boot.timings, self.seal.hash_key(), rng);
+        self.membership = Membership::new(me, &self.boot.timings, self.codec.hash_key(), rng);
     }
 
     /// Starts a round: looks up the seeds, then calls one address after the other. Members of the

@@ -8,8 +8,10 @@ use std::time::Duration;
 use grapevine_protocol::Moment;
 
 use super::{Cluster, ClusterTime};
-use crate::envelope::sealer::Sealer;
-use crate::envelope::{KEY_BYTES, Keyring, OpenError, Seal, Sender, claimed_sender, is_sealed};
+use crate::envelope::datagram::DatagramCipher;
+use crate::envelope::{
+    EnvelopeCodec, KEY_BYTES, Keyring, OpenError, Sender, claimed_sender, is_encrypted,
+};
 use crate::producer::KeyIds;
 
 /// Time between two log lines with the same reason.
@@ -51,19 +53,19 @@ impl Refusals {
 }
 
 impl Cluster {
-    /// Seals and opens all gossip with `ring` from now on. `nonce_seed` must be new random bytes of
-    /// this process. Only the first call uses them.
+    /// Encrypts and opens all gossip with `ring` from now on. `nonce_seed` must be new random bytes
+    /// of this process. Only the first call uses them.
     ///
     /// The first call must come before the first [`handle`](Self::handle).
     pub fn set_keys(&mut self, now: ClusterTime, ring: Keyring, nonce_seed: [u8; KEY_BYTES]) {
         let ids = KeyIds::of(&ring);
         self.local(now, |own| own.set_keys(ids));
-        if let Some(sealer) = &mut self.sealer {
-            return sealer.set_ring(ring);
+        if let Some(cipher) = &mut self.cipher {
+            return cipher.set_ring(ring);
         }
-        let mut sealer = Sealer::new(ring, nonce_seed);
-        self.counter = self.counter.max(sealer.first_counter());
-        self.sealer = Some(sealer);
+        let mut cipher = DatagramCipher::new(ring, nonce_seed);
+        self.counter = self.counter.max(cipher.first_counter());
+        self.cipher = Some(cipher);
     }
 
     /// The address of a node with another key that has just tried to join.
@@ -74,17 +76,17 @@ impl Cluster {
 
     /// The keys of this node, if it has any.
     pub fn keys(&self) -> Option<&Keyring> {
-        self.sealer.as_ref().map(Sealer::ring)
+        self.cipher.as_ref().map(DatagramCipher::ring)
     }
 
-    /// Whether this node seals its gossip.
-    pub(super) fn seals(&self) -> bool {
+    /// Whether this node encrypts its gossip.
+    pub(super) fn encrypts(&self) -> bool {
         self.keys().is_some_and(|ring| ring.used() != 0)
     }
 
     /// Whether this node accepts gossip without a key.
     pub fn is_open(&self) -> bool {
-        self.keys().is_none_or(Keyring::takes_unsealed)
+        self.keys().is_none_or(Keyring::accepts_unencrypted)
     }
 
     /// Opens a datagram.
@@ -92,12 +94,12 @@ impl Cluster {
         &mut self,
         bytes: &'a [u8],
     ) -> Result<(Sender, Cow<'a, [u8]>), OpenError> {
-        let is_open = self.is_open() && !is_sealed(bytes);
-        let Some(sealer) = self.sealer.as_mut().filter(|_| !is_open) else {
-            let (sender, body) = self.seal.open(bytes)?;
+        let is_open = self.is_open() && !is_encrypted(bytes);
+        let Some(cipher) = self.cipher.as_mut().filter(|_| !is_open) else {
+            let (sender, body) = self.codec.open(bytes)?;
             return Ok((sender, Cow::Borrowed(body)));
         };
-        let (sender, body) = sealer.open(self.seal.mark(), self.membership.me().addr, bytes)?;
+        let (sender, body) = cipher.open(self.codec.format(), self.membership.me().addr, bytes)?;
         Ok((sender, Cow::Owned(body)))
     }
 
@@ -121,10 +123,11 @@ impl Cluster {
         let reason = error.counter();
         self.count(reason);
         let is_other_name = error == OpenError::Cluster && origin != Origin::Datagram(from);
-        if self.sealer.is_none() && error != OpenError::Key && !is_other_name {
+        if self.cipher.is_none() && error != OpenError::Key && !is_other_name {
             return;
         }
-        let is_of_key = matches!(error, OpenError::Key | OpenError::Forged | OpenError::Unsealed);
+        let is_of_key =
+            matches!(error, OpenError::Key | OpenError::Forged | OpenError::Unencrypted);
         if is_of_key && origin == Origin::Caller(from) {
             self.refusals.caller = Some((now, from.ip()));
         }
@@ -143,12 +146,12 @@ impl Cluster {
 #[derive(Debug)]
 pub struct SideKeys {
     /// Envelopes without a key.
-    pub seal: Seal,
+    pub codec: EnvelopeCodec,
     /// The keys of this node, if it has any.
     pub ring: Option<Keyring>,
-    /// Whether this node seals its frames.
-    pub seals: bool,
-    /// Whether this node accepts unsealed frames.
+    /// Whether this node encrypts its frames.
+    pub encrypts: bool,
+    /// Whether this node accepts unencrypted frames.
     pub is_open: bool,
     /// Random bytes for this stream alone.
     pub nonce: [u8; KEY_BYTES],
@@ -158,11 +161,11 @@ impl Cluster {
     /// Returns the keys for a new stream that is not gossip.
     pub fn side_keys(&mut self) -> SideKeys {
         SideKeys {
-            seal: self.seal.clone(),
+            codec: self.codec.clone(),
             ring: self.keys().cloned(),
-            seals: self.seals(),
+            encrypts: self.encrypts(),
             is_open: self.is_open(),
-            nonce: self.sealer.as_mut().map_or([0; KEY_BYTES], |sealer| sealer.nonce()),
+            nonce: self.cipher.as_mut().map_or([0; KEY_BYTES], |cipher| cipher.nonce()),
         }
     }
 }

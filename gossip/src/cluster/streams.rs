@@ -1,10 +1,10 @@
 //! Streams: joins, comparisons, and node states too large for datagrams.
 
 mod deadlines;
+mod encryption;
 mod node_states;
 mod probes;
 mod refusals;
-mod sealed;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use crate::identity::{ClusterId, Identity};
 use crate::membership::MEMBERS_MAX;
 use crate::message::{Ask, FRAME_BYTES_MAX, Frame, Head, MemberState, Message, Purpose};
 use crate::node_state::Snapshot;
-use sealed::StreamSeal;
+use encryption::StreamEncryption;
 
 /// Maximum number of streams that this node opens at once. Further calls fail and must be repeated.
 pub(super) const OUTBOUND_MAX: usize = 8;
@@ -76,7 +76,7 @@ pub(super) struct Conn {
     role: Role,
     /// The address that this node has called, or that of the caller.
     addr: SocketAddr,
-    seal: StreamSeal,
+    encryption: StreamEncryption,
     started: Moment,
     /// Identity and purpose that the other end sent.
     pub(super) hello: Option<(Identity, Purpose)>,
@@ -122,7 +122,7 @@ impl Conn {
         Self {
             role,
             addr,
-            seal: StreamSeal::None,
+            encryption: StreamEncryption::Undecided,
             started: now,
             hello: None,
             theirs: Vec::new(),
@@ -158,7 +158,7 @@ impl Conn {
     }
 
     fn was_connected(&self) -> bool {
-        self.is_acceptor() || !matches!(self.seal, StreamSeal::None)
+        self.is_acceptor() || !matches!(self.encryption, StreamEncryption::Undecided)
     }
 
     /// Whether the other end has had all its turns. This node closes its own streams by then.
@@ -490,7 +490,7 @@ impl Cluster {
         if self.is_stopped {
             return;
         }
-        let Some(bytes) = self.sealed_frame(id, &encode(frame)) else { return };
+        let Some(bytes) = self.wrap_frame(id, &encode(frame)) else { return };
         debug_assert!(bytes.len() <= FRAME_BYTES_MAX, "frames are cut before they are written");
         self.outputs.push_back(Output::Write(id, bytes));
     }

@@ -1,4 +1,4 @@
-//! The cluster's keys: one to seal with, and all that are accepted.
+//! The cluster's keys: one to encrypt with, and all that are accepted.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ pub const KEYS_MAX: usize = 8;
 /// A key of the cluster. Every node that has it can become a member.
 #[derive(Clone, Eq, PartialEq)]
 pub struct Key {
-    /// Number of the key in envelopes and in the log. 0 is not allowed: it means "not sealed".
+    /// Number of the key in envelopes and in the log. 0 is not allowed: it means "not encrypted".
     pub id: u8,
     /// The key itself. It is never logged or sent.
     pub secret: [u8; KEY_BYTES],
@@ -51,17 +51,17 @@ pub enum KeyringError {
     Missing(u8),
 }
 
-/// All keys that a node accepts, and the id of the key that it seals with.
+/// All keys that a node accepts, and the id of the key that it encrypts with.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Keyring {
     keys: Vec<Key>,
-    /// 0: this node sends unsealed gossip.
+    /// 0: this node sends unencrypted gossip.
     used: u8,
-    takes_unsealed: bool,
+    accepts_unencrypted: bool,
 }
 
 impl Keyring {
-    /// Accepts all of `keys`, and seals with the one whose id is `used`.
+    /// Accepts all of `keys`, and encrypts with the one whose id is `used`.
     ///
     /// # Errors
     ///
@@ -70,17 +70,21 @@ impl Keyring {
         Self::checked(keys, used, false)
     }
 
-    /// Also accepts unsealed gossip, and sends it if `used` is 0. A running cluster needs this
+    /// Also accepts unencrypted gossip, and sends it if `used` is 0. A running cluster needs this
     /// while it gets its first key.
     ///
     /// # Errors
     ///
     /// As [`new`](Self::new).
-    pub fn with_unsealed(keys: Vec<Key>, used: u8) -> Result<Self, KeyringError> {
+    pub fn with_unencrypted(keys: Vec<Key>, used: u8) -> Result<Self, KeyringError> {
         Self::checked(keys, used, true)
     }
 
-    fn checked(mut keys: Vec<Key>, used: u8, takes_unsealed: bool) -> Result<Self, KeyringError> {
+    fn checked(
+        mut keys: Vec<Key>,
+        used: u8,
+        accepts_unencrypted: bool,
+    ) -> Result<Self, KeyringError> {
         if keys.len() > KEYS_MAX {
             return Err(KeyringError::TooMany(keys.len()));
         }
@@ -98,26 +102,26 @@ impl Keyring {
                 }
             }
         }
-        let is_there = keys.iter().any(|key| key.id == used) || used == 0 && takes_unsealed;
+        let is_there = keys.iter().any(|key| key.id == used) || used == 0 && accepts_unencrypted;
         if !is_there {
             return Err(KeyringError::Missing(used));
         }
-        Ok(Self { keys, used, takes_unsealed })
+        Ok(Self { keys, used, accepts_unencrypted })
     }
 
-    /// Id of the key that this node seals with; 0: it does not seal.
+    /// Id of the key that this node encrypts with; 0: it does not encrypt.
     pub fn used(&self) -> u8 {
         self.used
     }
 
-    /// Ids of all keys that this node accepts, sorted. 0 stands for unsealed gossip.
+    /// Ids of all keys that this node accepts, sorted. 0 stands for unencrypted gossip.
     pub fn accepted(&self) -> impl Iterator<Item = u8> {
-        self.takes_unsealed.then_some(0).into_iter().chain(self.keys.iter().map(|key| key.id))
+        self.accepts_unencrypted.then_some(0).into_iter().chain(self.keys.iter().map(|key| key.id))
     }
 
-    /// Whether this node also accepts unsealed gossip.
-    pub fn takes_unsealed(&self) -> bool {
-        self.takes_unsealed
+    /// Whether this node also accepts unencrypted gossip.
+    pub fn accepts_unencrypted(&self) -> bool {
+        self.accepts_unencrypted
     }
 
     /// The key with this id.
@@ -126,13 +130,13 @@ impl Keyring {
     }
 }
 
-/// Bytes of the tag at the end of a sealed body.
+/// Bytes of the tag at the end of an encrypted body.
 pub const TAG_BYTES: usize = 16;
 
 /// HKDF's salt. It separates gossip's keys from those of other programs with the same secret.
 const SALT: &[u8] = b"grapevine gossip 2";
 
-/// Encrypts and authenticates for one purpose. `number` is the nonce: seal only once with each.
+/// Encrypts and authenticates for one purpose. `number` is the nonce: encrypt only once with each.
 #[derive(Clone)]
 pub(super) struct Cipher(ChaCha20Poly1305);
 
@@ -143,20 +147,20 @@ impl Cipher {
     }
 
     /// Encrypts `body` in place. Returns the tag, which also authenticates `open`.
-    pub(super) fn seal(&self, number: u64, open: &[u8], body: &mut [u8]) -> [u8; TAG_BYTES] {
+    pub(super) fn encrypt(&self, number: u64, open: &[u8], body: &mut [u8]) -> [u8; TAG_BYTES] {
         let nonce = nonce(number).into();
         let tag = self.0.encrypt_inout_detached(&nonce, open, InOutBuf::from(body));
         tag.expect("a body has less than the cipher's maximum of 256 GiB").into()
     }
 
-    /// Decrypts `sealed`, which ends with its tag.
+    /// Decrypts `encrypted`, which ends with its tag.
     pub(super) fn open(
         &self,
         number: u64,
         open: &[u8],
-        sealed: &[u8],
+        encrypted: &[u8],
     ) -> Result<Vec<u8>, OpenError> {
-        let (body, &tag) = sealed.split_last_chunk::<TAG_BYTES>().ok_or(OpenError::Truncated)?;
+        let (body, &tag) = encrypted.split_last_chunk::<TAG_BYTES>().ok_or(OpenError::Truncated)?;
         let mut body = body.to_vec();
         let nonce = nonce(number).into();
         self.0
@@ -205,7 +209,7 @@ mod tests {
         assert_eq!(refused((1..=9).map(|id| key(id, id)).collect(), 1), KeyringError::TooMany(9));
         let ring = Keyring::new(vec![key(2, 2), key(1, 1)], 2).unwrap();
         assert_eq!((ring.used(), ring.accepted().collect()), (2, vec![1, 2]));
-        let ring = Keyring::with_unsealed(vec![key(1, 1)], 0).unwrap();
+        let ring = Keyring::with_unencrypted(vec![key(1, 1)], 0).unwrap();
         assert_eq!((ring.used(), ring.accepted().collect()), (0, vec![0, 1]));
     }
 

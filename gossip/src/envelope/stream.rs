@@ -1,9 +1,9 @@
-//! Sealed streams.
+//! Encrypted streams.
 //!
 //! ```text
 //! opener    header, its counter 0 | nonce of 32 bytes
 //! acceptor  header, its counter 0 | nonce of 32 bytes | tag
-//! both      header, its counter 1, 2, ... | sealed frame | tag
+//! both      header, its counter 1, 2, ... | encrypted frame | tag
 //! ```
 //! Each direction has a sub-key: HKDF(key, direction, both first frames without the tag). The tag
 //! proves that the acceptor has the key, before the opener sends any state. The opener's next frame
@@ -11,7 +11,7 @@
 //! reordered frames are refused, and frames of other streams too.
 
 use super::keyring::{Cipher, KEY_BYTES, Keyring};
-use super::{HEADER_BYTES, Mark, OpenError, Sender, header_of, key_of, sealed_sender};
+use super::{HEADER_BYTES, OpenError, Sender, WireFormat, header_of, key_of, sender_in};
 use crate::NodeId;
 
 /// Bytes of a first frame without its tag.
@@ -28,11 +28,11 @@ pub struct Greeting {
     bytes: [u8; GREETING_BYTES],
 }
 
-/// One end of a sealed stream.
+/// One end of an encrypted stream.
 ///
 /// The first [opened](Self::open) frame proves to the acceptor that the opener has the key.
 #[derive(Debug)]
-pub struct SealedStream {
+pub struct EncryptedStream {
     key: u8,
     sends: Cipher,
     takes: Cipher,
@@ -44,19 +44,19 @@ impl Greeting {
     /// Begins a stream. `nonce` must be fresh. Returns the first frame too.
     pub fn new(
         ring: &Keyring,
-        mark: Mark,
+        format: WireFormat,
         me: (NodeId, u64),
         nonce: [u8; KEY_BYTES],
     ) -> (Self, Vec<u8>) {
         let key = ring.used();
-        let bytes = greeting(key, mark, me, nonce);
+        let bytes = greeting(key, format, me, nonce);
         (Self { key, bytes }, bytes.to_vec())
     }
 
     /// The last frame for an acceptor that has another key with the same id. It cannot open the
     /// frame, and so learns why the stream ends.
-    pub fn refusal(&self, mark: Mark, (node, epoch): (NodeId, u64)) -> Vec<u8> {
-        let header = header_of(self.key, Sender { node, epoch, counter: 1 }, mark);
+    pub fn refusal(&self, format: WireFormat, (node, epoch): (NodeId, u64)) -> Vec<u8> {
+        let header = header_of(self.key, Sender { node, epoch, counter: 1 }, format);
         [&header[..], &[0; KEY_BYTES]].concat()
     }
 
@@ -68,13 +68,13 @@ impl Greeting {
     pub fn finish(
         &self,
         ring: &Keyring,
-        mark: Mark,
+        format: WireFormat,
         answer: &[u8],
-    ) -> Result<SealedStream, OpenError> {
+    ) -> Result<EncryptedStream, OpenError> {
         let (theirs, tag) =
             answer.split_first_chunk::<GREETING_BYTES>().ok_or(OpenError::Truncated)?;
         let header = theirs.first_chunk().ok_or(OpenError::Truncated)?;
-        if key_of(header, mark)? != self.key {
+        if key_of(header, format)? != self.key {
             return Err(OpenError::Key);
         }
         let secret = ring.secret(self.key).ok_or(OpenError::Key)?;
@@ -83,11 +83,11 @@ impl Greeting {
         if !proof.is_empty() {
             return Err(OpenError::Forged);
         }
-        Ok(SealedStream { key: self.key, sends, takes, sent: 0, taken: 0 })
+        Ok(EncryptedStream { key: self.key, sends, takes, sent: 0, taken: 0 })
     }
 }
 
-impl SealedStream {
+impl EncryptedStream {
     /// Answers an opener's first frame. `nonce` must be fresh. Returns the answer too.
     ///
     /// # Errors
@@ -95,28 +95,33 @@ impl SealedStream {
     /// [`OpenError`] if the frame is not a greeting with an accepted key.
     pub fn answer(
         ring: &Keyring,
-        mark: Mark,
+        format: WireFormat,
         me: (NodeId, u64),
         nonce: [u8; KEY_BYTES],
         first: &[u8],
     ) -> Result<(Self, Vec<u8>), OpenError> {
         let header = first.first_chunk().ok_or(OpenError::Truncated)?;
-        let key = key_of(header, mark)?;
+        let key = key_of(header, format)?;
         let secret = ring.secret(key).ok_or(OpenError::Key)?;
         let theirs: &[u8; GREETING_BYTES] = first.try_into().map_err(|_| OpenError::Truncated)?;
-        let mine = greeting(key, mark, me, nonce);
+        let mine = greeting(key, format, me, nonce);
         let [takes, sends] = ciphers(secret, theirs, &mine);
-        let tag = sends.seal(0, &mine, &mut []);
+        let tag = sends.encrypt(0, &mine, &mut []);
         let answer = [&mine[..], &tag].concat();
         Ok((Self { key, sends, takes, sent: 0, taken: 0 }, answer))
     }
 
-    /// Seals the next frame of this end.
-    pub fn seal(&mut self, mark: Mark, (node, epoch): (NodeId, u64), body: &[u8]) -> Vec<u8> {
+    /// Encrypts the next frame of this end.
+    pub fn encrypt(
+        &mut self,
+        format: WireFormat,
+        (node, epoch): (NodeId, u64),
+        body: &[u8],
+    ) -> Vec<u8> {
         self.sent += 1;
-        let header = header_of(self.key, Sender { node, epoch, counter: self.sent }, mark);
+        let header = header_of(self.key, Sender { node, epoch, counter: self.sent }, format);
         let mut bytes = [&header[..], body].concat();
-        let tag = self.sends.seal(self.sent, &header, &mut bytes[HEADER_BYTES..]);
+        let tag = self.sends.encrypt(self.sent, &header, &mut bytes[HEADER_BYTES..]);
         bytes.extend_from_slice(&tag);
         bytes
     }
@@ -126,15 +131,15 @@ impl SealedStream {
     /// # Errors
     ///
     /// [`OpenError`] if `bytes` are not that frame. The stream must end then.
-    pub fn open(&mut self, mark: Mark, bytes: &[u8]) -> Result<Vec<u8>, OpenError> {
-        let (header, sealed) = bytes.split_first_chunk().ok_or(OpenError::Truncated)?;
-        if key_of(header, mark)? != self.key {
+    pub fn open(&mut self, format: WireFormat, bytes: &[u8]) -> Result<Vec<u8>, OpenError> {
+        let (header, encrypted) = bytes.split_first_chunk().ok_or(OpenError::Truncated)?;
+        if key_of(header, format)? != self.key {
             return Err(OpenError::Key);
         }
-        if sealed_sender(header).counter != self.taken + 1 {
+        if sender_in(header).counter != self.taken + 1 {
             return Err(OpenError::Replayed);
         }
-        let body = self.takes.open(self.taken + 1, header, sealed)?;
+        let body = self.takes.open(self.taken + 1, header, encrypted)?;
         self.taken += 1;
         Ok(body)
     }
@@ -142,13 +147,13 @@ impl SealedStream {
 
 fn greeting(
     key: u8,
-    mark: Mark,
+    format: WireFormat,
     (node, epoch): (NodeId, u64),
     nonce: [u8; KEY_BYTES],
 ) -> [u8; GREETING_BYTES] {
     let mut bytes = [0; GREETING_BYTES];
     let (header, rest) = bytes.split_at_mut(HEADER_BYTES);
-    header.copy_from_slice(&header_of(key, Sender { node, epoch, counter: 0 }, mark));
+    header.copy_from_slice(&header_of(key, Sender { node, epoch, counter: 0 }, format));
     rest.copy_from_slice(&nonce);
     bytes
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::cluster::{Boot, ClusterEvent, ClusterTime, ConnId, Input};
 use grapevine_gossip::codec::encode;
-use grapevine_gossip::envelope::{Seal, Sender};
+use grapevine_gossip::envelope::{EnvelopeCodec, Sender};
 use grapevine_gossip::identity::{ClusterId, Identity};
 use grapevine_gossip::message::{Frame, Purpose};
 use grapevine_protocol::Moment;
@@ -135,11 +135,11 @@ fn an_epoch_that_nobody_reaches_is_not_taken_and_ends_neither_the_join_nor_gossi
     let mut net = Net::default();
     let node = net.start(2, 5, addr(2), &[addr(8), addr(1)]);
     net.run(Duration::from_millis(2));
-    let sealed = |frame: &Frame| {
+    let envelope = |frame: &Frame| {
         let sender = Sender { node: NodeId(8), epoch: 300, counter: 1 };
-        Seal::none("test").seal(sender, &encode(frame))
+        EnvelopeCodec::new("test").wrap(sender, &encode(frame))
     };
-    let taken = sealed(&Frame::EpochTaken { epoch: 1 << 61 });
+    let taken = envelope(&Frame::EpochTaken { epoch: 1 << 61 });
     for conn in 0..8 {
         let cluster = &mut net.nodes[node].cluster;
         cluster.handle(time(SECOND), Input::Connected(ConnId(conn)));
@@ -160,7 +160,7 @@ fn an_epoch_that_nobody_reaches_is_not_taken_and_ends_neither_the_join_nor_gossi
     };
     net.input(1, Input::Accepted(conn, ([10, 0, 0, 9], 9).into()));
     for frame in [hello, Frame::Members { members: vec![], left }] {
-        net.input(1, Input::Frame(conn, &sealed(&frame)));
+        net.input(1, Input::Frame(conn, &envelope(&frame)));
     }
     assert!(net.nodes[1].cluster.membership().active().contains_key(&me.node));
     assert!(net.nodes[1].cluster.membership().left().is_empty());

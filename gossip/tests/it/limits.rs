@@ -7,7 +7,7 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::cluster::{Cluster, ClusterTime, ConnId, Input, Output, Sizes};
 use grapevine_gossip::codec::{SwimCodec, encode};
 use grapevine_gossip::config::Timings;
-use grapevine_gossip::envelope::{Seal, Sender};
+use grapevine_gossip::envelope::{EnvelopeCodec, Sender};
 use grapevine_gossip::identity::{ClusterId, Identity};
 use grapevine_gossip::membership::Membership;
 use grapevine_gossip::message::{
@@ -32,8 +32,8 @@ fn identity(node: NodeId, port: u16) -> Identity {
     Identity { addr: addr(port), node, epoch: 300, renew: 0 }
 }
 
-fn sealed(sender: NodeId, body: &[u8]) -> Vec<u8> {
-    Seal::none("test").seal(Sender { node: sender, epoch: 300, counter: 1 }, body)
+fn envelope(sender: NodeId, body: &[u8]) -> Vec<u8> {
+    EnvelopeCodec::new("test").wrap(Sender { node: sender, epoch: 300, counter: 1 }, body)
 }
 
 /// A node that [`PEER`] joined through.
@@ -59,7 +59,7 @@ fn accept(cluster: &mut Cluster, number: u64, node: NodeId) -> ConnId {
 
 /// Sends a frame. Returns whether the stream is still open.
 fn frame(cluster: &mut Cluster, conn: ConnId, frame: &Frame) -> bool {
-    frame_bytes(cluster, conn, &sealed(PEER, &encode(frame)))
+    frame_bytes(cluster, conn, &envelope(PEER, &encode(frame)))
 }
 
 /// Sends a frame that is already in its envelope.
@@ -71,7 +71,7 @@ fn frame_bytes(cluster: &mut Cluster, conn: ConnId, frame: &[u8]) -> bool {
 }
 
 fn datagram(cluster: &mut Cluster, at: u64, sender: NodeId, body: &[u8]) {
-    let bytes = sealed(sender, body);
+    let bytes = envelope(sender, body);
     assert!(bytes.len() <= 1232);
     let now = ClusterTime { at: Moment(at), wall_ns: 0 };
     cluster.handle(now, Input::Datagram { from: addr(40), bytes: &bytes });
@@ -196,7 +196,7 @@ fn a_stream_brings_no_more_than_64_mib() {
     let mut cluster = cluster();
     let conn = accept(&mut cluster, 1, PEER);
     let filler = Frame::Members { members: vec![], left: vec![(NodeId(9), 1); 31_000] };
-    let filler = sealed(PEER, &encode(&filler));
+    let filler = envelope(PEER, &encode(&filler));
     let mut bytes = 0;
     while frame_bytes(&mut cluster, conn, &filler) {
         bytes += filler.len();

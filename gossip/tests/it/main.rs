@@ -5,6 +5,7 @@
 mod agents;
 mod audit;
 mod clusters;
+mod encryption;
 mod join;
 mod limits;
 mod model;
@@ -12,7 +13,6 @@ mod names;
 mod net;
 mod network;
 mod rules;
-mod seal;
 mod seeds;
 mod shell;
 mod versions;

@@ -8,7 +8,7 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::cluster::{Cluster, ClusterEvent, ClusterTime, ConnId, Input, Output};
 use grapevine_gossip::codec::{SwimCodec, encode};
 use grapevine_gossip::config::Timings;
-use grapevine_gossip::envelope::{Seal, Sender};
+use grapevine_gossip::envelope::{EnvelopeCodec, Sender};
 use grapevine_gossip::identity::{Identity, is_epoch_jump, next_epoch};
 use grapevine_gossip::membership::{MEMBERS_MAX, Membership};
 use grapevine_gossip::message::{Datagram, Liveness, MemberState, describe};
@@ -52,7 +52,7 @@ fn swim(src: Identity, message: Swim<Identity>, news: &[Identity]) -> Vec<u8> {
 /// The same in an envelope.
 fn datagram(src: Identity, message: Swim<Identity>, news: &[Identity]) -> Vec<u8> {
     let body = encode(&Datagram { swim: &swim(src, message, news), message: None });
-    Seal::none("test").seal(Sender { node: src.node, epoch: src.epoch, counter: 1 }, &body)
+    EnvelopeCodec::new("test").wrap(Sender { node: src.node, epoch: src.epoch, counter: 1 }, &body)
 }
 
 fn alone() -> Cluster {

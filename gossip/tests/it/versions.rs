@@ -7,13 +7,13 @@ use grapevine_gossip::envelope::{KEY_BYTES, Key, Keyring};
 
 use crate::net::{Net, addr};
 
-/// Starts a node that speaks versions up to `version`, sealed or not.
-fn start(net: &mut Net, number: u16, epoch: u64, version: u8, is_sealed: bool) -> usize {
+/// Starts a node that speaks versions up to `version`, encrypted or not.
+fn start(net: &mut Net, number: u16, epoch: u64, version: u8, is_encrypted: bool) -> usize {
     let node = net.start(u64::from(number), epoch, addr(number), &[1, 2, 3].map(addr));
     let time = net.time();
     let cluster = &mut net.nodes[node].cluster;
     cluster.pretend_version(version);
-    if is_sealed {
+    if is_encrypted {
         let ring = Keyring::new(vec![Key { id: 1, secret: [1; KEY_BYTES] }], 1).unwrap();
         cluster.set_keys(time, ring, [number as u8; KEY_BYTES]);
     }
@@ -34,15 +34,15 @@ fn versions(net: &mut Net) -> Vec<u8> {
 
 #[test]
 fn nodes_speak_the_version_before_their_own_until_all_have_the_new_one() {
-    for is_sealed in [false, true] {
+    for is_encrypted in [false, true] {
         let mut net = Net::default();
         let mut nodes: Vec<usize> =
-            (1..=3).map(|number| start(&mut net, number, 5, 2, is_sealed)).collect();
+            (1..=3).map(|number| start(&mut net, number, 5, 2, is_encrypted)).collect();
         net.run(Duration::from_secs(5));
         for (number, node) in (1..).zip(&mut nodes) {
             assert_eq!(versions(&mut net), [2], "before node {number}");
             net.kill(*node);
-            *node = start(&mut net, number, 6, 3, is_sealed);
+            *node = start(&mut net, number, 6, 3, is_encrypted);
             net.run(Duration::from_secs(5));
         }
         for &node in &nodes {
@@ -51,7 +51,7 @@ fn nodes_speak_the_version_before_their_own_until_all_have_the_new_one() {
         }
         assert_eq!(versions(&mut net), [3]);
         // An old node may still come.
-        let old = start(&mut net, 4, 5, 2, is_sealed);
+        let old = start(&mut net, 4, 5, 2, is_encrypted);
         net.run(Duration::from_secs(5));
         assert_eq!(net.members(old), [1, 2, 3, 4].map(addr));
         assert_eq!(versions(&mut net), [2]);

@@ -9,7 +9,7 @@ use grapevine_gossip::change_request::{ChangeRequest, What};
 use grapevine_gossip::cluster::{Boot, Cluster, ClusterTime, ConnId, Input, Output};
 use grapevine_gossip::codec::{SwimCodec, decode_datagram, decode_frame, encode};
 use grapevine_gossip::config::Timings;
-use grapevine_gossip::envelope::{HEADER_BYTES, OpenError, Seal, Sender};
+use grapevine_gossip::envelope::{EnvelopeCodec, HEADER_BYTES, OpenError, Sender};
 use grapevine_gossip::identity::{ClusterId, Identity};
 use grapevine_gossip::message::{
     Ask, Datagram, Frame, Head, Liveness, MemberState, Message, OwnedDelta, Purpose, describe,
@@ -147,7 +147,7 @@ fn a_datagram_is_a_packet_of_the_failure_detector_and_a_message() {
     let sender = Sender { node: NodeId(7), epoch: 300, counter: 1 };
     let ping = &packets()[0];
     let digest = messages().swap_remove(3);
-    let described = |body: &[u8]| describe(&Seal::none("test").seal(sender, body));
+    let described = |body: &[u8]| describe(&EnvelopeCodec::new("test").wrap(sender, body));
     for (swim, message, start, end, what) in [
         (&ping[..], None, format!("{:02x}", ping.len()), "00".to_owned(), "ping"),
         (&[], Some(digest.clone()), "00".to_owned(), format!("01{}", MESSAGES[3]), "digest"),
@@ -173,7 +173,7 @@ fn a_digest_beside_a_probe_counts_if_its_sender_was_a_member_before() {
         let mut ping = Vec::new();
         SwimCodec.encode_header(&header, &mut ping).unwrap();
         let body = body(&ping, Some(messages().swap_remove(3)));
-        cluster.handle(now, Input::Datagram { from, bytes: &sealed(&body) });
+        cluster.handle(now, Input::Datagram { from, bytes: &envelope(&body) });
         let mut acks = 0;
         let mut calls = 0;
         while let Some(output) = cluster.poll() {
@@ -193,9 +193,9 @@ fn a_digest_beside_a_probe_counts_if_its_sender_was_a_member_before() {
 #[test]
 fn the_bytes_of_an_envelope_do_not_change_by_accident() {
     let sender = Sender { node: NodeId(1), epoch: 2, counter: 3 };
-    let sealed = Seal::none("grapevine").seal(sender, b"body");
-    assert_eq!(hex(&sealed), ENVELOPE);
-    assert_eq!(Seal::none("grapevine").open(&sealed), Ok((sender, &b"body"[..])));
+    let envelope = EnvelopeCodec::new("grapevine").wrap(sender, b"body");
+    assert_eq!(hex(&envelope), ENVELOPE);
+    assert_eq!(EnvelopeCodec::new("grapevine").open(&envelope), Ok((sender, &b"body"[..])));
 }
 
 #[test]
@@ -211,39 +211,39 @@ fn what_is_decoded_is_what_was_encoded() {
 #[test]
 fn a_node_of_this_cluster_and_another_version_is_named() {
     let sender = Sender { node: NodeId(7), epoch: 2, counter: 3 };
-    let ours = Seal::none("ours");
-    let mut sealed = ours.seal(sender, b"");
-    assert_eq!(ours.other_version(&sealed), None);
-    sealed[0] = 1;
-    assert_eq!(ours.other_version(&sealed), Some((1, NodeId(7))));
-    assert_eq!(Seal::none("theirs").other_version(&sealed), None);
-    assert_eq!(ours.other_version(&sealed[..HEADER_BYTES - 1]), None);
+    let ours = EnvelopeCodec::new("ours");
+    let mut envelope = ours.wrap(sender, b"");
+    assert_eq!(ours.other_version(&envelope), None);
+    envelope[0] = 1;
+    assert_eq!(ours.other_version(&envelope), Some((1, NodeId(7))));
+    assert_eq!(EnvelopeCodec::new("theirs").other_version(&envelope), None);
+    assert_eq!(ours.other_version(&envelope[..HEADER_BYTES - 1]), None);
 }
 
 #[test]
 fn an_envelope_of_another_cluster_or_version_stays_closed() {
     let sender = Sender { node: NodeId(1), epoch: 2, counter: 3 };
-    let ours = Seal::none("ours");
-    let mut sealed = ours.seal(sender, b"");
-    assert_eq!(Seal::none("theirs").open(&sealed), Err(OpenError::Cluster));
-    assert_eq!(ours.open(&sealed[..33]), Err(OpenError::Truncated));
-    sealed[1] = 9;
-    assert_eq!(ours.open(&sealed), Err(OpenError::Key));
-    sealed[0] = 9;
-    assert_eq!(ours.open(&sealed), Err(OpenError::Version));
+    let ours = EnvelopeCodec::new("ours");
+    let mut envelope = ours.wrap(sender, b"");
+    assert_eq!(EnvelopeCodec::new("theirs").open(&envelope), Err(OpenError::Cluster));
+    assert_eq!(ours.open(&envelope[..33]), Err(OpenError::Truncated));
+    envelope[1] = 9;
+    assert_eq!(ours.open(&envelope), Err(OpenError::Key));
+    envelope[0] = 9;
+    assert_eq!(ours.open(&envelope), Err(OpenError::Version));
 }
 
 #[test]
 fn an_envelope_with_a_flipped_bit_or_without_its_end_stays_closed() {
-    let ours = Seal::none("ours");
-    let sealed = ours.seal(Sender { node: NodeId(1), epoch: 2, counter: 3 }, b"some body");
-    for bit in 0..sealed.len() * 8 {
-        let mut damaged = sealed.clone();
+    let ours = EnvelopeCodec::new("ours");
+    let envelope = ours.wrap(Sender { node: NodeId(1), epoch: 2, counter: 3 }, b"some body");
+    for bit in 0..envelope.len() * 8 {
+        let mut damaged = envelope.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);
         assert!(ours.open(&damaged).is_err(), "bit {bit}");
     }
-    for len in 0..sealed.len() {
-        assert!(ours.open(&sealed[..len]).is_err(), "{len} bytes");
+    for len in 0..envelope.len() {
+        assert!(ours.open(&envelope[..len]).is_err(), "{len} bytes");
     }
 }
 
@@ -307,14 +307,14 @@ fn cluster_with_member() -> Cluster {
         purpose: Purpose::Join,
         cluster: ClusterId(9),
     });
-    cluster.handle(now, Input::Frame(conn, &sealed(&frame)));
+    cluster.handle(now, Input::Frame(conn, &envelope(&frame)));
     cluster.handle(now, Input::Closed { conn, is_refused: false });
     assert!(cluster.membership().active().contains_key(&NodeId(7)));
     cluster
 }
 
-fn sealed(body: &[u8]) -> Vec<u8> {
-    Seal::none("test").seal(Sender { node: NodeId(7), epoch: 300, counter: 1 }, body)
+fn envelope(body: &[u8]) -> Vec<u8> {
+    EnvelopeCodec::new("test").wrap(Sender { node: NodeId(7), epoch: 300, counter: 1 }, body)
 }
 
 fn feed(cluster: &mut Cluster, bytes: &[u8], at: u64) {
@@ -335,7 +335,7 @@ fn nobody_changes_another_nodes_state_but_its_owner_and_nobody_at_all_changes_ou
     forged.owner = NodeId(1);
     forged.delta.epoch = 5;
     let body = body(&[], Some(Message::Deltas(vec![forged])));
-    feed(&mut cluster, &sealed(&body), 1);
+    feed(&mut cluster, &envelope(&body), 1);
     assert_eq!(cluster.catalogue().own().ver, 0);
     assert!(cluster.catalogue().row("t").is_none());
 }
@@ -347,7 +347,7 @@ fn strangers_are_not_answered() {
         let body = body(&[], Some(message.clone()));
         let now = ClusterTime::default();
         let from = SocketAddr::from(([10, 0, 0, 1], 4162));
-        cluster.handle(now, Input::Datagram { from, bytes: &sealed(&body) });
+        cluster.handle(now, Input::Datagram { from, bytes: &envelope(&body) });
         while let Some(output) = cluster.poll() {
             assert!(!matches!(output, Output::Datagram { .. }), "{message:?}: {output:?}");
         }
@@ -364,7 +364,7 @@ proptest! {
         let _ = decode_frame::<Frame>(&bytes);
         let _ = SwimCodec.decode_header(&bytes[..]);
         let _ = SwimCodec.decode_member(&bytes[..]);
-        let _ = Seal::none("test").open(&bytes);
+        let _ = EnvelopeCodec::new("test").open(&bytes);
     }
 
     #[test]
@@ -373,8 +373,8 @@ proptest! {
     ) {
         let mut cluster = cluster_with_member();
         for (at, bytes) in bodies.iter().enumerate() {
-            feed(&mut cluster, &sealed(&body(bytes, None)), at as u64);
-            feed(&mut cluster, &sealed(bytes), at as u64);
+            feed(&mut cluster, &envelope(&body(bytes, None)), at as u64);
+            feed(&mut cluster, &envelope(bytes), at as u64);
             feed(&mut cluster, bytes, at as u64);
         }
     }
@@ -387,7 +387,7 @@ proptest! {
         let mut body = body(&[], Some(messages().swap_remove(which)));
         let at = at % body.len();
         body[at] = byte;
-        feed(&mut cluster, &sealed(&body), 1);
+        feed(&mut cluster, &envelope(&body), 1);
         cluster.handle(ClusterTime { at: Moment(2_000_000_000), wall_ns: 0 }, Input::Wake);
     }
 
@@ -405,7 +405,7 @@ proptest! {
                 let at = at % body.len();
                 body[at] = byte;
             }
-            cluster.handle(now, Input::Frame(conn, &sealed(&body)));
+            cluster.handle(now, Input::Frame(conn, &envelope(&body)));
         }
         while cluster.poll().is_some() {}
     }

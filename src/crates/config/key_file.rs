@@ -68,7 +68,7 @@ pub fn parse_keys(text: &str) -> Result<Keyring, String> {
     };
     let keys = document.key.into_iter().map(|it| Key { id: it.id, secret: it.key.0 }).collect();
     let ring = match document.unsealed {
-        true => Keyring::with_unsealed(keys, used),
+        true => Keyring::with_unencrypted(keys, used),
         false => Keyring::new(keys, used),
     };
     ring.map_err(|error| error.to_string())

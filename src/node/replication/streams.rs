@@ -166,12 +166,12 @@ async fn greet(
     sockets::limit_unread(&stream);
     let gossip = registry.cluster.handle();
     let me = registry.replication.identity();
-    let side = gossip.greet(&mut stream, side::COPIES, me, is_opener).await?;
+    let side = gossip.greet(&mut stream, side::REPLICATION, me, is_opener).await?;
     Ok((stream, side))
 }
 
 async fn run_stream(registry: Arc<Registry>, stream: TcpStream, side: Side, is_opener: bool) {
-    let Side { node, epoch, takes, gives } = side;
+    let Side { node, epoch, inbound: takes, outbound: gives } = side;
     let (sender, frames) = mpsc::unbounded_channel();
     let opener = if is_opener { registry.replication.me } else { node };
     let Some(number) = registry.stream_opened(node, epoch, opener, sender) else { return };
@@ -250,7 +250,7 @@ async fn read(
     number: u64,
     node: NodeId,
     reader: OwnedReadHalf,
-    mut side: side::Takes,
+    mut side: side::Inbound,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(2 * side::FRAME_BYTES_MAX, reader);
     let mut frame = Vec::new();
@@ -272,13 +272,13 @@ async fn read(
 async fn write(
     mut writer: OwnedWriteHalf,
     mut frames: mpsc::UnboundedReceiver<Vec<u8>>,
-    mut side: side::Gives,
+    mut side: side::Outbound,
 ) -> io::Result<()> {
     let mut together = Vec::new();
     let mut bytes = BytesMut::new();
     while frames.recv_many(&mut together, FRAMES_TOGETHER_MAX).await > 0 {
         for frame in together.drain(..) {
-            let encrypted = side.seal(&frame);
+            let encrypted = side.wrap(&frame);
             bytes.put_u32(encrypted.len() as u32);
             bytes.put_slice(&encrypted);
         }

@@ -46,9 +46,9 @@ async fn exchange(
     is_opener: bool,
     frame: impl FnOnce(NodeId) -> Vec<u8>,
 ) -> Exchanged {
-    let Side { node, mut takes, mut gives, .. } =
+    let Side { node, mut inbound, mut outbound, .. } =
         gossip.greet(&mut stream, kind, gossip.identity(), is_opener).await?;
-    let own = gives.seal(&frame(node));
+    let own = outbound.wrap(&frame(node));
     let (mut reader, mut writer) = stream.split();
     let write = async {
         writer.write_u32(own.len() as u32).await?;
@@ -64,5 +64,5 @@ async fn exchange(
         Ok(frame)
     };
     let ((), frame) = tokio::try_join!(write, read)?;
-    Ok((node, takes.open(&frame)?))
+    Ok((node, inbound.open(&frame)?))
 }

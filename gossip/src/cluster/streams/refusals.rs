@@ -21,9 +21,9 @@ impl Cluster {
     pub(super) fn refuse_frame(&mut self, now: Moment, id: ConnId, bytes: &[u8], error: OpenError) {
         self.tell_version(bytes);
         let trouble = match error {
-            OpenError::Key | OpenError::Forged | OpenError::Unsealed => SeedTrouble::OtherKey,
+            OpenError::Key | OpenError::Forged | OpenError::Unencrypted => SeedTrouble::OtherKey,
             OpenError::Cluster => SeedTrouble::OtherName,
-            OpenError::Version if self.seal.other_version(bytes).is_some() => {
+            OpenError::Version if self.codec.other_version(bytes).is_some() => {
                 SeedTrouble::OtherVersion
             }
             _ => SeedTrouble::NotGossip,
@@ -41,7 +41,7 @@ impl Cluster {
             conn.trouble = Some(trouble);
             Origin::Called(conn.addr)
         };
-        if self.sealer.is_some() || matches!(error, OpenError::Key | OpenError::Cluster) {
+        if self.cipher.is_some() || matches!(error, OpenError::Key | OpenError::Cluster) {
             self.refuse_envelope(now, origin, bytes, error);
         }
     }

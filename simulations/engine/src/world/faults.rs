@@ -15,7 +15,7 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::encode;
 use grapevine_gossip::config::ADDRESS_CHECK_PERIOD;
 use grapevine_gossip::coverage;
-use grapevine_gossip::envelope::{Seal, Sender};
+use grapevine_gossip::envelope::{EnvelopeCodec, Sender};
 use grapevine_gossip::message::Datagram;
 
 /// Longest random datagram, in bytes. It is longer than any that a node sends.
@@ -280,7 +280,7 @@ impl World<'_> {
             if draw.chance(6, 0.5) {
                 bytes = encode(&Datagram { swim: &bytes, message: None });
             }
-            bytes = Seal::none(CLUSTER).seal(sender, &bytes);
+            bytes = EnvelopeCodec::new(CLUSTER).wrap(sender, &bytes);
         }
         self.link(kind::JUNK, node, draw.0);
         if draw.chance(3, 0.8) {

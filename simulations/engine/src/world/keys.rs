@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use grapevine_gossip::envelope::sealer::reveal;
+use grapevine_gossip::envelope::datagram::reveal;
 use grapevine_gossip::envelope::{KEY_BYTES, Key, Keyring};
 
 use super::{World, nanos};

@@ -5,7 +5,7 @@ use grapevine_gossip::audit::Touched;
 use grapevine_gossip::catalogue::Catalogue;
 use grapevine_gossip::cluster::{ClusterEvent, Sizes};
 use grapevine_gossip::config::Timings;
-use grapevine_gossip::envelope::{Seal, Sender};
+use grapevine_gossip::envelope::{EnvelopeCodec, Sender};
 use grapevine_gossip::node_state::{Delta, Key, Op, ProducerId, Snapshot, Value};
 use grapevine_gossip::{NodeId, Producer};
 use grapevine_protocol::Moment;
@@ -304,7 +304,7 @@ fn s9_nothing_can_be_said_of_remote_states_of_an_epoch_that_two_processes_used()
 fn s9_an_epoch_that_is_not_on_the_disk_is_not_shown() {
     let packet = |epoch| {
         let sender = Sender { node: OWNER, epoch, counter: 1 };
-        Seal::none("simulated").seal(sender, b"body")
+        EnvelopeCodec::new("simulated").wrap(sender, b"body")
     };
     let mut stage = Stage::new().written(&["a"]);
     assert_eq!(stage.node_states.sent(0, &packet(EPOCH)), Ok(()));
@@ -342,7 +342,7 @@ fn s9_a_node_that_found_its_id_elsewhere_is_silent() {
     let mut stage = Stage::new();
     stage.node_states.event(0, &ClusterEvent::NodeIdConflict);
     let sender = Sender { node: OWNER, epoch: EPOCH, counter: 1 };
-    let sent = stage.node_states.sent(0, &Seal::none("simulated").seal(sender, b"body"));
+    let sent = stage.node_states.sent(0, &EnvelopeCodec::new("simulated").wrap(sender, b"body"));
     assert_broken(sent, "S9", "epoch=7 sent-after=node-id-conflict");
 }
 

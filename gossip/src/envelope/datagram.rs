@@ -1,7 +1,7 @@
-//! Sealed datagrams.
+//! Encrypted datagrams.
 //!
 //! ```text
-//! header, 34 bytes, as without a key, but with the key's id and check 0 | sealed body | tag
+//! header, 34 bytes, as without a key, but with the key's id and check 0 | encrypted body | tag
 //! ```
 //! The sub-key is HKDF(key, "datagram", sender, epoch), and the counter is the nonce. The tag also
 //! covers the header and the receiver's address, which is not in the datagram. So only the receiver
@@ -11,16 +11,16 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::keyring::{Cipher, KEY_BYTES, Keyring, derive};
-use super::{HEADER_BYTES, KEY_NONE, Mark, OpenError, Sender, header_of, key_of, sealed_sender};
+use super::{HEADER_BYTES, KEY_NONE, OpenError, Sender, WireFormat, header_of, key_of, sender_in};
 use crate::NodeId;
 
 /// Maximum number of recorded senders: as many as a cluster can have members. Only senders with an
 /// accepted key are recorded. A new one replaces the sender that was silent for the longest time.
 pub const SENDERS_MAX: usize = crate::membership::MEMBERS_MAX;
 
-/// Seals this node's datagrams. Opens each datagram of other nodes only once.
+/// Encrypts this node's datagrams. Opens each datagram of other nodes only once.
 #[derive(Debug)]
-pub struct Sealer {
+pub struct DatagramCipher {
     ring: Keyring,
     /// Random bytes of this process.
     nonce_seed: NonceSource,
@@ -38,7 +38,7 @@ struct SeenSender {
     window: Window,
     /// Key id and cipher of the last datagram.
     cipher: Option<(u8, Cipher)>,
-    /// [`Sealer::opened`] after the last datagram.
+    /// [`DatagramCipher::opened`] after the last datagram.
     last: u64,
 }
 
@@ -50,12 +50,12 @@ struct NonceSource {
 
 impl std::fmt::Debug for NonceSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Luck({})", self.drawn)
+        write!(f, "NonceSource({})", self.drawn)
     }
 }
 
-impl Sealer {
-    /// Seals with the keys of `ring`. `nonce_seed` must be new random bytes in each process.
+impl DatagramCipher {
+    /// Encrypts with the keys of `ring`. `nonce_seed` must be new random bytes in each process.
     pub fn new(ring: Keyring, nonce_seed: [u8; KEY_BYTES]) -> Self {
         let nonce_seed = NonceSource { secret: nonce_seed, drawn: 0 };
         Self { ring, nonce_seed, own: None, senders: BTreeMap::new(), opened: 0 }
@@ -96,10 +96,16 @@ impl Sealer {
         u64::from_be_bytes([a, b, c, d, e, f, g, h]) >> 2
     }
 
-    /// Seals `body` for the node at `to`. `sender` must have a new counter.
-    pub fn seal(&mut self, mark: Mark, sender: Sender, to: SocketAddr, body: &[u8]) -> Vec<u8> {
+    /// Encrypts `body` for the node at `to`. `sender` must have a new counter.
+    pub fn encrypt(
+        &mut self,
+        format: WireFormat,
+        sender: Sender,
+        to: SocketAddr,
+        body: &[u8],
+    ) -> Vec<u8> {
         let id = self.ring.used();
-        let header = header_of(id, sender, mark);
+        let header = header_of(id, sender, format);
         let is_other = |own: &(NodeId, u64, Cipher)| (own.0, own.1) != (sender.node, sender.epoch);
         if self.own.as_ref().is_none_or(is_other) {
             let secret = self.ring.secret(id).expect("a keyring has the key it uses");
@@ -108,7 +114,7 @@ impl Sealer {
         let mut bytes = [&header[..], body].concat();
         if let Some((.., cipher)) = &self.own {
             let covered = covered(&header, to);
-            let tag = cipher.seal(sender.counter, &covered, &mut bytes[HEADER_BYTES..]);
+            let tag = cipher.encrypt(sender.counter, &covered, &mut bytes[HEADER_BYTES..]);
             bytes.extend_from_slice(&tag);
         }
         bytes
@@ -121,14 +127,14 @@ impl Sealer {
     /// [`OpenError`] if the key is not accepted, or the datagram is for another node or not new.
     pub fn open(
         &mut self,
-        mark: Mark,
+        format: WireFormat,
         me: SocketAddr,
         bytes: &[u8],
     ) -> Result<(Sender, Vec<u8>), OpenError> {
-        let (header, sealed) = bytes.split_first_chunk().ok_or(OpenError::Truncated)?;
-        let id = key_of(header, mark)?;
+        let (header, encrypted) = bytes.split_first_chunk().ok_or(OpenError::Truncated)?;
+        let id = key_of(header, format)?;
         let secret = self.ring.secret(id).ok_or(OpenError::Key)?;
-        let sender = sealed_sender(header);
+        let sender = sender_in(header);
         let known = self.senders.get(&sender.node);
         match known {
             Some(heard) if heard.epoch > sender.epoch => return Err(OpenError::OldEpoch),
@@ -143,7 +149,7 @@ impl Sealer {
         let Some(cipher) = derived.as_ref().or(cached.map(|(_, cipher)| cipher)) else {
             return Err(OpenError::Key);
         };
-        let body = cipher.open(sender.counter, &covered(header, me), sealed)?;
+        let body = cipher.open(sender.counter, &covered(header, me), encrypted)?;
         self.record(sender, derived.map(|cipher| (id, cipher)));
         Ok((sender, body))
     }
@@ -176,10 +182,11 @@ impl Sealer {
 /// Decrypts a datagram for the node at `to` without recording it, and sets its key id to 0. The
 /// simulator reads the traffic of its nodes with this.
 pub fn reveal(ring: &Keyring, to: SocketAddr, bytes: &[u8]) -> Option<Vec<u8>> {
-    let (header, sealed) = bytes.split_first_chunk::<HEADER_BYTES>()?;
+    let (header, encrypted) = bytes.split_first_chunk::<HEADER_BYTES>()?;
     let secret = ring.secret(header[1])?;
-    let sender = sealed_sender(header);
-    let body = cipher_of(secret, sender).open(sender.counter, &covered(header, to), sealed).ok()?;
+    let sender = sender_in(header);
+    let body =
+        cipher_of(secret, sender).open(sender.counter, &covered(header, to), encrypted).ok()?;
     let mut revealed = [&header[..], &body].concat();
     revealed[1] = KEY_NONE;
     Some(revealed)
@@ -220,7 +227,7 @@ impl Window {
     /// A window in which only `first` was seen.
     pub fn new(first: u64) -> Self {
         let mut window = Self { highest: first, seen: [0; 16] };
-        window.mark(first);
+        window.set(first);
         window
     }
 
@@ -244,10 +251,10 @@ impl Window {
             }
             self.highest = counter;
         }
-        self.mark(counter);
+        self.set(counter);
     }
 
-    fn mark(&mut self, counter: u64) {
+    fn set(&mut self, counter: u64) {
         let (word, bit) = place(counter);
         self.seen[word] |= bit;
     }

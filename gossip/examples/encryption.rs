@@ -1,6 +1,6 @@
-//! Measures the CPU time that sealing and opening add to a datagram, in microseconds.
+//! Measures the CPU time that encrypting and opening add to a datagram, in microseconds.
 //!
-//! `cargo run --release -p grapevine-gossip --example seal`
+//! `cargo run --release -p grapevine-gossip --example encryption`
 
 #![allow(clippy::disallowed_methods, reason = "a program")]
 
@@ -8,33 +8,33 @@ use std::hint::black_box;
 use std::net::SocketAddr;
 
 use grapevine_gossip::NodeId;
-use grapevine_gossip::envelope::sealer::Sealer;
-use grapevine_gossip::envelope::{KEY_BYTES, Key, Keyring, Seal, Sender};
+use grapevine_gossip::envelope::datagram::DatagramCipher;
+use grapevine_gossip::envelope::{EnvelopeCodec, KEY_BYTES, Key, Keyring, Sender};
 
 const ROUNDS: u64 = 200_000;
 
 fn main() {
-    let open = Seal::none("test");
+    let open = EnvelopeCodec::new("test");
     let to = SocketAddr::from(([10, 0, 0, 1], 4162));
     let ring = Keyring::new(vec![Key { id: 1, secret: [1; KEY_BYTES] }], 1).expect("one key");
-    let mut sealer = Sealer::new(ring.clone(), [2; KEY_BYTES]);
-    let mut opener = Sealer::new(ring, [3; KEY_BYTES]);
+    let mut cipher = DatagramCipher::new(ring.clone(), [2; KEY_BYTES]);
+    let mut opener = DatagramCipher::new(ring, [3; KEY_BYTES]);
     let sender = |counter| Sender { node: NodeId(1), epoch: 1, counter };
     let mut counter = 0;
     for len in [40, 250, 1180] {
         let body = vec![7; len];
-        let unsealed = micros(|counter| {
-            let bytes = open.seal(sender(counter), &body);
+        let unencrypted = micros(|counter| {
+            let bytes = open.wrap(sender(counter), &body);
             black_box(open.open(&bytes).expect("whole"));
         });
-        let sealed = micros(|_| {
+        let encrypted = micros(|_| {
             counter += 1;
-            let bytes = sealer.seal(open.mark(), sender(counter), to, &body);
-            black_box(opener.open(open.mark(), to, &bytes).expect("whole and new"));
+            let bytes = cipher.encrypt(open.format(), sender(counter), to, &body);
+            black_box(opener.open(open.format(), to, &bytes).expect("whole and new"));
         });
-        let more = sealed - unsealed;
+        let more = encrypted - unencrypted;
         println!(
-            "{len:5} B: {unsealed:.2} us without a key, {sealed:.2} us with one: {more:.2} us more"
+            "{len:5} B: {unencrypted:.2} us without a key, {encrypted:.2} us with one: {more:.2} us more"
         );
     }
 }

@@ -1,14 +1,14 @@
-//! Sealed gossip: without the key, nodes can neither change nor read the state of the cluster.
+//! Encrypted gossip: without the key, nodes can neither change nor read the state of the cluster.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use grapevine_gossip::cluster::{ConnId, Input, Output};
-use grapevine_gossip::envelope::sealer::Sealer;
-use grapevine_gossip::envelope::stream::{Greeting, SealedStream};
+use grapevine_gossip::envelope::datagram::DatagramCipher;
+use grapevine_gossip::envelope::stream::{EncryptedStream, Greeting};
 use grapevine_gossip::envelope::{
-    HEADER_BYTES, KEY_BYTES, Key, Keyring, Mark, OpenError, Seal, Sender, TAG_BYTES,
+    EnvelopeCodec, HEADER_BYTES, KEY_BYTES, Key, Keyring, OpenError, Sender, TAG_BYTES, WireFormat,
 };
 use grapevine_gossip::registrar::Registrar;
 use grapevine_gossip::{NodeId, ProducerId};
@@ -28,33 +28,33 @@ fn ring(ids: &[u8]) -> Keyring {
     Keyring::new(ids.iter().map(|&id| key(id)).collect(), ids[0]).unwrap()
 }
 
-fn sealer(ids: &[u8]) -> Sealer {
-    Sealer::new(ring(ids), [7; KEY_BYTES])
+fn cipher(ids: &[u8]) -> DatagramCipher {
+    DatagramCipher::new(ring(ids), [7; KEY_BYTES])
 }
 
-fn mark() -> Mark {
-    Seal::none("test").mark()
+fn format() -> WireFormat {
+    EnvelopeCodec::new("test").format()
 }
 
 fn sender(epoch: u64, counter: u64) -> Sender {
     Sender { node: NodeId(1), epoch, counter }
 }
 
-fn sealed(from: Sender, body: &[u8]) -> Vec<u8> {
-    sealer(&[1]).seal(mark(), from, addr(TO), body)
+fn encrypted(from: Sender, body: &[u8]) -> Vec<u8> {
+    cipher(&[1]).encrypt(format(), from, addr(TO), body)
 }
 
 #[test]
 fn a_datagram_opens_once_and_only_at_its_receiver() {
-    let bytes = sealed(sender(5, 9), b"body");
+    let bytes = encrypted(sender(5, 9), b"body");
     assert_eq!(bytes.len(), HEADER_BYTES + 4 + TAG_BYTES);
-    let mut receiver = sealer(&[1]);
-    assert_eq!(receiver.open(mark(), addr(3), &bytes), Err(OpenError::Forged));
-    assert_eq!(receiver.open(mark(), addr(TO), &bytes), Ok((sender(5, 9), b"body".to_vec())));
-    assert_eq!(receiver.open(mark(), addr(TO), &bytes), Err(OpenError::Replayed));
+    let mut receiver = cipher(&[1]);
+    assert_eq!(receiver.open(format(), addr(3), &bytes), Err(OpenError::Forged));
+    assert_eq!(receiver.open(format(), addr(TO), &bytes), Ok((sender(5, 9), b"body".to_vec())));
+    assert_eq!(receiver.open(format(), addr(TO), &bytes), Err(OpenError::Replayed));
 }
 
-/// Seals `body` in the documented format, with another library.
+/// Encrypts `body` in the documented format, with another library.
 fn expected(info: &[&[u8]], counter: u8, covered: &[u8], body: &[u8]) -> Vec<u8> {
     let salt = hkdf::Salt::new(hkdf::HKDF_SHA256, b"grapevine gossip 2");
     let secret = salt.extract(&[1; KEY_BYTES]);
@@ -62,37 +62,37 @@ fn expected(info: &[&[u8]], counter: u8, covered: &[u8], body: &[u8]) -> Vec<u8>
     let key = aead::LessSafeKey::new(aead::UnboundKey::from(key));
     let mut nonce = [0; 12];
     nonce[11] = counter;
-    let mut sealed = body.to_vec();
+    let mut encrypted = body.to_vec();
     let nonce = aead::Nonce::assume_unique_for_key(nonce);
-    key.seal_in_place_append_tag(nonce, aead::Aad::from(covered), &mut sealed).unwrap();
-    sealed
+    key.seal_in_place_append_tag(nonce, aead::Aad::from(covered), &mut encrypted).unwrap();
+    encrypted
 }
 
-/// A header of wire version 2, sealed with key 1.
+/// A header of wire version 2, encrypted with key 1.
 fn header(node: u8, epoch: u8, counter: u8) -> Vec<u8> {
     let number = |number| [0, 0, 0, 0, 0, 0, 0, number];
-    let mark = mark().cluster;
-    [&[2, 1, 0, 0, 0, 0][..], &number(node), &number(epoch), &number(counter), &mark].concat()
+    let format = format().cluster;
+    [&[2, 1, 0, 0, 0, 0][..], &number(node), &number(epoch), &number(counter), &format].concat()
 }
 
 #[test]
-fn the_bytes_of_a_sealed_datagram_do_not_change_by_accident() {
+fn the_bytes_of_an_encrypted_datagram_do_not_change_by_accident() {
     let header = header(1, 5, 9);
     let to = [&[0; 10][..], &[0xff, 0xff, 10, 0, 0, 1], &[0, 2]].concat();
     let info = [&b"datagram"[..], &header[6..22]];
     let body = expected(&info, 9, &[&header[..], &to].concat(), b"body");
-    let bytes = sealed(sender(5, 9), b"body");
+    let bytes = encrypted(sender(5, 9), b"body");
     assert_eq!(bytes, [header, body].concat());
-    assert_eq!(hex(&bytes), SEALED_DATAGRAM);
+    assert_eq!(hex(&bytes), ENCRYPTED_DATAGRAM);
 }
 
 #[test]
-fn the_bytes_of_a_sealed_stream_do_not_change_by_accident() {
+fn the_bytes_of_an_encrypted_stream_do_not_change_by_accident() {
     let ring = ring(&[1]);
-    let (greeting, first) = Greeting::new(&ring, mark(), (NodeId(1), 5), [3; 32]);
+    let (greeting, first) = Greeting::new(&ring, format(), (NodeId(1), 5), [3; 32]);
     let (mut acceptor, answer) =
-        SealedStream::answer(&ring, mark(), (NodeId(2), 6), [4; 32], &first).unwrap();
-    let mut opener = greeting.finish(&ring, mark(), &answer).unwrap();
+        EncryptedStream::answer(&ring, format(), (NodeId(2), 6), [4; 32], &first).unwrap();
+    let mut opener = greeting.finish(&ring, format(), &answer).unwrap();
     let mine = [header(1, 5, 0), vec![3; 32]].concat();
     let theirs = [header(2, 6, 0), vec![4; 32]].concat();
     assert_eq!(first, mine);
@@ -103,9 +103,9 @@ fn the_bytes_of_a_sealed_stream_do_not_change_by_accident() {
         (&mut opener, by_opener, header(1, 5, 1), 5),
         (&mut acceptor, by_acceptor, header(2, 6, 1), 6),
     ] {
-        let frame = stream.seal(mark(), (NodeId(epoch - 4), epoch), b"frame");
+        let frame = stream.encrypt(format(), (NodeId(epoch - 4), epoch), b"frame");
         assert_eq!(frame, [header.clone(), expected(&info, 1, &header, b"frame")].concat());
-        assert_eq!(hex(&frame), SEALED_FRAMES[epoch as usize - 5]);
+        assert_eq!(hex(&frame), ENCRYPTED_FRAMES[epoch as usize - 5]);
     }
 }
 
@@ -114,11 +114,11 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Wire version 2, key 1.
-const SEALED_DATAGRAM: &str = concat!(
+const ENCRYPTED_DATAGRAM: &str = concat!(
     "020100000000000000000000000100000000000000050000000000000009174eb450",
     "66c2ce2fad997eefa9577091acada5e7409bfaf6"
 );
-const SEALED_FRAMES: [&str; 2] = [
+const ENCRYPTED_FRAMES: [&str; 2] = [
     concat!(
         "020100000000000000000000000100000000000000050000000000000001174eb450",
         "5f52ca1aafc2e2355ab87e34ee2f6fef35c73fa75c"
@@ -131,24 +131,27 @@ const SEALED_FRAMES: [&str; 2] = [
 
 #[test]
 fn each_reason_to_refuse_a_datagram_has_its_name() {
-    let bytes = sealed(sender(5, 9), b"body");
-    let open = |ids: &[u8], bytes: &[u8]| sealer(ids).open(mark(), addr(TO), bytes).unwrap_err();
+    let bytes = encrypted(sender(5, 9), b"body");
+    let open = |ids: &[u8], bytes: &[u8]| cipher(ids).open(format(), addr(TO), bytes).unwrap_err();
     assert_eq!(open(&[2], &bytes), OpenError::Key);
-    assert_eq!(open(&[1], &Seal::none("test").seal(sender(5, 9), b"body")), OpenError::Unsealed);
+    assert_eq!(
+        open(&[1], &EnvelopeCodec::new("test").wrap(sender(5, 9), b"body")),
+        OpenError::Unencrypted
+    );
     assert_eq!(open(&[1], &bytes[..HEADER_BYTES - 1]), OpenError::Truncated);
     let other = Keyring::new(vec![Key { id: 1, secret: [9; KEY_BYTES] }], 1).unwrap();
-    let other = Sealer::new(other, [7; KEY_BYTES]).open(mark(), addr(TO), &bytes);
+    let other = DatagramCipher::new(other, [7; KEY_BYTES]).open(format(), addr(TO), &bytes);
     assert_eq!(other, Err(OpenError::Forged));
-    let elsewhere = sealer(&[1]).open(Seal::none("other").mark(), addr(TO), &bytes);
+    let elsewhere = cipher(&[1]).open(EnvelopeCodec::new("other").format(), addr(TO), &bytes);
     assert_eq!(elsewhere, Err(OpenError::Cluster));
-    assert_eq!(Seal::none("test").open(&bytes), Err(OpenError::Key));
+    assert_eq!(EnvelopeCodec::new("test").open(&bytes), Err(OpenError::Key));
 }
 
 #[test]
 fn an_earlier_start_of_a_sender_is_not_heard_again() {
-    let mut receiver = sealer(&[1]);
+    let mut receiver = cipher(&[1]);
     let mut open = |epoch, counter| {
-        receiver.open(mark(), addr(TO), &sealed(sender(epoch, counter), b"")).map(|_| ())
+        receiver.open(format(), addr(TO), &encrypted(sender(epoch, counter), b"")).map(|_| ())
     };
     assert_eq!(open(5, 100), Ok(()));
     assert_eq!(open(6, 1), Ok(()));
@@ -159,8 +162,8 @@ fn an_earlier_start_of_a_sender_is_not_heard_again() {
 fn keys_are_rotated_without_a_refusal() {
     // Accept the new key on all nodes, use it on all nodes, remove the old key.
     let steps: [&[u8]; 4] = [&[1], &[1, 2], &[2, 1], &[2]];
-    let mut one = sealer(steps[0]);
-    let mut other = sealer(steps[0]);
+    let mut one = cipher(steps[0]);
+    let mut other = cipher(steps[0]);
     let mut counter = 0;
     for step in steps {
         for at_other in [false, true] {
@@ -170,11 +173,11 @@ fn keys_are_rotated_without_a_refusal() {
                 one.set_ring(ring(step))
             }
             counter += 1;
-            let bytes = one.seal(mark(), sender(5, counter), addr(TO), b"there");
-            assert!(other.open(mark(), addr(TO), &bytes).is_ok(), "{step:?}");
+            let bytes = one.encrypt(format(), sender(5, counter), addr(TO), b"there");
+            assert!(other.open(format(), addr(TO), &bytes).is_ok(), "{step:?}");
             let back = Sender { node: NodeId(2), epoch: 5, counter };
-            let bytes = other.seal(mark(), back, addr(1), b"back");
-            assert!(one.open(mark(), addr(1), &bytes).is_ok(), "{step:?}");
+            let bytes = other.encrypt(format(), back, addr(1), b"back");
+            assert!(one.open(format(), addr(1), &bytes).is_ok(), "{step:?}");
         }
     }
 }
@@ -187,19 +190,19 @@ proptest! {
         change in 1..=255_u8,
         cut in any::<prop::sample::Index>(),
     ) {
-        let bytes = sealed(sender(5, 9), &body);
+        let bytes = encrypted(sender(5, 9), &body);
         let mut changed = bytes.clone();
         changed[place.index(bytes.len())] ^= change;
-        prop_assert!(sealer(&[1]).open(mark(), addr(TO), &changed).is_err());
+        prop_assert!(cipher(&[1]).open(format(), addr(TO), &changed).is_err());
         let cut = &bytes[..cut.index(bytes.len())];
-        prop_assert!(sealer(&[1]).open(mark(), addr(TO), cut).is_err());
-        prop_assert!(sealer(&[1]).open(mark(), addr(TO), &bytes).is_ok());
+        prop_assert!(cipher(&[1]).open(format(), addr(TO), cut).is_err());
+        prop_assert!(cipher(&[1]).open(format(), addr(TO), &bytes).is_ok());
     }
 
     #[test]
     fn junk_is_refused(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-        prop_assert!(sealer(&[1]).open(mark(), addr(TO), &bytes).is_err());
-        let answered = SealedStream::answer(&ring(&[1]), mark(), (NodeId(2), 1), [0; 32], &bytes);
+        prop_assert!(cipher(&[1]).open(format(), addr(TO), &bytes).is_err());
+        let answered = EncryptedStream::answer(&ring(&[1]), format(), (NodeId(2), 1), [0; 32], &bytes);
         prop_assert!(answered.is_err());
     }
 
@@ -209,10 +212,10 @@ proptest! {
     ) {
         let (mut opener, mut acceptor) = stream();
         let frames: Vec<_> =
-            (0..6_u8).map(|n| opener.seal(mark(), (NodeId(1), 5), &[n])).collect();
+            (0..6_u8).map(|n| opener.encrypt(format(), (NodeId(1), 5), &[n])).collect();
         let mut next = 0;
         for at in order {
-            let opened = acceptor.open(mark(), &frames[at]);
+            let opened = acceptor.open(format(), &frames[at]);
             if at == next {
                 prop_assert_eq!(opened, Ok(vec![at as u8]));
                 next += 1;
@@ -224,38 +227,38 @@ proptest! {
 }
 
 /// Both ends of a stream, the opener's first.
-fn stream() -> (SealedStream, SealedStream) {
+fn stream() -> (EncryptedStream, EncryptedStream) {
     let ring = ring(&[1]);
-    let (greeting, first) = Greeting::new(&ring, mark(), (NodeId(1), 5), [3; 32]);
+    let (greeting, first) = Greeting::new(&ring, format(), (NodeId(1), 5), [3; 32]);
     let (acceptor, answer) =
-        SealedStream::answer(&ring, mark(), (NodeId(2), 6), [4; 32], &first).unwrap();
-    (greeting.finish(&ring, mark(), &answer).unwrap(), acceptor)
+        EncryptedStream::answer(&ring, format(), (NodeId(2), 6), [4; 32], &first).unwrap();
+    (greeting.finish(&ring, format(), &answer).unwrap(), acceptor)
 }
 
 #[test]
 fn frames_do_not_fit_another_stream_or_the_way_back() {
     let (mut opener, mut acceptor) = stream();
-    let frame = opener.seal(mark(), (NodeId(1), 5), b"hello");
-    assert_eq!(opener.open(mark(), &frame), Err(OpenError::Forged), "reflected");
-    assert_eq!(acceptor.open(mark(), &frame), Ok(b"hello".to_vec()));
+    let frame = opener.encrypt(format(), (NodeId(1), 5), b"hello");
+    assert_eq!(opener.open(format(), &frame), Err(OpenError::Forged), "reflected");
+    assert_eq!(acceptor.open(format(), &frame), Ok(b"hello".to_vec()));
     let ring = ring(&[1]);
-    let (_, first) = Greeting::new(&ring, mark(), (NodeId(1), 5), [3; 32]);
+    let (_, first) = Greeting::new(&ring, format(), (NodeId(1), 5), [3; 32]);
     let (mut later, _) =
-        SealedStream::answer(&ring, mark(), (NodeId(2), 6), [5; 32], &first).unwrap();
-    assert_eq!(later.open(mark(), &frame), Err(OpenError::Forged), "replayed");
+        EncryptedStream::answer(&ring, format(), (NodeId(2), 6), [5; 32], &first).unwrap();
+    assert_eq!(later.open(format(), &frame), Err(OpenError::Forged), "replayed");
 }
 
 #[test]
 fn an_end_without_the_key_proves_nothing() {
     let mine = ring(&[1]);
     let other = Keyring::new(vec![Key { id: 1, secret: [9; KEY_BYTES] }], 1).unwrap();
-    let (greeting, first) = Greeting::new(&mine, mark(), (NodeId(1), 5), [3; 32]);
+    let (greeting, first) = Greeting::new(&mine, format(), (NodeId(1), 5), [3; 32]);
     let (mut acceptor, answer) =
-        SealedStream::answer(&other, mark(), (NodeId(2), 6), [4; 32], &first).unwrap();
-    assert_eq!(greeting.finish(&mine, mark(), &answer).err(), Some(OpenError::Forged));
+        EncryptedStream::answer(&other, format(), (NodeId(2), 6), [4; 32], &first).unwrap();
+    assert_eq!(greeting.finish(&mine, format(), &answer).err(), Some(OpenError::Forged));
     let (mut opener, _) = stream();
-    let frame = opener.seal(mark(), (NodeId(1), 5), b"hello");
-    assert_eq!(acceptor.open(mark(), &frame), Err(OpenError::Forged));
+    let frame = opener.encrypt(format(), (NodeId(1), 5), b"hello");
+    assert_eq!(acceptor.open(format(), &frame), Err(OpenError::Forged));
 }
 
 /// Starts a node that joins through the first one, with a key if `ids` names one.
@@ -289,7 +292,7 @@ fn nodes_with_a_common_key_are_a_cluster_and_others_stay_outside() {
 #[test]
 fn a_live_cluster_gets_its_first_key_and_no_member_goes_down() {
     let mut net = Net::default();
-    let unsealed = |used| Keyring::with_unsealed(vec![key(1)], used).unwrap();
+    let unencrypted = |used| Keyring::with_unencrypted(vec![key(1)], used).unwrap();
     let mut nodes: Vec<usize> = (1..=3).map(|number| start(&mut net, number, &[])).collect();
     net.run(Duration::from_secs(5));
     // Restart each node with a key file. Then the file changes twice.
@@ -298,11 +301,11 @@ fn a_live_cluster_gets_its_first_key_and_no_member_goes_down() {
         let seeds = [1, 2, 3].map(addr);
         *node = net.start(u64::from(number), 6, addr(number), &seeds);
         let time = net.time();
-        net.nodes[*node].cluster.set_keys(time, unsealed(0), [number as u8; KEY_BYTES]);
+        net.nodes[*node].cluster.set_keys(time, unencrypted(0), [number as u8; KEY_BYTES]);
         net.run(Duration::from_secs(5));
     }
     let before: Vec<usize> = nodes.iter().map(|&node| net.nodes[node].events.len()).collect();
-    for step in [unsealed(1), ring(&[1])] {
+    for step in [unencrypted(1), ring(&[1])] {
         for &node in &nodes {
             let time = net.time();
             net.nodes[node].cluster.set_keys(time, step.clone(), [0; KEY_BYTES]);
@@ -413,7 +416,7 @@ fn a_caller_without_the_key_learns_no_state_and_takes_no_memory() {
     let mut told = BTreeSet::new();
     for number in 0..1000 {
         let conn = ConnId(ConnId::ACCEPTED + number);
-        let (_, first) = Greeting::new(&ring(&[1]), mark(), (NodeId(9), number), [3; 32]);
+        let (_, first) = Greeting::new(&ring(&[1]), format(), (NodeId(9), number), [3; 32]);
         cluster.handle(time, Input::Accepted(conn, ([10, 0, 0, 9], 9).into()));
         cluster.handle(time, Input::Frame(conn, &first));
         // A recorded greeting gets an answer, but every later frame needs the key.
