@@ -19,6 +19,7 @@ use std::hash::Hasher;
 use siphasher::sip::SipHasher13;
 
 use crate::NodeId;
+use crate::identity::ProcessId;
 
 pub use self::datagram::{WINDOW_COUNTERS, Window};
 pub use self::keyring::TAG_BYTES;
@@ -107,6 +108,13 @@ pub struct Sender {
     pub epoch: u64,
     /// Number of the envelope in this epoch, or of the frame in its stream.
     pub counter: u64,
+}
+
+impl Sender {
+    /// The sender of the envelope with this `counter` from `process`.
+    pub const fn new(process: ProcessId, counter: u64) -> Self {
+        Self { node: process.node, epoch: process.epoch, counter }
+    }
 }
 
 /// Reads the sender without any check. `None` if the envelope is too short.

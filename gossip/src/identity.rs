@@ -35,6 +35,15 @@ pub struct Identity {
     pub renew: u32,
 }
 
+/// One process of a node: the time from a start to the next one.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct ProcessId {
+    /// The node.
+    pub node: NodeId,
+    /// The epoch that the process has taken.
+    pub epoch: u64,
+}
+
 /// The id of a cluster, drawn by one of its first nodes.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Decode, Encode)]
 pub struct ClusterId(pub u64);
@@ -56,6 +65,11 @@ impl std::fmt::Display for ClusterId {
 }
 
 impl Identity {
+    /// The process that has this identity.
+    pub const fn process(&self) -> ProcessId {
+        ProcessId { node: self.node, epoch: self.epoch }
+    }
+
     /// The greater rank wins between two identities of one address or of one node.
     pub fn rank(&self) -> (u64, u32, NodeId) {
         (self.epoch, self.renew, self.node)

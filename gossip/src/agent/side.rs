@@ -25,6 +25,7 @@ use crate::NodeId;
 use crate::cluster::SideKeys;
 use crate::envelope::stream::{EncryptedStream, Greeting};
 use crate::envelope::{EnvelopeCodec, OpenError, Sender, claimed_sender, is_encrypted};
+use crate::identity::ProcessId;
 use crate::message;
 
 /// First bytes of a stream for replication, and content of the first frame of both ends.
@@ -95,7 +96,7 @@ pub struct Outbound(Envelopes, u64);
 #[derive(Clone, Debug)]
 struct Envelopes {
     codec: EnvelopeCodec,
-    me: (NodeId, u64),
+    me: ProcessId,
     encrypted: Option<Arc<Mutex<EncryptedStream>>>,
 }
 
@@ -128,7 +129,7 @@ impl Outbound {
             return encrypted.lock().encrypt(codec.format(), *me, frame);
         }
         *sent += 1;
-        codec.wrap(Sender { node: me.0, epoch: me.1, counter: *sent }, frame)
+        codec.wrap(Sender::new(me, *sent), frame)
     }
 }
 
@@ -140,6 +141,11 @@ impl Handle {
         (me.node, me.epoch)
     }
 
+    /// This process.
+    pub fn process(&self) -> ProcessId {
+        self.shared.cluster.lock().membership().me().process()
+    }
+
     /// Returns a queue of the streams of one `kind` that other nodes open.
     pub fn take_streams(&self, kind: [u8; 4]) -> mpsc::Receiver<TcpStream> {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
@@ -147,7 +153,7 @@ impl Handle {
         receiver
     }
 
-    /// Begins a stream of one `kind`, and exchanges greetings. `me`: this node and its epoch.
+    /// Begins a stream of one `kind`, and exchanges greetings. `me` is this process.
     ///
     /// # Errors
     ///
@@ -156,7 +162,7 @@ impl Handle {
         &self,
         stream: &mut TcpStream,
         kind: [u8; 4],
-        me: (NodeId, u64),
+        me: ProcessId,
         is_opener: bool,
     ) -> io::Result<Side> {
         sockets::ready(stream);
@@ -185,7 +191,7 @@ impl Handle {
 
 type Greeted = (Sender, Option<EncryptedStream>);
 
-async fn call(stream: &mut TcpStream, keys: &SideKeys, me: (NodeId, u64)) -> io::Result<Greeted> {
+async fn call(stream: &mut TcpStream, keys: &SideKeys, me: ProcessId) -> io::Result<Greeted> {
     let Some(ring) = keys.ring.as_ref().filter(|_| keys.encrypts) else {
         write(stream, &greeting(keys, me)).await?;
         let theirs = read(stream).await?;
@@ -198,7 +204,7 @@ async fn call(stream: &mut TcpStream, keys: &SideKeys, me: (NodeId, u64)) -> io:
     Ok((sender_of(&theirs)?, Some(encrypted)))
 }
 
-async fn answer(stream: &mut TcpStream, keys: &SideKeys, me: (NodeId, u64)) -> io::Result<Greeted> {
+async fn answer(stream: &mut TcpStream, keys: &SideKeys, me: ProcessId) -> io::Result<Greeted> {
     let theirs = read(stream).await?;
     if !is_encrypted(&theirs) {
         if !keys.is_open {
@@ -217,8 +223,8 @@ async fn answer(stream: &mut TcpStream, keys: &SideKeys, me: (NodeId, u64)) -> i
 }
 
 /// A greeting without a key.
-fn greeting(keys: &SideKeys, (node, epoch): (NodeId, u64)) -> Vec<u8> {
-    keys.codec.wrap(Sender { node, epoch, counter: 0 }, &[])
+fn greeting(keys: &SideKeys, me: ProcessId) -> Vec<u8> {
+    keys.codec.wrap(Sender::new(me, 0), &[])
 }
 
 fn sender_of(greeting: &[u8]) -> io::Result<Sender> {

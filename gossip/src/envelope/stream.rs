@@ -12,7 +12,7 @@
 
 use super::keyring::{Cipher, KEY_BYTES, Keyring};
 use super::{HEADER_BYTES, OpenError, Sender, WireFormat, header_of, key_of, sender_in};
-use crate::NodeId;
+use crate::identity::ProcessId;
 
 /// Bytes of a first frame without its tag.
 const GREETING_BYTES: usize = HEADER_BYTES + KEY_BYTES;
@@ -45,7 +45,7 @@ impl Greeting {
     pub fn new(
         ring: &Keyring,
         format: WireFormat,
-        me: (NodeId, u64),
+        me: ProcessId,
         nonce: [u8; KEY_BYTES],
     ) -> (Self, Vec<u8>) {
         let key = ring.used();
@@ -55,8 +55,8 @@ impl Greeting {
 
     /// The last frame for an acceptor that has another key with the same id. It cannot open the
     /// frame, and so learns why the stream ends.
-    pub fn refusal(&self, format: WireFormat, (node, epoch): (NodeId, u64)) -> Vec<u8> {
-        let header = header_of(self.key, Sender { node, epoch, counter: 1 }, format);
+    pub fn refusal(&self, format: WireFormat, me: ProcessId) -> Vec<u8> {
+        let header = header_of(self.key, Sender::new(me, 1), format);
         [&header[..], &[0; KEY_BYTES]].concat()
     }
 
@@ -96,7 +96,7 @@ impl EncryptedStream {
     pub fn answer(
         ring: &Keyring,
         format: WireFormat,
-        me: (NodeId, u64),
+        me: ProcessId,
         nonce: [u8; KEY_BYTES],
         first: &[u8],
     ) -> Result<(Self, Vec<u8>), OpenError> {
@@ -112,14 +112,9 @@ impl EncryptedStream {
     }
 
     /// Encrypts the next frame of this end.
-    pub fn encrypt(
-        &mut self,
-        format: WireFormat,
-        (node, epoch): (NodeId, u64),
-        body: &[u8],
-    ) -> Vec<u8> {
+    pub fn encrypt(&mut self, format: WireFormat, me: ProcessId, body: &[u8]) -> Vec<u8> {
         self.sent += 1;
-        let header = header_of(self.key, Sender { node, epoch, counter: self.sent }, format);
+        let header = header_of(self.key, Sender::new(me, self.sent), format);
         let mut bytes = [&header[..], body].concat();
         let tag = self.sends.encrypt(self.sent, &header, &mut bytes[HEADER_BYTES..]);
         bytes.extend_from_slice(&tag);
@@ -148,12 +143,12 @@ impl EncryptedStream {
 fn greeting(
     key: u8,
     format: WireFormat,
-    (node, epoch): (NodeId, u64),
+    me: ProcessId,
     nonce: [u8; KEY_BYTES],
 ) -> [u8; GREETING_BYTES] {
     let mut bytes = [0; GREETING_BYTES];
     let (header, rest) = bytes.split_at_mut(HEADER_BYTES);
-    header.copy_from_slice(&header_of(key, Sender { node, epoch, counter: 0 }, format));
+    header.copy_from_slice(&header_of(key, Sender::new(me, 0), format));
     rest.copy_from_slice(&nonce);
     bytes
 }

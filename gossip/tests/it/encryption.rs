@@ -10,6 +10,7 @@ use grapevine_gossip::envelope::stream::{EncryptedStream, Greeting};
 use grapevine_gossip::envelope::{
     EnvelopeCodec, HEADER_BYTES, KEY_BYTES, Key, Keyring, OpenError, Sender, TAG_BYTES, WireFormat,
 };
+use grapevine_gossip::identity::ProcessId;
 use grapevine_gossip::registrar::Registrar;
 use grapevine_gossip::{NodeId, ProducerId};
 
@@ -30,6 +31,10 @@ fn ring(ids: &[u8]) -> Keyring {
 
 fn cipher(ids: &[u8]) -> DatagramCipher {
     DatagramCipher::new(ring(ids), [7; KEY_BYTES])
+}
+
+fn process(node: u64, epoch: u64) -> ProcessId {
+    ProcessId { node: NodeId(node), epoch }
 }
 
 fn format() -> WireFormat {
@@ -89,9 +94,9 @@ fn the_bytes_of_an_encrypted_datagram_do_not_change_by_accident() {
 #[test]
 fn the_bytes_of_an_encrypted_stream_do_not_change_by_accident() {
     let ring = ring(&[1]);
-    let (greeting, first) = Greeting::new(&ring, format(), (NodeId(1), 5), [3; 32]);
+    let (greeting, first) = Greeting::new(&ring, format(), process(1, 5), [3; 32]);
     let (mut acceptor, answer) =
-        EncryptedStream::answer(&ring, format(), (NodeId(2), 6), [4; 32], &first).unwrap();
+        EncryptedStream::answer(&ring, format(), process(2, 6), [4; 32], &first).unwrap();
     let mut opener = greeting.finish(&ring, format(), &answer).unwrap();
     let mine = [header(1, 5, 0), vec![3; 32]].concat();
     let theirs = [header(2, 6, 0), vec![4; 32]].concat();
@@ -103,7 +108,7 @@ fn the_bytes_of_an_encrypted_stream_do_not_change_by_accident() {
         (&mut opener, by_opener, header(1, 5, 1), 5),
         (&mut acceptor, by_acceptor, header(2, 6, 1), 6),
     ] {
-        let frame = stream.encrypt(format(), (NodeId(epoch - 4), epoch), b"frame");
+        let frame = stream.encrypt(format(), process(epoch - 4, epoch), b"frame");
         assert_eq!(frame, [header.clone(), expected(&info, 1, &header, b"frame")].concat());
         assert_eq!(hex(&frame), ENCRYPTED_FRAMES[epoch as usize - 5]);
     }
@@ -202,7 +207,7 @@ proptest! {
     #[test]
     fn junk_is_refused(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         prop_assert!(cipher(&[1]).open(format(), addr(TO), &bytes).is_err());
-        let answered = EncryptedStream::answer(&ring(&[1]), format(), (NodeId(2), 1), [0; 32], &bytes);
+        let answered = EncryptedStream::answer(&ring(&[1]), format(), process(2, 1), [0; 32], &bytes);
         prop_assert!(answered.is_err());
     }
 
@@ -212,7 +217,7 @@ proptest! {
     ) {
         let (mut opener, mut acceptor) = stream();
         let frames: Vec<_> =
-            (0..6_u8).map(|n| opener.encrypt(format(), (NodeId(1), 5), &[n])).collect();
+            (0..6_u8).map(|n| opener.encrypt(format(), process(1, 5), &[n])).collect();
         let mut next = 0;
         for at in order {
             let opened = acceptor.open(format(), &frames[at]);
@@ -229,22 +234,22 @@ proptest! {
 /// Both ends of a stream, the opener's first.
 fn stream() -> (EncryptedStream, EncryptedStream) {
     let ring = ring(&[1]);
-    let (greeting, first) = Greeting::new(&ring, format(), (NodeId(1), 5), [3; 32]);
+    let (greeting, first) = Greeting::new(&ring, format(), process(1, 5), [3; 32]);
     let (acceptor, answer) =
-        EncryptedStream::answer(&ring, format(), (NodeId(2), 6), [4; 32], &first).unwrap();
+        EncryptedStream::answer(&ring, format(), process(2, 6), [4; 32], &first).unwrap();
     (greeting.finish(&ring, format(), &answer).unwrap(), acceptor)
 }
 
 #[test]
 fn frames_do_not_fit_another_stream_or_the_way_back() {
     let (mut opener, mut acceptor) = stream();
-    let frame = opener.encrypt(format(), (NodeId(1), 5), b"hello");
+    let frame = opener.encrypt(format(), process(1, 5), b"hello");
     assert_eq!(opener.open(format(), &frame), Err(OpenError::Forged), "reflected");
     assert_eq!(acceptor.open(format(), &frame), Ok(b"hello".to_vec()));
     let ring = ring(&[1]);
-    let (_, first) = Greeting::new(&ring, format(), (NodeId(1), 5), [3; 32]);
+    let (_, first) = Greeting::new(&ring, format(), process(1, 5), [3; 32]);
     let (mut later, _) =
-        EncryptedStream::answer(&ring, format(), (NodeId(2), 6), [5; 32], &first).unwrap();
+        EncryptedStream::answer(&ring, format(), process(2, 6), [5; 32], &first).unwrap();
     assert_eq!(later.open(format(), &frame), Err(OpenError::Forged), "replayed");
 }
 
@@ -252,12 +257,12 @@ fn frames_do_not_fit_another_stream_or_the_way_back() {
 fn an_end_without_the_key_proves_nothing() {
     let mine = ring(&[1]);
     let other = Keyring::new(vec![Key { id: 1, secret: [9; KEY_BYTES] }], 1).unwrap();
-    let (greeting, first) = Greeting::new(&mine, format(), (NodeId(1), 5), [3; 32]);
+    let (greeting, first) = Greeting::new(&mine, format(), process(1, 5), [3; 32]);
     let (mut acceptor, answer) =
-        EncryptedStream::answer(&other, format(), (NodeId(2), 6), [4; 32], &first).unwrap();
+        EncryptedStream::answer(&other, format(), process(2, 6), [4; 32], &first).unwrap();
     assert_eq!(greeting.finish(&mine, format(), &answer).err(), Some(OpenError::Forged));
     let (mut opener, _) = stream();
-    let frame = opener.encrypt(format(), (NodeId(1), 5), b"hello");
+    let frame = opener.encrypt(format(), process(1, 5), b"hello");
     assert_eq!(acceptor.open(format(), &frame), Err(OpenError::Forged));
 }
 
@@ -416,7 +421,7 @@ fn a_caller_without_the_key_learns_no_state_and_takes_no_memory() {
     let mut told = BTreeSet::new();
     for number in 0..1000 {
         let conn = ConnId(ConnId::ACCEPTED + number);
-        let (_, first) = Greeting::new(&ring(&[1]), format(), (NodeId(9), number), [3; 32]);
+        let (_, first) = Greeting::new(&ring(&[1]), format(), process(9, number), [3; 32]);
         cluster.handle(time, Input::Accepted(conn, ([10, 0, 0, 9], 9).into()));
         cluster.handle(time, Input::Frame(conn, &first));
         // A recorded greeting gets an answer, but every later frame needs the key.

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut as _, BytesMut};
+use grapevine_gossip::identity::ProcessId;
 use grapevine_gossip::side::{self, Side};
 use grapevine_gossip::{NodeId, agent};
 use grapevine_net::sockets;
@@ -165,7 +166,8 @@ async fn greet(
 ) -> io::Result<(TcpStream, Side)> {
     sockets::limit_unread(&stream);
     let gossip = registry.cluster.handle();
-    let me = registry.replication.identity();
+    let (node, epoch) = registry.replication.identity();
+    let me = ProcessId { node, epoch };
     let side = gossip.greet(&mut stream, side::REPLICATION, me, is_opener).await?;
     Ok((stream, side))
 }

@@ -47,7 +47,7 @@ async fn exchange(
     frame: impl FnOnce(NodeId) -> Vec<u8>,
 ) -> Exchanged {
     let Side { node, mut inbound, mut outbound, .. } =
-        gossip.greet(&mut stream, kind, gossip.identity(), is_opener).await?;
+        gossip.greet(&mut stream, kind, gossip.process(), is_opener).await?;
     let own = outbound.wrap(&frame(node));
     let (mut reader, mut writer) = stream.split();
     let write = async {

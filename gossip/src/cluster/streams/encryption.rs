@@ -34,7 +34,7 @@ impl Cluster {
             return false;
         };
         let nonce = cipher.nonce();
-        let (greeting, bytes) = Greeting::new(cipher.ring(), format, (me.node, me.epoch), nonce);
+        let (greeting, bytes) = Greeting::new(cipher.ring(), format, me.process(), nonce);
         conn.encryption = StreamEncryption::Greeted(greeting);
         self.outputs.push_back(Output::Write(id, bytes));
         true
@@ -68,7 +68,7 @@ impl Cluster {
                 let stream = greeting.finish(cipher.ring(), format, bytes);
                 if matches!(stream, Err(OpenError::Forged)) {
                     let me = self.membership.me();
-                    let refusal = greeting.refusal(format, (me.node, me.epoch));
+                    let refusal = greeting.refusal(format, me.process());
                     self.outputs.push_back(Output::Write(id, refusal));
                 }
                 conn.encryption = StreamEncryption::Encrypted(stream?);
@@ -77,7 +77,7 @@ impl Cluster {
             StreamEncryption::Undecided if is_acceptor => {
                 let me = self.membership.me();
                 let nonce = cipher.nonce();
-                let me = (me.node, me.epoch);
+                let me = me.process();
                 let (stream, answer) =
                     EncryptedStream::answer(cipher.ring(), format, me, nonce, bytes)?;
                 conn.encryption = StreamEncryption::Encrypted(stream);
@@ -99,7 +99,7 @@ impl Cluster {
         let version = conn.version.unwrap_or(format.version);
         match &mut conn.encryption {
             StreamEncryption::Encrypted(stream) => {
-                Some(stream.encrypt(format.in_version(version), (me.node, me.epoch), body))
+                Some(stream.encrypt(format.in_version(version), me.process(), body))
             }
             StreamEncryption::Plain => {
                 let sender = self.next_sender();
