@@ -174,12 +174,12 @@ fn sends_max(members: usize) -> u32 {
     mutant!(BroadcastsOnlyOnce, return 1);
     mutant!(BroadcastsTooWidely, return 64);
     // At most 1.5 ln(10,001), which is 14.
-    spread_rounds(members).ceil().clamp(1.0, 64.0) as u32
+    broadcast_rounds(members).ceil().clamp(1.0, 64.0) as u32
 }
 
 /// Rounds in which a broadcast reaches `members` members. The last bit of a logarithm may differ
 /// between platforms, but no result is close enough to a whole number to matter.
-fn spread_rounds(members: usize) -> f64 {
+fn broadcast_rounds(members: usize) -> f64 {
     1.5 * ((members + 1) as f64).ln()
 }
 
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn how_often_a_broadcast_is_told_is_the_same_on_every_platform() {
         for members in 1..=MEMBERS_MAX {
-            let rounds = spread_rounds(members);
+            let rounds = broadcast_rounds(members);
             assert!((rounds - rounds.round()).abs() > 1e-6, "{members}: {rounds}");
         }
     }

@@ -44,8 +44,8 @@ pub struct Catalogue {
     /// The value of this node's own head in `digest`.
     own_counted: u32,
     owners_of: BTreeMap<Name, Owners>,
-    deletions_kept: Duration,
-    detached_kept: Duration,
+    deletion_retention: Duration,
+    detached_retention: Duration,
     /// Time and version of this node's deletions, oldest first, until they are forgotten.
     deletions: VecDeque<(Moment, u64)>,
     /// Time, version and key of this node's tombstones, oldest first.
@@ -72,8 +72,8 @@ impl Catalogue {
             digest: Digest::new(0),
             own_counted: 0,
             owners_of: BTreeMap::new(),
-            deletions_kept: timings.deletions_kept,
-            detached_kept: timings.detached_kept,
+            deletion_retention: timings.deletion_retention,
+            detached_retention: timings.detached_retention,
             deletions: VecDeque::new(),
             tombstones: VecDeque::new(),
             change_requests: ChangeRequests::default(),
@@ -251,7 +251,7 @@ impl Catalogue {
         let mut floor = 0;
         let is_early = buggify!("deletions_forgotten_early", seed, now.0);
         while let Some(&(at, ver)) = self.deletions.front()
-            && (now.since(at) >= self.deletions_kept || is_early)
+            && (now.since(at) >= self.deletion_retention || is_early)
         {
             floor = ver;
             self.deletions.pop_front();
@@ -274,7 +274,7 @@ impl Catalogue {
     /// that have been down longest go too.
     fn forget_detached(&mut self, now: Moment, seed: u64) {
         mutant!(KeepsDeadOwnersForEver, return);
-        let is_old = |since| now.since(since) >= self.detached_kept;
+        let is_old = |since| now.since(since) >= self.detached_retention;
         let is_much = self.inactive.total() > DETACHED_KEYS_MAX;
         let is_early = is_armed!("detached_forgotten_early");
         if !self.inactive.since().is_some_and(is_old) && !is_much && !is_early {
@@ -288,7 +288,7 @@ impl Catalogue {
         self.inactive.looked_at(detached.first().map(|&(at, ..)| at));
         let mut keys = self.inactive.total();
         for (at, node, len) in detached {
-            let is_over = now.since(at) >= self.detached_kept;
+            let is_over = now.since(at) >= self.detached_retention;
             let is_early = buggify!("detached_forgotten_early", seed, now.0, node.0);
             if is_over || keys > DETACHED_KEYS_MAX || is_early {
                 if is_over {

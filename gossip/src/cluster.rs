@@ -375,7 +375,7 @@ impl Cluster {
     fn own_changed(&mut self, before: u64, now: Moment) {
         if self.catalogue.own().ver > before && !self.membership.active().is_empty() {
             let is_late = buggify!("flush_late", self.boot.seed, now.0);
-            let delay = self.boot.timings.spread_delay * if is_late { 20 } else { 1 };
+            let delay = self.boot.timings.broadcast_delay * if is_late { 20 } else { 1 };
             let at = now + delay;
             self.broadcast_queue.add(self.boot.node, before, None, at);
         }

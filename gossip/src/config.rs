@@ -15,9 +15,9 @@ pub struct Timings {
     /// clusters after 7 s.
     pub suspicion: Duration,
     /// Time between two rounds that send broadcasts and changes of members to a few members.
-    pub spread_period: Duration,
+    pub broadcast_period: Duration,
     /// A local change waits this long, so that further changes are sent with it.
-    pub spread_delay: Duration,
+    pub broadcast_delay: Duration,
     /// Time between two comparisons of digests in a small cluster. Digests grow with the cluster,
     /// so the time does too: it is twice as long among a thousand nodes. A probe takes the digest
     /// along if it is due within half a period.
@@ -26,8 +26,10 @@ pub struct Timings {
     pub reconnect_period: Duration,
     /// Time between two attempts to reach a seed that is not a member.
     pub seed_period: Duration,
-    /// First and longest pause between attempts to join.
-    pub join_backoff: (Duration, Duration),
+    /// First pause between attempts to join. Each further one is twice as long.
+    pub join_pause_min: Duration,
+    /// Longest pause between attempts to join.
+    pub join_pause_max: Duration,
     /// An unanswered pull is sent to another member after this time.
     pub pull_retry: Duration,
     /// Pause between the three rounds that tell the other nodes of a leave.
@@ -36,10 +38,10 @@ pub struct Timings {
     pub stream_deadline: Duration,
     /// How long an owner remembers its deletions. A node that was away for longer gets a snapshot,
     /// so correctness does not depend on it.
-    pub deletions_kept: Duration,
+    pub deletion_retention: Duration,
     /// How long the node state of an owner that is down is kept. A short absence costs only a
     /// delta.
-    pub detached_kept: Duration,
+    pub detached_retention: Duration,
 }
 
 /// How often a node looks whether its machine still has the address that it advertises.
@@ -65,7 +67,7 @@ impl Profile {
                 probe_period: Duration::from_millis(1500),
                 probe_rtt: Duration::from_millis(700),
                 suspicion: Duration::from_secs(12),
-                spread_period: Duration::from_millis(200),
+                broadcast_period: Duration::from_millis(200),
                 digest_period: Duration::from_millis(1500),
                 pull_retry: Duration::from_millis(700),
                 leave_round: Duration::from_millis(200),
@@ -81,17 +83,18 @@ impl Default for Timings {
             probe_period: Duration::from_millis(420),
             probe_rtt: Duration::from_millis(200),
             suspicion: Duration::from_millis(3500),
-            spread_period: Duration::from_millis(100),
-            spread_delay: Duration::from_millis(10),
+            broadcast_period: Duration::from_millis(100),
+            broadcast_delay: Duration::from_millis(10),
             digest_period: Duration::from_millis(500),
             reconnect_period: Duration::from_secs(2),
             seed_period: Duration::from_secs(15),
-            join_backoff: (Duration::from_millis(100), Duration::from_secs(15)),
+            join_pause_min: Duration::from_millis(100),
+            join_pause_max: Duration::from_secs(15),
             pull_retry: Duration::from_millis(200),
             leave_round: Duration::from_millis(100),
             stream_deadline: Duration::from_secs(10),
-            deletions_kept: Duration::from_secs(600),
-            detached_kept: Duration::from_secs(600),
+            deletion_retention: Duration::from_secs(600),
+            detached_retention: Duration::from_secs(600),
         }
     }
 }

@@ -498,7 +498,7 @@ impl Membership {
         if self.foca.updates_backlog() > 0
             && let Some(timer) = self.parked_gossip.take()
         {
-            let delay = self.timings.spread_delay;
+            let delay = self.timings.broadcast_delay;
             (&mut self.effects).submit_after(timer, delay);
         }
         if std::mem::take(&mut self.effects.is_dirty) {

@@ -185,7 +185,7 @@ impl Cluster {
         let timings = &self.boot.timings;
         mutant!(ComparesHalfAsOften, return 4 * timings.digest_period);
         if self.is_young(now) {
-            return timings.digest_period.min(timings.spread_period);
+            return timings.digest_period.min(timings.broadcast_period);
         }
         let members = self.membership.active().len() as f64;
         timings.digest_period.mul_f64(1.0 + members / MEMBERS_PER_DIGEST_PERIOD)

@@ -223,7 +223,12 @@ impl Cluster {
         let (epoch, ver) = self.head_of(owner);
         if passes_on {
             let from = if before.0 == epoch { before.1 } else { 0 };
-            self.broadcast_queue.add(owner, from, Some(peer), now + self.boot.timings.spread_delay);
+            self.broadcast_queue.add(
+                owner,
+                from,
+                Some(peer),
+                now + self.boot.timings.broadcast_delay,
+            );
         }
         if let Some(pull) = self.pulls.get(&owner) {
             if peer != owner && pull.was_retried() {
@@ -360,7 +365,7 @@ impl Cluster {
             }
         }
         let told: Vec<DueBroadcast> = parts.iter().map(|&(told, _)| told).collect();
-        self.broadcast_queue.sent(&told, members, now, self.boot.timings.spread_period);
+        self.broadcast_queue.sent(&told, members, now, self.boot.timings.broadcast_period);
     }
 
     /// Returns the writes or the head to send for each broadcast that fits into this round. The

@@ -94,7 +94,7 @@ pub(super) struct Join {
 
 impl Join {
     pub(super) fn new(boot: &Boot) -> Self {
-        Self { peers: boot.peers.clone(), pause: boot.timings.join_backoff.0, ..Self::default() }
+        Self { peers: boot.peers.clone(), pause: boot.timings.join_pause_min, ..Self::default() }
     }
 
     pub(super) fn next_wake(&self) -> Option<Moment> {
@@ -293,8 +293,8 @@ impl Cluster {
         let is_eager = is_starting && (self.join.has_nameless || self.join.has_closed);
         let timings = &self.boot.timings;
         let longest = match (self.join.is_synced, self.join.had_strangers) {
-            (false, _) if is_eager => timings.join_backoff.1.min(STARTING_PAUSE_MAX),
-            (false, _) => timings.join_backoff.1.min(UNSYNCED_PAUSE_MAX),
+            (false, _) if is_eager => timings.join_pause_max.min(STARTING_PAUSE_MAX),
+            (false, _) => timings.join_pause_max.min(UNSYNCED_PAUSE_MAX),
             // A seed that is not a member may belong to the other half of a cluster started in two
             // places. Call the seed soon, then at growing pauses.
             (true, true) => timings.seed_period,
@@ -330,7 +330,7 @@ impl Cluster {
         self.join.candidates.clear();
         self.join.next_call = None;
         if !self.join.is_synced {
-            self.join.pause = self.boot.timings.join_backoff.0;
+            self.join.pause = self.boot.timings.join_pause_min;
             self.grow_young(now);
         }
         if self.boot.seeds > 0 && self.join.resolving == 0 {

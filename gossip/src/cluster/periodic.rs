@@ -276,13 +276,13 @@ impl Cluster {
     /// Whether a call from `called` is no longer needed when it gets through, because a later
     /// exchange has just begun. When a partition ends, all calls across it get through at once.
     pub(super) fn is_outdated(&self, now: Moment, called: Moment) -> bool {
-        let recent = 2 * self.boot.timings.spread_period;
+        let recent = 2 * self.boot.timings.broadcast_period;
         self.periodic.synced_at.is_some_and(|at| at > called + recent && now.since(at) < recent)
     }
 
     /// Makes this process young, so that it compares more often.
     pub(super) fn grow_young(&mut self, now: Moment) {
-        let period = self.boot.timings.spread_period;
+        let period = self.boot.timings.broadcast_period;
         self.periodic.young_until = now + YOUNG;
         self.periodic.grown_at = now + YOUNG_MAX;
         self.periodic.next_digest = self.periodic.next_digest.min(now + period);
@@ -311,7 +311,7 @@ impl Cluster {
         if now + (YOUNG_MAX - YOUNG) > self.periodic.grown_at {
             pause /= 3;
         }
-        pause.max(2 * self.boot.timings.spread_period).min(usual)
+        pause.max(2 * self.boot.timings.broadcast_period).min(usual)
     }
 
     fn remember_peers(&mut self) {

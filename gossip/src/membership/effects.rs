@@ -334,7 +334,7 @@ pub(super) fn foca_config(timings: &Timings) -> foca::Config {
         periodic_announce: None,
         periodic_announce_to_down_members: None,
         periodic_gossip: Some(foca::PeriodicParams {
-            frequency: timings.spread_period,
+            frequency: timings.broadcast_period,
             num_members: three,
         }),
     }

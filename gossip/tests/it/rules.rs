@@ -291,7 +291,7 @@ fn news_of_a_member_does_not_wait_for_a_round_if_there_was_none_for_a_while() {
     }
     members.take_sends();
     members.apply(later, &[alive(identity(3, 9, 3))], true);
-    members.handle_due(later + timings.spread_delay);
+    members.handle_due(later + timings.broadcast_delay);
     assert!(members.take_sends().len() >= 2, "told to both");
 }
 

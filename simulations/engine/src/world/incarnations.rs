@@ -235,11 +235,11 @@ fn timings(knobs: &Knobs, profile: Profile) -> Timings {
         probe_period: knobs.probe_period.unwrap_or(usual.probe_period),
         probe_rtt: knobs.probe_rtt.unwrap_or(usual.probe_rtt),
         suspicion: knobs.suspicion.unwrap_or(usual.suspicion),
-        spread_period: knobs.spread_period.unwrap_or(usual.spread_period),
+        broadcast_period: knobs.spread_period.unwrap_or(usual.broadcast_period),
         digest_period: knobs.digest_period.unwrap_or(usual.digest_period),
         reconnect_period: knobs.reconnect_period.unwrap_or(usual.reconnect_period),
-        deletions_kept: knobs.deletions_kept.unwrap_or(usual.deletions_kept),
-        detached_kept: knobs.detached_kept.unwrap_or(usual.detached_kept),
+        deletion_retention: knobs.deletions_kept.unwrap_or(usual.deletion_retention),
+        detached_retention: knobs.detached_kept.unwrap_or(usual.detached_retention),
         ..usual
     }
 }

@@ -70,7 +70,7 @@ impl TimeLimits {
         let reconnect = 2 * timings.reconnect_period + 2 * timings.digest_period;
         let agreement = detection + reconnect + BASE;
         let content = 6 * timings.digest_period * rounds(plan.nodes) + BASE;
-        let leave_in_loss = leave(plan.nodes) + 3 * timings.spread_period;
+        let leave_in_loss = leave(plan.nodes) + 3 * timings.broadcast_period;
         Self {
             agreement: agreement.mul_f64(factor),
             member: (agreement + BASE).mul_f64(factor),
@@ -81,7 +81,7 @@ impl TimeLimits {
             leave_in_loss: leave_in_loss.mul_f64(factor),
             reconnect: (2 * timings.reconnect_period).mul_f64(1.3) + BASE,
             // Nodes check once a second, and their clocks may run at another rate.
-            retention: timings.detached_kept.mul_f64(1.3) + BASE,
+            retention: timings.detached_retention.mul_f64(1.3) + BASE,
             blame: timings.suspicion + 2 * BASE,
         }
     }
@@ -107,7 +107,7 @@ fn detection(timings: &Timings, nodes: usize) -> Duration {
     // Each node probes all others once in a round, in a new order each time. So it probes one
     // member at least every two rounds. Many nodes probe, so few periods are enough.
     let probes = (2 * nodes.saturating_sub(1)).clamp(1, 12) as u32;
-    probes * timings.probe_period + timings.suspicion + 20 * timings.spread_period
+    probes * timings.probe_period + timings.suspicion + 20 * timings.broadcast_period
 }
 
 /// Factor for rounds of digests in large clusters. Not all pairs of nodes compare soon, but updates

@@ -70,7 +70,7 @@ impl Traffic {
     pub(super) fn new(plan: &Plan) -> Self {
         let timings = quickest_timings(plan);
         let per_second = |period: Duration| 1.0 / period.as_secs_f64();
-        let rounds = per_second(timings.spread_period) * DATAGRAMS_PER_ROUND_MAX;
+        let rounds = per_second(timings.broadcast_period) * DATAGRAMS_PER_ROUND_MAX;
         Self {
             meters: (0..plan.nodes).map(|_| Meter::default()).collect(),
             datagrams_max: DATAGRAMS_BASE_MAX + 4 * plan.nodes as u32 + rounds as u32,
