@@ -4,8 +4,8 @@ mod address;
 mod address_watch;
 mod deletions;
 mod driver;
-mod figures;
 mod handle;
+mod metrics;
 mod names;
 mod port;
 pub mod side;
@@ -41,8 +41,8 @@ use names::NamesFile;
 use state::StateDir;
 use watches::Watches;
 
-pub use figures::{Figures, Move, Moves};
 pub use handle::{Handle, Member};
+pub use metrics::{Metrics, Transition, TransitionKind, Transitions};
 pub use port::{DEFAULT_PORT, ask_for_port};
 pub use watches::{WATCHES_MAX, Watch};
 
@@ -165,7 +165,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
         view,
         watches,
         deletions: Mutex::default(),
-        moves: Mutex::default(),
+        transitions: Mutex::default(),
         started,
         addresses: Mutex::new(Addresses { bound, advertised: addr, is_gone: false }),
         gives_way,
@@ -219,7 +219,7 @@ struct Shared {
     view: Arc<LookupView>,
     watches: Arc<Watches>,
     deletions: Mutex<Deletions>,
-    moves: Mutex<Moves>,
+    transitions: Mutex<Transitions>,
     started: Instant,
     addresses: Mutex<Addresses>,
     /// Whether gossip may move to another port.
@@ -259,11 +259,11 @@ impl Shared {
     fn went_down(&self, member: &Identity) {
         let left = self.cluster.lock().membership().left().get(&member.node).copied();
         let has_left = left.is_some_and(|epoch| epoch >= member.epoch);
-        let what = if has_left { "left" } else { "down" };
-        let mut moves = self.moves.lock();
-        moves.add_recent(now_since(self.started).wall_ns, member, what);
+        let kind = if has_left { TransitionKind::Left } else { TransitionKind::Down };
+        let mut transitions = self.transitions.lock();
+        transitions.add_recent(now_since(self.started).wall_ns, member, kind);
         if !has_left {
-            moves.went_down(member);
+            transitions.went_down(member);
             tracing::info!(node = %member.node, address = %member.addr, "member down");
         }
     }

@@ -17,7 +17,7 @@ use super::names::NamesFile;
 use super::state::StateDir;
 use super::stream::{self, StreamEvent};
 use super::successors::Lives;
-use super::{Handle, Shared, now_since, port};
+use super::{Handle, Shared, TransitionKind, now_since, port};
 use crate::cluster::{ClusterEvent, ConnId, Input, Output};
 use crate::identity::Identity;
 
@@ -322,13 +322,17 @@ impl Driver {
             }
             ClusterEvent::MemberUp(id) => {
                 self.judge_fallen(Some(id));
-                let mut moves = self.shared.moves.lock();
-                moves.ups += 1;
+                let mut transitions = self.shared.transitions.lock();
+                transitions.ups += 1;
                 // To a node that has just started, every member is new.
                 if *self.shared.synced.borrow() {
-                    moves.add_recent(now_since(self.shared.started).wall_ns, id, "up");
+                    transitions.add_recent(
+                        now_since(self.shared.started).wall_ns,
+                        id,
+                        TransitionKind::Up,
+                    );
                 }
-                drop(moves);
+                drop(transitions);
                 tracing::info!(node = %id.node, address = %id.addr, "member up");
             }
             ClusterEvent::MemberDown(id) => {

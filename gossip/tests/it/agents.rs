@@ -259,8 +259,8 @@ fn a_foreign_producer_is_known_everywhere_until_it_disconnects_and_its_names_sta
 fn members_that_agree_have_equal_hashes_and_a_goodbye_is_no_failure() {
     let mut nodes = Node::cluster(4);
     let hashes = |node: &Node| {
-        let figures = node.handle.figures();
-        (figures.members_hash, figures.topics_hash)
+        let metrics = node.handle.metrics();
+        (metrics.members_hash, metrics.topics_hash)
     };
     let agree = |nodes: &[Node]| nodes.iter().all(|node| hashes(node) == hashes(&nodes[0]));
     within(5, "all agree", || agree(&nodes));
@@ -273,16 +273,21 @@ fn members_that_agree_have_equal_hashes_and_a_goodbye_is_no_failure() {
     nodes.push(Node::start(5, &[nodes[1].handle.local_address()]));
     within(5, "a newcomer agrees", || agree(&nodes) && hashes(&nodes[0]).0 != members);
     assert!(
-        nodes[0].handle.figures().moves.downs.values().all(|(_, count)| *count == 0),
+        nodes[0].handle.metrics().transitions.downs.values().all(|(_, count)| *count == 0),
         "one has left"
     );
-    let killed = nodes[2].handle.figures().node;
+    let killed = nodes[2].handle.metrics().node;
     nodes[2].kill();
     nodes.remove(2);
     within(10, "it is down for all", || {
         agree(&nodes)
             && nodes.iter().all(|n| {
-                n.handle.figures().moves.downs.get(&killed).is_some_and(|(_, count)| *count > 0)
+                n.handle
+                    .metrics()
+                    .transitions
+                    .downs
+                    .get(&killed)
+                    .is_some_and(|(_, count)| *count > 0)
             })
     });
 }
@@ -294,7 +299,7 @@ fn clusters_with_different_names_ignore_each_other() {
     let other = Node::start_with(2, &[one.handle.local_address()], named);
     within(3, "it tried", || {
         one.handle
-            .figures()
+            .metrics()
             .counters
             .iter()
             .any(|(name, count)| *name == "dropped_frame" && *count > 0)

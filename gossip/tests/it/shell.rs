@@ -68,7 +68,7 @@ impl Node {
     }
 
     fn counter(&self, name: &str) -> u64 {
-        let counters = self.handle.figures().counters;
+        let counters = self.handle.metrics().counters;
         counters.iter().find(|(known, _)| *known == name).map_or(0, |&(_, count)| count)
     }
 
@@ -202,7 +202,7 @@ fn after_a_stall_the_socket_is_read_before_anybody_is_blamed() {
             }
         }
         let stalls =
-            handle.figures().counters.iter().any(|&(name, count)| name == "stalls" && count >= 3);
+            handle.metrics().counters.iter().any(|&(name, count)| name == "stalls" && count >= 3);
         assert!(stalls, "the stalls were noticed");
     });
 }

@@ -53,11 +53,11 @@ impl LookupSource for ClusterLink {
             accepts_keys: member.record.as_ref().map_or_else(Vec::new, |it| it.keys.accepted()),
             producer: member.record.map(|record| document(&record.producer)).unwrap_or_default(),
         });
-        let moves = self.handle().recent_moves().into_iter().map(|one| MemberMove {
+        let moves = self.handle().recent_transitions().into_iter().map(|one| MemberMove {
             at: one.at,
             node: one.node.to_string(),
             gossip_address: one.address.to_string(),
-            what: one.what.to_owned(),
+            what: one.kind.as_str().to_owned(),
         });
         let cluster = self.handle().cluster_id().to_string();
         MembersDocument { node, cluster, members: members.collect(), moves: moves.collect() }

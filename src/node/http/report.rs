@@ -65,11 +65,13 @@ fn report(node: &Node, selection: &Selection) -> Report {
 
 fn down(registry: &Registry, now: i64) -> Vec<Down> {
     let gossip = registry.cluster().handle();
-    let moves = gossip.recent_moves();
+    let moves = gossip.recent_transitions();
     let down = gossip.members().into_iter().filter(|member| member.state == MemberState::Down).map(
         |member| {
-            let went =
-                moves.iter().find(|it| it.node == member.node).filter(|it| it.what == "down");
+            let went = moves
+                .iter()
+                .find(|it| it.node == member.node)
+                .filter(|it| it.kind == TransitionKind::Down);
             let seconds = went.and_then(|it| u64::try_from((now - it.at) / 1_000_000_000).ok());
             Down { node: member.node.to_string(), seconds }
         },

@@ -86,7 +86,7 @@ pub(crate) fn round(registry: &Registry, checks_ages: bool) {
     }
     for_each(&busy, visit);
     retry_failed_tasks(registry);
-    let members = registry.cluster.handle().recent_moves().first().map_or(0, |it| it.at);
+    let members = registry.cluster.handle().recent_transitions().first().map_or(0, |it| it.at);
     registry.neighbours.set_own(registry.backlog(), members);
 }
 

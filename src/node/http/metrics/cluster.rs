@@ -7,7 +7,7 @@ use crate::node::ClusterLink;
 
 /// Writes the metrics of the cluster.
 pub(super) fn write(page: &mut Exposition, link: &ClusterLink) {
-    let figures = link.handle().figures();
+    let figures = link.handle().metrics();
     let node = figures.node.to_string();
     let cluster = figures.cluster_name.as_str();
     let help = "Always 1. The labels are this member's id, its cluster and its version.";
@@ -26,15 +26,15 @@ pub(super) fn write(page: &mut Exposition, link: &ClusterLink) {
     let help = "Seeds that refuse this member or have never answered; 1 if its gossip has stopped.";
     page.metric("grapevine_gossip_troubles", help).add(&[], link.handle().troubles().len());
     let help = "Times that a member joined or came back.";
-    page.metric("grapevine_gossip_member_ups_total", help).add(&[], figures.moves.ups);
+    page.metric("grapevine_gossip_member_ups_total", help).add(&[], figures.transitions.ups);
     let help = "Times that a member went down without leaving cleanly.";
     let mut downs = page.metric("grapevine_gossip_member_downs_total", help);
-    for (member, (address, count)) in &figures.moves.downs {
+    for (member, (address, count)) in &figures.transitions.downs {
         let member = member.to_string();
         let address = address.to_string();
         downs.add(&[("member", &member), ("address", &address)], count);
     }
-    downs.add(&[("member", "other"), ("address", "")], figures.moves.other_downs);
+    downs.add(&[("member", "other"), ("address", "")], figures.transitions.other_downs);
 
     let help = "Topics known in the cluster.";
     page.metric("grapevine_lookup_topics", help).add(&[], figures.topics);

@@ -15,7 +15,7 @@ const MEMBERS_MAX: usize = 100;
 
 /// How one node sees its cluster, in numbers.
 #[derive(Clone, Debug, Default)]
-pub struct Figures {
+pub struct Metrics {
     /// This node.
     pub node: NodeId,
     /// The cluster's name.
@@ -37,12 +37,12 @@ pub struct Figures {
     /// All of [`COUNTERS`].
     pub counters: Vec<(&'static str, u64)>,
     /// How often members came up and went down.
-    pub moves: Moves,
+    pub transitions: Transitions,
 }
 
 /// How often members came up, and how often each went down without leaving.
 #[derive(Clone, Debug, Default)]
-pub struct Moves {
+pub struct Transitions {
     /// How often any member came up, returns included.
     pub ups: u64,
     /// By member: its last address, and how often it went down.
@@ -50,13 +50,13 @@ pub struct Moves {
     /// How often other members went down, once `downs` is full.
     pub other_downs: u64,
     /// The latest of these events, newest first.
-    recent: VecDeque<Move>,
+    recent: VecDeque<Transition>,
 }
 
-impl Moves {
-    pub(super) fn add_recent(&mut self, at: i64, member: &Identity, what: &'static str) {
-        self.recent.truncate(MOVES_MAX - 1);
-        self.recent.push_front(Move { at, node: member.node, address: member.addr, what });
+impl Transitions {
+    pub(super) fn add_recent(&mut self, at: i64, member: &Identity, kind: TransitionKind) {
+        self.recent.truncate(RECENT_MAX - 1);
+        self.recent.push_front(Transition { at, node: member.node, address: member.addr, kind });
     }
 
     pub(super) fn went_down(&mut self, member: &Identity) {
@@ -71,20 +71,20 @@ impl Moves {
 }
 
 impl Handle {
-    /// The latest moves, newest first.
-    pub fn recent_moves(&self) -> Vec<Move> {
-        self.shared.moves.lock().recent.iter().copied().collect()
+    /// The latest transitions, newest first.
+    pub fn recent_transitions(&self) -> Vec<Transition> {
+        self.shared.transitions.lock().recent.iter().copied().collect()
     }
 
     /// The cluster in numbers. Takes short locks and reads every member.
-    pub fn figures(&self) -> Figures {
+    pub fn metrics(&self) -> Metrics {
         let shared = &self.shared;
-        let mut figures = Figures {
+        let mut metrics = Metrics {
             topics: shared.view.topic_count(),
             age: shared.view.gossip_age(),
             watches: shared.watches.count(),
-            moves: shared.moves.lock().clone(),
-            ..Figures::default()
+            transitions: shared.transitions.lock().clone(),
+            ..Metrics::default()
         };
         let cluster = shared.cluster.lock();
         let membership = cluster.membership();
@@ -103,41 +103,63 @@ impl Handle {
                 Liveness::Down => &mut down,
             } += 1;
         }
-        figures.members = [("alive", alive), ("suspect", suspect), ("down", down), ("left", left)];
+        metrics.members = [("alive", alive), ("suspect", suspect), ("down", down), ("left", left)];
         // Prometheus sees no increase in the first value of a series, so each begins at 0.
         for member in membership.active().values() {
-            if figures.moves.downs.len() < MEMBERS_MAX {
-                figures.moves.downs.entry(member.node).or_insert((member.addr, 0));
+            if metrics.transitions.downs.len() < MEMBERS_MAX {
+                metrics.transitions.downs.entry(member.node).or_insert((member.addr, 0));
             }
         }
-        figures.node = membership.me().node;
-        figures.cluster_name = cluster.name().to_owned();
+        metrics.node = membership.me().node;
+        metrics.cluster_name = cluster.name().to_owned();
         let hash = membership.view_hash();
-        figures.members_hash = (hash ^ (hash >> 32)) as u32;
-        figures.topics_hash = cluster.catalogue().digest().values(Some(1))[0];
+        metrics.members_hash = (hash ^ (hash >> 32)) as u32;
+        metrics.topics_hash = cluster.catalogue().digest().values(Some(1))[0];
         let counters = cluster.counters();
         drop(cluster);
         let count = |name: &str| counters.get(name).copied().unwrap_or(0);
-        figures.datagrams_in = count("datagrams_in");
-        figures.counters = COUNTERS.iter().map(|name| (*name, count(name))).collect();
-        figures
+        metrics.datagrams_in = count("datagrams_in");
+        metrics.counters = COUNTERS.iter().map(|name| (*name, count(name))).collect();
+        metrics
     }
 }
 
-/// Most moves remembered.
-const MOVES_MAX: usize = 32;
+/// Most transitions remembered.
+const RECENT_MAX: usize = 32;
 
 /// A member that came or went, as this node noticed it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Move {
+pub struct Transition {
     /// Unix nanoseconds.
     pub at: i64,
     /// The member.
     pub node: NodeId,
     /// Its gossip address.
     pub address: SocketAddr,
-    /// `up`, `down`, or `left` after a goodbye.
-    pub what: &'static str,
+    /// What happened to it.
+    pub kind: TransitionKind,
+}
+
+/// What happened to a member.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum TransitionKind {
+    /// It joined, or came back.
+    Up,
+    /// It was found to be dead.
+    Down,
+    /// It said goodbye.
+    Left,
+}
+
+impl TransitionKind {
+    /// Its name in the HTTP API.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Down => "down",
+            Self::Left => "left",
+        }
+    }
 }
 
 #[cfg(test)]
@@ -151,25 +173,26 @@ mod tests {
 
     #[test]
     fn only_so_many_members_are_counted_one_by_one() {
-        let mut moves = Moves::default();
+        let mut transitions = Transitions::default();
         for node in 0..MEMBERS_MAX as u64 + 7 {
-            moves.went_down(&member(node, 1));
+            transitions.went_down(&member(node, 1));
         }
-        moves.went_down(&member(3, 2));
-        assert_eq!((moves.downs.len(), moves.other_downs), (MEMBERS_MAX, 7));
-        assert_eq!(moves.downs[&NodeId(3)], (([127, 0, 0, 1], 2).into(), 2));
+        transitions.went_down(&member(3, 2));
+        assert_eq!((transitions.downs.len(), transitions.other_downs), (MEMBERS_MAX, 7));
+        assert_eq!(transitions.downs[&NodeId(3)], (([127, 0, 0, 1], 2).into(), 2));
     }
 
     #[test]
-    fn only_the_last_moves_are_remembered_and_the_newest_comes_first() {
-        let mut moves = Moves::default();
-        for epoch in 0..3 * MOVES_MAX as u64 {
+    fn only_the_last_transitions_are_remembered_and_the_newest_comes_first() {
+        let mut transitions = Transitions::default();
+        for epoch in 0..3 * RECENT_MAX as u64 {
             let addr = SocketAddr::from(([127, 0, 0, 1], 1));
             let member = Identity { addr, node: NodeId(epoch), epoch, renew: 0 };
-            moves.add_recent(0, &member, if epoch % 2 == 0 { "down" } else { "up" });
+            transitions.add_recent(0, &member, if epoch % 2 == 0 { "down" } else { "up" });
         }
-        let last: Vec<_> = moves.recent.iter().map(|it| (it.node.0, it.what)).take(2).collect();
+        let last: Vec<_> =
+            transitions.recent.iter().map(|it| (it.node.0, it.what)).take(2).collect();
         assert_eq!(last, [(95, "up"), (94, "down")]);
-        assert_eq!(moves.recent.len(), MOVES_MAX);
+        assert_eq!(transitions.recent.len(), RECENT_MAX);
     }
 }
