@@ -218,7 +218,7 @@ mod tests {
         let ring = Keyring::new(vec![key(1, 0xab)], 1).unwrap();
         assert_eq!(
             format!("{ring:?}"),
-            "Keyring { keys: [Key(1)], used: 1, takes_unsealed: false }"
+            "Keyring { keys: [Key(1)], used: 1, accepts_unencrypted: false }"
         );
     }
 }
