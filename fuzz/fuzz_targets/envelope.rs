@@ -1,4 +1,4 @@
-//! Envelopes: only this cluster's open, and an opened one seals to the same bytes in its version.
+//! Envelopes: only this cluster's open, and an opened one wraps to the same bytes in its version.
 #![no_main]
 
 use grapevine_gossip::envelope::EnvelopeCodec;

@@ -2,6 +2,17 @@
 //!
 //! rustls reads version 3 only. But `openssl x509 -req` wrote version 1 until OpenSSL 3.2, and many
 //! clients have such a certificate. Source: RFC 5280, section 4.1.
+//!
+//! # Why no crate does this
+//!
+//! `x509-parser` 0.18 was tried in place of this reader. Both gave the same results for 146 real
+//! certificates. But with single bytes of two certificates changed, it accepted 35 variants that
+//! are refused here, because it ignores the class of many tags and some wrong lengths. These bytes
+//! come from clients that are not authenticated yet, and no other parser checks a certificate of
+//! version 1. It would also add more than a dozen crates to the program, and save only the reading
+//! of DER, which is less than a third of this module.
+//!
+//! `x509-cert` 0.3 refuses dates before 1970, and does not keep the bytes that a signature covers.
 
 use std::cmp::Ordering;
 
@@ -161,12 +172,12 @@ impl<'a> Certificate<'a> {
         self.is_version_3
     }
 
-    /// Whether it declares its owner an authority.
-    pub(super) fn is_authority(&self) -> bool {
+    /// Whether it declares its owner a CA.
+    pub(super) fn is_ca(&self) -> bool {
         let constraints = self.extension(BASIC_CONSTRAINTS);
         let constraints = constraints.and_then(|value| Values(value).next_of(SEQUENCE));
-        let is_authority = constraints.and_then(|value| Values(value.content).next_of(BOOLEAN));
-        is_authority.is_some_and(|value| value.content != [0])
+        let is_ca = constraints.and_then(|value| Values(value.content).next_of(BOOLEAN));
+        is_ca.is_some_and(|value| value.content != [0])
     }
 
     /// Whether its key may sign certificates. Versions before 3 cannot forbid it.
@@ -176,7 +187,7 @@ impl<'a> Certificate<'a> {
         let usage = self.extension(KEY_USAGE).and_then(|value| Values(value).next_of(BIT_STRING));
         let signs =
             |value: Value<'_>| value.content.get(1).is_some_and(|b| b & SIGNS_CERTIFICATES > 0);
-        !self.is_version_3 || (self.is_authority() && usage.is_none_or(signs))
+        !self.is_version_3 || (self.is_ca() && usage.is_none_or(signs))
     }
 
     /// Whether it may stand above `others` and the last certificate, without limits on names.
@@ -211,7 +222,7 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    pub(super) fn is_in_force(&self, now: UnixTime) -> bool {
+    pub(super) fn is_valid_at(&self, now: UnixTime) -> bool {
         self.compare(now) == Some(Ordering::Equal)
     }
 
@@ -286,7 +297,10 @@ fn digits(time: &Value<'_>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, KeyPair};
+    use rcgen::{
+        BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, KeyPair,
+        SerialNumber, date_time_ymd,
+    };
 
     use super::*;
 
@@ -314,6 +328,34 @@ mod tests {
             let der = named(name.into_iter().collect());
             assert_eq!(Certificate::read(&der).unwrap().common_name(), want);
         }
+    }
+
+    /// Replaces the first `old` in `der` by `new`, which is as long.
+    fn patch(der: &mut [u8], old: &[u8], new: &[u8]) {
+        let at = der.windows(old.len()).position(|bytes| bytes == old).unwrap();
+        der[at..at + new.len()].copy_from_slice(new);
+    }
+
+    #[test]
+    fn the_oddities_of_old_certificates_are_read() {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "koln");
+        params.serial_number = Some(SerialNumber::from_slice(&[0x11; 40]));
+        params.not_before = date_time_ymd(1950, 1, 1);
+        params.not_after = date_time_ymd(9999, 12, 31);
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
+        let mut der = params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().to_vec();
+        // A long serial number that is negative.
+        patch(&mut der, &[0x02, 40, 0x11], &[0x02, 40, 0x91]);
+        // Issuer and subject are in Latin-1, as a TeletexString and as a PrintableString.
+        patch(&mut der, b"\x0c\x04koln", b"\x14\x04k\xf6ln");
+        patch(&mut der, b"\x0c\x04koln", b"\x13\x04k\xf6ln");
+        // The CA flag is 1 instead of 0xff.
+        patch(&mut der, &[0x01, 1, 0xff, 0x02, 1, 1], &[0x01, 1, 0x01, 0x02, 1, 1]);
+        let read = Certificate::read(&der).unwrap();
+        assert_eq!(read.common_name(), "köln");
+        assert!(read.is_valid_at(UnixTime::now()));
+        assert!(read.may_stand_above(1) && !read.may_stand_above(2));
     }
 
     #[test]

@@ -96,7 +96,7 @@ mod tests {
 
     use super::*;
 
-    /// An authority, a certificate and its key.
+    /// A CA, a certificate and its key.
     const FILE: &str = include_str!("trust/version-1.pem");
 
     fn written(dir: &TempDir, bytes: impl AsRef<[u8]>) -> PathBuf {

@@ -213,7 +213,7 @@ pub fn client(
         Believed::All => None,
     };
     let verifier = match certificates {
-        Some(certificates) => ServerVerifier::vouched_for(Trust { certificates, algorithms }),
+        Some(certificates) => ServerVerifier::trusting(Trust { certificates, algorithms }),
         None => ServerVerifier::any(algorithms),
     };
     let builder = builder.with_custom_certificate_verifier(Arc::new(verifier));
@@ -242,7 +242,7 @@ pub fn server(
         Admitted::All => None,
         Admitted::WithCertificate => Some(ClientVerifier::any(algorithms)),
         Admitted::By(Authorities(certificates)) => {
-            Some(ClientVerifier::vouched_for(Trust { certificates, algorithms }))
+            Some(ClientVerifier::trusting(Trust { certificates, algorithms }))
         }
     };
     let builder = match verifier {

@@ -1,6 +1,6 @@
 //! Verifies certificates of clients, and of servers that this node connects to.
 //!
-//! webpki finds the path to an authority. But it refuses certificates that are their own authority,
+//! webpki finds the path to a CA. But it refuses certificates that are their own CA,
 //! that declare themselves one, or that are older than version 3. Go, and so nsqd, accepts these.
 
 use std::cmp::Ordering;
@@ -49,7 +49,7 @@ macro_rules! verify_signatures {
     };
 }
 
-/// The most certificates between the one shown and its authority.
+/// The most certificates between the one shown and its CA.
 const INTERMEDIATES_MAX: u8 = 6;
 
 /// Certificates that are trusted, together with those that they signed.
@@ -75,8 +75,8 @@ impl Trust {
         if certificate.is_version_3() {
             // Refuses unknown extensions that are marked as critical.
             let parsed = EndEntityCert::try_from(shown).map_err(refused)?;
-            if !is_named && !certificate.is_authority() {
-                let anchors = self.authorities(now, usage);
+            if !is_named && !certificate.is_ca() {
+                let anchors = self.valid_cas(now, usage);
                 let anchors = anchors.filter_map(|(der, _)| anchor_from_trusted_cert(der).ok());
                 let anchors: Vec<_> = anchors.collect();
                 let algorithms = self.algorithms.all;
@@ -102,18 +102,18 @@ impl Trust {
     }
 
     /// The certificates that may sign others for this usage, at this time.
-    fn authorities(
+    fn valid_cas(
         &self,
         now: UnixTime,
         usage: &[u8],
     ) -> impl Iterator<Item = (&CertificateDer<'static>, Certificate<'_>)> {
         let read = self.certificates.iter().filter_map(|der| Some((der, Certificate::read(der)?)));
         read.filter(move |(_, certificate)| {
-            certificate.may_sign() && certificate.is_for(usage) && certificate.is_in_force(now)
+            certificate.may_sign() && certificate.is_for(usage) && certificate.is_valid_at(now)
         })
     }
 
-    /// Whether an authority issued `shown`, directly or through intermediates.
+    /// Whether a CA issued `shown`, directly or through intermediates.
     ///
     /// This is only for certificates that webpki always refuses. It is stricter than webpki: no
     /// issuer may constrain names, and only the first issuer that fits is followed at each step.
@@ -126,7 +126,7 @@ impl Trust {
     ) -> bool {
         let known = intermediates.iter().filter(|der| EndEntityCert::try_from(*der).is_ok());
         let known = known.filter_map(|der| Certificate::read(der));
-        let usable = known.filter(|issuer| issuer.is_in_force(now) && issuer.is_for(usage));
+        let usable = known.filter(|issuer| issuer.is_valid_at(now) && issuer.is_for(usage));
         let intermediates: Vec<_> = usable.take(usize::from(INTERMEDIATES_MAX)).collect();
         let mut certificate = shown;
         for below in 0..=INTERMEDIATES_MAX {
@@ -134,7 +134,7 @@ impl Trust {
                 issuer.may_stand_above(below)
                     && issuer.has_issued(&certificate, self.algorithms.all)
             };
-            if self.authorities(now, usage).any(|(_, issuer)| issued(&issuer)) {
+            if self.valid_cas(now, usage).any(|(_, issuer)| issued(&issuer)) {
                 return true;
             }
             let Some(issuer) = intermediates.iter().copied().find(issued) else { return false };
@@ -194,7 +194,7 @@ impl ServerVerifier {
     }
 
     /// Accepts certificates that `trust` verifies and that have the right name.
-    pub(super) const fn vouched_for(trust: Trust) -> Self {
+    pub(super) const fn trusting(trust: Trust) -> Self {
         Self { algorithms: trust.algorithms, trust: Some(trust) }
     }
 }
@@ -262,7 +262,7 @@ impl ClientVerifier {
     }
 
     /// Accepts certificates that `trust` verifies.
-    pub(super) fn vouched_for(trust: Trust) -> Self {
+    pub(super) fn trusting(trust: Trust) -> Self {
         let certificates = trust.certificates.iter().filter_map(|der| Certificate::read(der));
         let issuers = certificates.map(|one| DistinguishedName::in_sequence(one.subject)).collect();
         Self { issuers, algorithms: trust.algorithms, trust: Some(trust) }

@@ -9,6 +9,7 @@ use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
 use grapevine_clock::wall_ns;
 use grapevine_config::settings_of;
+use grapevine_gossip::agent::TransitionKind;
 use grapevine_http::{Query, json};
 use grapevine_protocol::documents::MemberState;
 

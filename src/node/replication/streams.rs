@@ -173,15 +173,15 @@ async fn greet(
 }
 
 async fn run_stream(registry: Arc<Registry>, stream: TcpStream, side: Side, is_opener: bool) {
-    let Side { node, epoch, inbound: takes, outbound: gives } = side;
+    let Side { node, epoch, inbound, outbound } = side;
     let (sender, frames) = mpsc::unbounded_channel();
     let opener = if is_opener { registry.replication.me } else { node };
     let Some(number) = registry.stream_opened(node, epoch, opener, sender) else { return };
     info!(%node, "replication stream open");
     let (reader, writer) = stream.into_split();
     let ended = tokio::select! {
-        ended = read(&registry, number, node, reader, takes) => ended,
-        ended = write(writer, frames, gives) => ended,
+        ended = read(&registry, number, node, reader, inbound) => ended,
+        ended = write(writer, frames, outbound) => ended,
     };
     if let Err(error) = ended {
         debug!(%node, %error, "replication stream ended");

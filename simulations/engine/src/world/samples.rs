@@ -25,7 +25,9 @@ impl World<'_> {
             let own = truth.get(&node.id).map_or(0, |(_, count)| *count);
             let mut phantom = 0;
             let mut missing = all - own;
-            for (owner, replica) in cluster.catalogue().remote_states().filter(|(_, it)| it.is_shown()) {
+            for (owner, replica) in
+                cluster.catalogue().remote_states().filter(|(_, it)| it.is_shown())
+            {
                 let held = &replica.node_state;
                 let right = match truth.get(&owner) {
                     None => 0,
