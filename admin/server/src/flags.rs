@@ -11,7 +11,7 @@ use grapevine_config::{
     Basics, Live, ServerOptions, auth_file_without_effect, go_flags, is_host_port, one_kind,
     validate_http_auth,
 };
-use grapevine_net::tls::{self, Authorities, Believed, Identity, PemFile, Versions};
+use grapevine_net::tls::{self, CaCertificates, Identity, PemFile, Trusted, Versions};
 use http::HeaderName;
 use rustls::ClientConfig;
 
@@ -190,18 +190,18 @@ impl NsqadminOptions {
                     .to_owned());
             }
         };
-        let believed = match (self.http_client_tls_insecure_skip_verify, ca.is_empty()) {
-            (true, _) => Believed::All,
+        let trusted = match (self.http_client_tls_insecure_skip_verify, ca.is_empty()) {
+            (true, _) => Trusted::All,
             (false, false) => {
                 let file = PemFile { flag: "--http-client-tls-root-ca-file", path: ca };
-                Believed::By(Authorities::read(file)?)
+                Trusted::By(CaCertificates::read(file)?)
             }
             // Reading the system's certificates takes a while, and few nodes speak TLS.
             (false, true) if identity.is_none() => return Ok(None),
-            (false, true) => Believed::BySystem,
+            (false, true) => Trusted::BySystem,
         };
         self.identity.clone_from(&identity);
-        tls::client(believed, identity, Versions::Both).map(Some)
+        tls::client(trusted, identity, Versions::Both).map(Some)
     }
 
     /// `-dev-static-dir`, if it is given.

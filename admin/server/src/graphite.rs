@@ -55,7 +55,7 @@ impl Graphite {
             None => (None, rest),
         };
         let tls = match scheme {
-            "https" => Some(tls::client(tls::Believed::BySystem, None, tls::Versions::Both)?),
+            "https" => Some(tls::client(tls::Trusted::BySystem, None, tls::Versions::Both)?),
             _ => None,
         };
         let client = HttpClient::new(Limits { body_bytes_max: BODY_BYTES_MAX, ..limits }, tls);

@@ -64,7 +64,7 @@ impl Notifier {
         }
         let tls = match tls {
             None if endpoint.starts_with("https:") => {
-                Some(tls::client(tls::Believed::BySystem, None, tls::Versions::Both)?)
+                Some(tls::client(tls::Trusted::BySystem, None, tls::Versions::Both)?)
             }
             tls => tls,
         };

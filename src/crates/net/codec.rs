@@ -55,7 +55,7 @@ pub trait Codec {
 ///
 /// Memory is bounded. Input: one read of compressed bytes, plus one chunk of the format. Output:
 /// `OUTGOING_BYTES_MAX`, plus one encoded write. Input that unpacks to far more is unpacked only as
-/// far as the reader has room.
+/// far as the reader has space.
 #[derive(Debug)]
 pub struct Packed<S, C> {
     inner: S,
@@ -171,13 +171,13 @@ pub(super) mod tests {
         for piece in wire.chunks(piece) {
             incoming.extend_from_slice(piece);
             loop {
-                let mut room = [0; 1_000];
-                let mut room = ReadBuf::new(&mut room);
-                codec.decode(&mut incoming, &mut room)?;
-                if room.filled().is_empty() {
+                let mut buffer = [0; 1_000];
+                let mut buffer = ReadBuf::new(&mut buffer);
+                codec.decode(&mut incoming, &mut buffer)?;
+                if buffer.filled().is_empty() {
                     break;
                 }
-                plain.extend_from_slice(room.filled());
+                plain.extend_from_slice(buffer.filled());
             }
         }
         assert!(incoming.len() < 100_000, "no more is kept than one chunk");

@@ -11,7 +11,8 @@ use super::codec::{Codec, Stream, malformed};
 /// Plain bytes unpacked in one step.
 const DECODE_BYTES_MAX: usize = 16 * 1024;
 
-/// Room for the output of one call. zlib needs more than six bytes, or it repeats the flush marker.
+/// Space for the output of one call. zlib needs more than six bytes, or it repeats the flush
+/// marker.
 const ENCODE_ROOM_BYTES: usize = 1024;
 
 /// DEFLATE in both directions. Takes about 300 KB of tables and windows per connection.
@@ -36,12 +37,12 @@ impl Deflate {
 
 impl Codec for Deflate {
     fn decode(&mut self, incoming: &mut BytesMut, plain: &mut ReadBuf<'_>) -> io::Result<Stream> {
-        let room = plain.initialize_unfilled_to(plain.remaining().min(DECODE_BYTES_MAX));
+        let buffer = plain.initialize_unfilled_to(plain.remaining().min(DECODE_BYTES_MAX));
         let used = self.inflate.total_in();
         let made = self.inflate.total_out();
         let status = self
             .inflate
-            .decompress(incoming, room, FlushDecompress::None)
+            .decompress(incoming, buffer, FlushDecompress::None)
             .map_err(|_| malformed("not deflate"))?;
         incoming.advance((self.inflate.total_in() - used) as usize);
         plain.advance((self.inflate.total_out() - made) as usize);
@@ -67,7 +68,7 @@ impl Codec for Deflate {
         while self.is_dirty {
             outgoing.reserve(ENCODE_ROOM_BYTES);
             self.deflate.compress_vec(&[], outgoing, FlushCompress::Sync)?;
-            // Without room left, zlib may have more output of the same flush.
+            // Without space left, zlib may have more output of the same flush.
             self.is_dirty = outgoing.len() == outgoing.capacity();
         }
         Ok(())
@@ -123,8 +124,8 @@ mod tests {
     #[test]
     fn a_finished_stream_is_the_end_and_garbage_is_refused() {
         let mut ended = BytesMut::from(&[0x03, 0x00][..]); // an empty final block
-        let mut room = [0; 8];
-        let decoded = Deflate::new(1).decode(&mut ended, &mut ReadBuf::new(&mut room));
+        let mut buffer = [0; 8];
+        let decoded = Deflate::new(1).decode(&mut ended, &mut ReadBuf::new(&mut buffer));
         assert_eq!(decoded.unwrap(), Stream::Ended);
         assert!(decode_all(Deflate::new(1), &[0xff; 50]).is_err());
     }
@@ -133,8 +134,8 @@ mod tests {
     fn a_bomb_is_unpacked_only_as_far_as_there_is_room() {
         let mut bomb = BytesMut::from(&packed(9, &vec![0; 50_000_000])[..]);
         let mut codec = Deflate::new(1);
-        let mut room = vec![0; 1 << 20];
-        let mut plain = ReadBuf::new(&mut room);
+        let mut buffer = vec![0; 1 << 20];
+        let mut plain = ReadBuf::new(&mut buffer);
         codec.decode(&mut bomb, &mut plain).unwrap();
         assert_eq!(plain.filled().len(), DECODE_BYTES_MAX);
         assert!(!bomb.is_empty());

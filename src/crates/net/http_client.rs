@@ -1,7 +1,7 @@
 //! A client of other NSQ servers' HTTP: authorization servers and nsqlookupds.
 //!
 //! Each request has its own connection, unless connections are kept. Every wait and every length
-//! has a bound.
+//! has a limit.
 
 use std::io;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const ACCEPTED: &str = "application/vnd.nsq; version=1.0";
 /// Used for a timeout of 0. Go then waits for ever, but a server that hangs must not hold a client.
 const NO_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Bounds on time and size.
+/// Limits on time and size.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// For connecting.
@@ -41,8 +41,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Replaces timeouts of 0 by a bound.
-    pub(super) fn bounded(mut self) -> Self {
+    /// Replaces timeouts of 0 by a finite one.
+    pub(super) fn with_finite_timeouts(mut self) -> Self {
         for timeout in [&mut self.connect_timeout, &mut self.request_timeout] {
             if timeout.is_zero() {
                 *timeout = NO_TIMEOUT;
@@ -120,7 +120,7 @@ impl HttpClient {
     /// `tls`: required for `https://`.
     pub fn new(limits: Limits, tls: Option<Arc<ClientConfig>>) -> Self {
         Self {
-            limits: limits.bounded(),
+            limits: limits.with_finite_timeouts(),
             tls,
             pool: None,
             credentials: None,
@@ -128,14 +128,14 @@ impl HttpClient {
         }
     }
 
-    /// Keeps up to `kept_max` connections for later GET requests. A request that changes something
+    /// Keeps up to `idle_max` connections for later GET requests. A request that changes something
     /// has its own connection, so that it is never sent twice.
     #[must_use]
-    pub fn keeping(self, kept_max: usize) -> Self {
-        if kept_max == 0 {
+    pub fn keeping(self, idle_max: usize) -> Self {
+        if idle_max == 0 {
             return self;
         }
-        let pool = HttpPool::new(self.limits, self.tls.clone(), kept_max);
+        let pool = HttpPool::new(self.limits, self.tls.clone(), idle_max);
         Self { pool: Some(Arc::new(pool)), ..self }
     }
 
@@ -329,10 +329,10 @@ mod tests {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = Vec::new();
             while !request.windows(4).any(|four| four == b"\r\n\r\n") {
-                let mut room = [0; 1024];
-                let len = stream.read(&mut room).await.unwrap();
+                let mut buffer = [0; 1024];
+                let len = stream.read(&mut buffer).await.unwrap();
                 assert!(len > 0, "a whole request");
-                request.extend_from_slice(&room[..len]);
+                request.extend_from_slice(&buffer[..len]);
             }
             stream.write_all(answer.as_bytes()).await.unwrap();
             String::from_utf8(request).unwrap()
@@ -361,10 +361,10 @@ mod tests {
             let mut requests = Vec::new();
             for _ in 0..4 {
                 let (mut stream, _) = listener.accept().await.unwrap();
-                let mut room = [0; 4096];
-                let len = stream.read(&mut room).await.unwrap();
+                let mut buffer = [0; 4096];
+                let len = stream.read(&mut buffer).await.unwrap();
                 stream.write_all(refusal.as_bytes()).await.unwrap();
-                requests.push(String::from_utf8_lossy(&room[..len]).contains("Bearer s3cret"));
+                requests.push(String::from_utf8_lossy(&buffer[..len]).contains("Bearer s3cret"));
             }
             requests
         });
@@ -387,9 +387,9 @@ mod tests {
             let mut early = Vec::new();
             loop {
                 let (mut stream, _) = listener.accept().await.unwrap();
-                let mut room = [0; 4096];
-                let len = stream.read(&mut room).await.unwrap();
-                let is_known = String::from_utf8_lossy(&room[..len]).contains("Bearer s3cret");
+                let mut buffer = [0; 4096];
+                let len = stream.read(&mut buffer).await.unwrap();
+                let is_known = String::from_utf8_lossy(&buffer[..len]).contains("Bearer s3cret");
                 if is_known {
                     let answer = b"HTTP/1.1 200 X\r\nContent-Length: 0\r\n\r\n";
                     stream.write_all(answer).await.unwrap();

@@ -1,6 +1,6 @@
 //! HTTP requests over connections that are kept for later ones.
 //!
-//! hyper-util's pool bounds idle connections for each host alone. Here all hosts share one bound,
+//! hyper-util's pool limits idle connections for each host alone. Here all hosts share one limit,
 //! because each connection costs a file handle.
 
 use std::collections::VecDeque;
@@ -22,23 +22,23 @@ use crate::http_client::{HttpError, Limits};
 use crate::http_connection::{HttpConnection, Server};
 
 /// Idle connections are closed after this time, as in Go's HTTP client.
-const KEPT_FOR: Duration = Duration::from_secs(90);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A client that keeps its connections.
 ///
-/// At most `kept_max` idle connections are kept, for all servers together. Each request under way
+/// At most `idle_max` idle connections are kept, for all servers together. Each request under way
 /// has its own.
 #[derive(Debug)]
 pub struct HttpPool {
     limits: Limits,
     tls: Option<Arc<ClientConfig>>,
-    kept_max: usize,
-    kept: Arc<Mutex<VecDeque<Kept>>>,
+    idle_max: usize,
+    idle: Arc<Mutex<VecDeque<IdleConnection>>>,
 }
 
 /// An idle connection. The one used last comes last.
 #[derive(Debug)]
-struct Kept {
+struct IdleConnection {
     server: Server,
     connection: HttpConnection,
     since: Instant,
@@ -47,15 +47,15 @@ struct Kept {
 impl HttpPool {
     /// `limits`: an answer longer than `body_bytes_max` ends its connection. `tls`: required for
     /// `https://`.
-    pub fn new(limits: Limits, tls: Option<Arc<ClientConfig>>, kept_max: usize) -> Self {
-        Self { limits: limits.bounded(), tls, kept_max, kept: Arc::default() }
+    pub fn new(limits: Limits, tls: Option<Arc<ClientConfig>>, idle_max: usize) -> Self {
+        Self { limits: limits.with_finite_timeouts(), tls, idle_max, idle: Arc::default() }
     }
 
     /// Sends `request`, whose URI is a whole URL. Returns the answer without its body.
     ///
-    /// Credentials in the URL become basic authentication, unless there is such a header. If a kept
-    /// connection turns out to be closed, the request is sent again over a new one. A POST is
-    /// sent again only if nothing of it was written (RFC 9110, 9.2.2).
+    /// Credentials in the URL become basic authentication, unless there is such a header. If a
+    /// pooled connection turns out to be closed, the request is sent again over a new one. A POST
+    /// is sent again only if nothing of it was written (RFC 9110, 9.2.2).
     ///
     /// # Errors
     ///
@@ -120,28 +120,32 @@ impl HttpPool {
     }
 
     fn take(&self, server: &Server) -> Option<HttpConnection> {
-        let mut kept = self.kept.lock();
+        let mut idle = self.idle.lock();
         loop {
-            let last = kept.iter().rposition(|kept| kept.server == *server)?;
-            let found = kept.remove(last)?;
-            if !found.connection.requests.is_closed() && found.since.elapsed() < KEPT_FOR {
+            let last = idle.iter().rposition(|idle| idle.server == *server)?;
+            let found = idle.remove(last)?;
+            if !found.connection.requests.is_closed() && found.since.elapsed() < IDLE_TIMEOUT {
                 return Some(found.connection);
             }
         }
     }
 
     fn keep(&self, server: &Server, connection: HttpConnection) {
-        if self.kept_max == 0 {
+        if self.idle_max == 0 {
             return;
         }
-        let mut kept = self.kept.lock();
-        if kept.is_empty() {
-            tokio::spawn(close_unused(Arc::downgrade(&self.kept)));
+        let mut idle = self.idle.lock();
+        if idle.is_empty() {
+            tokio::spawn(close_unused(Arc::downgrade(&self.idle)));
         }
-        while kept.len() >= self.kept_max {
-            kept.pop_front();
+        while idle.len() >= self.idle_max {
+            idle.pop_front();
         }
-        kept.push_back(Kept { server: server.clone(), connection, since: Instant::now() });
+        idle.push_back(IdleConnection {
+            server: server.clone(),
+            connection,
+            since: Instant::now(),
+        });
     }
 }
 
@@ -160,18 +164,18 @@ async fn is_read(body: &mut Incoming, bytes_max: usize) -> bool {
 }
 
 /// Closes connections that are idle for too long. Ends when none is left.
-async fn close_unused(kept: Weak<Mutex<VecDeque<Kept>>>) {
+async fn close_unused(idle: Weak<Mutex<VecDeque<IdleConnection>>>) {
     loop {
-        let Some(kept) = kept.upgrade() else { return };
+        let Some(idle) = idle.upgrade() else { return };
         let next = {
-            let mut kept = kept.lock();
-            while kept.front().is_some_and(|kept| kept.since.elapsed() >= KEPT_FOR) {
-                kept.pop_front();
+            let mut idle = idle.lock();
+            while idle.front().is_some_and(|idle| idle.since.elapsed() >= IDLE_TIMEOUT) {
+                idle.pop_front();
             }
-            let Some(oldest) = kept.front() else { return };
-            oldest.since + KEPT_FOR
+            let Some(oldest) = idle.front() else { return };
+            oldest.since + IDLE_TIMEOUT
         };
-        drop(kept);
+        drop(idle);
         tokio::time::sleep_until(next.into()).await;
     }
 }
@@ -273,8 +277,8 @@ mod tests {
         }
     }
 
-    fn pool(kept_max: usize) -> HttpPool {
-        HttpPool::new(LIMITS, None, kept_max)
+    fn pool(idle_max: usize) -> HttpPool {
+        HttpPool::new(LIMITS, None, idle_max)
     }
 
     async fn get(pool: &HttpPool, url: &str) -> Result<u16, HttpError> {
@@ -327,7 +331,7 @@ mod tests {
                 get(&pool, &server.url)
             );
             assert_eq!((one.unwrap(), two.unwrap(), three.unwrap()), (204, 204, 204));
-            assert_eq!(pool.kept.lock().len(), 2);
+            assert_eq!(pool.idle.lock().len(), 2);
         }
         assert_eq!(server.connections(), 4);
     }

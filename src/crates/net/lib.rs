@@ -7,7 +7,7 @@
 //! - [`tls`]: certificates to trust, and to show.
 //! - [`Packed`]: snappy or deflate around any stream.
 //! - [`HttpClient`]: one request to an NSQ server.
-//! - [`HttpPool`]: many requests to any server, over kept connections.
+//! - [`HttpPool`]: many requests to any server, over pooled connections.
 
 mod certificate;
 mod codec;

@@ -255,7 +255,7 @@ impl Datagrams {
     ///
     /// # Errors
     ///
-    /// [`io::ErrorKind::WouldBlock`] if there is no room, or the operating system's.
+    /// [`io::ErrorKind::WouldBlock`] if there is no space, or the operating system's.
     pub fn try_send_to(&self, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
         let to = match to {
             SocketAddr::V4(to) if self.is_ipv6 => (to.ip().to_ipv6_mapped(), to.port()).into(),
@@ -361,16 +361,16 @@ mod tests {
         let port = all.socket.local_addr().unwrap().port();
         let four = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         four.send_to(b"hi", ("127.0.0.1", port)).await.unwrap();
-        let mut room = [0; 9];
+        let mut buffer = [0; 9];
         let mut heard = None;
         while heard.is_none() {
             all.readable().await.unwrap();
-            heard = all.try_recv_from(&mut room).ok();
+            heard = all.try_recv_from(&mut buffer).ok();
         }
         let four_address = four.local_addr().unwrap();
         assert_eq!(heard, Some((2, four_address)));
         all.try_send_to(b"you", four_address).unwrap();
-        let answered = tokio::time::timeout(LIMIT, four.recv_from(&mut room)).await.unwrap();
+        let answered = tokio::time::timeout(LIMIT, four.recv_from(&mut buffer)).await.unwrap();
         assert_eq!(answered.unwrap(), (3, ([127, 0, 0, 1], port).into()));
     }
 

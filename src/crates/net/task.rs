@@ -46,7 +46,7 @@ impl<T> Default for Tasks<T> {
 impl<T: Send + 'static> Tasks<T> {
     /// Starts a task.
     pub fn spawn(&mut self, future: impl Future<Output = T> + Send + 'static) {
-        // Boxed first, or the block below would have room for it twice.
+        // Boxed first, or the block below would have space for it twice.
         let future: Boxed<T> = Box::pin(future);
         spawn_in(&mut self.set, Box::pin(async { Box::new(future.await) as Outcome }));
     }

@@ -40,9 +40,9 @@ pub struct PemFile<'a> {
 
 /// Trusted certificates, which may sign others.
 #[derive(Clone, Debug)]
-pub struct Authorities(Vec<CertificateDer<'static>>);
+pub struct CaCertificates(Vec<CertificateDer<'static>>);
 
-impl Authorities {
+impl CaCertificates {
     /// Reads a file of certificates.
     ///
     /// # Errors
@@ -53,8 +53,8 @@ impl Authorities {
     }
 }
 
-/// Time between two looks at the files of an [`Identity`].
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two polls of the files of an [`Identity`].
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A certificate and its key, which identify a program to others. Clones share a renewal.
 #[derive(Clone, Debug)]
@@ -80,15 +80,15 @@ impl Identity {
     pub async fn watch(self) {
         let mut seen = None;
         loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let identity = self.clone();
-            let Ok(now) = task::blocking(move || identity.look(seen)).await else { return };
+            let Ok(now) = task::blocking(move || identity.reload(seen)).await else { return };
             seen = Some(now);
         }
     }
 
     /// Takes a renewed pair. A bad one changes nothing: the second file may be about to follow.
-    fn look(&self, seen: Option<Texts>) -> Texts {
+    fn reload(&self, seen: Option<Texts>) -> Texts {
         let texts = self.files.each_ref().map(|(_, path)| pem::text(path).ok());
         if seen.as_ref() == Some(&texts) {
             return texts;
@@ -169,12 +169,12 @@ impl Versions {
 
 /// Which servers a client trusts.
 #[derive(Clone, Debug, Default)]
-pub enum Believed {
+pub enum Trusted {
     /// Those with a certificate that the system trusts.
     #[default]
     BySystem,
     /// Those with a certificate that is among these, or signed by one of them.
-    By(Authorities),
+    By(CaCertificates),
     /// Every server, with any certificate: `tls_insecure_skip_verify`.
     All,
 }
@@ -187,7 +187,7 @@ pub enum Admitted {
     /// Those with any certificate.
     WithCertificate,
     /// Those with a certificate that is among these, or signed by one of them.
-    By(Authorities),
+    By(CaCertificates),
 }
 
 /// Creates the settings of a TLS client. `identity` is for servers that ask for a certificate.
@@ -196,7 +196,7 @@ pub enum Admitted {
 ///
 /// One line. The settings that are possible here cause none.
 pub fn client(
-    believed: Believed,
+    trusted: Trusted,
     identity: Option<Identity>,
     versions: Versions,
 ) -> Result<Arc<ClientConfig>, String> {
@@ -207,10 +207,10 @@ pub fn client(
         .map_err(|error| error.to_string())?
         .dangerous();
     // The system's certificates may be invalid or missing. Then connecting fails, not this call.
-    let certificates = match believed {
-        Believed::BySystem => Some(rustls_native_certs::load_native_certs().certs),
-        Believed::By(Authorities(certificates)) => Some(certificates),
-        Believed::All => None,
+    let certificates = match trusted {
+        Trusted::BySystem => Some(rustls_native_certs::load_native_certs().certs),
+        Trusted::By(CaCertificates(certificates)) => Some(certificates),
+        Trusted::All => None,
     };
     let verifier = match certificates {
         Some(certificates) => ServerVerifier::trusting(Trust { certificates, algorithms }),
@@ -241,7 +241,7 @@ pub fn server(
     let verifier = match admitted {
         Admitted::All => None,
         Admitted::WithCertificate => Some(ClientVerifier::any(algorithms)),
-        Admitted::By(Authorities(certificates)) => {
+        Admitted::By(CaCertificates(certificates)) => {
             Some(ClientVerifier::trusting(Trust { certificates, algorithms }))
         }
     };
@@ -262,7 +262,7 @@ mod tests {
         let old = suites.iter().filter(|suite| suite.version().version == TLS12.version);
         let names: Vec<_> = old.filter_map(|suite| suite.suite().as_str()).collect();
         assert_eq!(names.len(), 6, "{names:?}");
-        let is_told = |name: &&str| name.contains("_GCM_") || name.contains("_CHACHA20_");
-        assert!(names.iter().all(is_told), "{names:?}");
+        let is_aead = |name: &&str| name.contains("_GCM_") || name.contains("_CHACHA20_");
+        assert!(names.iter().all(is_aead), "{names:?}");
     }
 }

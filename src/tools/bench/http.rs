@@ -67,7 +67,7 @@ impl Publisher {
         if let Some(port) = Refusal::of(&answer).https_port {
             let host = publisher.request.uri().host().unwrap_or_default();
             *publisher.request.uri_mut() = url(format!("https://{host}:{port}"))?;
-            let tls = tls::client(tls::Believed::BySystem, None, tls::Versions::Both).ok();
+            let tls = tls::client(tls::Trusted::BySystem, None, tls::Versions::Both).ok();
             publisher.connections = HttpPool::new(LIMITS, tls, count);
             answer = publisher.send().await?;
         }

@@ -160,7 +160,7 @@ impl Endpoints {
             request_timeout: flags.http_client_request_timeout,
             body_bytes_max: ANSWER_BYTES_MAX,
         };
-        let tls = tls::client(tls::Believed::BySystem, None, tls::Versions::Both)?;
+        let tls = tls::client(tls::Trusted::BySystem, None, tls::Versions::Both)?;
         let kept_max = usize::try_from(flags.n).unwrap_or(1);
         Ok(Self { all, headers, pool: HttpPool::new(limits, Some(tls), kept_max) })
     }

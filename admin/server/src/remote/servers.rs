@@ -240,7 +240,7 @@ impl Servers {
         let ask = async |http: &HttpClient| http.ask(method.clone(), url, &[], body.clone()).await;
         match ask(&self.http).await {
             Err(HttpError::NoTls) => {
-                let tls = || tls::client(tls::Believed::BySystem, None, tls::Versions::Both).ok();
+                let tls = || tls::client(tls::Trusted::BySystem, None, tls::Versions::Both).ok();
                 let https = || {
                     let client = HttpClient::new(self.limits, tls()).keeping(self.idle_max);
                     match &self.credentials {

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_net::tls::{self, Authorities, Believed, Identity, Versions};
+use grapevine_net::tls::{self, CaCertificates, Identity, Trusted, Versions};
 use grapevine_protocol::VERSION;
 use rustls::ClientConfig;
 
@@ -98,7 +98,7 @@ pub struct Options {
 #[derive(Clone, Debug, Default)]
 pub struct TlsOptions {
     /// Authorities for the nodes' certificates. Default: the system's.
-    pub authorities: Option<Authorities>,
+    pub authorities: Option<CaCertificates>,
     /// The certificate for nodes that ask for one.
     pub identity: Option<Identity>,
     /// Whether to accept every certificate.
@@ -168,12 +168,12 @@ impl Options {
 
     /// Settings for TLS connections. Reads the system's certificates.
     pub(crate) fn tls_config(&self) -> Result<Arc<ClientConfig>, ClientError> {
-        let believed = match &self.tls.authorities {
-            _ if self.tls.insecure_skip_verify => Believed::All,
-            Some(authorities) => Believed::By(authorities.clone()),
-            None => Believed::BySystem,
+        let trusted = match &self.tls.authorities {
+            _ if self.tls.insecure_skip_verify => Trusted::All,
+            Some(authorities) => Trusted::By(authorities.clone()),
+            None => Trusted::BySystem,
         };
-        tls::client(believed, self.tls.identity.clone(), self.tls.versions)
+        tls::client(trusted, self.tls.identity.clone(), self.tls.versions)
             .map_err(ClientError::Options)
     }
 }

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::str::FromStr;
 use std::time::Duration;
 
-use grapevine_net::tls::{Authorities, Identity, PemFile, Versions};
+use grapevine_net::tls::{CaCertificates, Identity, PemFile, Versions};
 use grapevine_protocol::{go_duration, parse_duration};
 
 use super::{BackoffStrategy, Options};
@@ -133,7 +133,7 @@ impl Options {
                 _ => Err(format!("{value:?} is not one of tls1.0, tls1.1, tls1.2, tls1.3")),
             }
             .map(|value| self.tls.versions = value),
-            "tls_root_ca_file" => Authorities::read(PemFile { flag: "file", path: value })
+            "tls_root_ca_file" => CaCertificates::read(PemFile { flag: "file", path: value })
                 .map(|value| self.tls.authorities = Some(value)),
             "tls_cert" => self.set_identity(value, &self.tls.key.clone()),
             "tls_key" => self.set_identity(&self.tls.cert.clone(), value),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use grapevine_config::{Options, TlsVersion};
-use grapevine_net::tls::{self, Admitted, Authorities, Believed, Identity, PemFile, Versions};
+use grapevine_net::tls::{self, Admitted, CaCertificates, Identity, PemFile, Trusted, Versions};
 use rustls::{ClientConfig, ServerConfig};
 use tracing::info;
 
@@ -54,7 +54,7 @@ impl Tls {
         };
         let authorities = match options.tls_root_ca_file.as_str() {
             "" => None,
-            path => Some(Authorities::read(PemFile { flag: "--tls-root-ca-file", path })?),
+            path => Some(CaCertificates::read(PemFile { flag: "--tls-root-ca-file", path })?),
         };
         let has_server = !options.tls_cert.is_empty() || !options.tls_key.is_empty();
         let certificate = PemFile { flag: "--tls-cert", path: &options.tls_cert };
@@ -63,10 +63,10 @@ impl Tls {
         let server = identity
             .clone()
             .map(|it| tls::server(it, admitted(options, authorities.clone())?, versions));
-        let believed = authorities.clone().map_or(Believed::BySystem, Believed::By);
+        let trusted = authorities.clone().map_or(Trusted::BySystem, Trusted::By);
         let server = server.transpose()?;
-        let client = tls::client(believed, None, versions)?;
-        let peer = authorities.map(|it| tls::client(Believed::By(it), identity.clone(), versions));
+        let client = tls::client(trusted, None, versions)?;
+        let peer = authorities.map(|it| tls::client(Trusted::By(it), identity.clone(), versions));
         let peer = peer.transpose()?.unwrap_or_else(|| Arc::clone(&client));
         Ok(Self { server, client, peer, identity })
     }
@@ -75,7 +75,7 @@ impl Tls {
 /// Which clients must show a certificate. As in nsqd, an unknown policy requires none.
 ///
 /// Source: `buildTLSConfig`, nsqd/nsqd.go (nsq 3103474b).
-fn admitted(options: &Options, authorities: Option<Authorities>) -> Result<Admitted, String> {
+fn admitted(options: &Options, authorities: Option<CaCertificates>) -> Result<Admitted, String> {
     match (options.tls_client_auth_policy.as_str(), authorities) {
         ("require", _) => Ok(Admitted::WithCertificate),
         ("require-verify", None) => {
