@@ -34,7 +34,8 @@ fn main() {
         });
         let more = encrypted - unencrypted;
         println!(
-            "{len:5} B: {unencrypted:.2} us without a key, {encrypted:.2} us with one: {more:.2} us more"
+            "{len:5} B: {unencrypted:.2} us without a key, {encrypted:.2} us with one: \
+             {more:.2} us more"
         );
     }
 }

@@ -188,10 +188,14 @@ mod tests {
         for epoch in 0..3 * RECENT_MAX as u64 {
             let addr = SocketAddr::from(([127, 0, 0, 1], 1));
             let member = Identity { addr, node: NodeId(epoch), epoch, renew: 0 };
-            transitions.add_recent(0, &member, if epoch % 2 == 0 { "down" } else { "up" });
+            transitions.add_recent(
+                0,
+                &member,
+                if epoch % 2 == 0 { TransitionKind::Down } else { TransitionKind::Up },
+            );
         }
         let last: Vec<_> =
-            transitions.recent.iter().map(|it| (it.node.0, it.what)).take(2).collect();
+            transitions.recent.iter().map(|it| (it.node.0, it.kind.as_str())).take(2).collect();
         assert_eq!(last, [(95, "up"), (94, "down")]);
         assert_eq!(transitions.recent.len(), RECENT_MAX);
     }

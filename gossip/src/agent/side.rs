@@ -129,7 +129,7 @@ impl Outbound {
             return encrypted.lock().encrypt(codec.format(), *me, frame);
         }
         *sent += 1;
-        codec.wrap(Sender::new(me, *sent), frame)
+        codec.wrap(Sender::new(*me, *sent), frame)
     }
 }
 

@@ -207,7 +207,8 @@ proptest! {
     #[test]
     fn junk_is_refused(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         prop_assert!(cipher(&[1]).open(format(), addr(TO), &bytes).is_err());
-        let answered = EncryptedStream::answer(&ring(&[1]), format(), process(2, 1), [0; 32], &bytes);
+        let answered =
+            EncryptedStream::answer(&ring(&[1]), format(), process(2, 1), [0; 32], &bytes);
         prop_assert!(answered.is_err());
     }
 
