@@ -4,49 +4,82 @@
 //! [`Cluster::next_wake`] the caller passes in [`Input::Wake`]. The core reads no clock, draws only
 //! seeded random numbers, and iterates no hashed map. So a simulation runs the same code, and the
 //! same seed gives the same run.
+//!
+//! [`Cluster`] owns the membership, the catalogue and the queue of broadcasts. The rest of its
+//! state is in types with private fields, each in its own file:
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `join_rounds`, `seeds` | which addresses to call and when, and where they have led |
+//! | `own_identity` | a new epoch or address that waits for the disk, and conflicts |
+//! | `id_state` | the id of the cluster |
+//! | `sync_schedule`, `pulls` | when to compare with a member, and requests without an answer |
+//! | `envelopes` | keys, and the numbers of envelopes |
+//! | `inheritance` | the wait for an heir or a witness of names |
+//! | `strangers`, `refusal_log`, `stalls` | rate limits, and streams that do not finish |
+//!
+//! The other files have the steps that need several of these: `datagrams`, `streams`, `compare`,
+//! `join`, `epochs`, `cluster_id`, `names`, `keys`, `versions`, `periodic` and `troubles`.
 
-mod belonging;
-mod cluster_identity;
+mod batch;
+mod cluster_id;
 mod compare;
 mod datagrams;
+mod envelopes;
+mod epochs;
+mod id_state;
+mod inheritance;
 mod join;
+mod join_rounds;
 mod keys;
 mod names;
+mod own_identity;
 mod periodic;
+mod pulls;
+mod refusal_log;
 mod seeds;
+mod stalls;
+mod strangers;
 mod streams;
+mod sync_schedule;
 mod troubles;
+mod versions;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use grapevine_protocol::Moment;
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-use self::datagrams::Strangers;
 use crate::NodeId;
 use crate::audit::Touched;
 use crate::broadcast_queue::BroadcastQueue;
 use crate::catalogue::Catalogue;
 use crate::config::Timings;
 use crate::counters::COUNTERS;
-use crate::envelope::EnvelopeCodec;
-use crate::envelope::datagram::DatagramCipher;
+
 use crate::identity::{ClusterId, Identity};
 use crate::membership::{Change, Membership};
 use crate::registrar::{Producers, Registrar};
-use belonging::Belonging;
-use join::Join;
-use keys::Refusals;
-use names::Inheritance;
+use envelopes::Envelopes;
+use id_state::IdState;
+use inheritance::Inheritance;
+use join_rounds::JoinRounds;
+use own_identity::OwnIdentity;
 use periodic::Periodic;
+use pulls::Pulls;
+use refusal_log::RefusalLog;
+use seeds::Seeds;
+use stalls::Stalls;
+use strangers::Strangers;
 use streams::Streams;
-use troubles::Stalls;
+use sync_schedule::SyncSchedule;
 
 pub(crate) use periodic::STALL;
 
-pub use self::keys::SideKeys;
+pub use self::envelopes::SideKeys;
 pub use self::seeds::{SeedFailure, SeedTrouble};
 pub use self::troubles::PathTrouble;
 
@@ -84,9 +117,9 @@ pub struct Boot {
     /// Periods and timeouts.
     pub timings: Timings,
     /// `--inactive-producer-timeout`.
-    pub inactive_producer_timeout: std::time::Duration,
+    pub inactive_producer_timeout: Duration,
     /// `--tombstone-lifetime`.
-    pub tombstone_lifetime: std::time::Duration,
+    pub tombstone_lifetime: Duration,
     /// Seed of all random numbers in the core.
     pub seed: u64,
 }
@@ -201,23 +234,23 @@ pub struct Cluster {
     streams: Streams,
     stalls: Stalls,
     strangers: Strangers,
-    join: Join,
+    join: JoinRounds,
     periodic: Periodic,
-    pulls: BTreeMap<NodeId, compare::PullInFlight>,
+    seeds: Seeds,
+    own_identity: OwnIdentity,
+    schedule: SyncSchedule,
+    pulls: Pulls,
     boot: Boot,
-    belonging: Belonging,
+    id_state: IdState,
     inheritance: Inheritance,
-    codec: EnvelopeCodec,
-    /// Encrypts with the cluster's keys, if this node has any.
-    cipher: Option<DatagramCipher>,
-    refusals: Refusals,
-    counter: u64,
+    envelopes: Envelopes,
+    refusals: RefusalLog,
+
     rng: Xoshiro256PlusPlus,
     outputs: VecDeque<Output>,
     counters: BTreeMap<&'static str, u64>,
     exchanged_at: Option<Moment>,
-    /// When another process was recently seen with this node's id.
-    conflicts: Vec<Moment>,
+
     is_stopped: bool,
 }
 
@@ -226,36 +259,44 @@ impl Cluster {
     pub fn new(boot: Boot, now: ClusterTime) -> Self {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(boot.seed);
         let swim_rng = Xoshiro256PlusPlus::seed_from_u64(rng.random());
-        let codec = EnvelopeCodec::new(&boot.cluster_name);
+        // Nodes that start together must not do their periodic work in step.
+        let mut within = |period: Duration| now.at + period.mul_f64(rng.random_range(0.0..1.0));
+        let next_tick = within(periodic::TICK);
+        let next_digest = within(boot.timings.digest_period);
+        let next_reconnect = within(boot.timings.reconnect_period);
+        let envelopes = Envelopes::new(&boot.cluster_name);
+        let hash_key = envelopes.codec().hash_key();
         // Drop flow and scope of IPv6, which only this host knows.
         let addr = SocketAddr::new(boot.addr.ip(), boot.addr.port());
         let me = Identity { addr, node: boot.node, epoch: boot.epoch, renew: 0 };
         let mut catalogue = Catalogue::new(boot.node, boot.epoch, &boot.timings);
         catalogue.set_tombstone_lifetime(boot.tombstone_lifetime);
-        catalogue.set_digest_key(codec.hash_key());
+        catalogue.set_digest_key(hash_key);
         let mut cluster = Self {
-            membership: Membership::new(me, &boot.timings, codec.hash_key(), swim_rng),
+            membership: Membership::new(me, &boot.timings, hash_key, swim_rng),
             catalogue,
             producers: Producers::new(boot.inactive_producer_timeout),
             broadcast_queue: BroadcastQueue::default(),
             streams: Streams::default(),
             stalls: Stalls::default(),
             strangers: Strangers::default(),
-            join: Join::new(&boot),
-            periodic: Periodic::new(&boot.timings, now.at, &mut rng),
-            pulls: BTreeMap::new(),
-            belonging: Belonging::new(boot.node, now.at),
+            join: JoinRounds::new(&boot),
+            periodic: Periodic::new(now.at, next_tick, next_reconnect),
+            seeds: Seeds::default(),
+            own_identity: OwnIdentity::default(),
+            schedule: SyncSchedule::new(now.at, next_digest),
+            pulls: Pulls::default(),
+            id_state: IdState::new(boot.node, now.at),
             inheritance: Inheritance::default(),
             boot,
-            codec,
-            cipher: None,
-            refusals: Refusals::default(),
-            counter: 0,
+            envelopes,
+            refusals: RefusalLog::default(),
+
             rng,
             outputs: VecDeque::new(),
             counters: BTreeMap::new(),
             exchanged_at: None,
-            conflicts: Vec::new(),
+
             is_stopped: false,
         };
         cluster.begin_join(now.at);
@@ -303,10 +344,14 @@ impl Cluster {
             self.membership.next_wake(),
             self.broadcast_queue.next(),
             join,
-            self.pulls.values().map(|pull| pull.retry_at).min(),
+            self.pulls.next_retry(),
             change_requests.filter(|_| !self.membership.active().is_empty()),
         ];
-        others.into_iter().flatten().chain([self.periodic.next_wake()]).min()
+        others
+            .into_iter()
+            .flatten()
+            .chain([self.periodic.next_wake(), self.schedule.next_digest()])
+            .min()
     }
 
     /// Lets `write` change this node's own state, and schedules a broadcast about the change.
@@ -407,14 +452,14 @@ impl Cluster {
             match change {
                 Change::Up(id) => {
                     came += 1;
-                    self.join.seeds.member_came(id.addr);
+                    self.seeds.member_came(id.addr);
                     self.speak_oldest();
                     self.catalogue.member_up(id.node, id.epoch);
                     self.event(ClusterEvent::MemberUp(id));
                 }
                 Change::Down(id) => {
                     self.stalls.forget(id.node);
-                    self.pulls.remove(&id.node);
+                    self.pulls.remove(id.node);
                     if self.membership.left().get(&id.node).is_some_and(|&e| e >= id.epoch) {
                         self.catalogue.forget(id.node);
                     } else {
@@ -425,14 +470,14 @@ impl Cluster {
                 Change::Twin(id) => self.own_id_elsewhere(now, id.epoch),
                 Change::Replaced(id) => {
                     sometimes!("member_replaced");
-                    self.pulls.remove(&id.node);
+                    self.pulls.remove(id.node);
                     self.catalogue.forget(id.node);
                     self.event(ClusterEvent::MemberDown(id));
                 }
             }
         }
         if came > MANY_CAME.max(self.membership.active().len() / 8) {
-            self.grow_young(now);
+            self.schedule.grow_young(now, &self.boot.timings);
         }
     }
 

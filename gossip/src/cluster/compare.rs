@@ -6,6 +6,7 @@ use grapevine_protocol::Moment;
 use rand::RngExt;
 
 use super::Cluster;
+use super::datagrams::Version;
 use crate::NodeId;
 use crate::catalogue::HeadOf;
 use crate::identity::Identity;
@@ -35,13 +36,14 @@ impl Cluster {
         let mut asks_for = Vec::new();
         for head in heads {
             let mine = self.head_of(head.owner);
-            if mine < (head.epoch, head.ver) {
+            let theirs = Version { epoch: head.epoch, ver: head.ver };
+            if mine < theirs {
                 if self.accepts(now, head.owner, head.epoch, head.ver)
                     && self.begins_pull(now, head)
                 {
                     asks_for.push(head.owner);
                 }
-            } else if mine > (head.epoch, head.ver) {
+            } else if mine > theirs {
                 newer.push((head.owner, head.epoch, head.ver));
             }
         }
@@ -55,7 +57,7 @@ impl Cluster {
             let unmentioned = unmentioned.flat_map(|(_, heads)| heads).map(|(owner, ..)| owner);
             let unmentioned = unmentioned.filter(|owner| mentioned.binary_search(owner).is_err());
             newer.extend(unmentioned.take(HEADS_MAX).map(|owner| (owner, 0, 0)));
-            self.stay_young(now);
+            self.schedule.stay_young(now);
         }
         self.offer(now, peer.addr, &newer);
     }
@@ -77,7 +79,7 @@ impl Cluster {
         let mut goes_by_stream = false;
         if view != self.membership.view_hash() {
             sometimes!("views_differ");
-            self.stay_young(now);
+            self.schedule.stay_young(now);
             goes_by_stream = self.views_differ(now, peer) && is_much;
         } else if differing.is_empty() {
             return self.digest_is_equal(now, peer);
@@ -90,7 +92,7 @@ impl Cluster {
             self.exchanged_at = Some(now);
             return;
         }
-        self.stay_young(now);
+        self.schedule.stay_young(now);
         sometimes!("digest_mismatch");
         if goes_by_stream || buggify!("heads_not_answered", self.boot.seed, now.0) {
             return;
@@ -170,12 +172,12 @@ impl Cluster {
     /// gets its turn, so every pair meets.
     pub(super) fn digest_if_due(&mut self, now: Moment) {
         let period = self.digest_period(now);
-        let is_near = self.periodic.next_digest <= now + period / 2;
+        let is_near = self.schedule.next_digest() <= now + period / 2;
         let probed = self.membership.probed().filter(|_| is_near);
-        if probed.is_none() && self.periodic.next_digest > now {
+        if probed.is_none() && self.schedule.next_digest() > now {
             return;
         }
-        self.periodic.next_digest = now + period;
+        self.schedule.schedule_digest(now + period);
         if !self.membership.has_left() && !buggify!("digest_left_out", self.boot.seed, now.0) {
             self.send_digest(now, probed);
         }
@@ -184,7 +186,7 @@ impl Cluster {
     fn digest_period(&self, now: Moment) -> Duration {
         let timings = &self.boot.timings;
         mutant!(ComparesHalfAsOften, return 4 * timings.digest_period);
-        if self.is_young(now) {
+        if self.schedule.is_young(now) {
             return timings.digest_period.min(timings.broadcast_period);
         }
         let members = self.membership.active().len() as f64;
@@ -193,20 +195,20 @@ impl Cluster {
 
     /// Sends a digest with the probe of `probed`, or alone to the next member in shuffled order.
     fn send_digest(&mut self, now: Moment, probed: Option<Identity>) {
-        mutant!(StopsComparingDigests && self.join.is_synced, return);
+        mutant!(StopsComparingDigests && self.join.is_synced(), return);
         if let Some(peer) = probed
             && let Some(ping) = self.membership.take_ping()
         {
             let digest = self.digest();
             return self.send_ping_with(peer.addr, &ping, digest);
         }
-        if self.periodic.digest_order.is_empty() {
+        if self.schedule.is_round_over() {
             let everyone = self.membership.active().len();
             let order = self.some_members(everyone);
             // `into_iter` would keep the memory of the larger identities.
-            self.periodic.digest_order = order.iter().map(|id| id.node).collect();
+            self.schedule.begin_round(order.iter().map(|id| id.node).collect());
         }
-        while let Some(node) = self.periodic.digest_order.pop() {
+        while let Some(node) = self.schedule.next_in_round() {
             if let Some(peer) = self.membership.active().get(&node).copied() {
                 let digest = self.digest();
                 if buggify!("digest_twice", self.boot.seed, now.0) {
@@ -235,22 +237,6 @@ const PULL_TRIES_MAX: u32 = 4;
 /// state.
 const ASKS_AT_ONCE: usize = 8;
 
-/// A request that has not been answered yet; at most one for each owner.
-#[derive(Debug)]
-pub(super) struct PullInFlight {
-    pub(super) epoch: u64,
-    pub(super) wanted: u64,
-    pub(super) by_stream: bool,
-    tries: u32,
-    pub(super) retry_at: Moment,
-}
-
-impl PullInFlight {
-    pub(super) fn was_retried(&self) -> bool {
-        self.tries > 1
-    }
-}
-
 impl Cluster {
     /// Asks `peer` for the node state of `owner` up to `wanted`, unless a request is pending.
     pub(super) fn pull(
@@ -268,22 +254,7 @@ impl Cluster {
 
     /// Records a pull of what `head` reports. Returns whether a request must be sent.
     pub(super) fn begins_pull(&mut self, now: Moment, head: &Head) -> bool {
-        let &Head { owner, epoch, ver: wanted, by_stream } = head;
-        let retry_at = now + self.boot.timings.pull_retry;
-        if let Some(pull) = self.pulls.get_mut(&owner) {
-            if (pull.epoch, pull.wanted) < (epoch, wanted) {
-                pull.epoch = epoch;
-                pull.wanted = wanted;
-            }
-            if pull.by_stream || !by_stream {
-                return false;
-            }
-            pull.by_stream = true;
-        } else {
-            let pull = PullInFlight { epoch, wanted, by_stream, tries: 1, retry_at };
-            self.pulls.insert(owner, pull);
-        }
-        true
+        self.pulls.begin(*head, now + self.boot.timings.pull_retry)
     }
 
     /// Sends the recorded pulls of `owners` to `peer`.
@@ -303,48 +274,40 @@ impl Cluster {
 
     /// Returns the request to send to `peer` by datagram. `None`: a stream asks.
     fn ask(&mut self, now: Moment, peer: Identity, owner: NodeId) -> Option<Ask> {
-        let (known_epoch, known_ver) = self.head_of(owner);
+        let known = self.head_of(owner);
         let retry = self.boot.timings.pull_retry;
-        let pull = self.pulls.get_mut(&owner)?;
-        let have = if known_epoch == pull.epoch { known_ver } else { 0 };
+        let pull = self.pulls.wanted(owner)?;
+        let have = if known.epoch == pull.epoch { known.ver } else { 0 };
         let ask = Ask { owner, epoch: pull.epoch, have };
         if pull.by_stream {
             // A stream takes longer than a datagram, so the retry must come later.
-            pull.retry_at = now + 10 * retry;
+            self.pulls.retry_at(owner, now + 10 * retry);
             sometimes!("pull_by_stream");
             self.open_pull(now, peer, ask);
             return None;
         }
-        pull.retry_at = now + retry;
+        self.pulls.retry_at(owner, now + retry);
         (!buggify!("pull_not_sent", self.boot.seed, now.0, owner.0)).then_some(ask)
     }
 
     /// Continues a pull after a stream, if a newer version has become known since.
     pub(super) fn pull_the_rest(&mut self, now: Moment, peer: NodeId, owner: NodeId) {
-        if let Some(PullInFlight { epoch, wanted, by_stream: true, .. }) = self.pulls.get(&owner) {
-            let epoch = *epoch;
-            let wanted = *wanted;
-            self.pulls.remove(&owner);
+        if let Some(Head { epoch, ver: wanted, by_stream: true, .. }) = self.pulls.wanted(owner) {
+            self.pulls.remove(owner);
             self.pull(now, peer, owner, epoch, wanted);
         }
     }
 
     /// Makes the pull of `owner` due at once, after its stream failed.
     pub(super) fn pull_elsewhere(&mut self, now: Moment, owner: NodeId) {
-        if let Some(pull) = self.pulls.get_mut(&owner) {
-            pull.retry_at = now;
-        }
+        self.pulls.retry_at(owner, now);
     }
 
     /// Repeats overdue requests: first at the owner, which has everything, then at random members.
     #[inline(never)]
     pub(super) fn retry_pulls(&mut self, now: Moment) {
-        let due = self.pulls.iter().filter(|(_, pull)| pull.retry_at <= now);
-        let due: Vec<NodeId> = due.map(|(&owner, _)| owner).collect();
-        for owner in due {
-            let Some(pull) = self.pulls.get_mut(&owner) else { continue };
-            pull.tries += 1;
-            let tries = pull.tries;
+        for owner in self.pulls.overdue(now) {
+            let Some(tries) = self.pulls.count_try(owner) else { continue };
             let peer = if tries == 2 {
                 Some(owner)
             } else {
@@ -358,7 +321,7 @@ impl Cluster {
                 }
                 Some(_) | None => {
                     sometimes!("pull_given_up");
-                    self.pulls.remove(&owner);
+                    self.pulls.remove(owner);
                 }
             }
         }

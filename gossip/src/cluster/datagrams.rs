@@ -1,12 +1,11 @@
 //! Datagrams: broadcasts, digests, pulls, change requests and leaving.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use grapevine_protocol::Moment;
 use rand::seq::SliceRandom;
 
+use super::batch::{Batch, Part, deltas_bytes_max, ops_bytes_max};
 use super::keys::Origin;
 use super::{Cluster, ClusterEvent, Output};
 use crate::NodeId;
@@ -14,10 +13,7 @@ use crate::broadcast_queue::{DATAGRAMS_PER_ROUND_MAX, DueBroadcast, FANOUT};
 use crate::codec::{decode_datagram, encode};
 use crate::envelope::{HEADER_BYTES, Sender, TAG_BYTES, claimed_sender};
 use crate::identity::{Identity, is_epoch_jump};
-use crate::message::{
-    DATAGRAM_BYTES_MAX, DELTA_HEADER_BYTES, DELTA_OPS_MAX, Datagram, HEADS_MAX, Head, Message,
-    OwnedDelta,
-};
+use crate::message::{DATAGRAM_BYTES_MAX, DELTA_OPS_MAX, Datagram, Head, Message, OwnedDelta};
 use crate::node_state::{Applied, Snapshot};
 
 /// Maximum number of writes to send by datagram: about four datagrams. More writes go by stream.
@@ -25,6 +21,13 @@ const DATAGRAM_OPS_MAX: usize = 4 * DELTA_OPS_MAX;
 
 /// Bytes of IP, UDP, envelope and authentication tag around a datagram's body, for the budget.
 const DATAGRAM_OVERHEAD: usize = 28 + HEADER_BYTES + TAG_BYTES;
+
+/// How far a node state goes. A later epoch is newer than any version of an earlier one.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Version {
+    pub(super) epoch: u64,
+    pub(super) ver: u64,
+}
 
 impl Cluster {
     pub(super) fn handle_datagram(&mut self, now: Moment, from: SocketAddr, bytes: &[u8]) {
@@ -37,11 +40,11 @@ impl Cluster {
             return self.count("dropped_too_large");
         }
         // Limit strangers first, because opening an encrypted datagram takes microseconds.
-        let is_encrypted = self.cipher.is_some();
+        let is_encrypted = self.envelopes.has_keys();
         if is_encrypted && !self.hears(now, from, claimed_sender(bytes)) {
             return;
         }
-        let (sender, body) = match self.opened(bytes) {
+        let (sender, body) = match self.envelopes.open_datagram(self.membership.me().addr, bytes) {
             Ok(opened) => opened,
             Err(error) => {
                 self.tell_version(bytes);
@@ -165,11 +168,11 @@ impl Cluster {
             return;
         }
         let before = self.head_of(*owner);
-        if before.0 == delta.epoch && before.1 >= delta.to {
+        if before.epoch == delta.epoch && before.ver >= delta.to {
             return;
         }
         match self.catalogue.apply_delta(*owner, delta) {
-            Applied::Stale if delta.epoch < before.0 => {
+            Applied::Stale if delta.epoch < before.epoch => {
                 sometimes!("stale_epoch_dropped");
                 self.count("stale_epoch_dropped");
             }
@@ -203,7 +206,7 @@ impl Cluster {
             Applied::Changed(_) => {
                 self.count("snapshot_applied");
                 sometimes!("snapshot_applied");
-                if snapshot.epoch == before.0 {
+                if snapshot.epoch == before.epoch {
                     sometimes!("snapshot_merged");
                 }
                 self.advanced(now, peer, owner, before, passes_on);
@@ -217,12 +220,12 @@ impl Cluster {
         now: Moment,
         peer: NodeId,
         owner: NodeId,
-        before: (u64, u64),
+        before: Version,
         passes_on: bool,
     ) {
-        let (epoch, ver) = self.head_of(owner);
+        let Version { epoch, ver } = self.head_of(owner);
         if passes_on {
-            let from = if before.0 == epoch { before.1 } else { 0 };
+            let from = if before.epoch == epoch { before.ver } else { 0 };
             self.broadcast_queue.add(
                 owner,
                 from,
@@ -230,17 +233,15 @@ impl Cluster {
                 now + self.boot.timings.broadcast_delay,
             );
         }
-        if let Some(pull) = self.pulls.get(&owner) {
-            if peer != owner && pull.was_retried() {
+        if let Some(pull) = self.pulls.wanted(owner) {
+            if peer != owner && self.pulls.was_retried(owner) {
                 sometimes!("pull_answered_by_another");
             }
-            if (epoch, ver) >= (pull.epoch, pull.wanted) {
-                self.pulls.remove(&owner);
+            if (epoch, ver) >= (pull.epoch, pull.ver) {
+                self.pulls.remove(owner);
             } else if !pull.by_stream {
-                let epoch = pull.epoch;
-                let wanted = pull.wanted;
-                self.pulls.remove(&owner);
-                self.pull(now, peer, owner, epoch, wanted);
+                self.pulls.remove(owner);
+                self.pull(now, peer, owner, pull.epoch, pull.ver);
             }
         }
     }
@@ -263,10 +264,10 @@ impl Cluster {
     }
 
     /// Epoch and version of `owner`'s node state here; zeros if there is none.
-    pub(super) fn head_of(&self, owner: NodeId) -> (u64, u64) {
+    pub(super) fn head_of(&self, owner: NodeId) -> Version {
         self.catalogue
             .node_state(owner)
-            .map_or((0, 0), |node_state| (node_state.epoch, node_state.ver))
+            .map_or_else(Version::default, |state| Version { epoch: state.epoch, ver: state.ver })
     }
 
     /// Sends each owner's writes after `(epoch, have)`. If there are too many for datagrams, sends
@@ -427,7 +428,7 @@ impl Cluster {
     pub(super) fn send_ping_with(&mut self, to: SocketAddr, ping: &[u8], message: Message) {
         let both = Datagram { swim: ping, message: Some(message) };
         let body = encode(&both);
-        let tag_bytes = if self.cipher.is_some() { TAG_BYTES } else { 0 };
+        let tag_bytes = if self.envelopes.has_keys() { TAG_BYTES } else { 0 };
         if HEADER_BYTES + body.len() + tag_bytes <= DATAGRAM_BYTES_MAX {
             return self.send_body(to, &body);
         }
@@ -438,165 +439,8 @@ impl Cluster {
     /// Sends the encoding of a [`Datagram`].
     pub(super) fn send_body(&mut self, to: SocketAddr, body: &[u8]) {
         if !self.is_stopped {
-            let sender = self.next_sender();
-            let encrypts = self.encrypts();
-            let bytes = match &mut self.cipher {
-                Some(cipher) if encrypts => cipher.encrypt(self.codec.format(), sender, to, body),
-                Some(_) | None => self.codec.wrap(sender, body),
-            };
+            let bytes = self.envelopes.wrap_datagram(self.membership.me().process(), to, body);
             self.outputs.push_back(Output::Datagram { to, bytes });
         }
-    }
-
-    /// This node, with the number of its next envelope.
-    pub(super) fn next_sender(&mut self) -> Sender {
-        let me = self.membership.me();
-        self.counter += 1;
-        Sender { node: me.node, epoch: me.epoch, counter: self.counter }
-    }
-}
-
-/// Datagrams accepted from one address in each [`PERIOD`] while its sender is not a member. A
-/// joining node sends two or three in a second.
-pub(super) const HEARD_MAX: u32 = 20;
-
-/// Addresses accepted in each [`PERIOD`].
-const SOURCES_MAX: usize = 4096;
-
-const PERIOD: Duration = Duration::from_secs(1);
-
-/// Datagrams from non-members in the current period.
-#[derive(Debug, Default)]
-pub(super) struct Strangers {
-    since: Moment,
-    heard: BTreeMap<SocketAddr, u32>,
-}
-
-impl Strangers {
-    /// Whether to accept one more datagram from `from`.
-    pub(super) fn hears(&mut self, from: SocketAddr, now: Moment) -> bool {
-        if now.since(self.since) >= PERIOD {
-            self.since = now;
-            self.heard.clear();
-        }
-        if self.heard.len() >= SOURCES_MAX && !self.heard.contains_key(&from) {
-            return false;
-        }
-        let heard = self.heard.entry(from).or_default();
-        *heard += 1;
-        *heard <= HEARD_MAX
-    }
-}
-
-/// Bytes of writes in one datagram. The rest is room for headers.
-const OPS_BYTES_MAX: usize = 1000;
-
-/// Bytes of one head, at most: owner, epoch, version and a flag.
-const HEAD_BYTES: usize = 28;
-
-/// Bytes of writes in one datagram.
-pub(super) fn ops_bytes_max() -> usize {
-    mutant!(OverfillsDatagrams, return 2 * OPS_BYTES_MAX);
-    OPS_BYTES_MAX
-}
-
-/// Bytes of deltas in one datagram. One delta with the most writes fits.
-pub(super) fn deltas_bytes_max() -> usize {
-    ops_bytes_max() + DELTA_HEADER_BYTES
-}
-
-/// News of one node state.
-#[derive(Clone, Debug)]
-pub(super) enum Part {
-    /// The writes.
-    Delta(OwnedDelta),
-    /// Only the node state's version. The receiver asks for the writes.
-    Head(Head),
-}
-
-impl Part {
-    /// Upper bound of the encoded size.
-    pub(super) fn size(&self) -> usize {
-        match self {
-            Self::Delta(delta) => delta.size(),
-            Self::Head(_) => HEAD_BYTES,
-        }
-    }
-}
-
-/// Deltas and heads for one member, split into datagrams.
-#[derive(Debug, Default)]
-pub(super) struct Batch {
-    /// Deltas of each datagram, and an upper bound of their size.
-    datagrams: Vec<(Vec<OwnedDelta>, usize)>,
-    heads: Vec<Head>,
-}
-
-impl Batch {
-    /// Adds news of one node state. Returns false if the datagrams have no room.
-    pub(super) fn add(&mut self, part: Part) -> bool {
-        let size = part.size();
-        let delta = match part {
-            Part::Delta(delta) => delta,
-            Part::Head(head) => {
-                self.heads.push(head);
-                return true;
-            }
-        };
-        if size > deltas_bytes_max() {
-            return false;
-        }
-        let count = self.datagrams.len();
-        match self.datagrams.last_mut() {
-            Some((deltas, bytes)) if *bytes + size <= deltas_bytes_max() => {
-                deltas.push(delta);
-                *bytes += size;
-            }
-            _ if count < DATAGRAMS_PER_ROUND_MAX => self.datagrams.push((vec![delta], size)),
-            _ => return false,
-        }
-        true
-    }
-
-    /// Returns the messages, one for each datagram.
-    pub(super) fn messages(self) -> Vec<Message> {
-        let deltas = self.datagrams.into_iter().map(|(deltas, _)| Message::Deltas(deltas));
-        let heads = self.heads.chunks(HEADS_MAX).map(|heads| Message::Heads {
-            heads: heads.to_vec(),
-            bucket_count: 0,
-            asks: vec![],
-        });
-        deltas.chain(heads).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn source(number: usize) -> SocketAddr {
-        let [.., high, low] = number.to_be_bytes();
-        SocketAddr::from(([10, 0, high, low], 4162))
-    }
-
-    #[test]
-    fn one_source_is_heard_twenty_times_a_second_and_others_all_the_same() {
-        let mut strangers = Strangers::default();
-        let hears = |strangers: &mut Strangers, from, ms: u64| {
-            (0..50).filter(|_| strangers.hears(source(from), Moment(ms * 1_000_000))).count()
-        };
-        assert_eq!(hears(&mut strangers, 1, 0), 20);
-        assert_eq!(hears(&mut strangers, 2, 500), 20);
-        assert_eq!(hears(&mut strangers, 1, 999), 0);
-        assert_eq!(hears(&mut strangers, 1, 1_000), 20);
-    }
-
-    #[test]
-    fn sources_beyond_the_maximum_are_not_heard_until_the_second_is_over() {
-        let mut strangers = Strangers::default();
-        let heard = (0..5_000).filter(|&n| strangers.hears(source(n), Moment(1))).count();
-        assert_eq!((heard, strangers.heard.len()), (SOURCES_MAX, SOURCES_MAX));
-        assert!(strangers.hears(source(0), Moment(2)), "one that was heard before");
-        assert!(strangers.hears(source(4_999), Moment(1_000_000_001)));
     }
 }

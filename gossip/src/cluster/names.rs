@@ -1,35 +1,9 @@
 //! Decides when this node inherits names, and when it registers those of its last run.
 
-use std::time::Duration;
-
 use grapevine_protocol::Moment;
 
 use super::{Cluster, ClusterTime};
 use crate::catalogue::{StoredNames, Witness};
-
-/// Number of members that inherit names at once: those with the lowest ids.
-const HEIRS: usize = 3;
-
-/// How long the next members by id wait for the heirs before them. Those may be gone too, be full,
-/// or run a build that inherits less.
-const HEIR_PATIENCE: Duration = Duration::from_secs(3);
-
-/// How long stored names wait for a witness after the join. The first node that answers may have
-/// just started too.
-const WITNESS_PATIENCE: Duration = Duration::from_secs(2);
-
-/// This node's turn to inherit.
-#[derive(Debug, Default)]
-pub(super) struct Inheritance {
-    /// Since when names wait for an heir.
-    waiting_since: Option<Moment>,
-    /// Whether a node has just asked to join. It learns only names that are in a node state.
-    pub(super) has_newcomer: bool,
-    /// Whether this node has just got all node states that another one has.
-    pub(super) has_compared: bool,
-    /// Since when stored names wait for a witness.
-    synced_at: Option<Moment>,
-}
 
 impl Cluster {
     /// Takes the names that the last run has stored.
@@ -58,22 +32,17 @@ impl Cluster {
             self.catalogue.inherit_orphans(now);
         }
         self.catalogue.review_names(now);
-        if !self.catalogue.has_orphans() {
-            self.inheritance.waiting_since = None;
-        }
-        self.inheritance.has_newcomer = false;
-        self.inheritance.has_compared = false;
+        self.inheritance.end_input(self.catalogue.has_orphans());
         self.own_changed(before, now);
     }
 
     fn is_turn_to_inherit(&mut self, now: Moment) -> bool {
-        let waited = now.since(*self.inheritance.waiting_since.get_or_insert(now));
-        let turns = usize::try_from(waited.as_millis() / HEIR_PATIENCE.as_millis()).unwrap_or(0);
+        let heirs = self.inheritance.heirs(now);
         let mut lower = self.membership.active().range(..self.boot.node);
         // A node that leaves stores the names, because the heirs may be leaving too.
-        self.inheritance.has_newcomer
+        self.inheritance.has_newcomer()
             || self.membership.has_left()
-            || lower.nth((turns + 1) * HEIRS - 1).is_none()
+            || lower.nth(heirs - 1).is_none()
     }
 
     fn register_stored_if_due(&mut self, now: Moment) {
@@ -82,10 +51,10 @@ impl Cluster {
         let has_witness = members.any(|it| witnesses.contains(&Witness::new(it.node, it.epoch)));
         let is_due = if witnesses.is_empty() {
             true
-        } else if self.join.is_synced {
-            let waited = now.since(*self.inheritance.synced_at.get_or_insert(now));
-            let is_clear = self.inheritance.has_compared && (has_witness || self.has_met_all());
-            is_clear || waited >= WITNESS_PATIENCE
+        } else if self.join.is_synced() {
+            let is_overdue = self.inheritance.is_witness_overdue(now);
+            let is_clear = self.inheritance.has_compared() && (has_witness || self.has_met_all());
+            is_clear || is_overdue
         } else {
             false
         };
@@ -97,6 +66,6 @@ impl Cluster {
     /// Whether all seeds, and all members of the last run, are members.
     fn has_met_all(&self) -> bool {
         let is_member = |addr| self.membership.active().values().any(|id| id.addr == addr);
-        self.has_all_seeds() && self.join.peers.iter().copied().all(is_member)
+        self.has_all_seeds() && self.join.peers().iter().copied().all(is_member)
     }
 }

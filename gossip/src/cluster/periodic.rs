@@ -4,19 +4,18 @@ use std::time::Duration;
 
 use grapevine_protocol::Moment;
 use rand::RngExt;
-use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::{Cluster, ClusterEvent, Output};
-use crate::NodeId;
+
 use crate::change_request::Attempt;
 use crate::cluster::ClusterTime;
-use crate::config::Timings;
+
 use crate::identity::Identity;
 use crate::message::{Message, Purpose};
 use crate::registrar::Registrar;
 
 /// Time between two housekeeping ticks.
-const TICK: Duration = Duration::from_secs(1);
+pub(super) const TICK: Duration = Duration::from_secs(1);
 
 /// A wake-up that comes this early also does the tick. This saves an idle node one wake-up.
 const TICK_EARLY: Duration = Duration::from_millis(250);
@@ -37,26 +36,6 @@ const PEERS_PERIOD: Duration = Duration::from_secs(30);
 /// The same while no list is stored.
 const FIRST_PEERS_PERIOD: Duration = Duration::from_secs(2);
 
-/// How long a process is young after it found the cluster. A young process compares about as often
-/// as it sends broadcasts. When many nodes start at once, deltas arrive before their owners are
-/// known.
-const YOUNG: Duration = Duration::from_secs(2);
-
-/// How much longer a process stays young after a comparison that shows a difference. This is time
-/// for the next exchange by stream among a thousand members.
-const YOUNG_STAY: Duration = Duration::from_secs(1);
-
-/// Longest time that a process stays young. A thousand nodes that start at once find each other in
-/// half of it.
-const YOUNG_MAX: Duration = Duration::from_secs(6);
-
-/// Shortest pause per member between exchanges by a young process: 0.2 s among 200, 1 s among 1000.
-/// So the stream traffic of all nodes grows no faster than the cluster.
-const YOUNG_PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
-
-/// The same between exchanges that replace datagrams. Up to a hundred members, each probe has one.
-const STREAM_ONLY_PAUSE_PER_MEMBER: Duration = Duration::from_millis(4);
-
 /// Most members stored for the next start.
 const PEERS_MAX: usize = 64;
 
@@ -64,12 +43,11 @@ const PEERS_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Periodic {
     next_tick: Moment,
-    pub(super) next_digest: Moment,
+
     next_reconnect: Moment,
     next_peers: Moment,
     peers: Vec<std::net::SocketAddr>,
-    /// Members that still get a digest in this round.
-    pub(super) digest_order: Vec<NodeId>,
+
     /// Refused connections to confirm, and when.
     refusals: Vec<(Moment, Identity)>,
     leave: Option<(Moment, u32)>,
@@ -77,32 +55,15 @@ pub(super) struct Periodic {
     slowness: u32,
     /// Whether a timer fired late since the last tick.
     has_lagged: bool,
-    /// Until when this process is young; see [`YOUNG`] and [`YOUNG_STAY`].
-    young_until: Moment,
-    /// When this process stops being young at the latest; see [`YOUNG_MAX`].
-    grown_at: Moment,
-    /// When this node last began to compare everything by stream, because views differed.
-    synced_at: Option<Moment>,
-    /// When it last began that because datagrams do not get through.
-    synced_without_udp_at: Option<Moment>,
 }
 
 impl Periodic {
-    pub(super) fn new(timings: &Timings, now: Moment, rng: &mut Xoshiro256PlusPlus) -> Self {
-        let mut soon = |period: Duration| now + period.mul_f64(rng.random_range(0.0..1.0));
-        Self {
-            next_tick: soon(TICK),
-            next_digest: soon(timings.digest_period),
-            next_reconnect: soon(timings.reconnect_period),
-            next_peers: now + FIRST_PEERS_PERIOD,
-            young_until: now + YOUNG,
-            grown_at: now + YOUNG_MAX,
-            ..Self::default()
-        }
+    pub(super) fn new(now: Moment, next_tick: Moment, next_reconnect: Moment) -> Self {
+        Self { next_tick, next_reconnect, next_peers: now + FIRST_PEERS_PERIOD, ..Self::default() }
     }
 
     pub(super) fn next_wake(&self) -> Moment {
-        let usual = self.next_tick.min(self.next_digest);
+        let usual = self.next_tick;
         if self.refusals.is_empty() && self.leave.is_none() {
             return usual;
         }
@@ -243,11 +204,10 @@ impl Cluster {
     /// Compares everything with a member whose view differs, but not too often. Returns whether
     /// that has begun.
     pub(super) fn views_differ(&mut self, now: Moment, peer: Identity) -> bool {
-        let pause = self.views_pause(now);
-        let due = self.periodic.synced_at.is_none_or(|at| now.since(at) >= pause);
-        let begins = due && !self.membership.has_left();
+        let members = self.membership.active().len();
+        let begins =
+            !self.membership.has_left() && self.schedule.try_sync(now, members, &self.boot.timings);
         if begins {
-            self.periodic.synced_at = Some(now);
             self.open_exchange(now, peer.addr, Purpose::Sync);
         }
         begins
@@ -255,63 +215,16 @@ impl Cluster {
 
     /// Compares everything with a member that only streams reach, in place of the lost digest.
     pub(super) fn compare_without_udp(&mut self, now: Moment, peer: Identity) {
-        let pause = self.per_member(STREAM_ONLY_PAUSE_PER_MEMBER);
-        if self.periodic.synced_without_udp_at.is_none_or(|at| now.since(at) >= pause) {
+        if self.schedule.try_sync_without_udp(now, self.membership.active().len()) {
             sometimes!("compared_without_udp");
-            self.periodic.synced_without_udp_at = Some(now);
             self.open_exchange(now, peer.addr, Purpose::Sync);
         }
-    }
-
-    fn per_member(&self, time: Duration) -> Duration {
-        time.saturating_mul(u32::try_from(self.membership.active().len()).unwrap_or(u32::MAX))
     }
 
     /// The cluster size from which the number of sends of a broadcast is computed. A young process
     /// compares so often that half the sends are enough.
     pub(super) fn members_to_tell(&self, now: Moment, members: usize) -> usize {
-        if self.is_young(now) { members.isqrt() } else { members }
-    }
-
-    /// Whether a call from `called` is no longer needed when it gets through, because a later
-    /// exchange has just begun. When a partition ends, all calls across it get through at once.
-    pub(super) fn is_outdated(&self, now: Moment, called: Moment) -> bool {
-        let recent = 2 * self.boot.timings.broadcast_period;
-        self.periodic.synced_at.is_some_and(|at| at > called + recent && now.since(at) < recent)
-    }
-
-    /// Makes this process young, so that it compares more often.
-    pub(super) fn grow_young(&mut self, now: Moment) {
-        let period = self.boot.timings.broadcast_period;
-        self.periodic.young_until = now + YOUNG;
-        self.periodic.grown_at = now + YOUNG_MAX;
-        self.periodic.next_digest = self.periodic.next_digest.min(now + period);
-    }
-
-    /// Keeps a young process young for longer, after a comparison that showed a difference.
-    pub(super) fn stay_young(&mut self, now: Moment) {
-        if self.is_young(now) {
-            let until = (now + YOUNG_STAY).min(self.periodic.grown_at);
-            self.periodic.young_until = self.periodic.young_until.max(until);
-        }
-    }
-
-    pub(super) fn is_young(&self, now: Moment) -> bool {
-        now < self.periodic.young_until
-    }
-
-    /// Shortest pause between two exchanges that this node begins to compare views.
-    fn views_pause(&self, now: Moment) -> Duration {
-        let usual = self.boot.timings.reconnect_period;
-        if !self.is_young(now) {
-            return usual;
-        }
-        let mut pause = self.per_member(YOUNG_PAUSE_PER_MEMBER);
-        // Few processes still differ by now, so shorter pauses do no harm.
-        if now + (YOUNG_MAX - YOUNG) > self.periodic.grown_at {
-            pause /= 3;
-        }
-        pause.max(2 * self.boot.timings.broadcast_period).min(usual)
+        if self.schedule.is_young(now) { members.isqrt() } else { members }
     }
 
     fn remember_peers(&mut self) {

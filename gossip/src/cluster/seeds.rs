@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use super::Cluster;
+use super::Boot;
 use crate::NodeId;
+use crate::identity::Identity;
 
 /// Calls in a row that must lead back to this node before it takes itself for the first one. Behind
 /// a load balancer with one other node, that happens by chance in one start of 256.
@@ -146,19 +147,20 @@ impl Seeds {
             seed.failure.take_if(|it| !it.trouble.is_refusal());
         }
     }
-}
 
-impl Cluster {
     /// Where `addr` leads, as far as this node knows.
-    pub(super) fn lead(&self, addr: SocketAddr) -> Lead {
-        let active = self.membership.active();
-        let seeds = &self.join.seeds;
-        if addr == self.boot.addr || active.values().any(|id| id.addr == addr) {
+    pub(super) fn lead(
+        &self,
+        addr: SocketAddr,
+        boot: &Boot,
+        active: &BTreeMap<NodeId, Identity>,
+    ) -> Lead {
+        if addr == boot.addr || active.values().any(|id| id.addr == addr) {
             return Lead::Settled;
         }
-        let Some(answer) = seeds.answers.get(&addr) else { return Lead::Unknown };
-        if answer.node == self.boot.node {
-            return if seeds.may_hide_others(addr, answer.node) { Lead::Shared } else { Lead::Own };
+        let Some(answer) = self.answers.get(&addr) else { return Lead::Unknown };
+        if answer.node == boot.node {
+            return if self.may_hide_others(addr, answer.node) { Lead::Shared } else { Lead::Own };
         }
         match (active.contains_key(&answer.node), answer.is_shared) {
             (true, false) => Lead::Settled,
@@ -168,13 +170,18 @@ impl Cluster {
     }
 
     /// Seeds that refuse this node or were never met.
-    pub fn seed_troubles(&self) -> Vec<SeedFailure> {
-        let is_own = |addr: &SocketAddr| *addr == self.boot.addr || self.lead(*addr) == Lead::Own;
-        let is_member = |addr: &SocketAddr| !is_own(addr) && self.lead(*addr) != Lead::Unknown;
-        let troubles = self.join.seeds.seeds.values().filter_map(|seed| {
+    pub(super) fn troubles(
+        &self,
+        boot: &Boot,
+        active: &BTreeMap<NodeId, Identity>,
+    ) -> Vec<SeedFailure> {
+        let lead = |addr: &SocketAddr| self.lead(*addr, boot, active);
+        let is_own = |addr: &SocketAddr| *addr == boot.addr || lead(addr) == Lead::Own;
+        let is_member = |addr: &SocketAddr| !is_own(addr) && lead(addr) != Lead::Unknown;
+        let troubles = self.seeds.values().filter_map(|seed| {
             let failure = seed.failure.filter(|it| !seed.was_met || it.trouble.is_refusal())?;
             let is_here = seed.addrs.iter().any(is_member)
-                || !seed.addrs.is_empty() && seed.addrs.iter().all(|it| *it == self.boot.addr)
+                || !seed.addrs.is_empty() && seed.addrs.iter().all(|it| *it == boot.addr)
                 || failure.trouble == SeedTrouble::Silent && seed.addrs.iter().any(is_own);
             (!is_here).then_some(failure)
         });

@@ -1,5 +1,6 @@
 //! Streams: joins, comparisons, and node states too large for datagrams.
 
+mod admission;
 mod deadlines;
 mod encryption;
 mod node_states;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use grapevine_protocol::Moment;
 
-use super::cluster_identity::Listed;
+use self::admission::Listed;
 use super::{Cluster, ConnId, Output, SeedTrouble};
 use crate::NodeId;
 use crate::codec::{decode_frame, encode};
@@ -79,7 +80,7 @@ pub(super) struct Conn {
     encryption: StreamEncryption,
     started: Moment,
     /// Identity and purpose that the other end sent.
-    pub(super) hello: Option<(Identity, Purpose)>,
+    hello: Option<(Identity, Purpose)>,
     /// Heads that the other end sent.
     theirs: Vec<Head>,
     asks: Vec<Ask>,
@@ -91,7 +92,7 @@ pub(super) struct Conn {
     /// The wire version of all frames, set by the first one.
     version: Option<u8>,
     /// Cluster id that the other end sent.
-    pub(super) cluster: ClusterId,
+    cluster: ClusterId,
     /// This node as it described itself in its first turn.
     told: Option<MemberState>,
     /// Messages to send in the first turn.
@@ -100,7 +101,7 @@ pub(super) struct Conn {
     trouble: Option<SeedTrouble>,
     turns: u32,
     /// Members listed by a caller that is not accepted yet.
-    pub(super) unproven: Option<Listed>,
+    unproven: Option<Listed>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -218,7 +219,7 @@ impl Cluster {
             return self.close(id);
         }
         let Some(conn) = self.streams.conns.get(&id) else { return };
-        let is_outdated = self.is_outdated(now, conn.started);
+        let is_outdated = self.schedule.is_outdated(now, conn.started, &self.boot.timings);
         match conn.role {
             Role::Acceptor => return self.close(id),
             Role::Opener(Purpose::Sync) if is_outdated => {
@@ -251,7 +252,7 @@ impl Cluster {
                 tracing::debug!(to = %conn.addr, is_refused, "cannot join here");
                 let is_closed = conn.was_connected() && now.since(conn.started) < PROMPT;
                 let guess = if is_closed { SeedTrouble::Closes } else { SeedTrouble::Silent };
-                self.join.seeds.failed(conn.addr, conn.trouble.unwrap_or(guess));
+                self.seeds.failed(conn.addr, conn.trouble.unwrap_or(guess));
                 self.not_joined(now, is_refused);
             }
             Role::Probe { identity, attempt } => {
@@ -298,7 +299,7 @@ impl Cluster {
         let is_opener = matches!(conn.role, Role::Opener(_));
         let is_join = conn.is_join();
         if let Frame::Hello { identity, purpose, cluster } = frame {
-            return self.take_hello(now, id, (identity, purpose), cluster);
+            return self.take_hello(now, id, identity, purpose, cluster);
         }
         let Some((peer, _)) = conn.hello else {
             return match frame {
@@ -356,7 +357,8 @@ impl Cluster {
         &mut self,
         now: Moment,
         id: ConnId,
-        (identity, purpose): (Identity, Purpose),
+        identity: Identity,
+        purpose: Purpose,
         cluster: ClusterId,
     ) -> bool {
         let me = self.membership.me();
@@ -371,7 +373,7 @@ impl Cluster {
         let is_me = identity.node == me.node && identity.addr == me.addr;
         // A twin has this node's id, and an address of its own.
         if is_seed_call && (is_me || identity.node != me.node) {
-            self.join.seeds.answered(addr, identity.node);
+            self.seeds.answered(addr, identity.node);
         }
         if is_me {
             sometimes!("seed_is_self");
@@ -394,7 +396,7 @@ impl Cluster {
             self.own_address_elsewhere(now, identity);
             return false;
         }
-        if self.stays_apart(now, id, (&identity, purpose), cluster) {
+        if self.stays_apart(now, id, &identity, purpose, cluster) {
             if let Some(conn) = self.streams.conn(id) {
                 conn.trouble = Some(SeedTrouble::OtherCluster);
             }
@@ -418,7 +420,7 @@ impl Cluster {
             }
             return false;
         }
-        self.welcome(now, id, (identity, purpose));
+        self.welcome(now, id, identity, purpose);
         true
     }
 

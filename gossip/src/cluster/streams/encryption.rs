@@ -24,12 +24,12 @@ impl Cluster {
     /// Sends the greeting of an encrypted stream, which the other end must answer with a proof of
     /// the key. Returns false if this node does not encrypt.
     pub(super) fn greet(&mut self, id: ConnId) -> bool {
-        let encrypts = self.encrypts();
-        let format = self.codec.format();
+        let encrypts = self.envelopes.encrypts();
+        let format = self.envelopes.codec().format();
         let me = self.membership.me();
         let Some(conn) = self.streams.conns.get_mut(&id) else { return false };
         conn.version = Some(format.version);
-        let Some(cipher) = self.cipher.as_mut().filter(|_| encrypts) else {
+        let Some(cipher) = self.envelopes.cipher_mut().filter(|_| encrypts) else {
             conn.encryption = StreamEncryption::Plain;
             return false;
         };
@@ -48,7 +48,7 @@ impl Cluster {
     ) -> Result<Option<Cow<'a, [u8]>>, OpenError> {
         let is_open = self.is_open() && !is_encrypted(bytes);
         let Some(conn) = self.streams.conns.get_mut(&id) else { return Ok(None) };
-        let format = self.codec.format();
+        let format = self.envelopes.codec().format();
         let is_acceptor = conn.is_acceptor();
         let version = bytes.first().copied().filter(|&version| format.speaks(version));
         let format =
@@ -57,8 +57,8 @@ impl Cluster {
             conn.encryption = StreamEncryption::Plain;
         }
         let is_open = is_open && matches!(conn.encryption, StreamEncryption::Plain);
-        let Some(cipher) = self.cipher.as_mut().filter(|_| !is_open) else {
-            return self.codec.open(bytes).map(|(_, body)| Some(Cow::Borrowed(body)));
+        let Some(cipher) = self.envelopes.cipher_mut().filter(|_| !is_open) else {
+            return self.envelopes.codec().open(bytes).map(|(_, body)| Some(Cow::Borrowed(body)));
         };
         match &mut conn.encryption {
             StreamEncryption::Encrypted(stream) => {
@@ -94,7 +94,7 @@ impl Cluster {
     /// Puts a frame into the stream's next envelope. `None`: the key is not proven yet.
     pub(super) fn wrap_frame(&mut self, id: ConnId, body: &[u8]) -> Option<Vec<u8>> {
         let me = self.membership.me();
-        let format = self.codec.format();
+        let format = self.envelopes.codec().format();
         let conn = self.streams.conn(id)?;
         let version = conn.version.unwrap_or(format.version);
         match &mut conn.encryption {
@@ -102,8 +102,7 @@ impl Cluster {
                 Some(stream.encrypt(format.in_version(version), me.process(), body))
             }
             StreamEncryption::Plain => {
-                let sender = self.next_sender();
-                Some(self.codec.wrap_in(version, sender, body))
+                Some(self.envelopes.wrap_plain_frame(me.process(), version, body))
             }
             StreamEncryption::Undecided | StreamEncryption::Greeted(_) => None,
         }

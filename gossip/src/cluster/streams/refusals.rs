@@ -23,7 +23,7 @@ impl Cluster {
         let trouble = match error {
             OpenError::Key | OpenError::Forged | OpenError::Unencrypted => SeedTrouble::OtherKey,
             OpenError::Cluster => SeedTrouble::OtherName,
-            OpenError::Version if self.codec.other_version(bytes).is_some() => {
+            OpenError::Version if self.envelopes.codec().other_version(bytes).is_some() => {
                 SeedTrouble::OtherVersion
             }
             _ => SeedTrouble::NotGossip,
@@ -41,7 +41,7 @@ impl Cluster {
             conn.trouble = Some(trouble);
             Origin::Called(conn.addr)
         };
-        if self.cipher.is_some() || matches!(error, OpenError::Key | OpenError::Cluster) {
+        if self.envelopes.has_keys() || matches!(error, OpenError::Key | OpenError::Cluster) {
             self.refuse_envelope(now, origin, bytes, error);
         }
     }

@@ -3,9 +3,12 @@
 //! A new cluster has no id, so parts that started separately can still join through their seeds. A
 //! node draws the id when all its seeds are members. Digests carry the id to the other members. A
 //! node that was always alone has no id, so it can join a cluster later with its topics.
-
-use std::collections::BTreeMap;
-use std::time::Duration;
+//!
+//! An id must never divide a cluster. So members accept each other's gossip even if their ids
+//! differ, and for a node without an id only its known members decide (see `streams::admission`). A
+//! network partition during the draw may leave two ids, and so may a crash. So a member that has
+//! not shown the id yet is taken back with another, and all take the smaller one. A node changes
+//! its cluster only by a seed, its own or the caller's, and only if it is alone and has no topics.
 
 use grapevine_protocol::Moment;
 use rand::RngExt;
@@ -15,49 +18,22 @@ use crate::NodeId;
 use crate::identity::{ClusterId, Identity};
 use crate::message::Purpose;
 
-/// Minimum time from a node's start until it draws an id. A first node that lost its disk must not
-/// start a second cluster. The others call it every 15 s, because it is their seed.
-const DRAW_AFTER: Duration = Duration::from_secs(60);
-
-/// Spreads the draws of nodes that start together. The first id reaches the others in 2 s.
-const DRAW_WITHIN_MS: u64 = 30_000;
-
-/// The id of this node's cluster, and when to draw one.
-#[derive(Debug)]
-pub(super) struct Belonging {
-    id: ClusterId,
-    /// Whether there are topics on disk. The node state lists them only after they are loaded.
-    has_topics: bool,
-    draw_at: Moment,
-    /// The members, with their epochs, that have not shown the id since this node took it. A cut
-    /// may have kept it from them, so that they have drawn another.
-    unconfirmed: BTreeMap<NodeId, u64>,
-}
-
-impl Belonging {
-    pub(super) fn new(node: NodeId, now: Moment) -> Self {
-        let draw_at = now + DRAW_AFTER + Duration::from_millis(node.0 % DRAW_WITHIN_MS);
-        Self { id: ClusterId::NONE, has_topics: false, draw_at, unconfirmed: BTreeMap::new() }
-    }
-}
-
 impl Cluster {
     /// Sets the id that the last run stored, and whether there are topics on disk.
     pub fn restore(&mut self, id: ClusterId, has_topics: bool) {
-        self.belonging.id = id;
-        self.belonging.has_topics = has_topics;
+        self.id_state.restore(id, has_topics);
     }
 
     /// The id of the cluster, or [`ClusterId::NONE`].
     pub fn id(&self) -> ClusterId {
-        self.belonging.id
+        self.id_state.id()
     }
 
     /// Draws an id if this node has none, other members exist, and no seed is missing.
     pub(super) fn draw_id_if_due(&mut self, now: Moment) {
-        let is_due = !self.id().is_drawn() && self.belonging.draw_at <= now;
+        let is_due = self.id_state.is_draw_due(now);
         let is_alone = self.membership.active().is_empty();
-        if is_due && !is_alone && self.join.is_synced && self.has_all_seeds() {
+        if is_due && !is_alone && self.join.is_synced() && self.has_all_seeds() {
             let id = ClusterId(self.rng.random::<u64>().max(1));
             self.take_id(id);
         }
@@ -70,15 +46,14 @@ impl Cluster {
             self.take_id(theirs);
         }
         if theirs == self.id() {
-            self.belonging.unconfirmed.remove(&member);
+            self.id_state.confirm(member);
         }
     }
 
     fn take_id(&mut self, id: ClusterId) {
         tracing::info!(cluster = %id, before = %self.id(), "this node belongs to a cluster");
-        self.belonging.id = id;
         let members = self.membership.active().values().copied().chain(self.membership.down());
-        self.belonging.unconfirmed = members.map(|member| (member.node, member.epoch)).collect();
+        self.id_state.adopt(id, members);
         self.outputs.push_back(Output::PersistCluster(id));
     }
 
@@ -88,12 +63,13 @@ impl Cluster {
         &mut self,
         now: Moment,
         conn: ConnId,
-        (other, purpose): (&Identity, Purpose),
+        other: &Identity,
+        purpose: Purpose,
         theirs: ClusterId,
     ) -> bool {
         let own = self.id();
         let is_member = self.membership.active().contains_key(&other.node)
-            || self.belonging.unconfirmed.get(&other.node) == Some(&other.epoch);
+            || self.id_state.unconfirmed_epoch(other.node) == Some(other.epoch);
         if own == theirs || !own.is_drawn() || !theirs.is_drawn() || is_member {
             return false;
         }
@@ -107,14 +83,14 @@ impl Cluster {
         // seed knows it, and shows that by answering the join.
         let is_back = match is_caller {
             true => purpose == Purpose::Join,
-            false => self.belonging.unconfirmed.contains_key(&other.node),
+            false => self.id_state.unconfirmed_epoch(other.node).is_some(),
         };
         if is_by_seed && is_back {
             return false;
         }
         if is_by_seed && self.has_nothing() {
             self.take_id(theirs);
-            self.belonging.unconfirmed.clear(); // those are of the former cluster
+            self.id_state.forget_members();
             self.catalogue.drop_inherited(now);
             return false;
         }
@@ -124,7 +100,7 @@ impl Cluster {
     /// Whether this node is alone and has no topics. Inherited names belong to its cluster.
     fn has_nothing(&self) -> bool {
         let mut live = self.catalogue.own().live();
-        !self.belonging.has_topics
+        !self.id_state.has_topics()
             && self.membership.active().is_empty()
             && !self.catalogue.has_stored_own_names()
             && live.all(|(key, _)| key.topic.is_empty() || self.catalogue.is_inherited(key))

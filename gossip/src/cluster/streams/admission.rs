@@ -1,5 +1,4 @@
-//! Decides whether a caller belongs to this cluster, and which wire version to speak. A node also
-//! speaks the previous version, so nodes can be upgraded one by one.
+//! Decides whether a caller belongs to this cluster, where cluster ids do not settle that.
 //!
 //! A node calls the addresses of members that are down. Such an address may now belong to another
 //! cluster, and one exchange would merge the two clusters. So this node must know the caller, or a
@@ -8,16 +7,12 @@
 
 use grapevine_protocol::Moment;
 
-use super::{Cluster, ConnId};
 use crate::NodeId;
-use crate::envelope::{WIRE_VERSION, oldest_spoken};
+use crate::cluster::{Cluster, ConnId};
+
 use crate::identity::{ClusterId, Identity};
 use crate::membership::MEMBERS_MAX;
 use crate::message::{Frame, Liveness, MemberState, Purpose};
-use crate::node_state::ProducerId;
-
-/// Maximum number of nodes of other clusters or versions in the log. Each is logged once.
-const TOLD_MAX: usize = 64;
 
 /// Members that the other end lists, and nodes that left, each with its epoch.
 #[derive(Debug, Default)]
@@ -29,7 +24,7 @@ pub(super) struct Listed {
 impl Cluster {
     /// Whether the caller is or was a member, in this run or the last one.
     pub(super) fn has_met(&self, caller: &Identity) -> bool {
-        self.membership.knows(caller.node) || self.join.peers.contains(&caller.addr)
+        self.membership.knows(caller.node) || self.join.peers().contains(&caller.addr)
     }
 
     /// Whether a caller belongs to this cluster: it lists this node or a known member.
@@ -40,8 +35,13 @@ impl Cluster {
     }
 
     /// Accepts the node at the other end. A caller whose epoch is taken must call again.
-    pub(super) fn welcome(&mut self, now: Moment, id: ConnId, caller: (Identity, Purpose)) {
-        let (identity, purpose) = caller;
+    pub(super) fn welcome(
+        &mut self,
+        now: Moment,
+        id: ConnId,
+        identity: Identity,
+        purpose: Purpose,
+    ) {
         let Some(conn) = self.streams.conn(id) else { return };
         if conn.is_acceptor()
             && purpose != Purpose::Pull
@@ -51,8 +51,10 @@ impl Cluster {
             self.write(id, &Frame::EpochTaken { epoch });
             return self.close(id);
         }
-        conn.hello = Some(caller);
-        self.inheritance.has_newcomer |= conn.is_acceptor() && purpose == Purpose::Join;
+        conn.hello = Some((identity, purpose));
+        if conn.is_acceptor() && purpose == Purpose::Join {
+            self.inheritance.note_newcomer();
+        }
         if purpose != Purpose::Pull {
             let theirs = conn.cluster;
             self.share_id(identity.node, theirs);
@@ -81,8 +83,8 @@ impl Cluster {
             }
             return is_bounded;
         }
-        if let Some(caller) = caller {
-            self.welcome(now, id, caller);
+        if let Some((identity, purpose)) = caller {
+            self.welcome(now, id, identity, purpose);
         }
         if self.streams.conn(id).is_some() {
             self.learn_members(now, teller, &before, is_join);
@@ -119,7 +121,7 @@ impl Cluster {
             self.say_hello(id, Purpose::Pull);
             self.close(id);
         }
-        if self.is_news(other.node) {
+        if self.refusals.note_foreign(other.node) {
             tracing::warn!(
                 node = %other.node, address = %other.addr, cluster = %theirs,
                 own_cluster = %self.id(),
@@ -129,69 +131,14 @@ impl Cluster {
         is_caller
     }
 
-    /// Whether to log this node of another cluster or version: true once for each node.
-    pub(super) fn is_news(&mut self, node: NodeId) -> bool {
-        let told = &mut self.join.told_apart;
-        let is_news = told.len() < TOLD_MAX && !told.contains(&node);
-        if is_news {
-            told.push(node);
-        }
-        is_news
-    }
-
     /// Logs a node of another cluster, once for each node.
     #[cold]
     pub(super) fn tell_apart(&mut self, other: Identity) {
-        if self.is_news(other.node) {
+        if self.refusals.note_foreign(other.node) {
             tracing::warn!(
                 node = %other.node, address = %other.addr,
                 "an address of one cluster was reused by a node of another; the clusters stay \
                  apart unless a seed joins them"
-            );
-        }
-    }
-}
-
-impl Cluster {
-    /// Speaks versions up to `newest`. Tests use this for an upgrade to a version that does not
-    /// exist yet. The messages stay those of the current version.
-    pub fn pretend_version(&mut self, newest: u8) {
-        self.codec.set_newest(newest);
-        self.producers.wire = newest;
-    }
-
-    /// Sends in the oldest version until [`choose_version`](Self::choose_version), because a new
-    /// member may not speak a newer one.
-    pub(super) fn speak_oldest(&mut self) {
-        self.codec.speak(oldest_spoken(self.codec.newest()));
-    }
-
-    /// Sends in the newest version that all members speak.
-    pub(super) fn choose_version(&mut self) {
-        let newest = self.codec.newest();
-        let oldest = oldest_spoken(newest);
-        if oldest == newest {
-            return;
-        }
-        let speaks = |node| {
-            let node_state = self.catalogue.node_state(node)?;
-            Some(node_state.record(ProducerId::NSQD)?.wire)
-        };
-        let members = self.membership.active().keys();
-        let common = members.map(|&node| speaks(node).unwrap_or(0)).min().unwrap_or(0);
-        self.codec.speak(common.clamp(oldest, newest));
-    }
-
-    /// Logs a node of this cluster that speaks another version, once for each node. `bytes` is a
-    /// refused envelope.
-    #[cold]
-    pub(super) fn tell_version(&mut self, bytes: &[u8]) {
-        let Some((version, node)) = self.codec.other_version(bytes) else { return };
-        if self.is_news(node) {
-            tracing::warn!(
-                %node, version, own_version = WIRE_VERSION,
-                "a node speaks another version of gossip; it is ignored until both run the same or \
-                 adjacent versions"
             );
         }
     }

@@ -1,0 +1,139 @@
+//! When this node compares its state with a member's: by a digest, or in full by a stream.
+//!
+//! A process is *young* for some seconds after it has found the cluster, or many new members. It
+//! then compares more often.
+
+use std::time::Duration;
+
+use grapevine_protocol::Moment;
+
+use crate::NodeId;
+use crate::config::Timings;
+
+/// How long a process is young after it found the cluster. A young process compares about as often
+/// as it sends broadcasts. When many nodes start at once, deltas arrive before their owners are
+/// known.
+const YOUNG: Duration = Duration::from_secs(2);
+
+/// How much longer a process stays young after a comparison that shows a difference. This is time
+/// for the next exchange by stream among a thousand members.
+const YOUNG_STAY: Duration = Duration::from_secs(1);
+
+/// Longest time that a process stays young. A thousand nodes that start at once find each other in
+/// half of it.
+const YOUNG_MAX: Duration = Duration::from_secs(6);
+
+/// Shortest pause per member between exchanges by a young process: 0.2 s among 200, 1 s among 1000.
+/// So the stream traffic of all nodes grows no faster than the cluster.
+const YOUNG_PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
+
+/// The same between exchanges that replace datagrams. Up to a hundred members, each probe has one.
+const STREAM_ONLY_PAUSE_PER_MEMBER: Duration = Duration::from_millis(4);
+
+/// The times of the next comparisons.
+#[derive(Debug, Default)]
+pub(super) struct SyncSchedule {
+    next_digest: Moment,
+    /// Members that still get a digest in this round.
+    digest_order: Vec<NodeId>,
+    /// Until when this process is young; see [`YOUNG`] and [`YOUNG_STAY`].
+    young_until: Moment,
+    /// When this process stops being young at the latest; see [`YOUNG_MAX`].
+    grown_at: Moment,
+    /// When this node last began to compare everything by stream, because views differed.
+    synced_at: Option<Moment>,
+    /// When it last began that because datagrams do not get through.
+    synced_without_udp_at: Option<Moment>,
+}
+
+impl SyncSchedule {
+    pub(super) fn new(now: Moment, next_digest: Moment) -> Self {
+        Self { next_digest, young_until: now + YOUNG, grown_at: now + YOUNG_MAX, ..Self::default() }
+    }
+
+    pub(super) fn next_digest(&self) -> Moment {
+        self.next_digest
+    }
+
+    pub(super) fn schedule_digest(&mut self, at: Moment) {
+        self.next_digest = at;
+    }
+
+    /// Whether all members of this round have had their digests.
+    pub(super) fn is_round_over(&self) -> bool {
+        self.digest_order.is_empty()
+    }
+
+    /// Begins a round of digests to `members`, the last one first.
+    pub(super) fn begin_round(&mut self, members: Vec<NodeId>) {
+        self.digest_order = members;
+    }
+
+    pub(super) fn next_in_round(&mut self) -> Option<NodeId> {
+        self.digest_order.pop()
+    }
+
+    /// Makes this process young, so that it compares more often.
+    pub(super) fn grow_young(&mut self, now: Moment, timings: &Timings) {
+        self.young_until = now + YOUNG;
+        self.grown_at = now + YOUNG_MAX;
+        self.next_digest = self.next_digest.min(now + timings.broadcast_period);
+    }
+
+    /// Keeps a young process young for longer, after a comparison that showed a difference.
+    pub(super) fn stay_young(&mut self, now: Moment) {
+        if self.is_young(now) {
+            let until = (now + YOUNG_STAY).min(self.grown_at);
+            self.young_until = self.young_until.max(until);
+        }
+    }
+
+    pub(super) fn is_young(&self, now: Moment) -> bool {
+        now < self.young_until
+    }
+
+    /// Notes a full sync because views differ. Returns false if it is too early for one.
+    pub(super) fn try_sync(&mut self, now: Moment, members: usize, timings: &Timings) -> bool {
+        let pause = self.sync_pause(now, members, timings);
+        let is_due = self.synced_at.is_none_or(|at| now.since(at) >= pause);
+        if is_due {
+            self.synced_at = Some(now);
+        }
+        is_due
+    }
+
+    /// The same for a full sync that replaces datagrams.
+    pub(super) fn try_sync_without_udp(&mut self, now: Moment, members: usize) -> bool {
+        let pause = times(STREAM_ONLY_PAUSE_PER_MEMBER, members);
+        let is_due = self.synced_without_udp_at.is_none_or(|at| now.since(at) >= pause);
+        if is_due {
+            self.synced_without_udp_at = Some(now);
+        }
+        is_due
+    }
+
+    /// Whether a call from `called` is no longer needed when it gets through, because a later
+    /// exchange has just begun. When a partition ends, all calls across it get through at once.
+    pub(super) fn is_outdated(&self, now: Moment, called: Moment, timings: &Timings) -> bool {
+        let recent = 2 * timings.broadcast_period;
+        self.synced_at.is_some_and(|at| at > called + recent && now.since(at) < recent)
+    }
+
+    /// Shortest pause between two exchanges that this node begins to compare views.
+    fn sync_pause(&self, now: Moment, members: usize, timings: &Timings) -> Duration {
+        let usual = timings.reconnect_period;
+        if !self.is_young(now) {
+            return usual;
+        }
+        let mut pause = times(YOUNG_PAUSE_PER_MEMBER, members);
+        // Few processes still differ by now, so shorter pauses do no harm.
+        if now + (YOUNG_MAX - YOUNG) > self.grown_at {
+            pause /= 3;
+        }
+        pause.max(2 * timings.broadcast_period).min(usual)
+    }
+}
+
+fn times(time: Duration, members: usize) -> Duration {
+    time.saturating_mul(u32::try_from(members).unwrap_or(u32::MAX))
+}
