@@ -201,7 +201,7 @@ impl Registry {
 
     fn loaded(&self, topic: Arc<Topic>) {
         self.cluster.topic_created(topic.name());
-        for channel in topic.channel_names() {
+        for channel in topic.channels().names() {
             self.cluster.channel_created(topic.name(), &channel);
         }
         topic.expire();
@@ -277,7 +277,7 @@ impl Registry {
         let created = Arc::clone(&topic);
         task::spawn(async move {
             for channel in registry.cluster.channels_at_lookupds(created.name()).await {
-                created.create_channel(&channel);
+                created.channels().create(&channel);
             }
         });
         Ok(topic)
@@ -314,13 +314,13 @@ impl Registry {
         let settings = Arc::clone(&self.settings);
         let core = StoredTopic::create(name.clone(), files, options, settings)?;
         let topic = Topic::new(name.clone(), core, dir, Arc::clone(self));
-        topic.save();
+        topic.storage().save();
         info!(topic = %name, "topic created");
         self.cluster.topic_created(name);
         let known = self.cluster.channels_for_new_topic(name);
         channels.extend(known.iter().filter_map(|channel| ChannelName::new(channel).ok()));
         for channel in &channels {
-            topic.create_channel(channel);
+            topic.channels().create(channel);
         }
         prepare(&topic);
         self.active.insert(&topic);

@@ -1,40 +1,80 @@
 //! A topic of this node: the broker's topic behind a lock, with its files and deadlines.
+//!
+//! A publish enters the [`PublishQueue`]. A [`Publisher`] appends its batch under the lock, and
+//! returns where it is [`Stored`]. The client gets `OK` when that place is durable.
+//!
+//! Each of these types owns some of the topic's state:
+//!
+//! | type | what it has |
+//! |---|---|
+//! | [`PublishQueue`] | the batches that wait for a group commit |
+//! | [`LockQueue`] | the tasks that wait for the topic's lock |
+//! | [`GroupSync`] | the publishers that wait for a sync |
+//! | [`ReplicationState`] | the replication factor, and how well publishes were replicated |
+//! | [`KeyPolicy`] | the extractor of ordering keys and dedup ids |
+//! | [`MetricsCache`], [`Gauges`] | the last statistics, for readers that must not wait |
+//!
+//! [`Publisher`], [`Channels`], [`Storage`], [`DeadLetters`] and [`Replay`] borrow a topic for one
+//! kind of work.
+//!
+//! Clients wait as tasks: publishers in the queue of batches, consumers and `/stats` in
+//! [`Topic::unlocked`]. So a topic whose disk hangs costs a few threads, however many clients it
+//! has.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
-use grapevine_broker::{
-    ConsumerId, ConsumerSettings, Deleted, Now, StoredTopic, SubscribeError, TopicStats,
-    Unsubscribed, Wakes,
-};
-use grapevine_net::task;
+use grapevine_broker::{Deleted, Now, Policies, StoredTopic, TopicStats, Wakes};
+use grapevine_executor::{HostedTopic, TopicFlags};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_replication::Subject;
-use grapevine_storage::{DirDisk, TopicDir};
+use grapevine_storage::{Batch, DirDisk, LockGuard, TopicDir};
 use tracing::{error, info};
 
+use self::channels::Channels;
+use self::dead_letters::DeadLetters;
+use self::gauges::Gauges;
+use self::group_commit::PublishQueue;
+use self::keys::KeyPolicy;
+use self::lock_queue::LockQueue;
+use self::metrics::MetricsCache;
+use self::publisher::Publisher;
+use self::replay::Replay;
+use self::replication_state::ReplicationState;
+use self::storage::Storage;
 use super::registry::Registry;
+use super::replication::ChapterWaiters;
+use super::stalls;
 
-mod copies;
-mod figures;
-mod files;
+mod channels;
+mod dead_letters;
+mod durability;
 mod gauges;
 mod group_commit;
-mod letters;
+mod group_sync;
+mod keys;
 mod lock_queue;
-mod marks;
+mod metrics;
 mod owner;
-mod parts;
-mod publish;
+mod publisher;
 mod replay;
+mod replication_state;
+mod storage;
+#[cfg(test)]
+mod tests;
 
-pub(crate) use self::replay::SeekError;
-pub use copies::Stored;
-pub(crate) use figures::TopicFigures;
-pub(crate) use files::QuickSyncs;
-pub(crate) use marks::push_marked;
-pub(crate) use owner::Owner;
-pub use publish::StoreError;
+pub use self::durability::Stored;
+pub(crate) use self::group_sync::{GroupSync, QuickSyncs};
+pub(crate) use self::keys::push_with_keys;
+pub(crate) use self::metrics::TopicMetrics;
+pub(crate) use self::owner::Owner;
+pub use self::publisher::StoreError;
+pub(crate) use self::replay::{SeekError, SeekRequest};
+
+/// Longest wait of the replication driver for a topic's lock, for work that can be done later.
+const DRIVER_PATIENCE: Duration = Duration::from_millis(10);
 
 /// The broker's topic, under its lock.
 pub(crate) type Core = grapevine_broker::Topic<DirDisk>;
@@ -50,17 +90,18 @@ pub struct Topic {
     scheduled: AtomicU64,
     /// As the broker's topic has it, for publishers that do not take the lock to ask.
     is_exiting: AtomicBool,
-    publishes: group_commit::PublishQueue,
-    lock_queue: lock_queue::LockQueue,
+    publishes: PublishQueue,
+    lock_queue: LockQueue,
+    /// For the topic's own log. Each chapter has another one.
+    group_sync: GroupSync,
+    replication: ReplicationState,
+    keys: KeyPolicy,
+    metrics: MetricsCache,
+    gauges: Gauges,
     /// Held while a client's new channel is saved, so that other clients wait as tasks.
     new_channel: tokio::sync::Mutex<()>,
-    synced: files::Synced,
-    figures: figures::LastFigures,
-    copies: copies::Copies,
-    gauges: gauges::Gauges,
-    marks: marks::Marking,
     /// Held while dead letters are taken out of this topic.
-    letters: tokio::sync::Mutex<()>,
+    taking_dead_letters: tokio::sync::Mutex<()>,
     registry: Arc<Registry>,
 }
 
@@ -76,9 +117,9 @@ impl Topic {
         if !policies.is_empty() {
             core.lock().set_policies(&policies);
         }
-        let (replicas, _) = registry.replicas_of(&name);
-        let marks = marks::Marking::new(core.lock().key_extractor());
-        let figures = figures::LastFigures::new(&mut core.lock(), registry.now());
+        let (factor, _) = registry.replicas_of(&name);
+        let keys = KeyPolicy::new(core.lock().key_extractor());
+        let metrics = MetricsCache::new(&mut core.lock(), registry.now());
         let topic = Arc::new(Self {
             name,
             number: registry.next_number(),
@@ -86,15 +127,15 @@ impl Topic {
             dir,
             scheduled: AtomicU64::new(u64::MAX),
             is_exiting: AtomicBool::new(false),
-            publishes: Default::default(),
-            lock_queue: Default::default(),
+            publishes: PublishQueue::default(),
+            lock_queue: LockQueue::default(),
+            group_sync: GroupSync::default(),
+            replication: ReplicationState::new(factor),
+            keys,
+            metrics,
+            gauges: Gauges::default(),
             new_channel: Default::default(),
-            synced: Arc::default(),
-            figures,
-            copies: copies::Copies::new(replicas),
-            gauges: Default::default(),
-            marks,
-            letters: Default::default(),
+            taking_dead_letters: Default::default(),
             registry,
         });
         let weak = Arc::downgrade(&topic);
@@ -125,6 +166,63 @@ impl Topic {
         Owner { name: &self.name, registry: &self.registry }
     }
 
+    pub(crate) const fn channels(self: &Arc<Self>) -> Channels<'_> {
+        Channels::new(self)
+    }
+
+    pub(crate) fn storage(&self) -> Storage<'_> {
+        Storage::new(&self.name, &self.core, &self.registry)
+    }
+
+    pub(crate) const fn dead_letters(self: &Arc<Self>) -> DeadLetters<'_> {
+        DeadLetters::new(self)
+    }
+
+    pub(crate) const fn replay(self: &Arc<Self>) -> Replay<'_> {
+        Replay::new(self)
+    }
+
+    pub(crate) const fn replication(&self) -> &ReplicationState {
+        &self.replication
+    }
+
+    pub(crate) const fn keys(&self) -> &KeyPolicy {
+        &self.keys
+    }
+
+    pub(crate) const fn gauges(&self) -> &Gauges {
+        &self.gauges
+    }
+
+    /// Stores a batch and wakes consumers. The thread waits for the topic's lock, so clients use
+    /// [`commit`](Self::commit). Await [`Stored::durable`] before acknowledging.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]; nothing was stored. The node's health has disk errors too.
+    pub fn publish(self: &Arc<Self>, batch: &mut Batch, now: Now) -> Result<Stored, StoreError> {
+        Publisher::new(self).publish(batch, now)
+    }
+
+    /// As [`publish`](Self::publish), but waits as a task. If the future is dropped, the batch may
+    /// still be stored.
+    pub(crate) fn commit(
+        self: &Arc<Self>,
+        batch: &mut Batch,
+    ) -> impl Future<Output = Result<Stored, StoreError>> {
+        self.publishes.commit(self, batch)
+    }
+
+    /// Publishes, and waits for all that an `OK` promises.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`publish`](Self::publish) and [`Stored::durable`].
+    pub async fn publish_durably(self: &Arc<Self>, batch: &mut Batch) -> Result<(), StoreError> {
+        let stored = self.commit(batch).await?;
+        stored.durable(self).await
+    }
+
     /// Whether the lock can be had without waiting.
     pub(crate) fn is_unlocked(&self) -> bool {
         self.lock_queue.may_pass() && self.core.shared().is_free_soon()
@@ -137,6 +235,13 @@ impl Topic {
             // Boxed: this is rare, and would be part of each connection's task.
             Box::pin(self.lock_queue.wait(self.core.shared())).await;
         }
+    }
+
+    /// Takes the lock for regular work of the replication driver, unless the topic waits for its
+    /// disk. The driver works for all topics, and comes again.
+    pub(crate) fn lock_for_driver(&self) -> Option<LockGuard<'_, Core>> {
+        let patience = if stalls::is_slow() { Duration::ZERO } else { DRIVER_PATIENCE };
+        self.core.shared().try_lock_for(patience)
     }
 
     /// Runs `work` under the lock. Then wakes consumers and schedules the next deadline.
@@ -166,6 +271,27 @@ impl Topic {
         result
     }
 
+    /// As [`with`](Self::with), and sends the updates to the replicas at once.
+    fn change<R>(self: &Arc<Self>, work: impl FnOnce(&mut Core, Now, &mut Wakes) -> R) -> R {
+        self.registry.executor().change(self, work)
+    }
+
+    /// Notes that the topic may have updates for its replicas, which get them within 100 ms.
+    fn note_updates(self: &Arc<Self>) {
+        if self.replication.mark_updated() {
+            self.registry.replication.note_updates(self);
+        }
+    }
+
+    /// Sends the updates to the replicas. That is no activity of the topic.
+    pub(crate) fn send_updates(self: &Arc<Self>) {
+        self.replication.clear_updated();
+        match self.lock_for_driver() {
+            Some(mut core) => self.registry.executor().pass_on_updates(self, &mut core),
+            None => self.note_updates(),
+        }
+    }
+
     fn schedule(self: &Arc<Self>, due: Moment) {
         let before = self.scheduled.fetch_min(due.as_nanos(), Ordering::AcqRel);
         if due.as_nanos() < before {
@@ -179,7 +305,7 @@ impl Topic {
         self.with(|core, now, wakes| core.expire(now, wakes));
     }
 
-    /// The same for a reader, which must not make a quiet topic busy. Returns the time of the look.
+    /// The same for a reader, which must not make a quiet topic busy. Returns the time it checked.
     fn expire_if_due(self: &Arc<Self>) -> Now {
         let now = self.now();
         let is_due = self.core.lock().next_due().is_some_and(|due| due <= now.mono);
@@ -194,112 +320,119 @@ impl Topic {
         self.with(|core, now, _| core.clock_was_set(now));
     }
 
-    /// Whether the channel exists.
-    pub fn has_channel(&self, channel: &str) -> bool {
-        self.core.lock().has_channel(channel)
+    /// Sets the policies of the topic and its channels.
+    pub(crate) fn set_policies(&self, policies: &Arc<Policies>) {
+        let mut core = self.core.lock();
+        let mut wakes = Wakes::default();
+        core.set_policies(policies);
+        core.wake_for_free_keys(&mut wakes);
+        self.keys.set_extractor(core.key_extractor());
+        drop(core);
+        wakes.wake();
+        self.core.touch();
     }
 
-    /// The channels' names, sorted.
-    pub fn channel_names(&self) -> Vec<ChannelName> {
-        self.core.lock().channel_names().cloned().collect()
-    }
-
-    /// Creates the channel if it does not exist, and announces it to the cluster.
-    pub fn create_channel(self: &Arc<Self>, channel: &ChannelName) {
-        let mut wanted = vec![channel.clone()];
-        if self.core.takes_lack_of_channels() {
-            wanted.extend(self.known_channels());
-        }
-        self.create_channels(&wanted);
-    }
-
-    /// Creates channels together, so that each gets the topic's backlog.
-    pub(super) fn create_channels(self: &Arc<Self>, channels: &[ChannelName]) {
-        let created = self.change(|core, now, wakes| core.create_channels(channels, now, wakes));
-        self.channels_came(&created);
-    }
-
-    /// The durable channels that the cluster knows for this topic.
-    pub(super) fn known_channels(&self) -> Vec<ChannelName> {
-        let known = self.registry.cluster.channels_for_new_topic(&self.name);
-        known.iter().flat_map(ChannelName::new).collect()
-    }
-
-    /// As [`create_channel`](Self::create_channel), for a client's task, which stays free to send
-    /// heartbeats while files are written.
-    pub(crate) async fn create_channel_for_client(self: &Arc<Self>, channel: &ChannelName) {
-        self.unlocked().await;
-        if self.has_channel(channel) {
-            return self.create_channel(channel);
-        }
-        let _one_at_a_time = self.new_channel.lock().await;
-        let topic = Arc::clone(self);
-        let channel = channel.clone();
-        // After a panic the client finds no channel.
-        let _ = task::blocking(move || topic.create_channel(&channel)).await;
-        self.unlocked().await;
-    }
-
-    /// Saves new channels, and announces them.
-    pub(super) fn channels_came(&self, channels: &[ChannelName]) {
-        for channel in channels {
-            self.core.save_channel(channel, self.now(), &self.owner());
-            info!(topic = %self.name, channel = %channel, "channel created");
-            // Under the lock of the files, as in `channel_deleted`. So the last announcement is
-            // true, even if the channel is created and deleted at the same time.
-            self.core.unless_gone(|| {
-                if self.has_channel(channel) {
-                    self.registry.cluster.channel_created(&self.name, channel);
-                }
-            });
-        }
-        if channels.iter().any(|channel| !channel.is_ephemeral()) {
-            self.figures.update(&mut self.core.lock(), self.now());
+    /// Sets the replication factor, from the next message on.
+    pub(crate) fn set_replicas(self: &Arc<Self>, replicas: u8) {
+        if !self.name.is_ephemeral() && self.replication.set_factor(replicas) {
+            info!(topic = %self.name, replicas, "replication factor changed");
+            self.registry.executor().end_chapters(self);
         }
     }
 
-    /// Deletes the channel and closes its consumers' connections; `false` if there is none.
-    pub fn delete_channel(self: &Arc<Self>, channel: &str) -> bool {
-        let Ok(channel) = ChannelName::new(channel) else { return false };
-        let Some(deleted) = self.change(|core, _, _| core.delete_channel(&channel)) else {
-            return false;
-        };
-        self.channel_deleted(&channel);
-        self.order(Some(&channel), false);
-        close_all(deleted);
-        if self.name.is_ephemeral() && self.core.lock().channel_names().next().is_none() {
-            self.registry.ended(self);
-        }
-        true
-    }
-
-    fn channel_deleted(&self, channel: &ChannelName) {
-        info!(topic = %self.name, %channel, "channel deleted");
-        self.core.save_channel(channel, self.now(), &self.owner());
-        self.core.unless_gone(|| {
-            if !self.has_channel(channel) {
-                self.registry.cluster.channel_deleted(&self.name, channel);
-            }
-        });
+    /// Pauses or resumes the flow of messages to the channels.
+    pub fn set_paused(self: &Arc<Self>, is_paused: bool) {
+        self.change(|core, now, wakes| core.set_paused(is_paused, now, wakes));
+        self.share_setting(None, is_paused);
+        self.storage().save();
     }
 
     /// Tells the cluster that the topic or a channel is paused, or is not.
-    fn order(&self, channel: Option<&ChannelName>, is_paused: bool) {
-        if !self.name.is_ephemeral() && channel.is_none_or(|channel| !channel.is_ephemeral()) {
-            self.registry.change_setting(&self.subject(channel), is_paused);
+    fn share_setting(&self, channel: Option<&ChannelName>, is_paused: bool) {
+        if self.name.is_ephemeral() || channel.is_some_and(ChannelName::is_ephemeral) {
+            return;
         }
-    }
-
-    fn subject(&self, channel: Option<&ChannelName>) -> Subject {
-        match channel {
+        let subject = match channel {
             Some(channel) => Subject::Channel(self.name.clone(), channel.clone()),
             None => Subject::Topic(self.name.clone()),
+        };
+        self.registry.change_setting(&subject, is_paused);
+    }
+
+    /// Deletes the messages that the channels have not received yet.
+    pub fn empty(self: &Arc<Self>) {
+        self.change(|core, _, _| core.empty());
+        self.storage().save();
+    }
+
+    /// Statistics of the topic and of the channels that `wants` selects.
+    ///
+    /// Reading them is no activity: a quiet topic stays quiet, however often it is read.
+    pub fn stats(self: &Arc<Self>, wants: &dyn Fn(&ChannelName) -> bool) -> TopicStats {
+        let now = self.expire_if_due();
+        self.core.lock().stats(now, wants)
+    }
+
+    /// The current metrics, or the last ones if the lock stays taken for `patience`.
+    pub(crate) fn metrics(&self, patience: Duration) -> Arc<TopicMetrics> {
+        if let Some(mut core) = self.core.shared().try_lock_for(patience) {
+            self.metrics.update(&mut core, self.now());
         }
+        self.metrics.last()
+    }
+
+    /// Measures the queues if the topic `has_worked`, or until its rates are 0. May read files.
+    pub(crate) fn measure(self: &Arc<Self>, has_worked: bool) {
+        let now = self.now();
+        let is_still = self.gauges.log_blocked_keys(&self.name, now.mono);
+        if is_still && !has_worked {
+            return;
+        }
+        let gauges = self.core.lock().gauges(now);
+        if has_worked {
+            self.metrics.update(&mut self.core.lock(), now);
+        }
+        self.gauges.update(gauges, self.dead_letters().oldest(), now.mono);
+    }
+
+    /// The regular round: writes a checkpoint, and compacts old messages.
+    ///
+    /// `lacks_space`: the disk is full, so all finished data must go. Returns whether the topic
+    /// needs the next round even if nothing happens until then.
+    pub(crate) fn round(self: &Arc<Self>, lacks_space: bool) -> bool {
+        let has_worked = self.core.round(lacks_space, self.now(), &self.owner()).is_some();
+        let is_compacting = self.compact_chapters(has_worked);
+        self.measure(has_worked);
+        if has_worked {
+            self.keys.log_warnings(&self.name, || self.core.lock().dedup_stats(self.now()));
+        }
+        let lacks_sync = !self.registry.is_fsync && self.core.unsynced_messages() > 0;
+        is_compacting
+            || lacks_sync
+            || !self.core.is_idle()
+            || !self.gauges.is_settled()
+            || self.dead_letters().has_outgoing()
+    }
+
+    /// The step of a round that concerns chapters. `has_worked`: the checkpoint had something to
+    /// do. Returns whether the compaction needs another round.
+    fn compact_chapters(self: &Arc<Self>, has_worked: bool) -> bool {
+        if !self.replication.flags().is_replicated() {
+            return false;
+        }
+        let has_compacted = self.core.compact_chapters(
+            &mut self.registry.executor().copier(self, self.now()),
+            &self.owner(),
+        );
+        if has_compacted || has_worked {
+            self.note_updates();
+        }
+        has_compacted || self.core.lock().is_compacting()
     }
 
     /// Refuses all operations from now on, and removes the topic's files and channels.
     pub(crate) fn delete(self: &Arc<Self>) {
-        // First, or a publish could begin a part after all were deleted.
+        // First, or a publish could begin a chapter after all were deleted.
         self.is_exiting.store(true, Ordering::Release);
         self.change(|core, _, _| drop(core.exit()));
         let deleted = self.core.delete(|| {
@@ -316,87 +449,6 @@ impl Topic {
         close_all(deleted);
     }
 
-    /// Adds a consumer to an existing channel.
-    ///
-    /// # Errors
-    ///
-    /// [`SubscribeError`].
-    pub fn subscribe(
-        &self,
-        channel: &str,
-        consumer: ConsumerSettings,
-    ) -> Result<(), SubscribeError> {
-        self.core.lock().subscribe(channel, consumer)
-    }
-
-    /// Removes a consumer. Ephemeral channels and topics end with their last one.
-    pub fn unsubscribe(self: &Arc<Self>, channel: &ChannelName, consumer: ConsumerId) {
-        let ended = self.with(|core, _, wakes| core.unsubscribe(channel, consumer, wakes));
-        match ended {
-            Unsubscribed::Stays => {}
-            Unsubscribed::ChannelEnded => self.channel_deleted(channel),
-            Unsubscribed::TopicEnded => {
-                self.channel_deleted(channel);
-                self.registry.ended(self);
-            }
-        }
-    }
-
-    /// Lets the next message wake the consumer. Returns `false` if there is a message already.
-    pub(crate) fn park(self: &Arc<Self>, channel: &str, consumer: ConsumerId) -> bool {
-        self.with(|core, now, wakes| core.park(channel, consumer, now, wakes))
-    }
-
-    /// Wakes other consumers in place of this one, whose client does not read.
-    pub(crate) fn unpark(self: &Arc<Self>, channel: &str, consumer: ConsumerId) {
-        self.with(|core, _, wakes| core.unpark(channel, consumer, wakes));
-    }
-
-    /// Pauses or resumes the flow of messages to the channels.
-    pub fn set_paused(self: &Arc<Self>, is_paused: bool) {
-        self.change(|core, now, wakes| core.set_paused(is_paused, now, wakes));
-        self.order(None, is_paused);
-        self.save();
-    }
-
-    /// Stops or resumes a channel; `false` if there is none.
-    pub fn set_channel_paused(self: &Arc<Self>, channel: &str, is_paused: bool) -> bool {
-        let found = self.with(|core, _, wakes| core.set_channel_paused(channel, is_paused, wakes));
-        if found {
-            self.order(ChannelName::new(channel).ok().as_ref(), is_paused);
-            self.save();
-        }
-        found
-    }
-
-    /// Deletes the messages that the channels have not received yet.
-    pub fn empty(self: &Arc<Self>) {
-        self.change(|core, _, _| core.empty());
-        self.save();
-    }
-
-    /// Deletes all messages of a channel; `false` if there is no such channel.
-    pub fn empty_channel(self: &Arc<Self>, channel: &str) -> bool {
-        let found = self.change(|core, _, wakes| core.empty_channel(channel, wakes));
-        if found {
-            self.save();
-        }
-        found
-    }
-
-    /// Figures of the topic and of the channels that `wants` selects.
-    ///
-    /// Reading the figures is no activity: a quiet topic stays quiet, however often it is read.
-    pub fn stats(self: &Arc<Self>, wants: &dyn Fn(&ChannelName) -> bool) -> TopicStats {
-        let now = self.expire_if_due();
-        self.core.lock().stats(now, wants)
-    }
-
-    /// Size of the topic's segments in bytes.
-    pub(crate) fn disk_bytes(&self) -> u64 {
-        self.core.lock().disk_bytes()
-    }
-
     /// Refuses publishes and closes consumers; the node is stopping.
     pub(crate) fn exit(self: &Arc<Self>) {
         self.is_exiting.store(true, Ordering::Release);
@@ -411,8 +463,25 @@ impl Topic {
     }
 }
 
+impl HostedTopic for Topic {
+    type Disk = DirDisk;
+    type Waiters = ChapterWaiters;
+
+    fn name(&self) -> &TopicName {
+        &self.name
+    }
+
+    fn stored(&self) -> &StoredTopic<DirDisk> {
+        &self.core
+    }
+
+    fn flags(&self) -> &TopicFlags {
+        self.replication.flags()
+    }
+}
+
 /// The system's error for a full disk.
-pub(crate) fn full() -> std::io::Error {
+pub(crate) fn full() -> io::Error {
     rustix::io::Errno::NOSPC.into()
 }
 

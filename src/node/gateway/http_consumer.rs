@@ -93,7 +93,7 @@ impl HttpConsumers {
             http_consumer.topic.unlocked().await;
             return Ok(http_consumer);
         }
-        topic.create_channel_for_client(channel).await;
+        topic.channels().create_for_client(channel).await;
         let names = (topic.name().clone(), channel.clone());
         let mut open = self.open.lock();
         if let Some(http_consumer) =
@@ -155,7 +155,7 @@ impl HttpConsumer {
             locality: Locality::Global,
             seed: 0,
         };
-        topic.subscribe(channel, consumer)?;
+        topic.channels().subscribe(channel, consumer)?;
         client.set_subscription(topic.name().clone(), channel.clone());
         client.set_state(ClientState::Subscribed);
         registry.add_client(&client);
@@ -192,7 +192,7 @@ impl HttpConsumer {
                 break;
             }
         }
-        self.topic.unsubscribe(&self.channel, self.client.id);
+        self.topic.channels().unsubscribe(&self.channel, self.client.id);
         self.registry.remove_client(self.client.id);
     }
 

@@ -65,7 +65,7 @@ impl Selection {
         let [reason, contains] =
             ["reason", "contains"].map(|name| query.first(name).unwrap_or_default().to_owned());
         blocking(move || {
-            let notes = dead.letter_notes();
+            let notes = dead.dead_letters().notes();
             notes.map(|notes| Arc::new(Self { topic, channel, dead, ids, reason, contains, notes }))
         })
         .await
@@ -113,7 +113,7 @@ impl Selection {
         let mut count = 0;
         let mut from = None;
         loop {
-            let (letters, end) = self.dead.kept_letters(from, usize::MAX)?;
+            let (letters, end) = self.dead.dead_letters().read(from, usize::MAX)?;
             for letter in letters.iter().filter(|letter| self.has(letter)) {
                 count += 1;
                 shown.extend((shown.len() < SHOWN_MAX).then(|| self.view(letter)));
@@ -138,7 +138,7 @@ impl Selection {
         let mut has_passed_others = false;
         let mut from = None;
         loop {
-            let (letters, end) = self.dead.kept_letters(from, usize::MAX)?;
+            let (letters, end) = self.dead.dead_letters().read(from, usize::MAX)?;
             if letters.is_empty() {
                 return Ok(selected);
             }
@@ -156,17 +156,17 @@ impl Selection {
     /// Takes the dead letters out of their topic, and gives them to the channel of `to`. Returns
     /// their number.
     async fn take(self: &Arc<Self>, node: &Node, to: Option<Arc<Topic>>) -> Result<u64, ApiError> {
-        if !self.dead.consuming_channels().is_empty() {
+        if !self.dead.channels().consuming().is_empty() {
             return Err(HAVE_CONSUMERS);
         }
-        let _one_at_a_time = self.dead.lock_letters().await;
+        let _one_at_a_time = self.dead.dead_letters().lock().await;
         let counting = Arc::clone(self);
         let mut left = blocking(move || counting.count_to_pass()).await?;
         let mut from = None;
         let mut count = 0;
         while left > 0 {
             let reading = Arc::clone(&self.dead);
-            let (letters, end) = blocking(move || reading.kept_letters(from, left)).await?;
+            let (letters, end) = blocking(move || reading.dead_letters().read(from, left)).await?;
             left = if letters.is_empty() { 0 } else { left - letters.len() };
             let (taken, others): (Vec<_>, _) = letters.into_iter().partition(|it| self.has(it));
             let more = taken.len() as u64;
@@ -175,13 +175,17 @@ impl Selection {
             if let Some(to) = to.as_ref().filter(|_| more > 0) {
                 let taking = Arc::clone(to);
                 let name = self.channel.clone();
-                let Some(stored) = blocking(move || taking.take_back(&name, taken)).await? else {
+                let Some(stored) =
+                    blocking(move || taking.dead_letters().return_to_channel(&name, taken)).await?
+                else {
                     break;
                 };
-                to.kept(stored).await.map_err(failed)?;
+                stored.durable(to).await.map_err(failed)?;
             }
             self.store_again(node, &others).await?;
-            if !self.dead.drop_kept(end) && !self.dead.consuming_channels().is_empty() {
+            if !self.dead.dead_letters().drop_before(end)
+                && !self.dead.channels().consuming().is_empty()
+            {
                 break;
             }
             from = Some(end);
@@ -204,7 +208,7 @@ impl Selection {
             batch.push_letter(&letter.body, stamp, &origin, letter.key);
         }
         batch.make_exempt();
-        self.dead.keep_letters(&mut batch).await.map_err(failed)
+        self.dead.dead_letters().store(&mut batch).await.map_err(failed)
     }
 }
 
@@ -214,7 +218,7 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Outcome
     blocking(move || -> std::io::Result<_> {
         let (letters, count) = wanted.find()?;
         let topic = wanted.dead.name().to_string();
-        let channels = wanted.dead.consuming_channels().iter().map(ToString::to_string).collect();
+        let channels = wanted.dead.channels().consuming().iter().map(ToString::to_string).collect();
         Ok(json(&LettersDocument { topic, channels, count, letters }))
     })
     .await
@@ -234,7 +238,7 @@ pub(super) async fn give_back(State(node): State<Arc<Node>>, query: Query) -> Ou
         None if is_known() => registry.topic(topic).await.map_err(failed)?,
         None => return Err(ApiError::not_found("TOPIC_NOT_FOUND")),
     };
-    if !topic.has_channel(channel) {
+    if !topic.channels().contains(channel) {
         return Err(CHANNEL_NOT_FOUND);
     }
     let count = take_in_task(node, wanted, Some(topic)).await?;
@@ -262,7 +266,7 @@ pub(super) async fn make(State(node): State<Arc<Node>>, query: Query) -> Outcome
         return Err(ApiError::bad_request("CHANNEL_IS_NOT_IN_ORDER"));
     } else if channel.is_ephemeral() {
         return Err(ApiError::bad_request("EPHEMERAL_HAS_NO_DEAD_LETTERS"));
-    } else if !topic.give_up(&channel, id) {
+    } else if !topic.dead_letters().give_up(&channel, id) {
         return Err(ApiError::not_found("MESSAGE_NOT_FOUND"));
     }
     dead_letters::move_letters(&node.registry, &topic).await.map_err(failed)?;

@@ -80,7 +80,7 @@ impl Selection {
 
     /// The messages of a channel in one state.
     fn in_channel(&self, topic: &Arc<Topic>, channel: &ChannelName, state: MessageState) -> Found {
-        topic.peek(channel, state, (self.limits, &|id, body| self.wants(id, body)))
+        topic.replay().peek(channel, state, self.limits, &|id, body| self.wants(id, body))
     }
 
     /// The messages of a topic in one state: those of its channels, then those that it holds back.
@@ -91,18 +91,21 @@ impl Selection {
         state: MessageState,
         shown: &mut BTreeSet<u64>,
     ) -> io::Result<Vec<Seen>> {
-        let mut channels = topic.consuming_channels();
+        let mut channels = topic.channels().consuming();
         channels.sort_by_key(ChannelName::is_ephemeral);
         let mut all = Vec::new();
         for channel in channels.iter().take(CHANNELS_MAX) {
             let missing = self.limits.messages_max.saturating_sub(all.len());
             if missing > 0 {
                 let is_new = |id: u64, body: &[u8]| !shown.contains(&id) && self.wants(id, body);
-                let found = topic.peek(channel, state, (self.limits, &is_new))?.unwrap_or_default();
+                let found =
+                    topic.replay().peek(channel, state, self.limits, &is_new)?.unwrap_or_default();
                 all.extend(found.into_iter().take(missing).filter(|seen| shown.insert(seen.id)));
             }
         }
-        all.extend(topic.peek_backlog(state, self.limits, &|id, body| self.wants(id, body))?);
+        all.extend(
+            topic.replay().peek_backlog(state, self.limits, &|id, body| self.wants(id, body))?,
+        );
         all.truncate(self.limits.messages_max);
         Ok(all)
     }

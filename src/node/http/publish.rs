@@ -18,7 +18,7 @@ use grapevine_storage::Batch;
 use http::{HeaderValue, header};
 
 use super::topics::topic_name;
-use crate::node::topic::push_marked;
+use crate::node::topic::push_with_keys;
 use crate::node::{Node, StoreError, Topic};
 
 const MSG_TOO_BIG: ApiError = ApiError::too_large("MSG_TOO_BIG");
@@ -105,8 +105,8 @@ pub(super) async fn store_one(
     let topic = topic(node, &query).await?;
     let deliver_at = deliver_at(node, &query)?;
     let mut batch = Batch::with_capacity(message.len() + RECORD_BYTES);
-    let marker = topic.marker();
-    push_marked(&mut batch, (&message, deliver_at), marker.as_deref(), named(&query));
+    let extractor = topic.keys().extractor();
+    push_with_keys(&mut batch, &message, deliver_at, extractor.as_deref(), named(&query));
     store(&topic, batch).await
 }
 
@@ -128,13 +128,13 @@ pub(super) async fn store_many(
     })?;
     let is_binary = !matches!(query.first("binary"), None | Some("false" | "0"));
     let deliver_at = deliver_at(node, &query)?;
-    let marker = topic.marker();
+    let extractor = topic.keys().extractor();
     let named = named(&query);
-    if marker.as_ref().is_some_and(|it| it.has_ids) && !named.id.is_empty() {
+    if extractor.as_ref().is_some_and(|it| it.has_ids) && !named.id.is_empty() {
         return Err(ApiError::bad_request("ONE_ID_FOR_SEVERAL_MESSAGES"));
     }
     let push = |batch: &mut Batch, body: &[u8]| {
-        push_marked(batch, (body, deliver_at), marker.as_deref(), named)
+        push_with_keys(batch, body, deliver_at, extractor.as_deref(), named)
     };
     let batch = match is_binary {
         true => binary_batch(node, &content, push)?,
@@ -219,7 +219,9 @@ fn refusal(error: &StoreError) -> ApiError {
     match error {
         StoreError::Draining => DRAINING,
         StoreError::OlderMember => NODES_NEED_UPGRADE,
-        StoreError::Publish(PublishError::TooFew) | StoreError::TooFewCopies => NOT_ENOUGH_REPLICAS,
+        StoreError::Publish(PublishError::TooFew) | StoreError::TooFewReplicas => {
+            NOT_ENOUGH_REPLICAS
+        }
         StoreError::Publish(PublishError::Full(_)) => QUEUE_FULL,
         StoreError::Publish(_) => EXITING,
     }

@@ -13,17 +13,15 @@ use tracing::error;
 
 use super::topics::{CHANNEL_NOT_FOUND, topic_of_channel};
 use crate::node::Node;
-use crate::node::topic::SeekError;
+use crate::node::topic::{SeekError, SeekRequest};
 
 /// `POST /channel/seek?topic=T&channel=C&to=...`: moves the channel. `GET` only counts.
 pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Query) -> Outcome {
     let (topic, channel) = topic_of_channel(&node, &query)?;
     let to = query.require("to", "MISSING_ARG_TO")?;
-    let to = (
-        seek_target(to, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_TO"))?,
-        drops(&query)?,
-    );
-    let moved = task::blocking(move || topic.seek(&channel, to, method != Method::POST));
+    let target = seek_target(to, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_TO"))?;
+    let to = SeekRequest { target, drops: drops(&query)? };
+    let moved = task::blocking(move || topic.replay().seek(&channel, to, method != Method::POST));
     let moved = moved.await.map_err(|_| ApiError::INTERNAL_ERROR)?;
     moved.map(|moved| json(&moved)).map_err(|error| refusal(&error))
 }

@@ -40,7 +40,8 @@ fn report(node: &Node, selection: &Selection) -> Report {
     let registry = &node.registry;
     let now = node.registry.clock().now();
     let topics = registry.all_topics();
-    let mut queues = Vec::from_iter(topics.iter().flat_map(|topic| topic.queues(now)));
+    let mut queues =
+        Vec::from_iter(topics.iter().flat_map(|topic| topic.gauges().queues(topic.name(), now)));
     let found = selection.apply(&mut queues);
     if let Selection::One { topic, channel } = selection {
         // The settings hold also for a queue that is too new to be measured.

@@ -111,7 +111,7 @@ async fn gather(node: &Node, filter: &Filter<'_>, topics: &[Arc<Topic>]) -> Stat
     let shown = gathered.into_iter().map(|topic| {
         let at = topics.binary_search_by(|known| known.name().cmp(&topic.name));
         let summary = summaries.get(&topic.name);
-        let replication = at.ok().and_then(|at| topics[at].replication(summary));
+        let replication = at.ok().and_then(|at| topics[at].replication().stats(summary));
         TopicStats { replication, ..clients.topic(topic, quantiles) }
     });
     document.topics = Some(shown.collect());

@@ -17,6 +17,7 @@ use tracing::info;
 
 use super::replay::{drops, refusal};
 use crate::node::lookup::api::topic_and_channel;
+use crate::node::topic::SeekRequest;
 use crate::node::{Node, Topic};
 
 const TOPIC_NOT_FOUND: ApiError = ApiError::not_found("TOPIC_NOT_FOUND");
@@ -64,23 +65,24 @@ pub(super) async fn unpause_topic(State(node): State<Arc<Node>>, query: Query) -
 pub(super) async fn create_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let (topic, channel) = topic_of_channel(&node, &query)?;
     let Some(from) = query.first("from") else {
-        topic.create_channel_for_client(&channel).await;
+        topic.channels().create_for_client(&channel).await;
         return Ok(empty());
     };
     let target = seek_target(from, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_FROM"))?;
-    let to = (target, drops(&query)?);
-    let created = task::blocking(move || topic.create_channel_at(&channel, to)).await;
+    let to = SeekRequest { target, drops: drops(&query)? };
+    let created = task::blocking(move || topic.replay().create_channel_at(&channel, to)).await;
     created.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(|error| refusal(&error))?;
     Ok(empty())
 }
 
 pub(super) async fn delete_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let (topic, channel) = topic_and_channel(&query)?;
-    let is_here = node.registry.existing_topic(&topic).is_some_and(|it| it.has_channel(&channel));
+    let is_here =
+        node.registry.existing_topic(&topic).is_some_and(|it| it.channels().contains(&channel));
     if delete_name(&node, &query, &topic, Some(&channel))? && !is_here {
         return Ok(empty());
     }
-    drop_messages(&node, &query, Topic::delete_channel)
+    drop_messages(&node, &query, |topic, channel| topic.channels().delete(channel))
 }
 
 /// With `name=true`, deletes the name that the cluster keeps of a topic or channel. Returns whether
@@ -99,15 +101,15 @@ fn delete_name(
 }
 
 pub(super) async fn empty_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    drop_messages(&node, &query, Topic::empty_channel)
+    drop_messages(&node, &query, |topic, channel| topic.channels().empty(channel))
 }
 
 pub(super) async fn pause_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    on_channel(&node, &query, |topic, channel| topic.set_channel_paused(channel, true))
+    on_channel(&node, &query, |topic, channel| topic.channels().set_paused(channel, true))
 }
 
 pub(super) async fn unpause_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    on_channel(&node, &query, |topic, channel| topic.set_channel_paused(channel, false))
+    on_channel(&node, &query, |topic, channel| topic.channels().set_paused(channel, false))
 }
 
 /// The `topic` parameter, checked as in publishes and in requests for topics.
@@ -151,7 +153,7 @@ fn on_channel(
 /// Empties or deletes a channel. `act` returns whether the channel exists.
 fn drop_messages(node: &Node, query: &Query, act: fn(&Arc<Topic>, &str) -> bool) -> Outcome {
     let (topic, channel) = topic_of_channel(node, query)?;
-    let messages = topic.unfinished(&channel).filter(|_| act(&topic, &channel));
+    let messages = topic.channels().unfinished(&channel).filter(|_| act(&topic, &channel));
     Ok(dropped(topic.name(), Some(&channel), messages.ok_or(CHANNEL_NOT_FOUND)?))
 }
 

@@ -67,7 +67,7 @@ impl Registry {
         let in_place = |error: io::Error| io::Error::new(error.kind(), format!("{place}: {error}"));
         let (core, highest_id) = loaded.map_err(in_place)?;
         let topic = Topic::new(name.clone(), core, Some(dir), Arc::clone(self));
-        topic.recall_ids().map_err(in_place)?;
+        topic.storage().recall_ids().map_err(in_place)?;
         Ok((topic, highest_id))
     }
 }

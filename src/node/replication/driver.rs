@@ -137,7 +137,7 @@ impl Driver {
             let topics_with_updates =
                 std::mem::take(&mut *self.replication().topics_with_updates.lock());
             for topic in topics_with_updates {
-                topic.tell_updates();
+                topic.send_updates();
             }
         }
         if self.note_alive_at <= now {

@@ -138,11 +138,11 @@ impl Host for Registry {
     }
 
     fn create_known_channels(&self, topic: &Arc<Topic>) {
-        topic.create_channels(&topic.known_channels());
+        topic.channels().create_known();
     }
 
     fn channels_created(&self, topic: &Arc<Topic>, channels: &[ChannelName]) {
-        topic.channels_came(channels);
+        topic.channels().announce_created(channels);
     }
 
     fn with_topic<R>(

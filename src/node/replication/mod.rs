@@ -68,6 +68,17 @@ struct Locked {
     streams: Streams,
 }
 
+/// How well a publish was replicated when it was answered.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum PublishOutcome {
+    /// It has as many replicas as the replication factor.
+    Replicated,
+    /// It has fewer, but at least `-min-replicas`.
+    Degraded,
+    /// It has fewer than `-min-replicas`.
+    Refused,
+}
+
 impl Replication {
     pub(crate) fn new((me, epoch): (NodeId, u64), options: ReplicationOptions) -> Self {
         let core = Replicator::new(me, epoch, options.config);
@@ -90,22 +101,21 @@ impl Replication {
         self.is_active.load(Ordering::Acquire)
     }
 
-    /// Counts a publish by its number of replicas. Returns the index in
-    /// [`outcomes`](Self::outcomes).
-    pub(crate) fn count(&self, copies: usize, target: ReplicaTarget) -> usize {
+    /// Counts a publish by its number of replicas.
+    pub(crate) fn count(&self, copies: usize, target: ReplicaTarget) -> PublishOutcome {
         let ReplicaTarget { factor, min } = target;
         let outcome = match copies {
-            copies if copies >= usize::from(factor) => 0,
-            copies if copies >= usize::from(min) => 1,
-            _ => 2,
+            copies if copies >= usize::from(factor) => PublishOutcome::Replicated,
+            copies if copies >= usize::from(min) => PublishOutcome::Degraded,
+            _ => PublishOutcome::Refused,
         };
-        self.outcomes[outcome].fetch_add(1, Ordering::Relaxed);
+        self.outcomes[outcome as usize].fetch_add(1, Ordering::Relaxed);
         outcome
     }
 
     /// Number of publishes with all replicas, with fewer, and with too few.
     pub(crate) fn outcomes(&self) -> [u64; 3] {
-        [0, 1, 2].map(|outcome: usize| self.outcomes[outcome].load(Ordering::Relaxed))
+        self.outcomes.each_ref().map(|count| count.load(Ordering::Relaxed))
     }
 
     /// The wanted and the smallest number of replicas, for a topic with this replication factor.

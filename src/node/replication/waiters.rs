@@ -1,12 +1,12 @@
 //! Lets the publishers of one chapter wait for its syncs and for its replicas.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::Waited;
 use grapevine_executor::{Acknowledged, Waiters};
 use grapevine_storage::Position;
 use tokio::sync::watch;
+
+use crate::node::topic::GroupSync;
 
 /// Longest wait of a publisher for the number of replicas. The core reports it earlier, unless the
 /// node stops.
@@ -15,14 +15,14 @@ const ACKNOWLEDGEMENT_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The syncs and the replicas of one chapter.
 #[derive(Default)]
 pub struct ChapterWaiters {
-    synced: Arc<tokio::sync::Mutex<Waited>>,
+    group_sync: GroupSync,
     acknowledged: watch::Sender<Acknowledged>,
 }
 
 impl ChapterWaiters {
     /// The results of the latest syncs of the chapter.
-    pub(crate) const fn synced(&self) -> &Arc<tokio::sync::Mutex<Waited>> {
-        &self.synced
+    pub(crate) const fn group_sync(&self) -> &GroupSync {
+        &self.group_sync
     }
 
     /// Waits for the number of nodes that have all records below `end`.

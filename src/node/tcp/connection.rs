@@ -185,7 +185,7 @@ impl Connection {
     /// Waits for all that the acknowledgements in the output promise. Heartbeats go on.
     async fn await_durability(&mut self) {
         let (heartbeats, session, _) = self.split();
-        if let Err(error) = heartbeats.during(pin!(session.kept())).await {
+        if let Err(error) = heartbeats.during(pin!(session.durable())).await {
             self.session.fail_publishes(&error);
         }
     }

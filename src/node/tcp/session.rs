@@ -426,7 +426,7 @@ impl Session {
     pub(crate) fn close(&mut self) {
         self.apply_answers();
         if let Some(subscription) = self.subscription.take() {
-            subscription.topic.unsubscribe(&subscription.channel, self.client.id);
+            subscription.topic.channels().unsubscribe(&subscription.channel, self.client.id);
         }
         if let Some(legs) = self.legs.take() {
             legs.end();

@@ -1,4 +1,4 @@
-//! The queues of a topic as reports show them: the figures of the last round, and their rates.
+//! The queues of a topic as reports show them: the statistics of the last round, and their rates.
 //!
 //! A report reads these and no topic's lock, so it answers while the disk hangs. A quiet topic is
 //! not measured again.
@@ -7,13 +7,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use grapevine_admin::health::{Backlog, Blocking, Failing, Queue};
-use grapevine_broker::{DEAD_SUFFIX, Gauge, Now};
+use grapevine_broker::{Gauge, Letter, Now};
 use grapevine_protocol::documents::LetterView;
 use grapevine_protocol::{ChannelName, MessageId, Moment};
 use parking_lot::Mutex;
 use tracing::warn;
-
-use super::Topic;
 
 /// A rate is the mean over this time.
 const RATE_OVER: Duration = Duration::from_secs(10);
@@ -21,16 +19,18 @@ const RATE_OVER: Duration = Duration::from_secs(10);
 /// Time between two rounds. A quiet queue has not changed until the round before.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// A message blocks its key if it keeps its turn so long: with a second attempt, and with the
-/// first, which is the usual message timeout.
-const BLOCKS_AFTER: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(60)];
+/// A message blocks its key if its first attempt holds it so long: the usual message timeout.
+const FIRST_ATTEMPT_BLOCKS_AFTER: Duration = Duration::from_secs(60);
+
+/// The same for a message that has had a second attempt.
+const RETRY_BLOCKS_AFTER: Duration = Duration::from_secs(3);
 
 /// Shortest time between two log lines about the blocked keys of a channel.
-const TELL_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The queues of one topic; empty until it is measured.
 #[derive(Debug, Default)]
-pub(super) struct Gauges(Mutex<Measured>);
+pub(crate) struct Gauges(Mutex<Measured>);
 
 #[derive(Debug, Default)]
 struct Measured {
@@ -41,7 +41,7 @@ struct Measured {
     /// Whether all rates are 0.
     is_still: bool,
     /// Whether messages wait behind others of their keys.
-    has_lines: bool,
+    has_key_queues: bool,
 }
 
 /// One queue, and its last seconds.
@@ -53,13 +53,13 @@ struct Watched {
     stands_since: Moment,
     /// The counters of the last rounds; empty if they are all equal.
     past: VecDeque<(Moment, Counters)>,
-    /// Since when each of `gauge.blocked` has had its turn.
-    turns_since: Vec<Moment>,
+    /// Since when each of `gauge.blocked` has held its key.
+    blocking_since: Vec<Moment>,
     /// The last blocking message in the log, and the time of that line.
-    told: Option<(String, Moment)>,
+    logged: Option<(String, Moment)>,
 }
 
-/// Messages received, finished, waiting, and dropped by a bound.
+/// Messages received, finished, waiting, and dropped by a limit.
 type Counters = [u64; 4];
 
 const fn counters(gauge: &Gauge) -> Counters {
@@ -69,15 +69,17 @@ const fn counters(gauge: &Gauge) -> Counters {
 impl Watched {
     fn new(gauge: Gauge, now: Moment) -> Self {
         let past = VecDeque::new();
-        let turns_since = vec![now; gauge.blocked.len()];
-        Self { gauge, waits_since: now, stands_since: now, past, turns_since, told: None }
+        let blocking_since = vec![now; gauge.blocked.len()];
+        Self { gauge, waits_since: now, stands_since: now, past, blocking_since, logged: None }
     }
 
     /// The messages that have held back others for a while, although consumers are there.
     fn blocking(&self, now: Moment) -> Vec<Blocking> {
         let has_consumers = self.gauge.consumers > 0 && !self.gauge.is_paused;
-        let all = self.gauge.blocked.iter().zip(&self.turns_since).filter(|(it, since)| {
-            has_consumers && now.since(**since) >= BLOCKS_AFTER[usize::from(it.attempts < 2)]
+        let all = self.gauge.blocked.iter().zip(&self.blocking_since).filter(|(it, since)| {
+            let limit =
+                if it.attempts < 2 { FIRST_ATTEMPT_BLOCKS_AFTER } else { RETRY_BLOCKS_AFTER };
+            has_consumers && now.since(**since) >= limit
         });
         let all = all.map(|(it, since)| Blocking {
             id: MessageId::from_u64(it.id).to_string(),
@@ -90,16 +92,16 @@ impl Watched {
     }
 
     /// Logs the first of them, unless the log has it.
-    fn tell(&mut self, topic: &str, now: Moment) {
+    fn log_blocked_key(&mut self, topic: &str, now: Moment) {
         let Some(Blocking { id, key, attempts, behind, .. }) =
             self.blocking(now).into_iter().next()
         else {
             return;
         };
         if self
-            .told
+            .logged
             .as_ref()
-            .is_none_or(|(told, at)| *told != id && now.since(*at) >= TELL_INTERVAL)
+            .is_none_or(|(logged, at)| *logged != id && now.since(*at) >= LOG_INTERVAL)
         {
             warn!(
                 topic,
@@ -111,15 +113,15 @@ impl Watched {
                 blocks_all = self.gauge.reads_no_further,
                 "a message blocks its key (policy in_order); finish it, or use grapevine dead make"
             );
-            self.told = Some((id, now));
+            self.logged = Some((id, now));
         }
     }
 
     fn update(mut self, gauge: Gauge, now: Moment) -> Self {
         let before = std::mem::replace(&mut self.gauge, gauge);
         let since =
-            |id| before.blocked.iter().position(|it| it.id == id).map(|at| self.turns_since[at]);
-        self.turns_since =
+            |id| before.blocked.iter().position(|it| it.id == id).map(|at| self.blocking_since[at]);
+        self.blocking_since =
             self.gauge.blocked.iter().map(|it| since(it.id).unwrap_or(now)).collect();
         if before.waiting == 0 {
             self.waits_since = now;
@@ -188,29 +190,22 @@ fn age(at: i64, now: Now) -> u64 {
     u64::try_from(now.wall.saturating_sub(at) / 1_000_000_000).unwrap_or(0)
 }
 
-impl Topic {
-    /// Measures the queues if the topic `has_worked`, or until its rates are 0. May read files.
-    pub(crate) fn measure(&self, has_worked: bool) {
-        let now = self.now();
-        {
-            let mut measured = self.gauges.0.lock();
-            if measured.has_lines {
-                for it in measured.queues.iter_mut() {
-                    it.tell(&self.name, now.mono);
-                }
-            }
-            if !has_worked && measured.is_still {
-                return;
+impl Gauges {
+    /// Logs messages that block their keys. Returns whether all rates are 0.
+    pub(super) fn log_blocked_keys(&self, topic: &str, now: Moment) -> bool {
+        let mut measured = self.0.lock();
+        if measured.has_key_queues {
+            for queue in &mut measured.queues {
+                queue.log_blocked_key(topic, now);
             }
         }
-        let gauges = self.core.lock().gauges(now);
-        if has_worked {
-            self.figures.update(&mut self.core.lock(), now);
-        }
-        let has_letters = self.name.ends_with(DEAD_SUFFIX) && self.core.lock().waits_for_channel();
-        let first = has_letters.then(|| self.kept_letters(None, 1).ok()?.0.pop()).flatten();
-        let measured = &mut *self.gauges.0.lock();
-        measured.letter = first.and_then(|letter| serde_json::from_slice(&letter.origin).ok());
+        measured.is_still
+    }
+
+    /// Takes a new measurement. `dead_letter`: the oldest one, if this is a dead-letter topic.
+    pub(super) fn update(&self, gauges: Vec<Gauge>, dead_letter: Option<Letter>, now: Moment) {
+        let measured = &mut *self.0.lock();
+        measured.letter = dead_letter.and_then(|it| serde_json::from_slice(&it.origin).ok());
         measured.backlog = Backlog {
             unfinished: gauges.iter().map(|it| it.waiting + it.in_flight + it.deferred).sum(),
             only_here: gauges.iter().map(|it| it.unreplicated).sum(),
@@ -220,36 +215,36 @@ impl Topic {
         measured.queues = Vec::from_iter(gauges.into_iter().map(|gauge| {
             while known.next_if(|it| it.gauge.channel < gauge.channel).is_some() {}
             match known.next_if(|it| it.gauge.channel == gauge.channel) {
-                Some(watched) => watched.update(gauge, now.mono),
-                None => Watched::new(gauge, now.mono),
+                Some(watched) => watched.update(gauge, now),
+                None => Watched::new(gauge, now),
             }
         }));
-        measured.has_lines = measured.queues.iter().any(|it| it.gauge.behind > 0);
+        measured.has_key_queues = measured.queues.iter().any(|it| it.gauge.behind > 0);
         measured.is_still = measured.queues.iter().all(|it| it.past.is_empty());
     }
 
     /// Whether measuring again would change nothing and log nothing.
-    pub(super) fn is_measured(&self) -> bool {
-        let measured = self.gauges.0.lock();
-        measured.is_still && !measured.has_lines
+    pub(super) fn is_settled(&self) -> bool {
+        let measured = self.0.lock();
+        measured.is_still && !measured.has_key_queues
     }
 
     /// The channels with messages behind others of their keys, and the number of these.
     pub(crate) fn behind(&self) -> Vec<(ChannelName, u64)> {
-        let measured = self.gauges.0.lock();
+        let measured = self.0.lock();
         let gauges = measured.queues.iter().map(|it| &it.gauge).filter(|it| it.behind > 0);
         gauges.filter_map(|it| Some((it.channel.clone()?, it.behind))).collect()
     }
 
-    /// Unfinished messages, and those of them in parts without copies.
+    /// Unfinished messages, and those of them in logs without replicas.
     pub(crate) fn backlog(&self) -> Backlog {
-        self.gauges.0.lock().backlog
+        self.0.lock().backlog
     }
 
     /// The topic and its channels. A topic of dead letters stands for the channel that they are of.
-    pub(crate) fn queues(&self, now: Now) -> Vec<Queue> {
-        let measured = self.gauges.0.lock();
-        let mut queues = Vec::from_iter(measured.queues.iter().map(|it| it.queue(&self.name, now)));
+    pub(crate) fn queues(&self, topic: &str, now: Now) -> Vec<Queue> {
+        let measured = self.0.lock();
+        let mut queues = Vec::from_iter(measured.queues.iter().map(|it| it.queue(topic, now)));
         if let (Some(letter), [own, ..]) = (&measured.letter, &mut queues[..]) {
             let topic = letter.topic.clone();
             let channel = letter.channel.clone();

@@ -16,6 +16,7 @@ use grapevine_storage::Batch;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::publisher::Publisher;
 use super::{StoreError, Stored, Topic};
 use crate::node::stalls;
 
@@ -29,7 +30,7 @@ pub(super) struct PublishQueue(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Whether a publisher or the committer is storing. It looks at `waiting` when it is done.
+    /// Whether a publisher or the committer is storing. It checks `waiting` when it is done.
     has_writer: bool,
     waiting: Vec<Queued>,
 }
@@ -53,6 +54,35 @@ impl Queued {
 }
 
 impl PublishQueue {
+    /// Stores a batch in `topic`, whose queue this is, and waits for that as a task.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]; nothing was stored.
+    pub(super) async fn commit(
+        &self,
+        topic: &Arc<Topic>,
+        batch: &mut Batch,
+    ) -> Result<Stored, StoreError> {
+        // On a slow disk the publisher's task must stay free to send heartbeats.
+        let is_writer = !stalls::is_slow() && self.begin_writing();
+        if is_writer && may_write_now(topic) {
+            let _guard = PanicGuard(self);
+            let result = topic.publish(batch, topic.now());
+            if !self.end_writing() {
+                task::spawn(run_committer(Arc::clone(topic)));
+            }
+            return result;
+        }
+        let (reply, replied) = oneshot::channel();
+        if self.push(Queued { batch: std::mem::take(batch), reply }) || is_writer {
+            task::spawn(run_committer(Arc::clone(topic)));
+        }
+        let reply = replied.await.map_err(|_| PublishError::Exiting)?;
+        *batch = reply.batch;
+        reply.result
+    }
+
     /// Makes the caller the writer, unless there is one.
     fn begin_writing(&self) -> bool {
         !std::mem::replace(&mut self.0.lock().has_writer, true)
@@ -89,67 +119,40 @@ impl Drop for PanicGuard<'_> {
     }
 }
 
-impl Topic {
-    /// As [`publish`](Self::publish), but waits as a task. If the future is dropped, the batch may
-    /// still be stored.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`]; nothing was stored.
-    pub(crate) async fn commit(self: &Arc<Self>, batch: &mut Batch) -> Result<Stored, StoreError> {
-        // On a slow disk the publisher's task must stay free to send heartbeats.
-        let is_writer = !stalls::is_slow() && self.publishes.begin_writing();
-        if is_writer && self.may_write_now() {
-            let _guard = PanicGuard(&self.publishes);
-            let result = self.publish(batch, self.now());
-            if !self.publishes.end_writing() {
-                task::spawn(Arc::clone(self).run_committer());
-            }
-            return result;
-        }
-        let (reply, replied) = oneshot::channel();
-        if self.publishes.push(Queued { batch: std::mem::take(batch), reply }) || is_writer {
-            task::spawn(Arc::clone(self).run_committer());
-        }
-        let reply = replied.await.map_err(|_| PublishError::Exiting)?;
-        *batch = reply.batch;
-        reply.result
-    }
+/// Writers never pass tasks that wait for the lock. A write may take long, and consumers would
+/// get only one turn between two of them.
+fn may_write_now(topic: &Topic) -> bool {
+    topic.lock_queue.is_empty() && topic.core.shared().is_free_soon()
+}
 
-    /// Writers never pass tasks that wait for the lock. A write may take long, and consumers would
-    /// get only one turn between two of them.
-    fn may_write_now(&self) -> bool {
-        self.lock_queue.is_empty() && self.core.shared().is_free_soon()
-    }
-
-    async fn run_committer(self: Arc<Self>) {
-        let _guard = PanicGuard(&self.publishes);
-        let mut group = Group::default();
-        loop {
-            if !self.may_write_now() {
-                self.lock_queue.wait(self.core.shared()).await;
-            }
-            self.publishes.take(&mut group.queued);
-            let is_shared = group.queued.len() > 1;
-            if stalls::is_slow() {
-                // In place, each write would hand this worker to yet another thread.
-                let topic = Arc::clone(&self);
-                let stored = task::blocking(move || {
-                    group.store(&topic);
-                    group
-                });
-                group = stored.await.unwrap_or_default();
-            } else {
-                group.store(&self);
-            }
-            // With many publishers the committer stays, so that the next ones share a write too.
-            if !is_shared && self.publishes.end_writing() {
-                return;
-            }
-            let_ready_tasks_run().await;
-            if self.publishes.end_writing() {
-                return;
-            }
+/// Stores the queued batches of a topic until none is left.
+async fn run_committer(topic: Arc<Topic>) {
+    let _guard = PanicGuard(&topic.publishes);
+    let mut group = Group::default();
+    loop {
+        if !may_write_now(&topic) {
+            topic.lock_queue.wait(topic.core.shared()).await;
+        }
+        topic.publishes.take(&mut group.queued);
+        let is_shared = group.queued.len() > 1;
+        if stalls::is_slow() {
+            // In place, each write would hand this worker to yet another thread.
+            let topic = Arc::clone(&topic);
+            let stored = task::blocking(move || {
+                group.store(&topic);
+                group
+            });
+            group = stored.await.unwrap_or_default();
+        } else {
+            group.store(&topic);
+        }
+        // With many publishers the committer stays, so that the next ones share a write too.
+        if !is_shared && topic.publishes.end_writing() {
+            return;
+        }
+        let_ready_tasks_run().await;
+        if topic.publishes.end_writing() {
+            return;
         }
     }
 }
@@ -173,7 +176,7 @@ impl Group {
                 for queued in &rest.as_slice()[..count] {
                     self.merged.extend(&queued.batch);
                 }
-                stored = topic.publish_merged(&mut self.merged);
+                stored = Publisher::new(topic).publish_merged(&mut self.merged);
                 self.merged.clear();
             }
             for mut queued in rest.by_ref().take(count) {

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::node::stalls;
 
-/// Lines tasks up in the order of their arrival. Only the first one watches the lock.
+/// Queues tasks in the order of their arrival. Only the first one watches the lock.
 ///
 /// A task that finds the lock free may pass the queue. Otherwise a queue, once formed, would never
 /// end under load, and each turn would cost a wake-up. As with Go's mutex, that stops while the
@@ -34,12 +34,12 @@ impl LockQueue {
         self.first.available_permits() > 0
     }
 
-    /// Whether a task may take the free lock without lining up.
+    /// Whether a task may take the free lock without queueing.
     pub(super) fn may_pass(&self) -> bool {
         self.is_empty() || !self.is_starving.load(Ordering::Relaxed)
     }
 
-    /// Returns when `lock` is free and all earlier tasks have gone on. Work that does not line up
+    /// Returns when `lock` is free and all earlier tasks have gone on. Work that does not queue
     /// here may take the lock first, so the caller's thread may still have to wait for that.
     pub(super) async fn wait<T>(&self, lock: &Lock<T>) {
         let _first = self.first.acquire().await;

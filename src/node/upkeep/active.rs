@@ -26,12 +26,12 @@ pub(crate) struct Usage {
 
 impl Usage {
     fn of(topic: &Topic) -> Self {
-        let backlog = topic.backlog();
+        let backlog = topic.gauges().backlog();
         Self {
             unfinished: backlog.unfinished,
             only_here: backlog.only_here,
-            disk_bytes: topic.disk_bytes(),
-            history_bytes: topic.history_bytes(),
+            disk_bytes: topic.storage().disk_bytes(),
+            history_bytes: topic.storage().history_bytes(),
         }
     }
 
@@ -88,7 +88,7 @@ impl ActiveTopics {
         let usage = Usage::of(topic);
         let mut state = self.0.lock();
         // Activity marks the topic first, and then takes this lock. So none is missed.
-        if topic.is_idle() && state.active.remove(&topic.number()).is_some() {
+        if topic.storage().is_idle() && state.active.remove(&topic.number()).is_some() {
             state.idle.insert(topic.number(), usage);
             state.idle_usage.add(usage);
         }

@@ -69,8 +69,11 @@ pub(crate) fn round(registry: &Registry, checks_ages: bool) {
     let lacks_space = registry.reserve.is_given_up() || registry.disk_space.is_over();
     if lacks_space || checks_ages {
         for topic in registry.all_topics() {
-            if (lacks_space || topic.ages()) && registry.active.insert(&topic) && checks_ages {
-                topic.schedule_expiry();
+            if (lacks_space || topic.storage().ages())
+                && registry.active.insert(&topic)
+                && checks_ages
+            {
+                topic.storage().schedule_expiry();
             }
         }
     }
@@ -80,7 +83,7 @@ pub(crate) fn round(registry: &Registry, checks_ages: bool) {
         }
     };
     let (busy, quiet): (Vec<_>, Vec<_>) =
-        registry.active.list().into_iter().partition(|topic| topic.is_touched());
+        registry.active.list().into_iter().partition(|topic| topic.storage().is_touched());
     for topic in quiet.iter() {
         visit(topic);
     }
@@ -127,9 +130,9 @@ pub(crate) async fn run_syncs(registry: Arc<Registry>, sync_timeout: Duration) {
         let syncing = Arc::clone(&registry);
         let synced = task::blocking(move || {
             let mut topics = syncing.active.list();
-            topics.retain(|topic| topic.unsynced_messages() > 0);
+            topics.retain(|topic| topic.storage().unsynced_messages() > 0);
             for_each(&topics, |topic| {
-                topic.sync_now();
+                topic.storage().sync_now();
             });
             syncing.executor().sync_replicas();
         });
@@ -149,7 +152,7 @@ const SINGLY_MAX: usize = 64;
 impl Registry {
     /// Writes all messages that are only in memory.
     pub(crate) fn write_logs(&self) {
-        for_each(&self.all_topics(), |topic| topic.write_log());
+        for_each(&self.all_topics(), |topic| topic.storage().write_log());
     }
 
     /// Writes and syncs all changes. The node ends after this.
@@ -157,11 +160,11 @@ impl Registry {
         self.write_logs();
         self.follow_clock();
         let mut topics = self.all_topics();
-        for_each(&topics, |topic| topic.save_last());
+        for_each(&topics, |topic| topic.storage().save_last());
         if let Err(error) = self.save_ids() {
             error!(%error, "cannot store the message id mark");
         }
-        topics.retain(|topic| topic.is_unsynced());
+        topics.retain(|topic| topic.storage().is_unsynced());
         info!(topics = topics.len(), "everything is written; syncing what changed");
         if topics.len() > SINGLY_MAX {
             match self.data_path().sync_file_system() {
@@ -170,7 +173,7 @@ impl Registry {
                 Err(error) => warn!(%error, "cannot sync the file system; syncing each topic"),
             }
         }
-        for_each(&topics, |topic| topic.sync_all());
+        for_each(&topics, |topic| topic.storage().sync_all());
     }
 }
 

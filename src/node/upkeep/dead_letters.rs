@@ -31,7 +31,7 @@ pub(crate) async fn run(registry: Arc<Registry>) {
         }
         let mut failed = String::new();
         for topic in registry.active.list() {
-            if topic.has_dead_letters()
+            if topic.dead_letters().has_outgoing()
                 && let Err(error) = move_letters(&registry, &topic).await
             {
                 failed = format!("topic {}: {error}", topic.name());
@@ -47,10 +47,10 @@ pub(crate) async fn run(registry: Arc<Registry>) {
 
 /// Moves all dead letters of a topic. Each is stored before its channel forgets it.
 pub(crate) async fn move_letters(registry: &Arc<Registry>, topic: &Arc<Topic>) -> io::Result<()> {
-    let _one_at_a_time = topic.lock_letters().await;
+    let _one_at_a_time = topic.dead_letters().lock().await;
     loop {
         let reading = Arc::clone(topic);
-        let letters = task::blocking(move || reading.dead_letters());
+        let letters = task::blocking(move || reading.dead_letters().outgoing());
         let letters = letters.await.map_err(io::Error::other)??;
         if letters.is_empty() {
             return Ok(());
@@ -119,7 +119,7 @@ async fn store(
         let origin = serde_json::to_vec(&origin).unwrap_or_default();
         batch.push_letter(&letter.body, (id, letter.timestamp), &origin, letter.key);
     }
-    dead.keep_letters(&mut batch).await?;
-    topic.bury(letters);
+    dead.dead_letters().store(&mut batch).await?;
+    topic.dead_letters().finish(letters);
     Ok(())
 }

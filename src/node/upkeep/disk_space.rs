@@ -109,7 +109,8 @@ pub(crate) fn size_and_free(registry: &Registry) -> Option<Disk> {
 pub(crate) fn measure(registry: &Registry) {
     let limit = registry.disk_space.limit_and_used();
     let (topics, idle) = limit.map(|_| registry.active.with_idle_usage()).unwrap_or_default();
-    let used = idle.disk_bytes + topics.iter().map(|topic| topic.disk_bytes()).sum::<u64>();
+    let used =
+        idle.disk_bytes + topics.iter().map(|topic| topic.storage().disk_bytes()).sum::<u64>();
     let disk = size_and_free(registry);
     let lacking = |it: Disk| (it.size / SPARE_SHARE).min(SPARE_BYTES_MAX).saturating_sub(it.free);
     let of_limit = limit.map_or(0, |(max, _)| {
@@ -117,7 +118,8 @@ pub(crate) fn measure(registry: &Registry) {
     });
     let freed = give_up_history(registry, of_limit.max(disk.map_or(0, lacking)));
     // History that is on its way out refuses no publisher.
-    let history = idle.history_bytes + topics.iter().map(|it| it.history_bytes()).sum::<u64>();
+    let history =
+        idle.history_bytes + topics.iter().map(|it| it.storage().history_bytes()).sum::<u64>();
     registry.disk_space.update(used.saturating_sub(freed.min(history)), disk);
 }
 
@@ -127,13 +129,13 @@ fn give_up_history(registry: &Registry, bytes: u64) -> u64 {
         return 0;
     }
     let topics = registry.all_topics();
-    let oldest = |index: usize| Some((topics[index].oldest_history()?, index));
+    let oldest = |index: usize| Some((topics[index].storage().oldest_history()?, index));
     let mut by_age: BTreeSet<_> = (0..topics.len()).filter_map(oldest).collect();
     let mut freed = 0;
     while freed < bytes
         && let Some((_, index)) = by_age.pop_first()
     {
-        freed += topics[index].give_up_history();
+        freed += topics[index].storage().give_up_history();
         by_age.extend(oldest(index));
     }
     if freed > 0 && !registry.disk_space.has_deleted_history.swap(true, Ordering::Relaxed) {

@@ -176,7 +176,7 @@ pub(crate) async fn before_stop(registry: &Registry, time_max: Duration) {
     let end = registry.clock.moment() + time_max;
     let is_left = || {
         registry.is_handing_over()
-            || registry.all_topics().iter().any(|topic| topic.has_work_until(end))
+            || registry.all_topics().iter().any(|topic| topic.channels().has_work_until(end))
     };
     let drained = async {
         let mut empty_rounds = 0;

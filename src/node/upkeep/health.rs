@@ -278,7 +278,7 @@ impl Registry {
         let (active, idle) = self.active.with_idle_usage();
         let mut unfinished = idle.unfinished;
         let mut only_here = idle.only_here + self.replication.under_replicated_messages();
-        for backlog in active.iter().map(|topic| topic.backlog()) {
+        for backlog in active.iter().map(|topic| topic.gauges().backlog()) {
             unfinished += backlog.unfinished;
             only_here += backlog.only_here;
         }

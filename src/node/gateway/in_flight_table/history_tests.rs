@@ -3,7 +3,7 @@
 //! Safety, at each step:
 //! - No delivery takes the client beyond its RDY, or gives it two messages with one id.
 //! - What arrives is delivered or given back, once, unless its leg ends or its node sends it again.
-//! It waits only without a credit, a quarter of its timeout at most, and loses none of its timeout.
+//!   It waits only without credit, a quarter of its timeout at most, and loses none of its timeout.
 //! - An answer goes to the node of its message. No message of the client is given back.
 //! - The nodes together never have more RDY than the client, nor any node more than it accepts.
 //!

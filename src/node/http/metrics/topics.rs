@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use grapevine_broker::{ChannelStats, DedupStats, LimitStats, TopicStats};
 
 use super::exposition::Exposition;
-use crate::node::topic::TopicFigures;
+use crate::node::topic::TopicMetrics;
 use crate::node::{Registry, Topic};
 
 /// Longest time that a scrape waits for the locks of all topics together.
 const PATIENCE: Duration = Duration::from_millis(100);
 
 /// A topic with its metrics.
-type Measured = (Arc<Topic>, Arc<TopicFigures>);
+type Measured = (Arc<Topic>, Arc<TopicMetrics>);
 
 /// A metric with one sample for each topic or channel: name, meaning, value.
 type Column<T> = (&'static str, &'static str, fn(&T) -> u64);
@@ -87,8 +87,8 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry, names_max: u64, 
     let deadline = Instant::now() + if may_wait { PATIENCE } else { Duration::ZERO };
     let mut all = Vec::new();
     for topic in registry.all_topics() {
-        let figures = topic.figures(deadline.saturating_duration_since(Instant::now()));
-        all.push((topic, figures));
+        let metrics = topic.metrics(deadline.saturating_duration_since(Instant::now()));
+        all.push((topic, metrics));
     }
     write_queues(page, registry, &all, names_max);
     write_policies(page, registry, all, names_max);
@@ -98,10 +98,11 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry, names_max: u64, 
 /// in order of name, so that a scraper finds the same ones each time.
 fn write_queues(page: &mut Exposition, registry: &Registry, all: &[Measured], names_max: u64) {
     let mut named: Vec<Row> =
-        all.iter().map(|(_, figures)| (figures.stats().clone(), figures.disk_bytes())).collect();
+        all.iter().map(|(_, metrics)| (metrics.stats().clone(), metrics.disk_bytes())).collect();
     let topics = named.len() as u64;
     let channels: usize = named.iter().map(|(topic, _)| topic.channels.len()).sum();
-    let unsynced = all.iter().filter(|_| !registry.is_fsync).map(|(it, _)| it.unsynced_messages());
+    let unsynced =
+        all.iter().filter(|_| !registry.is_fsync).map(|(it, _)| it.storage().unsynced_messages());
     let unsynced = unsynced.sum();
     let unnamed = keep_names(&mut named, names_max);
     let mut gauge = |name, help, value: u64| page.metric(name, help).add(&[], value);
@@ -171,39 +172,39 @@ fn write_policies(
     let names_max = usize::try_from(names_max).unwrap_or(usize::MAX);
     topics.sort_by_key(|(topic, _)| topic.name().is_ephemeral());
     write_keys(page, &topics, names_max);
-    let lossy = topics.iter().filter_map(|(topic, figures)| {
-        let may_count = registry.disk_space.limit_and_used().is_some() || figures.is_bounded();
-        let figures = figures.bounds().clone();
-        (may_count || figures != LimitStats::default()).then(|| (topic.name().clone(), figures))
+    let lossy = topics.iter().filter_map(|(topic, metrics)| {
+        let may_count = registry.disk_space.limit_and_used().is_some() || metrics.has_limits();
+        let metrics = metrics.limits().clone();
+        (may_count || metrics != LimitStats::default()).then(|| (topic.name().clone(), metrics))
     });
     let mut lossy: Vec<_> = lossy.take(names_max).collect();
     let mut dead = 0..names_max;
     let mut dropping = 0..names_max;
     for of_ephemeral in [false, true] {
-        for (_, figures) in &mut lossy {
-            figures
+        for (_, metrics) in &mut lossy {
+            metrics
                 .dead
                 .retain(|(it, _)| it.is_ephemeral() != of_ephemeral || dead.next().is_some());
-            figures
+            metrics
                 .channels
                 .retain(|(it, _)| it.is_ephemeral() != of_ephemeral || dropping.next().is_some());
         }
     }
     let help = "Messages refused because a queue was full.";
-    let rejected = lossy.iter().map(|(topic, figures)| (topic.as_str(), figures.rejected));
+    let rejected = lossy.iter().map(|(topic, metrics)| (topic.as_str(), metrics.rejected));
     page.metric("grapevine_rejected_messages_total", help).by("topic", rejected);
     let help = "Messages moved to the dead-letter topic.";
     let mut letters = page.metric("grapevine_dead_letters_total", help);
-    for (topic, figures) in &lossy {
-        for (channel, count) in &figures.dead {
+    for (topic, metrics) in &lossy {
+        for (channel, count) in &metrics.dead {
             letters.add(&[("topic", topic), ("channel", channel)], count);
         }
     }
     let help = "Messages dropped by a policy, because the queue was full or they expired.";
     let mut samples = page.metric("grapevine_dropped_messages_total", help);
-    for (topic, figures) in &lossy {
-        let channels = figures.channels.iter().map(|(name, dropped)| (name.as_str(), dropped));
-        for (channel, dropped) in channels.chain([("", &figures.topic)]) {
+    for (topic, metrics) in &lossy {
+        let channels = metrics.channels.iter().map(|(name, dropped)| (name.as_str(), dropped));
+        for (channel, dropped) in channels.chain([("", &metrics.topic)]) {
             for (reason, count) in [("full", dropped.overflow), ("expired", dropped.expired)] {
                 let labels = [("topic", topic.as_str()), ("channel", channel), ("reason", reason)];
                 samples.add(&labels, count);
@@ -212,9 +213,9 @@ fn write_policies(
     }
 }
 
-/// Writes the metrics of `in_order` and `once`.
+/// Writes the metrics of `in_order` and `dedup`.
 fn write_keys(page: &mut Exposition, topics: &[Measured], names_max: usize) {
-    let keyed = topics.iter().filter_map(|(topic, figures)| Some((topic.name(), figures.once()?)));
+    let keyed = topics.iter().filter_map(|(topic, metrics)| Some((topic.name(), metrics.dedup()?)));
     let keyed = Vec::from_iter(keyed.take(names_max));
     for (name, help, value) in OF_KEYS {
         let mut samples = page.metric(name, help);
@@ -228,9 +229,9 @@ fn write_keys(page: &mut Exposition, topics: &[Measured], names_max: usize) {
     }
     let help = "Messages that in_order holds behind an earlier message with the same key.";
     let mut samples = page.metric("grapevine_channel_behind_messages", help);
-    let all = topics
-        .iter()
-        .flat_map(|(topic, _)| topic.behind().into_iter().map(move |it| (topic.name(), it)));
+    let all = topics.iter().flat_map(|(topic, _)| {
+        topic.gauges().behind().into_iter().map(move |it| (topic.name(), it))
+    });
     for (topic, (channel, behind)) in all.take(names_max) {
         samples.add(&[("topic", topic), ("channel", &channel)], behind);
     }

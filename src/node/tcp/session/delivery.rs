@@ -60,8 +60,8 @@ impl Session {
         let mut result = Err(SubscribeError::Exiting);
         for _ in 0..SUBSCRIBE_ATTEMPTS_MAX {
             let found = registry.topic(&topic).await.map_err(ClientError::sub_failed)?;
-            found.create_channel_for_client(&channel).await;
-            result = found.subscribe(&channel, self.consumer_settings());
+            found.channels().create_for_client(&channel).await;
+            result = found.channels().subscribe(&channel, self.consumer_settings());
             match result {
                 Err(SubscribeError::Exiting) => tokio::task::yield_now().await,
                 Err(SubscribeError::TooManyConsumers(_)) => break,
@@ -149,7 +149,7 @@ impl Session {
         let answers = &mut self.answers;
         let output = &mut self.output;
         let bytes_max = PULL_BYTES_MAX.saturating_sub(output.len()).max(1);
-        let limits = PullLimits { messages_max: PULL_MESSAGES_MAX, bytes_max: bytes_max };
+        let limits = PullLimits { messages_max: PULL_MESSAGES_MAX, bytes_max };
         let now = subscription.topic.now();
         let (refused, must_notify, pulled) = subscription.topic.with_at(now, |core, now, wakes| {
             let refused = apply_locked(answers, core, now, wakes, channel, id, output);
@@ -199,7 +199,7 @@ impl Session {
     pub(crate) fn park(&mut self) -> bool {
         match &self.subscription {
             Some(subscription) if self.pulled.is_ready => {
-                subscription.topic.park(&subscription.channel, self.client.id)
+                subscription.topic.channels().park(&subscription.channel, self.client.id)
             }
             Some(_) | None => true,
         }
@@ -208,7 +208,7 @@ impl Session {
     /// Lets new messages wake other consumers, while this client does not read.
     pub(crate) fn unpark(&self) {
         if let Some(subscription) = &self.subscription {
-            subscription.topic.unpark(&subscription.channel, self.client.id);
+            subscription.topic.channels().unpark(&subscription.channel, self.client.id);
         }
     }
 }

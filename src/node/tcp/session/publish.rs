@@ -6,7 +6,7 @@ use grapevine_broker::{KeyExtractor, Named, PublishError};
 use grapevine_protocol::{ClientError, Messages, TopicName, Verb, frame};
 
 use super::Session;
-use crate::node::topic::{Topic, push_marked};
+use crate::node::topic::{Topic, push_with_keys};
 use crate::node::upkeep::drain;
 
 /// Size in bytes at which a batch is stored, even if more messages could be added.
@@ -16,7 +16,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 pub(super) struct PendingPublish {
     pub(super) topic: Arc<Topic>,
     pub(super) verb: Verb,
-    marker: Option<Arc<KeyExtractor>>,
+    extractor: Option<Arc<KeyExtractor>>,
     /// Number of commands to acknowledge.
     pub(super) commands: usize,
     /// Where the first of them begins in the input.
@@ -41,12 +41,12 @@ impl Session {
         }
         self.check_words(verb).await?;
         self.prepare_batch(verb, topic).await?;
-        let marker = self.pending.as_ref().and_then(|pending| pending.marker.as_deref());
+        let extractor = self.pending.as_ref().and_then(|pending| pending.extractor.as_deref());
         match self.decoder.words() {
-            [] if marker.is_none() => self.batch.push(body, deliver_at),
+            [] if extractor.is_none() => self.batch.push(body, deliver_at),
             words => {
                 let named = Named::in_words(verb, words)?;
-                push_marked(&mut self.batch, (body, deliver_at), marker, named);
+                push_with_keys(&mut self.batch, body, deliver_at, extractor, named);
             }
         }
         match self.batch.bytes() > BATCH_BYTES_MAX {
@@ -63,9 +63,9 @@ impl Session {
     ) -> Result<(), ClientError> {
         self.check_words(Verb::Mpub).await?;
         self.prepare_batch(Verb::Mpub, topic).await?;
-        let marker = self.pending.as_ref().and_then(|pending| pending.marker.as_deref());
+        let extractor = self.pending.as_ref().and_then(|pending| pending.extractor.as_deref());
         let named = Named::in_words(Verb::Mpub, self.decoder.words())?;
-        if marker.is_some_and(|it| it.has_ids) && named.has_id() {
+        if extractor.is_some_and(|it| it.has_ids) && named.has_id() {
             self.pending = None;
             return Err(ClientError::publish_failed(
                 Verb::Mpub,
@@ -73,7 +73,7 @@ impl Session {
             ));
         }
         for body in messages {
-            push_marked(&mut self.batch, (body, 0), marker, named);
+            push_with_keys(&mut self.batch, body, 0, extractor, named);
         }
         self.store_batch().await
     }
@@ -104,9 +104,9 @@ impl Session {
             self.store_batch().await?;
         }
         let topic = self.topic(verb, topic).await?;
-        let marker = topic.marker();
+        let extractor = topic.keys().extractor();
         self.pending =
-            Some(PendingPublish { topic, verb, marker, commands: 1, from: self.command_at });
+            Some(PendingPublish { topic, verb, extractor, commands: 1, from: self.command_at });
         Ok(())
     }
 
@@ -168,7 +168,7 @@ impl Session {
             frame::response(&mut self.output, frame::OK);
         }
         self.has_responses = true;
-        if pending.topic.must_wait(&stored) {
+        if stored.must_wait(&pending.topic) {
             self.awaiting_durability.push((Arc::clone(&pending.topic), pending.verb, stored));
         }
         if refused == 0 {
@@ -182,12 +182,12 @@ impl Session {
 
     /// Waits for what the acknowledgements promise: a sync with `--durability=fsync`, and replicas
     /// with `--replicas`.
-    pub(crate) fn kept(&mut self) -> impl Future<Output = Result<(), ClientError>> + use<> {
+    pub(crate) fn durable(&mut self) -> impl Future<Output = Result<(), ClientError>> + use<> {
         let awaiting_durability = std::mem::take(&mut self.awaiting_durability);
         async {
             for (topic, verb, stored) in awaiting_durability {
-                topic
-                    .kept(stored)
+                stored
+                    .durable(&topic)
                     .await
                     .map_err(|error| ClientError::publish_failed(verb, error))?;
             }
@@ -195,7 +195,7 @@ impl Session {
         }
     }
 
-    /// Whether acknowledgements must wait for [`kept`](Self::kept).
+    /// Whether acknowledgements must wait for [`durable`](Self::kept).
     pub(crate) fn awaits_durability(&self) -> bool {
         !self.awaiting_durability.is_empty()
     }

@@ -1,0 +1,192 @@
+//! The channels of a topic and their consumers.
+
+use std::sync::Arc;
+
+use grapevine_broker::{ConsumerId, ConsumerSettings, SubscribeError, Unsubscribed};
+use grapevine_net::task;
+use grapevine_protocol::{ChannelName, Moment};
+use tracing::info;
+
+use super::{Topic, close_all};
+
+/// Changes the channels of a topic, saves them, and announces them to the cluster.
+#[derive(Clone, Copy)]
+pub(crate) struct Channels<'a> {
+    topic: &'a Arc<Topic>,
+}
+
+impl<'a> Channels<'a> {
+    pub(super) const fn new(topic: &'a Arc<Topic>) -> Self {
+        Self { topic }
+    }
+
+    /// Whether the channel exists.
+    pub(crate) fn contains(self, channel: &str) -> bool {
+        self.topic.core.lock().has_channel(channel)
+    }
+
+    /// The channels' names, sorted.
+    pub(crate) fn names(self) -> Vec<ChannelName> {
+        self.topic.core.lock().channel_names().cloned().collect()
+    }
+
+    /// The channels that take messages out of the topic, sorted. Ephemeral channels only read dead
+    /// letters.
+    pub(crate) fn consuming(self) -> Vec<ChannelName> {
+        self.topic.core.lock().consuming_channels().cloned().collect()
+    }
+
+    /// Messages of a channel that wait, are in flight or deferred. `None`: there is no such
+    /// channel.
+    pub(crate) fn unfinished(self, channel: &ChannelName) -> Option<u64> {
+        self.topic.stats(&|name| name == channel).channels.first().map(|it| it.unfinished())
+    }
+
+    /// Whether consumers have messages, or can get some before `end`.
+    pub(crate) fn has_work_until(self, end: Moment) -> bool {
+        self.topic.core.lock().has_work_until(end)
+    }
+
+    /// Creates the channel if it does not exist, and announces it to the cluster.
+    pub(crate) fn create(self, channel: &ChannelName) {
+        let mut wanted = vec![channel.clone()];
+        if self.topic.core.takes_lack_of_channels() {
+            wanted.extend(self.known());
+        }
+        self.create_all(&wanted);
+    }
+
+    /// Creates the durable channels that the cluster knows for this topic.
+    pub(crate) fn create_known(self) {
+        self.create_all(&self.known());
+    }
+
+    /// As [`create`](Self::create), for a client's task, which stays free to send heartbeats while
+    /// files are written.
+    pub(crate) async fn create_for_client(self, channel: &ChannelName) {
+        self.topic.unlocked().await;
+        if self.contains(channel) {
+            return self.create(channel);
+        }
+        let _one_at_a_time = self.topic.new_channel.lock().await;
+        let topic = Arc::clone(self.topic);
+        let channel = channel.clone();
+        // After a panic the client finds no channel.
+        let _ = task::blocking(move || topic.channels().create(&channel)).await;
+        self.topic.unlocked().await;
+    }
+
+    /// Creates channels together, so that each gets the topic's backlog.
+    fn create_all(self, channels: &[ChannelName]) {
+        let created =
+            self.topic.change(|core, now, wakes| core.create_channels(channels, now, wakes));
+        self.announce_created(&created);
+    }
+
+    fn known(self) -> Vec<ChannelName> {
+        let known = self.topic.registry.cluster.channels_for_new_topic(&self.topic.name);
+        known.iter().flat_map(ChannelName::new).collect()
+    }
+
+    /// Saves new channels, and announces them.
+    pub(crate) fn announce_created(self, channels: &[ChannelName]) {
+        let topic = self.topic;
+        for channel in channels {
+            topic.core.save_channel(channel, topic.now(), &topic.owner());
+            info!(topic = %topic.name, channel = %channel, "channel created");
+            // Under the lock of the files, as in `announce_deleted`. So the last announcement is
+            // true, even if the channel is created and deleted at the same time.
+            topic.core.unless_gone(|| {
+                if self.contains(channel) {
+                    topic.registry.cluster.channel_created(&topic.name, channel);
+                }
+            });
+        }
+        if channels.iter().any(|channel| !channel.is_ephemeral()) {
+            topic.metrics.update(&mut topic.core.lock(), topic.now());
+        }
+    }
+
+    /// Deletes the channel and closes its consumers' connections; `false` if there is none.
+    pub(crate) fn delete(self, channel: &str) -> bool {
+        let topic = self.topic;
+        let Ok(channel) = ChannelName::new(channel) else { return false };
+        let Some(deleted) = topic.change(|core, _, _| core.delete_channel(&channel)) else {
+            return false;
+        };
+        self.announce_deleted(&channel);
+        topic.share_setting(Some(&channel), false);
+        close_all(deleted);
+        if topic.name.is_ephemeral() && topic.core.lock().channel_names().next().is_none() {
+            topic.registry.ended(topic);
+        }
+        true
+    }
+
+    fn announce_deleted(self, channel: &ChannelName) {
+        let topic = self.topic;
+        info!(topic = %topic.name, %channel, "channel deleted");
+        topic.core.save_channel(channel, topic.now(), &topic.owner());
+        topic.core.unless_gone(|| {
+            if !self.contains(channel) {
+                topic.registry.cluster.channel_deleted(&topic.name, channel);
+            }
+        });
+    }
+
+    /// Stops or resumes a channel; `false` if there is none.
+    pub(crate) fn set_paused(self, channel: &str, is_paused: bool) -> bool {
+        let topic = self.topic;
+        let found = topic.with(|core, _, wakes| core.set_channel_paused(channel, is_paused, wakes));
+        if found {
+            topic.share_setting(ChannelName::new(channel).ok().as_ref(), is_paused);
+            topic.storage().save();
+        }
+        found
+    }
+
+    /// Deletes all messages of a channel; `false` if there is no such channel.
+    pub(crate) fn empty(self, channel: &str) -> bool {
+        let found = self.topic.change(|core, _, wakes| core.empty_channel(channel, wakes));
+        if found {
+            self.topic.storage().save();
+        }
+        found
+    }
+
+    /// Adds a consumer to an existing channel.
+    ///
+    /// # Errors
+    ///
+    /// [`SubscribeError`].
+    pub(crate) fn subscribe(
+        self,
+        channel: &str,
+        consumer: ConsumerSettings,
+    ) -> Result<(), SubscribeError> {
+        self.topic.core.lock().subscribe(channel, consumer)
+    }
+
+    /// Removes a consumer. Ephemeral channels and topics end with their last one.
+    pub(crate) fn unsubscribe(self, channel: &ChannelName, consumer: ConsumerId) {
+        let ended = self.topic.with(|core, _, wakes| core.unsubscribe(channel, consumer, wakes));
+        match ended {
+            Unsubscribed::Stays => {}
+            Unsubscribed::ChannelEnded => self.announce_deleted(channel),
+            Unsubscribed::TopicEnded => {
+                self.announce_deleted(channel);
+                self.topic.registry.ended(self.topic);
+            }
+        }
+    }
+
+    /// Lets the next message wake the consumer. Returns `false` if there is a message already.
+    pub(crate) fn park(self, channel: &str, consumer: ConsumerId) -> bool {
+        self.topic.with(|core, now, wakes| core.park(channel, consumer, now, wakes))
+    }
+
+    /// Wakes other consumers in place of this one, whose client does not read.
+    pub(crate) fn unpark(self, channel: &str, consumer: ConsumerId) {
+        self.topic.with(|core, _, wakes| core.unpark(channel, consumer, wakes));
+    }
+}

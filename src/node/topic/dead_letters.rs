@@ -1,0 +1,186 @@
+//! Dead letters: those of this topic's channels, and those that this topic stores for another.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use grapevine_broker::{
+    BacklogEnd, DEAD_SUFFIX, DeadLetter, Letter, PublishError, ReplicationHandle, Wakes,
+};
+use grapevine_protocol::MessageId;
+use grapevine_protocol::documents::LetterView;
+use grapevine_storage::{Batch, DirDisk, Disk};
+
+use super::publisher::{Destination, Publisher, Source};
+use super::{StoreError, Stored, Topic};
+
+/// File of older builds in the folder of a topic with dead letters: the origin of each, one JSON
+/// object a line.
+const NOTES_FILE: &str = "letters.notes";
+
+/// The id of a dead letter: that of its first record. A letter that is stored again has this id in
+/// its origin.
+pub(super) fn letter_id(record_id: u64, origin: &[u8]) -> u64 {
+    if origin.is_empty() {
+        return record_id;
+    }
+    let origin: LetterView = serde_json::from_slice(origin).unwrap_or_default();
+    MessageId::from_bytes(origin.id.as_bytes()).and_then(|id| id.as_u64()).unwrap_or(record_id)
+}
+
+/// Moves dead letters out of a topic, into a dead-letter topic, and back to their channel.
+#[derive(Clone, Copy)]
+pub(crate) struct DeadLetters<'a> {
+    topic: &'a Arc<Topic>,
+}
+
+impl<'a> DeadLetters<'a> {
+    pub(super) const fn new(topic: &'a Arc<Topic>) -> Self {
+        Self { topic }
+    }
+
+    /// Whether [`outgoing`](Self::outgoing) would return any. No I/O.
+    pub(crate) fn has_outgoing(self) -> bool {
+        self.topic.core.lock().has_dead_letters()
+    }
+
+    /// Messages of the topic's channels that must be stored as dead letters.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub(crate) fn outgoing(self) -> io::Result<Vec<DeadLetter>> {
+        // What an ephemeral channel drops here may free a key, so consumers must be woken.
+        self.topic.with(|core, _, _| core.dead_letters())
+    }
+
+    /// Sets a message of a channel with `in_order` aside as a dead letter. Returns whether the
+    /// channel has read such a message.
+    pub(crate) fn give_up(self, channel: &str, id: u64) -> bool {
+        self.topic.with(|core, _, wakes| core.give_up(channel, id, wakes))
+    }
+
+    /// Finishes messages that are stored as dead letters.
+    pub(crate) fn finish(self, letters: &[&DeadLetter]) {
+        self.topic.with(|core, _, _| {
+            for letter in letters {
+                core.finish_dead_letter(&letter.channel, letter.id);
+            }
+        });
+    }
+
+    /// Stores dead letters of another topic of this node, even if the node drains. They get
+    /// replicas if the topic has them, and if all members can read a letter's record.
+    ///
+    /// # Errors
+    ///
+    /// As [`Topic::publish`].
+    pub(crate) async fn store(self, letters: &mut Batch) -> Result<(), StoreError> {
+        let topic = self.topic;
+        let publisher = Publisher::new(topic);
+        let destination = if topic.replication.wants_replicas()
+            && topic.registry.replication.all_speak_version_3()
+        {
+            Destination::Chapter
+        } else {
+            Destination::OwnLog
+        };
+        let stored = match publisher.store(Source::Topic, destination, letters, topic.now()) {
+            Err(StoreError::Publish(PublishError::TooFew)) => {
+                publisher.store(Source::Topic, Destination::OwnLog, letters, topic.now())
+            }
+            stored => stored,
+        };
+        match stored?.durable(topic).await {
+            // They are stored, and get their replicas later.
+            Ok(()) | Err(StoreError::TooFewReplicas) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Up to `count` dead letters of this topic's backlog. `from`: the end that the last call
+    /// returned.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub(crate) fn read(
+        self,
+        from: Option<BacklogEnd>,
+        count: usize,
+    ) -> io::Result<(Vec<Letter>, BacklogEnd)> {
+        self.topic.core.lock().read_backlog_up_to(from, count)
+    }
+
+    /// The first dead letter, if this is a dead-letter topic without a channel. May read files.
+    pub(super) fn oldest(self) -> Option<Letter> {
+        if !self.topic.name.ends_with(DEAD_SUFFIX) || !self.topic.core.lock().waits_for_channel() {
+            return None;
+        }
+        let (mut letters, _) = self.read(None, 1).ok()?;
+        letters.pop()
+    }
+
+    /// Keeps out other requests that take dead letters. Two at once would double some.
+    pub(crate) async fn lock(self) -> tokio::sync::MutexGuard<'a, ()> {
+        self.topic.taking_dead_letters.lock().await
+    }
+
+    /// Drops the letters before `end`. `false`: the topic has a channel, which got them.
+    pub(crate) fn drop_before(self, end: BacklogEnd) -> bool {
+        let is_dropped = self.topic.change(|core, _, _| core.drop_backlog_before(end));
+        self.topic.storage().save();
+        is_dropped
+    }
+
+    /// Stores messages for one of the topic's channels alone. Await [`Stored::durable`] before
+    /// they go elsewhere. `None`: there is no such channel.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error, or too few nodes for the replicas. They may be delivered all the same.
+    pub(crate) fn return_to_channel(
+        self,
+        channel: &str,
+        mut letters: Vec<Letter>,
+    ) -> Result<Option<Stored>, StoreError> {
+        let now = self.topic.now();
+        let mut wakes = Wakes::default();
+        for letter in &mut letters {
+            // The same letter may be stored twice, so each gets a new id.
+            letter.id = self.topic.registry.ids.reserve(1, now.wall);
+        }
+        let mut copier = self.topic.registry.executor().copier(self.topic, now);
+        let wanted = self
+            .topic
+            .replication
+            .wants_replicas()
+            .then_some(&mut copier as &mut dyn ReplicationHandle<DirDisk>);
+        let returned = self.topic.core.return_to_channel(
+            (channel, &letters),
+            wanted,
+            now,
+            &mut wakes,
+            &self.topic.owner(),
+        );
+        // Before the records go out, their replicas must know that other channels need none of
+        // them.
+        self.topic.change(|_, _, _| ());
+        // Consumers wake after the save, so that each message is stored before it is finished.
+        wakes.wake();
+        Ok(returned?.map(|stored| Stored::replicated(stored, &copier)))
+    }
+
+    /// The notes of older builds about letters, by their ids. Damaged lines are left out.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error.
+    pub(crate) fn notes(self) -> io::Result<BTreeMap<String, LetterView>> {
+        let Some(dir) = &self.topic.dir else { return Ok(BTreeMap::new()) };
+        let text = dir.disk().read(NOTES_FILE)?.unwrap_or_default();
+        let notes = text.split(|&byte| byte == b'\n');
+        let notes = notes.filter_map(|line| serde_json::from_slice::<LetterView>(line).ok());
+        Ok(notes.map(|note| (note.id.clone(), note)).collect())
+    }
+}

@@ -1,0 +1,209 @@
+//! Stores the batches of publishers, one at a time or several with one write.
+
+use std::sync::Arc;
+
+use grapevine_broker::{Now, PublishError, Wakes};
+use grapevine_executor::TopicCopier;
+use grapevine_storage::{Batch, LogId};
+
+use super::{Core, Stored, Topic, full};
+use crate::node::registry::Registry;
+use crate::node::upkeep::drain::REFUSAL;
+use crate::node::upkeep::health::Task;
+
+/// Appends to the chapters of a topic of this node.
+pub(super) type NodeCopier<'a> = TopicCopier<'a, Registry>;
+
+/// Why a batch was not stored.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// The node is draining.
+    #[error("{REFUSAL}")]
+    Draining,
+    /// The topic is closing or full, too few nodes are in reach, or the disk fails.
+    #[error(transparent)]
+    Publish(#[from] PublishError),
+    /// Too few nodes have stored a replica in time. The messages may still be delivered.
+    #[error("not enough replicas")]
+    TooFewReplicas,
+    /// A member could not read the keys and ids in its replica, and a policy needs them.
+    #[error("keys and ids need all nodes to be upgraded")]
+    OlderMember,
+}
+
+/// Where messages come from.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Source {
+    /// A client. A draining node refuses it.
+    Publisher,
+    /// Another topic of this node.
+    Topic,
+}
+
+/// The log that a batch goes to.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Destination {
+    /// The topic's own log, which has no replicas.
+    OwnLog,
+    /// The topic's open chapter.
+    Chapter,
+}
+
+/// Checks batches and appends them to a topic. The thread waits for the topic's lock.
+#[derive(Clone, Copy)]
+pub(super) struct Publisher<'a> {
+    topic: &'a Arc<Topic>,
+}
+
+impl<'a> Publisher<'a> {
+    pub(super) const fn new(topic: &'a Arc<Topic>) -> Self {
+        Self { topic }
+    }
+
+    /// Stores the batch of a client.
+    pub(super) fn publish(self, batch: &mut Batch, now: Now) -> Result<Stored, StoreError> {
+        self.store(Source::Publisher, self.destination(), batch, now)
+    }
+
+    /// Stores a batch and wakes consumers.
+    pub(super) fn store(
+        self,
+        source: Source,
+        destination: Destination,
+        batch: &mut Batch,
+        now: Now,
+    ) -> Result<Stored, StoreError> {
+        let topic = self.topic;
+        let count = batch.len() as u64;
+        if destination == Destination::Chapter && batch.has_keys() && source == Source::Publisher {
+            self.check_keys(batch)?;
+        }
+        let mut copier = self.copier(destination, now);
+        let result = topic.with_at(now, |core, now, wakes| {
+            self.admit(core, source, batch)?;
+            Ok(self.append(core, copier.as_mut(), batch, now, wakes)?)
+        });
+        drop(copier);
+        match &result {
+            Ok(_) => self.note_stored(count),
+            Err(StoreError::Publish(PublishError::Disk(error))) => {
+                topic.registry.health.failed(Task::Write, Some(&topic.name), error);
+            }
+            Err(StoreError::Publish(PublishError::TooFew)) => {
+                topic.replication.count_publish(&topic.name, &topic.registry.replication, 0);
+            }
+            Err(_) => {}
+        }
+        result
+    }
+
+    /// Stores the merged batches of several publishers, all or none. After `None` each of them must
+    /// be [published](Self::publish) alone, which also finds and counts the reason for a refusal.
+    pub(super) fn publish_merged(self, merged: &mut Batch) -> Option<Stored> {
+        let registry = &self.topic.registry;
+        let destination = self.destination();
+        if destination == Destination::Chapter
+            && merged.has_keys()
+            && registry.replication.has_older_member()
+        {
+            return None;
+        }
+        let now = self.topic.now();
+        let mut copier = self.copier(destination, now);
+        let stored = self.topic.with_at(now, |core, now, wakes| {
+            let lacks_space = registry.disk_space.is_over() || registry.reserve.is_given_up();
+            if registry.drain.is_on() || lacks_space || !core.may_merge_batches() {
+                return None;
+            }
+            self.append(core, copier.as_mut(), merged, now, wakes).ok()
+        })?;
+        drop(copier);
+        self.note_stored(merged.len() as u64);
+        Some(stored)
+    }
+
+    /// Where the replication factor sends new messages.
+    fn destination(self) -> Destination {
+        if self.topic.replication.wants_replicas() {
+            Destination::Chapter
+        } else {
+            Destination::OwnLog
+        }
+    }
+
+    fn copier(self, destination: Destination, now: Now) -> Option<NodeCopier<'a>> {
+        match destination {
+            Destination::OwnLog => None,
+            Destination::Chapter => Some(self.topic.registry.executor().copier(self.topic, now)),
+        }
+    }
+
+    /// Checks that all members can read the keys and ids of a batch that gets replicas. A node that
+    /// knows no members yet has no replicas either, so it stores them as it does when it is alone.
+    ///
+    /// # Errors
+    ///
+    /// A member is an older build, and a policy needs the keys or the ids.
+    fn check_keys(self, batch: &mut Batch) -> Result<(), StoreError> {
+        let topic = self.topic;
+        if !topic.registry.replication.has_older_member() {
+            return Ok(());
+        }
+        if topic.keys.extractor().is_none() && !topic.core.lock().is_ordered() {
+            // No policy reads the key that the publisher has named.
+            batch.drop_keys();
+            return Ok(());
+        }
+        topic.keys.warn_of_older_member(&topic.name);
+        Err(StoreError::OlderMember)
+    }
+
+    /// Checks that the node takes a batch.
+    fn admit(self, core: &mut Core, source: Source, batch: &Batch) -> Result<(), StoreError> {
+        let registry = &self.topic.registry;
+        // Checked under the lock: once a draining node has found a topic empty, no publish that was
+        // accepted earlier may fill it.
+        if registry.drain.is_on() && source == Source::Publisher {
+            return Err(StoreError::Draining);
+        }
+        // Messages from another topic free as much space there.
+        let is_over = source == Source::Publisher && registry.disk_space.is_over();
+        let needs_disk = |core: &Core| core.needs_disk(batch) && !core.has_only_repeats(batch);
+        if is_over && needs_disk(core) {
+            core.count_rejected(batch.len() as u64);
+            return Err(PublishError::Full("-max-disk-bytes".to_owned()).into());
+        }
+        if registry.reserve.is_given_up() && needs_disk(core) {
+            return Err(PublishError::Disk(full()).into());
+        }
+        Ok(())
+    }
+
+    fn append(
+        self,
+        core: &mut Core,
+        copier: Option<&mut NodeCopier<'_>>,
+        batch: &mut Batch,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Result<Stored, PublishError> {
+        let stored = match copier {
+            Some(copier) => Stored::replicated(copier.publish(core, batch, wakes)?, copier),
+            None => {
+                let end = core.publish(batch, &self.topic.registry.ids, now, wakes)?;
+                Stored::unreplicated(LogId::OWN, end)
+            }
+        };
+        Ok(if batch.repeats().is_empty() { stored } else { stored.with_repeats(batch, core) })
+    }
+
+    /// Ends a trouble with writes, and asks for a background sync if `-sync-every` is reached.
+    fn note_stored(self, count: u64) {
+        let registry = &self.topic.registry;
+        registry.health.succeeded(Task::Write, Some(&self.topic.name));
+        let unsynced = self.topic.core.appended(count);
+        if unsynced >= registry.sync_every && unsynced - count < registry.sync_every {
+            registry.sync_wanted.notify_one();
+        }
+    }
+}
