@@ -69,7 +69,7 @@ impl AuthFile {
     }
 
     /// Number of clients.
-    pub fn len(&self) -> usize {
+    pub fn client_count(&self) -> usize {
         self.clients.load().len()
     }
 
@@ -151,7 +151,7 @@ mod tests {
         for bad in ["", "no TOML", "[[client]]\n", "\u{0}"] {
             std::fs::write(&path, bad).unwrap();
             file.look();
-            assert_eq!((file.generation(), file.len()), (1, 1), "{bad:?}");
+            assert_eq!((file.generation(), file.client_count()), (1, 1), "{bad:?}");
         }
         std::fs::remove_file(&path).unwrap();
         file.look();

@@ -58,7 +58,7 @@ impl Authenticator {
         if file.is_none() && servers.is_none() {
             return Ok(None);
         }
-        let clients = file.as_ref().map_or(0, |file| file.len());
+        let clients = file.as_ref().map_or(0, |file| file.client_count());
         let addresses = options.auth_http_addresses.len();
         info!(clients, servers = addresses, "AUTH: clients must authenticate");
         Ok(Some(Arc::new(Self { file, servers })))
