@@ -320,7 +320,7 @@ fn repairs_keep_to_their_rate() {
     assert!(limiter.allows(NOW + Duration::from_secs(5)));
 }
 
-/// Checks that `holds` returns `true`, and that it does not with this bug.
+/// Checks that `is_kept` returns `true`, and that it does not with this bug.
 fn check(is_kept: fn() -> bool, bug: Mutant) {
     assert!(is_kept());
     assert!(!IS_AVAILABLE || !plant(Some(bug), is_kept), "{bug} is not found");

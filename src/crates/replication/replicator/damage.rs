@@ -44,7 +44,7 @@ const VERIFIED_FOR: Duration = Duration::from_secs(60);
 pub(super) struct Damage {
     /// By the place where the damage begins.
     spans: BTreeMap<Position, Search>,
-    /// The request that waits for its answer.
+    /// The request that awaits its answer: the node asked, the damaged position, and when.
     question: Option<(NodeId, Position, Moment)>,
     verification: Verification,
 }
