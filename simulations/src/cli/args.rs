@@ -42,6 +42,7 @@ const FOR_DEVELOPERS: [&str; 5] = ["diff", "mutants", "report", "bench", "selfte
 ///
 /// clap has only one heading for all commands, so it renders each group apart and the template
 /// joins them. No command is hidden in the result, so hints after a typing error know them all.
+/// No empty line parts the groups, because scripts read the list of commands up to the first one.
 pub(super) fn with_grouped_help(command: clap::Command) -> clap::Command {
     let list = |for_developers: bool| {
         let hide_others = |inner: clap::Command| {
@@ -56,7 +57,7 @@ pub(super) fn with_grouped_help(command: clap::Command) -> clap::Command {
          Commands:\n{}\n\
          Commands for Grapevine's developers:\n{}\n\
          Options:\n{{options}}{{after-help}}",
-        list(false),
+        list(false).to_string().trim_end(),
         list(true)
     );
     command.help_template(template)
@@ -433,11 +434,13 @@ mod tests {
         let command = <SimulateArgs as clap::CommandFactory>::command();
         let help = with_grouped_help(command.clone()).render_long_help().to_string();
         let (users, developers) = help.split_once("Grapevine's developers:").expect("a heading");
+        let list = help.split("\n\n").find(|it| it.starts_with("Commands:")).expect("a list");
         for name in command.get_subcommands().map(clap::Command::get_name).chain(["help"]) {
             let line = format!("\n  {name} ");
             let is_for_developers = FOR_DEVELOPERS.contains(&name);
             assert_eq!(users.contains(&line), !is_for_developers, "{name}: {help}");
             assert_eq!(developers.contains(&line), is_for_developers, "{name}: {help}");
+            assert!(list.contains(&line), "{name}: {help}");
         }
         assert!(developers.contains("--help") && developers.contains("Exit codes"), "{help}");
     }
