@@ -4,7 +4,7 @@
 //! ```text
 //! Lookup --nodes--> Consumer --connects--> Link (a task for each node)
 //!                                           |  frames, many at once
-//!                   core::credits             v
+//!                   core::credits           v
 //!                   RDY for each Link <-- Inbox --> next, next_batch --> Delivery
 //!                                           ^                              |
 //!                                  FIN, REQ, many in one write <-----------+
