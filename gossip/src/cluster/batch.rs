@@ -48,7 +48,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Adds news of one node state. Returns false if the datagrams have no room.
+    /// Adds a delta of one node state. Returns false if the datagrams are full.
     pub(super) fn add(&mut self, part: Part) -> bool {
         let size = part.size();
         let delta = match part {

@@ -39,7 +39,7 @@ pub(crate) struct ListedChannel {
 pub(crate) struct ChapterInfo {
     pub(crate) name: ChapterName,
     pub(crate) role: Role,
-    /// Whether the part began while the topic held messages back, or had no lasting channel. Then
+    /// Whether the part began while the topic held messages back, or had no durable channel. Then
     /// it is for the channels that are there at its release.
     pub(crate) is_early: bool,
     /// Whether this process wrote the part. Then no other node has more of it.

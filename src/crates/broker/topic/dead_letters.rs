@@ -26,7 +26,7 @@ const DEAD_LETTER_BYTES_MAX: usize = 4 << 20;
 /// End of the names of topics with dead letters. Their channels have no dead letters themselves.
 pub const DEAD_SUFFIX: &str = ".dead";
 
-/// Suffix of ephemeral names. Topics with dead letters are lasting, so their names leave it out.
+/// Suffix of ephemeral names. Topics with dead letters are durable, so their names leave it out.
 const EPHEMERAL_SUFFIX: &str = "#ephemeral";
 
 /// A message that was delivered too often.

@@ -28,9 +28,9 @@ const CHAPTER_SEGMENTS_MAX: u64 = 8;
 /// What a new part with copies is for.
 #[derive(Clone, Debug)]
 pub struct NewChapter {
-    /// The topic's lasting channels.
+    /// The topic's durable channels.
     pub listed: BTreeSet<ChannelName>,
-    /// Whether other channels may get it, because it is not released to lasting ones at once.
+    /// Whether other channels may get it, because it is not released to durable ones at once.
     pub is_early: bool,
     /// Whether it is for moved messages.
     pub is_compacted: bool,
@@ -171,7 +171,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Notes a new lasting channel. It gets the next message, and any backlog.
+    /// Notes a new durable channel. It gets the next message, and any backlog.
     pub(crate) fn list_channel(&mut self, channel: &ChannelName) {
         mutant!(PausedChannelSkipsLog, return self.end_chapters());
         let written = self.written.and_then(|id| self.logs.get_mut(id)?.chapter.as_mut());
@@ -190,7 +190,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Notes that a lasting channel was deleted.
+    /// Notes that a durable channel was deleted.
     pub(crate) fn unlist_channel(&mut self, channel: &ChannelName) {
         self.end_chapters();
         for (_, log) in self.logs.iter_mut() {
