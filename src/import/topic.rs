@@ -18,7 +18,7 @@ use grapevine_broker::IdSource;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
     Batch, CacheBudget, DirDisk, Journal, Jump, Log, LogId, LogOptions, Mode, Position,
-    SavedChannel, SavedCursor, SavedMessage, SavedTopic, TopicDir, format_1,
+    SavedChannel, SavedCursor, SavedMessage, SavedTopic, StoredMessage, TopicDir, format_1,
 };
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -231,7 +231,12 @@ impl Writer<'_> {
     }
 
     fn push(&mut self, record: &QueueRecord<'_>, id: u64) -> Result<(), ImportError> {
-        self.batch.push_stored(record.body, id, record.timestamp, 0);
+        self.batch.push_message(&StoredMessage {
+            id,
+            timestamp: record.timestamp,
+            body: record.body.into(),
+            ..StoredMessage::default()
+        });
         if let Some(section) = self.sections.last_mut() {
             section.add(id, record.timestamp, record.body);
         }

@@ -277,12 +277,10 @@ fn a_message_that_is_given_up_frees_its_key_when_it_is_stored_and_returns_with_i
     bench.pull();
     assert!(bench.topic.lock().give_up("c", bench.got["a:1"], &mut Wakes::default()));
     assert_eq!(bench.pull(), "");
-    let DeadLetter { id, body, key, timestamp, .. } =
-        bench.topic.lock().dead_letters().unwrap().remove(0);
-    bench.topic.lock().finish_dead_letter("c", id);
+    let mut letter = bench.topic.lock().dead_letters().unwrap().remove(0).message;
+    bench.topic.lock().finish_dead_letter("c", letter.id);
     assert_eq!(bench.pull(), "a:2");
-    let letter =
-        Letter { id: bench.ids.reserve(1, timestamp), timestamp, body, key, origin: Vec::new() };
+    letter.id = bench.ids.reserve(1, letter.timestamp);
     bench
         .topic
         .return_to_channel(("c", &[letter]), None, bench.now, &mut Wakes::default(), &Quiet)

@@ -12,13 +12,14 @@ use std::sync::{Arc, OnceLock};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
     CHAPTER_STATE_FILE, ChapterName, Damage, Disk, Flaw, Frame, IdFiles, Journal, Lock, LockGuard,
-    Log, LogId, LogOptions, Position, Recovery, TopicFiles, read_backlog_mark, write_backlog_mark,
+    Log, LogId, LogOptions, Position, Recovery, StoredMessage, TopicFiles, read_backlog_mark,
+    write_backlog_mark,
 };
 
 use crate::topic::recovery::missing;
 use crate::{
-    Deleted, Forgotten, KnownChapter, Letter, Missing, Now, PublishError, ReplicationHandle,
-    Searched, Settings, Stored, Topic, Wakes,
+    Deleted, Forgotten, KnownChapter, Missing, Now, PublishError, ReplicationHandle, Searched,
+    Settings, Stored, Topic, Wakes,
 };
 
 /// Number of quiet rounds after which a topic frees its buffers and file handles, and removes all
@@ -450,7 +451,7 @@ impl<D: Disk> StoredTopic<D> {
     /// The disk's error, or too few nodes for the copies. `Unsupported` for an ephemeral topic.
     pub fn return_to_channel(
         &self,
-        (channel, letters): (&str, &[Letter]),
+        (channel, letters): (&str, &[StoredMessage<'_>]),
         replication: Option<&mut dyn ReplicationHandle<D>>,
         now: Now,
         wakes: &mut Wakes,

@@ -5,7 +5,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use grapevine_storage::{ChapterName, Disk, Lock, Log, LogId, Position, Record};
+use grapevine_storage::{ChapterName, Disk, Lock, Log, LogId, Position, Record, StoredMessage};
 
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::{Due, Now};
@@ -197,21 +197,30 @@ impl<D: Disk> TopicLogs<D> {
         pending: &PendingMessage,
         visit: &mut dyn FnMut(&[u8]),
     ) -> io::Result<bool> {
-        self.keyed_body_of(pending, &mut |body, _| visit(body))
-    }
-
-    /// The same, with the message's key.
-    pub(crate) fn keyed_body_of(
-        &mut self,
-        pending: &PendingMessage,
-        visit: &mut dyn FnMut(&[u8], Option<u32>),
-    ) -> io::Result<bool> {
         if let Some(body) = &pending.body {
-            visit(body, Some(pending.key).filter(|key| *key > NO_KEY));
+            visit(body);
             return Ok(true);
         }
         let Some(log) = self.get_mut(pending.log_id) else { return Ok(false) };
-        log.records.read_one(pending.position, &mut |record| visit(record.body, record.keys().key))
+        log.records.read_one(pending.position, &mut |record| visit(record.body))
+    }
+
+    /// A pending message as it goes to another log, without a delay. `None`: its record is damaged.
+    pub(crate) fn message_to_move(
+        &mut self,
+        pending: &PendingMessage,
+    ) -> io::Result<Option<StoredMessage<'static>>> {
+        let mut found = None;
+        if let Some(body) = &pending.body {
+            let key = Some(pending.key).filter(|key| *key > NO_KEY);
+            found = Some(StoredMessage { body: body.to_vec().into(), key, ..Default::default() });
+        } else if let Some(log) = self.get_mut(pending.log_id) {
+            log.records.read_one(pending.position, &mut |record| {
+                found = Some(record.message().moved().into_owned());
+            })?;
+        }
+        let PendingMessage { id, timestamp, .. } = *pending;
+        Ok(found.map(|found| StoredMessage { id, timestamp, deliver_at: 0, ..found }))
     }
 }
 

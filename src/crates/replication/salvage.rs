@@ -232,7 +232,7 @@ impl SalvageJob {
                     new.insert(new_seq, new_seq + 1);
                 }
             }
-            batch.push_record(record);
+            batch.push_message(&record.message());
             if batch.bytes() >= BATCH_BYTES {
                 log.append(&mut std::mem::take(&mut batch), 0, 0, 0)?;
             }

@@ -1,8 +1,9 @@
 //! Messages to append to a log.
 
+use crate::StoredMessage;
 use crate::record::{
-    HEADER_BYTES, Header, MessageKeys, ORIGIN_BYTES_MAX, Record, encode, encode_with_keys,
-    mark_origin, seal, set_stamp, u32_at,
+    HEADER_BYTES, Header, MessageKeys, ORIGIN_BYTES_MAX, encode, encode_with_keys, mark_origin,
+    seal, set_stamp, u32_at,
 };
 
 /// Messages encoded as records before the topic's lock is taken.
@@ -64,56 +65,27 @@ impl Batch {
         self.has_deferred |= deliver_at != 0;
     }
 
-    /// Adds one message that keeps its id and timestamp (wall ns) from elsewhere.
-    /// [`Log::append`](crate::Log::append) then keeps those of all messages in the batch.
+    /// Adds a message that was stored before, here or by nsqd. [`Log::append`](crate::Log::append)
+    /// then keeps the ids and timestamps of all messages in the batch. Of an origin, only the first
+    /// [`ORIGIN_BYTES_MAX`] bytes are stored.
     ///
     /// # Panics
     ///
     /// As [`push`](Self::push).
-    pub fn push_stored(&mut self, body: &[u8], id: u64, timestamp: i64, deliver_at: i64) {
-        self.push_keyed(body, (id, timestamp), deliver_at, None);
-    }
-
-    /// As [`push_stored`](Self::push_stored), for a message that may have a key.
-    pub fn push_keyed(
-        &mut self,
-        body: &[u8],
-        (id, timestamp): (u64, i64),
-        deliver_at: i64,
-        key: Option<u32>,
-    ) {
+    pub fn push_message(&mut self, message: &StoredMessage<'_>) {
         debug_assert!(self.is_stored || self.is_empty(), "a batch is of one kind or the other");
         let at = self.buffer.len();
-        self.push_with_keys(body, deliver_at, MessageKeys { key, id: None });
-        set_stamp(&mut self.buffer[at..], id, timestamp);
-        self.is_stored = true;
-    }
-
-    /// As [`push_keyed`](Self::push_keyed), for a dead letter. Its record has `origin` too, or
-    /// the first [`ORIGIN_BYTES_MAX`] bytes of it.
-    pub fn push_letter(&mut self, body: &[u8], stamp: (u64, i64), origin: &[u8], key: Option<u32>) {
-        let at = self.buffer.len();
-        let origin = &origin[..origin.len().min(ORIGIN_BYTES_MAX)];
-        let len = (origin.len() as u16).to_le_bytes();
-        self.push_keyed(&[body, origin, &len].concat(), stamp, 0, key);
-        mark_origin(&mut self.buffer[at..]);
-        self.body_bytes -= (origin.len() + len.len()) as u64;
-    }
-
-    /// Adds a record of another log, with all that it has.
-    pub fn push_record(&mut self, record: &Record<'_>) {
-        debug_assert!(self.is_stored || self.is_empty(), "a batch is of one kind or the other");
-        let at = self.buffer.len();
-        if record.origin.is_empty() {
-            self.push_with_keys(record.body, record.deliver_at, record.keys());
+        if message.origin.is_empty() {
+            self.push_with_keys(&message.body, message.deliver_at, message.keys());
         } else {
-            let len = (record.origin.len() as u16).to_le_bytes();
-            let content = [record.body, record.origin, &len].concat();
-            self.push_with_keys(&content, record.deliver_at, record.keys());
+            let origin = &message.origin[..message.origin.len().min(ORIGIN_BYTES_MAX)];
+            let len = (origin.len() as u16).to_le_bytes();
+            let content = [&message.body, origin, &len].concat();
+            self.push_with_keys(&content, message.deliver_at, message.keys());
             mark_origin(&mut self.buffer[at..]);
-            self.body_bytes -= (record.origin.len() + len.len()) as u64;
+            self.body_bytes -= (origin.len() + len.len()) as u64;
         }
-        set_stamp(&mut self.buffer[at..], record.id, record.timestamp);
+        set_stamp(&mut self.buffer[at..], message.id, message.timestamp);
         self.is_stored = true;
     }
 

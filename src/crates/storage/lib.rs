@@ -9,6 +9,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `record` | [`Position`], [`Record`], the 40-byte record header |
+//! | `message` | [`StoredMessage`]: a message on its way from one log to another |
 //! | `batch` | [`Batch`]: messages encoded before the topic's lock is taken |
 //! | `segment` | segment files: header, name, and the walk over its records |
 //! | `segment_files` | appending to the last segment, and what has to be synced |
@@ -61,6 +62,7 @@ mod lock;
 mod log;
 mod log_id;
 mod memory_disk;
+mod message;
 mod open_files;
 mod preallocation;
 mod ranges;
@@ -101,6 +103,7 @@ pub use lock::{Lock, LockGuard};
 pub use log::{Gap, Log, Scrub, Scrubbed, Synced, Syncing};
 pub use log_id::{BACKLOG, ChapterName, LogId};
 pub use memory_disk::{MemoryDisk, MemoryHandle};
+pub use message::StoredMessage;
 pub use open_files::{OpenFiles, lacks_handles};
 pub use ranges::Ranges;
 pub use record::HEADER_BYTES as RECORD_HEADER_BYTES;

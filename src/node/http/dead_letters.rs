@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::extract::State;
-use grapevine_broker::{IdSource, Letter, dead_topic};
+use grapevine_broker::{IdSource, dead_topic};
 use grapevine_clock::wall_ns;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::task;
 use grapevine_protocol::documents::{LetterView, LettersDocument};
 use grapevine_protocol::{ChannelName, MessageId, TopicName};
-use grapevine_storage::Batch;
+use grapevine_storage::{Batch, StoredMessage};
 use tracing::{error, info};
 
 use super::replay::{contains, readable};
@@ -76,7 +76,7 @@ impl Selection {
     }
 
     /// What has happened to a letter.
-    fn origin(&self, letter: &Letter) -> LetterView {
+    fn origin(&self, letter: &StoredMessage<'_>) -> LetterView {
         let id = MessageId::from_u64(letter.id).to_string();
         let origin = serde_json::from_slice(&letter.origin).ok();
         let mut origin = origin.or_else(|| self.notes.get(&id).cloned()).unwrap_or_default();
@@ -86,7 +86,7 @@ impl Selection {
         origin
     }
 
-    fn has(&self, letter: &Letter) -> bool {
+    fn has(&self, letter: &StoredMessage<'_>) -> bool {
         let origin = self.origin(letter);
         // Consumers of the dead-letter topic see the id of the record, and older builds list it.
         let record_id = MessageId::from_u64(letter.id).to_string();
@@ -97,7 +97,7 @@ impl Selection {
             && contains(&letter.body, &self.contains)
     }
 
-    fn view(&self, letter: &Letter) -> LetterView {
+    fn view(&self, letter: &StoredMessage<'_>) -> LetterView {
         let bytes = letter.body.len();
         let shown = if self.ids.len() == 1 { bytes } else { bytes.min(BODY_BYTES_MAX) };
         let (encoding, body) = readable(&letter.body[..shown], bytes as u64);
@@ -196,7 +196,11 @@ impl Selection {
         Ok(count)
     }
 
-    async fn store_again(&self, node: &Node, letters: &[Letter]) -> Result<(), ApiError> {
+    async fn store_again(
+        &self,
+        node: &Node,
+        letters: &[StoredMessage<'_>],
+    ) -> Result<(), ApiError> {
         if letters.is_empty() {
             return Ok(());
         }
@@ -204,8 +208,8 @@ impl Selection {
         let mut batch = Batch::new();
         for (letter, place) in letters.iter().zip(0..) {
             let origin = serde_json::to_vec(&self.origin(letter)).unwrap_or_default();
-            let stamp = (first + place * IdSource::STEP, letter.timestamp);
-            batch.push_letter(&letter.body, stamp, &origin, letter.key);
+            let id = first + place * IdSource::STEP;
+            batch.push_message(&StoredMessage { id, origin: origin.into(), ..letter.moved() });
         }
         batch.make_exempt();
         self.dead.dead_letters().store(&mut batch).await.map_err(failed)

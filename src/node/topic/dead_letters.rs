@@ -5,11 +5,11 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{
-    BacklogEnd, DEAD_SUFFIX, DeadLetter, Letter, PublishError, ReplicationHandle, Wakes,
+    BacklogEnd, DEAD_SUFFIX, DeadLetter, PublishError, ReplicationHandle, Wakes,
 };
 use grapevine_protocol::MessageId;
 use grapevine_protocol::documents::LetterView;
-use grapevine_storage::{Batch, DirDisk, Disk};
+use grapevine_storage::{Batch, DirDisk, Disk, StoredMessage};
 
 use super::publisher::{Destination, Publisher, Source};
 use super::{StoreError, Stored, Topic};
@@ -64,7 +64,7 @@ impl<'a> DeadLetters<'a> {
     pub(crate) fn finish(self, letters: &[&DeadLetter]) {
         self.topic.with(|core, _, _| {
             for letter in letters {
-                core.finish_dead_letter(&letter.channel, letter.id);
+                core.finish_dead_letter(&letter.channel, letter.message.id);
             }
         });
     }
@@ -108,12 +108,12 @@ impl<'a> DeadLetters<'a> {
         self,
         from: Option<BacklogEnd>,
         count: usize,
-    ) -> io::Result<(Vec<Letter>, BacklogEnd)> {
+    ) -> io::Result<(Vec<StoredMessage<'static>>, BacklogEnd)> {
         self.topic.core.lock().read_backlog_up_to(from, count)
     }
 
     /// The first dead letter, if this is a dead-letter topic without a channel. May read files.
-    pub(super) fn oldest(self) -> Option<Letter> {
+    pub(super) fn oldest(self) -> Option<StoredMessage<'static>> {
         if !self.topic.name.ends_with(DEAD_SUFFIX) || !self.topic.core.lock().waits_for_channel() {
             return None;
         }
@@ -142,7 +142,7 @@ impl<'a> DeadLetters<'a> {
     pub(crate) fn return_to_channel(
         self,
         channel: &str,
-        mut letters: Vec<Letter>,
+        mut letters: Vec<StoredMessage<'static>>,
     ) -> Result<Option<Stored>, StoreError> {
         let now = self.topic.now();
         let mut wakes = Wakes::default();

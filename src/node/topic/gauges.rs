@@ -7,9 +7,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use grapevine_admin::health::{Backlog, Blocking, Failing, Queue};
-use grapevine_broker::{Gauge, Letter, Now};
+use grapevine_broker::{Gauge, Now};
 use grapevine_protocol::documents::LetterView;
 use grapevine_protocol::{ChannelName, MessageId, Moment};
+use grapevine_storage::StoredMessage;
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -203,7 +204,12 @@ impl Gauges {
     }
 
     /// Takes a new measurement. `dead_letter`: the oldest one, if this is a dead-letter topic.
-    pub(super) fn update(&self, gauges: Vec<Gauge>, dead_letter: Option<Letter>, now: Moment) {
+    pub(super) fn update(
+        &self,
+        gauges: Vec<Gauge>,
+        dead_letter: Option<StoredMessage<'_>>,
+        now: Moment,
+    ) {
         let measured = &mut *self.0.lock();
         measured.letter = dead_letter.and_then(|it| serde_json::from_slice(&it.origin).ok());
         measured.backlog = Backlog {

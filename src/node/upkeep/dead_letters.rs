@@ -9,7 +9,7 @@ use grapevine_broker::{DeadLetter, PublishError, dead_topic};
 use grapevine_net::task;
 use grapevine_protocol::documents::LetterView;
 use grapevine_protocol::{ChannelName, MessageId};
-use grapevine_storage::Batch;
+use grapevine_storage::{Batch, StoredMessage};
 use tracing::{error, info};
 
 use crate::node::registry::Registry;
@@ -108,7 +108,7 @@ async fn store(
     for (letter, place) in letters.iter().zip(0..) {
         let id = first + place * grapevine_broker::IdSource::STEP;
         let origin = LetterView {
-            was: MessageId::from_u64(letter.id).to_string(),
+            was: MessageId::from_u64(letter.message.id).to_string(),
             reason: if letter.is_given_up { "given_up" } else { "max_attempts" }.to_owned(),
             attempts: letter.attempts,
             topic: topic.name().to_string(),
@@ -117,7 +117,7 @@ async fn store(
             ..LetterView::default()
         };
         let origin = serde_json::to_vec(&origin).unwrap_or_default();
-        batch.push_letter(&letter.body, (id, letter.timestamp), &origin, letter.key);
+        batch.push_message(&StoredMessage { id, origin: origin.into(), ..letter.message.moved() });
     }
     dead.dead_letters().store(&mut batch).await?;
     topic.dead_letters().finish(letters);

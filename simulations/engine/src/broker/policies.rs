@@ -113,7 +113,7 @@ impl Process {
         }
         let mut core = hosted.stored.lock();
         for letter in stored.iter() {
-            core.finish_dead_letter(&letter.channel, letter.id);
+            core.finish_dead_letter(&letter.channel, letter.message.id);
         }
         let next = core.dead_letters()?;
         let mut wakes = Wakes::default();
@@ -130,9 +130,9 @@ impl Process {
         let name = names::channel(channel);
         let of_channel = letters.iter().filter(|letter| letter.channel == name);
         for letter in of_channel.clone() {
-            hosted.stored.lock().finish_dead_letter(&name, letter.id);
+            hosted.stored.lock().finish_dead_letter(&name, letter.message.id);
         }
-        Ok(of_channel.filter_map(|letter| number(&letter.body)).collect())
+        Ok(of_channel.filter_map(|letter| number(&letter.message.body)).collect())
     }
 }
 

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Batch, Disk, Log, LogId, Position, Ranges, Record, SegmentInfo};
+use grapevine_storage::{
+    Batch, Disk, Log, LogId, Position, Ranges, Record, SegmentInfo, StoredMessage,
+};
 
 use crate::chapter::Role;
 use crate::cursor::ChannelCursor;
@@ -16,7 +18,7 @@ use crate::in_flight::PendingMessage;
 use crate::topic::replication::{ReplicationHandle, Stored};
 use crate::topic::{PublishError, Wakes};
 use crate::topic_log::TopicLog;
-use crate::{Channel, Letter, Topic};
+use crate::{Channel, Topic};
 
 /// Messages moved in one call. Bounds the time the topic's lock is held.
 pub(crate) const MOVED_MESSAGES_MAX: usize = 1_024;
@@ -189,7 +191,7 @@ impl<D: Disk> Topic<D> {
     pub fn return_to_channel(
         &mut self,
         channel: &str,
-        letters: &[Letter],
+        letters: &[StoredMessage<'_>],
         (open_compacted, mut replication): (
             OpenCompacted<'_, D>,
             Option<&mut dyn ReplicationHandle<D>>,
@@ -206,8 +208,8 @@ impl<D: Disk> Topic<D> {
         };
         let Some(log) = self.logs.get_mut(id) else { return Ok(None) };
         let mut batch = Batch::new();
-        for it in letters.iter() {
-            batch.push_keyed(&it.body, (it.id, it.timestamp), 0, it.key);
+        for letter in letters {
+            batch.push_message(&letter.moved());
         }
         let first = log.records.append(&mut batch, 0, 0, 0)?;
         let mut all = Vec::new();
@@ -418,11 +420,10 @@ impl Cargo {
                 break;
             }
             log.read_one(spot.1, &mut |record| {
-                let Record { id, timestamp, deliver_at, body, .. } = record;
                 let mut batch = Batch::new();
-                batch.push_keyed(body, (id, timestamp), deliver_at, record.keys().key);
+                batch.push_message(&record.message().moved());
                 records.push((spot, batch));
-                bytes += body.len() as u64;
+                bytes += record.body.len() as u64;
             })?;
             if bytes > bytes_max {
                 return Ok(None);

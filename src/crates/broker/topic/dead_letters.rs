@@ -10,9 +10,8 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{Disk, LogId, Position, Record};
+use grapevine_storage::{Disk, LogId, Position, Record, StoredMessage};
 
-use crate::in_flight::PendingMessage;
 use crate::topic::Topic;
 use crate::{ConsumerId, Wakes};
 
@@ -34,16 +33,10 @@ const EPHEMERAL_SUFFIX: &str = "#ephemeral";
 pub struct DeadLetter {
     /// The channel that gives the message up.
     pub channel: ChannelName,
-    /// Message id in the original topic.
-    pub id: u64,
+    /// The message, with the id that it has in the original topic.
+    pub message: StoredMessage<'static>,
     /// Number of deliveries.
     pub attempts: u16,
-    /// Wall time of its publication in nanoseconds.
-    pub timestamp: i64,
-    /// The body, as it was published.
-    pub body: Vec<u8>,
-    /// The hash of its key.
-    pub key: Option<u32>,
     /// Whether it was given up on request, before its last attempt.
     pub is_given_up: bool,
 }
@@ -95,30 +88,18 @@ impl<D: Disk> Topic<D> {
                 if letters.len() == DEAD_LETTERS_MAX || bytes > DEAD_LETTER_BYTES_MAX {
                     return Ok(letters);
                 }
-                let PendingMessage { id, attempts, timestamp, .. } = pending;
-                let mut body = None;
-                self.logs.keyed_body_of(&pending, &mut |found, key| {
-                    body = Some((found.to_vec(), key))
-                })?;
+                let attempts = pending.attempts;
                 let is_given_up = channel.rules().max_attempts.is_none_or(|max| attempts < max);
-                match body {
-                    Some((body, key)) => {
-                        bytes += body.len();
+                match self.logs.message_to_move(&pending)? {
+                    Some(message) => {
+                        bytes += message.body.len();
                         let channel = name.clone();
-                        letters.push(DeadLetter {
-                            channel,
-                            id,
-                            attempts,
-                            timestamp,
-                            body,
-                            key,
-                            is_given_up,
-                        });
+                        letters.push(DeadLetter { channel, message, attempts, is_given_up });
                     }
                     None if self.logs.may_repair(&pending) => {}
                     // The record is damaged, so the message could not be delivered either.
                     None => {
-                        channel.finish_dead_letter(id);
+                        channel.finish_dead_letter(pending.id);
                         self.freed.push(name.clone());
                     }
                 }
@@ -166,7 +147,7 @@ impl<D: Disk> Topic<D> {
     pub fn read_backlog(
         &mut self,
         from: Option<BacklogEnd>,
-    ) -> io::Result<(Vec<Letter>, BacklogEnd)> {
+    ) -> io::Result<(Vec<StoredMessage<'static>>, BacklogEnd)> {
         self.read_backlog_up_to(from, DEAD_LETTERS_MAX)
     }
 
@@ -179,7 +160,7 @@ impl<D: Disk> Topic<D> {
         &mut self,
         from: Option<BacklogEnd>,
         count: usize,
-    ) -> io::Result<(Vec<Letter>, BacklogEnd)> {
+    ) -> io::Result<(Vec<StoredMessage<'static>>, BacklogEnd)> {
         let mut logs = self.logs.with_backlog();
         let done = from.and_then(|from| logs.iter().position(|&id| id == from.log_id));
         logs.drain(..done.unwrap_or(0));
@@ -202,16 +183,10 @@ impl<D: Disk> Topic<D> {
                 first,
                 gap.map_or(u64::MAX, |(from, _)| from),
                 &mut |record: Record<'_>| {
-                    let body = record.body.to_vec();
-                    let origin = record.origin.to_vec();
-                    let key = record.keys().key;
-                    letters.push(Letter {
-                        id: record.id,
-                        timestamp: record.timestamp,
-                        body,
-                        origin,
-                        key,
-                    });
+                    // A letter that is stored again is neither a deferred publish nor a repeat.
+                    let letter =
+                        StoredMessage { deliver_at: 0, dedup_id: None, ..record.message() };
+                    letters.push(letter.into_owned());
                     bytes += record.body.len();
                     end = BacklogEnd { log_id: id, position: record.next };
                     match letters.len() < count.min(DEAD_LETTERS_MAX)
@@ -237,21 +212,6 @@ impl<D: Disk> Topic<D> {
         }
         may_drop
     }
-}
-
-/// A message that a topic keeps back.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Letter {
-    /// Message id.
-    pub id: u64,
-    /// Wall time of its publication in nanoseconds.
-    pub timestamp: i64,
-    /// The body.
-    pub body: Vec<u8>,
-    /// Where it comes from, if its record says so.
-    pub origin: Vec<u8>,
-    /// The hash of its key.
-    pub key: Option<u32>,
 }
 
 /// The place after some messages that a topic keeps back.
@@ -309,14 +269,14 @@ mod tests {
         let letters = topic.dead_letters().expect("reads");
         assert_eq!(letters, topic.dead_letters().expect("reads"), "until it is buried");
         let [letter] = &letters[..] else { panic!("{letters:?}") };
-        assert_eq!((letter.attempts, &letter.body[..]), (3, &b"poison"[..]));
+        assert_eq!((letter.attempts, &letter.message.body[..]), (3, &b"poison"[..]));
 
         let checkpoint = topic.checkpoint(NOW, true);
         let mut again = recover(&disk, None, &checkpoint);
         again.set_policies(&policies(3));
         assert_eq!(again.dead_letters().expect("reads"), letters, "not stored yet");
 
-        topic.finish_dead_letter("c", letter.id);
+        topic.finish_dead_letter("c", letter.message.id);
         assert_eq!(topic.dead_letters().expect("reads"), []);
         let stats = topic.stats(NOW, &|_| true);
         assert_eq!((stats.channels[0].in_flight_count, stats.channels[0].depth), (0, 0));
@@ -351,7 +311,7 @@ mod tests {
             channel(&mut topic, name);
             consumer(&mut topic, name, BY, 1);
         }
-        let letters = [Letter { id: 7, body: b"again".to_vec(), ..Letter::default() }];
+        let letters = [StoredMessage { id: 7, body: b"again".into(), ..StoredMessage::default() }];
         let mut open_compacted = || Ok(open(&compacted));
         for (name, is_there) in [("c", true), ("e", false)] {
             let given = topic.return_to_channel(
@@ -376,7 +336,7 @@ mod tests {
         assert_eq!((first.len(), second.len()), (DEAD_LETTERS_MAX, 1));
         publish(&mut topic, &ids, &["new"], 0);
         assert!(topic.drop_backlog_before(last) && !topic.drop_backlog_before(end));
-        assert_eq!(topic.read_backlog(None).expect("reads").0[0].body, b"new");
+        assert_eq!(topic.read_backlog(None).expect("reads").0[0].body[..], *b"new");
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
     Batch, Disk, Found, Gap, Log, LogId, Position, Record, SavedChannel, SavedCursor, SavedMessage,
+    StoredMessage,
 };
 
 use crate::Channel;
@@ -140,12 +141,10 @@ impl<D: Disk> Topic<D> {
     /// is no channel that could hold them.
     fn bring_back_moved(&mut self) -> io::Result<()> {
         for moved in self.only_in_compacted(Position::default())? {
-            let pending = PendingMessage::saved(&moved);
             let mut batch = Batch::new();
-            let stamp = (moved.id, moved.timestamp);
-            self.logs.keyed_body_of(&pending, &mut |body, key| {
-                batch.push_keyed(body, stamp, moved.deliver_at, key)
-            })?;
+            if let Some(message) = self.logs.message_to_move(&PendingMessage::saved(&moved))? {
+                batch.push_message(&StoredMessage { deliver_at: moved.deliver_at, ..message });
+            }
             self.logs.own.records.append(&mut batch, 0, 0, 0)?;
         }
         self.logs.own.records.flush()

@@ -75,7 +75,7 @@ mod tests {
 
     fn letters(topic: &mut Topic<MemoryDisk>) -> Vec<String> {
         let (letters, _) = topic.read_backlog(None).expect("reads");
-        letters.into_iter().map(|it| String::from_utf8(it.body).expect("text")).collect()
+        letters.into_iter().map(|it| String::from_utf8(it.body.into()).expect("text")).collect()
     }
 
     #[test]

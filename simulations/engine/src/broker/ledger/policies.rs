@@ -185,7 +185,7 @@ impl Ledger {
             });
             if had < max || letter.attempts < max || is_held {
                 let DeadLetter { channel, attempts, .. } = letter;
-                let number = number(&letter.body).unwrap_or(0);
+                let number = number(&letter.message.body).unwrap_or(0);
                 let what = format!(
                     "channel={channel} message={number} attempts={attempts} had={had} \
                      in-flight={is_held}"
@@ -200,7 +200,8 @@ impl Ledger {
     pub(crate) fn buried(&mut self, home: Home, dead_letters: &[DeadLetter]) {
         for letter in dead_letters {
             let Some(ledger) = self.topics.get_mut(&home) else { return };
-            let message = number(&letter.body).and_then(|number| ledger.messages.get_mut(&number));
+            let message =
+                number(&letter.message.body).and_then(|number| ledger.messages.get_mut(&number));
             let channel = names::channel_number(&letter.channel);
             let entries = message.map(|message| &mut message.entries);
             if let Some(entry) = entries.zip(channel).and_then(|(all, it)| all.get_mut(&it)) {
@@ -211,7 +212,7 @@ impl Ledger {
     }
 
     fn entry(&self, home: Home, letter: &DeadLetter) -> Option<&ChannelEntry> {
-        let message = self.topics.get(&home)?.messages.get(&number(&letter.body)?)?;
+        let message = self.topics.get(&home)?.messages.get(&number(&letter.message.body)?)?;
         message.entries.get(&names::channel_number(&letter.channel)?)
     }
 }

@@ -52,7 +52,7 @@ impl World<'_> {
             b.ledger.buried(home, &buried);
             for letter in &buried {
                 let channel = names::channel_number(&letter.channel);
-                if let Some((number, channel)) = number(&letter.body).zip(channel) {
+                if let Some((number, channel)) = number(&letter.message.body).zip(channel) {
                     b.replica_ledger.finished(number, channel);
                 }
             }

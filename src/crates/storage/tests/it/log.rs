@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use grapevine_storage::{
-    Batch, CacheBudget, Disk, Log, LogOptions, MemoryDisk, Mode, Position, Recovery,
+    Batch, CacheBudget, Disk, Log, LogOptions, MemoryDisk, Mode, Position, Recovery, StoredMessage,
 };
 
 const SEGMENT_BYTES: u64 = 4_096;
@@ -79,7 +79,8 @@ fn a_stored_message_keeps_the_id_and_the_timestamp_it_came_with() {
     let (mut log, _) = open(&disk);
     let mut batch = Batch::new();
     for (id, timestamp) in [(900, 5), (3, -1)] {
-        batch.push_stored(&body(id), id, timestamp, 0);
+        let body = body(id).into();
+        batch.push_message(&StoredMessage { id, timestamp, body, ..StoredMessage::default() });
     }
     log.append(&mut batch, 7, 1, 1_000).unwrap();
     batch.clear();
