@@ -39,6 +39,7 @@ use effects::{Effects, log_refusal};
 use paths::Paths;
 use verdicts::Sampling;
 
+pub use self::guard::SwimRefusal;
 pub use self::packets::Packets;
 
 /// Most members known at once, those that are down included.

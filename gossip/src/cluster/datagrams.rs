@@ -13,6 +13,7 @@ use crate::broadcast_queue::{DATAGRAMS_PER_ROUND_MAX, DueBroadcast, FANOUT};
 use crate::codec::{decode_datagram, encode};
 use crate::envelope::{HEADER_BYTES, Sender, TAG_BYTES, claimed_sender};
 use crate::identity::{Identity, is_epoch_jump};
+use crate::membership::SwimRefusal;
 use crate::message::{DATAGRAM_BYTES_MAX, DELTA_OPS_MAX, Datagram, Head, Message, OwnedDelta};
 use crate::node_state::{Applied, Snapshot};
 
@@ -86,13 +87,13 @@ impl Cluster {
 
     /// Counts a refused packet of the failure detector.
     #[cold]
-    fn refuse_swim(&mut self, now: Moment, sender: Sender, reason: &'static str) {
+    fn refuse_swim(&mut self, now: Moment, sender: Sender, reason: SwimRefusal) {
         self.count("dropped_swim");
-        self.count(reason);
+        self.count(reason.counter());
         let peer = self.membership.active().get(&sender.node).copied();
         // Renewals did not help: the peer may know a greater epoch for this node or its address.
         // Compare by stream, before this node suspects members that do not answer it.
-        if reason == "dropped_turn_undead"
+        if reason == SwimRefusal::NoRenewalLeft
             && let Some(peer) = peer
         {
             self.views_differ(now, peer);

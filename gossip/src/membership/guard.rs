@@ -15,22 +15,55 @@ use super::{MEMBERS_MAX, Membership, RENEWALS_PER_MINUTE_MAX};
 use crate::codec::SwimCodec;
 use crate::identity::{Identity, is_epoch_jump};
 
+/// Why a packet of the failure detector is dropped.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum SwimRefusal {
+    /// It is too long, or cannot be decoded.
+    Malformed,
+    /// It is one of foca's announcements, whose answer would be far larger.
+    Announce,
+    /// It says that this node is down, and the node has no renewal of its identity left.
+    NoRenewalLeft,
+    /// It belongs to an indirect probe, and comes from an unknown sender.
+    StrangerRequest,
+    /// It comes from an unknown sender, and not from the address that it claims.
+    SpoofedSource,
+    /// The sender's epoch is too far above the known one.
+    EpochJump,
+    /// It names a new member, and this node knows [`MEMBERS_MAX`] already.
+    MembersFull,
+}
+
+impl SwimRefusal {
+    /// The counter of packets that were dropped for this reason.
+    pub const fn counter(self) -> &'static str {
+        match self {
+            Self::Malformed => "dropped_swim_malformed",
+            Self::Announce => "dropped_announce",
+            Self::NoRenewalLeft => "dropped_turn_undead",
+            Self::StrangerRequest => "dropped_stranger_request",
+            Self::SpoofedSource => "dropped_spoofed_source",
+            Self::EpochJump => "dropped_epoch_jump",
+            Self::MembersFull => "dropped_members_full",
+        }
+    }
+}
+
 impl Membership {
-    /// Returns why foca must not see this packet, as the name of a counter. `None`: the packet is
-    /// accepted.
+    /// Returns why foca must not see this packet, or `None` if the packet is accepted.
     pub(super) fn refusal(
         &self,
         from: SocketAddr,
         header: &Header<Identity>,
         is_stranger: bool,
         updates: &[u8],
-    ) -> Option<&'static str> {
+    ) -> Option<SwimRefusal> {
         let src = &header.src;
         match header.message {
-            Message::Announce => return Some("dropped_announce"),
+            Message::Announce => return Some(SwimRefusal::Announce),
             Message::TurnUndead if self.is_renewed_enough() => {
                 sometimes!("renewal_refused");
-                return Some("dropped_turn_undead");
+                return Some(SwimRefusal::NoRenewalLeft);
             }
             Message::PingReq { .. }
             | Message::IndirectPing { .. }
@@ -38,22 +71,22 @@ impl Membership {
             | Message::ForwardedAck { .. }
                 if is_stranger =>
             {
-                return Some("dropped_stranger_request");
+                return Some(SwimRefusal::StrangerRequest);
             }
             _ => {}
         }
         if is_stranger && from != src.addr {
-            return Some("dropped_spoofed_source");
+            return Some(SwimRefusal::SpoofedSource);
         }
         if self.is_epoch_jump(src) {
-            return Some("dropped_epoch_jump");
+            return Some(SwimRefusal::EpochJump);
         }
         // Broadcasts can force a renewal too. Decodes them only while no renewal is left.
         if self.is_renewed_enough() && told(updates).any(|member| self.may_not_renew_for(&member)) {
-            return Some("dropped_turn_undead");
+            return Some(SwimRefusal::NoRenewalLeft);
         }
         let is_full = self.known_count() >= MEMBERS_MAX;
-        (is_full && self.brings_new_members(src, updates)).then_some("dropped_members_full")
+        (is_full && self.brings_new_members(src, updates)).then_some(SwimRefusal::MembersFull)
     }
 
     /// Whether no known member has the node id and address of `identity`.

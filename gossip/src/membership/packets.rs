@@ -7,7 +7,7 @@ use grapevine_protocol::Moment;
 
 use super::Membership;
 use super::effects::{SWIM_BYTES_MAX, log_refusal};
-use super::guard::told;
+use super::guard::{SwimRefusal, told};
 use crate::codec::SwimCodec;
 use crate::identity::Identity;
 use crate::message::split_swim;
@@ -21,21 +21,21 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// The reason for a refusal, as the name of a counter.
+    /// [`SwimRefusal`] if the packet is dropped.
     pub fn handle_swim(
         &mut self,
         now: Moment,
         from: SocketAddr,
         packet: &[u8],
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), SwimRefusal> {
         self.effects.advance(now);
         if self.has_left {
             return Ok(());
         }
         if packet.len() > SWIM_BYTES_MAX {
-            return Err("dropped_swim_malformed");
+            return Err(SwimRefusal::Malformed);
         }
-        let (mut header, members) = split_swim(packet).ok_or("dropped_swim_malformed")?;
+        let (mut header, members) = split_swim(packet).ok_or(SwimRefusal::Malformed)?;
         let is_stranger = self.is_stranger(&header.src);
         if header.message == Message::TurnUndead {
             self.paths.forget(header.src.node); // a member that says this has got a datagram
@@ -73,7 +73,7 @@ impl Membership {
         match result {
             Ok(()) => Ok(()),
             Err(foca::Error::DataFromOurselves | foca::Error::IndirectForOurselves) => Ok(()),
-            Err(_) => Err("dropped_swim_malformed"),
+            Err(_) => Err(SwimRefusal::Malformed),
         }
     }
 

@@ -10,7 +10,7 @@ use grapevine_gossip::codec::{SwimCodec, encode};
 use grapevine_gossip::config::Timings;
 use grapevine_gossip::envelope::{EnvelopeCodec, Sender};
 use grapevine_gossip::identity::{Identity, is_epoch_jump, next_epoch};
-use grapevine_gossip::membership::{MEMBERS_MAX, Membership};
+use grapevine_gossip::membership::{MEMBERS_MAX, Membership, SwimRefusal};
 use grapevine_gossip::message::{Datagram, Liveness, MemberState, describe};
 use grapevine_protocol::Moment;
 
@@ -167,7 +167,7 @@ fn an_epoch_far_beyond_the_known_one_is_not_believed() {
     membership.apply(now, &[alive(absurd)], true);
     let packet = swim(absurd, Swim::Ping(1), &[]);
     let refused = membership.handle_swim(now, addr(2), &packet);
-    assert_eq!(refused, Err("dropped_epoch_jump"));
+    assert_eq!(refused, Err(SwimRefusal::EpochJump));
     assert_eq!(membership.active()[&NodeId(2)].epoch, today);
     // A jump of ten years is accepted, and so is a jump from 1970 to today.
     let decade = 10 * 366 * 86_400_000;
@@ -207,7 +207,7 @@ fn members_beyond_the_maximum_are_not_taken_up() {
     assert_eq!(membership.known_count(), MEMBERS_MAX);
     let member = many[0].identity;
     let news = swim(member, Swim::Gossip, &[identity(2, 9, 2)]);
-    let full = Err("dropped_members_full");
+    let full = Err(SwimRefusal::MembersFull);
     assert_eq!(membership.handle_swim(now, member.addr, &news), full);
     let stranger = swim(identity(2, 9, 2), Swim::Ping(1), &[]);
     assert_eq!(membership.handle_swim(now, addr(2), &stranger), full);
