@@ -17,20 +17,25 @@ use crate::cluster::STALL;
 use crate::config::Timings;
 use crate::identity::Identity;
 
-/// Order of timers that are due together, as in foca: first the indirect probes...
-const INDIRECT: u8 = 0;
-
-/// ... then the probe of the next member...
-const PROBE: u8 = 1;
-
-/// ... then all others.
-const PERIODIC: u8 = 2;
-
 /// Most members doubted at once. Fewer than this can be probed by stream.
 const DOUBTED_MAX: usize = 64;
 
-/// Order of timers: deadline, then foca's order for timers due together, then age.
-type Key = (Moment, u8, u64);
+/// The order of timers that are due together, which is the same as in foca.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum TimerKind {
+    IndirectProbe,
+    NextProbe,
+    Periodic,
+}
+
+/// Timers fire in the order of these fields.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+struct TimerKey {
+    due: Moment,
+    kind: TimerKind,
+    /// Timers are numbered in the order in which they were set.
+    number: u64,
+}
 
 /// What foca asked for, in order.
 #[derive(Debug, Default)]
@@ -43,7 +48,7 @@ pub(super) struct Effects {
     pub(super) ping: Option<(usize, Identity)>,
     /// Sorted by deadline, the next timer last. Usually there are three. A ring buffer that once
     /// grew in a partition would cycle through cold memory.
-    timers: Vec<(Key, Timer<Identity>)>,
+    timers: Vec<(TimerKey, Timer<Identity>)>,
     timer_count: u64,
     /// When to forget each member that is down, in order: a day after its death. In a partition
     /// half of the cluster is down, and full timers would need most of the memory.
@@ -116,10 +121,10 @@ impl Effects {
     /// are handled before the late wake-up, and their timers are on time.
     pub(super) fn postpone(&mut self, by: Duration) {
         let (resumed, last) = self.resumed;
-        let is_old = |n| n <= last || self.now.since(resumed) >= by;
-        for ((at, _, n), _) in &mut self.timers {
-            if is_old(*n) {
-                *at = *at + by;
+        let is_old = |number| number <= last || self.now.since(resumed) >= by;
+        for (key, _) in &mut self.timers {
+            if is_old(key.number) {
+                key.due = key.due + by;
             }
         }
         self.timers.sort_unstable_by_key(|(key, _)| Reverse(*key));
@@ -159,14 +164,15 @@ impl Effects {
     /// still needs the timer, but an idle node wakes two times a second less.
     fn answered(&mut self) {
         self.probing = None;
-        let of_order = |order| self.timers.iter().position(|(key, _)| key.1 == order);
-        let (Some(at), Some(next)) = (of_order(INDIRECT), of_order(PROBE)) else { return };
-        let next = self.timers[next].0.0;
-        let ((due, order, n), timer) = self.timers.remove(at);
-        self.set((next.max(due), order, n), timer);
+        let position = |kind| self.timers.iter().position(|(key, _)| key.kind == kind);
+        let Some(indirect) = position(TimerKind::IndirectProbe) else { return };
+        let Some(next) = position(TimerKind::NextProbe) else { return };
+        let next_due = self.timers[next].0.due;
+        let (key, timer) = self.timers.remove(indirect);
+        self.set(TimerKey { due: next_due.max(key.due), ..key }, timer);
     }
 
-    fn set(&mut self, key: Key, timer: Timer<Identity>) {
+    fn set(&mut self, key: TimerKey, timer: Timer<Identity>) {
         let at = self.timers.partition_point(|(other, _)| *other > key);
         self.timers.insert(at, (key, timer));
     }
@@ -174,7 +180,7 @@ impl Effects {
     /// Takes the next timer that is due.
     pub(super) fn next_due(&mut self) -> Option<Timer<Identity>> {
         let now = self.now;
-        self.timers.pop_if(|(key, _)| key.0 <= now).map(|(_, timer)| timer)
+        self.timers.pop_if(|(key, _)| key.due <= now).map(|(_, timer)| timer)
     }
 
     /// Takes the [`dead_member_key`] of the next member that is due to be forgotten.
@@ -186,7 +192,7 @@ impl Effects {
 
     /// When the next timer is due.
     pub(super) fn next_wake(&self) -> Option<Moment> {
-        let timer = self.timers.last().map(|(key, _)| key.0);
+        let timer = self.timers.last().map(|(key, _)| key.due);
         let forgetting = self.dead_members.front().map(|&(at, _)| at);
         timer.into_iter().chain(forgetting).min()
     }
@@ -295,7 +301,7 @@ impl Runtime<Identity> for &mut Effects {
     }
 
     fn submit_after(&mut self, event: Timer<Identity>, after: Duration) {
-        let (order, after) = match event {
+        let (kind, after) = match event {
             Timer::RemoveDown(identity) => {
                 return self.dead_members.push_back((self.now + after, dead_member_key(&identity)));
             }
@@ -304,14 +310,16 @@ impl Runtime<Identity> for &mut Effects {
                 return;
             }
             // These two are submitted together. The same factor keeps their order.
-            Timer::SendIndirectProbe { .. } => (INDIRECT, after * (1 + self.slowness)),
-            Timer::ProbeRandomMember(_) => (PROBE, after * (1 + self.slowness)),
+            Timer::SendIndirectProbe { .. } => {
+                (TimerKind::IndirectProbe, after * (1 + self.slowness))
+            }
+            Timer::ProbeRandomMember(_) => (TimerKind::NextProbe, after * (1 + self.slowness)),
             Timer::PeriodicAnnounce(_)
             | Timer::PeriodicAnnounceDown(_)
-            | Timer::PeriodicGossip(_) => (PERIODIC, after),
+            | Timer::PeriodicGossip(_) => (TimerKind::Periodic, after),
         };
         self.timer_count += 1;
-        self.set((self.now + after, order, self.timer_count), event);
+        self.set(TimerKey { due: self.now + after, kind, number: self.timer_count }, event);
     }
 }
 
@@ -365,12 +373,12 @@ mod tests {
         effects.advance(second(115));
         (&mut effects).submit_after(Timer::PeriodicGossip(1), half);
         effects.postpone(Duration::from_secs(13));
-        let due: Vec<Moment> = effects.timers.iter().rev().map(|(key, _)| key.0).collect();
+        let due: Vec<Moment> = effects.timers.iter().rev().map(|(key, _)| key.due).collect();
         let put_off = [second(113) + half, second(115) + half, second(115) + half];
         assert_eq!(due, put_off);
         // The next stall is noticed at a wake-up.
         effects.advance(second(130));
         effects.postpone(Duration::from_secs(14));
-        assert!(effects.timers.iter().all(|(key, _)| key.0 >= second(127)));
+        assert!(effects.timers.iter().all(|(key, _)| key.due >= second(127)));
     }
 }
