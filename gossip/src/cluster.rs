@@ -74,7 +74,7 @@ use refusal_log::RefusalLog;
 use seeds::Seeds;
 use stalls::Stalls;
 use strangers::Strangers;
-use streams::Streams;
+use streams::{ProbeAttempt, Streams};
 use sync_schedule::SyncSchedule;
 
 pub(crate) use periodic::STALL;
@@ -432,7 +432,7 @@ impl Cluster {
         self.take_changes(now);
         self.keep_names(now);
         for identity in self.membership.take_failed_probes() {
-            self.probe_by_stream(now, identity, 1);
+            self.probe_by_stream(now, identity, ProbeAttempt::First);
         }
         if let Some(member) = self.membership.take_stream_only() {
             self.compare_without_udp(now, member);

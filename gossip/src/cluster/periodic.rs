@@ -5,6 +5,7 @@ use std::time::Duration;
 use grapevine_protocol::Moment;
 use rand::RngExt;
 
+use super::streams::ProbeAttempt;
 use super::{Cluster, ClusterEvent, Output};
 
 use crate::change_request::Attempt;
@@ -285,7 +286,7 @@ impl Cluster {
         self.periodic.refusals = later;
         for (_, identity) in due {
             if self.membership.is_doubted(&identity) {
-                self.probe_by_stream(now, identity, 2);
+                self.probe_by_stream(now, identity, ProbeAttempt::Confirmation);
             } else {
                 self.count("refusals_outvoted");
             }

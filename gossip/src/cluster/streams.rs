@@ -25,6 +25,8 @@ use crate::message::{Ask, FRAME_BYTES_MAX, Frame, Head, MemberState, Message, Pu
 use crate::node_state::Snapshot;
 use encryption::StreamEncryption;
 
+pub(super) use probes::ProbeAttempt;
+
 /// Maximum number of streams that this node opens at once. Further calls fail and must be repeated.
 pub(super) const OUTBOUND_MAX: usize = 8;
 
@@ -111,7 +113,7 @@ enum Role {
     /// Opened by this node to deliver change requests or a goodbye.
     Messenger,
     /// Opened by this node to find out whether a member is alive.
-    Probe { identity: Identity, attempt: u32 },
+    Probe { identity: Identity, attempt: ProbeAttempt },
     /// Opened by this node to find out which node a seed's address leads to.
     SeedProbe,
     /// Opened by another node.
@@ -228,7 +230,7 @@ impl Cluster {
             }
             Role::Probe { identity, attempt } => {
                 // A process listens there, but it may hang. Only its hello shows that it runs.
-                if attempt > 1 {
+                if attempt == ProbeAttempt::Confirmation {
                     sometimes!("refusal_contradicted");
                 }
                 self.membership.doubt_no_more(&identity);

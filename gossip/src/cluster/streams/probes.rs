@@ -12,6 +12,15 @@ use crate::cluster::Cluster;
 use crate::identity::Identity;
 use crate::message::{Liveness, MemberState};
 
+/// Which call to a silent member a stream is.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(in crate::cluster) enum ProbeAttempt {
+    /// The call after a ping that got no answer.
+    First,
+    /// A second call, after the first connection was refused.
+    Confirmation,
+}
+
 impl Cluster {
     /// Calls a member that did not answer a ping. A hello means that it is alive, and a refused
     /// connection that its process is gone.
@@ -19,7 +28,7 @@ impl Cluster {
         &mut self,
         now: Moment,
         identity: Identity,
-        attempt: u32,
+        attempt: ProbeAttempt,
     ) {
         let is_current = self.membership.active().get(&identity.node) == Some(&identity);
         let is_open = self.streams.conns.values().any(
@@ -63,12 +72,12 @@ impl Cluster {
         &mut self,
         now: Moment,
         identity: Identity,
-        attempt: u32,
+        attempt: ProbeAttempt,
         is_refused: bool,
     ) {
         // A refusal needs a second witness: another node's report, or silence until a second one.
         let is_reported = self.membership.is_reported_dead(&identity);
-        if is_refused && attempt == 1 && !is_reported {
+        if is_refused && attempt == ProbeAttempt::First && !is_reported {
             return self.confirm_later(now, identity);
         }
         let is_unheard = is_reported || self.membership.is_doubted(&identity);
