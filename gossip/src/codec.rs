@@ -60,7 +60,7 @@ pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
 /// [`CodecError`] if it is not exactly one value.
 pub fn decode_datagram<'a, T: BorrowDecode<'a, ()>>(bytes: &'a [u8]) -> Result<T, CodecError> {
     let config = bincode::config::standard().with_limit::<DATAGRAM_MEMORY_MAX>();
-    whole(bytes, bincode::borrow_decode_from_slice(bytes, config)?)
+    decode_whole(bytes, config)
 }
 
 /// Decodes the body of a stream frame.
@@ -70,11 +70,15 @@ pub fn decode_datagram<'a, T: BorrowDecode<'a, ()>>(bytes: &'a [u8]) -> Result<T
 /// [`CodecError`] if it is not exactly one value.
 pub fn decode_frame<'a, T: BorrowDecode<'a, ()>>(bytes: &'a [u8]) -> Result<T, CodecError> {
     let config = bincode::config::standard().with_limit::<FRAME_MEMORY_MAX>();
-    whole(bytes, bincode::borrow_decode_from_slice(bytes, config)?)
+    decode_whole(bytes, config)
 }
 
-/// The value, if it took all of `bytes`.
-fn whole<T>(bytes: &[u8], (value, taken): (T, usize)) -> Result<T, CodecError> {
+/// Decodes a value that must take all of `bytes`.
+fn decode_whole<'a, T: BorrowDecode<'a, ()>>(
+    bytes: &'a [u8],
+    config: impl bincode::config::Config,
+) -> Result<T, CodecError> {
+    let (value, taken) = bincode::borrow_decode_from_slice(bytes, config)?;
     if taken == bytes.len() { Ok(value) } else { Err(CodecError::Trailing) }
 }
 

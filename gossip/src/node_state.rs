@@ -18,7 +18,7 @@ use std::sync::Arc;
 use crate::audit::{Touch, entry_hash};
 use crate::producer::ProducerRecord;
 
-use entries::Entries;
+use entries::{Entries, Totals};
 
 pub use key::{Applied, Delta, Entry, Key, Name, Op, ProducerId, Snapshot, Value};
 
@@ -122,8 +122,8 @@ impl NodeState {
             ops.iter().all(|op| delta.from < op.ver && op.ver <= delta.to && op.is_valid())
                 && ops.is_sorted_by(|a, b| a.ver < b.ver)
         };
-        let of_before = if newer_epoch { (0, 0, 0) } else { self.entries.load() };
-        if !in_range(&delta.ops) || !is_bounded(of_before, &delta.ops, 2) {
+        let held = if newer_epoch { Totals::default() } else { self.entries.totals() };
+        if !in_range(&delta.ops) || !is_bounded(held, &delta.ops, 2) {
             return Applied::Invalid;
         }
         let mut changed = Vec::new();
@@ -158,7 +158,7 @@ impl NodeState {
             return Applied::Stale;
         }
         let ops = &snapshot.ops;
-        if !is_bounded((0, 0, 0), ops, 1)
+        if !is_bounded(Totals::default(), ops, 1)
             || !ops.iter().all(|op| op.ver <= snapshot.ver && op.is_valid())
             || !ops.is_sorted_by(|a, b| a.ver < b.ver)
         {
@@ -316,7 +316,7 @@ impl NodeState {
             return true;
         }
         let fits = |node_state: &Self| {
-            let (_, topics, bytes) = node_state.entries.load();
+            let Totals { topics, bytes, .. } = node_state.entries.totals();
             bytes + key::size(key, value) <= OWN_BYTES_MAX
                 && topics + usize::from(key.is_topic()) <= NODE_STATE_TOPICS_MAX
         };
@@ -363,12 +363,12 @@ fn op(key: &Key, entry: &Entry) -> Op {
     Op { ver: entry.ver, key: key.clone(), value: entry.value.clone() }
 }
 
-/// Whether a node state with `load` (keys, topics, bytes) may take `ops`.
+/// Whether a node state that holds `held` may take `ops` too.
 ///
 /// `margin` is 2 for a delta, 1 for a snapshot. Until a delta is applied, the remote state still
 /// has keys that the owner has deleted and forgotten.
-fn is_bounded(load: (usize, usize, usize), ops: &[Op], margin: usize) -> bool {
-    let (keys, topics, bytes) = load;
+fn is_bounded(held: Totals, ops: &[Op], margin: usize) -> bool {
+    let Totals { keys, topics, bytes } = held;
     let new_topics = ops.iter().filter(|op| op.key.is_topic()).count();
     let new_bytes: usize = ops.iter().map(Op::size).sum();
     keys + ops.len() <= margin * NODE_STATE_KEYS_MAX

@@ -44,7 +44,7 @@ impl Cluster {
                     asks_for.push(head.owner);
                 }
             } else if mine > theirs {
-                newer.push((head.owner, head.epoch, head.ver));
+                newer.push(Ask { owner: head.owner, epoch: head.epoch, have: head.ver });
             }
         }
         self.send_pulls(now, peer.node, &asks_for);
@@ -56,7 +56,7 @@ impl Cluster {
             let unmentioned = self.heads_in(asks, bucket_count).into_iter();
             let unmentioned = unmentioned.flat_map(|(_, heads)| heads).map(|(owner, ..)| owner);
             let unmentioned = unmentioned.filter(|owner| mentioned.binary_search(owner).is_err());
-            newer.extend(unmentioned.take(HEADS_MAX).map(|owner| (owner, 0, 0)));
+            newer.extend(unmentioned.take(HEADS_MAX).map(|owner| Ask { owner, epoch: 0, have: 0 }));
             self.schedule.stay_young(now);
         }
         self.offer(now, peer.addr, &newer);

@@ -14,7 +14,7 @@ use crate::codec::{decode_datagram, encode};
 use crate::envelope::{HEADER_BYTES, Sender, TAG_BYTES, claimed_sender};
 use crate::identity::{Identity, is_epoch_jump};
 use crate::membership::SwimRefusal;
-use crate::message::{DATAGRAM_BYTES_MAX, DELTA_OPS_MAX, Datagram, Head, Message, OwnedDelta};
+use crate::message::{Ask, DATAGRAM_BYTES_MAX, DELTA_OPS_MAX, Datagram, Head, Message, OwnedDelta};
 use crate::node_state::{Applied, Snapshot};
 
 /// Maximum number of writes to send by datagram: about four datagrams. More writes go by stream.
@@ -127,10 +127,9 @@ impl Cluster {
                 self.compare_heads(now, peer, &heads, usize::from(bucket_count), &asks);
             }
             Message::Pull(asks) => {
-                let wanted: Vec<_> = asks.iter().map(|a| (a.owner, a.epoch, a.have)).collect();
-                self.offer(now, peer.addr, &wanted);
+                self.offer(now, peer.addr, &asks);
                 if buggify!("pull_answered_twice", self.boot.seed, now.0) {
-                    self.offer(now, peer.addr, &wanted);
+                    self.offer(now, peer.addr, &asks);
                 }
             }
             Message::Digest { view, buckets, cluster } => {
@@ -271,12 +270,12 @@ impl Cluster {
             .map_or_else(Version::default, |state| Version { epoch: state.epoch, ver: state.ver })
     }
 
-    /// Sends each owner's writes after `(epoch, have)`. If there are too many for datagrams, sends
+    /// Sends the writes that `wanted` asks for. If there are too many for datagrams, sends
     /// only the head; the receiver then asks by stream.
-    pub(super) fn offer(&mut self, now: Moment, to: SocketAddr, wanted: &[(NodeId, u64, u64)]) {
+    pub(super) fn offer(&mut self, now: Moment, to: SocketAddr, wanted: &[Ask]) {
         let mut batch = Batch::default();
         let bytes_max = self.delta_bytes_max(now);
-        for &(owner, epoch, have) in wanted {
+        for &Ask { owner, epoch, have } in wanted {
             let serves = owner == self.boot.node || self.membership.active().contains_key(&owner);
             let Some(node_state) = self.catalogue.node_state(owner).filter(|_| serves) else {
                 continue;

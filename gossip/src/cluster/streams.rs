@@ -442,8 +442,7 @@ impl Cluster {
         match (called, purpose, conn.turns) {
             (None, Purpose::Pull, 1) => {
                 self.say_hello(id, Purpose::Pull);
-                let asks = asks.iter().map(|ask| (ask.owner, (ask.epoch, ask.have)));
-                self.write_node_states(now, id, asks.collect());
+                self.write_node_states(now, id, asks);
                 self.write(id, &Frame::End);
             }
             (None, _, 1) => {

@@ -57,8 +57,8 @@ impl Membership {
             self.foca.handle_data(packet, &mut self.effects)
         };
         if is_stranger {
-            let curbs = (header.src.addr, packet.len());
-            self.effects.curbed += curb(&mut self.effects.sends, sent_before, curbs);
+            let sends = &mut self.effects.sends;
+            self.effects.curbed += curb(sends, sent_before, header.src.addr, packet.len());
         }
         self.after_foca();
         // Like foca, ignores a sender that is down.
@@ -153,11 +153,7 @@ impl Membership {
 /// Limits packets to a stranger at `to` to `bytes_max` bytes each, except the first `kept` packets.
 /// Cuts off the members in a packet, and drops packets that are still too long. Returns the number
 /// of packets that were too long.
-pub(super) fn curb(
-    packets: &mut Packets,
-    kept: usize,
-    (to, bytes_max): (SocketAddr, usize),
-) -> u64 {
+pub(super) fn curb(packets: &mut Packets, kept: usize, to: SocketAddr, bytes_max: usize) -> u64 {
     let mut at = 0;
     let mut curbed = 0;
     packets.retain_mut(|(addr, packet)| {

@@ -5,6 +5,14 @@ use std::ops::Deref;
 use super::key::{self, Entry, Key};
 use super::keys::Keys;
 
+/// How much a node state holds, deletions included.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Totals {
+    pub(super) keys: usize,
+    pub(super) topics: usize,
+    pub(super) bytes: usize,
+}
+
 /// Keys with their last writes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Entries {
@@ -26,9 +34,8 @@ impl Deref for Entries {
 }
 
 impl Entries {
-    /// Keys, topics and bytes, deletions included.
-    pub(super) fn load(&self) -> (usize, usize, usize) {
-        (self.keys.len(), self.topics, self.bytes)
+    pub(super) fn totals(&self) -> Totals {
+        Totals { keys: self.keys.len(), topics: self.topics, bytes: self.bytes }
     }
 
     /// Writes `key`, and returns its old entry.

@@ -5,7 +5,7 @@ use grapevine_protocol::Moment;
 use super::{PASSED_ON_MAX, STAGED_BYTES_MAX};
 use crate::NodeId;
 use crate::cluster::{Cluster, ConnId};
-use crate::message::{Frame, Head, OwnedDelta};
+use crate::message::{Ask, Frame, Head, OwnedDelta};
 use crate::node_state::{Delta, NODE_STATE_BYTES_MAX, NodeState, Op, Snapshot};
 
 /// Bytes of writes in one frame, well below [`FRAME_BYTES_MAX`](crate::message::FRAME_BYTES_MAX).
@@ -46,9 +46,9 @@ impl Cluster {
         staged_bytes <= STAGED_BYTES_MAX
     }
 
-    /// Returns the owners of node states that are newer here than in `theirs`, each with its old
-    /// head.
-    pub(super) fn lacking(&self, mut theirs: Vec<Head>) -> Vec<(NodeId, (u64, u64))> {
+    /// Returns what a node with the heads `theirs` would ask for: the node states that are newer
+    /// here.
+    pub(super) fn lacking(&self, mut theirs: Vec<Head>) -> Vec<Ask> {
         // Already sorted, except for the sender's own head.
         theirs.sort_by_key(|head| head.owner);
         let mut at = 0;
@@ -60,26 +60,25 @@ impl Cluster {
             }
             at += theirs[at..].iter().take_while(|head| head.owner < owner).count();
             let has = theirs.get(at).filter(|head| head.owner == owner);
-            let has = has.map_or((0, 0), |head| (head.epoch, head.ver));
-            (has < (epoch, ver)).then_some((owner, has))
+            let ask = Ask {
+                owner,
+                epoch: has.map_or(0, |head| head.epoch),
+                have: has.map_or(0, |head| head.ver),
+            };
+            ((ask.epoch, ask.have) < (epoch, ver)).then_some(ask)
         })
         .collect()
     }
 
-    /// Sends each owner's writes after `(epoch, version)`: as deltas, or as a snapshot if deletions
-    /// since then are forgotten.
-    pub(super) fn write_node_states(
-        &mut self,
-        now: Moment,
-        id: ConnId,
-        wanted: Vec<(NodeId, (u64, u64))>,
-    ) {
+    /// Sends the writes that `wanted` asks for: as deltas, or as a snapshot if deletions among them
+    /// are forgotten.
+    pub(super) fn write_node_states(&mut self, now: Moment, id: ConnId, wanted: Vec<Ask>) {
         let seeds = [self.boot.seed, now.0, id.0];
         let mut sent = 0;
         // Most node states are small, so one frame holds many.
         let mut frame = Vec::new();
         let mut frame_bytes = 0;
-        for (owner, (epoch, have)) in wanted {
+        for Ask { owner, epoch, have } in wanted {
             let serves = owner == self.boot.node || self.membership.active().contains_key(&owner);
             let Some(node_state) = self.catalogue.node_state(owner).filter(|_| serves) else {
                 continue;
