@@ -43,7 +43,9 @@ fn main() {
 /// Average CPU time of one call, in microseconds.
 fn micros(mut call: impl FnMut(u64)) -> f64 {
     let started = cpu_ns();
-    (0..ROUNDS).for_each(&mut call);
+    for round in 0..ROUNDS {
+        call(round);
+    }
     (cpu_ns() - started) / 1e3 / ROUNDS as f64
 }
 

@@ -46,9 +46,12 @@ impl AddressWatch {
         }
         // A node that has started before the network has chosen loopback, for lack of any other.
         let needs_choice = is_gone || is_back || ip.is_loopback();
-        let (Source::Chosen { wanted }, true) = (self.source, needs_choice) else {
-            shared.addresses.lock().is_gone = is_gone;
-            return;
+        let wanted = match self.source {
+            Source::Chosen { wanted } if needs_choice => wanted,
+            Source::Chosen { .. } | Source::Flag | Source::Translated => {
+                shared.addresses.lock().is_gone = is_gone;
+                return;
+            }
         };
         self.is_choosing = true;
         let shared = Arc::clone(shared);

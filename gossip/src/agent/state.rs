@@ -67,7 +67,9 @@ impl StateDir {
         let kept = self.read(name).map_err(|source| self.error(name, source))?;
         let read = |text: &String| text.trim().parse::<u64>().ok();
         let last = kept.as_ref().and_then(read);
-        if let (Some(text), None) = (&kept, last) {
+        if let Some(text) = &kept
+            && last.is_none()
+        {
             tracing::warn!(
                 file = %self.path(name).display(), content = excerpt(text),
                 "the gossip epoch is not a number; a new one is derived from the clock, and \

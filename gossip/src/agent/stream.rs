@@ -103,7 +103,9 @@ async fn read(
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,
                 Err(error) => {
-                    if let (FramingError::FrameTooLarge(length), false) = (error, has_frames) {
+                    if let FramingError::FrameTooLarge(length) = error
+                        && !has_frames
+                    {
                         let first_bytes = length.to_be_bytes();
                         let _ = events.send(StreamEvent::Unframed(conn, first_bytes)).await;
                     }

@@ -429,7 +429,9 @@ impl Cluster {
     /// Handles the end of the other side's turn.
     fn take_end(&mut self, now: Moment, id: ConnId, peer: Identity) {
         let Some(conn) = self.streams.conns.get_mut(&id) else { return };
-        if let (Some(_), Some((caller, _))) = (&conn.unproven, conn.hello) {
+        if conn.unproven.is_some()
+            && let Some((caller, _)) = conn.hello
+        {
             return self.turn_away(id, caller);
         }
         conn.turns += 1;

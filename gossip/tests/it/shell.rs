@@ -293,7 +293,11 @@ fn after_a_partition_of_packets_and_streams_both_find_each_other_again() {
         Node::behind(2, binds[1], Some(second), &[first]),
     ];
     within(SOON, "both list both", || nodes.iter().all(|node| node.lists(2)));
-    let set = |is_cut| ways.iter().for_each(|way| way.is_cut.store(is_cut, Ordering::SeqCst));
+    let set = |is_cut| {
+        for way in &ways {
+            way.is_cut.store(is_cut, Ordering::SeqCst);
+        }
+    };
     for topic in ["one", "two"] {
         set(true);
         within(3 * SOON, "each is alone", || nodes.iter().all(|node| node.lists(1)));
