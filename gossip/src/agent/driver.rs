@@ -16,7 +16,7 @@ use super::address_watch::AddressWatch;
 use super::names::NamesFile;
 use super::state::StateDir;
 use super::stream::{self, StreamEvent};
-use super::successors::Lives;
+use super::successors::Uptimes;
 use super::{Handle, Shared, TransitionKind, now_since, port};
 use crate::cluster::{ClusterEvent, ConnId, Input, Output};
 use crate::identity::Identity;
@@ -66,7 +66,7 @@ pub(super) struct Driver {
     inbox: mpsc::Receiver<StreamEvent>,
     warn_at: Instant,
     look_at: Instant,
-    lives: Lives,
+    uptimes: Uptimes,
     /// Members that went down, each with the time until which its goodbye may still come.
     fallen: Vec<(Instant, Identity)>,
 
@@ -92,7 +92,7 @@ impl Driver {
             shared,
             socket,
             listener,
-            lives: Lives::default(),
+            uptimes: Uptimes::default(),
             fallen: Vec::new(),
             names,
             has_left: false,
@@ -161,7 +161,7 @@ impl Driver {
             match self.socket.try_recv_from(datagram) {
                 Ok((len, from)) if port::is_request(from, &datagram[..len]) => self.give_way(),
                 Ok((len, from)) => {
-                    self.lives.heard(from, now_since(self.shared.started).at);
+                    self.uptimes.note_datagram(from, now_since(self.shared.started).at);
                     self.shared.handle(Input::Datagram { from, bytes: &datagram[..len] });
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
@@ -338,7 +338,7 @@ impl Driver {
             ClusterEvent::MemberDown(id) => {
                 self.fallen.push((Instant::now() + GOODBYE_LATE_MAX, *id));
             }
-            // An earlier life of a node that is back has left too.
+            // The node is back, and it was an earlier process of it that left.
             ClusterEvent::MemberLeft(node)
                 if self.shared.cluster.lock().membership().active().contains_key(node) => {}
             ClusterEvent::MemberLeft(node) => tracing::info!(%node, "member left"),
@@ -384,7 +384,7 @@ impl Driver {
         self.look_at = Instant::now() + LOOK_PERIOD;
         self.address_watch.check_if_due(&self.shared, &self.events);
         let handle = Handle { shared: Arc::clone(&self.shared) };
-        for node in self.lives.replaced(&handle.members(), now_since(self.shared.started).at) {
+        for node in self.uptimes.replaced(&handle.members(), now_since(self.shared.started).at) {
             tracing::info!(%node, "member forgotten; a new node has its address");
             handle.forget(node);
         }

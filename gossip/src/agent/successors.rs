@@ -13,28 +13,28 @@ use crate::NodeId;
 /// A member may have been dead for this long when it is found to be down.
 const UNNOTICED_MAX: Duration = Duration::from_secs(15);
 
-/// The lives of members, by their gossip addresses.
+/// When each member was seen to run, by its gossip address.
 ///
 /// Nodes behind a load balancer share an address for clients too. They differ from successors in
 /// that they ran at the same time.
 #[derive(Debug, Default)]
-pub(super) struct Lives(BTreeMap<SocketAddr, Life>);
+pub(super) struct Uptimes(BTreeMap<SocketAddr, Uptime>);
 
 #[derive(Debug)]
-struct Life {
+struct Uptime {
     node: NodeId,
     /// The address for clients. The record of a member that is down goes after some minutes.
-    known_as: Option<String>,
+    client_address: Option<String>,
     /// The first and the last time at which the member was seen to run.
     first: Moment,
     last: Moment,
 }
 
-impl Lives {
+impl Uptimes {
     /// Notes a datagram from a member.
-    pub(super) fn heard(&mut self, from: SocketAddr, now: Moment) {
-        if let Some(life) = self.0.get_mut(&from) {
-            life.last = now;
+    pub(super) fn note_datagram(&mut self, from: SocketAddr, now: Moment) {
+        if let Some(uptime) = self.0.get_mut(&from) {
+            uptime.last = now;
         }
     }
 
@@ -43,22 +43,29 @@ impl Lives {
         let mut before = std::mem::take(&mut self.0);
         let mut oldest_at: BTreeMap<String, Moment> = BTreeMap::new();
         for Member { node, address, state, record, .. } in members {
-            let known = before.remove(address).filter(|life| life.node == *node);
-            let mut life =
-                known.unwrap_or(Life { node: *node, known_as: None, first: now, last: now });
+            let known = before.remove(address).filter(|uptime| uptime.node == *node);
+            let mut uptime = known.unwrap_or(Uptime {
+                node: *node,
+                client_address: None,
+                first: now,
+                last: now,
+            });
             let nsqd = record.as_ref().filter(|record| record.producer.tcp_port != 0);
-            life.known_as = nsqd.map(|record| record.producer.address()).or(life.known_as);
-            if let Some(known_as) = life.known_as.clone().filter(|_| *state != MemberState::Down) {
-                life.last = life.last + now.since(life.last).saturating_sub(UNNOTICED_MAX);
-                let oldest = oldest_at.entry(known_as).or_insert(life.first);
-                *oldest = life.first.min(*oldest);
+            uptime.client_address =
+                nsqd.map(|record| record.producer.address()).or(uptime.client_address);
+            if let Some(client_address) =
+                uptime.client_address.clone().filter(|_| *state != MemberState::Down)
+            {
+                uptime.last = uptime.last + now.since(uptime.last).saturating_sub(UNNOTICED_MAX);
+                let oldest = oldest_at.entry(client_address).or_insert(uptime.first);
+                *oldest = uptime.first.min(*oldest);
             }
-            self.0.insert(*address, life);
+            self.0.insert(*address, uptime);
         }
         let down = members.iter().filter(|member| member.state == MemberState::Down);
         let replaced = down.filter_map(|member| {
-            let life = self.0.get(&member.address)?;
-            (*oldest_at.get(life.known_as.as_ref()?)? > life.last).then_some(member.node)
+            let uptime = self.0.get(&member.address)?;
+            (*oldest_at.get(uptime.client_address.as_ref()?)? > uptime.last).then_some(member.node)
         });
         replaced.collect()
     }
@@ -97,12 +104,13 @@ mod tests {
     fn a_node_with_the_same_address_is_a_successor_unless_both_ran_together() {
         let at = |second| Moment::default() + Duration::from_secs(second);
         for (last_heard, replaced) in [(9, vec![NodeId(1)]), (11, vec![])] {
-            let mut lives = Lives::default();
-            lives.replaced(&[member(1, MemberState::Alive)], at(0));
-            lives.replaced(&[member(1, MemberState::Alive), member(2, MemberState::Alive)], at(10));
-            lives.heard(member(1, MemberState::Alive).address, at(last_heard));
+            let mut uptimes = Uptimes::default();
+            uptimes.replaced(&[member(1, MemberState::Alive)], at(0));
+            uptimes
+                .replaced(&[member(1, MemberState::Alive), member(2, MemberState::Alive)], at(10));
+            uptimes.note_datagram(member(1, MemberState::Alive).address, at(last_heard));
             assert_eq!(
-                lives.replaced(
+                uptimes.replaced(
                     &[member(1, MemberState::Down), member(2, MemberState::Alive)],
                     at(12)
                 ),
