@@ -11,8 +11,8 @@ pub struct Timings {
     /// Time to answer a probe, before other nodes are asked to probe the member.
     pub probe_rtt: Duration,
     /// Time for a suspected member to refute the suspicion. The wait for a first probe (2 s in 99
-    /// of 100 cases), the probe and the news come on top. A death is known after 6.5 s, in large
-    /// clusters after 7 s.
+    /// of 100 cases), the probe itself and the broadcast come on top. A death is known after 6.5 s,
+    /// in large clusters after 7 s.
     pub suspicion: Duration,
     /// Time between two rounds that send broadcasts and changes of members to a few members.
     pub broadcast_period: Duration,

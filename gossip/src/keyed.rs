@@ -1,7 +1,7 @@
 //! Hashes that differ between clusters.
 //!
-//! They compare views and recognise repeated news. They do not prevent forgery: a member that could
-//! prepare equal hashes can lie without them.
+//! They compare views and recognise repeated updates. They do not prevent forgery: a member that
+//! could prepare equal hashes can lie without them.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -45,8 +45,8 @@ pub use self::packets::Packets;
 /// Most members known at once, those that are down included.
 pub const MEMBERS_MAX: usize = 10_000;
 
-/// Longest queue of broadcasts about members to which news by stream may add. Such a queue takes a
-/// second: eight sends each, some thirty in a packet, three packets each 0.1 s.
+/// Longest queue of broadcasts about members to which updates from a stream are added. Such a queue
+/// takes a second: eight sends each, some thirty in a packet, three packets each 0.1 s.
 const BROADCASTS_MAX: usize = 96;
 
 /// Most renewals of the own identity in a minute. More would mean a conflict, not a mistake.
@@ -234,14 +234,14 @@ impl Membership {
         let mut room = MEMBERS_MAX.saturating_sub(self.known_count());
         let me = self.me();
         let was_cut_off = self.was_cut_off(states);
-        let states = self.may_be_news(states);
+        let states = self.possible_updates(states);
         let known = KnownMembers::new(self.foca.iter_membership_state(), &states);
         let alive_elsewhere = known.down_but_alive_in(&states);
-        let news: Vec<Member<Identity>> = states
+        let accepted: Vec<Member<Identity>> = states
             .into_iter()
             .filter(|state| !self.is_epoch_jump(&state.identity))
             .map(Member::from)
-            .filter(|m| m.id().addr == me.addr || known.is_news(m))
+            .filter(|m| m.id().addr == me.addr || known.would_apply(m))
             .filter(|m| !self.may_not_renew_for(m))
             .filter(|m| {
                 let is_meant = m.state() != State::Down || known.has(&m.id().addr) || *m.id() == me;
@@ -262,7 +262,7 @@ impl Membership {
             self.alive_elsewhere = alive_elsewhere;
         }
         let (mut reports, updates): (Vec<_>, Vec<_>) =
-            news.into_iter().partition(|member| self.is_report(teller, member));
+            accepted.into_iter().partition(|member| self.is_death_report(teller, member));
         if was_cut_off {
             reports.clear();
         }
@@ -273,21 +273,21 @@ impl Membership {
         let applied = self.foca.apply_many(updates.iter().cloned(), broadcast, &mut self.effects);
         log_refusal("member update", applied);
         self.after_foca();
-        self.hear_news(teller, &updates, &reports);
+        self.update_checks(teller, &updates, &reports);
     }
 
     /// Begins and ends checks, after foca has applied `updates` and was not shown `reports`.
-    fn hear_news(
+    fn update_checks(
         &mut self,
         teller: NodeId,
         updates: &[Member<Identity>],
         reports: &[Member<Identity>],
     ) {
         for update in updates {
-            self.hear_of(update);
+            self.handle_update(update);
         }
         for report in reports {
-            self.hear_report(teller, *report.id());
+            self.handle_death_report(teller, *report.id());
         }
     }
 
@@ -503,7 +503,7 @@ impl Membership {
             (&mut self.effects).submit_after(timer, delay);
         }
         if std::mem::take(&mut self.effects.is_dirty) {
-            self.take_news();
+            self.apply_events();
         }
     }
 }

@@ -42,7 +42,8 @@ const RESOLVE_MAX: Duration = Duration::from_secs(5);
 /// Pause before a failed write of the epoch is retried. The epoch is announced once it is stored.
 const PERSIST_RETRY: Duration = Duration::from_secs(1);
 
-/// A leaving node's goodbye is a datagram of its own, and may come after the news that it is down.
+/// A leaving node's goodbye is a datagram of its own, and may come after the report that it is
+/// down.
 const GOODBYE_LATE_MAX: Duration = Duration::from_millis(200);
 
 /// Shortest time between two looks at names, successors and seeds.

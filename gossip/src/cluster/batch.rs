@@ -20,7 +20,7 @@ pub(super) fn deltas_bytes_max() -> usize {
     ops_bytes_max() + DELTA_HEADER_BYTES
 }
 
-/// News of one node state.
+/// What a broadcast says about one node state.
 #[derive(Clone, Debug)]
 pub(super) enum Part {
     /// The writes.

@@ -246,8 +246,8 @@ impl Cluster {
         }
     }
 
-    /// Whether to accept news about `owner`, which must be active in this epoch or an earlier one.
-    /// News about this node itself is never accepted.
+    /// Whether to accept a delta or snapshot of `owner`, which must be active in this epoch or an
+    /// earlier one. Those of this node's own state are never accepted.
     pub(super) fn accepts(&mut self, now: Moment, owner: NodeId, epoch: u64, ver: u64) -> bool {
         mutant!(AcceptsStateOfNonMembers, return owner != self.boot.node);
         if owner == self.boot.node {

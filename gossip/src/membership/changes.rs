@@ -1,4 +1,4 @@
-//! Turns foca's news into active members, with one identity for each node.
+//! Turns foca's notifications into the set of active members, with one identity for each node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use foca::{Identity as _, Member, State};
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
-use super::effects::{News, log_refusal};
+use super::effects::{FocaEvent, log_refusal};
 use super::{Change, Membership};
 use crate::NodeId;
 use crate::identity::Identity;
@@ -32,13 +32,13 @@ impl Membership {
 
     /// Updates the active members after some came or went.
     #[inline(never)]
-    pub(super) fn take_news(&mut self) {
+    pub(super) fn apply_events(&mut self) {
         self.view_hash.set(None);
-        let news = std::mem::take(&mut self.effects.news);
-        if self.take_plain(&news) {
+        let events = std::mem::take(&mut self.effects.events);
+        if self.apply_simple_events(&events) {
             return;
         }
-        let mut changed: Vec<NodeId> = news.iter().flat_map(News::nodes).collect();
+        let mut changed: Vec<NodeId> = events.iter().flat_map(FocaEvent::nodes).collect();
         changed.sort_unstable();
         changed.dedup();
         let outdated = self.compare_active(&changed);
@@ -70,41 +70,41 @@ impl Membership {
 
     /// Drops states that say nothing new: known members that are alive and refuted no suspicion.
     /// Nearly all states that come by stream are of this kind.
-    pub(super) fn may_be_news<'a>(&self, states: &'a [MemberState]) -> Vec<&'a MemberState> {
-        let is_news = |state: &&MemberState| {
+    pub(super) fn possible_updates<'a>(&self, states: &'a [MemberState]) -> Vec<&'a MemberState> {
+        let may_be_new = |state: &&MemberState| {
             state.liveness != Liveness::Alive
                 || state.incarnation != 0
                 || self.active.get(&state.identity.node) != Some(&state.identity)
         };
-        states.iter().filter(is_news).collect()
+        states.iter().filter(may_be_new).collect()
     }
 
     /// Updates `active` and `changes` as [`compare_active`](Self::compare_active) would, without
     /// reading all members. Works only if nodes with a single identity came or went. Otherwise
     /// returns false and changes nothing.
-    pub(super) fn take_plain(&mut self, news: &[News]) -> bool {
-        let came = news.iter().filter(|news| matches!(news, News::Up(_))).count();
-        let mut went = Vec::with_capacity(news.len() - came);
+    pub(super) fn apply_simple_events(&mut self, events: &[FocaEvent]) -> bool {
+        let came = events.iter().filter(|event| matches!(event, FocaEvent::Up(_))).count();
+        let mut went = Vec::with_capacity(events.len() - came);
         let mut came = Vec::with_capacity(came);
-        for news in news {
-            match *news {
-                News::Up(id) => came.push(id),
-                News::Down(id) => went.push(id),
-                News::Renamed(..) => return false,
+        for event in events {
+            match *event {
+                FocaEvent::Up(id) => came.push(id),
+                FocaEvent::Down(id) => went.push(id),
+                FocaEvent::Renamed(..) => return false,
             }
         }
         came.sort_unstable_by_key(|id| id.node);
         went.sort_unstable_by_key(|id| id.node);
         let me = self.me().node;
         let is_twice = |pair: &[Identity]| pair[0].node == pair[1].node;
-        let is_plain = |id: &Identity| {
+        let is_simple = |id: &Identity| {
             let is_left = self.left.get(&id.node).is_some_and(|&epoch| epoch >= id.epoch);
             id.node != me && !is_left && !self.active.contains_key(&id.node)
         };
         // foca has more members if a node has several identities, or this node has a twin.
         if self.foca.num_members() + went.len() != self.active.len() + came.len()
             || came.windows(2).chain(went.windows(2)).any(is_twice)
-            || !came.iter().all(is_plain)
+            || !came.iter().all(is_simple)
             || went.iter().any(|id| self.active.get(&id.node) != Some(id))
         {
             return false;
@@ -149,7 +149,7 @@ impl Membership {
             }
         }
         for id in others {
-            // The node renewed its identity before it left, and the news comes late.
+            // The node renewed its identity before it left, and that update comes late.
             if self.left.get(&id.node).is_some_and(|&epoch| epoch >= id.epoch) {
                 outdated.push(id);
                 continue;
@@ -184,14 +184,14 @@ impl Membership {
     }
 }
 
-/// Members by address, including dead ones; at least those that the news is about.
+/// Members by address, including dead ones; at least those that the updates are about.
 ///
 /// foca searches all members for each update. Nearly all updates by stream are known already. In a
 /// large cluster these searches would be most of the work.
 pub(super) struct KnownMembers<'a>(Members<'a>);
 
 enum Members<'a> {
-    /// Only the members that the news is about.
+    /// Only the members that the updates are about.
     Few(Vec<&'a Member<Identity>>),
     Many(FxHashMap<SocketAddr, &'a Member<Identity>>),
 }
@@ -199,14 +199,14 @@ enum Members<'a> {
 impl<'a> KnownMembers<'a> {
     pub(super) fn new(
         members: impl ExactSizeIterator<Item = &'a Member<Identity>>,
-        news: &[&MemberState],
+        states: &[&MemberState],
     ) -> Self {
-        if news.len() > STATES_FEW {
+        if states.len() > STATES_FEW {
             let mut map = FxHashMap::with_capacity_and_hasher(members.len(), FxBuildHasher);
             map.extend(members.map(|member| (member.id().addr, member)));
             return Self(Members::Many(map));
         }
-        let is_named = |addr: &SocketAddr| news.iter().any(|state| state.identity.addr == *addr);
+        let is_named = |addr: &SocketAddr| states.iter().any(|state| state.identity.addr == *addr);
         Self(Members::Few(members.filter(|member| is_named(&member.id().addr)).collect()))
     }
 
@@ -232,7 +232,7 @@ impl<'a> KnownMembers<'a> {
 
     /// Whether foca would apply `update`. The order of preference is that of SWIM, section 4.2,
     /// and for identities that of `foca::Member::change_state` (foca 2.0.0).
-    pub(super) fn is_news(&self, update: &Member<Identity>) -> bool {
+    pub(super) fn would_apply(&self, update: &Member<Identity>) -> bool {
         let Some(known) = self.get(&update.id().addr) else { return true };
         if known.id() != update.id() {
             return !known.id().win_addr_conflict(update.id());
@@ -314,18 +314,18 @@ mod tests {
             [[false, false, true], [false, false, true], [true; 3]],
             [[false; 3]; 3],
         ]) {
-            let news = MemberState::from(member);
+            let listed = MemberState::from(member);
             for (incarnation, preferred) in (0..).zip(preferred) {
                 let found = states.map(|state| {
                     let update = Member::new(*member.id(), incarnation, state);
-                    KnownMembers::new(known.iter(), &[&news]).is_news(&update)
+                    KnownMembers::new(known.iter(), &[&listed]).would_apply(&update)
                 });
                 assert_eq!(found, preferred, "{member:?} and incarnation {incarnation}");
             }
         }
         let renewed = Identity { renew: 1, ..identity(3) };
-        let news = MemberState { identity: renewed, ..state(3, Liveness::Alive) };
-        assert!(KnownMembers::new(known.iter(), &[&news]).is_news(&Member::alive(renewed)));
+        let listed = MemberState { identity: renewed, ..state(3, Liveness::Alive) };
+        assert!(KnownMembers::new(known.iter(), &[&listed]).would_apply(&Member::alive(renewed)));
     }
 
     #[test]
@@ -367,6 +367,6 @@ mod tests {
             state(100, Liveness::Alive),
             state(0, Liveness::Alive),
         ];
-        assert!(members.may_be_news(&states).into_iter().eq(&states[1..]));
+        assert!(members.possible_updates(&states).into_iter().eq(&states[1..]));
     }
 }

@@ -56,7 +56,7 @@ pub(super) struct Effects {
     /// Whether this node or a member changed.
     pub(super) is_dirty: bool,
     /// Identities that came, went or were replaced, in order.
-    pub(super) news: Vec<News>,
+    pub(super) events: Vec<FocaEvent>,
     pub(super) renewed: bool,
     /// Whether foca accepted the current packet.
     pub(super) has_received: bool,
@@ -85,15 +85,16 @@ pub(super) struct Probe {
     pub(super) is_answered_by_stream: bool,
 }
 
-/// A change of identities. `Renamed`: one of the second node replaced one of the first.
+/// A change of members that foca has reported.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum News {
+pub(super) enum FocaEvent {
     Up(Identity),
     Down(Identity),
+    /// An identity of the second node has replaced one of the first.
     Renamed(NodeId, NodeId),
 }
 
-impl News {
+impl FocaEvent {
     /// The nodes that changed; twice the same if there is only one.
     pub(super) const fn nodes(&self) -> [NodeId; 2] {
         match *self {
@@ -104,9 +105,9 @@ impl News {
 }
 
 impl Effects {
-    fn news(&mut self, news: News) {
+    fn record(&mut self, event: FocaEvent) {
         self.is_dirty = true;
-        self.news.push(news);
+        self.events.push(event);
     }
 
     /// Sets the current time, and notes the end of a stall.
@@ -247,9 +248,9 @@ impl Membership {
 impl Runtime<Identity> for &mut Effects {
     fn notify(&mut self, notification: Notification<'_, Identity>) {
         match notification {
-            Notification::MemberUp(id) => self.news(News::Up(*id)),
-            Notification::MemberDown(id) => self.news(News::Down(*id)),
-            Notification::Rename(old, new) => self.news(News::Renamed(old.node, new.node)),
+            Notification::MemberUp(id) => self.record(FocaEvent::Up(*id)),
+            Notification::MemberDown(id) => self.record(FocaEvent::Down(*id)),
+            Notification::Rename(old, new) => self.record(FocaEvent::Renamed(old.node, new.node)),
             Notification::Active | Notification::Idle | Notification::Defunct => {
                 self.is_dirty = true
             }

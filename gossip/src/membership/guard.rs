@@ -118,8 +118,8 @@ impl Membership {
         self.renewals.len() >= RENEWALS_PER_MINUTE_MAX
     }
 
-    /// Whether only a renewal could answer this news, and no renewal is left. The news is that this
-    /// node is down, or suspected in the last possible incarnation.
+    /// Whether only a renewal could refute this update, and no renewal is left. Such an update says
+    /// that this node is down, or suspected in the last possible incarnation.
     pub(super) fn may_not_renew_for(&self, member: &Member<Identity>) -> bool {
         let is_final = match member.state() {
             State::Down => true,

@@ -47,7 +47,7 @@ impl Membership {
         self.effects.has_received = false;
         let is_full = !is_stranger && self.foca.updates_backlog() >= PASSED_ON_MAX;
         let (reports, updates): (Vec<_>, Vec<_>) =
-            told(members).partition(|member| self.is_report(header.src.node, member));
+            told(members).partition(|member| self.is_death_report(header.src.node, member));
         let is_readdressed = self.readdress(&mut header);
         let result = if is_full {
             self.foca.handle_data(&encode(&header, &[]), &mut self.effects)
@@ -67,8 +67,8 @@ impl Membership {
             if is_full {
                 self.apply_silently(&updates);
             }
-            self.hear_from(&header);
-            self.hear_news(header.src.node, &updates, &reports);
+            self.handle_sign_of_life(&header);
+            self.update_checks(header.src.node, &updates, &reports);
         }
         match result {
             Ok(()) => Ok(()),

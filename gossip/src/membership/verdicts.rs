@@ -49,19 +49,19 @@ impl Membership {
         self.checks.get(identity).is_some_and(Check::is_reported)
     }
 
-    /// Whether `news` says that a member is dead that is alive here, and needs a check. A node's
-    /// word about itself needs none.
-    pub(super) fn is_report(&self, teller: NodeId, news: &Member<Identity>) -> bool {
+    /// Whether `update` says that a member is dead that is alive here, and needs a check. A node
+    /// that reports its own death is leaving, and needs none.
+    pub(super) fn is_death_report(&self, teller: NodeId, update: &Member<Identity>) -> bool {
         mutant!(TrustsDeathReport, return false);
-        let dead = news.id();
+        let dead = update.id();
         let is_same_run = |alive: &Identity| alive.epoch == dead.epoch && alive.addr == dead.addr;
-        news.state() == State::Down
+        update.state() == State::Down
             && teller != dead.node
             && self.active.get(&dead.node).is_some_and(is_same_run)
     }
 
     /// Checks a member that `reporter` holds for dead.
-    pub(super) fn hear_report(&mut self, reporter: NodeId, identity: Identity) {
+    pub(super) fn handle_death_report(&mut self, reporter: NodeId, identity: Identity) {
         // The reporter may know a renewal that this node has missed.
         if self.active.get(&identity.node).is_some_and(|known| known.renew < identity.renew) {
             self.tell_foca(Member::alive(identity), false);
@@ -88,16 +88,17 @@ impl Membership {
         }
     }
 
-    /// Ends a check that `news` refutes, and begins one for a suspicion. foca has seen the news.
-    pub(super) fn hear_of(&mut self, news: &Member<Identity>) {
-        let check = self.checks.get(news.id());
-        if check.is_some_and(|check| news.incarnation() > check.incarnation()) {
+    /// Ends a check that `update` refutes, and begins one for a suspicion. foca has already applied
+    /// the update.
+    pub(super) fn handle_update(&mut self, update: &Member<Identity>) {
+        let check = self.checks.get(update.id());
+        if check.is_some_and(|check| update.incarnation() > check.incarnation()) {
             sometimes!("stale_timer_dropped");
-            mutant!(IgnoresRefutation, self.send_packet(*news.id(), Message::TurnUndead, &[]));
-            self.checks.remove(news.id().node);
+            mutant!(IgnoresRefutation, self.send_packet(*update.id(), Message::TurnUndead, &[]));
+            self.checks.remove(update.id().node);
         }
-        if news.state() == State::Suspect {
-            self.check_suspect(news.id(), Cause::Broadcast);
+        if update.state() == State::Suspect {
+            self.check_suspect(update.id(), Cause::Broadcast);
         }
     }
 
@@ -113,9 +114,9 @@ impl Membership {
     }
 
     /// Takes a packet with `header` as a sign that the network works, and maybe as an answer.
-    pub(super) fn hear_from(&mut self, header: &Header<Identity>) {
+    pub(super) fn handle_sign_of_life(&mut self, header: &Header<Identity>) {
         self.heard_at = self.effects.now;
-        self.hear_of(&Member::new(header.src, header.src_incarnation, State::Alive));
+        self.handle_update(&Member::new(header.src, header.src_incarnation, State::Alive));
         let (member, number) = match header.message {
             Message::Ack(number) => (header.src, number),
             Message::ForwardedAck { origin, probe_number } => (origin, probe_number),
@@ -231,8 +232,8 @@ impl Membership {
         let probe_number = check.number();
         // A suspect may not have heard the broadcast. Its answer to this ping refutes it.
         let suspicion = [Member::new(target, check.incarnation(), State::Suspect)];
-        let news = if check.is_suspect() { &suspicion[..] } else { &[] };
-        self.send_packet(target, Message::Ping(probe_number), news);
+        let updates = if check.is_suspect() { &suspicion[..] } else { &[] };
+        self.send_packet(target, Message::Ping(probe_number), updates);
         if step == Step::Ping {
             return;
         }

@@ -81,10 +81,10 @@ fn nothing_is_noted_for_nobody() {
 #[test]
 fn what_brings_nothing_new_touches_nothing() {
     let mut other = audited(OTHER);
-    let news = delta(1, 0, vec![(1, "a", true)]);
-    other.apply_delta(OWNER, &news);
+    let change = delta(1, 0, vec![(1, "a", true)]);
+    other.apply_delta(OWNER, &change);
     assert_eq!(other.take_touched().len(), 1);
-    other.apply_delta(OWNER, &news);
+    other.apply_delta(OWNER, &change);
     other.apply_delta(OWNER, &delta(1, 5, vec![(6, "b", true)]));
     assert!(other.take_touched().is_empty());
     other.apply_delta(OWNER, &delta(1, 1, vec![(2, "b", true)]));

@@ -144,14 +144,19 @@ fn lists_longer_than_anybody_makes_them_are_not_read() {
 type Tell = fn(&mut Membership, Moment);
 
 fn ways() -> [(&'static str, Tell); 4] {
-    fn packet(membership: &mut Membership, now: Moment, message: Swim<Identity>, news: &[State]) {
+    fn packet(
+        membership: &mut Membership,
+        now: Moment,
+        message: Swim<Identity>,
+        updates: &[State],
+    ) {
         let src = identity(PEER, 7);
         let me = membership.me();
         let mut bytes = Vec::new();
         let header = Header { src, src_incarnation: 0, dst: me, message };
         SwimCodec.encode_header(&header, &mut bytes).unwrap();
-        bytes.extend_from_slice(&u16::try_from(news.len()).unwrap().to_be_bytes());
-        for &state in news {
+        bytes.extend_from_slice(&u16::try_from(updates.len()).unwrap().to_be_bytes());
+        for &state in updates {
             SwimCodec.encode_member(&Member::new(me, u16::MAX, state), &mut bytes).unwrap();
         }
         let _ = membership.handle_swim(now, src.addr, &bytes);

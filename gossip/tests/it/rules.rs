@@ -37,21 +37,21 @@ fn membership() -> Membership {
     Membership::new(identity(1, 5, 1), &Timings::default(), 7, rng)
 }
 
-/// A packet of the failure detector: from `src` to node 1, with news of others.
-fn swim(src: Identity, message: Swim<Identity>, news: &[Identity]) -> Vec<u8> {
+/// A packet of the failure detector: from `src` to node 1, with updates about others.
+fn swim(src: Identity, message: Swim<Identity>, updates: &[Identity]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let header = Header { src, src_incarnation: 0, dst: identity(1, 5, 1), message };
     SwimCodec.encode_header(&header, &mut bytes).unwrap();
-    bytes.extend_from_slice(&u16::try_from(news.len()).unwrap().to_be_bytes());
-    for &member in news {
+    bytes.extend_from_slice(&u16::try_from(updates.len()).unwrap().to_be_bytes());
+    for &member in updates {
         SwimCodec.encode_member(&Member::alive(member), &mut bytes).unwrap();
     }
     bytes
 }
 
 /// The same in an envelope.
-fn datagram(src: Identity, message: Swim<Identity>, news: &[Identity]) -> Vec<u8> {
-    let body = encode(&Datagram { swim: &swim(src, message, news), message: None });
+fn datagram(src: Identity, message: Swim<Identity>, updates: &[Identity]) -> Vec<u8> {
+    let body = encode(&Datagram { swim: &swim(src, message, updates), message: None });
     EnvelopeCodec::new("test").wrap(Sender { node: src.node, epoch: src.epoch, counter: 1 }, &body)
 }
 
@@ -123,11 +123,11 @@ fn a_node_that_is_told_of_its_death_again_and_again_renews_its_identity_six_time
 #[test]
 fn a_stranger_gets_back_no_more_bytes_than_it_sent() {
     let mut cluster = alone();
-    let news: Vec<Identity> =
+    let updates: Vec<Identity> =
         (10..30).map(|number| identity(u64::from(number), 9, number)).collect();
-    let told = datagram(identity(2, 9, 2), Swim::Gossip, &news);
+    let told = datagram(identity(2, 9, 2), Swim::Gossip, &updates);
     answers(&mut cluster, addr(2), &told);
-    // The node has much news now. A member gets all of it, a stranger none.
+    // The node has many updates now. A member gets all of them, a stranger none.
     let ping = datagram(identity(3, 9, 3), Swim::Ping(1), &[]);
     let reply = answers(&mut cluster, addr(3), &ping);
     assert!(matches!(reply[..], [(to, len)] if to == addr(3) && len <= ping.len()), "{reply:?}");
@@ -206,9 +206,9 @@ fn members_beyond_the_maximum_are_not_taken_up() {
     membership.apply(now, &many, false);
     assert_eq!(membership.known_count(), MEMBERS_MAX);
     let member = many[0].identity;
-    let news = swim(member, Swim::Gossip, &[identity(2, 9, 2)]);
+    let updates = swim(member, Swim::Gossip, &[identity(2, 9, 2)]);
     let full = Err(SwimRefusal::MembersFull);
-    assert_eq!(membership.handle_swim(now, member.addr, &news), full);
+    assert_eq!(membership.handle_swim(now, member.addr, &updates), full);
     let stranger = swim(identity(2, 9, 2), Swim::Ping(1), &[]);
     assert_eq!(membership.handle_swim(now, addr(2), &stranger), full);
     let known = swim(member, Swim::Gossip, &[many[1].identity]);
@@ -243,12 +243,12 @@ fn who_has_left_does_not_come_back_by_late_news_of_a_renewed_identity() {
     membership.apply(now, &[alive(left), alive(teller)], false);
     assert!(membership.mark_left(now, left.node, left.epoch));
     let renewed = Identity { renew: 1, ..left };
-    let news = swim(teller, Swim::Gossip, &[renewed]);
-    assert_eq!(membership.handle_swim(now, addr(3), &news), Ok(()));
+    let updates = swim(teller, Swim::Gossip, &[renewed]);
+    assert_eq!(membership.handle_swim(now, addr(3), &updates), Ok(()));
     assert!(!membership.active().contains_key(&left.node));
     let restarted = identity(2, 10, 2);
-    let news = swim(teller, Swim::Gossip, &[restarted]);
-    assert_eq!(membership.handle_swim(now, addr(3), &news), Ok(()));
+    let updates = swim(teller, Swim::Gossip, &[restarted]);
+    assert_eq!(membership.handle_swim(now, addr(3), &updates), Ok(()));
     assert_eq!(membership.active().get(&left.node), Some(&restarted));
 }
 
@@ -284,7 +284,7 @@ fn news_of_a_member_does_not_wait_for_a_round_if_there_was_none_for_a_while() {
     let mut members = membership();
     let timings = Timings::default();
     members.apply(Moment(0), &[alive(identity(2, 9, 2))], false);
-    // Stops before an unanswered probe makes news of its own.
+    // Stops before an unanswered probe causes an update of its own.
     let later = Moment(0) + timings.probe_period / 2;
     while let Some(next) = members.next_wake().filter(|next| *next < later) {
         members.handle_due(next);

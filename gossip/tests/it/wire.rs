@@ -124,16 +124,16 @@ fn packets() -> Vec<Vec<u8>> {
 #[test]
 fn the_bytes_of_the_failure_detector_do_not_change_by_accident() {
     let encoded: Vec<String> = packets().iter().map(|packet| hex(packet)).collect();
-    let [header, target, news] = SWIM;
+    let [header, target, updates] = SWIM;
     let expected = [
-        format!("{header}0003{news}"),
-        format!("{header}0103{news}"),
-        format!("{header}02{target}03{news}"),
-        format!("{header}03{target}03{news}"),
-        format!("{header}04{target}03{news}"),
-        format!("{header}05{target}03{news}"),
-        format!("{header}08{news}"),
-        format!("{header}0a{news}"),
+        format!("{header}0003{updates}"),
+        format!("{header}0103{updates}"),
+        format!("{header}02{target}03{updates}"),
+        format!("{header}03{target}03{updates}"),
+        format!("{header}04{target}03{updates}"),
+        format!("{header}05{target}03{updates}"),
+        format!("{header}08{updates}"),
+        format!("{header}0a{updates}"),
     ];
     assert_eq!(encoded, expected, "a change of the wire format needs a new wire version");
 }
