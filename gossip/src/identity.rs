@@ -81,7 +81,7 @@ const EPOCH_JUMP_MAX: u64 = 1 << 40;
 
 /// Jumps are measured from the year 2039 if the known epoch is earlier. The clock may have been at
 /// 1970 when a node took that epoch.
-const EPOCH_DOUBTED_MIN: u64 = 1 << 41;
+const EPOCH_JUMP_BASE_MIN: u64 = 1 << 41;
 
 /// Maximum random step from one epoch to the next: 1 s, as epochs are usually milliseconds.
 const START_STEP_MAX: u64 = 1000;
@@ -90,7 +90,7 @@ const START_STEP_MAX: u64 = 1000;
 ///
 /// A node with an epoch near the maximum of `u64` could never take a greater one.
 pub fn is_epoch_jump(epoch: u64, known: u64) -> bool {
-    epoch > known.max(EPOCH_DOUBTED_MIN).saturating_add(EPOCH_JUMP_MAX)
+    epoch > known.max(EPOCH_JUMP_BASE_MIN).saturating_add(EPOCH_JUMP_MAX)
 }
 
 /// Returns the epoch for a new process: above `kept`, the last one on disk, and at least `wall_ms`

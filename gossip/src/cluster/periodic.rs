@@ -274,7 +274,7 @@ impl Cluster {
     /// Schedules a second connection to `identity`, which refused the first. In the pause (100 ms
     /// in a LAN), other nodes can report that the member answers them.
     pub(super) fn confirm_later(&mut self, now: Moment, identity: Identity) {
-        self.membership.doubt(identity);
+        self.membership.note_refused_connection(identity);
         let pause = self.boot.timings.probe_rtt / 2;
         self.periodic.refusals.push((now + pause, identity));
     }
@@ -285,7 +285,7 @@ impl Cluster {
             self.periodic.refusals.iter().partition::<Vec<_>, _>(|(at, _)| *at <= now);
         self.periodic.refusals = later;
         for (_, identity) in due {
-            if self.membership.is_doubted(&identity) {
+            if self.membership.has_refused_connection(&identity) {
                 self.probe_by_stream(now, identity, ProbeAttempt::Confirmation);
             } else {
                 self.count("refusals_outvoted");

@@ -233,7 +233,7 @@ impl Cluster {
                 if attempt == ProbeAttempt::Confirmation {
                     sometimes!("refusal_contradicted");
                 }
-                self.membership.doubt_no_more(&identity);
+                self.membership.forget_refused_connection(&identity);
                 mutant!(SkipsStreamProbe, return self.close(id));
             }
             Role::Opener(_) | Role::Messenger | Role::SeedProbe => {}

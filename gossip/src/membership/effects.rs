@@ -17,8 +17,8 @@ use crate::cluster::STALL;
 use crate::config::Timings;
 use crate::identity::Identity;
 
-/// Most members doubted at once. Fewer than this can be probed by stream.
-const DOUBTED_MAX: usize = 64;
+/// Most members whose refused connections are remembered. Fewer than this can be probed by stream.
+const REFUSED_MAX: usize = 64;
 
 /// The order of timers that are due together, which is the same as in foca.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -63,7 +63,7 @@ pub(super) struct Effects {
     /// Members that did not answer a ping in time.
     pub(super) failed_probes: Vec<Identity>,
     /// Members whose machines refused a connection, and that were not heard of since.
-    doubted: Vec<Identity>,
+    refused: Vec<Identity>,
     /// foca's probe, until a datagram answers it.
     pub(super) probing: Option<Probe>,
     pub(super) last_probe_number: foca::ProbeNumber,
@@ -221,22 +221,22 @@ pub(super) fn dead_member_key(identity: &Identity) -> u64 {
 }
 
 impl Membership {
-    /// Doubts `identity`, whose machine refused a connection. A firewall may be the cause, so any
-    /// sign of the member ends the doubt.
-    pub(crate) fn doubt(&mut self, identity: Identity) {
-        if !self.is_doubted(&identity) && self.effects.doubted.len() < DOUBTED_MAX {
-            self.effects.doubted.push(identity);
+    /// Notes that the machine of `identity` has refused a connection. A firewall may be the cause,
+    /// so any sign of life from the member cancels this.
+    pub(crate) fn note_refused_connection(&mut self, identity: Identity) {
+        if !self.has_refused_connection(&identity) && self.effects.refused.len() < REFUSED_MAX {
+            self.effects.refused.push(identity);
         }
     }
 
-    /// Whether `identity` is doubted, and was not heard of since.
-    pub(crate) fn is_doubted(&self, identity: &Identity) -> bool {
-        self.effects.doubted.contains(identity)
+    /// Whether `identity` has refused a connection, and was not heard of since.
+    pub(crate) fn has_refused_connection(&self, identity: &Identity) -> bool {
+        self.effects.refused.contains(identity)
     }
 
-    /// Ends the doubt about `identity`.
-    pub(crate) fn doubt_no_more(&mut self, identity: &Identity) {
-        self.effects.doubted.retain(|id| id != identity);
+    /// Forgets that `identity` has refused a connection.
+    pub(crate) fn forget_refused_connection(&mut self, identity: &Identity) {
+        self.effects.refused.retain(|id| id != identity);
     }
 
     /// Whether the next probe is scheduled, which is so while there are members to probe.
@@ -275,12 +275,12 @@ impl Runtime<Identity> for &mut Effects {
             }
             Notification::DataReceived(header) => {
                 self.has_received = true;
-                if !self.doubted.is_empty() {
+                if !self.refused.is_empty() {
                     let origin = match header.message {
                         foca::Message::ForwardedAck { origin, .. } => origin,
                         _ => header.src,
                     };
-                    self.doubted.retain(|id| *id != header.src && *id != origin);
+                    self.refused.retain(|id| *id != header.src && *id != origin);
                 }
                 match header.message {
                     foca::Message::Ack(number) if self.is_awaited(&header.src, number) => {

@@ -248,7 +248,7 @@ impl Membership {
 
     fn begin_to_suspect(&mut self, check: &Check) {
         let suspect = Member::new(check.identity(), check.incarnation(), State::Suspect);
-        self.tell_foca(suspect, self.may_accuse(check));
+        self.tell_foca(suspect, self.may_broadcast_result(check));
         if check.cause() == Cause::Sample {
             self.sample();
         }
@@ -261,7 +261,7 @@ impl Membership {
         if self.active_member(&identity).is_none_or(|it| it.incarnation() > check.incarnation()) {
             return;
         }
-        if self.doubts_itself(&check) && check.extend_once(&self.timings) {
+        if self.may_be_isolated(&check) && check.extend_once(&self.timings) {
             sometimes!("self_doubted");
             return self.checks.insert(check);
         }
@@ -270,19 +270,20 @@ impl Membership {
             check.add_round(&self.timings);
             return self.checks.insert(check);
         }
-        self.tell_foca(Member::down(identity), self.may_accuse(&check));
+        self.tell_foca(Member::down(identity), self.may_broadcast_result(&check));
         self.send_packet(identity, Message::TurnUndead, &[]);
     }
 
-    /// Whether none of many members has been heard during `check`.
-    fn doubts_itself(&self, check: &Check) -> bool {
+    /// Whether the fault may be at this node: it has many members, and has heard none of them
+    /// during `check`.
+    fn may_be_isolated(&self, check: &Check) -> bool {
         self.heard_at <= check.began() && self.active.len() >= SILENT_MANY
     }
 
     /// Whether to spread the result of `check`. When many broadcasts wait, other nodes are quicker
     /// with their own checks.
-    fn may_accuse(&self, check: &Check) -> bool {
-        !self.doubts_itself(check) && self.foca.updates_backlog() < BROADCASTS_MAX
+    fn may_broadcast_result(&self, check: &Check) -> bool {
+        !self.may_be_isolated(check) && self.foca.updates_backlog() < BROADCASTS_MAX
     }
 
     /// Takes back a member that is down, after it has completed an exchange by stream. Usually it

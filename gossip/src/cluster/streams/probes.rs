@@ -38,7 +38,7 @@ impl Cluster {
         if is_open || is_current && self.open(conn) {
             self.membership.note_call(&identity);
         } else {
-            self.membership.doubt_no_more(&identity);
+            self.membership.forget_refused_connection(&identity);
         }
     }
 
@@ -80,8 +80,8 @@ impl Cluster {
         if is_refused && attempt == ProbeAttempt::First && !is_reported {
             return self.confirm_later(now, identity);
         }
-        let is_unheard = is_reported || self.membership.is_doubted(&identity);
-        self.membership.doubt_no_more(&identity);
+        let is_unheard = is_reported || self.membership.has_refused_connection(&identity);
+        self.membership.forget_refused_connection(&identity);
         if !is_refused || self.membership.active().get(&identity.node) != Some(&identity) {
             return;
         }
