@@ -33,7 +33,7 @@ struct Broadcast {
     /// Members it has been sent to.
     sends: u32,
     /// The node that sent it here last.
-    teller: Option<NodeId>,
+    sender: Option<NodeId>,
     /// When it was last renewed.
     since: Moment,
 }
@@ -46,15 +46,15 @@ pub struct DueBroadcast {
     /// Version that the receivers are assumed to have.
     pub from: u64,
     /// Number of receivers in this round, at most [`FANOUT`].
-    pub listeners: usize,
+    pub receivers: usize,
     /// The node that sent it here, which need not get it back.
-    teller: Option<NodeId>,
+    sender: Option<NodeId>,
 }
 
 impl DueBroadcast {
     /// Whether `node` is the owner, or sent the broadcast here.
     pub fn is_known_to(&self, node: NodeId) -> bool {
-        self.owner == node || self.teller == Some(node)
+        self.owner == node || self.sender == Some(node)
     }
 }
 
@@ -80,21 +80,21 @@ impl Default for BroadcastQueue {
 
 impl BroadcastQueue {
     /// Starts or renews the broadcast that `owner`'s node state went beyond version `from`. It is
-    /// sent at `at` or earlier. `teller` is the node that sent it here; `None` for this node's own
+    /// sent at `at` or earlier. `sender` is the node that sent it here; `None` for this node's own
     /// node state. A new broadcast from another node is dropped if too many are in line.
-    pub fn add(&mut self, owner: NodeId, from: u64, teller: Option<NodeId>, at: Moment) {
+    pub fn add(&mut self, owner: NodeId, from: u64, sender: Option<NodeId>, at: Moment) {
         let is_known = self.broadcasts.contains_key(&owner);
         if is_known {
             sometimes!("rumour_superseded");
         }
-        if teller.is_some() && !is_known && self.broadcasts.len() >= PASSED_ON_MAX {
+        if sender.is_some() && !is_known && self.broadcasts.len() >= PASSED_ON_MAX {
             return;
         }
         let broadcast =
-            self.broadcasts.entry(owner).or_insert(Broadcast { from, sends: 0, teller, since: at });
+            self.broadcasts.entry(owner).or_insert(Broadcast { from, sends: 0, sender, since: at });
         broadcast.from = broadcast.from.min(from);
         broadcast.sends = 0;
-        broadcast.teller = teller;
+        broadcast.sender = sender;
         broadcast.since = at;
         self.next = Some(self.next.map_or(at, |next| next.min(at)));
     }
@@ -112,24 +112,24 @@ impl BroadcastQueue {
             .iter()
             .map(|(&owner, broadcast)| {
                 let left = most.saturating_sub(broadcast.sends).max(1) as usize;
-                let Broadcast { from, teller, .. } = *broadcast;
-                (broadcast.sends, DueBroadcast { owner, from, listeners: left.min(FANOUT), teller })
+                let Broadcast { from, sender, .. } = *broadcast;
+                (broadcast.sends, DueBroadcast { owner, from, receivers: left.min(FANOUT), sender })
             })
             .collect();
-        broadcasts.sort_unstable_by_key(|&(sends, told)| (sends, told.owner));
-        broadcasts.into_iter().map(|(_, told)| told).collect()
+        broadcasts.sort_unstable_by_key(|&(sends, due)| (sends, due.owner));
+        broadcasts.into_iter().map(|(_, due)| due).collect()
     }
 
     /// Counts a round that was sent to a cluster of `members`. The next one is due after `period`.
     ///
     /// A broadcast ends after `ceil(1.5 ln(n + 1))` sends, or after [`AGE_MAX`]. About one node in
     /// `n` misses it, and finds the change by comparing digests.
-    pub fn sent(&mut self, told: &[DueBroadcast], members: usize, now: Moment, period: Duration) {
+    pub fn sent(&mut self, round: &[DueBroadcast], members: usize, now: Moment, period: Duration) {
         mutant!(BroadcastsForEver, return self.next = Some(now + period));
         let most = sends_max(members);
-        for told in told {
-            if let Some(broadcast) = self.broadcasts.get_mut(&told.owner) {
-                broadcast.sends += told.listeners as u32;
+        for due in round {
+            if let Some(broadcast) = self.broadcasts.get_mut(&due.owner) {
+                broadcast.sends += due.receivers as u32;
             }
         }
         self.broadcasts
@@ -206,8 +206,7 @@ mod tests {
             assert_eq!(broadcast_queue.len(), 2);
             broadcast_queue.sent(&[], 1_000, at(ms), Duration::from_millis(100));
         }
-        let left: Vec<NodeId> =
-            broadcast_queue.round(1_000).iter().map(|told| told.owner).collect();
+        let left: Vec<NodeId> = broadcast_queue.round(1_000).iter().map(|due| due.owner).collect();
         assert_eq!(left, [NodeId(2)]);
     }
 }

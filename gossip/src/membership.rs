@@ -217,13 +217,13 @@ impl Membership {
         self.apply_from(now, NodeId::default(), states, broadcast);
     }
 
-    /// Applies the members that `teller` lists. A death counts only for an address that is known
+    /// Applies the members that `sender` lists. A death counts only for an address that is known
     /// here, so dead members do not spread to new nodes. A member that is alive here is checked
     /// instead, unless the list comes from beyond a partition.
     pub fn apply_from(
         &mut self,
         now: Moment,
-        teller: NodeId,
+        sender: NodeId,
         states: &[MemberState],
         broadcast: bool,
     ) {
@@ -262,7 +262,7 @@ impl Membership {
             self.alive_elsewhere = alive_elsewhere;
         }
         let (mut reports, updates): (Vec<_>, Vec<_>) =
-            accepted.into_iter().partition(|member| self.is_death_report(teller, member));
+            accepted.into_iter().partition(|member| self.is_death_report(sender, member));
         if was_cut_off {
             reports.clear();
         }
@@ -273,13 +273,13 @@ impl Membership {
         let applied = self.foca.apply_many(updates.iter().cloned(), broadcast, &mut self.effects);
         log_refusal("member update", applied);
         self.after_foca();
-        self.update_checks(teller, &updates, &reports);
+        self.update_checks(sender, &updates, &reports);
     }
 
     /// Begins and ends checks, after foca has applied `updates` and was not shown `reports`.
     fn update_checks(
         &mut self,
-        teller: NodeId,
+        sender: NodeId,
         updates: &[Member<Identity>],
         reports: &[Member<Identity>],
     ) {
@@ -287,12 +287,12 @@ impl Membership {
             self.handle_update(update);
         }
         for report in reports {
-            self.handle_death_report(teller, *report.id());
+            self.handle_death_report(sender, *report.id());
         }
     }
 
     /// Applies what this node has found out about a member.
-    fn tell_foca(&mut self, member: Member<Identity>, broadcast: bool) {
+    fn apply_own_update(&mut self, member: Member<Identity>, broadcast: bool) {
         let applied = self.foca.apply_many(std::iter::once(member), broadcast, &mut self.effects);
         log_refusal("own finding", applied);
         self.after_foca();
@@ -302,7 +302,7 @@ impl Membership {
     pub fn declare_down(&mut self, now: Moment, identity: Identity) {
         self.effects.advance(now);
         if !self.has_left {
-            self.tell_foca(Member::down(identity), true);
+            self.apply_own_update(Member::down(identity), true);
         }
     }
 

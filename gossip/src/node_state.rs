@@ -48,14 +48,14 @@ pub struct NodeState {
     pub floor: u64,
     entries: Entries,
     /// Changes that the auditor has not taken yet.
-    untold: Option<Box<Untold>>,
+    unreported: Option<Box<Unreported>>,
     is_audited: bool,
     is_full: bool,
 }
 
 /// Changes of keys, in order.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-struct Untold {
+struct Unreported {
     touches: Vec<Touch>,
 }
 
@@ -76,7 +76,7 @@ impl NodeState {
 
     /// Takes the changes since the last call, in order. Empty without an audit.
     pub fn take_touches(&mut self) -> Vec<Touch> {
-        self.untold.take().map(|untold| untold.touches).unwrap_or_default()
+        self.unreported.take().map(|unreported| unreported.touches).unwrap_or_default()
     }
 
     /// A hash of the live keys: equal for equal sets. `None` without an audit.
@@ -306,7 +306,7 @@ impl NodeState {
         let entries = before.into_iter().chain(&after);
         self.entries.live_hash ^= entries.fold(0, |hash, entry| hash ^ entry_hash(&key, entry));
         let touch = Touch { key, before: before.map(|entry| entry.ver), after };
-        self.untold.get_or_insert_default().touches.push(touch);
+        self.unreported.get_or_insert_default().touches.push(touch);
     }
 
     /// Whether the owner may write `key`. With a new key, the node state must still fit the largest

@@ -97,7 +97,7 @@ impl Cluster {
         if goes_by_stream || buggify!("heads_not_answered", self.boot.seed, now.0) {
             return;
         }
-        for message in self.heads_told(&differing, buckets.len()) {
+        for message in self.heads_messages(&differing, buckets.len()) {
             self.send(peer.addr, message);
         }
     }
@@ -132,13 +132,13 @@ impl Cluster {
 
     /// Returns heads in the differing buckets, as many as fit into a few datagrams. Asks only for
     /// complete buckets, so the answer has no node states that were merely left out.
-    fn heads_told(&mut self, differing: &[u16], count: usize) -> Vec<Message> {
+    fn heads_messages(&mut self, differing: &[u16], count: usize) -> Vec<Message> {
         let bucket_count = u16::try_from(count).unwrap_or(0);
         let mut messages = Vec::new();
-        let mut told = Vec::new();
+        let mut listed = Vec::new();
         let mut asks = Vec::new();
-        let mut close = |told: &mut Vec<Head>, asks: &mut Vec<u16>| {
-            let heads = std::mem::take(told);
+        let mut close = |listed: &mut Vec<Head>, asks: &mut Vec<u16>| {
+            let heads = std::mem::take(listed);
             let asks = std::mem::take(asks);
             messages.push(Message::Heads { heads, bucket_count, asks });
             messages.len() == HEADS_DATAGRAMS_MAX
@@ -150,21 +150,21 @@ impl Cluster {
                 heads.rotate_left(first);
                 heads.truncate(HEADS_MAX);
             }
-            if !told.is_empty()
-                && told.len() + heads.len() > HEADS_MAX
-                && close(&mut told, &mut asks)
+            if !listed.is_empty()
+                && listed.len() + heads.len() > HEADS_MAX
+                && close(&mut listed, &mut asks)
             {
                 return messages;
             }
             asks.extend(is_whole.then_some(bucket));
-            told.extend(heads.into_iter().map(|(owner, epoch, ver)| Head {
+            listed.extend(heads.into_iter().map(|(owner, epoch, ver)| Head {
                 owner,
                 epoch,
                 ver,
                 by_stream: false,
             }));
         }
-        close(&mut told, &mut asks);
+        close(&mut listed, &mut asks);
         messages
     }
 
@@ -382,7 +382,7 @@ mod tests {
     /// Owners listed and buckets asked for in one answer.
     fn answer(cluster: &mut Cluster, count: u16) -> (BTreeSet<NodeId>, BTreeSet<u16>) {
         let differing: Vec<u16> = (0..count).collect();
-        let messages = cluster.heads_told(&differing, usize::from(count));
+        let messages = cluster.heads_messages(&differing, usize::from(count));
         assert!(messages.len() <= HEADS_DATAGRAMS_MAX);
         let mut owners = BTreeSet::new();
         let mut asked = BTreeSet::new();
@@ -399,7 +399,7 @@ mod tests {
     fn comparisons_that_follow_each_other_tell_of_all_owners_and_ask_for_what_is_told_whole() {
         let mut cluster = knows(600);
         let all: BTreeSet<NodeId> = (1..=600).map(NodeId).collect();
-        let mut told = BTreeSet::new();
+        let mut listed = BTreeSet::new();
         for _ in 0..60 {
             let (owners, asked) = answer(&mut cluster, 32);
             assert!(!asked.is_empty() && asked.len() < 32);
@@ -407,21 +407,21 @@ mod tests {
             let in_asked =
                 all.iter().filter(|owner| asked.contains(&((buckets.bucket(**owner) % 32) as u16)));
             assert_eq!(in_asked.copied().collect::<BTreeSet<_>>(), owners);
-            told.extend(owners);
+            listed.extend(owners);
         }
-        assert_eq!(told, all);
+        assert_eq!(listed, all);
     }
 
     #[test]
     fn a_bucket_too_large_for_a_datagram_is_told_in_parts_and_not_asked_for() {
         let mut cluster = knows(100);
-        let mut told = BTreeSet::new();
+        let mut listed = BTreeSet::new();
         for _ in 0..60 {
             let (owners, asked) = answer(&mut cluster, 1);
             assert_eq!((owners.len(), asked.len()), (HEADS_MAX, 0));
-            told.extend(owners);
+            listed.extend(owners);
         }
-        assert_eq!(told.len(), 100);
+        assert_eq!(listed.len(), 100);
     }
 
     #[test]

@@ -48,7 +48,7 @@ impl Cluster {
         let (sender, body) = match self.envelopes.open_datagram(self.membership.me().addr, bytes) {
             Ok(opened) => opened,
             Err(error) => {
-                self.tell_version(bytes);
+                self.log_other_version(bytes);
                 return self.refuse_envelope(now, Origin::Datagram(from), bytes, error);
             }
         };
@@ -334,23 +334,24 @@ impl Cluster {
 
     /// Sends one round of broadcasts to a few members.
     pub(super) fn broadcast_round(&mut self, now: Moment) {
-        let listeners = self.some_members(FANOUT);
-        if listeners.is_empty() || self.membership.has_left() {
+        let receivers = self.some_members(FANOUT);
+        if receivers.is_empty() || self.membership.has_left() {
             return self.broadcast_queue.clear();
         }
         let members = self.membership.active().len() + 1;
-        let members = self.members_to_tell(now, members);
+        let members = self.broadcast_cluster_size(now, members);
         let parts = self.parts(now, self.broadcast_queue.round(members));
-        for (at, listener) in listeners.iter().enumerate() {
+        for (at, receiver) in receivers.iter().enumerate() {
             // The last round may have fewer receivers. Skip the owner and the sender of a
             // broadcast.
-            let is_for =
-                |told: &DueBroadcast| told.listeners > at && !told.is_known_to(listener.node);
+            let is_for = |broadcast: &DueBroadcast| {
+                broadcast.receivers > at && !broadcast.is_known_to(receiver.node)
+            };
             let mut batch = Batch::default();
-            for (_, part) in parts.iter().filter(|(told, _)| is_for(told)) {
+            for (_, part) in parts.iter().filter(|(broadcast, _)| is_for(broadcast)) {
                 part.clone().map(|part| batch.add(part));
             }
-            if buggify!("rumour_not_told", self.boot.seed, now.0, listener.node.0) {
+            if buggify!("rumour_not_told", self.boot.seed, now.0, receiver.node.0) {
                 continue;
             }
             let messages = batch.messages().into_iter().map(Some);
@@ -359,14 +360,14 @@ impl Cluster {
             let bytes = bodies.iter().map(|body| body.len() + DATAGRAM_OVERHEAD).sum();
             if self.broadcast_queue.spend(bytes, now) {
                 for body in &bodies {
-                    self.send_body(listener.addr, body);
+                    self.send_body(receiver.addr, body);
                 }
             } else {
                 sometimes!("budget_exhausted");
             }
         }
-        let told: Vec<DueBroadcast> = parts.iter().map(|&(told, _)| told).collect();
-        self.broadcast_queue.sent(&told, members, now, self.boot.timings.broadcast_period);
+        let sent: Vec<DueBroadcast> = parts.iter().map(|&(broadcast, _)| broadcast).collect();
+        self.broadcast_queue.sent(&sent, members, now, self.boot.timings.broadcast_period);
     }
 
     /// Returns the writes or the head to send for each broadcast that fits into this round. The
@@ -379,18 +380,18 @@ impl Cluster {
         let bytes_max = self.delta_bytes_max(now);
         let mut room = DATAGRAMS_PER_ROUND_MAX * deltas_bytes_max();
         let mut parts = Vec::new();
-        for told in broadcasts {
-            let part = self.part(told, bytes_max);
+        for broadcast in broadcasts {
+            let part = self.part(broadcast, bytes_max);
             let Some(left) = room.checked_sub(part.as_ref().map_or(0, Part::size)) else { break };
             room = left;
-            parts.push((told, part));
+            parts.push((broadcast, part));
         }
         parts
     }
 
     /// Returns the writes if they fit into a datagram, otherwise the head.
-    fn part(&self, told: DueBroadcast, bytes_max: usize) -> Option<Part> {
-        let DueBroadcast { owner, from, .. } = told;
+    fn part(&self, broadcast: DueBroadcast, bytes_max: usize) -> Option<Part> {
+        let DueBroadcast { owner, from, .. } = broadcast;
         let node_state = self.catalogue.node_state(owner)?;
         if node_state.ver <= from {
             return None;

@@ -138,7 +138,7 @@ impl Cluster {
     }
 
     fn stop_as_rival(&mut self, now: Moment) {
-        self.say_goodbye(now);
+        self.send_leave(now);
         sometimes!("twin_detected");
         self.is_stopped = true;
         // A stopped node updates no remote states, so it answers only for itself.

@@ -224,7 +224,7 @@ impl Cluster {
 
     /// The cluster size from which the number of sends of a broadcast is computed. A young process
     /// compares so often that half the sends are enough.
-    pub(super) fn members_to_tell(&self, now: Moment, members: usize) -> usize {
+    pub(super) fn broadcast_cluster_size(&self, now: Moment, members: usize) -> usize {
         if self.schedule.is_young(now) { members.isqrt() } else { members }
     }
 
@@ -248,7 +248,7 @@ impl Cluster {
             let is_late = buggify!("wish_late", self.boot.seed, now.0);
             let Some(owner) = self.membership.active().get(&change_request.owner).copied() else {
                 // The other members keep the names of an owner that is gone.
-                self.tell_all(now, &Message::ChangeRequest(change_request));
+                self.send_to_all(now, &Message::ChangeRequest(change_request));
                 continue;
             };
             if !is_late {
@@ -262,7 +262,7 @@ impl Cluster {
     }
 
     /// Sends `message` to every member; by stream too where datagrams do not get through.
-    fn tell_all(&mut self, now: Moment, message: &Message) {
+    fn send_to_all(&mut self, now: Moment, message: &Message) {
         for member in Vec::from_iter(self.membership.active().values().copied()) {
             self.send(member.addr, message.clone());
             if self.membership.paths().lacks_udp_to(member.node) {
@@ -299,13 +299,13 @@ impl Cluster {
             return self.end_leave();
         }
         sometimes!("leave_told");
-        self.say_goodbye(now);
+        self.send_leave(now);
         self.periodic.leave = Some((now + self.boot.timings.leave_round, rounds - 1));
     }
 
     /// Sends `Leave` to every member.
-    pub(super) fn say_goodbye(&mut self, now: Moment) {
-        self.tell_all(now, &Message::Leave(self.membership.me()));
+    pub(super) fn send_leave(&mut self, now: Moment) {
+        self.send_to_all(now, &Message::Leave(self.membership.me()));
     }
 
     /// Finishes leaving. Nothing more is sent.

@@ -96,7 +96,7 @@ pub(super) struct Conn {
     /// Cluster id that the other end sent.
     cluster: ClusterId,
     /// This node as it described itself in its first turn.
-    told: Option<MemberState>,
+    sent_state: Option<MemberState>,
     /// Messages to send in the first turn.
     messages: Vec<Message>,
     /// Why the other end does not let this node in, if that is known.
@@ -135,7 +135,7 @@ impl Conn {
             node_states: 0,
             version: None,
             cluster: ClusterId::NONE,
-            told: None,
+            sent_state: None,
             messages: Vec::new(),
             trouble: None,
             turns: 0,
@@ -176,7 +176,7 @@ impl Cluster {
     pub(super) fn open_pull(&mut self, now: Moment, peer: Identity, ask: Ask) {
         let waiting = self.streams.conns.values_mut().find(|conn| {
             let is_pull = matches!(conn.role, Role::Opener(Purpose::Pull));
-            is_pull && conn.addr == peer.addr && conn.told.is_none()
+            is_pull && conn.addr == peer.addr && conn.sent_state.is_none()
         });
         if let Some(conn) = waiting {
             return conn.asks.push(ask);
@@ -190,7 +190,9 @@ impl Cluster {
     /// opened.
     pub(super) fn send_by_stream(&mut self, now: Moment, peer: Identity, message: Message) {
         let waiting = self.streams.conns.values_mut().find(|conn| {
-            matches!(conn.role, Role::Messenger) && conn.addr == peer.addr && conn.told.is_none()
+            matches!(conn.role, Role::Messenger)
+                && conn.addr == peer.addr
+                && conn.sent_state.is_none()
         });
         if let Some(conn) = waiting {
             return conn.messages.push(message);
@@ -381,7 +383,7 @@ impl Cluster {
             sometimes!("seed_is_self");
             // The answer tells the calling end which of its calls has come here.
             if matches!(role, Role::Acceptor) {
-                self.say_hello(id, Purpose::Pull);
+                self.send_hello(id, Purpose::Pull);
             }
             self.close(id);
             if is_seed_call {
@@ -418,7 +420,7 @@ impl Cluster {
         if is_turned_away {
             // If this node has just changed to the other's cluster, it calls again.
             if !is_own {
-                self.tell_apart(identity);
+                self.log_foreign_node(identity);
             }
             return false;
         }
@@ -437,20 +439,20 @@ impl Cluster {
         conn.turns += 1;
         let theirs = std::mem::take(&mut conn.theirs);
         let asks = std::mem::take(&mut conn.asks);
-        let told = conn.told.clone();
+        let sent_state = conn.sent_state.clone();
         let is_join = conn.is_join();
         let called = (!conn.is_acceptor()).then_some(conn.addr);
         let purpose = conn.hello.map_or(Purpose::Pull, |(_, purpose)| purpose);
         match (called, purpose, conn.turns) {
             (None, Purpose::Pull, 1) => {
-                self.say_hello(id, Purpose::Pull);
+                self.send_hello(id, Purpose::Pull);
                 self.write_node_states(now, id, asks);
                 self.write(id, &Frame::End);
             }
             (None, _, 1) => {
                 // The list of members contains the opener too. If it is down here, the opener
                 // renews its identity and sends the new one in its last turn.
-                self.say_everything(id, purpose);
+                self.send_members_and_heads(id, purpose);
                 self.write_node_states(now, id, self.lacking(theirs));
                 self.write(id, &Frame::End);
             }
@@ -468,7 +470,7 @@ impl Cluster {
                 }
             }
             (Some(to), ..) => {
-                if told != Some(self.membership.own_state()) {
+                if sent_state != Some(self.membership.own_state()) {
                     let members = vec![self.membership.own_state()];
                     self.write(id, &Frame::Members { members, left: vec![] });
                 }
@@ -500,14 +502,14 @@ impl Cluster {
         self.outputs.push_back(Output::Write(id, bytes));
     }
 
-    pub(super) fn say_hello(&mut self, id: ConnId, purpose: Purpose) {
+    pub(super) fn send_hello(&mut self, id: ConnId, purpose: Purpose) {
         let identity = self.membership.me();
         self.write(id, &Frame::Hello { identity, purpose, cluster: self.id() });
     }
 
     /// Sends a hello, all members, and the heads of all node states.
-    fn say_everything(&mut self, id: ConnId, purpose: Purpose) {
-        self.say_hello(id, purpose);
+    fn send_members_and_heads(&mut self, id: ConnId, purpose: Purpose) {
+        self.send_hello(id, purpose);
         for members in self.membership.states().chunks(FRAME_ITEMS_MAX) {
             self.write(id, &Frame::Members { members: members.to_vec(), left: vec![] });
         }
@@ -552,21 +554,21 @@ impl Cluster {
     /// Sends the first turn on a stream that this node opened.
     pub(super) fn begin(&mut self, id: ConnId) {
         let Some(conn) = self.streams.conns.get_mut(&id) else { return };
-        conn.told = Some(self.membership.own_state());
+        conn.sent_state = Some(self.membership.own_state());
         let to = conn.addr;
         match conn.role {
             Role::Acceptor => return,
-            Role::Probe { .. } | Role::SeedProbe => self.say_hello(id, Purpose::Pull),
+            Role::Probe { .. } | Role::SeedProbe => self.send_hello(id, Purpose::Pull),
             Role::Messenger => {
                 let messages = std::mem::take(&mut conn.messages);
-                self.say_hello(id, Purpose::Pull);
+                self.send_hello(id, Purpose::Pull);
                 for message in messages {
                     self.write(id, &Frame::Message(message));
                 }
             }
             Role::Opener(Purpose::Pull) => {
                 let asks = conn.asks.clone();
-                self.say_hello(id, Purpose::Pull);
+                self.send_hello(id, Purpose::Pull);
                 for asks in asks.chunks(FRAME_ITEMS_MAX) {
                     self.write(id, &Frame::Asks(asks.to_vec()));
                 }
@@ -575,7 +577,7 @@ impl Cluster {
                 // An address from the last run may now belong to another cluster, so do not join by
                 // it. A node without seeds has no other addresses.
                 let is_guess = self.boot.seeds > 0 && self.join.is_guess(to);
-                self.say_everything(id, if is_guess { Purpose::Sync } else { purpose });
+                self.send_members_and_heads(id, if is_guess { Purpose::Sync } else { purpose });
             }
         }
         self.write(id, &Frame::End);

@@ -39,7 +39,7 @@ impl Cluster {
     /// Logs a node of this cluster that speaks another version, once for each node. `bytes` is a
     /// refused envelope.
     #[cold]
-    pub(super) fn tell_version(&mut self, bytes: &[u8]) {
+    pub(super) fn log_other_version(&mut self, bytes: &[u8]) {
         let Some((version, node)) = self.envelopes.codec().other_version(bytes) else { return };
         if self.refusals.note_foreign(node) {
             tracing::warn!(

@@ -82,7 +82,9 @@ impl Membership {
             return Some(SwimRefusal::EpochJump);
         }
         // Broadcasts can force a renewal too. Decodes them only while no renewal is left.
-        if self.is_renewed_enough() && told(updates).any(|member| self.may_not_renew_for(&member)) {
+        if self.is_renewed_enough()
+            && decode_members(updates).any(|member| self.may_not_renew_for(&member))
+        {
             return Some(SwimRefusal::NoRenewalLeft);
         }
         let is_full = self.known_count() >= MEMBERS_MAX;
@@ -140,12 +142,12 @@ impl Membership {
         if !known.contains(&sender.addr) {
             return true;
         }
-        told(updates).any(|member| !known.contains(&member.id().addr))
+        decode_members(updates).any(|member| !known.contains(&member.id().addr))
     }
 }
 
-/// The members in a packet, up to the first that cannot be read.
-pub(super) fn told(mut updates: &[u8]) -> impl Iterator<Item = Member<Identity>> + '_ {
+/// Decodes the members in a packet, up to the first that cannot be read.
+pub(super) fn decode_members(mut updates: &[u8]) -> impl Iterator<Item = Member<Identity>> + '_ {
     let count = if updates.remaining() >= 2 { updates.get_u16() } else { 0 };
     (0..count).map_while(move |_| SwimCodec.decode_member(&mut updates).ok())
 }

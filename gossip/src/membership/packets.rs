@@ -7,7 +7,7 @@ use grapevine_protocol::Moment;
 
 use super::Membership;
 use super::effects::{SWIM_BYTES_MAX, log_refusal};
-use super::guard::{SwimRefusal, told};
+use super::guard::{SwimRefusal, decode_members};
 use crate::codec::SwimCodec;
 use crate::identity::Identity;
 use crate::message::split_swim;
@@ -46,8 +46,8 @@ impl Membership {
         let sent_before = self.effects.sends.len();
         self.effects.has_received = false;
         let is_full = !is_stranger && self.foca.updates_backlog() >= PASSED_ON_MAX;
-        let (reports, updates): (Vec<_>, Vec<_>) =
-            told(members).partition(|member| self.is_death_report(header.src.node, member));
+        let (reports, updates): (Vec<_>, Vec<_>) = decode_members(members)
+            .partition(|member| self.is_death_report(header.src.node, member));
         let is_readdressed = self.readdress(&mut header);
         let result = if is_full {
             self.foca.handle_data(&encode(&header, &[]), &mut self.effects)

@@ -51,12 +51,12 @@ impl Membership {
 
     /// Whether `update` says that a member is dead that is alive here, and needs a check. A node
     /// that reports its own death is leaving, and needs none.
-    pub(super) fn is_death_report(&self, teller: NodeId, update: &Member<Identity>) -> bool {
+    pub(super) fn is_death_report(&self, sender: NodeId, update: &Member<Identity>) -> bool {
         mutant!(TrustsDeathReport, return false);
         let dead = update.id();
         let is_same_run = |alive: &Identity| alive.epoch == dead.epoch && alive.addr == dead.addr;
         update.state() == State::Down
-            && teller != dead.node
+            && sender != dead.node
             && self.active.get(&dead.node).is_some_and(is_same_run)
     }
 
@@ -64,7 +64,7 @@ impl Membership {
     pub(super) fn handle_death_report(&mut self, reporter: NodeId, identity: Identity) {
         // The reporter may know a renewal that this node has missed.
         if self.active.get(&identity.node).is_some_and(|known| known.renew < identity.renew) {
-            self.tell_foca(Member::alive(identity), false);
+            self.apply_own_update(Member::alive(identity), false);
         }
         if self.is_reported_dead(&identity) {
             return self.note_report(reporter, &identity);
@@ -248,7 +248,7 @@ impl Membership {
 
     fn begin_to_suspect(&mut self, check: &Check) {
         let suspect = Member::new(check.identity(), check.incarnation(), State::Suspect);
-        self.tell_foca(suspect, self.may_broadcast_result(check));
+        self.apply_own_update(suspect, self.may_broadcast_result(check));
         if check.cause() == Cause::Sample {
             self.sample();
         }
@@ -270,7 +270,7 @@ impl Membership {
             check.add_round(&self.timings);
             return self.checks.insert(check);
         }
-        self.tell_foca(Member::down(identity), self.may_broadcast_result(&check));
+        self.apply_own_update(Member::down(identity), self.may_broadcast_result(&check));
         self.send_packet(identity, Message::TurnUndead, &[]);
     }
 
@@ -298,7 +298,7 @@ impl Membership {
             sometimes!("member_revived");
             let forgotten = self.foca.handle_timer(Timer::RemoveDown(identity), &mut self.effects);
             log_refusal("revival", forgotten);
-            self.tell_foca(Member::alive(identity), false);
+            self.apply_own_update(Member::alive(identity), false);
         }
     }
 

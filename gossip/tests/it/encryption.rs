@@ -419,7 +419,7 @@ fn a_caller_without_the_key_learns_no_state_and_takes_no_memory() {
     net.run(Duration::from_secs(1));
     let time = net.time();
     let cluster = &mut net.nodes[node].cluster;
-    let mut told = BTreeSet::new();
+    let mut answer_lengths = BTreeSet::new();
     for number in 0..1000 {
         let conn = ConnId(ConnId::ACCEPTED + number);
         let (_, first) = Greeting::new(&ring(&[1]), format(), process(9, number), [3; 32]);
@@ -429,11 +429,11 @@ fn a_caller_without_the_key_learns_no_state_and_takes_no_memory() {
         cluster.handle(time, Input::Frame(conn, &first));
         while let Some(output) = cluster.poll() {
             if let Output::Write(_, bytes) = output {
-                told.insert(bytes.len());
+                answer_lengths.insert(bytes.len());
             }
         }
     }
-    assert_eq!(told, BTreeSet::from([HEADER_BYTES + 32 + TAG_BYTES]));
+    assert_eq!(answer_lengths, BTreeSet::from([HEADER_BYTES + 32 + TAG_BYTES]));
     assert_eq!(cluster.sizes().inbound, 0);
     assert!(cluster.membership().active().is_empty());
 }

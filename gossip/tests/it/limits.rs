@@ -141,9 +141,9 @@ fn lists_longer_than_anybody_makes_them_are_not_read() {
 }
 
 /// A way to tell a node that it is down.
-type Tell = fn(&mut Membership, Moment);
+type ReportDeath = fn(&mut Membership, Moment);
 
-fn ways() -> [(&'static str, Tell); 4] {
+fn ways() -> [(&'static str, ReportDeath); 4] {
     fn packet(
         membership: &mut Membership,
         now: Moment,
@@ -163,7 +163,7 @@ fn ways() -> [(&'static str, Tell); 4] {
     }
     [
         ("to its face", |membership, now| packet(membership, now, Swim::TurnUndead, &[])),
-        ("by a rumour", |membership, now| packet(membership, now, Swim::Gossip, &[State::Down])),
+        ("by a broadcast", |membership, now| packet(membership, now, Swim::Gossip, &[State::Down])),
         ("by a suspicion that it cannot refute", |membership, now| {
             packet(membership, now, Swim::Gossip, &[State::Suspect]);
         }),
@@ -177,7 +177,7 @@ fn ways() -> [(&'static str, Tell); 4] {
 
 #[test]
 fn an_identity_is_renewed_six_times_a_minute_whoever_says_that_it_is_down_and_how() {
-    for (way, tell) in ways() {
+    for (way, report_death) in ways() {
         let rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let me = Identity { addr: addr(1), node: NodeId(1), epoch: 5, renew: 0 };
         let mut membership = Membership::new(me, &Timings::default(), 7, rng);
@@ -186,12 +186,12 @@ fn an_identity_is_renewed_six_times_a_minute_whoever_says_that_it_is_down_and_ho
         membership.apply(Moment(0), &[alive], false);
         for second in 0..50 {
             membership.tick(Moment(second * SECOND));
-            tell(&mut membership, Moment(second * SECOND));
+            report_death(&mut membership, Moment(second * SECOND));
         }
         assert_eq!(membership.me().renew, 6, "{way}");
         assert!(membership.active().contains_key(&PEER), "{way}");
         membership.tick(Moment(62 * SECOND));
-        tell(&mut membership, Moment(62 * SECOND));
+        report_death(&mut membership, Moment(62 * SECOND));
         assert_eq!(membership.me().renew, 7, "{way}, a minute later");
     }
 }

@@ -111,8 +111,8 @@ fn a_node_that_is_told_of_its_death_again_and_again_renews_its_identity_six_time
         members.handle_swim(Moment(at * SECOND), addr(2), &packet)
     };
     for at in 2..20 {
-        let told = dies(&mut members, at);
-        assert_eq!(told.is_err(), at >= 5, "second {at}");
+        let result = dies(&mut members, at);
+        assert_eq!(result.is_err(), at >= 5, "second {at}");
     }
     assert_eq!(members.me().renew, 6);
     members.tick(Moment(70 * SECOND));
@@ -125,8 +125,8 @@ fn a_stranger_gets_back_no_more_bytes_than_it_sent() {
     let mut cluster = alone();
     let updates: Vec<Identity> =
         (10..30).map(|number| identity(u64::from(number), 9, number)).collect();
-    let told = datagram(identity(2, 9, 2), Swim::Gossip, &updates);
-    answers(&mut cluster, addr(2), &told);
+    let gossip = datagram(identity(2, 9, 2), Swim::Gossip, &updates);
+    answers(&mut cluster, addr(2), &gossip);
     // The node has many updates now. A member gets all of them, a stranger none.
     let ping = datagram(identity(3, 9, 3), Swim::Ping(1), &[]);
     let reply = answers(&mut cluster, addr(3), &ping);
@@ -239,15 +239,15 @@ fn who_has_left_does_not_come_back_by_late_news_of_a_renewed_identity() {
     let now = Moment(SECOND);
     let mut membership = membership();
     let left = identity(2, 9, 2);
-    let teller = identity(3, 9, 3);
-    membership.apply(now, &[alive(left), alive(teller)], false);
+    let sender = identity(3, 9, 3);
+    membership.apply(now, &[alive(left), alive(sender)], false);
     assert!(membership.mark_left(now, left.node, left.epoch));
     let renewed = Identity { renew: 1, ..left };
-    let updates = swim(teller, Swim::Gossip, &[renewed]);
+    let updates = swim(sender, Swim::Gossip, &[renewed]);
     assert_eq!(membership.handle_swim(now, addr(3), &updates), Ok(()));
     assert!(!membership.active().contains_key(&left.node));
     let restarted = identity(2, 10, 2);
-    let updates = swim(teller, Swim::Gossip, &[restarted]);
+    let updates = swim(sender, Swim::Gossip, &[restarted]);
     assert_eq!(membership.handle_swim(now, addr(3), &updates), Ok(()));
     assert_eq!(membership.active().get(&left.node), Some(&restarted));
 }
@@ -292,7 +292,7 @@ fn news_of_a_member_does_not_wait_for_a_round_if_there_was_none_for_a_while() {
     members.take_sends();
     members.apply(later, &[alive(identity(3, 9, 3))], true);
     members.handle_due(later + timings.broadcast_delay);
-    assert!(members.take_sends().len() >= 2, "told to both");
+    assert!(members.take_sends().len() >= 2, "sent to both");
 }
 
 #[test]

@@ -28,10 +28,10 @@ impl Cluster {
     }
 
     /// Whether a caller belongs to this cluster: it lists this node or a known member.
-    fn has_known_member(&self, told: &[MemberState]) -> bool {
+    fn has_known_member(&self, listed: &[MemberState]) -> bool {
         let me = self.boot.node;
-        told.iter().any(|member| member.identity.node == me)
-            || told.iter().any(|member| self.membership.knows(member.identity.node))
+        listed.iter().any(|member| member.identity.node == me)
+            || listed.iter().any(|member| self.membership.knows(member.identity.node))
     }
 
     /// Accepts the node at the other end. A caller whose epoch is taken must call again.
@@ -64,18 +64,18 @@ impl Cluster {
     }
 
     /// Handles members that the other end lists. Returns false if there are too many.
-    pub(super) fn take_members(&mut self, now: Moment, id: ConnId, told: Listed) -> bool {
+    pub(super) fn take_members(&mut self, now: Moment, id: ConnId, listed: Listed) -> bool {
         let Some(conn) = self.streams.conn(id) else { return false };
         let is_join = conn.is_join();
-        let teller = conn.hello.map(|(identity, _)| identity.node).unwrap_or_default();
+        let sender = conn.hello.map(|(identity, _)| identity.node).unwrap_or_default();
         let Some(mut before) = conn.unproven.take() else {
-            self.learn_members(now, teller, &told, is_join);
+            self.learn_members(now, sender, &listed, is_join);
             return true;
         };
         let caller = conn.hello;
-        let is_of_this_cluster = self.has_known_member(&told.members);
-        before.members.extend(told.members);
-        before.left.extend(told.left);
+        let is_of_this_cluster = self.has_known_member(&listed.members);
+        before.members.extend(listed.members);
+        before.left.extend(listed.left);
         if !is_of_this_cluster {
             let is_bounded = before.members.len().max(before.left.len()) <= MEMBERS_MAX + 1;
             if let Some(conn) = self.streams.conn(id) {
@@ -87,28 +87,28 @@ impl Cluster {
             self.welcome(now, id, identity, purpose);
         }
         if self.streams.conn(id).is_some() {
-            self.learn_members(now, teller, &before, is_join);
+            self.learn_members(now, sender, &before, is_join);
         }
         true
     }
 
-    fn learn_members(&mut self, now: Moment, teller: NodeId, told: &Listed, is_join: bool) {
-        for &(node, epoch) in &told.left {
+    fn learn_members(&mut self, now: Moment, sender: NodeId, listed: &Listed, is_join: bool) {
+        for &(node, epoch) in &listed.left {
             self.learn_left(now, node, epoch);
         }
-        if let Some(epoch) = self.membership.outranked_by(&told.members) {
+        if let Some(epoch) = self.membership.outranked_by(&listed.members) {
             self.take_greater_epoch(now, epoch);
         }
-        self.membership.apply_from(now, teller, &told.members, !is_join);
+        self.membership.apply_from(now, sender, &listed.members, !is_join);
     }
 
     /// Refuses a caller of another cluster. The answer is only a hello.
     #[cold]
     pub(super) fn turn_away(&mut self, id: ConnId, caller: Identity) {
         self.count("strangers_turned_away");
-        self.say_hello(id, Purpose::Pull);
+        self.send_hello(id, Purpose::Pull);
         self.close(id);
-        self.tell_apart(caller);
+        self.log_foreign_node(caller);
     }
 
     /// Refuses a node whose cluster has another id. If that node called, sends it this node's
@@ -118,7 +118,7 @@ impl Cluster {
         let is_caller = self.streams.conn(id).is_some_and(|conn| conn.is_acceptor());
         self.count("strangers_turned_away");
         if is_caller {
-            self.say_hello(id, Purpose::Pull);
+            self.send_hello(id, Purpose::Pull);
             self.close(id);
         }
         if self.refusals.note_foreign(other.node) {
@@ -133,7 +133,7 @@ impl Cluster {
 
     /// Logs a node of another cluster, once for each node.
     #[cold]
-    pub(super) fn tell_apart(&mut self, other: Identity) {
+    pub(super) fn log_foreign_node(&mut self, other: Identity) {
         if self.refusals.note_foreign(other.node) {
             tracing::warn!(
                 node = %other.node, address = %other.addr,

@@ -19,7 +19,7 @@ impl Cluster {
     /// Handles a frame that cannot be opened. The stream ends afterwards.
     #[cold]
     pub(super) fn refuse_frame(&mut self, now: Moment, id: ConnId, bytes: &[u8], error: OpenError) {
-        self.tell_version(bytes);
+        self.log_other_version(bytes);
         let trouble = match error {
             OpenError::Key | OpenError::Forged | OpenError::Unencrypted => SeedTrouble::OtherKey,
             OpenError::Cluster => SeedTrouble::OtherName,
