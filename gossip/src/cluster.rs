@@ -84,7 +84,7 @@ pub use self::seeds::{SeedFailure, SeedTrouble};
 pub use self::troubles::PathTrouble;
 
 /// Capacity that the empty output queue keeps. Only a join needs thousands.
-const OUTPUTS_KEPT: usize = 64;
+const OUTPUTS_CAPACITY: usize = 64;
 
 /// More new members at once than this, and an eighth of all, come from another part of the cluster.
 /// The node then compares as often as after a start.
@@ -326,7 +326,7 @@ impl Cluster {
         if next.is_none() {
             // Makes the next output reuse the start of the buffer.
             self.outputs.clear();
-            if self.outputs.capacity() > OUTPUTS_KEPT {
+            if self.outputs.capacity() > OUTPUTS_CAPACITY {
                 self.outputs = VecDeque::new();
             }
         }
@@ -430,7 +430,7 @@ impl Cluster {
     /// packets.
     fn after_input(&mut self, now: Moment) {
         self.take_changes(now);
-        self.keep_names(now);
+        self.update_names(now);
         for identity in self.membership.take_failed_probes() {
             self.probe_by_stream(now, identity, ProbeAttempt::First);
         }

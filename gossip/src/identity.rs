@@ -93,19 +93,19 @@ pub fn is_epoch_jump(epoch: u64, known: u64) -> bool {
     epoch > known.max(EPOCH_JUMP_BASE_MIN).saturating_add(EPOCH_JUMP_MAX)
 }
 
-/// Returns the epoch for a new process: above `kept`, the last one on disk, and at least `wall_ms`
-/// (since 1970), in case the disk was lost. A large jump of the clock is ignored, because other
-/// nodes would refuse the epoch.
+/// Returns the epoch for a new process: above `stored`, the last one on disk, and at least
+/// `wall_ms` (since 1970), in case the disk was lost. A large jump of the clock is ignored, because
+/// other nodes would refuse the epoch.
 ///
 /// `random` must be a new random number at each start. Otherwise a node could repeat its last
 /// epoch, if its clock was set back and its disk lost that epoch.
-pub fn next_epoch(kept: Option<u64>, wall_ms: u64, random: u64) -> u64 {
-    mutant!(ReusesEpoch, return kept.unwrap_or(wall_ms));
+pub fn next_epoch(stored: Option<u64>, wall_ms: u64, random: u64) -> u64 {
+    mutant!(ReusesEpoch, return stored.unwrap_or(wall_ms));
     mutant!(TakesEpochFromClock, return wall_ms);
     let step = 1 + random % START_STEP_MAX;
-    match kept {
-        Some(kept) if is_epoch_jump(wall_ms, kept) => kept.saturating_add(step),
-        _ => kept.unwrap_or(0).saturating_add(step).max(wall_ms),
+    match stored {
+        Some(stored) if is_epoch_jump(wall_ms, stored) => stored.saturating_add(step),
+        _ => stored.unwrap_or(0).saturating_add(step).max(wall_ms),
     }
 }
 

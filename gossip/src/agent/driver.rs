@@ -229,7 +229,7 @@ impl Driver {
         let events = self.events.clone();
         let shared = Arc::clone(&self.shared);
         task::spawn(async move {
-            if let Some(stream) = shared.sides.keep(stream).await {
+            if let Some(stream) = shared.sides.dispatch(stream).await {
                 sockets::ready(&stream);
                 stream::run(conn, stream, frames, &events).await;
             }
@@ -264,8 +264,8 @@ impl Driver {
                 }
                 Output::Resolve(seed) => self.resolve(seed),
                 Output::Persist(epoch) => self.persist(epoch),
-                Output::PersistPeers(peers) => self.state.keep_peers(&peers),
-                Output::PersistCluster(id) => self.state.keep_cluster(id),
+                Output::PersistPeers(peers) => self.state.store_peers(&peers),
+                Output::PersistCluster(id) => self.state.store_cluster(id),
                 Output::Event(event) => self.announce(&event),
             }
         }

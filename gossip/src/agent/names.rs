@@ -70,7 +70,7 @@ impl NamesFile {
         self.seen_due = now + SEEN_PERIOD;
         let text = cluster.names_to_store(now).text();
         if text != self.text {
-            self.state.keep_names(text.clone());
+            self.state.store_names(text.clone());
             self.text = text;
         }
     }

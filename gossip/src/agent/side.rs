@@ -55,17 +55,17 @@ pub(super) struct Sides(Mutex<BTreeMap<u8, mpsc::Sender<TcpStream>>>);
 
 impl Sides {
     /// Returns the stream if it is gossip. Puts other streams into the queue.
-    pub(super) async fn keep(&self, stream: TcpStream) -> Option<TcpStream> {
-        let takers = self.0.lock().clone();
-        if takers.is_empty() {
+    pub(super) async fn dispatch(&self, stream: TcpStream) -> Option<TcpStream> {
+        let queues = self.0.lock().clone();
+        if queues.is_empty() {
             return Some(stream);
         }
         let mut first = [0];
         let peeked = tokio::time::timeout(FIRST_BYTE_MAX, stream.peek(&mut first)).await;
         if matches!(peeked, Ok(Ok(1)))
-            && let Some(taker) = takers.get(&first[0])
+            && let Some(queue) = queues.get(&first[0])
         {
-            let _ = taker.try_send(stream); // a full queue closes the stream
+            let _ = queue.try_send(stream); // a full queue closes the stream
             return None;
         }
         Some(stream)

@@ -42,12 +42,12 @@ impl StateDir {
 
     /// The stored id of the node. Without a valid one, `drawn` becomes the id and is stored.
     pub(super) fn node(&self, drawn: u64) -> Result<NodeId, StartError> {
-        let kept = self.read("node.id").map_err(|source| self.error("node.id", source))?;
+        let stored = self.read("node.id").map_err(|source| self.error("node.id", source))?;
         let read = |text: &String| u64::from_str_radix(text.trim(), 16).ok();
-        if let Some(node) = kept.as_ref().and_then(read).filter(|&node| node != 0) {
+        if let Some(node) = stored.as_ref().and_then(read).filter(|&node| node != 0) {
             return Ok(NodeId(node));
         }
-        if let Some(text) = kept {
+        if let Some(text) = stored {
             tracing::warn!(
                 file = %self.path("node.id").display(), content = excerpt(&text),
                 "the node's id is not a hexadecimal number above 0; the node gets a new id and \
@@ -64,10 +64,10 @@ impl StateDir {
     /// its disk.
     pub(super) fn next_epoch(&self, wall_ms: u64, random: u64) -> Result<u64, StartError> {
         let name = "gossip.epoch";
-        let kept = self.read(name).map_err(|source| self.error(name, source))?;
+        let stored = self.read(name).map_err(|source| self.error(name, source))?;
         let read = |text: &String| text.trim().parse::<u64>().ok();
-        let last = kept.as_ref().and_then(read);
-        if let Some(text) = &kept
+        let last = stored.as_ref().and_then(read);
+        if let Some(text) = &stored
             && last.is_none()
         {
             tracing::warn!(
@@ -83,13 +83,13 @@ impl StateDir {
 
     /// The stored id of the cluster. Without a readable one, the node takes that of its members.
     pub(super) fn cluster(&self) -> ClusterId {
-        let kept = self.read(CLUSTER_FILE).ok().flatten();
-        let id = kept.and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
+        let stored = self.read(CLUSTER_FILE).ok().flatten();
+        let id = stored.and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
         ClusterId(id.unwrap_or(0))
     }
 
-    pub(super) fn keep_cluster(&self, id: ClusterId) {
-        self.keep(CLUSTER_FILE, format!("{id}\n"));
+    pub(super) fn store_cluster(&self, id: ClusterId) {
+        self.store_later(CLUSTER_FILE, format!("{id}\n"));
     }
 
     /// The text with the stored names. Without a readable one, other nodes must have the names.
@@ -101,12 +101,12 @@ impl StateDir {
         text.ok().flatten().unwrap_or_default()
     }
 
-    pub(super) fn keep_names(&self, text: String) {
-        self.keep(NAMES_FILE, text);
+    pub(super) fn store_names(&self, text: String) {
+        self.store_later(NAMES_FILE, text);
     }
 
     /// Writes a file in the background.
-    fn keep(&self, name: &'static str, content: String) {
+    fn store_later(&self, name: &'static str, content: String) {
         if self.unwritten.lock().insert(name, content).is_none() {
             self.write_later();
         }
@@ -148,9 +148,9 @@ impl StateDir {
         text.lines().filter_map(|line| line.trim().parse().ok()).collect()
     }
 
-    pub(super) fn keep_peers(&self, peers: &[SocketAddr]) {
+    pub(super) fn store_peers(&self, peers: &[SocketAddr]) {
         let lines: String = peers.iter().map(|peer| format!("{peer}\n")).collect();
-        self.keep("gossip.peers", lines);
+        self.store_later("gossip.peers", lines);
     }
 
     fn error(&self, name: &str, source: io::Error) -> StartError {

@@ -9,7 +9,7 @@ impl Cluster {
     /// Takes the names that the last run has stored.
     pub fn restore_names(&mut self, now: ClusterTime, stored: StoredNames) {
         self.catalogue.restore_names(stored);
-        self.keep_names(now.at);
+        self.update_names(now.at);
     }
 
     /// The names to store for the next start.
@@ -25,7 +25,7 @@ impl Cluster {
     }
 
     /// Runs after every input.
-    pub(super) fn keep_names(&mut self, now: Moment) {
+    pub(super) fn update_names(&mut self, now: Moment) {
         let before = self.catalogue.own().ver;
         self.register_stored_if_due(now);
         if self.catalogue.has_orphans() && self.is_turn_to_inherit(now) {

@@ -404,7 +404,7 @@ impl Cluster {
             if let Some(conn) = self.streams.conn(id) {
                 conn.trouble = Some(SeedTrouble::OtherCluster);
             }
-            return self.keep_apart(id, identity, cluster);
+            return self.refuse_other_cluster(id, identity, cluster);
         }
         let is_own = cluster == self.id() && cluster.is_drawn();
         let has_met = purpose != Purpose::Sync || is_own || self.has_met(&identity);

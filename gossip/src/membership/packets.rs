@@ -150,15 +150,15 @@ impl Membership {
     }
 }
 
-/// Limits packets to a stranger at `to` to `bytes_max` bytes each, except the first `kept` packets.
+/// Limits packets to a stranger at `to` to `bytes_max` bytes each, from the index `first` on.
 /// Cuts off the members in a packet, and drops packets that are still too long. Returns the number
 /// of packets that were too long.
-pub(super) fn curb(packets: &mut Packets, kept: usize, to: SocketAddr, bytes_max: usize) -> u64 {
+pub(super) fn curb(packets: &mut Packets, first: usize, to: SocketAddr, bytes_max: usize) -> u64 {
     let mut at = 0;
     let mut curbed = 0;
     packets.retain_mut(|(addr, packet)| {
         at += 1;
-        if at <= kept || *addr != to || packet.len() <= bytes_max {
+        if at <= first || *addr != to || packet.len() <= bytes_max {
             return true;
         }
         sometimes!("reply_curbed");

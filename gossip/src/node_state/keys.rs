@@ -188,8 +188,8 @@ impl Maps {
     }
 
     fn take_deletions(&mut self, floor: u64) -> Vec<(Key, Entry)> {
-        let kept = self.dead.split_off(&(floor + 1));
-        let dead = std::mem::replace(&mut self.dead, kept);
+        let later_deletions = self.dead.split_off(&(floor + 1));
+        let dead = std::mem::replace(&mut self.dead, later_deletions);
         let taken = dead.into_iter().filter_map(|ver| {
             let key = self.by_ver.remove(&ver)?;
             let old = self.keys.remove(&key)?;

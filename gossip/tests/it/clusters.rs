@@ -170,8 +170,8 @@ fn nodes_that_were_always_alone_become_one_cluster_with_their_topics() {
     net.kill(1);
     let again = net.start(2, 6, addr(2), &[addr(1)]);
     make_topic(&mut net, again);
-    let kept = id(&net, 1);
-    net.nodes[again].cluster.restore(kept, true);
+    let stored = id(&net, 1);
+    net.nodes[again].cluster.restore(stored, true);
     net.run(DRAWN);
     assert_eq!(net.members(0), [addr(1), addr(2)]);
     assert!(id(&net, 0).is_drawn() && id(&net, 0) == id(&net, again));

@@ -184,10 +184,10 @@ fn a_clock_that_is_far_off_does_not_make_an_epoch_that_nobody_believes() {
     let far = 1 << 50;
     assert_eq!(next_epoch(Some(today), far, 0), today + 1);
     assert_eq!(next_epoch(None, today, 0), today);
-    for kept in [1, today, far] {
+    for stored in [1, today, far] {
         for wall in [0, today, far, u64::MAX] {
-            let next = next_epoch(Some(kept), wall, wall);
-            assert!(next > kept && !is_epoch_jump(next, kept), "{kept} {wall} {next}");
+            let next = next_epoch(Some(stored), wall, wall);
+            assert!(next > stored && !is_epoch_jump(next, stored), "{stored} {wall} {next}");
         }
     }
 }

@@ -152,10 +152,10 @@ fn a_seed_that_says_nothing_or_goes_away_in_the_middle_does_not_hold_up_the_join
     let mute = TcpListener::bind(any()).unwrap();
     let rude = TcpListener::bind(any()).unwrap();
     let seeds = [mute.local_addr().unwrap(), rude.local_addr().unwrap(), node.addr()];
-    let mut kept = Vec::new();
+    let mut open_streams = Vec::new();
     std::thread::spawn(move || {
         while let Ok((stream, _)) = mute.accept() {
-            kept.push(stream);
+            open_streams.push(stream);
         }
     });
     std::thread::spawn(move || {

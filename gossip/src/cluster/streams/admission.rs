@@ -114,7 +114,12 @@ impl Cluster {
     /// Refuses a node whose cluster has another id. If that node called, sends it this node's
     /// identity and cluster id, and closes the stream. Returns whether the stream is closed.
     #[cold]
-    pub(super) fn keep_apart(&mut self, id: ConnId, other: Identity, theirs: ClusterId) -> bool {
+    pub(super) fn refuse_other_cluster(
+        &mut self,
+        id: ConnId,
+        other: Identity,
+        theirs: ClusterId,
+    ) -> bool {
         let is_caller = self.streams.conn(id).is_some_and(|conn| conn.is_acceptor());
         self.count("strangers_turned_away");
         if is_caller {
