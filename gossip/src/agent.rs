@@ -170,7 +170,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
         addresses: Mutex::new(Addresses { bound, advertised: addr, is_gone: false }),
         gives_way,
         seeds: config.seeds.clone(),
-        poked: Notify::new(),
+        wake_task: Notify::new(),
         synced: watch::Sender::new(false),
         left: watch::Sender::new(false),
         sides: side::Sides::default(),
@@ -226,7 +226,7 @@ struct Shared {
     gives_way: bool,
     seeds: Vec<String>,
     /// Wakes the task after a call on a handle.
-    poked: Notify,
+    wake_task: Notify,
     synced: watch::Sender<bool>,
     left: watch::Sender<bool>,
     sides: side::Sides,

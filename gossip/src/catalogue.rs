@@ -263,7 +263,7 @@ impl Catalogue {
         }
         self.end_tombstones(now);
         self.forget_detached(now, seed);
-        self.tend_names(now);
+        self.release_names(now);
         for topic in self.change_requests.expire(now) {
             sometimes!("wish_expired");
             self.dirty_topics.insert(topic);
@@ -275,9 +275,9 @@ impl Catalogue {
     fn forget_detached(&mut self, now: Moment, seed: u64) {
         mutant!(KeepsDeadOwnersForEver, return);
         let is_old = |since| now.since(since) >= self.detached_retention;
-        let is_much = self.inactive.total() > DETACHED_KEYS_MAX;
+        let is_large = self.inactive.total() > DETACHED_KEYS_MAX;
         let is_early = is_armed!("detached_forgotten_early");
-        if !self.inactive.since().is_some_and(is_old) && !is_much && !is_early {
+        if !self.inactive.since().is_some_and(is_old) && !is_large && !is_early {
             return;
         }
         let mut detached: Vec<(Moment, NodeId, usize)> = self
@@ -285,7 +285,7 @@ impl Catalogue {
             .filter_map(|(node, r)| r.detached_at().map(|at| (at, node, r.node_state.len())))
             .collect();
         detached.sort_unstable();
-        self.inactive.looked_at(detached.first().map(|&(at, ..)| at));
+        self.inactive.set_since(detached.first().map(|&(at, ..)| at));
         let mut keys = self.inactive.total();
         for (at, node, len) in detached {
             let is_over = now.since(at) >= self.detached_retention;

@@ -221,7 +221,7 @@ impl ChangeRequests {
     }
 
     /// The value of a key with this node's unfulfilled change requests applied.
-    pub fn seen_through(
+    pub fn with_requests_applied(
         &self,
         owner: NodeId,
         epoch: u64,

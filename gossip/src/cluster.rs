@@ -437,9 +437,9 @@ impl Cluster {
         if let Some(member) = self.membership.take_stream_only() {
             self.compare_without_udp(now, member);
         }
-        let curbed = self.membership.take_curbed();
-        if curbed > 0 {
-            *self.counters.entry("replies_curbed").or_default() += curbed;
+        let limited_replies = self.membership.take_limited_replies();
+        if limited_replies > 0 {
+            *self.counters.entry("replies_curbed").or_default() += limited_replies;
         }
         for (to, packet) in self.membership.take_sends() {
             self.send_swim(to, &packet);

@@ -189,12 +189,12 @@ impl Membership {
             }
         }
         self.run_checks(now);
-        while let Some(dead) = self.effects.next_burial() {
+        while let Some(dead) = self.effects.next_removal() {
             let members = self.foca.iter_membership_state().map(Member::id);
             let identity = members.copied().find(|id| effects::dead_member_key(id) == dead);
             let Some(identity) = identity else { continue };
-            let buried = self.foca.handle_timer(Timer::RemoveDown(identity), &mut self.effects);
-            log_refusal("failure detector timer", buried);
+            let removed = self.foca.handle_timer(Timer::RemoveDown(identity), &mut self.effects);
+            log_refusal("failure detector timer", removed);
         }
         self.after_foca();
     }
@@ -233,7 +233,7 @@ impl Membership {
         }
         let mut room = MEMBERS_MAX.saturating_sub(self.known_count());
         let me = self.me();
-        let was_cut_off = self.was_cut_off(states);
+        let is_across_partition = self.is_across_partition(states);
         let states = self.possible_updates(states);
         let known = KnownMembers::new(self.foca.iter_membership_state(), &states);
         let alive_elsewhere = known.down_but_alive_in(&states);
@@ -263,13 +263,13 @@ impl Membership {
         }
         let (mut reports, updates): (Vec<_>, Vec<_>) =
             accepted.into_iter().partition(|member| self.is_death_report(sender, member));
-        if was_cut_off {
+        if is_across_partition {
             reports.clear();
         }
         // If there is too much for broadcasts, other nodes find it by comparing views.
-        let is_little = updates.len() <= STATES_FEW
+        let is_small = updates.len() <= STATES_FEW
             || self.foca.updates_backlog() + updates.len() <= BROADCASTS_MAX;
-        let broadcast = broadcast && is_little;
+        let broadcast = broadcast && is_small;
         let applied = self.foca.apply_many(updates.iter().cloned(), broadcast, &mut self.effects);
         log_refusal("member update", applied);
         self.after_foca();
@@ -479,8 +479,8 @@ impl Membership {
     }
 
     /// Returns how many replies to strangers were cut or withheld since the last call.
-    pub(crate) fn take_curbed(&mut self) -> u64 {
-        std::mem::take(&mut self.effects.curbed)
+    pub(crate) fn take_limited_replies(&mut self) -> u64 {
+        std::mem::take(&mut self.effects.limited_replies)
     }
 
     /// Reconnects foca after a renewal, because foca waits for a packet before it probes again. An

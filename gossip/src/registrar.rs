@@ -103,7 +103,7 @@ impl Registrar<'_> {
     /// Source: nsqlookupd/lookup_protocol_v1.go:146-187 (nsq 3103474b).
     pub fn unregister(&mut self, producer: ProducerId, topic: &str, channel: Option<&str>) {
         for key in self.keys_of(producer, topic, channel) {
-            self.leave_name(key);
+            self.unregister_keeping_name(key);
         }
     }
 
@@ -128,7 +128,7 @@ impl Registrar<'_> {
         let live = self.catalogue.own().live().map(|(key, _)| key);
         let is_registered = |key: &&Key| key.producer == producer && !key.topic.is_empty();
         for key in live.filter(is_registered).cloned().collect::<Vec<_>>() {
-            self.leave_name(key);
+            self.unregister_keeping_name(key);
         }
         self.write(Key::record(producer), None);
     }
@@ -260,7 +260,7 @@ impl Registrar<'_> {
     }
 
     /// Ends a registration and keeps its name, unless that is ephemeral.
-    fn leave_name(&mut self, key: Key) {
+    fn unregister_keeping_name(&mut self, key: Key) {
         if !is_ephemeral(&key.topic) && !is_ephemeral(&key.channel) {
             self.register_key(Key { producer: ProducerId::NAMES, ..key.clone() });
         }

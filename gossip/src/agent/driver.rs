@@ -47,7 +47,7 @@ const PERSIST_RETRY: Duration = Duration::from_secs(1);
 const GOODBYE_LATE_MAX: Duration = Duration::from_millis(200);
 
 /// Shortest time between two looks at names, successors and seeds.
-const LOOK_PERIOD: Duration = Duration::from_millis(500);
+const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 /// Seeds may be starting too, so their troubles are logged only after this time.
 const SEED_PATIENCE: Duration = Duration::from_secs(5);
@@ -66,10 +66,10 @@ pub(super) struct Driver {
     events: mpsc::Sender<StreamEvent>,
     inbox: mpsc::Receiver<StreamEvent>,
     warn_at: Instant,
-    look_at: Instant,
+    check_at: Instant,
     uptimes: Uptimes,
     /// Members that went down, each with the time until which its goodbye may still come.
-    fallen: Vec<(Instant, Identity)>,
+    pending_downs: Vec<(Instant, Identity)>,
 
     names: NamesFile,
     has_left: bool,
@@ -94,11 +94,11 @@ impl Driver {
             socket,
             listener,
             uptimes: Uptimes::default(),
-            fallen: Vec::new(),
+            pending_downs: Vec::new(),
             names,
             has_left: false,
             address_watch,
-            look_at: Instant::now(),
+            check_at: Instant::now(),
             logged_troubles: Vec::new(),
             nameless: BTreeSet::new(),
             state,
@@ -117,14 +117,14 @@ impl Driver {
         let address = self.listener.local_addr().map(|address| address.to_string());
         let mut accepting = sockets::Accepting::at(address.unwrap_or_default());
         loop {
-            self.look_if_due();
-            self.judge_fallen(None);
+            self.check_if_due();
+            self.record_pending_downs(None);
             self.perform();
             if self.has_left {
                 return self.finish().await;
             }
-            let judge_at = self.fallen.first().map(|(at, _)| *at);
-            let wake_at = judge_at.into_iter().fold(self.shared.next_wake(), Instant::min);
+            let record_at = self.pending_downs.first().map(|(at, _)| *at);
+            let wake_at = record_at.into_iter().fold(self.shared.next_wake(), Instant::min);
             if wake_at <= Instant::now() {
                 // Read packets before timers run. After a pause of the process, the answers to its
                 // probes are still in the socket.
@@ -134,7 +134,7 @@ impl Driver {
                 continue;
             }
             tokio::select! {
-                () = self.shared.poked.notified() => {}
+                () = self.shared.wake_task.notified() => {}
                 Some(event) = self.inbox.recv() => self.take(event),
                 ready = self.socket.readable() => {
                     if ready.is_ok() {
@@ -322,7 +322,7 @@ impl Driver {
                 self.shared.synced.send_replace(true);
             }
             ClusterEvent::MemberUp(id) => {
-                self.judge_fallen(Some(id));
+                self.record_pending_downs(Some(id));
                 let mut transitions = self.shared.transitions.lock();
                 transitions.ups += 1;
                 // To a node that has just started, every member is new.
@@ -337,7 +337,7 @@ impl Driver {
                 tracing::info!(node = %id.node, address = %id.addr, "member up");
             }
             ClusterEvent::MemberDown(id) => {
-                self.fallen.push((Instant::now() + GOODBYE_LATE_MAX, *id));
+                self.pending_downs.push((Instant::now() + GOODBYE_LATE_MAX, *id));
             }
             // The node is back, and it was an earlier process of it that left.
             ClusterEvent::MemberLeft(node)
@@ -364,25 +364,25 @@ impl Driver {
     }
 
     /// Records members as down or left, when their time is over or they are `back`.
-    fn judge_fallen(&mut self, back: Option<&Identity>) {
+    fn record_pending_downs(&mut self, back: Option<&Identity>) {
         let is_due = |(at, id): &mut (Instant, Identity)| {
             *at <= Instant::now() || back.is_some_and(|back| back.node == id.node)
         };
-        for (_, id) in self.fallen.extract_if(.., is_due) {
+        for (_, id) in self.pending_downs.extract_if(.., is_due) {
             self.shared.went_down(&id);
         }
     }
 
     /// Stores changed names, forgets replaced members, checks the address, and logs troubles.
-    fn look_if_due(&mut self) {
+    fn check_if_due(&mut self) {
         let cluster = self.shared.cluster.lock();
-        let is_due = self.look_at <= Instant::now();
+        let is_due = self.check_at <= Instant::now();
         self.names.store_if_changed(&cluster, now_since(self.shared.started).at, is_due);
         drop(cluster);
         if !is_due {
             return;
         }
-        self.look_at = Instant::now() + LOOK_PERIOD;
+        self.check_at = Instant::now() + CHECK_PERIOD;
         self.address_watch.check_if_due(&self.shared, &self.events);
         let handle = Handle { shared: Arc::clone(&self.shared) };
         for node in self.uptimes.replaced(&handle.members(), now_since(self.shared.started).at) {

@@ -126,7 +126,7 @@ impl Handle {
             tokio::time::sleep(rest).await;
         }
         self.shared.cluster.lock().leave(now_since(self.shared.started));
-        self.shared.poked.notify_one();
+        self.shared.wake_task.notify_one();
         let mut left = self.shared.left.subscribe();
         let _ = tokio::time::timeout_at(deadline, left.wait_for(|is_left| *is_left)).await;
     }
@@ -232,7 +232,7 @@ impl Handle {
         let result = change(&mut cluster, now_since(self.shared.started));
         cluster.publish(&self.shared.view);
         drop(cluster);
-        self.shared.poked.notify_one();
+        self.shared.wake_task.notify_one();
         result
     }
 }

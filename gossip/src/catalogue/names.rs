@@ -120,7 +120,7 @@ impl Catalogue {
 
     /// The periodic work: releases the names that running nsqds have, and logs those that were
     /// dropped at a limit.
-    pub(super) fn tend_names(&mut self, now: Moment) {
+    pub(super) fn release_names(&mut self, now: Moment) {
         if std::mem::take(&mut self.names.has_new_node_state) {
             let all = self.names.orphans.keys().chain(self.names.inherited.keys());
             for name in Vec::from_iter(all.cloned()) {
@@ -205,8 +205,13 @@ impl Catalogue {
         let mut found = Vec::new();
         for (key, entry) in node_state.live().filter(|(key, _)| is_durable(key)) {
             let Some(value) = &entry.value else { continue };
-            let seen =
-                self.change_requests.seen_through(owner, node_state.epoch, key, entry.ver, value);
+            let seen = self.change_requests.with_requests_applied(
+                owner,
+                node_state.epoch,
+                key,
+                entry.ver,
+                value,
+            );
             if seen.is_some() && !self.is_hosted(key, Some(owner)) {
                 found.push((
                     name_of(key),

@@ -122,7 +122,7 @@ impl Inactive {
     }
 
     /// Sets [`since`](Self::since) after a look at all owners.
-    pub(super) const fn looked_at(&mut self, since: Option<Moment>) {
+    pub(super) const fn set_since(&mut self, since: Option<Moment>) {
         self.since = since;
     }
 }

@@ -36,7 +36,7 @@ impl Catalogue {
                 let Some(value) = entry.value.as_ref() else { continue };
                 let Some(Value::Registered { tombstoned_at_ns }) = self
                     .change_requests
-                    .seen_through(owner, node_state.epoch, key, entry.ver, value)
+                    .with_requests_applied(owner, node_state.epoch, key, entry.ver, value)
                 else {
                     continue;
                 };

@@ -22,14 +22,14 @@ pub(super) fn deltas_bytes_max() -> usize {
 
 /// What a broadcast says about one node state.
 #[derive(Clone, Debug)]
-pub(super) enum Part {
+pub(super) enum Update {
     /// The writes.
     Delta(OwnedDelta),
     /// Only the node state's version. The receiver asks for the writes.
     Head(Head),
 }
 
-impl Part {
+impl Update {
     /// Upper bound of the encoded size.
     pub(super) fn size(&self) -> usize {
         match self {
@@ -49,11 +49,11 @@ pub(super) struct Batch {
 
 impl Batch {
     /// Adds a delta of one node state. Returns false if the datagrams are full.
-    pub(super) fn add(&mut self, part: Part) -> bool {
+    pub(super) fn add(&mut self, part: Update) -> bool {
         let size = part.size();
         let delta = match part {
-            Part::Delta(delta) => delta,
-            Part::Head(head) => {
+            Update::Delta(delta) => delta,
+            Update::Head(head) => {
                 self.heads.push(head);
                 return true;
             }

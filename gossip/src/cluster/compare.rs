@@ -15,7 +15,7 @@ use crate::repair::BUCKETS_MAX;
 
 /// If at least this many buckets differ, and half of all, two nodes compare by stream. Datagrams
 /// would take dozens of rounds.
-const BUCKETS_MUCH: usize = 8;
+const BUCKETS_DIFFERING_MANY: usize = 8;
 
 /// Most datagrams in the answer to one digest.
 const HEADS_DATAGRAMS_MAX: usize = 4;
@@ -75,15 +75,15 @@ impl Cluster {
             .filter(|(_, (mine, theirs))| mine != theirs)
             .filter_map(|(at, _)| u16::try_from(at).ok())
             .collect();
-        let is_much = differing.len() >= BUCKETS_MUCH.max(buckets.len() / 2);
+        let is_large = differing.len() >= BUCKETS_DIFFERING_MANY.max(buckets.len() / 2);
         let mut goes_by_stream = false;
         if view != self.membership.view_hash() {
             sometimes!("views_differ");
             self.schedule.stay_young(now);
-            goes_by_stream = self.views_differ(now, peer) && is_much;
+            goes_by_stream = self.views_differ(now, peer) && is_large;
         } else if differing.is_empty() {
             return self.digest_is_equal(now, peer);
-        } else if is_much {
+        } else if is_large {
             goes_by_stream = self.views_differ(now, peer);
         } else if buggify!("views_compared_early", self.boot.seed, now.0) {
             self.views_differ(now, peer);

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use grapevine_protocol::Moment;
 use rand::seq::SliceRandom;
 
-use super::batch::{Batch, Part, deltas_bytes_max, ops_bytes_max};
+use super::batch::{Batch, Update, deltas_bytes_max, ops_bytes_max};
 use super::keys::Origin;
 use super::{Cluster, ClusterEvent, Output};
 use crate::NodeId;
@@ -42,7 +42,7 @@ impl Cluster {
         }
         // Limit strangers first, because opening an encrypted datagram takes microseconds.
         let is_encrypted = self.envelopes.has_keys();
-        if is_encrypted && !self.hears(now, from, claimed_sender(bytes)) {
+        if is_encrypted && !self.admits(now, from, claimed_sender(bytes)) {
             return;
         }
         let (sender, body) = match self.envelopes.open_datagram(self.membership.me().addr, bytes) {
@@ -52,7 +52,7 @@ impl Cluster {
                 return self.refuse_envelope(now, Origin::Datagram(from), bytes, error);
             }
         };
-        if !is_encrypted && !self.hears(now, from, Some(sender)) {
+        if !is_encrypted && !self.admits(now, from, Some(sender)) {
             return;
         }
         let is_member = self.membership.active().contains_key(&sender.node);
@@ -74,15 +74,15 @@ impl Cluster {
     }
 
     /// Whether to accept a datagram from `from`. Senders that are not members have a rate limit.
-    fn hears(&mut self, now: Moment, from: SocketAddr, sender: Option<Sender>) -> bool {
+    fn admits(&mut self, now: Moment, from: SocketAddr, sender: Option<Sender>) -> bool {
         let active = self.membership.active();
         let is_member = sender.is_some_and(|sender| active.contains_key(&sender.node));
-        let is_heard = is_member || self.strangers.hears(from, now);
-        if !is_heard {
+        let is_admitted = is_member || self.strangers.admits(from, now);
+        if !is_admitted {
             sometimes!("flood_refused");
             self.count("dropped_flood");
         }
-        is_heard
+        is_admitted
     }
 
     /// Counts a refused packet of the failure detector.
@@ -284,15 +284,14 @@ impl Cluster {
             if node_state.epoch < epoch || node_state.ver <= have {
                 continue;
             }
-            let is_little = node_state.ops_since(have, DATAGRAM_OPS_MAX + 1) <= DATAGRAM_OPS_MAX;
-            let delta =
-                node_state.delta_since(have, DELTA_OPS_MAX, bytes_max).filter(|_| is_little);
+            let is_small = node_state.ops_since(have, DATAGRAM_OPS_MAX + 1) <= DATAGRAM_OPS_MAX;
+            let delta = node_state.delta_since(have, DELTA_OPS_MAX, bytes_max).filter(|_| is_small);
             let is_added =
-                delta.is_some_and(|delta| batch.add(Part::Delta(OwnedDelta { owner, delta })));
+                delta.is_some_and(|delta| batch.add(Update::Delta(OwnedDelta { owner, delta })));
             if !is_added {
                 let epoch = node_state.epoch;
                 let ver = node_state.ver;
-                batch.add(Part::Head(Head { owner, epoch, ver, by_stream: true }));
+                batch.add(Update::Head(Head { owner, epoch, ver, by_stream: true }));
             }
         }
         for message in batch.messages() {
@@ -376,13 +375,13 @@ impl Cluster {
         &self,
         now: Moment,
         broadcasts: Vec<DueBroadcast>,
-    ) -> Vec<(DueBroadcast, Option<Part>)> {
+    ) -> Vec<(DueBroadcast, Option<Update>)> {
         let bytes_max = self.delta_bytes_max(now);
         let mut room = DATAGRAMS_PER_ROUND_MAX * deltas_bytes_max();
         let mut parts = Vec::new();
         for broadcast in broadcasts {
             let part = self.part(broadcast, bytes_max);
-            let Some(left) = room.checked_sub(part.as_ref().map_or(0, Part::size)) else { break };
+            let Some(left) = room.checked_sub(part.as_ref().map_or(0, Update::size)) else { break };
             room = left;
             parts.push((broadcast, part));
         }
@@ -390,7 +389,7 @@ impl Cluster {
     }
 
     /// Returns the writes if they fit into a datagram, otherwise the head.
-    fn part(&self, broadcast: DueBroadcast, bytes_max: usize) -> Option<Part> {
+    fn part(&self, broadcast: DueBroadcast, bytes_max: usize) -> Option<Update> {
         let DueBroadcast { owner, from, .. } = broadcast;
         let node_state = self.catalogue.node_state(owner)?;
         if node_state.ver <= from {
@@ -398,13 +397,13 @@ impl Cluster {
         }
         let delta = node_state.delta_since(from, DELTA_OPS_MAX, bytes_max);
         let part = delta.filter(|delta| delta.to == node_state.ver);
-        let part = part.map(|delta| Part::Delta(OwnedDelta { owner, delta }));
+        let part = part.map(|delta| Update::Delta(OwnedDelta { owner, delta }));
         Some(part.filter(|part| part.size() <= deltas_bytes_max()).unwrap_or_else(|| {
             sometimes!("rumour_by_head");
             let by_stream = node_state.ops_since(from, DATAGRAM_OPS_MAX + 1) > DATAGRAM_OPS_MAX;
             let epoch = node_state.epoch;
             let ver = node_state.ver;
-            Part::Head(Head { owner, epoch, ver, by_stream })
+            Update::Head(Head { owner, epoch, ver, by_stream })
         }))
     }
 

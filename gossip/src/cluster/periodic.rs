@@ -80,7 +80,7 @@ impl Cluster {
         if self.is_stopped {
             return;
         }
-        self.excuse_lateness(at);
+        self.handle_late_wake(at);
         self.membership.handle_due(at);
         if self.broadcast_queue.next().is_some_and(|next| next <= at) {
             self.broadcast_round(at);
@@ -108,7 +108,7 @@ impl Cluster {
     }
 
     /// Handles a late wake-up. Time in which this node did not run must not count against others.
-    fn excuse_lateness(&mut self, now: Moment) {
+    fn handle_late_wake(&mut self, now: Moment) {
         let late = self.next_wake().map_or(Duration::ZERO, |due| now.since(due));
         if late > STALL {
             self.count("stalls");

@@ -8,7 +8,7 @@ use grapevine_protocol::Moment;
 
 /// Datagrams accepted from one address in each [`PERIOD`] while its sender is not a member. A
 /// joining node sends two or three in a second.
-const HEARD_MAX: u32 = 20;
+const DATAGRAMS_MAX: u32 = 20;
 
 /// Addresses accepted in each [`PERIOD`].
 const SOURCES_MAX: usize = 4096;
@@ -19,22 +19,22 @@ const PERIOD: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Strangers {
     since: Moment,
-    heard: BTreeMap<SocketAddr, u32>,
+    admitted: BTreeMap<SocketAddr, u32>,
 }
 
 impl Strangers {
     /// Whether to accept one more datagram from `from`.
-    pub(super) fn hears(&mut self, from: SocketAddr, now: Moment) -> bool {
+    pub(super) fn admits(&mut self, from: SocketAddr, now: Moment) -> bool {
         if now.since(self.since) >= PERIOD {
             self.since = now;
-            self.heard.clear();
+            self.admitted.clear();
         }
-        if self.heard.len() >= SOURCES_MAX && !self.heard.contains_key(&from) {
+        if self.admitted.len() >= SOURCES_MAX && !self.admitted.contains_key(&from) {
             return false;
         }
-        let heard = self.heard.entry(from).or_default();
-        *heard += 1;
-        *heard <= HEARD_MAX
+        let admitted = self.admitted.entry(from).or_default();
+        *admitted += 1;
+        *admitted <= DATAGRAMS_MAX
     }
 }
 
@@ -50,21 +50,21 @@ mod tests {
     #[test]
     fn one_source_is_heard_twenty_times_a_second_and_others_all_the_same() {
         let mut strangers = Strangers::default();
-        let hears = |strangers: &mut Strangers, from, ms: u64| {
-            (0..50).filter(|_| strangers.hears(source(from), Moment(ms * 1_000_000))).count()
+        let admits = |strangers: &mut Strangers, from, ms: u64| {
+            (0..50).filter(|_| strangers.admits(source(from), Moment(ms * 1_000_000))).count()
         };
-        assert_eq!(hears(&mut strangers, 1, 0), 20);
-        assert_eq!(hears(&mut strangers, 2, 500), 20);
-        assert_eq!(hears(&mut strangers, 1, 999), 0);
-        assert_eq!(hears(&mut strangers, 1, 1_000), 20);
+        assert_eq!(admits(&mut strangers, 1, 0), 20);
+        assert_eq!(admits(&mut strangers, 2, 500), 20);
+        assert_eq!(admits(&mut strangers, 1, 999), 0);
+        assert_eq!(admits(&mut strangers, 1, 1_000), 20);
     }
 
     #[test]
     fn sources_beyond_the_maximum_are_not_heard_until_the_second_is_over() {
         let mut strangers = Strangers::default();
-        let heard = (0..5_000).filter(|&n| strangers.hears(source(n), Moment(1))).count();
-        assert_eq!((heard, strangers.heard.len()), (SOURCES_MAX, SOURCES_MAX));
-        assert!(strangers.hears(source(0), Moment(2)), "one that was heard before");
-        assert!(strangers.hears(source(4_999), Moment(1_000_000_001)));
+        let admitted = (0..5_000).filter(|&n| strangers.admits(source(n), Moment(1))).count();
+        assert_eq!((admitted, strangers.admitted.len()), (SOURCES_MAX, SOURCES_MAX));
+        assert!(strangers.admits(source(0), Moment(2)), "one that was heard before");
+        assert!(strangers.admits(source(4_999), Moment(1_000_000_001)));
     }
 }

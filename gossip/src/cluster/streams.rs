@@ -285,11 +285,11 @@ impl Cluster {
                 None
             }
         };
-        let is_welcome = match frame {
+        let is_accepted = match frame {
             Some(frame) if is_bounded => self.take_frame(now, id, frame),
             Some(_) | None => false,
         };
-        if !is_welcome {
+        if !is_accepted {
             self.count("dropped_frame");
             sometimes!("frame_refused");
             self.outputs.push_back(Output::Close(id));
@@ -415,16 +415,16 @@ impl Cluster {
             conn.unproven = Some(Listed::default());
             return true;
         }
-        let is_turned_away =
+        let is_refused =
             purpose == Purpose::Pull && matches!(role, Role::Opener(Purpose::Join | Purpose::Sync));
-        if is_turned_away {
+        if is_refused {
             // If this node has just changed to the other's cluster, it calls again.
             if !is_own {
                 self.log_foreign_node(identity);
             }
             return false;
         }
-        self.welcome(now, id, identity, purpose);
+        self.admit(now, id, identity, purpose);
         true
     }
 
@@ -434,7 +434,7 @@ impl Cluster {
         if conn.unproven.is_some()
             && let Some((caller, _)) = conn.hello
         {
-            return self.turn_away(id, caller);
+            return self.refuse_stranger(id, caller);
         }
         conn.turns += 1;
         let theirs = std::mem::take(&mut conn.theirs);

@@ -55,17 +55,17 @@ impl Membership {
     ///
     /// The deaths in them only reflect the partition, so they are not worth a check. Each node
     /// would check its whole half when the two meet. A dead member does not answer here either.
-    pub(super) fn was_cut_off(&self, states: &[MemberState]) -> bool {
+    pub(super) fn is_across_partition(&self, states: &[MemberState]) -> bool {
         let me = self.me();
         let dead = states.iter().filter(|state| state.liveness == Liveness::Down);
-        let mut lives = 0;
+        let mut alive_here = 0;
         for id in dead.map(|state| &state.identity) {
             if *id == me {
                 return true;
             }
-            lives += usize::from(self.active.get(&id.node) == Some(id));
+            alive_here += usize::from(self.active.get(&id.node) == Some(id));
         }
-        lives > DEATHS_FEW.max(self.active.len() / 4)
+        alive_here > DEATHS_FEW.max(self.active.len() / 4)
     }
 
     /// Drops states that say nothing new: known members that are alive and refuted no suspicion.

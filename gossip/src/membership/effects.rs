@@ -74,7 +74,7 @@ pub(super) struct Effects {
     /// See [`Membership::set_slowness`].
     pub(super) slowness: u32,
     /// Number of replies that were cut or withheld.
-    pub(super) curbed: u64,
+    pub(super) limited_replies: u64,
 }
 
 /// A probe of foca.
@@ -185,7 +185,7 @@ impl Effects {
     }
 
     /// Takes the [`dead_member_key`] of the next member that is due to be forgotten.
-    pub(super) fn next_burial(&mut self) -> Option<u64> {
+    pub(super) fn next_removal(&mut self) -> Option<u64> {
         let now = self.now;
         let (_, dead) = self.dead_members.pop_front_if(|&mut (at, _)| at <= now)?;
         Some(dead)

@@ -58,7 +58,8 @@ impl Membership {
         };
         if is_stranger {
             let sends = &mut self.effects.sends;
-            self.effects.curbed += curb(sends, sent_before, header.src.addr, packet.len());
+            self.effects.limited_replies +=
+                limit_replies(sends, sent_before, header.src.addr, packet.len());
         }
         self.after_foca();
         // Like foca, ignores a sender that is down.
@@ -153,19 +154,24 @@ impl Membership {
 /// Limits packets to a stranger at `to` to `bytes_max` bytes each, from the index `first` on.
 /// Cuts off the members in a packet, and drops packets that are still too long. Returns the number
 /// of packets that were too long.
-pub(super) fn curb(packets: &mut Packets, first: usize, to: SocketAddr, bytes_max: usize) -> u64 {
+pub(super) fn limit_replies(
+    packets: &mut Packets,
+    first: usize,
+    to: SocketAddr,
+    bytes_max: usize,
+) -> u64 {
     let mut at = 0;
-    let mut curbed = 0;
+    let mut limited_replies = 0;
     packets.retain_mut(|(addr, packet)| {
         at += 1;
         if at <= first || *addr != to || packet.len() <= bytes_max {
             return true;
         }
         sometimes!("reply_curbed");
-        curbed += 1;
+        limited_replies += 1;
         let members_bytes = split_swim(packet).map_or(0, |(_, members)| members.len());
         packet.truncate(packet.len() - members_bytes);
         packet.len() <= bytes_max
     });
-    curbed
+    limited_replies
 }

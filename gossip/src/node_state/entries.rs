@@ -40,7 +40,7 @@ impl Entries {
 
     /// Writes `key`, and returns its old entry.
     pub(super) fn put(&mut self, key: Key, entry: Entry) -> Option<Entry> {
-        self.weigh(&key, &entry, true);
+        self.update_totals(&key, &entry, true);
         let key_size = key::key_size(&key);
         let topics = usize::from(key.is_topic());
         let old = self.keys.put(key, entry);
@@ -54,7 +54,7 @@ impl Entries {
     /// Removes `key`, and returns its entry.
     pub(super) fn remove(&mut self, key: &Key) -> Option<Entry> {
         let old = self.keys.remove(key)?;
-        self.weigh(key, &old, false);
+        self.update_totals(key, &old, false);
         Some(old)
     }
 
@@ -62,13 +62,13 @@ impl Entries {
     pub(super) fn take_deletions(&mut self, floor: u64) -> Vec<(Key, Entry)> {
         let taken = self.keys.take_deletions(floor);
         for (key, old) in &taken {
-            self.weigh(key, old, false);
+            self.update_totals(key, old, false);
         }
         taken
     }
 
     /// Updates the totals after `entry` was added or removed.
-    fn weigh(&mut self, key: &Key, entry: &Entry, comes: bool) {
+    fn update_totals(&mut self, key: &Key, entry: &Entry, comes: bool) {
         let bytes = key::size(key, entry.value.as_ref());
         let topics = usize::from(key.is_topic());
         if comes {

@@ -39,7 +39,7 @@ impl Keys {
     /// Number of keys, deletions included.
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Few(row) => row.len(),
+            Self::Few(pairs) => pairs.len(),
             Self::Many(maps) => maps.keys.len(),
         }
     }
@@ -47,7 +47,7 @@ impl Keys {
     /// The vector and the maps. One of the two is empty.
     fn parts(&self) -> (&[(Key, Entry)], Option<&Maps>) {
         match self {
-            Self::Few(row) => (row, None),
+            Self::Few(pairs) => (pairs, None),
             Self::Many(maps) => (&[], Some(maps)),
         }
     }
@@ -55,15 +55,15 @@ impl Keys {
     /// The last write of the key at `place`.
     pub(super) fn at(&self, place: &dyn Place) -> Option<&Entry> {
         match self {
-            Self::Few(row) => find(row, place).ok().map(|at| &row[at].1),
+            Self::Few(pairs) => find(pairs, place).ok().map(|at| &pairs[at].1),
             Self::Many(maps) => maps.keys.get(place),
         }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &Entry)> {
-        let (row, maps) = self.parts();
-        let row = row.iter().map(|(key, entry)| (key, entry));
-        row.chain(maps.into_iter().flat_map(|maps| &maps.keys))
+        let (pairs, maps) = self.parts();
+        let pairs = pairs.iter().map(|(key, entry)| (key, entry));
+        pairs.chain(maps.into_iter().flat_map(|maps| &maps.keys))
     }
 
     /// The keys of `topic`, in order.
@@ -71,23 +71,23 @@ impl Keys {
         &'a self,
         topic: &'t str,
     ) -> impl Iterator<Item = (&'a Key, &'a Entry)> + use<'a, 't> {
-        let (row, maps) = self.parts();
-        let row = &row[row.partition_point(|(key, _)| *key.topic < *topic)..];
-        let end = row.iter().position(|(key, _)| *key.topic != *topic).unwrap_or(row.len());
-        let row = row[..end].iter().map(|(key, entry)| (key, entry));
+        let (pairs, maps) = self.parts();
+        let pairs = &pairs[pairs.partition_point(|(key, _)| *key.topic < *topic)..];
+        let end = pairs.iter().position(|(key, _)| *key.topic != *topic).unwrap_or(pairs.len());
+        let pairs = pairs[..end].iter().map(|(key, entry)| (key, entry));
         let first: &dyn Place = &(topic, ProducerId(0), "");
         let bounds = (Bound::Included(first), Bound::Unbounded);
         let maps = maps.map(|maps| maps.keys.range::<dyn Place, _>(bounds));
         let maps = maps.map(|keys| keys.take_while(move |(key, _)| *key.topic == *topic));
-        row.chain(maps.into_iter().flatten())
+        pairs.chain(maps.into_iter().flatten())
     }
 
     /// The keys written with `ver` or later, by version.
     pub(super) fn since(&self, ver: u64) -> impl Iterator<Item = (&Key, &Entry)> {
-        let (row, maps) = self.parts();
+        let (pairs, maps) = self.parts();
         let mut by_ver = [None; FEW_MAX];
         let mut count = 0;
-        for (key, entry) in row.iter().filter(|(_, entry)| entry.ver >= ver) {
+        for (key, entry) in pairs.iter().filter(|(_, entry)| entry.ver >= ver) {
             by_ver[count] = Some((key, entry));
             count += 1;
         }
@@ -102,8 +102,8 @@ impl Keys {
     /// Version of the last deletion at or below `ver`.
     pub(super) fn last_deletion(&self, ver: u64) -> Option<u64> {
         match self {
-            Self::Few(row) => {
-                let dead = row.iter().filter(|(_, entry)| entry.value.is_none());
+            Self::Few(pairs) => {
+                let dead = pairs.iter().filter(|(_, entry)| entry.value.is_none());
                 dead.map(|(_, entry)| entry.ver).filter(|&at| at <= ver).max()
             }
             Self::Many(maps) => maps.dead.range(..=ver).next_back().copied(),
@@ -112,23 +112,23 @@ impl Keys {
 
     /// Writes `key`, and returns its old entry.
     pub(super) fn put(&mut self, key: Key, entry: Entry) -> Option<Entry> {
-        let row = match self {
-            Self::Few(row) => row,
+        let pairs = match self {
+            Self::Few(pairs) => pairs,
             Self::Many(maps) => return maps.put(key, entry),
         };
-        match find(row, &key) {
-            Ok(at) => return Some(std::mem::replace(&mut row[at].1, entry)),
-            Err(at) if row.len() < FEW_MAX => {
-                if row.len() == row.capacity() {
-                    row.reserve_exact(FEW_MORE);
+        match find(pairs, &key) {
+            Ok(at) => return Some(std::mem::replace(&mut pairs[at].1, entry)),
+            Err(at) if pairs.len() < FEW_MAX => {
+                if pairs.len() == pairs.capacity() {
+                    pairs.reserve_exact(FEW_MORE);
                 }
-                row.insert(at, (key, entry));
+                pairs.insert(at, (key, entry));
                 return None;
             }
             Err(_) => {}
         }
         let mut maps = Box::<Maps>::default();
-        for (key, entry) in std::mem::take(row) {
+        for (key, entry) in std::mem::take(pairs) {
             maps.put(key, entry);
         }
         maps.put(key, entry);
@@ -139,27 +139,27 @@ impl Keys {
     /// Removes `key`, and returns its entry.
     pub(super) fn remove(&mut self, key: &Key) -> Option<Entry> {
         match self {
-            Self::Few(row) => find(row, key).ok().map(|at| row.remove(at).1),
+            Self::Few(pairs) => find(pairs, key).ok().map(|at| pairs.remove(at).1),
             Self::Many(maps) => maps.remove(key),
         }
     }
 
     /// Removes and returns the deletions up to version `floor`, by version.
     pub(super) fn take_deletions(&mut self, floor: u64) -> Vec<(Key, Entry)> {
-        let row = match self {
-            Self::Few(row) => row,
+        let pairs = match self {
+            Self::Few(pairs) => pairs,
             Self::Many(maps) => return maps.take_deletions(floor),
         };
         let is_over = |(_, entry): &mut (_, Entry)| entry.value.is_none() && entry.ver <= floor;
-        let mut taken: Vec<_> = row.extract_if(.., is_over).collect();
+        let mut taken: Vec<_> = pairs.extract_if(.., is_over).collect();
         taken.sort_unstable_by_key(|(_, entry)| entry.ver);
         taken
     }
 }
 
-/// The index of `place` in `row`, or the index at which to insert it.
-fn find(row: &[(Key, Entry)], place: &dyn Place) -> Result<usize, usize> {
-    row.binary_search_by(|(key, _)| (key as &dyn Place).cmp(place))
+/// The index of `place` in `pairs`, or the index at which to insert it.
+fn find(pairs: &[(Key, Entry)], place: &dyn Place) -> Result<usize, usize> {
+    pairs.binary_search_by(|(key, _)| (key as &dyn Place).cmp(place))
 }
 
 impl Maps {

@@ -43,7 +43,7 @@ struct Model {
     owner: NodeState,
     logs: BTreeMap<u64, Log>,
     remote_states: Vec<NodeState>,
-    bag: Vec<(usize, Message)>,
+    in_transit: Vec<(usize, Message)>,
     /// The epoch each remote state was last seen in, and the version of each key it has shown in
     /// it.
     shown: Vec<(u64, BTreeMap<Key, u64>)>,
@@ -60,7 +60,7 @@ impl Model {
             owner: NodeState::new(1),
             logs,
             remote_states,
-            bag: Vec::new(),
+            in_transit: Vec::new(),
             shown: vec![(0, BTreeMap::new()); REPLICAS],
         }
     }
@@ -120,18 +120,19 @@ impl Model {
             }
         };
         if !self.rng.random_bool(0.15) {
-            self.bag.push((to, message));
+            self.in_transit.push((to, message));
         }
     }
 
     /// Delivers a random message, and sometimes keeps it to deliver it again.
     fn deliver(&mut self) -> Result<(), String> {
-        if self.bag.is_empty() {
+        if self.in_transit.is_empty() {
             return Ok(());
         }
-        let at = self.rng.random_range(0..self.bag.len());
+        let at = self.rng.random_range(0..self.in_transit.len());
         let again = self.rng.random_bool(0.2);
-        let (to, message) = if again { self.bag[at].clone() } else { self.bag.swap_remove(at) };
+        let (to, message) =
+            if again { self.in_transit[at].clone() } else { self.in_transit.swap_remove(at) };
         self.apply(to, message);
         self.check(to)
     }

@@ -150,8 +150,8 @@ fn a_seed_that_is_not_up_yet_is_found_when_it_is() {
 fn a_seed_that_says_nothing_or_goes_away_in_the_middle_does_not_hold_up_the_join() {
     let node = Node::alone(1);
     let mute = TcpListener::bind(any()).unwrap();
-    let rude = TcpListener::bind(any()).unwrap();
-    let seeds = [mute.local_addr().unwrap(), rude.local_addr().unwrap(), node.addr()];
+    let closing = TcpListener::bind(any()).unwrap();
+    let seeds = [mute.local_addr().unwrap(), closing.local_addr().unwrap(), node.addr()];
     let mut open_streams = Vec::new();
     std::thread::spawn(move || {
         while let Ok((stream, _)) = mute.accept() {
@@ -159,7 +159,7 @@ fn a_seed_that_says_nothing_or_goes_away_in_the_middle_does_not_hold_up_the_join
         }
     });
     std::thread::spawn(move || {
-        while let Ok((mut stream, _)) = rude.accept() {
+        while let Ok((mut stream, _)) = closing.accept() {
             // Half of a frame, then the connection ends.
             let _ = stream.write_all(&[0, 0, 1, 0, 9, 9, 9]);
         }
@@ -315,19 +315,19 @@ fn a_member_that_is_killed_and_started_again_at_its_port_is_back_under_its_new_i
     let node = Node::alone(1);
     let mut peer = Node::with_seeds(2, &[node.addr()]);
     within(SOON, "both list both", || node.lists(2) && peer.lists(2));
-    for life in 3..6 {
+    for run in 3..6 {
         let addr = peer.addr();
         drop(peer);
         // The old process frees its port a little later.
         within(SOON, "the port is free", || {
             TcpListener::bind(addr).is_ok() && UdpSocket::bind(addr).is_ok()
         });
-        peer = Node::start(life, addr, &[node.addr()]);
+        peer = Node::start(run, addr, &[node.addr()]);
         within(SOON, "both list both, and nobody else", || {
             let view = node.handle.view();
             let nodes = view.nodes();
             nodes.len() == 2
-                && nodes.iter().any(|listed| listed.producer.tcp_port == life)
+                && nodes.iter().any(|listed| listed.producer.tcp_port == run)
                 && peer.lists(2)
         });
     }

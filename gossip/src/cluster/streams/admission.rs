@@ -35,13 +35,7 @@ impl Cluster {
     }
 
     /// Accepts the node at the other end. A caller whose epoch is taken must call again.
-    pub(super) fn welcome(
-        &mut self,
-        now: Moment,
-        id: ConnId,
-        identity: Identity,
-        purpose: Purpose,
-    ) {
+    pub(super) fn admit(&mut self, now: Moment, id: ConnId, identity: Identity, purpose: Purpose) {
         let Some(conn) = self.streams.conn(id) else { return };
         if conn.is_acceptor()
             && purpose != Purpose::Pull
@@ -84,7 +78,7 @@ impl Cluster {
             return is_bounded;
         }
         if let Some((identity, purpose)) = caller {
-            self.welcome(now, id, identity, purpose);
+            self.admit(now, id, identity, purpose);
         }
         if self.streams.conn(id).is_some() {
             self.learn_members(now, sender, &before, is_join);
@@ -104,7 +98,7 @@ impl Cluster {
 
     /// Refuses a caller of another cluster. The answer is only a hello.
     #[cold]
-    pub(super) fn turn_away(&mut self, id: ConnId, caller: Identity) {
+    pub(super) fn refuse_stranger(&mut self, id: ConnId, caller: Identity) {
         self.count("strangers_turned_away");
         self.send_hello(id, Purpose::Pull);
         self.close(id);
