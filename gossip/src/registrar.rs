@@ -136,10 +136,10 @@ impl Registrar<'_> {
     /// Hides the producers that have been silent for too long.
     pub(crate) fn hide_silent(&mut self) {
         let now = clock(self.now);
-        let patience = self.producers.inactive_after;
+        let timeout = self.producers.inactive_after;
         let mut silent = Vec::new();
         for (&producer, (seen, active)) in &mut self.producers.seen {
-            if *active && now.since(*seen) > patience {
+            if *active && now.since(*seen) > timeout {
                 *active = false;
                 silent.push(producer);
             }

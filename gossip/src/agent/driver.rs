@@ -50,7 +50,7 @@ const GOODBYE_LATE_MAX: Duration = Duration::from_millis(200);
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 /// Seeds may be starting too, so their troubles are logged only after this time.
-const SEED_PATIENCE: Duration = Duration::from_secs(5);
+const SEED_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) struct Driver {
     shared: Arc<Shared>,
@@ -58,7 +58,7 @@ pub(super) struct Driver {
     listener: TcpListener,
 
     /// Seeds whose names could not be resolved the last time.
-    nameless: BTreeSet<usize>,
+    unresolved: BTreeSet<usize>,
     state: StateDir,
     streams: HashMap<ConnId, mpsc::UnboundedSender<Vec<u8>>>,
     accepted: u64,
@@ -100,7 +100,7 @@ impl Driver {
             address_watch,
             check_at: Instant::now(),
             logged_troubles: Vec::new(),
-            nameless: BTreeSet::new(),
+            unresolved: BTreeSet::new(),
             state,
             streams: HashMap::new(),
             accepted: 0,
@@ -287,10 +287,10 @@ impl Driver {
         let name = self.shared.seeds.get(seed);
         match found {
             Ok(addrs) => {
-                self.nameless.remove(&seed);
+                self.unresolved.remove(&seed);
                 return addrs;
             }
-            Err(error) if self.nameless.insert(seed) => {
+            Err(error) if self.unresolved.insert(seed) => {
                 tracing::warn!(seed = name, %error, "cannot resolve a seed; will try again");
             }
             Err(error) => tracing::debug!(seed = name, %error, "still cannot resolve a seed"),
@@ -389,7 +389,7 @@ impl Driver {
             tracing::info!(%node, "member forgotten; a new node has its address");
             handle.forget(node);
         }
-        if self.shared.started.elapsed() >= SEED_PATIENCE {
+        if self.shared.started.elapsed() >= SEED_GRACE {
             let mut troubles = handle.troubles();
             troubles.extend(handle.network_trouble());
             troubles.extend(handle.link_troubles());

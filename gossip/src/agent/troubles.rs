@@ -75,7 +75,7 @@ impl Handle {
 
 fn seed_sentence(name: &str, failure: SeedFailure) -> String {
     let what = match failure.trouble {
-        SeedTrouble::Nameless => "does not resolve to an address",
+        SeedTrouble::Unresolved => "does not resolve to an address",
         SeedTrouble::Silent => "does not answer",
         SeedTrouble::Closes => {
             "closes the connection without an answer: it is a load balancer without a ready node, \

@@ -9,11 +9,11 @@ const HEIRS: usize = 3;
 
 /// How long the next members by id wait for the heirs before them. Those may be gone too, be full,
 /// or run a build that inherits less.
-const HEIR_PATIENCE: Duration = Duration::from_secs(3);
+const HEIR_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long stored names wait for a witness after the join. The first node that answers may have
 /// just started too.
-const WITNESS_PATIENCE: Duration = Duration::from_secs(2);
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This node's turn to inherit.
 #[derive(Debug, Default)]
@@ -48,13 +48,13 @@ impl Inheritance {
     /// How many members, by rising id, may inherit by now. The first call begins the wait.
     pub(super) fn heirs(&mut self, now: Moment) -> usize {
         let waited = now.since(*self.waiting_since.get_or_insert(now));
-        let turns = usize::try_from(waited.as_millis() / HEIR_PATIENCE.as_millis()).unwrap_or(0);
+        let turns = usize::try_from(waited.as_millis() / HEIR_TIMEOUT.as_millis()).unwrap_or(0);
         (turns + 1) * HEIRS
     }
 
     /// Whether stored names have waited long enough for a witness. The first call begins the wait.
     pub(super) fn is_witness_overdue(&mut self, now: Moment) -> bool {
-        now.since(*self.synced_at.get_or_insert(now)) >= WITNESS_PATIENCE
+        now.since(*self.synced_at.get_or_insert(now)) >= WITNESS_TIMEOUT
     }
 
     /// Forgets what holds for one input only, and ends the wait for an heir if no name needs one.

@@ -6,7 +6,7 @@ use grapevine_protocol::Moment;
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-use super::seeds::Lead;
+use super::seeds::Destination;
 use super::{Cluster, ClusterEvent, Output, SeedFailure};
 use crate::identity::Identity;
 use crate::membership::Membership;
@@ -18,7 +18,7 @@ const CALLS_MAX: usize = 6;
 impl Cluster {
     /// Whether the last round found all seeds, and each is a member or this node.
     pub(super) fn has_all_seeds(&self) -> bool {
-        let is_here = |addr: &SocketAddr| self.lead(*addr) != Lead::Unknown;
+        let is_here = |addr: &SocketAddr| self.destination(*addr) != Destination::Unknown;
 
         self.boot.seeds == 0 || self.join.seed_addrs().is_some_and(|all| all.iter().all(is_here))
     }
@@ -92,14 +92,14 @@ impl Cluster {
 
     /// Starts the calls of a round, when all names are looked up or have taken too long.
     fn try_seeds(&mut self, now: Moment) {
-        let lead = |addr| self.seeds.lead(addr, &self.boot, self.membership.active());
-        self.join.begin_calls(self.boot.addr, lead, &mut self.rng);
+        let destination = |addr| self.seeds.destination(addr, &self.boot, self.membership.active());
+        self.join.begin_calls(self.boot.addr, destination, &mut self.rng);
         self.try_next_seed(now);
     }
 
     /// Where `addr` leads, as far as this node knows.
-    fn lead(&self, addr: SocketAddr) -> Lead {
-        self.seeds.lead(addr, &self.boot, self.membership.active())
+    fn destination(&self, addr: SocketAddr) -> Destination {
+        self.seeds.destination(addr, &self.boot, self.membership.active())
     }
 
     /// Seeds that refuse this node or were never met.
@@ -146,7 +146,9 @@ impl Cluster {
     pub(super) fn try_next_seed(&mut self, now: Moment) {
         if let Some(addr) = self.join.next_candidate(now) {
             // An address that has led into this cluster probably does again, and a hello is cheap.
-            if self.lead(addr) != Lead::Unknown && !self.membership.active().is_empty() {
+            if self.destination(addr) != Destination::Unknown
+                && !self.membership.active().is_empty()
+            {
                 return self.ask_seed(now, addr);
             }
             return self.open_exchange(now, addr, Purpose::Join);

@@ -8,18 +8,18 @@ use rand::RngExt;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::Boot;
-use super::seeds::Lead;
+use super::seeds::Destination;
 use crate::config::Timings;
 
 /// Most addresses used of one seed name.
 const SEED_ADDRS_MAX: usize = 64;
 
 /// How long a round waits for name lookups before it calls the addresses that are known.
-const RESOLVE_PATIENCE: Duration = Duration::from_millis(500);
+const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a call may take before the next address is tried in parallel, as in RFC 8305. On a LAN
 /// an exchange takes some ms.
-const CALL_PATIENCE: Duration = Duration::from_millis(500);
+const NEXT_CALL_DELAY: Duration = Duration::from_millis(500);
 
 /// Longest pause between rounds before the join, or when no other member is left.
 const UNSYNCED_PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ pub(super) struct JoinRounds {
     /// When the first round began.
     begun: Option<Moment>,
     /// Whether a seed's name had no address in this round. The seed may be another node.
-    has_nameless: bool,
+    has_unresolved: bool,
     /// Whether an address refused the connection.
     has_closed: bool,
     /// Whether some candidates may lead to nodes that are not members.
@@ -98,7 +98,7 @@ impl JoinRounds {
 
     /// The addresses of all seeds; `None` while a name is being looked up or has no address.
     pub(super) fn seed_addrs(&self) -> Option<&[SocketAddr]> {
-        (self.resolving == 0 && !self.has_nameless).then_some(&self.seeds_at)
+        (self.resolving == 0 && !self.has_unresolved).then_some(&self.seeds_at)
     }
 
     pub(super) fn add_seed_addr(&mut self, addr: SocketAddr) {
@@ -132,11 +132,11 @@ impl JoinRounds {
         self.is_calling = false;
         self.had_candidates = false;
         self.had_strangers = false;
-        self.has_nameless = false;
+        self.has_unresolved = false;
         self.has_closed = false;
         self.begun.get_or_insert(now);
         self.resolving = seeds;
-        self.next_call = Some(now + RESOLVE_PATIENCE);
+        self.next_call = Some(now + RESOLVE_TIMEOUT);
     }
 
     pub(super) fn is_resolving(&self) -> bool {
@@ -145,7 +145,7 @@ impl JoinRounds {
 
     /// Takes the addresses of one seed. Returns whether to call them now.
     pub(super) fn resolved(&mut self, addrs: Vec<SocketAddr>) -> bool {
-        self.has_nameless |= addrs.is_empty();
+        self.has_unresolved |= addrs.is_empty();
         self.named.extend(addrs.into_iter().take(SEED_ADDRS_MAX));
         self.resolving -= 1;
         self.resolving == 0 || self.is_calling
@@ -165,10 +165,10 @@ impl JoinRounds {
     pub(super) fn begin_calls(
         &mut self,
         own: SocketAddr,
-        lead: impl Fn(SocketAddr) -> Lead,
+        destination: impl Fn(SocketAddr) -> Destination,
         rng: &mut Xoshiro256PlusPlus,
     ) {
-        let leads_here = |addr: SocketAddr| addr == own || lead(addr) == Lead::Own;
+        let leads_here = |addr: SocketAddr| addr == own || destination(addr) == Destination::Own;
         self.is_calling = true;
         let mut named = std::mem::take(&mut self.named);
         self.seeds_at.extend(&named);
@@ -178,7 +178,7 @@ impl JoinRounds {
             addrs.sort_unstable();
             addrs.dedup();
             self.had_candidates |= addrs.iter().any(|addr| !leads_here(*addr));
-            addrs.retain(|addr| lead(*addr) != Lead::Settled);
+            addrs.retain(|addr| destination(*addr) != Destination::Settled);
             mutant!(NeverRedialsOwnAddress, addrs.retain(|addr| !leads_here(*addr)));
             self.had_strangers |= !addrs.is_empty();
             for at in (1..addrs.len()).rev() {
@@ -198,7 +198,7 @@ impl JoinRounds {
     /// Takes the next address to call.
     pub(super) fn next_candidate(&mut self, now: Moment) -> Option<SocketAddr> {
         let next = self.candidates.pop();
-        self.next_call = (!self.candidates.is_empty()).then(|| now + CALL_PATIENCE);
+        self.next_call = (!self.candidates.is_empty()).then(|| now + NEXT_CALL_DELAY);
         next
     }
 
@@ -210,7 +210,7 @@ impl JoinRounds {
     /// Whether all seeds of this round lead to this node. Seeds without an address and members of
     /// the last run count as other nodes.
     pub(super) fn found_only_itself(&self) -> bool {
-        !self.had_candidates && !self.has_nameless
+        !self.had_candidates && !self.has_unresolved
     }
 
     /// Whether other nodes may still be starting together with this one.
@@ -225,7 +225,7 @@ impl JoinRounds {
         timings: &Timings,
         rng: &mut Xoshiro256PlusPlus,
     ) {
-        let is_eager = self.is_starting(now) && (self.has_nameless || self.has_closed);
+        let is_eager = self.is_starting(now) && (self.has_unresolved || self.has_closed);
         let longest = match (self.is_synced, self.had_strangers) {
             (false, _) if is_eager => timings.join_pause_max.min(STARTING_PAUSE_MAX),
             (false, _) => timings.join_pause_max.min(UNSYNCED_PAUSE_MAX),

@@ -18,7 +18,7 @@ const OWN_ANSWERS_MIN: u32 = 8;
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum SeedTrouble {
     /// Its name has no address.
-    Nameless,
+    Unresolved,
     /// It takes no connection, or does not answer on it.
     Silent,
     /// It takes connections, and ends them without a reason.
@@ -40,7 +40,7 @@ pub enum SeedTrouble {
 impl SeedTrouble {
     /// Whether something answers there, so that waiting does not help.
     pub const fn is_refusal(self) -> bool {
-        !matches!(self, Self::Nameless | Self::Silent)
+        !matches!(self, Self::Unresolved | Self::Silent)
     }
 }
 
@@ -85,7 +85,7 @@ struct Answer {
 
 /// Where an address leads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Lead {
+pub(super) enum Destination {
     /// To one member, or it is this node's own gossip address. It needs no call.
     Settled,
     /// To this node, at every call so far. Other nodes may yet come behind it.
@@ -100,9 +100,9 @@ impl Seeds {
     pub(super) fn resolved(&mut self, index: usize, addrs: &[SocketAddr]) {
         let seed = self.seeds.entry(index).or_default();
         seed.addrs = addrs.to_vec();
-        seed.failure.take_if(|it| it.trouble == SeedTrouble::Nameless);
+        seed.failure.take_if(|it| it.trouble == SeedTrouble::Unresolved);
         if addrs.is_empty() {
-            let trouble = SeedTrouble::Nameless;
+            let trouble = SeedTrouble::Unresolved;
             seed.failure = Some(SeedFailure { seed: index, addr: None, trouble });
         }
         self.answers.retain(|addr, _| self.seeds.values().any(|seed| seed.addrs.contains(addr)));
@@ -149,23 +149,27 @@ impl Seeds {
     }
 
     /// Where `addr` leads, as far as this node knows.
-    pub(super) fn lead(
+    pub(super) fn destination(
         &self,
         addr: SocketAddr,
         boot: &Boot,
         active: &BTreeMap<NodeId, Identity>,
-    ) -> Lead {
+    ) -> Destination {
         if addr == boot.addr || active.values().any(|id| id.addr == addr) {
-            return Lead::Settled;
+            return Destination::Settled;
         }
-        let Some(answer) = self.answers.get(&addr) else { return Lead::Unknown };
+        let Some(answer) = self.answers.get(&addr) else { return Destination::Unknown };
         if answer.node == boot.node {
-            return if self.may_hide_others(addr, answer.node) { Lead::Shared } else { Lead::Own };
+            return if self.may_hide_others(addr, answer.node) {
+                Destination::Shared
+            } else {
+                Destination::Own
+            };
         }
         match (active.contains_key(&answer.node), answer.is_shared) {
-            (true, false) => Lead::Settled,
-            (true, true) => Lead::Shared,
-            (false, _) => Lead::Unknown,
+            (true, false) => Destination::Settled,
+            (true, true) => Destination::Shared,
+            (false, _) => Destination::Unknown,
         }
     }
 
@@ -175,9 +179,11 @@ impl Seeds {
         boot: &Boot,
         active: &BTreeMap<NodeId, Identity>,
     ) -> Vec<SeedFailure> {
-        let lead = |addr: &SocketAddr| self.lead(*addr, boot, active);
-        let is_own = |addr: &SocketAddr| *addr == boot.addr || lead(addr) == Lead::Own;
-        let is_member = |addr: &SocketAddr| !is_own(addr) && lead(addr) != Lead::Unknown;
+        let destination = |addr: &SocketAddr| self.destination(*addr, boot, active);
+        let is_own =
+            |addr: &SocketAddr| *addr == boot.addr || destination(addr) == Destination::Own;
+        let is_member =
+            |addr: &SocketAddr| !is_own(addr) && destination(addr) != Destination::Unknown;
         let troubles = self.seeds.values().filter_map(|seed| {
             let failure = seed.failure.filter(|it| !seed.was_met || it.trouble.is_refusal())?;
             let is_here = seed.addrs.iter().any(is_member)

@@ -35,8 +35,8 @@ impl Cluster {
         } else {
             troubles.extend(paths.stream_only().filter_map(member).map(PathTrouble::NoUdpTo));
         }
-        let patience = SUSPICIONS_REFUTED_MIN * self.boot.timings.suspicion;
-        let unreachable = paths.unreachable(now, patience).filter_map(member);
+        let timeout = SUSPICIONS_REFUTED_MIN * self.boot.timings.suspicion;
+        let unreachable = paths.unreachable(now, timeout).filter_map(member);
         troubles.extend(unreachable.map(PathTrouble::Unreachable));
         troubles.extend(self.stalls.members().filter_map(member).map(PathTrouble::StreamsStall));
         troubles

@@ -91,13 +91,13 @@ impl Paths {
         silent.filter(|(_, it)| it.by_stream >= MEMBER_WARNING_MIN).map(|(&node, _)| node)
     }
 
-    /// Members that have answered no probe for longer than `patience`.
+    /// Members that have answered no probe for longer than `timeout`.
     pub(crate) fn unreachable(
         &self,
         now: Moment,
-        patience: Duration,
+        timeout: Duration,
     ) -> impl Iterator<Item = NodeId> {
         let missing = self.silent.iter().filter(|(_, it)| it.unanswered >= MEMBER_WARNING_MIN);
-        missing.filter(move |(_, it)| now.since(it.since) > patience).map(|(&node, _)| node)
+        missing.filter(move |(_, it)| now.since(it.since) > timeout).map(|(&node, _)| node)
     }
 }

@@ -49,9 +49,8 @@ impl Cluster {
         let conns = self.streams.conns.iter();
         let overdue: Vec<ConnId> = conns
             .filter(|(_, conn)| {
-                let patience =
-                    if conn.hello.is_some() { deadline } else { HELLO_MAX.min(deadline) };
-                now.since(conn.started) > patience
+                let timeout = if conn.hello.is_some() { deadline } else { HELLO_MAX.min(deadline) };
+                now.since(conn.started) > timeout
             })
             .map(|(&id, _)| id)
             .collect();
