@@ -477,7 +477,7 @@ impl Cluster {
             }
         }
         if came > MANY_CAME.max(self.membership.active().len() / 8) {
-            self.schedule.grow_young(now, &self.boot.timings);
+            self.schedule.begin_fast_sync(now, &self.boot.timings);
         }
     }
 

@@ -57,7 +57,7 @@ impl Cluster {
             let unmentioned = unmentioned.flat_map(|(_, heads)| heads).map(|(owner, ..)| owner);
             let unmentioned = unmentioned.filter(|owner| mentioned.binary_search(owner).is_err());
             newer.extend(unmentioned.take(HEADS_MAX).map(|owner| Ask { owner, epoch: 0, have: 0 }));
-            self.schedule.stay_young(now);
+            self.schedule.extend_fast_sync(now);
         }
         self.offer(now, peer.addr, &newer);
     }
@@ -79,7 +79,7 @@ impl Cluster {
         let mut goes_by_stream = false;
         if view != self.membership.view_hash() {
             sometimes!("views_differ");
-            self.schedule.stay_young(now);
+            self.schedule.extend_fast_sync(now);
             goes_by_stream = self.views_differ(now, peer) && is_large;
         } else if differing.is_empty() {
             return self.digest_is_equal(now, peer);
@@ -92,7 +92,7 @@ impl Cluster {
             self.exchanged_at = Some(now);
             return;
         }
-        self.schedule.stay_young(now);
+        self.schedule.extend_fast_sync(now);
         sometimes!("digest_mismatch");
         if goes_by_stream || buggify!("heads_not_answered", self.boot.seed, now.0) {
             return;
@@ -186,7 +186,7 @@ impl Cluster {
     fn digest_period(&self, now: Moment) -> Duration {
         let timings = &self.boot.timings;
         mutant!(ComparesHalfAsOften, return 4 * timings.digest_period);
-        if self.schedule.is_young(now) {
+        if self.schedule.is_fast_sync(now) {
             return timings.digest_period.min(timings.broadcast_period);
         }
         let members = self.membership.active().len() as f64;

@@ -189,7 +189,7 @@ impl Cluster {
         self.inheritance.note_full_sync();
         self.join.exchanged(now, &self.boot);
         if !self.join.is_synced() {
-            self.schedule.grow_young(now, &self.boot.timings);
+            self.schedule.begin_fast_sync(now, &self.boot.timings);
         }
         self.synced();
     }

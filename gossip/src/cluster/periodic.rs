@@ -222,10 +222,10 @@ impl Cluster {
         }
     }
 
-    /// The cluster size from which the number of sends of a broadcast is computed. A young process
-    /// compares so often that half the sends are enough.
+    /// The cluster size from which the number of sends of a broadcast is computed. In fast sync a
+    /// node compares so often that half the sends are enough.
     pub(super) fn broadcast_cluster_size(&self, now: Moment, members: usize) -> usize {
-        if self.schedule.is_young(now) { members.isqrt() } else { members }
+        if self.schedule.is_fast_sync(now) { members.isqrt() } else { members }
     }
 
     fn remember_peers(&mut self) {

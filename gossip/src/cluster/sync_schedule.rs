@@ -1,7 +1,7 @@
 //! When this node compares its state with a member's: by a digest, or in full by a stream.
 //!
-//! A process is *young* for some seconds after it has found the cluster, or many new members. It
-//! then compares more often.
+//! A node is in *fast sync* for some seconds after it has found the cluster, or many new members.
+//! It then compares more often.
 
 use std::time::Duration;
 
@@ -10,22 +10,21 @@ use grapevine_protocol::Moment;
 use crate::NodeId;
 use crate::config::Timings;
 
-/// How long a process is young after it found the cluster. A young process compares about as often
-/// as it sends broadcasts. When many nodes start at once, deltas arrive before their owners are
-/// known.
-const YOUNG: Duration = Duration::from_secs(2);
+/// How long fast sync lasts. The node then compares about as often as it sends broadcasts, because
+/// when many nodes start at once, deltas arrive before their owners are known.
+const FAST_SYNC: Duration = Duration::from_secs(2);
 
-/// How much longer a process stays young after a comparison that shows a difference. This is time
+/// How much longer fast sync lasts after a comparison that shows a difference. This is time
 /// for the next exchange by stream among a thousand members.
-const YOUNG_STAY: Duration = Duration::from_secs(1);
+const FAST_SYNC_EXTENSION: Duration = Duration::from_secs(1);
 
-/// Longest time that a process stays young. A thousand nodes that start at once find each other in
+/// Longest time in fast sync. A thousand nodes that start at once find each other in
 /// half of it.
-const YOUNG_MAX: Duration = Duration::from_secs(6);
+const FAST_SYNC_MAX: Duration = Duration::from_secs(6);
 
-/// Shortest pause per member between exchanges by a young process: 0.2 s among 200, 1 s among 1000.
+/// Shortest pause per member between exchanges in fast sync: 0.2 s among 200, 1 s among 1000.
 /// So the stream traffic of all nodes grows no faster than the cluster.
-const YOUNG_PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
+const FAST_SYNC_PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
 
 /// The same between exchanges that replace datagrams. Up to a hundred members, each probe has one.
 const STREAM_ONLY_PAUSE_PER_MEMBER: Duration = Duration::from_millis(4);
@@ -36,10 +35,10 @@ pub(super) struct SyncSchedule {
     next_digest: Moment,
     /// Members that still get a digest in this round.
     digest_order: Vec<NodeId>,
-    /// Until when this process is young; see [`YOUNG`] and [`YOUNG_STAY`].
-    young_until: Moment,
-    /// When this process stops being young at the latest; see [`YOUNG_MAX`].
-    grown_at: Moment,
+    /// When fast sync ends; see [`FAST_SYNC`] and [`FAST_SYNC_EXTENSION`].
+    fast_until: Moment,
+    /// When it ends at the latest; see [`FAST_SYNC_MAX`].
+    fast_until_max: Moment,
     /// When this node last began to compare everything by stream, because views differed.
     synced_at: Option<Moment>,
     /// When it last began that because datagrams do not get through.
@@ -48,7 +47,12 @@ pub(super) struct SyncSchedule {
 
 impl SyncSchedule {
     pub(super) fn new(now: Moment, next_digest: Moment) -> Self {
-        Self { next_digest, young_until: now + YOUNG, grown_at: now + YOUNG_MAX, ..Self::default() }
+        Self {
+            next_digest,
+            fast_until: now + FAST_SYNC,
+            fast_until_max: now + FAST_SYNC_MAX,
+            ..Self::default()
+        }
     }
 
     pub(super) fn next_digest(&self) -> Moment {
@@ -73,23 +77,23 @@ impl SyncSchedule {
         self.digest_order.pop()
     }
 
-    /// Makes this process young, so that it compares more often.
-    pub(super) fn grow_young(&mut self, now: Moment, timings: &Timings) {
-        self.young_until = now + YOUNG;
-        self.grown_at = now + YOUNG_MAX;
+    /// Begins fast sync, in which this node compares more often.
+    pub(super) fn begin_fast_sync(&mut self, now: Moment, timings: &Timings) {
+        self.fast_until = now + FAST_SYNC;
+        self.fast_until_max = now + FAST_SYNC_MAX;
         self.next_digest = self.next_digest.min(now + timings.broadcast_period);
     }
 
-    /// Keeps a young process young for longer, after a comparison that showed a difference.
-    pub(super) fn stay_young(&mut self, now: Moment) {
-        if self.is_young(now) {
-            let until = (now + YOUNG_STAY).min(self.grown_at);
-            self.young_until = self.young_until.max(until);
+    /// Extends fast sync if it is under way, after a comparison that showed a difference.
+    pub(super) fn extend_fast_sync(&mut self, now: Moment) {
+        if self.is_fast_sync(now) {
+            let until = (now + FAST_SYNC_EXTENSION).min(self.fast_until_max);
+            self.fast_until = self.fast_until.max(until);
         }
     }
 
-    pub(super) fn is_young(&self, now: Moment) -> bool {
-        now < self.young_until
+    pub(super) fn is_fast_sync(&self, now: Moment) -> bool {
+        now < self.fast_until
     }
 
     /// Notes a full sync because views differ. Returns false if it is too early for one.
@@ -122,12 +126,12 @@ impl SyncSchedule {
     /// Shortest pause between two exchanges that this node begins to compare views.
     fn sync_pause(&self, now: Moment, members: usize, timings: &Timings) -> Duration {
         let usual = timings.reconnect_period;
-        if !self.is_young(now) {
+        if !self.is_fast_sync(now) {
             return usual;
         }
-        let mut pause = times(YOUNG_PAUSE_PER_MEMBER, members);
+        let mut pause = times(FAST_SYNC_PAUSE_PER_MEMBER, members);
         // Few processes still differ by now, so shorter pauses do no harm.
-        if now + (YOUNG_MAX - YOUNG) > self.grown_at {
+        if now + (FAST_SYNC_MAX - FAST_SYNC) > self.fast_until_max {
             pause /= 3;
         }
         pause.max(2 * timings.broadcast_period).min(usual)
