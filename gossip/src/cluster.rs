@@ -467,7 +467,7 @@ impl Cluster {
                     }
                     self.event(ClusterEvent::MemberDown(id));
                 }
-                Change::Twin(id) => self.own_id_elsewhere(now, id.epoch),
+                Change::DuplicateId(id) => self.own_id_elsewhere(now, id.epoch),
                 Change::Replaced(id) => {
                     sometimes!("member_replaced");
                     self.pulls.remove(id.node);

@@ -62,8 +62,8 @@ pub enum Change {
     /// Another node took the member's address. This identity does not come back.
     Replaced(Identity),
     /// Another process has this node's id, in an epoch not below the own one. It is a forgotten
-    /// earlier start of this node, or a twin.
-    Twin(Identity),
+    /// earlier start of this node, or runs from a clone of its disk.
+    DuplicateId(Identity),
 }
 
 /// The members of the cluster as this node sees them.

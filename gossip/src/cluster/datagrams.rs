@@ -251,7 +251,7 @@ impl Cluster {
     pub(super) fn accepts(&mut self, now: Moment, owner: NodeId, epoch: u64, ver: u64) -> bool {
         mutant!(AcceptsStateOfNonMembers, return owner != self.boot.node);
         if owner == self.boot.node {
-            self.check_twin(now, epoch, ver);
+            self.check_duplicate_id(now, epoch, ver);
             return false;
         }
         let known = self.membership.active().get(&owner).map(|id| id.epoch);

@@ -1,4 +1,5 @@
-//! Takes a greater epoch if others know this one or the address changes, and stops a twin.
+//! Takes a greater epoch if others know this one or the address changes, and stops a node whose id
+//! is in use.
 
 use std::net::SocketAddr;
 
@@ -87,7 +88,7 @@ impl Cluster {
     }
 
     /// Checks whether others hold a version of this node's state that was written elsewhere.
-    pub(super) fn check_twin(&mut self, now: Moment, epoch: u64, ver: u64) {
+    pub(super) fn check_duplicate_id(&mut self, now: Moment, epoch: u64, ver: u64) {
         let own = self.catalogue.own();
         if (epoch, ver) > (own.epoch, own.ver) {
             self.own_id_elsewhere(now, epoch);
@@ -96,7 +97,7 @@ impl Cluster {
 
     /// Handles another process with this node's id and an `epoch` not below the own. The first two
     /// times, the cause may be a forgotten earlier start: this node takes a greater epoch. The
-    /// third time within a minute, the other process is a twin: this node leaves and stops.
+    /// third time within a minute, the other process really runs: this node leaves and stops.
     #[cold]
     pub(super) fn own_id_elsewhere(&mut self, now: Moment, epoch: u64) {
         if self.own_identity.is_changing() || self.is_stopped || self.membership.has_left() {

@@ -375,7 +375,7 @@ impl Cluster {
             return self.take_probe_hello(now, probed, identity);
         }
         let is_me = identity.node == me.node && identity.addr == me.addr;
-        // A twin has this node's id, and an address of its own.
+        // A clone of this node has its id, and an address of its own.
         if is_seed_call && (is_me || identity.node != me.node) {
             self.seeds.answered(addr, identity.node);
         }

@@ -101,7 +101,8 @@ impl Membership {
             let is_left = self.left.get(&id.node).is_some_and(|&epoch| epoch >= id.epoch);
             id.node != me && !is_left && !self.active.contains_key(&id.node)
         };
-        // foca has more members if a node has several identities, or this node has a twin.
+        // foca has more members if a node has several identities, or another process has this
+        // node's id.
         if self.foca.num_members() + went.len() != self.active.len() + came.len()
             || came.windows(2).chain(went.windows(2)).any(is_twice)
             || !came.iter().all(is_simple)
@@ -145,7 +146,7 @@ impl Membership {
             } else if id.epoch < me.epoch {
                 outdated.push(*id);
             } else {
-                self.changes.push(Change::Twin(*id));
+                self.changes.push(Change::DuplicateId(*id));
             }
         }
         for id in others {
