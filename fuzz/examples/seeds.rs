@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use foca::Codec;
-use grapevine_fuzz::{PEER, PEER_EPOCH, joined, peer, envelope};
-use grapevine_gossip::change_request::{ChangeRequest, What};
+use grapevine_fuzz::{PEER, PEER_EPOCH, envelope, joined, peer};
+use grapevine_gossip::change_request::{ChangeKind, ChangeRequest};
 use grapevine_gossip::codec::{SwimCodec, encode};
 use grapevine_gossip::identity::{ClusterId, Identity};
 use grapevine_gossip::message::{
@@ -128,9 +128,9 @@ fn messages() -> Vec<Message> {
             buckets: vec![[2, 0, 0, 0], [3, 0, 0, 0]],
             cluster: ClusterId::NONE,
         },
-        change_request(What::DeleteTopic),
-        change_request(What::DeleteChannel("c".into())),
-        change_request(What::Tombstone(ProducerId(0), 9)),
+        change_request(ChangeKind::DeleteTopic),
+        change_request(ChangeKind::DeleteChannel("c".into())),
+        change_request(ChangeKind::Tombstone(ProducerId(0), 9)),
         Message::Leave(peer()),
     ]
 }

@@ -40,12 +40,12 @@ pub struct ChangeRequest {
     /// The topic.
     pub topic: Name,
     /// What to do.
-    pub what: What,
+    pub what: ChangeKind,
 }
 
 /// The kinds of [`ChangeRequest`].
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
-pub enum What {
+pub enum ChangeKind {
     /// Drop every registration of the topic.
     DeleteTopic,
     /// Drop every registration of one channel.
@@ -54,7 +54,7 @@ pub enum What {
     Tombstone(ProducerId, i64),
 }
 
-impl What {
+impl ChangeKind {
     /// The deletion of a channel, or with `None` of the whole topic.
     pub fn delete(channel: Option<&str>) -> Self {
         channel.map_or(Self::DeleteTopic, |name| Self::DeleteChannel(name.into()))
@@ -67,9 +67,11 @@ impl ChangeRequest {
         ver <= self.as_of
             && key.topic == self.topic
             && match &self.what {
-                What::DeleteTopic => true,
-                What::DeleteChannel(channel) => key.channel == *channel,
-                What::Tombstone(producer, _) => key.channel.is_empty() && key.producer == *producer,
+                ChangeKind::DeleteTopic => true,
+                ChangeKind::DeleteChannel(channel) => key.channel == *channel,
+                ChangeKind::Tombstone(producer, _) => {
+                    key.channel.is_empty() && key.producer == *producer
+                }
             }
     }
 
@@ -81,17 +83,17 @@ impl ChangeRequest {
 
     /// Whether it deletes registrations.
     pub const fn is_deletion(&self) -> bool {
-        matches!(self.what, What::DeleteTopic | What::DeleteChannel(_))
+        matches!(self.what, ChangeKind::DeleteTopic | ChangeKind::DeleteChannel(_))
     }
 
     /// The new value in place of `value`; `None` deletes it.
     pub fn effect(&self, value: &Value) -> Option<Value> {
         match (&self.what, value) {
-            (What::Tombstone(_, at), Value::Registered { .. }) => {
+            (ChangeKind::Tombstone(_, at), Value::Registered { .. }) => {
                 Some(Value::Registered { tombstoned_at_ns: Some(*at) })
             }
-            (What::Tombstone(..), Value::Producer(_)) => Some(value.clone()),
-            (What::DeleteTopic | What::DeleteChannel(_), _) => None,
+            (ChangeKind::Tombstone(..), Value::Producer(_)) => Some(value.clone()),
+            (ChangeKind::DeleteTopic | ChangeKind::DeleteChannel(_), _) => None,
         }
     }
 }
@@ -157,8 +159,8 @@ impl ChangeRequests {
             dropped = Some(topic);
         }
         let lifetime = match change_request.what {
-            What::Tombstone(..) => self.tombstone_lifetime,
-            What::DeleteTopic | What::DeleteChannel(_) => DELETION_LIFETIME,
+            ChangeKind::Tombstone(..) => self.tombstone_lifetime,
+            ChangeKind::DeleteTopic | ChangeKind::DeleteChannel(_) => DELETION_LIFETIME,
         };
         let list = self.by_topic.entry(change_request.topic.clone()).or_default();
         let until = now + lifetime;
@@ -282,7 +284,7 @@ mod tests {
             epoch: 1,
             as_of: 1,
             topic: format!("topic{number}").as_str().into(),
-            what: What::DeleteTopic,
+            what: ChangeKind::DeleteTopic,
         };
         let mut change_requests = ChangeRequests::default();
         let now = Moment(0);

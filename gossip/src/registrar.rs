@@ -8,7 +8,7 @@ use std::time::Duration;
 use grapevine_protocol::{Moment, is_ephemeral};
 
 use crate::catalogue::Catalogue;
-use crate::change_request::{Audience, ChangeRequest, What};
+use crate::change_request::{Audience, ChangeKind, ChangeRequest};
 use crate::cluster::ClusterTime;
 use crate::envelope::WIRE_VERSION;
 use crate::node_state::{Key, ProducerId, Value};
@@ -153,7 +153,7 @@ impl Registrar<'_> {
     /// it, in all node states.
     pub fn delete_registrations(&mut self, topic: &str, channel: Option<&str>) {
         self.catalogue.drop_names(topic, channel, self.now.at);
-        self.request_everywhere(topic, |_| Some(What::delete(channel)));
+        self.request_everywhere(topic, |_| Some(ChangeKind::delete(channel)));
     }
 
     /// Deletes the name of a topic or channel wherever it is kept without an nsqd that runs. An
@@ -176,7 +176,7 @@ impl Registrar<'_> {
                 epoch: node_state.epoch,
                 as_of: node_state.ver,
                 topic: topic.into(),
-                what: What::delete(channel),
+                what: ChangeKind::delete(channel),
             };
             if change_request.applies_to(node_state) {
                 self.catalogue.change_request(change_request, audience, self.now.at);
@@ -189,7 +189,7 @@ impl Registrar<'_> {
         let wall_ns = self.now.wall_ns;
         self.request_everywhere(topic, |producer| {
             let (id, record) = producer?;
-            (record.producer.node() == node).then_some(What::Tombstone(id, wall_ns))
+            (record.producer.node() == node).then_some(ChangeKind::Tombstone(id, wall_ns))
         });
     }
 
@@ -200,7 +200,7 @@ impl Registrar<'_> {
     fn request_everywhere(
         &mut self,
         topic: &str,
-        what: impl Fn(Option<(ProducerId, &ProducerRecord)>) -> Option<What>,
+        what: impl Fn(Option<(ProducerId, &ProducerRecord)>) -> Option<ChangeKind>,
     ) {
         let me = self.catalogue.me();
         for owner in std::iter::once(me).chain(self.catalogue.other_owners(topic)) {

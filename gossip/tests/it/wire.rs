@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foca::{Codec, Header, Member, Message as Swim, State};
-use grapevine_gossip::change_request::{ChangeRequest, What};
+use grapevine_gossip::change_request::{ChangeKind, ChangeRequest};
 use grapevine_gossip::cluster::{Boot, Cluster, ClusterTime, ConnId, Input, Output};
 use grapevine_gossip::codec::{SwimCodec, decode_datagram, decode_frame, encode};
 use grapevine_gossip::config::Timings;
@@ -57,9 +57,9 @@ fn messages() -> Vec<Message> {
             cluster: ClusterId(9),
         },
         Message::Leave(identity()),
-        Message::ChangeRequest(change_request(What::DeleteTopic)),
-        Message::ChangeRequest(change_request(What::DeleteChannel("c".into()))),
-        Message::ChangeRequest(change_request(What::Tombstone(ProducerId(1), 9))),
+        Message::ChangeRequest(change_request(ChangeKind::DeleteTopic)),
+        Message::ChangeRequest(change_request(ChangeKind::DeleteChannel("c".into()))),
+        Message::ChangeRequest(change_request(ChangeKind::Tombstone(ProducerId(1), 9))),
     ]
 }
 
@@ -273,7 +273,7 @@ fn a_length_of_gigabytes_is_refused_before_memory_is_taken() {
         epoch: 0,
         as_of: 0,
         topic: "".into(),
-        what: What::DeleteTopic,
+        what: ChangeKind::DeleteTopic,
     }));
     let at = topic.len() - 2;
     topic.splice(at..=at, [0xfd, 0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0, 0]);
