@@ -189,7 +189,7 @@ mod tests {
     use crate::membership::MEMBERS_MAX;
 
     #[test]
-    fn how_often_a_broadcast_is_told_is_the_same_on_every_platform() {
+    fn how_often_a_broadcast_is_sent_is_the_same_on_every_platform() {
         for members in 1..=MEMBERS_MAX {
             let rounds = broadcast_rounds(members);
             assert!((rounds - rounds.round()).abs() > 1e-6, "{members}: {rounds}");

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_not_told_an_address_that_means_themselves() {
+    fn a_loopback_address_is_not_advertised() {
         let ips = |texts: &[&str]| texts.iter().map(|ip| ip.parse().unwrap()).collect::<Vec<_>>();
         let seeds_are_here = ips(&["127.0.0.1", "192.0.2.7", "::1"]);
         assert_eq!(meant_for_others(&seeds_are_here), Some(seeds_are_here[1]));

@@ -142,7 +142,7 @@ mod tests {
         })]
 
         #[test]
-        fn the_digest_and_the_number_of_inactive_keys_that_are_kept_are_right(
+        fn the_running_digest_and_count_of_inactive_keys_match_a_recount(
             steps in prop::collection::vec((0..6_u8, 1..9_u64, 1..4_u64), 1..60),
         ) {
             let mut catalogue = Catalogue::new(NodeId(0), 1, &Timings::default());

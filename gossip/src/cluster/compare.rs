@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn comparisons_that_follow_each_other_tell_of_all_owners_and_ask_for_what_is_told_whole() {
+    fn successive_comparisons_list_all_owners_and_ask_only_for_complete_buckets() {
         let mut cluster = knows(600);
         let all: BTreeSet<NodeId> = (1..=600).map(NodeId).collect();
         let mut listed = BTreeSet::new();
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_too_large_for_a_datagram_is_told_in_parts_and_not_asked_for() {
+    fn a_bucket_too_large_for_a_datagram_is_sent_in_parts_and_not_asked_for() {
         let mut cluster = knows(100);
         let mut listed = BTreeSet::new();
         for _ in 0..60 {

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn who_remembers_others_or_has_other_seeds_waits_for_them() {
+    fn a_node_with_stored_peers_or_other_seeds_waits_for_them() {
         for (mut cluster, seeds) in [
             (start(1, &[]), &[&[ME, OTHER][..]][..]),
             (start(1, &[OTHER]), &[&[ME]]),

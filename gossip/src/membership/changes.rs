@@ -291,19 +291,19 @@ mod tests {
     fn deaths_are_checked_unless_they_are_those_of_a_partition() {
         let mut members = knows_forty();
         assert_eq!(hears_of_deaths(&mut members, 1..6), 5, "five may have died");
-        assert_eq!(hears_of_deaths(&mut members, 10..30), 5, "twenty are beyond a cut");
+        assert_eq!(hears_of_deaths(&mut members, 10..30), 5, "twenty are beyond a partition");
     }
 
     #[test]
-    fn who_holds_this_node_for_dead_is_not_believed_about_others_and_makes_it_renew() {
+    fn a_list_with_this_node_as_dead_causes_a_renewal_and_no_checks_of_others() {
         let mut members = knows_forty();
         assert_eq!(hears_of_deaths(&mut members, 0..3), 0);
         assert_eq!(members.me(), Identity { renew: 1, ..identity(0) });
-        assert_eq!(hears_of_deaths(&mut members, 0..3), 2, "that is another life by now");
+        assert_eq!(hears_of_deaths(&mut members, 0..3), 2, "that is an earlier identity by now");
     }
 
     #[test]
-    fn what_is_news_is_what_swim_prefers() {
+    fn updates_are_applied_in_swims_order_of_preference() {
         let known = [
             Member::new(identity(1), 1, State::Alive),
             Member::new(identity(2), 1, State::Suspect),
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_may_be_news_is_left_out() {
+    fn no_state_that_may_be_an_update_is_left_out() {
         let members = knows_forty();
         let alive = state(3, Liveness::Alive);
         let renewed = Identity { renew: 1, ..alive.identity };

@@ -29,7 +29,7 @@ fn delta(epoch: u64, from: u64, ops: Vec<(u64, &str, bool)>) -> Delta {
 }
 
 #[test]
-fn every_write_is_told_even_if_the_next_one_undoes_it() {
+fn every_write_is_reported_even_if_the_next_one_undoes_it() {
     let mut catalogue = audited(OWNER);
     let now = Moment::default();
     catalogue.write(key("a"), Some(Value::REGISTERED), now);
@@ -71,7 +71,7 @@ fn a_new_epoch_begins_with_the_hash_of_nothing() {
 }
 
 #[test]
-fn nothing_is_noted_for_nobody() {
+fn nothing_is_recorded_without_an_audit() {
     let mut catalogue = Catalogue::new(OWNER, 1, &Timings::default());
     catalogue.write(key("a"), Some(Value::REGISTERED), Moment::default());
     assert!(catalogue.take_touched().is_empty());

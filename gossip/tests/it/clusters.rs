@@ -57,7 +57,7 @@ fn nodes_that_start_together_agree_on_one_id() {
 }
 
 #[test]
-fn a_cut_while_the_id_is_drawn_does_not_split_a_cluster_for_good() {
+fn a_partition_while_the_id_is_drawn_does_not_split_a_cluster_for_good() {
     let mut split = 0;
     for millis in (55_000..62_000).step_by(500) {
         let mut net = Net::default();

@@ -30,7 +30,7 @@ fn with_dark_machines() -> Net {
 }
 
 #[test]
-fn members_of_an_earlier_life_that_are_gone_do_not_delay_a_join_by_a_seed() {
+fn members_of_the_last_run_that_are_gone_do_not_delay_a_join_by_a_seed() {
     let mut net = with_dark_machines();
     let peers = net.dark.iter().copied().collect();
     let joiner = net.boot(Boot { peers, ..boot(2, 5, addr(2)) }, &[addr(1)]);
@@ -64,7 +64,7 @@ fn a_name_that_is_not_found_does_not_hold_up_the_other_seeds() {
 }
 
 #[test]
-fn without_seeds_members_of_an_earlier_life_are_looked_for_until_one_is_there() {
+fn without_seeds_members_of_the_last_run_are_called_until_one_answers() {
     let mut net = with_dark_machines();
     let alone = net.boot(Boot { peers: vec![addr(100)], ..boot(2, 5, addr(2)) }, &[]);
     net.run(Duration::from_secs(60));
@@ -202,7 +202,7 @@ fn an_address_of_the_last_run_joins_no_clusters() {
 }
 
 #[test]
-fn who_has_a_dead_members_address_joins_by_its_own_seed() {
+fn a_node_at_a_dead_members_address_joins_by_its_own_seed() {
     let mut net = with_a_free_address();
     let heir = net.start(4, 9, addr(2), &[addr(1)]);
     net.run(Duration::from_secs(3));

@@ -243,7 +243,7 @@ fn snapshots_in_the_making_are_8_mib_each_and_32_mib_in_all() {
 }
 
 #[test]
-fn a_node_tells_of_65_535_topics_and_its_deletions_make_room_for_others() {
+fn a_node_announces_65_535_topics_and_its_deletions_make_room_for_others() {
     let mut node_state = NodeState::new(1);
     let topic = |number: usize| Key::new(ProducerId::NSQD, &format!("topic-{number}"), "");
     for number in 0..NODE_STATE_TOPICS_MAX {

@@ -95,7 +95,7 @@ fn a_member_behind_nat_is_answered_at_its_own_address() {
 }
 
 #[test]
-fn a_node_that_is_told_of_its_death_again_and_again_renews_its_identity_six_times_a_minute() {
+fn a_node_that_is_declared_dead_again_and_again_renews_its_identity_six_times_a_minute() {
     let mut members = membership();
     members.apply(Moment(SECOND), &[alive(identity(2, 9, 2))], false);
     let dies = |members: &mut Membership, at: u64| {
@@ -158,7 +158,7 @@ fn a_stranger_cannot_have_others_called() {
 }
 
 #[test]
-fn an_epoch_far_beyond_the_known_one_is_not_believed() {
+fn an_epoch_far_beyond_the_known_one_is_refused() {
     let now = Moment(SECOND);
     let today = 1_800_000_000_000;
     let mut membership = membership();
@@ -179,7 +179,7 @@ fn an_epoch_far_beyond_the_known_one_is_not_believed() {
 }
 
 #[test]
-fn a_clock_that_is_far_off_does_not_make_an_epoch_that_nobody_believes() {
+fn a_clock_that_is_far_off_does_not_make_an_epoch_that_others_refuse() {
     let today = 1_800_000_000_000;
     let far = 1 << 50;
     assert_eq!(next_epoch(Some(today), far, 0), today + 1);
@@ -235,7 +235,7 @@ fn the_latest_goodbyes_are_remembered() {
 }
 
 #[test]
-fn who_has_left_does_not_come_back_by_late_news_of_a_renewed_identity() {
+fn a_node_that_has_left_does_not_come_back_by_a_late_update_of_its_identity() {
     let now = Moment(SECOND);
     let mut membership = membership();
     let left = identity(2, 9, 2);
@@ -280,7 +280,7 @@ fn a_member_is_suspected_to_be_killed_as_soon_as_others_are_asked_to_probe_it() 
 }
 
 #[test]
-fn news_of_a_member_does_not_wait_for_a_round_if_there_was_none_for_a_while() {
+fn an_update_of_a_member_does_not_wait_for_a_round_if_there_was_none_for_a_while() {
     let mut members = membership();
     let timings = Timings::default();
     members.apply(Moment(0), &[alive(identity(2, 9, 2))], false);
@@ -296,7 +296,7 @@ fn news_of_a_member_does_not_wait_for_a_round_if_there_was_none_for_a_while() {
 }
 
 #[test]
-fn a_young_process_compares_ten_times_a_second_and_later_with_each_probe() {
+fn a_node_compares_ten_times_a_second_in_fast_sync_and_later_with_each_probe() {
     let mut cluster = alone();
     answers(&mut cluster, addr(2), &datagram(identity(2, 9, 2), Swim::Ping(1), &[]));
     let mut digests = [0; 4];

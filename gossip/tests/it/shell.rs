@@ -110,7 +110,7 @@ fn is_closed_within(stream: &mut TcpStream, bound: Duration) -> bool {
 }
 
 #[test]
-fn garbage_and_giants_end_their_stream_and_nothing_else() {
+fn garbage_and_oversized_frames_end_their_stream_and_nothing_else() {
     let node = Node::alone(1);
     let giant = u32::MAX.to_be_bytes().to_vec();
     let garbage = [&40_u32.to_be_bytes()[..], &[0xa5; 40]].concat();
