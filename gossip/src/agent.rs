@@ -57,7 +57,8 @@ const RECEIVE_BUFFER_BYTES: usize = 1024 * 1024;
 pub struct Config {
     /// Where to listen, UDP and TCP (`--gossip-address`). Port 0 picks one.
     pub bind: SocketAddr,
-    /// Whether nobody has named the port, so that it [gives way](ask_for_port) to other programs.
+    /// Whether the port is only the default, so that gossip [gives it up](ask_for_port) if another
+    /// program needs it.
     pub gives_way: bool,
     /// Address for other nodes, if it is not the bound one. Port 0: the bound port.
     pub advertise: Option<SocketAddr>,
@@ -77,7 +78,7 @@ pub struct Config {
     /// This node's nsqd. It is not listed while both ports are 0; [`Handle::set_producer_info`]
     /// changes them.
     pub producer: Producer,
-    /// `--inactive-producer-timeout`, for foreign producers.
+    /// `--inactive-producer-timeout`, for stock nsqds that register at this node.
     pub inactive_producer_timeout: Duration,
     /// `--tombstone-lifetime`.
     pub tombstone_lifetime: Duration,

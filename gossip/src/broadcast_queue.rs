@@ -1,4 +1,5 @@
-//! Broadcasts: changes of node states, sent to a few members in each round. Each owner has one.
+//! Broadcasts: changes of node states, sent to a few members in each round. The queue has at most
+//! one broadcast for each owner.
 //!
 //! A broadcast may be lost or not fit the budget. Comparing digests then finds the change.
 
@@ -19,7 +20,7 @@ pub const DATAGRAMS_PER_ROUND_MAX: usize = 4;
 /// exhausted. Comparing digests is faster then.
 const AGE_MAX: Duration = Duration::from_secs(2);
 
-/// With this many broadcasts in line, new ones of other nodes are dropped. The budget allows some
+/// With this many broadcasts queued, new ones of other nodes are dropped. The budget allows some
 /// 500 sends a second, and each broadcast needs up to 14 within [`AGE_MAX`].
 const PASSED_ON_MAX: usize = 128;
 
@@ -30,7 +31,7 @@ const BUDGET_BYTES: u64 = 64 * 1024;
 struct Broadcast {
     /// Version that the receivers are assumed to have.
     from: u64,
-    /// Members it has been sent to.
+    /// Number of members that it has been sent to.
     sends: u32,
     /// The node that sent it here last.
     sender: Option<NodeId>,
@@ -81,7 +82,7 @@ impl Default for BroadcastQueue {
 impl BroadcastQueue {
     /// Starts or renews the broadcast that `owner`'s node state went beyond version `from`. It is
     /// sent at `at` or earlier. `sender` is the node that sent it here; `None` for this node's own
-    /// node state. A new broadcast from another node is dropped if too many are in line.
+    /// node state. A new broadcast from another node is dropped if too many are queued.
     pub fn add(&mut self, owner: NodeId, from: u64, sender: Option<NodeId>, at: Moment) {
         let is_known = self.broadcasts.contains_key(&owner);
         if is_known {

@@ -105,7 +105,7 @@ impl Catalogue {
         self.remote_states.get(&owner).map(|remote| &remote.node_state)
     }
 
-    /// The remote state of `owner`'s node state; `None` for this node.
+    /// This node's copy of the state of `owner`; `None` if that is this node.
     pub fn remote_state(&self, owner: NodeId) -> Option<&RemoteState> {
         self.remote_states.get(&owner)
     }
@@ -179,7 +179,7 @@ impl Catalogue {
 
     /// Applies a delta to the remote state of `owner`, which is never this node.
     pub fn apply_delta(&mut self, owner: NodeId, delta: &Delta) -> Applied {
-        debug_assert_ne!(owner, self.me, "only this node writes its own section");
+        debug_assert_ne!(owner, self.me, "only this node writes its own state");
         let is_first = self.before_apply(owner, delta.epoch);
         let applied = self.remote_state_mut(owner).node_state.apply_delta(delta);
         self.after_apply(owner, &applied, is_first);
@@ -188,7 +188,7 @@ impl Catalogue {
 
     /// As [`apply_delta`](Self::apply_delta), for a whole node state.
     pub fn apply_snapshot(&mut self, owner: NodeId, snapshot: &Snapshot) -> Applied {
-        debug_assert_ne!(owner, self.me, "only this node writes its own section");
+        debug_assert_ne!(owner, self.me, "only this node writes its own state");
         let is_first = self.before_apply(owner, snapshot.epoch);
         let applied = self.remote_state_mut(owner).node_state.apply_snapshot(snapshot);
         self.after_apply(owner, &applied, is_first);
@@ -329,7 +329,7 @@ impl Catalogue {
         self.owners_of.values().filter(|owners| owners.is_empty()).count()
     }
 
-    /// Adds a change request to another owner. This node's rows show its effect from now on.
+    /// Queues a change request for another owner. This node's rows show its effect from now on.
     pub fn change_request(
         &mut self,
         change_request: ChangeRequest,
@@ -430,7 +430,7 @@ impl Catalogue {
         }
     }
 
-    /// Has the row of `topic` made anew, unless there is an audit.
+    /// Marks the row of `topic` to be rebuilt, unless there is an audit.
     fn mark_dirty(&mut self, topic: &Name) {
         if self.touched.is_none() {
             self.dirty_topics.insert(Arc::clone(topic));

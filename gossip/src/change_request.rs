@@ -125,7 +125,7 @@ pub enum Audience {
     Owner,
     /// Only the other members. If the owner comes back, its registrations count again.
     Members,
-    /// None, because another node has sent it here. It ends like one for `Members`.
+    /// No node, because another node has relayed it to this one. It expires like one for `Members`.
     Nobody,
 }
 
@@ -193,8 +193,9 @@ impl ChangeRequests {
         self.by_topic.values().flatten().map(|pending| pending.next_send).min()
     }
 
-    /// Change requests to send now. Those to owners that are not reachable are retried later; a
-    /// deletion is among them a few times all the same, for the other members.
+    /// Change requests to send now. Those for an owner that is not reachable are retried later. A
+    /// deletion for such an owner is still returned a few times, so that it can go to the other
+    /// members.
     pub fn due(
         &mut self,
         now: Moment,

@@ -86,8 +86,8 @@ pub use self::troubles::PathTrouble;
 /// Capacity that the empty output queue keeps. Only a join needs thousands.
 const OUTPUTS_CAPACITY: usize = 64;
 
-/// More new members at once than this, and an eighth of all, come from another part of the cluster.
-/// The node then compares as often as after a start.
+/// If more members than this come up at once, and more than an eighth of all, a partition has
+/// probably healed. The node then begins fast sync, as after a start.
 const MANY_CAME: usize = 8;
 
 /// One moment on the core's clock and on the wall clock.
@@ -486,7 +486,7 @@ impl Cluster {
     }
 }
 
-/// Numbers of things held. Each has a bound.
+/// The sizes of what a node holds in memory. Each has a limit.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Sizes {
     /// Owners whose node states are held, this node included.

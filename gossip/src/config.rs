@@ -1,4 +1,4 @@
-//! Periods and bounds of the core.
+//! Periods and timeouts of the core.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub struct Timings {
     pub join_pause_max: Duration,
     /// An unanswered pull is sent to another member after this time.
     pub pull_retry: Duration,
-    /// Pause between the three rounds that tell the other nodes of a leave.
+    /// Pause between the three rounds in which a node announces that it leaves.
     pub leave_round: Duration,
     /// Longest life of a stream.
     pub stream_deadline: Duration,
@@ -44,7 +44,7 @@ pub struct Timings {
     pub detached_retention: Duration,
 }
 
-/// How often a node looks whether its machine still has the address that it advertises.
+/// How often a node checks whether its machine still has the address that it advertises.
 pub const ADDRESS_CHECK_PERIOD: Duration = Duration::from_secs(2);
 
 /// A set of timings for a kind of network: `-gossip-profile`. It changes only how a node judges

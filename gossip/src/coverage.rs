@@ -14,6 +14,10 @@
 use std::cell::Cell;
 
 /// Every point that [`sometimes!`](crate::sometimes!) marks, named after the event.
+///
+/// Scenario files use these names, so they do not follow the code's. In them, a `rumour` is a
+/// broadcast, a `section` a node state, a `wish` a change request, and a `twin` a second process
+/// with the same node id.
 pub const POINTS: &[&str] = &[
     // Joining and identity.
     "join_by_seed",
@@ -104,7 +108,8 @@ pub const POINTS: &[&str] = &[
     "leave_told",
 ];
 
-/// Every site that [`buggify!`](crate::buggify!) asks about, named after the deviation.
+/// Every site that [`buggify!`](crate::buggify!) asks about, named after the deviation. A name
+/// seeds the site's random choices, so renaming it changes runs.
 pub const SITES: &[&str] = &[
     "flush_late",
     "small_deltas",

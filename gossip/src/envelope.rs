@@ -28,7 +28,7 @@ pub use keyring::{KEY_BYTES, KEYS_MAX, Key, Keyring, KeyringError};
 /// Version of the wire format, envelope and body.
 ///
 /// Gossip has the same bytes in versions 2 and 3. The number in a node's record tells the others
-/// which frames for copies it knows.
+/// which frames of replication it knows.
 pub const WIRE_VERSION: u8 = 3;
 
 /// The oldest version that newer nodes can speak. Version 1 is not compatible.

@@ -7,7 +7,8 @@ use crate::message::FRAME_BYTES_MAX;
 /// Bytes of the length before a frame.
 pub const LENGTH_BYTES: usize = 4;
 
-/// Most bytes that one stream may bring: several times what a joiner gets in the largest cluster.
+/// Most bytes that one stream may carry: several times what a joining node gets in the largest
+/// cluster.
 pub const STREAM_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Why a stream must end.

@@ -1,6 +1,6 @@
 //! Members of the cluster: foca, and what foca lacks.
 //!
-//! - foca believes any report of a death, and its suspicions end by a timer. Here each node checks
+//! - foca trusts any report of a death, and its suspicions end by a timer. Here each node checks
 //!   a suspect itself, by datagram and by stream (see `verdicts`).
 //! - After a renewal of its own identity foca stays disconnected until a packet comes. An empty
 //!   update at each tick reconnects foca.
@@ -49,7 +49,8 @@ pub const MEMBERS_MAX: usize = 10_000;
 /// takes a second: eight sends each, some thirty in a packet, three packets each 0.1 s.
 const BROADCASTS_MAX: usize = 96;
 
-/// Most renewals of the own identity in a minute. More would mean a conflict, not a mistake.
+/// Most renewals of the own identity in a minute. More would point to a conflict with another
+/// process, not to false reports of this node's death.
 const RENEWALS_PER_MINUTE_MAX: usize = 6;
 
 /// A change that matters to the catalogue.
@@ -77,7 +78,8 @@ pub struct Membership {
     /// Nodes that left, each with its epoch.
     left: BTreeMap<NodeId, u64>,
     changes: Vec<Change>,
-    /// foca's gossip timer without broadcasts: it would wake an idle node ten times a second.
+    /// foca's gossip timer, while there is nothing to broadcast. If it ran, it would wake an idle
+    /// node ten times a second.
     parked_gossip: Option<Timer<Identity>>,
     timings: Timings,
     checks: Checks,
@@ -276,7 +278,8 @@ impl Membership {
         self.update_checks(sender, &updates, &reports);
     }
 
-    /// Begins and ends checks, after foca has applied `updates` and was not shown `reports`.
+    /// Begins and ends checks. foca has applied `updates`. It has not seen `reports`, which say
+    /// that members are dead.
     fn update_checks(
         &mut self,
         sender: NodeId,
@@ -436,7 +439,8 @@ impl Membership {
         );
         let mut hash = self.active_hash ^ self.hash_of(&self.me());
         for (node, epoch) in &self.left {
-            // Skips the mark of a node that is back, because that node does not know its own mark.
+            // Skips a node that has left and is back, because that node does not list itself as
+            // having left.
             if self.active.get(node).is_some_and(|id| id.epoch > *epoch) {
                 continue;
             }

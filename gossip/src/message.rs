@@ -257,7 +257,8 @@ pub(crate) fn split_swim(packet: &[u8]) -> Option<(Header<Identity>, &[u8])> {
     Some((header, rest))
 }
 
-/// The kind of a datagram, for traces: `ping`, `gossip`, `deltas`, ..., `encrypted`; else `junk`.
+/// The kind of a datagram, for traces: `ping`, `gossip`, `deltas` and so on. An encrypted datagram
+/// is `sealed`, and one that cannot be decoded is `junk`.
 pub fn describe(datagram: &[u8]) -> &'static str {
     let body = datagram.get(HEADER_BYTES..).map(decode_datagram::<Datagram<'_>>);
     if is_encrypted(datagram) {

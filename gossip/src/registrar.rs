@@ -193,8 +193,8 @@ impl Registrar<'_> {
         });
     }
 
-    /// Carries out a change request on this node's state, and adds one to each other owner of the
-    /// topic.
+    /// Carries out a change request on this node's state, and queues one for each other owner of
+    /// the topic.
     ///
     /// `what` is called once without a producer, and once for each producer of the owner.
     fn request_everywhere(

@@ -30,7 +30,7 @@ impl AddressWatch {
         Self { source, check_at, is_choosing: false, lost: None }
     }
 
-    /// Looks at the address. A choice takes time, so its result comes as an event.
+    /// Checks the address. Choosing another takes time, so its result comes as an event.
     pub(super) fn check_if_due(&mut self, shared: &Arc<Shared>, events: &Events) {
         if self.source == Source::Translated || self.is_choosing || Instant::now() < self.check_at {
             return;

@@ -46,7 +46,7 @@ const PERSIST_RETRY: Duration = Duration::from_secs(1);
 /// down.
 const GOODBYE_LATE_MAX: Duration = Duration::from_millis(200);
 
-/// Shortest time between two looks at names, successors and seeds.
+/// Shortest time between two checks of names, successors and seeds.
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 /// Seeds may be starting too, so their troubles are logged only after this time.
@@ -74,7 +74,7 @@ pub(super) struct Driver {
     names: NamesFile,
     has_left: bool,
     address_watch: AddressWatch,
-    /// Troubles of seeds and of the network that the log has.
+    /// Troubles of seeds and of the network that are logged already.
     logged_troubles: Vec<String>,
 }
 

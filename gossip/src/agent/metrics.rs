@@ -1,4 +1,4 @@
-//! The cluster in numbers, and the latest members that came or went.
+//! Metrics of the cluster, and the latest members that came or went.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use crate::message::Liveness;
 /// Most members whose downs are counted separately. If more go down, the cause is a common one.
 const MEMBERS_MAX: usize = 100;
 
-/// How one node sees its cluster, in numbers.
+/// Metrics of the cluster as one node sees it.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     /// This node.
@@ -76,7 +76,7 @@ impl Handle {
         self.shared.transitions.lock().recent.iter().copied().collect()
     }
 
-    /// The cluster in numbers. Takes short locks and reads every member.
+    /// Collects the metrics. Takes short locks and reads every member.
     pub fn metrics(&self) -> Metrics {
         let shared = &self.shared;
         let mut metrics = Metrics {

@@ -1,8 +1,9 @@
-//! Lets a gossip port that nobody has named give way to a program that was told to use it.
+//! Lets gossip give up its default port to a program that is configured to use that port.
 //!
-//! The default port must stay 4162, because seeds name it. But NSQ's users count on from 4160 for a
-//! second nsqlookupd. So a starting program asks the holder of the port to move, by a datagram from
-//! loopback. The holder does so only while no other node can know its address.
+//! The default port must stay 4162, because seeds name it. But NSQ's users often give a second
+//! nsqlookupd the next ports after 4160 and 4161. So a starting program asks the holder of the port
+//! to move, by a datagram from loopback. The holder does so only while no other node can know its
+//! address.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

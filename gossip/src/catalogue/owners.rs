@@ -121,7 +121,7 @@ impl Inactive {
         }
     }
 
-    /// Sets [`since`](Self::since) after a look at all owners.
+    /// Sets [`since`](Self::since) after all owners were examined.
     pub(super) const fn set_since(&mut self, since: Option<Moment>) {
         self.since = since;
     }

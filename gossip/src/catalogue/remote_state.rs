@@ -66,7 +66,7 @@ impl RemoteState {
         self.since = now.0;
     }
 
-    /// Epoch and version to tell other nodes. `None` if the owner is not active.
+    /// The epoch and version that this node reports to others. `None` if the owner is not active.
     pub(super) const fn head(&self) -> Option<(u64, u64)> {
         match self.standing {
             Standing::Active => Some((self.node_state.epoch, self.node_state.ver)),

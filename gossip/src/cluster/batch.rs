@@ -48,7 +48,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Adds a delta of one node state. Returns false if the datagrams are full.
+    /// Adds a delta or a head. Returns false if the datagrams are full.
     pub(super) fn add(&mut self, part: Update) -> bool {
         let size = part.size();
         let delta = match part {

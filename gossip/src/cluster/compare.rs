@@ -233,8 +233,8 @@ impl Cluster {
 /// Most requests in one pull. After them a digest has to find the difference again.
 const PULL_TRIES_MAX: u32 = 4;
 
-/// Node states asked for in one datagram. An answer has four datagrams, half of one for each node
-/// state.
+/// Most node states that one datagram asks for. An answer has up to four datagrams, which leaves
+/// half a datagram for each node state.
 const ASKS_AT_ONCE: usize = 8;
 
 impl Cluster {
@@ -272,7 +272,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the request to send to `peer` by datagram. `None`: a stream asks.
+    /// Returns the request to send to `peer` by datagram. Returns `None` if the request goes by
+    /// stream, or none is needed.
     fn ask(&mut self, now: Moment, peer: Identity, owner: NodeId) -> Option<Ask> {
         let known = self.head_of(owner);
         let retry = self.boot.timings.pull_retry;

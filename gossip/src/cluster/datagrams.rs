@@ -154,8 +154,7 @@ impl Cluster {
         }
     }
 
-    /// Applies a delta of another owner's node state. With `passes_on`, also spreads it as a
-    /// broadcast.
+    /// Applies a delta of another owner's node state. With `passes_on`, also broadcasts it.
     pub(super) fn take_delta(
         &mut self,
         now: Moment,
@@ -214,7 +213,7 @@ impl Cluster {
         }
     }
 
-    /// Spreads a remote state's writes since `before`, and ends or continues its pull.
+    /// Broadcasts a remote state's writes since `before`, and ends or continues its pull.
     fn advanced(
         &mut self,
         now: Moment,

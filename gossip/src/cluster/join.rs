@@ -32,7 +32,7 @@ impl Cluster {
             && self.membership.left().is_empty()
     }
 
-    /// Takes another port, which only a node may do that [`is_unknown`](Self::is_unknown).
+    /// Moves to another port. That is allowed only while [`is_unknown`](Self::is_unknown) is true.
     pub fn change_port(&mut self, port: u16) {
         debug_assert!(self.is_unknown(), "members would call the old port");
         let mut me = self.membership.me();
@@ -117,7 +117,7 @@ impl Cluster {
         self.try_next_seed(now);
     }
 
-    /// Goes on after a seed has said which node it is. Joins that node if it is no member.
+    /// Continues after a seed has identified itself. Joins that node if it is not a member.
     pub(super) fn seed_is(&mut self, now: Moment, node: Identity) {
         if self.membership.active().contains_key(&node.node) {
             return self.try_next_seed(now);

@@ -34,7 +34,7 @@ const LEAVE_ROUNDS: u32 = 3;
 /// How often the list of members for the next start is stored, if it changed.
 const PEERS_PERIOD: Duration = Duration::from_secs(30);
 
-/// The same while no list is stored.
+/// The same period while no list is stored yet.
 const FIRST_PEERS_PERIOD: Duration = Duration::from_secs(2);
 
 /// Most members stored for the next start.
@@ -120,7 +120,7 @@ impl Cluster {
         }
     }
 
-    /// Judges others more slowly by one step, because this node's timers fire late. Answers that it
+    /// Lengthens probe timeouts by one step, because this node's timers fire late. Answers that it
     /// misses may be its own fault. Each second without a late timer undoes one step.
     #[cold]
     fn lagged(&mut self) {
@@ -135,7 +135,8 @@ impl Cluster {
         self.membership.set_slowness(slowness);
     }
 
-    /// Extra time that this node gives others, as a multiple of the usual time; 0 is normal.
+    /// Extra time that this node gives others to answer, as a multiple of the usual time; 0 is
+    /// normal. Lifeguard calls this the local health multiplier.
     pub fn slowness(&self) -> u32 {
         self.periodic.slowness
     }

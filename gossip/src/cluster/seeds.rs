@@ -14,7 +14,7 @@ use crate::identity::Identity;
 /// a load balancer with one other node, that happens by chance in one start of 256.
 const OWN_ANSWERS_MIN: u32 = 8;
 
-/// Why a seed is no way into the cluster.
+/// Why this node cannot join through a seed.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum SeedTrouble {
     /// Its name has no address.
@@ -90,7 +90,8 @@ pub(super) enum Destination {
     Settled,
     /// To this node, at every call so far. Other nodes may yet come behind it.
     Own,
-    /// To several nodes, the last of them this node or a member. Some may be in a cluster apart.
+    /// To several nodes, of which the last was this node or a member. The others may have formed a
+    /// separate cluster.
     Shared,
     /// To no known member.
     Unknown,

@@ -46,8 +46,8 @@ const FRAME_ITEMS_MAX: usize = 1000;
 /// its node state is requested again.
 pub(super) const STAGED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Maximum number of node states from one stream to spread as broadcasts. If more are new here, all
-/// others lack them too, and comparing by stream is ten times cheaper.
+/// Maximum number of node states from one stream that are broadcast again. If more are new here,
+/// all others lack them too, and comparing by stream is ten times cheaper.
 const PASSED_ON_MAX: usize = 64;
 
 /// A call that the other end closes within this time was refused. A process that hangs takes
@@ -518,7 +518,8 @@ impl Cluster {
         for left in left.chunks(FRAME_ITEMS_MAX) {
             self.write(id, &Frame::Members { members: vec![], left: left.to_vec() });
         }
-        // Include owners that are down. If alive at the other end, it sends only newer writes.
+        // Include owners that are down. If one is alive at the other end, that end then sends only
+        // the newer writes.
         let own = self.catalogue.own();
         let others =
             self.catalogue.remote_states().map(|(owner, remote)| (owner, &remote.node_state));

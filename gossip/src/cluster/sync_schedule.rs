@@ -26,7 +26,8 @@ const FAST_SYNC_MAX: Duration = Duration::from_secs(6);
 /// So the stream traffic of all nodes grows no faster than the cluster.
 const FAST_SYNC_PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
 
-/// The same between exchanges that replace datagrams. Up to a hundred members, each probe has one.
+/// The same pause between exchanges that replace datagrams. With up to a hundred members, that
+/// allows one exchange for each probe.
 const STREAM_ONLY_PAUSE_PER_MEMBER: Duration = Duration::from_millis(4);
 
 /// The times of the next comparisons.

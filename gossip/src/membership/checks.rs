@@ -136,7 +136,8 @@ impl Check {
         self.was_called = true;
     }
 
-    /// Notes a report of the member's death. A second witness shortens the check, as in Lifeguard.
+    /// Notes a report of the member's death. A report by a second node shortens the check, as in
+    /// Lifeguard.
     pub(super) fn note_report(&mut self, reporter: NodeId, timings: &Timings) {
         if *self.reporter.get_or_insert(reporter) != reporter {
             let rounds = ROUNDS_AFTER_TWO_REPORTS + SUSPECT_ROUND.saturating_sub(self.round);
@@ -144,7 +145,7 @@ impl Check {
         }
     }
 
-    /// Gives the member the time of another suspicion. Returns false if it has had that.
+    /// Extends the check by another suspicion timeout. Returns false if it was extended before.
     pub(super) fn extend_once(&mut self, timings: &Timings) -> bool {
         if self.is_extended {
             return false;

@@ -134,7 +134,7 @@ impl Effects {
         }
     }
 
-    /// Has `member` called by stream, unless it has answered foca's probe.
+    /// Schedules a call to `member` by stream, unless it has answered foca's probe.
     pub(super) fn ack_is_late(&mut self, member: Identity) {
         if self.probing.is_some_and(|probe| probe.member == member) {
             self.failed_probes.push(member);

@@ -101,7 +101,7 @@ impl Membership {
                 .any(|member| member.id().node == identity.node && is_same(member.id()))
     }
 
-    /// Whether the epoch is too far above the known epochs of the node to be believed.
+    /// Whether the epoch is too far above the known epochs of the node to be accepted.
     pub(super) fn is_epoch_jump(&self, identity: &Identity) -> bool {
         // This check costs nothing, and every honest epoch passes it.
         is_epoch_jump(identity.epoch, 0)

@@ -78,8 +78,8 @@ impl Membership {
         }
     }
 
-    /// Makes a ping for an identity before a renewal one for the present identity. foca would drop
-    /// it, and a node that has missed the renewal would find this one dead.
+    /// Redirects a ping for an earlier identity of this process to the present one. Otherwise foca
+    /// would drop the ping, and a node that has missed the renewal would find this one dead.
     fn readdress(&self, header: &mut Header<Identity>) -> bool {
         let me = self.me();
         let is_ping = matches!(header.message, Message::Ping(_) | Message::IndirectPing { .. });

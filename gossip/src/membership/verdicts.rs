@@ -1,4 +1,5 @@
-//! Decides whether a member is dead. One witness is not enough: each node checks for itself.
+//! Decides whether a member is dead. Another node's report is not enough: each node checks for
+//! itself.
 //!
 //! A failed probe, a suspicion of another node and a report of death all begin a [`Check`]. Any
 //! answer ends it: to a ping, through a third member, or by stream. So a node with a bad network
@@ -60,7 +61,7 @@ impl Membership {
             && self.active.get(&dead.node).is_some_and(is_same_run)
     }
 
-    /// Checks a member that `reporter` holds for dead.
+    /// Checks a member that `reporter` has declared dead.
     pub(super) fn handle_death_report(&mut self, reporter: NodeId, identity: Identity) {
         // The reporter may know a renewal that this node has missed.
         if self.active.get(&identity.node).is_some_and(|known| known.renew < identity.renew) {
@@ -280,8 +281,8 @@ impl Membership {
         self.heard_at <= check.began() && self.active.len() >= SILENT_MANY
     }
 
-    /// Whether to spread the result of `check`. When many broadcasts wait, other nodes are quicker
-    /// with their own checks.
+    /// Whether to broadcast the result of `check`. When many broadcasts wait, other nodes are
+    /// quicker with their own checks.
     fn may_broadcast_result(&self, check: &Check) -> bool {
         !self.may_be_isolated(check) && self.foca.updates_backlog() < BROADCASTS_MAX
     }

@@ -206,7 +206,7 @@ impl Catalogue {
         })
     }
 
-    /// The durable names of running members that this node has not itself.
+    /// The durable names of running members that this node does not have itself.
     fn seen_names(&self) -> BTreeMap<Key, NodeId> {
         let running =
             self.remote_states().filter_map(|(it, _)| Some((it, self.running_node_state(it)?)));

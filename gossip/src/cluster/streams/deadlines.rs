@@ -1,4 +1,4 @@
-//! Ends streams that are silent or take too long, so that they hold no place for ever.
+//! Ends streams that are silent or take too long, so that they do not hold a slot for ever.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, ConnId, Output};
 /// Maximum time until the other end's hello: the time to connect, and a little more.
 const HELLO_MAX: Duration = Duration::from_secs(4);
 
-/// After this time, a caller without a hello loses its place to a new caller. A hello is in one of
+/// After this time, a caller without a hello loses its slot to a new caller. A hello is in one of
 /// the first two packets, so only silent streams are closed.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
@@ -25,7 +25,7 @@ impl Cluster {
         self.streams.conns.insert(id, Conn::new(Role::Acceptor, from, now));
     }
 
-    /// Whether there is a place for one more caller. Closes the oldest silent stream if necessary.
+    /// Whether there is a slot for one more caller. Closes the oldest silent stream if necessary.
     fn makes_room(&mut self, now: Moment) -> bool {
         let callers = || self.streams.conns.iter().filter(|(_, c)| c.is_acceptor());
         if callers().count() < INBOUND_MAX {

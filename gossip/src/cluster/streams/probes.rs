@@ -75,7 +75,8 @@ impl Cluster {
         attempt: ProbeAttempt,
         is_refused: bool,
     ) {
-        // A refusal needs a second witness: another node's report, or silence until a second one.
+        // One refused connection proves no death. It needs another node's report, or a second
+        // refusal with no sign of life in between.
         let is_reported = self.membership.is_reported_dead(&identity);
         if is_refused && attempt == ProbeAttempt::First && !is_reported {
             return self.confirm_later(now, identity);

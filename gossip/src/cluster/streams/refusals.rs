@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, ConnId, Output, SeedTrouble};
 use crate::envelope::OpenError;
 
 /// The last frame for a caller whose envelopes this node cannot open. It has no envelope, since the
-/// two share none. It tells a stranger nothing about the node, and only chooses the words of the
+/// two share none. It tells a stranger nothing about the node, and only selects the text of the
 /// caller's warning. Older nodes take it for a truncated frame.
 const NOTICES: [(SeedTrouble, &[u8]); 3] = [
     (SeedTrouble::OtherKey, b"refused: key"),
