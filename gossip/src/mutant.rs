@@ -56,14 +56,14 @@ pub enum Set {
     Policies,
     /// Bugs of `in_order` and `once`, found by the scenario `order`.
     Order,
-    /// Bugs of copies on other nodes, found by scenarios with `remote_states` and by the tests of
+    /// Bugs of replication, found by scenarios with `replicas` and by the tests of
     /// `grapevine-replication`.
     Copies,
     /// Bugs that show on bad disks, found by the scenario `bad-disks`.
     Damage,
     /// Bugs of failovers and handovers, found by the scenario `handovers`.
     Handovers,
-    /// Bugs of a topic's parts, found by the tests of `grapevine-broker`.
+    /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,
     /// Every run must find this bug, or the search itself is broken.
     Canary,
@@ -71,11 +71,11 @@ pub enum Set {
 
 mutants! {
     M01 NeverRetriesDeadMembers First
-        "members that are down are never tried again",
+        "members that are down are never called again",
     M02 StopsProbingAfterRenewal First
         "after renewing its identity a node waits for a packet before it probes again",
     M03 IgnoresRefutation First
-        "a suspicion that was refuted in time expels its member all the same",
+        "a member is declared dead although it refuted the suspicion in time",
     M04 NeverRenewsIdentity First
         "a node that was declared down does not renew its identity and stays out",
     M05 PrefersOlderIdentity First
@@ -83,66 +83,66 @@ mutants! {
     M06 ReusesEpoch First
         "an epoch is used again after a restart",
     M07 TakesEpochFromClock First
-        "the epoch is the wall clock's and nothing else: with the clock back it is too old",
+        "the epoch comes from the wall clock alone, so it is too old after the clock was set back",
     M08 KeepsStateOfOldEpoch First
-        "a newer epoch does not begin a new copy",
+        "a newer epoch does not replace the remote state",
     M10 AppliesDeltaOverGap First
         "a delta is applied although others before it are missing",
     M13 ForgetsTombstonesSilently First
-        "deletions are forgotten without saying up to which version",
+        "deletions are forgotten without raising the floor",
     M15 ReplacesStateBySnapshot First
-        "a snapshot replaces the copy instead of being merged into it",
+        "a snapshot replaces the remote state instead of being merged into it",
     M17 ListsProducersOfNonMembers First
         "a producer is listed whether or not its node is a member",
     M18 ForgetsGoodbye First
-        "a goodbye is not remembered",
+        "a node does not remember that a member has left",
 
     N02 HidesReturningMember Second
         "a member that comes back stays hidden",
     N03 StopsComparingDigests Second
         "once in sync, a node no longer compares digests",
     N04 KeepsDeadOwnersForEver Second
-        "the copies of owners that are down are kept for ever",
+        "the states of owners that are down are never removed",
     N05 AcceptsStateOfNonMembers Second
-        "news of a node that is not a member is taken, and kept for ever",
+        "the state of a node that is not a member is accepted, and never removed",
     N06 SkipsEpochSync Second
         "the epoch is not synced to the disk, and used again after lost power",
     N07 LeavesWithoutGoodbye Second
-        "a node leaves without a word",
+        "a node leaves without announcing it",
     N10 BroadcastsOnlyOnce Second
-        "everything is told once only",
+        "each broadcast is sent only once",
     N13 DigestIgnoresVersion Second
         "the digest does not change with later versions",
     N20 MeasuresSilenceByWallClock Second
         "silence is measured by the wall clock",
 
     X01 BumpsVersionOnForget Rules
-        "a node that forgets another raises the version of its own section",
+        "a node that forgets another raises the version of its own state",
     X02 OverfillsDatagrams Rules
         "datagrams are filled to twice their size",
     X03 SeedsRngPerProcess Rules
         "random numbers differ from process to process",
     X04 RewindsRemoteVersion Rules
-        "a copy goes back to an earlier version when its owner comes back",
+        "a remote state goes back to an earlier version when its owner comes back",
     X05 OvercountsRemoteVersion Rules
-        "a copy counts one version more than it has taken in",
+        "a remote state counts one version more than it has applied",
     X06 NeverDeclaresDead Rules
         "a suspected member is never declared dead",
     X08 RefiresTimerAtOnce Rules
         "a timer that has fired is due again at once",
     X09 BroadcastsTooWidely Rules
-        "a rumour is told to 64 members",
+        "a broadcast is sent to 64 members",
     X11 ComparesHalfAsOften Rules
         "digests are compared half as often",
     X12 ReadsPastDatagramEnd Rules
-        "a byte of a datagram is read before its length is looked at",
+        "a byte of a datagram is read before its length is checked",
     X13 AnswersJunk Rules
         "junk is answered with a thousand bytes",
     X15 BroadcastsForEver Rules
-        "a rumour never ends",
+        "a broadcast never ends",
 
     G01 TrustsDeathReport Network
-        "a report of a member's death is believed without a check",
+        "a report of a member's death is trusted without a check",
     G02 SkipsStreamProbe Network
         "a member that takes a connection is not asked whether it is alive",
     G03 NeverRedialsOwnAddress Network
@@ -151,11 +151,11 @@ mutants! {
         "a node whose address has gone goes on advertising it",
 
     Y01 AcksBeforeWrite Brokers
-        "what is acknowledged is not yet in the hands of the operating system",
+        "a message is acknowledged before it is written to the operating system",
     Y02 CheckpointOmitsPending Brokers
-        "a checkpoint leaves out what is in flight or waits again",
+        "a checkpoint leaves out messages that are in flight or requeued",
     Y03 StoresTwice Brokers
-        "what is published is stored twice",
+        "a published message is stored twice",
     Y04 ForgetsAttemptsOnStop Brokers
         "attempts are forgotten by a clean stop",
     Y05 IgnoresClusterChannels Brokers
@@ -163,13 +163,13 @@ mutants! {
     Y06 IgnoresChannelsOfDeadNodes Brokers
         "a new topic begins without the channels of nodes that are down",
     Y07 IgnoresDeferral Brokers
-        "a deferred message is published as one that is not",
+        "a deferred message is published without its delay",
     Y08 SkipsWakeOnPublish Brokers
-        "who waits is not woken by new messages",
+        "a waiting consumer is not woken by new messages",
     Y09 IgnoresFailedCheckpoint Brokers
         "a checkpoint that was not written counts as written",
     Y10 AcksBeforeSync Brokers
-        "with fsync, what is acknowledged is not yet on the device",
+        "with fsync, a message is acknowledged before it is synced",
     Y11 RetriesFailedSync Brokers
         "an fsync that failed is tried again, and counts if it succeeds then",
 
@@ -179,13 +179,13 @@ mutants! {
     P01 DropsAllWhenFull Policies
         "a full queue drops everything that waits",
     P02 AcceptsWhenFull Policies
-        "a full queue takes messages all the same",
+        "a full queue still accepts messages",
     P03 DeliversExpired Policies
-        "a message that is too old comes all the same",
+        "an expired message is still delivered",
     P04 IgnoresRetention Policies
-        "finished messages go at once, whatever their retention",
+        "finished messages are removed at once, whatever their retention",
     P05 ExceedsMaxAttempts Policies
-        "a message that failed too often comes once more",
+        "a message that failed too often is delivered once more",
 
     P06 FreesKeyOnDelayedRequeue Order
         "a requeue with a delay frees the key",
@@ -202,48 +202,48 @@ mutants! {
     P12 NotesIdBeforeStore Order
         "an id is noted before its message is stored",
     P13 AcksDuplicateEarly Order
-        "a repeat gets OK before the first is safe",
+        "a duplicate gets OK before the original is durable",
 
     C01 CountsSentAsStored Copies
-        "what was sent to a keeper counts as stored there",
+        "records that were sent to a replica count as stored there",
     C02 FailsOverWithoutAnswers Copies
-        "who takes over a chapter serves it before the others have answered",
+        "a new primary delivers a chapter before the other nodes have answered",
     C03 ReopensChapterOnRestart Copies
         "after a restart a node goes on writing its old chapter",
     C04 IgnoresOldPrimaryFinishes Copies
-        "what was finished at an old server is ignored",
+        "what was finished at an old primary is ignored",
     C05 ReplacesFinishesOnNewTerm Copies
-        "the finished records of a newer claim replace those known here",
+        "the finished records of a newer term replace those known here",
     C06 ReleasesBeforeCheckpoint Copies
-        "a node needs nothing any more before its checkpoint says so",
+        "a node releases a chapter before its checkpoint has it as finished",
     C07 DropsReplicaPrimaryLacks Copies
-        "an unfinished copy is dropped when its server has none",
+        "an unfinished replica is dropped when the primary has none",
     C08 ObeysAnyDropRequest Copies
-        "an order to drop a copy is obeyed whoever gives it",
+        "a request to drop a replica is obeyed whoever sends it",
     C09 DropsReplicaAheadOfPrimary Copies
-        "a copy is dropped although its server lacks something of it",
+        "a replica is dropped although the primary lacks some of its records",
     C10 ForgetsChapterTooEarly Copies
-        "a finished chapter is forgotten without those that are down",
+        "a finished chapter is forgotten without waiting for nodes that are down",
     C11 SkipsRecordsBeforeCheckpoint Copies
         "records are left out before the checkpoint says that they are finished",
     C12 IgnoresGreaterTerm Copies
-        "a server goes on serving when it hears of a greater claim",
+        "a primary goes on delivering when it hears of a greater term",
     C13 AsksOnlyKnownReplicas Copies
-        "who takes over a chapter asks only the holders it knows of",
+        "a new primary asks only the replicas that it knows of",
     C14 CountsIncompleteReplicas Copies
-        "copies on their way count as copies",
+        "incomplete replicas count as replicas",
     C15 ReordersFrames Copies
         "frames overtake each other, as on two streams",
     C16 AcceptsStaleAnswer Copies
         "an answer counts although records were sent after the question",
     C17 SavesNewReplicaLate Copies
-        "a new holder is written down after it got its first records",
+        "a new replica is saved only after it got its first records",
     C18 FinishesAllWithoutChannel Copies
-        "without a channel nothing is owed, so everything is finished",
+        "without a channel, all records count as finished",
     C19 ReplicaOmitsChannel Copies
-        "a holder leaves out one of the writer's channels",
+        "a replica leaves out one of the writer's channels",
     C20 ReleasesWhileShipping Copies
-        "a node needs nothing any more while records from it are on their way",
+        "a node releases a chapter while it is still sending its records",
     C21 GivesUpWithoutAsking Damage
         "a damaged message is given up without asking other replicas",
     C22 GivesUpWhileReplicaAway Damage
@@ -264,25 +264,25 @@ mutants! {
         "a start cuts off the good records behind a hole",
 
     K01 PauseKeepsLogOpen Parts
-        "a pause does not end the open part",
+        "a pause does not end the open chapter",
     K02 PausedChannelSkipsLog Parts
-        "a channel that is made during a pause begins with the next part",
+        "a channel that is created during a pause begins with the next log",
     K03 FailoverOmitsChannels Parts
-        "a part that is taken over goes only to channels that its new server has",
+        "after a failover, a chapter goes only to channels that its new primary has",
     K04 DeletionCoversLaterRecords Parts
-        "the deletion of a channel covers all records of a part, also later ones",
+        "the deletion of a channel covers all records of a chapter, also later ones",
     K05 FinishesCompactedEarly Parts
-        "a moved message is finished in its old place before the new one has copies",
+        "a compacted message is finished in its old place before the new one has replicas",
     K06 ReplacesInFlightId Parts
         "a second message with an id in flight replaces the first",
     K07 DropsLogOfEphemeralReader Parts
-        "a part goes although an ephemeral channel reads it",
+        "a log is removed although an ephemeral channel reads it",
     K08 LostStateHasNoChannels Parts
-        "a part whose state is lost is for no channel",
+        "a chapter whose state is lost goes to no channel",
     K09 FinishesSkippedDamage Damage
         "a damaged message that a channel has skipped counts as finished",
     K10 FailoverForgetsAttempts Handovers
-        "after a failover, messages that were tried are unread ones",
+        "after a failover, messages that were attempted count as unread",
     K11 FailoverIgnoresChapterOrder Handovers
         "after a failover, a newer chapter does not wait for older ones",
     K12 ReclaimsOnlyOnStart Handovers
