@@ -32,7 +32,7 @@ pub use remote_state::RemoteState;
 /// Most keys kept in the node states of all owners that are down; about 64 MiB.
 pub const DETACHED_KEYS_MAX: usize = 400_000;
 
-/// All node states that one node holds.
+/// All node states that one node holds: its own, and a [`RemoteState`] for each other owner.
 #[derive(Debug)]
 pub struct Catalogue {
     me: NodeId,

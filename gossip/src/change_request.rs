@@ -26,7 +26,9 @@ const DELETION_LIFETIME: Duration = Duration::from_secs(600);
 /// How often a deletion is sent to all members while its owner is gone.
 const RELAYS: u32 = 3;
 
-/// A request to an owner to change its registrations of a topic, up to version `as_of`.
+/// A request to an owner to change its registrations of a topic, up to version `as_of`. It deletes
+/// them or hides a producer, which only the owner can do. It is sent until the owner's state shows
+/// the change.
 ///
 /// Later registrations stay, so a change request may arrive late or twice without harm.
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]

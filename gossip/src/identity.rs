@@ -29,7 +29,8 @@ pub struct Identity {
     pub addr: SocketAddr,
     /// The node.
     pub node: NodeId,
-    /// Its epoch: one for each start of its process.
+    /// Its epoch, which numbers the starts of its process and grows with each. A node takes a
+    /// greater one if others already know it.
     pub epoch: u64,
     /// How often it was wrongly declared down since that start.
     pub renew: u32,

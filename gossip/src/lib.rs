@@ -25,6 +25,35 @@
 //!   left is forgotten at once.
 //! - A durable name of a topic or channel stays until it is deleted, also without its node.
 //! - Broadcasts may be lost. Comparing digests finds every difference.
+//!
+//! # Terms
+//!
+//! Membership uses the terms of SWIM and memberlist, and the catalogue mostly those of chitchat.
+//! The simulator uses the same ones.
+//!
+//! | term | meaning | defined at |
+//! |---|---|---|
+//! | node state | what one node says about itself | [`node_state`] |
+//! | owner | the only node that writes a node state | [`node_state`] |
+//! | epoch | the number of a process start; chitchat's generation | [`identity::Identity`] |
+//! | version | the number of a write | [`node_state`] |
+//! | floor | the version up to which deletions are forgotten | [`node_state`] |
+//! | registration | a key for a topic or channel | [`node_state::Key`] |
+//! | producer record | the description of an nsqd | [`producer::ProducerRecord`] |
+//! | tombstone | as in nsqlookupd, not a deletion marker | [`node_state::Value`] |
+//! | delta | the writes after some version | [`node_state::Delta`] |
+//! | snapshot | a whole node state | [`node_state::Snapshot`] |
+//! | head | how far a node state goes at some node | [`message::Head`] |
+//! | digest | hashes of all heads | [`repair`] |
+//! | catalogue | all node states that a node holds | [`catalogue`] |
+//! | remote state | a copy of another node's state | [`catalogue::RemoteState`] |
+//! | detached | a remote state whose owner is down | [`catalogue::RemoteState`] |
+//! | change request | asks an owner to change its state | [`change_request::ChangeRequest`] |
+//! | row, view | the answer to `/lookup` for one topic, and for all | [`view`] |
+//! | orphan, heir | a name without a node, and a node that stores it | `catalogue/names.rs` |
+//! | probe, check | one ping, and a node's own test of a suspect | [`membership`] |
+//! | renewal | a new identity, after a false report of death | [`identity::Identity`] |
+//! | stranger | a sender that is not a member | `membership/guard.rs` |
 
 #[macro_use]
 pub mod coverage;

@@ -1,5 +1,8 @@
 //! Members of the cluster: foca, and what foca lacks.
 //!
+//! A *probe* is a ping that tests whether a member is alive. A *check* is a series of pings, and of
+//! calls over TCP, by which a node decides for itself whether a member is dead.
+//!
 //! - foca trusts any report of a death, and its suspicions end by a timer. Here each node checks
 //!   a suspect itself, by datagram and by stream (see `verdicts`).
 //! - After a renewal of its own identity foca stays disconnected until a packet comes. An empty

@@ -32,7 +32,7 @@ pub struct Datagram<'a> {
     pub message: Option<Message>,
 }
 
-/// Epoch and version of an owner's node state at the sender.
+/// How far an owner's node state goes at the sender: its epoch and version there.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
 pub struct Head {
     /// The owner.

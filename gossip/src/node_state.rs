@@ -1,4 +1,10 @@
-//! One owner's part of the catalogue: versioned keys, written by the owner alone.
+//! A node state: everything that one node, its *owner*, says about itself. That is its address, its
+//! topics and channels, and the stock nsqds that have registered there. No other node ever writes
+//! to it.
+//!
+//! A node state is a map of keys, each with the version of its last write. Versions number the
+//! writes, and begin at 0 with each process. So equal epoch and version mean equal content. The
+//! *floor* is the highest version whose deletion has been forgotten.
 //!
 //! The rules by which another node updates its copy:
 //!

@@ -90,7 +90,8 @@ impl Producer {
     }
 }
 
-/// The record of a producer in its owner's node state.
+/// The record of a producer in its owner's node state: its address, ports and program version, and
+/// whether it is active or draining.
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
 pub struct ProducerRecord {
     /// The producer itself.

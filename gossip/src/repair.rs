@@ -1,5 +1,9 @@
 //! Digests show two nodes cheaply whether and where they differ.
 //!
+//! A digest has hashes of all heads, in buckets. A node sends its digest to one member every half
+//! second, or every second among 1,000 nodes. The receiver finds the changes that broadcasts
+//! missed.
+//!
 //! Owners fall into about `sqrt(n)` buckets by a keyed hash. A bucket's value is the XOR of keyed
 //! hashes of its owners' heads. Equal buckets mean equal heads, so an idle cluster exchanges only
 //! four bytes for each bucket. A value has 32 bits: one comparison in four thousand million

@@ -1,4 +1,7 @@
 //! The answers to `/lookup`, made from the catalogue and readable from any thread.
+//!
+//! A *row* is the answer for one topic, made from all node states. The *view* has all rows of a
+//! node, and the HTTP API reads it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,7 +7,9 @@ use crate::NodeId;
 use crate::node_state::NodeState;
 use crate::repair::Digest;
 
-/// Another owner's node state as this node knows it. It may be behind the owner's.
+/// Another owner's node state as this node knows it. It may be behind the owner's, but never ahead.
+/// While the owner is down, the copy is *detached*: it stays for a while, and its producers are
+/// hidden.
 #[derive(Debug, Default)]
 pub struct RemoteState {
     /// The copy.

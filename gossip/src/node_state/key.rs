@@ -27,6 +27,9 @@ impl ProducerId {
 
 /// The key of an entry. Keys are ordered by topic, so that everything about a topic is one range.
 ///
+/// Most keys are *registrations*: a producer has this topic, or this channel. A name that the
+/// lookup API has made is a registration without a producer ([`ProducerId::NAMES`]).
+///
 /// An empty topic is the producer's own record; an empty channel is the topic itself.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Decode, Encode)]
 pub struct Key {
@@ -125,8 +128,9 @@ impl Eq for dyn Place + '_ {}
 pub enum Value {
     /// The record of a producer.
     Producer(Arc<ProducerRecord>),
-    /// A topic or channel is registered. `tombstoned_at_ns` (wall clock, ns since 1970) hides the
-    /// producer from this topic's `/lookup`; only the owner ends it.
+    /// A topic or channel is registered. `tombstoned_at_ns` (wall clock, ns since 1970) is a
+    /// *tombstone*: it hides the producer from this topic's `/lookup` for a while. Only the owner
+    /// ends it.
     Registered {
         /// When it was tombstoned, if it is.
         tombstoned_at_ns: Option<i64>,
@@ -178,7 +182,8 @@ impl Op {
     }
 }
 
-/// The writes of an owner with versions in `(from, to]`, overwritten ones left out.
+/// The writes of an owner with versions in `(from, to]`, overwritten ones left out. A delta is
+/// applied only to a remote state that has all earlier writes.
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
 pub struct Delta {
     /// Epoch of the owner.
@@ -193,7 +198,7 @@ pub struct Delta {
     pub ops: Vec<Op>,
 }
 
-/// A whole node state.
+/// A whole node state, for a remote state that is too far behind for deltas.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Snapshot {
     /// Epoch of the owner.
