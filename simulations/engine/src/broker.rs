@@ -39,7 +39,7 @@ use grapevine_replication::{Chapter, Config, Leaving, ReplicaTarget};
 use grapevine_storage::Mode;
 use serde::Serialize;
 
-use crate::plan::{BrokerPlan, DiskFate, Fault, Plan};
+use crate::plan::{BrokerPlan, DiskFate, Durability, Fault, Plan};
 use crate::rng::Domain;
 use clients::{Clients, Consumer};
 use ledger::Ledger;
@@ -165,7 +165,7 @@ impl Brokers {
             reused_ids: Vec::new(),
             seed: plan.seed,
             open_by: crate::world::nanos(until),
-            rules: policies::rules(&broker.policy),
+            rules: policies::rules(broker.policy),
             plan: broker,
         }))
     }
@@ -182,12 +182,12 @@ impl Brokers {
 
     /// Whether messages are synced before they are acknowledged.
     pub(crate) fn is_fsync(&self) -> bool {
-        self.plan.durability == "fsync"
+        self.plan.durability == Durability::Fsync
     }
 
     /// Whether messages are handed to the operating system before they are acknowledged.
     pub(crate) fn is_written(&self) -> bool {
-        self.plan.durability != "memory"
+        self.plan.durability != Durability::Memory
     }
 
     /// The settings of node `index`'s broker. Segments and queues are small, so that short runs

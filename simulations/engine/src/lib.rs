@@ -23,7 +23,6 @@ pub mod testing;
 pub mod trace;
 pub mod world;
 
-pub use broker::policies::NAMES as POLICIES;
 pub use network::BlockedLinks;
 pub use oracle::rules_off;
 pub use world::World;

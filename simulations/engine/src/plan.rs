@@ -156,11 +156,57 @@ pub struct Workload {
     pub initial: usize,
 }
 
+/// What an acknowledged message survives.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Durability {
+    /// Only a clean stop.
+    Memory,
+    /// A power failure.
+    Fsync,
+    /// `kill -9`. Any other name, such as `os`, is read as this.
+    #[serde(other)]
+    Kernel,
+}
+
+impl Durability {
+    /// The levels among which `any` chooses. Another order would give each seed another plan.
+    pub const ANY: [Self; 3] = [Self::Memory, Self::Kernel, Self::Fsync];
+}
+
+/// A policy for all queues.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QueuePolicy {
+    /// A full queue refuses publishes.
+    Reject,
+    /// A full queue drops its oldest messages.
+    DropOldest,
+    /// Messages expire.
+    MessageTtl,
+    /// Finished messages are retained for a time.
+    Retention,
+    /// Messages that always fail become dead letters.
+    MaxAttempts,
+    /// Messages of one key are delivered in order, and publishes are deduplicated.
+    Order,
+    /// No policy. Any other name is read as this.
+    #[default]
+    #[serde(rename = "", other)]
+    None,
+}
+
+impl QueuePolicy {
+    /// The policies among which `any` chooses. Another order would give each seed another plan.
+    pub const ANY: [Self; 5] =
+        [Self::Reject, Self::DropOldest, Self::MessageTtl, Self::Retention, Self::MaxAttempts];
+}
+
 /// Settings of the simulated brokers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BrokerPlan {
-    /// `--durability`: `memory`, `kernel` or `fsync`.
-    pub durability: String,
+    /// `--durability`.
+    pub durability: Durability,
     /// Messages published per second by all nodes together.
     pub publish: f64,
     /// Share of deferred messages.
@@ -179,9 +225,9 @@ pub struct BrokerPlan {
     pub msg_timeout: Duration,
     /// Size of a message body in bytes.
     pub body_bytes: usize,
-    /// Name of the policy of all queues; empty: none.
+    /// The policy of all queues.
     #[serde(default)]
-    pub policy: String,
+    pub policy: QueuePolicy,
     /// `--replicas`: number of nodes that have each message.
     #[serde(default = "one")]
     pub replicas: usize,

@@ -4,14 +4,17 @@
 
 use std::time::Duration;
 
-use grapevine_engine::POLICIES;
+use serde::de::DeserializeOwned;
 
 use super::drawn::{Drawn, PlanRng, When};
 use super::error::Checked;
 use super::key::Key;
 use super::nodes::{NodeSet, Nodes};
 use super::{chaos, faults, links, span, timing};
-use crate::plan::{BrokerPlan, Expect, Fault, Knobs, Link, LinkRule, Plan, TimedFault, Workload};
+use crate::plan::{
+    BrokerPlan, Durability, Expect, Fault, Knobs, Link, LinkRule, Plan, QueuePolicy, TimedFault,
+    Workload,
+};
 
 /// The only supported version of the format.
 const VERSION: u32 = 2;
@@ -257,20 +260,24 @@ fn workload(table: &Key<'_>, foreign: usize) -> Workload {
     }
 }
 
+/// The variant of an enum that `key` names. For the value `any`, the seed picks one of `choices`.
+fn variant<T: Copy + DeserializeOwned>(key: &Key<'_>, choices: &[T]) -> Option<T> {
+    match key.string()? {
+        "any" => Some(choices[key.pick(choices.len())]),
+        name => toml::Value::from(name).try_into().ok(),
+    }
+}
+
 /// `version`: that of the file. Version 1 has shorter timeouts than a node.
 fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
-    let word = |name, all: &[&'static str], otherwise| match table.get(name).string() {
-        Some("any") => all[table.get(name).pick(all.len())].to_owned(),
-        Some("os") | None => str::to_owned(otherwise),
-        Some(word) => word.to_owned(),
-    };
     let seconds = Duration::from_secs;
     let (msg_timeout, takeover_after, repair_after) = match version {
         1 => (seconds(2), seconds(3), BrokerPlan::FIRST_REPAIR_AFTER),
         _ => crate::plan::node_timeouts(),
     };
     BrokerPlan {
-        durability: word("durability", &["memory", "kernel", "fsync"], "kernel"),
+        durability: variant(&table.get("durability"), &Durability::ANY)
+            .unwrap_or(Durability::Kernel),
         publish: table.or("publish", 20.0),
         deferred: table.or("deferred", 0.1),
         defer_max: table.or("defer_max", seconds(2)),
@@ -280,7 +287,7 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         timeout: table.or("timeout", 0.02),
         msg_timeout: table.or("msg_timeout", msg_timeout),
         body_bytes: table.count("body_bytes", 100),
-        policy: word("policy", &POLICIES, ""),
+        policy: variant(&table.get("policy"), &QueuePolicy::ANY).unwrap_or_default(),
         replicas: table.count("replicas", 1),
         min_replicas: table.count("min_replicas", 1),
         takeover_after: table.or("takeover_after", takeover_after),

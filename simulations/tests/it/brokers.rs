@@ -1,9 +1,8 @@
 //! Random runs with brokers break no rule, and runs with a planted bug do.
 
-use grapevine_engine::POLICIES;
 use grapevine_simulations::execute::execute;
 use grapevine_simulations::outcome::Outcome;
-use grapevine_simulations::plan::Plan;
+use grapevine_simulations::plan::{Plan, QueuePolicy};
 use grapevine_simulations::scenario::{Scenario, builtin};
 use grapevine_simulations::trace::{Record, Trace, What};
 
@@ -78,11 +77,11 @@ fn keys_keep_their_order_and_repeats_are_stored_once() {
 #[test]
 fn what_policies_take_from_messages_with_replicas_is_finished_everywhere() {
     let scenario = builtin::find("copies").expect("it is built in");
-    for (seed, policy) in (0..20).zip(POLICIES.iter().cycle()) {
+    for (seed, policy) in (0..20).zip(QueuePolicy::ANY.into_iter().cycle()) {
         let mut plan = scenario.plan(seed);
-        plan.broker.as_mut().expect("it has brokers").policy = (*policy).to_owned();
+        plan.broker.as_mut().expect("it has brokers").policy = policy;
         let outcome = execute(&plan, None);
-        assert_eq!(outcome.violation, None, "seed {seed:#x} with {policy}");
+        assert_eq!(outcome.violation, None, "seed {seed:#x} with {policy:?}");
     }
 }
 
@@ -91,8 +90,8 @@ fn no_key_stands_still_when_its_messages_are_taken_over() {
     let scenario = builtin::find("copies").expect("it is built in");
     for seed in 0..6 {
         let mut plan = scenario.plan(seed);
-        plan.broker.as_mut().expect("it has brokers").policy = "order".to_owned();
-        // Half of the messages have one key. They fill its line, and take minutes to finish.
+        plan.broker.as_mut().expect("it has brokers").policy = QueuePolicy::Order;
+        // Half of the messages have one key. They fill its key queue, and take minutes to finish.
         plan.end *= 4;
         assert_eq!(execute(&plan, None).violation, None, "seed {seed:#x}");
     }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use grapevine_simulations::World;
 use grapevine_simulations::outcome::Outcome;
 use grapevine_simulations::plan::{
-    BrokerPlan, DiskFate, DiskTrouble, Expect, Fault, Link, Partition, Plan, TimedFault, Workload,
+    BrokerPlan, DiskFate, DiskTrouble, Durability, Expect, Fault, Link, Partition, Plan,
+    QueuePolicy, TimedFault, Workload,
 };
 use grapevine_simulations::trace::{MemberChange, ProcessChange, Record, Trace, What};
 
@@ -334,7 +335,7 @@ fn what_happens_once_in_ages_happens_in_no_run_and_the_run_goes_on() {
 fn keys_change_under_load_and_during_a_partition_and_nothing_is_lost() {
     let broker = BrokerPlan {
         disk_delay: Duration::ZERO,
-        durability: "kernel".to_owned(),
+        durability: Durability::Kernel,
         publish: 50.0,
         deferred: 0.0,
         defer_max: secs(1),
@@ -344,7 +345,7 @@ fn keys_change_under_load_and_during_a_partition_and_nothing_is_lost() {
         timeout: 0.0,
         msg_timeout: secs(5),
         body_bytes: 100,
-        policy: String::new(),
+        policy: QueuePolicy::None,
         replicas: 1,
         min_replicas: 1,
         takeover_after: secs(3),

@@ -14,29 +14,27 @@ use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 use super::names;
 use super::process::Process;
 use super::store::Store;
+use crate::plan::QueuePolicy;
 
-/// The policies among which `any` chooses.
-pub const NAMES: [&str; 5] = ["reject", "drop_oldest", "message_ttl", "retention", "max_attempts"];
-
-/// The rules of all queues under the policy with this name. Limits are low and times short, so that
+/// The rules of all queues under `policy`. Limits are low and times short, so that
 /// short runs reach them.
-pub(crate) fn rules(policy: &str) -> Rules {
+pub(crate) fn rules(policy: QueuePolicy) -> Rules {
     let none = Rules::default();
     match policy {
-        "reject" => Rules { max_messages: Some(4), ..none },
-        "drop_oldest" => {
+        QueuePolicy::Reject => Rules { max_messages: Some(4), ..none },
+        QueuePolicy::DropOldest => {
             Rules { max_messages: Some(4), overflow: Some(Overflow::DropOldest), ..none }
         }
-        "message_ttl" => Rules { message_ttl: Some(Duration::from_millis(800)), ..none },
-        "retention" => Rules { retention: Some(Duration::from_secs(10)), ..none },
-        "max_attempts" => Rules { max_attempts: Some(3), ..none },
-        "order" => Rules {
+        QueuePolicy::MessageTtl => Rules { message_ttl: Some(Duration::from_millis(800)), ..none },
+        QueuePolicy::Retention => Rules { retention: Some(Duration::from_secs(10)), ..none },
+        QueuePolicy::MaxAttempts => Rules { max_attempts: Some(3), ..none },
+        QueuePolicy::Order => Rules {
             in_order: Some(true),
             once: Some(super::order::WINDOW),
             max_attempts: Some(3),
             ..none
         },
-        _ => none,
+        QueuePolicy::None => none,
     }
 }
 
