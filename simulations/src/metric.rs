@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::outcome::Stats;
+use crate::outcome::{Departure, Stats};
 use crate::swarm::Population;
 use crate::text;
 
@@ -46,7 +46,10 @@ measures! {
     GONE "gone" "gone_ms" "an unreachable node is removed"
         Amount::Ms, |run| run.gone_ms.iter().map(|it| it.1.into()).collect();
     LEFT "left" "left_ms" "... after a graceful leave" Amount::Ms,
-        |run| run.gone_ms.iter().filter(|it| it.0 == "leave").map(|it| it.1.into()).collect();
+        |run| {
+            let leaves = run.gone_ms.iter().filter(|(why, _)| *why == Departure::Leave);
+            leaves.map(|&(_, ms)| ms.into()).collect()
+        };
     IDLE "idle" "idle_bytes" "gossip bytes/s per node, when idle"
         Amount::Bytes, |run| Vec::from_iter((run.idle_bytes > 0.0).then_some(run.idle_bytes));
     BYTES "bytes" "bytes" "... at any time"

@@ -44,6 +44,21 @@ impl std::fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
+/// Why a node must vanish from the views.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Departure {
+    /// Its process was killed.
+    Crash,
+    /// It has left the cluster.
+    Leave,
+    /// Its process is paused.
+    Pause,
+    /// A partition separates it from the cluster.
+    #[serde(rename = "cut")]
+    Partition,
+}
+
 /// Metrics of a run until its end. After a panic only the number of events is known.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Stats {
@@ -69,9 +84,8 @@ pub struct Stats {
     pub staleness_ms: Vec<f32>,
     /// Time in ms until a new process knew everything. Only starts without an active fault count.
     pub joined_ms: Vec<f32>,
-    /// Time in ms until no view listed a lost node, with the reason: crash, leave, pause or cut (a
-    /// partition).
-    pub gone_ms: Vec<(String, f32)>,
+    /// Time in ms until no view listed a lost node, with the reason.
+    pub gone_ms: Vec<(Departure, f32)>,
     /// Number of times that a node took a new identity.
     pub renewals: u64,
     /// Live members declared down while no fault worse than 5 % loss was active.

@@ -282,7 +282,7 @@ mod tests {
         let of = |ms: f32| {
             let mut population = Population::default();
             let mut outcome = crate::testing::outcome_of(&crate::testing::failing_plan(), 9);
-            outcome.stats.gone_ms = vec![("crash".to_owned(), ms)];
+            outcome.stats.gone_ms = vec![(crate::outcome::Departure::Crash, ms)];
             population.add(&crate::testing::failing_plan(), &outcome);
             Cell::of(line, 100, &population, 1.0)
         };

@@ -23,14 +23,14 @@ use grapevine_gossip::node_state::Value;
 use grapevine_protocol::Moment;
 
 use super::violation;
-use crate::outcome::{Stats, Violation};
+use crate::outcome::{Departure, Stats, Violation};
 use crate::plan::{Fault, Partition, Plan};
 use crate::world::{Cause, End, NodeView, index_of, topic_name};
 
 use conditions::Conditions;
 use limits::TimeLimits;
 use lookups::Answered;
-use measurements::{Departure, Measurements};
+use measurements::Measurements;
 use paths::Paths;
 use table::{NOBODY, Standing, Step, Table};
 use traffic::Traffic;

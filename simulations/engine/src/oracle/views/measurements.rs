@@ -6,6 +6,7 @@ use std::time::Duration;
 use grapevine_protocol::Moment;
 
 use super::table::{Step, Table};
+use crate::outcome::Departure;
 
 /// A write that some nodes do not have yet.
 #[derive(Debug)]
@@ -15,29 +16,6 @@ struct Change {
     at: Moment,
     /// Nodes that do not have it yet.
     waiting: usize,
-}
-
-/// Why an owner must vanish from the views.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Departure {
-    Crash,
-    Leave,
-    /// The node stands still.
-    Pause,
-    /// A partition separates the node from the cluster.
-    Partition,
-}
-
-impl Departure {
-    /// The reason in [`Stats::gone_ms`](crate::outcome::Stats::gone_ms).
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Crash => "crash",
-            Self::Leave => "leave",
-            Self::Pause => "pause",
-            Self::Partition => "cut",
-        }
-    }
 }
 
 /// An owner that departed and is still listed by some nodes.
@@ -65,7 +43,7 @@ pub(super) struct Measurements {
     pub(super) sides: Vec<usize>,
     pub(super) staleness_ms: Vec<f32>,
     pub(super) joined_ms: Vec<f32>,
-    pub(super) gone_ms: Vec<(String, f32)>,
+    pub(super) gone_ms: Vec<(Departure, f32)>,
 }
 
 impl Measurements {
@@ -206,7 +184,7 @@ impl Measurements {
         let Departing { why, at: since, most, is_clear, .. } = self.departing.remove(&owner)?;
         let took = now.since(since);
         if is_clear {
-            self.gone_ms.push((why.name().to_owned(), took.as_secs_f32() * 1e3));
+            self.gone_ms.push((why, took.as_secs_f32() * 1e3));
         }
         (why == Departure::Leave && took > most).then_some(took)
     }
