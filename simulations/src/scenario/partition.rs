@@ -11,24 +11,72 @@ use crate::plan::{Fault, Partition};
 /// Place of the random choices for single links.
 const RANDOM_LINKS: &str = "fault.partition.random";
 
-/// The keys that name a shape, and its label. A table has exactly one; `from` and `to` are one.
-const SHAPES: [(&[&str], &str); 10] = [
-    (&["split"], "split"),
-    (&["groups"], "split"),
-    (&["minority"], "minority"),
-    (&["isolate"], "isolated"),
-    (&["from", "to"], "one way"),
-    (&["bridge"], "bridge"),
-    (&["ring"], "ring"),
-    (&["star"], "star"),
-    (&["random"], "random cuts"),
-    (&["links"], "cut links"),
-];
+/// The shape of a partition that a table describes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Shape {
+    Split,
+    Groups,
+    Minority,
+    Isolate,
+    Oneway,
+    Bridge,
+    Ring,
+    Star,
+    Random,
+    Links,
+}
 
-/// The first key and the label of each shape in a table.
-fn shapes(table: &Key<'_>) -> Vec<(&'static str, &'static str)> {
-    let named = SHAPES.iter().filter(|(keys, _)| keys.iter().any(|key| table.has(key)));
-    named.map(|(keys, label)| (keys[0], *label)).collect()
+impl Shape {
+    const ALL: [Self; 10] = [
+        Self::Split,
+        Self::Groups,
+        Self::Minority,
+        Self::Isolate,
+        Self::Oneway,
+        Self::Bridge,
+        Self::Ring,
+        Self::Star,
+        Self::Random,
+        Self::Links,
+    ];
+
+    /// The key that names this shape.
+    const fn key(self) -> &'static str {
+        match self {
+            Self::Split => "split",
+            Self::Groups => "groups",
+            Self::Minority => "minority",
+            Self::Isolate => "isolate",
+            Self::Oneway => "from",
+            Self::Bridge => "bridge",
+            Self::Ring => "ring",
+            Self::Star => "star",
+            Self::Random => "random",
+            Self::Links => "links",
+        }
+    }
+
+    /// Its name for display.
+    const fn label(self) -> &'static str {
+        match self {
+            Self::Split | Self::Groups => "split",
+            Self::Minority => "minority",
+            Self::Isolate => "isolated",
+            Self::Oneway => "one way",
+            Self::Bridge => "bridge",
+            Self::Ring => "ring",
+            Self::Star => "star",
+            Self::Random => "random cuts",
+            Self::Links => "cut links",
+        }
+    }
+}
+
+/// The shapes that a table names. A valid table has exactly one; `from` and `to` count as one.
+fn shapes(table: &Key<'_>) -> Vec<Shape> {
+    let is_named =
+        |shape: &Shape| table.has(shape.key()) || (*shape == Shape::Oneway && table.has("to"));
+    Shape::ALL.into_iter().filter(is_named).collect()
 }
 
 /// Name for display.
@@ -36,7 +84,7 @@ pub(super) fn label<'a>(key: &Key<'a>) -> &'a str {
     match key.string() {
         Some(word) if word.starts_with("random") => "random cuts",
         Some(word) => word,
-        None => shapes(key).first().map_or("", |(_, label)| label),
+        None => shapes(key).first().map_or("", |shape| shape.label()),
     }
 }
 
@@ -81,38 +129,40 @@ fn of_word(key: &Key<'_>, word: &str, node_set: &NodeSet) -> Checked<Partition> 
 fn of_table(table: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
     let shape = match shapes(table)[..] {
         [] => table.refuse("the partition has no nodes: write minority = 2, split = ...")?,
-        [(shape, _)] => shape,
-        [(first, _), (second, _), ..] => table
-            .get(second)
-            .refuse(format!("{first} and {second} are two partitions: choose one"))?,
+        [shape] => shape,
+        [first, second, ..] => table.get(second.key()).refuse(format!(
+            "{} and {} are two partitions: choose one",
+            first.key(),
+            second.key()
+        ))?,
     };
-    let key = table.get(shape);
+    let key = table.get(shape.key());
     let side = table.get("side");
     let oneway = table.get("oneway");
-    side.only_if(shape == "bridge", "a side belongs to a bridge")?;
-    let is_few = shape == "minority" || shape == "isolate";
+    side.only_if(shape == Shape::Bridge, "a side belongs to a bridge")?;
+    let is_few = matches!(shape, Shape::Minority | Shape::Isolate);
     oneway.only_if(is_few, "it goes with minority or isolate; or set from and to")?;
     let node = || node_set.check(&key, &Vec::from_iter(key.exact())).map(|all| all[0]);
     Ok(match shape {
-        "split" => split(&key, node_set)?,
-        "groups" => groups(&key, node_set)?,
-        "minority" | "isolate" => few_and_rest(&key, oneway.string(), node_set)?,
-        "from" => {
+        Shape::Split => split(&key, node_set)?,
+        Shape::Groups => groups(&key, node_set)?,
+        Shape::Minority | Shape::Isolate => few_and_rest(&key, shape, oneway.string(), node_set)?,
+        Shape::Oneway => {
             let side = |name| {
                 node_set.select(&table.get(name)).map(|some| some.unwrap_or_else(|| node_set.all()))
             };
             Partition::Oneway { from: side("from")?, to: side("to")? }
         }
-        "bridge" if side.is_there() => {
+        Shape::Bridge if side.is_there() => {
             Partition::Bridge { bridge: node()?, side: node_set.check(&side, &side.list())? }
         }
-        "bridge" => with_bridge(table, node()?, node_set),
-        "ring" => Partition::Ring { reach: key.exact().unwrap_or(0) },
-        "star" => Partition::Star { hub: node()? },
-        "random" => key
+        Shape::Bridge => with_bridge(table, node()?, node_set),
+        Shape::Ring => Partition::Ring { reach: key.exact().unwrap_or(0) },
+        Shape::Star => Partition::Star { hub: node()? },
+        Shape::Random => key
             .must_be_share()
-            .map(|()| node_set.block_links(table.of(shape), RANDOM_LINKS, key.ids()))?,
-        _ => {
+            .map(|()| node_set.block_links(table.of(shape.key()), RANDOM_LINKS, key.ids()))?,
+        Shape::Links => {
             let link = |link: Key<'_>| match link.list()[..] {
                 [a, b] if a == b => key.refuse(format!("node {a} has no link to itself")),
                 ref ends => node_set.check(&key, ends).map(|ends| (ends[0], ends[1])),
@@ -158,8 +208,13 @@ fn groups(key: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
 }
 
 /// A minority, or nodes that are each alone. `way`: only what goes `in` or `out` is lost.
-fn few_and_rest(key: &Key<'_>, way: Option<&str>, node_set: &NodeSet) -> Checked<Partition> {
-    let groups = if key.place().ends_with("minority") {
+fn few_and_rest(
+    key: &Key<'_>,
+    shape: Shape,
+    way: Option<&str>,
+    node_set: &NodeSet,
+) -> Checked<Partition> {
+    let groups = if shape == Shape::Minority {
         let message = match node_set.least - 1 {
             0 => "a minority needs a cluster of at least 2 nodes".to_owned(),
             most => format!("from 1 to {most} nodes"),
