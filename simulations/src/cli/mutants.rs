@@ -187,8 +187,8 @@ impl Small {
         let mut times: Vec<f64> = all.values().map(|small| small.took_ms).collect();
         faults.sort_unstable();
         times.sort_by(f64::total_cmp);
-        let at = crate::expect::quantile_of(&faults, 0.5);
-        let (Some(median), Some(most)) = (at, faults.last()) else { return String::new() };
+        let Some(median) = crate::expect::quantile_of(&faults, 0.5) else { return String::new() };
+        let Some(most) = faults.last() else { return String::new() };
         let middle = crate::expect::quantile_of(&times, 0.5).unwrap_or_default();
         let longest = times.last().copied().unwrap_or_default();
         format!(

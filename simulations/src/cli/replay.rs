@@ -111,7 +111,8 @@ fn compare(case: &Case, outcome: &Outcome, answer: &mut Answer) -> Verdict {
         ),
     });
     if exactness == Exactness::OtherProgram
-        && let (Some(before), None) = (&case.violation, &outcome.violation)
+        && outcome.violation.is_none()
+        && let Some(before) = &case.violation
     {
         answer.say(&format!("The case ended with FAIL {before}; this run did not.\n"));
     }

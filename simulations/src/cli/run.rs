@@ -80,7 +80,9 @@ fn executed(
     let took = started.elapsed();
     spinner.finish_and_clear();
     trace.map(|trace| answer.written(trace.finish()));
-    if let (Some(recording), Some(path)) = (recording, &args.html) {
+    if let Some(recording) = recording
+        && let Some(path) = &args.html
+    {
         answer.written(answer::write(path, &crate::render::html(&recording, plan, &outcome)));
     }
     Ok((outcome, took))

@@ -81,7 +81,7 @@ fn cell_markup(cell: &Cell, unit: Unit) -> Markup {
         @if unit == Unit::PerNodeDay {
             div class="soft" { (format!("in {:.1} node-days", cell.count)) }
         }
-        @if let (Unit::Seconds, Some(spread)) = (unit, cell.spread) {
+        @if let Some(spread) = cell.spread.filter(|_| matches!(unit, Unit::Seconds)) {
             (strip(spread, cell.target))
             span class="soft" { (cell.count) " readings" }
         }

@@ -73,20 +73,20 @@ fn text_of(choice: &toml::Value) -> Option<String> {
 
 fn steps(range: &str) -> Option<Vec<String>> {
     let (low, high) = range.split_once("..")?;
-    let mut texts: Vec<String> =
-        if let (Some(low), Some(high)) = (span::parse(low), span::parse(high)) {
-            let walk = walk(low.as_secs_f64(), high.as_secs_f64());
-            walk.map(|seconds| span::format(Duration::from_millis((seconds * 1e3).round() as u64)))
-                .collect()
-        } else {
-            let is_whole = !low.contains('.') && !high.contains('.');
-            let walk = walk(low.trim().parse().ok()?, high.trim().parse().ok()?);
-            walk.map(|number| match is_whole {
-                true => format!("{number:.0}"),
-                false => drawn::rounded(number).to_string(),
-            })
+    let mut texts: Vec<String> = if let Some((low, high)) = span::parse(low).zip(span::parse(high))
+    {
+        let walk = walk(low.as_secs_f64(), high.as_secs_f64());
+        walk.map(|seconds| span::format(Duration::from_millis((seconds * 1e3).round() as u64)))
             .collect()
-        };
+    } else {
+        let is_whole = !low.contains('.') && !high.contains('.');
+        let walk = walk(low.trim().parse().ok()?, high.trim().parse().ok()?);
+        walk.map(|number| match is_whole {
+            true => format!("{number:.0}"),
+            false => drawn::rounded(number).to_string(),
+        })
+        .collect()
+    };
     texts.dedup();
     Some(texts)
 }

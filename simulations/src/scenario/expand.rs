@@ -56,7 +56,9 @@ pub(super) struct Context {
 /// Makes the plan for a file that the schema allows.
 pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan> {
     let file = Key::root(file, rng);
-    let [version, cluster, run] = ["schema", "cluster", "run"].map(|name| file.get(name));
+    let version = file.get("schema");
+    let cluster = file.get("cluster");
+    let run = file.get("run");
     let said = version.exact().unwrap_or(u32::MAX);
     version.require(
         (1..=VERSION).contains(&said),
@@ -114,7 +116,10 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
 }
 
 fn context(file: &Key<'_>, node_set: NodeSet) -> Checked<Context> {
-    let [cluster, net, run, topics] = ["cluster", "net", "run", "topics"].map(|it| file.get(it));
+    let cluster = file.get("cluster");
+    let net = file.get("net");
+    let run = file.get("run");
+    let topics = file.get("topics");
     let is_wan = cluster.get("profile").string() == Some("wan");
     let link = links::link(&net, if is_wan { &links::WAN } else { &Link::LAN });
     let heal = fixed(&run.get("heal"));
@@ -142,7 +147,8 @@ fn window(chaos: &Key<'_>, heal: &Key<'_>) -> Checked<(Duration, Duration)> {
     let ends = key.pair(key.place(), ["from", "to"]);
     let range = ends.as_ref().and_then(|[from, to]| from.range().zip(to.range()));
     if let Some(((_, from), (to, _))) = range.filter(|((_, from), (to, _))| to <= from) {
-        let [to, from] = [to, from].map(span::format);
+        let to = span::format(to);
+        let from = span::format(from);
         return key.refuse(format!("it may end before it begins: {to} is not after {from}"));
     }
     let (from, to) = range.map_or((CHAOS_BEGINS, CHAOS_BEGINS), |(from, to)| (from.1, to.1));
@@ -150,7 +156,9 @@ fn window(chaos: &Key<'_>, heal: &Key<'_>) -> Checked<(Duration, Duration)> {
         && let (heal, _) = heal.range()
         && (from >= heal || to > heal)
     {
-        let [from, to, heal] = [from, to, heal].map(span::format);
+        let from = span::format(from);
+        let to = span::format(to);
+        let heal = span::format(heal);
         return key.refuse(format!(
             "it lasts from {from} to {to}, and all faults heal at {heal}: set chaos.window"
         ));
@@ -198,7 +206,9 @@ fn length(timed: &TimedFault) -> Option<Duration> {
 }
 
 fn starts(cluster: &Key<'_>, node_set: &NodeSet) -> Checked<Vec<Option<Duration>>> {
-    let [start, starts, absent] = ["start", "starts", "absent"].map(|name| cluster.get(name));
+    let start = cluster.get("start");
+    let starts = cluster.get("starts");
+    let absent = cluster.get("absent");
     let Some(all) = starts.value().and_then(toml::Value::as_array) else {
         let absent = node_set.select(&absent)?.unwrap_or_default();
         let usual = Drawn::Range(Duration::ZERO, STARTS);

@@ -134,7 +134,8 @@ fn check_times(table: &Key<'_>, action: &str, length: Length) -> Checked {
     let Some(((_, at), (end, _))) = at.range::<Duration>().zip(until.range()) else {
         return Ok(());
     };
-    let [late, early] = [at, end].map(span::format);
+    let late = span::format(at);
+    let early = span::format(end);
     until.require(at < end, format!("{early} is not after {late}, where it begins"))
 }
 
@@ -355,8 +356,9 @@ fn link(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
     let (from, to, both) = match repetition.nodes()? {
         Some(nodes) => (nodes, Vec::new(), true),
         None => {
-            let [from, to] = ["from", "to"].map(|name| context.node_set.side(&of.get(name)));
-            (from?, to?, of.get("both").flag().unwrap_or(false))
+            let from = context.node_set.side(&of.get("from"))?;
+            let to = context.node_set.side(&of.get("to"))?;
+            (from, to, of.get("both").flag().unwrap_or(false))
         }
     };
     let within = |some: &[usize], all: &[usize]| {

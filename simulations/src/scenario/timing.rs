@@ -87,7 +87,8 @@ pub(super) fn problem(plan: &Plan) -> Option<Problem> {
     }
     late_or_often(plan).or_else(|| disordered(&plan.link.delay)).or_else(|| {
         let heal = plan.heal_at.filter(|heal| *heal >= end)?;
-        let [end, heal] = [end, heal].map(span::format);
+        let end = span::format(end);
+        let heal = span::format(heal);
         let what = format!(
             "{end} is not after all faults heal, at {heal}; write \"heal + 30s\", or set run.heal"
         );
@@ -113,7 +114,8 @@ fn late_or_often(plan: &Plan) -> Option<Problem> {
             _ if last > plan.end => ("the end of the run", plan.end),
             _ => return None,
         };
-        let [last, limit] = [last, limit].map(span::format);
+        let last = span::format(last);
+        let limit = span::format(limit);
         Some((format!("fault.{group}.at"), format!("{last} is not before {what}, at {limit}")))
     })
 }
@@ -125,6 +127,7 @@ fn disordered(delay: &Delay) -> Option<Problem> {
         Delay::Lognormal { median, p99 } => (median, p99, "the median"),
         _ => return None,
     };
-    let [short, long] = [high, low].map(span::format);
+    let short = span::format(high);
+    let long = span::format(low);
     (high < low).then(|| ("net.delay".to_owned(), format!("{short} is less than {what}, {long}")))
 }

@@ -179,7 +179,9 @@ fn the_replicas_of_many_topics_do_not_wait_for_each_other() {
         let metrics = outcome.stats.messages;
         metrics["degraded"] * 100 / metrics["acknowledged"]
     };
-    let [quick, slow, hanging] = ["0s", "20ms", "2s"].map(degraded);
+    let quick = degraded("0s");
+    let slow = degraded("20ms");
+    let hanging = degraded("2s");
     assert!(
         slow <= quick + 5 && hanging > 50,
         "per cent with one replica: {quick} {slow} {hanging}"

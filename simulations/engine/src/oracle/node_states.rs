@@ -250,10 +250,8 @@ impl NodeStates {
     }
 
     pub(super) fn sent(&self, node: usize, bytes: &[u8]) -> Result<(), Violation> {
-        let (Some(incarnation), Some(sender)) = (&self.incarnations[node], claimed_sender(bytes))
-        else {
-            return Ok(());
-        };
+        let Some(incarnation) = &self.incarnations[node] else { return Ok(()) };
+        let Some(sender) = claimed_sender(bytes) else { return Ok(()) };
         incarnation.check_sender(sender).map_err(|broken| broken.at(node))
     }
 

@@ -65,7 +65,9 @@ impl Amount {
                 Some(format!("{count} is more than {most}, the most there may be"))
             }
             Self::Span(time, (least, most)) if time < least || time > most => {
-                let [time, least, most] = [time, least, most].map(span::format);
+                let time = span::format(time);
+                let least = span::format(least);
+                let most = span::format(most);
                 Some(format!("{time} is not from {least} to {most}"))
             }
             _ => None,

@@ -323,9 +323,11 @@ impl Views {
                 let own = nodes.get(owner.node).and_then(|it| it.cluster);
                 let (is_phantom, key) = different_key(owner, nodes[at].cluster, own);
                 let what = format!("owner={} key={key} since={age:.1?} ver={}", who(), cell.ver);
-                let (rule, name) =
-                    if is_phantom { ("V1", "phantom") } else { ("V2", "lost-producer") };
-                Err(violation(rule, name, at, what))
+                if is_phantom {
+                    Err(violation("V1", "phantom", at, what))
+                } else {
+                    Err(violation("V2", "lost-producer", at, what))
+                }
             }
             Standing::Member | Standing::Gone | Standing::Any => Ok(()),
         }

@@ -280,7 +280,8 @@ impl Table {
 
     /// Adds a cell of node `at` to the node's counts, or with a `sign` of -1 subtracts it.
     fn count(&mut self, at: usize, index: usize, sign: i32) {
-        let (owner, Some(cell)) = (&self.owners[index], self.cell(at, index)) else { return };
+        let owner = &self.owners[index];
+        let Some(cell) = self.cell(at, index) else { return };
         let viewer = &mut self.viewers[at];
         match owner.standing {
             Standing::Member if cell.epoch == Some(owner.epoch) => {
