@@ -33,8 +33,8 @@ thread_local! {
 pub fn execute(plan: &Plan, recorder: Option<&mut dyn Recorder>) -> Outcome {
     // Stays available after a panic has destroyed the world.
     let progress = Rc::new(Cell::new(Progress::default()));
-    let told = Rc::clone(&progress);
-    let run = || World::new(plan).telling(told).run(recorder);
+    let shared_progress = Rc::clone(&progress);
+    let run = || World::new(plan).with_progress(shared_progress).run(recorder);
     let mut outcome = caught(run).unwrap_or_else(|panic| panicked(progress.get(), panic));
     if let Some(violation) = expect::broken(plan, &outcome) {
         outcome.violation = Some(violation);

@@ -55,9 +55,9 @@ impl Scenario {
     /// Checks a file. Amounts and times are checked in two plans: one with all open values at their
     /// minimum, one at their maximum.
     fn new(file: toml::Value, name: &str) -> Checked<Self> {
-        let said = |key: &str| file.get(key).and_then(toml::Value::as_str).map(str::to_owned);
-        let name = said("name").unwrap_or_else(|| name.to_owned());
-        let description = said("description").unwrap_or_default();
+        let string_of = |key: &str| file.get(key).and_then(toml::Value::as_str).map(str::to_owned);
+        let name = string_of("name").unwrap_or_else(|| name.to_owned());
+        let description = string_of("description").unwrap_or_default();
         if file.get(plan_file::KEY).is_some() {
             let plan = plan_file::read(&file).map_err(|message| KeyError::new("", message))?;
             return Ok(Self { name, description, file, exact: Some(Box::new(plan)) });

@@ -177,7 +177,7 @@ mod tests {
             assert!(refusal.to_string().contains("is a case, not a scenario"), "{refusal}");
             assert_eq!(case(&path(name), "replay").unwrap(), written);
         }
-        for (name, said) in [
+        for (name, expected) in [
             (
                 "split-brain",
                 "is a scenario, not a case; choose a run by its seed: simulate replay --seed 0",
@@ -189,7 +189,7 @@ mod tests {
             ("gone.sim", "there is no file"),
         ] {
             let refusal = case(Path::new(name), "replay").unwrap_err().to_string();
-            assert!(refusal.contains(said), "{name}: {refusal}");
+            assert!(refusal.contains(expected), "{name}: {refusal}");
         }
     }
 }

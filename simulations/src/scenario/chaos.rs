@@ -118,12 +118,12 @@ pub(super) fn draw(context: &Context, table: &Key<'_>) -> Checked<Drawing> {
     let mut everywhere = context.link.clone();
     let mut names = Vec::new();
     let intensity = table.get("intensity");
-    let said = table.get("classes");
+    let classes_key = table.get("classes");
     intensity.must_be_share()?;
     let (least, most) = intensity.range().unwrap_or((0.1, 1.0));
-    let classes = said.value().and_then(|all| all.clone().try_into().ok());
+    let classes = classes_key.value().and_then(|all| all.clone().try_into().ok());
     let classes: Vec<ChaosClass> = classes.unwrap_or_else(|| USUAL.to_vec());
-    said.require(!classes.is_empty(), "name a class, or leave it out for all")?;
+    classes_key.require(!classes.is_empty(), "name a class, or leave it out for all")?;
     for class in classes.into_iter().filter(|_| table.is_there()) {
         let ids = [class as u64];
         if rng.share("chaos.on", &ids) < 0.5 {

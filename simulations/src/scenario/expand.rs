@@ -59,10 +59,10 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
     let version = file.get("schema");
     let cluster = file.get("cluster");
     let run = file.get("run");
-    let said = version.exact().unwrap_or(u32::MAX);
+    let file_version = version.exact().unwrap_or(u32::MAX);
     version.require(
-        (1..=VERSION).contains(&said),
-        format!("there is no version {said}; write schema = {VERSION}"),
+        (1..=VERSION).contains(&file_version),
+        format!("there is no version {file_version}; write schema = {VERSION}"),
     )?;
     let context = context(&file, NodeSet::of(&cluster, rng)?)?;
     let node_set = &context.node_set;
@@ -86,9 +86,9 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
     let is_random = core.value().map(Nodes::of) == Some(Ok(Nodes::Random));
     let core = node_set.select_some(&core)?;
     let core = core.map(|core| if is_random { with_a_seed(core, &context.seeds) } else { core });
-    let broker = file.has("broker").then(|| broker(&file.get("broker"), said));
+    let broker = file.has("broker").then(|| broker(&file.get("broker"), file_version));
     // With the timeouts of a real node, a short run would end before its messages can be checked.
-    let settle_time = broker.as_ref().filter(|_| said > 1).map(BrokerPlan::settle_time);
+    let settle_time = broker.as_ref().filter(|_| file_version > 1).map(BrokerPlan::settle_time);
     let after_heal = settle_time.unwrap_or_default().max(AFTER_HEAL);
     Ok(Plan {
         name: name.to_owned(),

@@ -73,17 +73,17 @@ fn shorten(timed: &mut TimedFault, end: Duration) {
 
 /// The first such problem of a plan.
 pub(super) fn problem(plan: &Plan) -> Option<Problem> {
-    let said = |key: &str, what: String| Some((key.to_owned(), what));
+    let at_key = |key: &str, what: String| Some((key.to_owned(), what));
     let starts = plan.faults.iter().any(|timed| matches!(timed.fault, Fault::Start { .. }));
     if !starts && plan.starts.iter().all(Option::is_none) {
-        return said(
+        return at_key(
             "cluster",
             "no node ever starts: set a start time, or add a start fault".to_owned(),
         );
     }
     let end = plan.end;
     if end.is_zero() {
-        return said("run.end", "it must be longer than 0".to_owned());
+        return at_key("run.end", "it must be longer than 0".to_owned());
     }
     late_or_often(plan).or_else(|| disordered(&plan.link.delay)).or_else(|| {
         let heal = plan.heal_at.filter(|heal| *heal >= end)?;
@@ -92,7 +92,7 @@ pub(super) fn problem(plan: &Plan) -> Option<Problem> {
         let what = format!(
             "{end} is not after all faults heal, at {heal}; write \"heal + 30s\", or set run.heal"
         );
-        said("run.end", what)
+        at_key("run.end", what)
     })
 }
 

@@ -39,7 +39,7 @@ impl Seen {
     }
 
     /// A metric of all brokers together, such as `acknowledged`.
-    fn said(&self, metric: &str) -> u64 {
+    fn broker_metric(&self, metric: &str) -> u64 {
         self.messages.get(metric).copied().unwrap_or(0)
     }
 
@@ -160,14 +160,20 @@ const PROOFS: &[(u32, &str, Proof)] = &[
         s.had("life crashed") > 0 && s.had("life paused") > 0 && s.had("drop cut") > 0
     }),
     (31, "primaries die, and messages have replicas", |s| {
-        s.had("life crashed") >= 3 && s.said("acknowledged") > 1_000 && s.said("degraded") > 0
+        s.had("life crashed") >= 3
+            && s.broker_metric("acknowledged") > 1_000
+            && s.broker_metric("degraded") > 0
     }),
-    (32, "both sides publish", |s| s.had("drop cut") > 0 && s.said("acknowledged") > 500),
+    (32, "both sides publish", |s| s.had("drop cut") > 0 && s.broker_metric("acknowledged") > 500),
     (33, "two disks are lost, and no message", |s| {
-        s.had("life crashed") == 2 && s.said("acknowledged") > 500 && s.said("lost_allowed") == 0
+        s.had("life crashed") == 2
+            && s.broker_metric("acknowledged") > 500
+            && s.broker_metric("lost_allowed") == 0
     }),
-    (34, "a node leaves", |s| s.had("life left") == 1 && s.said("acknowledged") > 500),
-    (35, "all nodes lose power", |s| s.had("life crashed") >= 3 && s.said("acknowledged") > 500),
+    (34, "a node leaves", |s| s.had("life left") == 1 && s.broker_metric("acknowledged") > 500),
+    (35, "all nodes lose power", |s| {
+        s.had("life crashed") >= 3 && s.broker_metric("acknowledged") > 500
+    }),
     (36, "datagrams are lost", |s| s.had("drop loss") > 100),
     (37, "links are cut", |s| s.had("drop cut") > 0),
     (38, "datagrams are dropped, and nobody is declared down", |s| {
@@ -179,10 +185,12 @@ const PROOFS: &[(u32, &str, Proof)] = &[
         s.had("drop cut") > 0 && s.had("member down") == 0
     }),
     (42, "a disk rots, and nothing is consumed", |s| {
-        s.began("disk") > 0 && s.said("acknowledged") > 100 && s.said("delivered") == 0
+        s.began("disk") > 0
+            && s.broker_metric("acknowledged") > 100
+            && s.broker_metric("delivered") == 0
     }),
     (43, "both disks rot, and both nodes lose power", |s| {
-        s.began("disk") == 2 && s.had("life crashed") == 2 && s.said("acknowledged") > 50
+        s.began("disk") == 2 && s.had("life crashed") == 2 && s.broker_metric("acknowledged") > 50
     }),
 ];
 

@@ -173,13 +173,13 @@ fn a_paused_node_says_nothing_and_loses_what_its_socket_has_no_room_for() {
     plan.workload.churn = 60.0;
     plan.faults.push(fault(5, Some(8), Fault::Pause { node: 1 }));
     let (_, records) = traced(&plan);
-    let said = records.iter().filter(|record| {
+    let sent = records.iter().filter(|record| {
         record.n == Some(1)
             && (5_000_000_000..13_000_000_000).contains(&record.t)
             && matches!(record.what, What::Send { .. } | What::Recv { .. } | What::Timer)
     });
     // After the pause the node first reads 64 inputs, then its timers fire.
-    assert_eq!(said.count(), 0);
+    assert_eq!(sent.count(), 0);
     assert!(drops(&records, "buffer") > 0);
     let first = records.iter().filter(|record| record.n == Some(1) && record.t == 13_000_000_000);
     let first: Vec<&What> = first

@@ -74,7 +74,7 @@ pub(crate) struct Delivery<'a> {
     pub(crate) channel: u32,
     pub(crate) number: u64,
     /// Returns the finished messages of a chapter that the node knows.
-    pub(crate) told: &'a dyn Fn(&Chapter) -> Option<FinishedRanges>,
+    pub(crate) known_finished: &'a dyn Fn(&Chapter) -> Option<FinishedRanges>,
     /// Whether nothing has gone wrong in this run so far.
     pub(crate) is_calm: bool,
     pub(crate) now: Timestamp,
@@ -170,7 +170,7 @@ impl ReplicaLedger {
 
     /// Checks that a consumer may get a message, and notes it.
     pub(crate) fn delivered(&mut self, delivery: Delivery<'_>) -> Result {
-        let Delivery { node, channel, number, told, is_calm, now } = delivery;
+        let Delivery { node, channel, number, known_finished, is_calm, now } = delivery;
         // Messages of refused publishes may be delivered too.
         let Some(message) = self.messages.get_mut(&number) else { return Ok(()) };
         if message.got.insert(channel)
@@ -191,14 +191,15 @@ impl ReplicaLedger {
         let has = |done: &FinishedRanges, seq: u64| {
             done.get(&name).is_some_and(|done| done.contains(seq))
         };
-        let is_told = |(of, seq): &(Chapter, u64)| told(of).is_some_and(|done| has(&done, *seq));
+        let is_known_finished =
+            |(of, seq): &(Chapter, u64)| known_finished(of).is_some_and(|done| has(&done, *seq));
         let is_answered = |(of, seq): &(Chapter, u64)| {
             self.known.get(&(node, of.clone())).is_some_and(|done| has(done, *seq))
         };
-        if message.places.iter().all(is_told) {
+        if message.places.iter().all(is_known_finished) {
             return Err(violation("R3", "finished-stays", node, what));
         }
-        if message.places.iter().all(|place| is_told(place) || is_answered(place)) {
+        if message.places.iter().all(|place| is_known_finished(place) || is_answered(place)) {
             return Err(violation("R4", "asks-first", node, what));
         }
         if is_calm { Err(violation("R5", "once", node, what)) } else { Ok(()) }
@@ -353,7 +354,7 @@ pub(crate) fn are_in_order(
         written.extend(report.is_open.then_some(&report.chapter));
     }
     for (&node, report) in all() {
-        let Report { chapter, finished, records, replica_nodes: holders, .. } = report;
+        let Report { chapter, finished, records, replica_nodes, .. } = report;
         let primaries = primaries[chapter];
         let is_open = finished < records;
         if is_open && primaries != 1 {
@@ -361,7 +362,7 @@ pub(crate) fn are_in_order(
             return Err(violation("R6", "one-server", node, what));
         }
         // A node that lost its disk has a new id, and the chapter waits for the old one.
-        let is_awaited = holders.keys().any(|replica| !ids.contains(replica));
+        let is_awaited = replica_nodes.keys().any(|replica| !ids.contains(replica));
         if is_late && !is_open && !is_awaited && !written.contains(chapter) {
             let what = format!("chapter={chapter} records={records} stays");
             return Err(violation("R8", "freed", node, what));

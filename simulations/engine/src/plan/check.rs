@@ -77,13 +77,13 @@ impl Amount {
 
 /// The first problem of a plan.
 pub fn problem(plan: &Plan) -> Option<Problem> {
-    let said = |key: &str, what: String| Some((key.to_owned(), what));
+    let at_key = |key: &str, what: String| Some((key.to_owned(), what));
     let nodes = plan.nodes;
     if !(1..=NODES_MAX).contains(&nodes) {
-        return said("cluster.nodes", format!("{nodes} is not from 1 to {NODES_MAX}"));
+        return at_key("cluster.nodes", format!("{nodes} is not from 1 to {NODES_MAX}"));
     }
     if plan.starts.len() != nodes {
-        return said("cluster.starts", format!("{} times for {nodes} nodes", plan.starts.len()));
+        return at_key("cluster.starts", format!("{} times for {nodes} nodes", plan.starts.len()));
     }
     let wrong = |(key, amount): (String, Amount)| Some((key, amount.problem()?));
     stray(plan)
@@ -221,16 +221,18 @@ fn links(plan: &Plan) -> impl Iterator<Item = (String, &Link)> {
 
 /// A link that can send nothing or has an invalid delay.
 fn closed(table: &str, link: &Link) -> Option<Problem> {
-    let said = |key: &str, what: &str| Some((format!("{table}.{key}"), what.to_owned()));
+    let at_key = |key: &str, what: &str| Some((format!("{table}.{key}"), what.to_owned()));
     match link.delay {
-        _ if link.mtu == Some(0) => {
-            said("mtu", "no datagram is so small: use a partition, or write \"none\" for no limit")
-        }
-        _ if link.rate == Some(0) => {
-            said("rate", "nothing would ever pass: use a partition, or write \"none\" for no limit")
-        }
+        _ if link.mtu == Some(0) => at_key(
+            "mtu",
+            "no datagram is so small: use a partition, or write \"none\" for no limit",
+        ),
+        _ if link.rate == Some(0) => at_key(
+            "rate",
+            "nothing would ever pass: use a partition, or write \"none\" for no limit",
+        ),
         Delay::Pareto { alpha, .. } if alpha <= 0.0 => {
-            said("delay.pareto.alpha", &format!("{alpha} is not above 0"))
+            at_key("delay.pareto.alpha", &format!("{alpha} is not above 0"))
         }
         _ => None,
     }
@@ -269,11 +271,11 @@ mod tests {
             (|plan| plan.topics = usize::MAX, "topics.count: "),
             (|plan| plan.knobs.probe_period = Some(Duration::ZERO), "knobs.probe_period: 0s is"),
         ];
-        for (break_it, said) in broken {
+        for (break_it, expected) in broken {
             let mut plan = failing_plan();
             break_it(&mut plan);
-            let (key, what) = problem(&plan).expect(said);
-            assert!(format!("{key}: {what}").contains(said), "{said}: {key}: {what}");
+            let (key, what) = problem(&plan).expect(expected);
+            assert!(format!("{key}: {what}").contains(expected), "{expected}: {key}: {what}");
         }
     }
 }

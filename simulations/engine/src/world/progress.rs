@@ -44,7 +44,7 @@ pub struct Progress {
 
 impl World<'_> {
     /// Writes the progress of the run to `progress`, which a panic leaves readable.
-    pub fn telling(mut self, progress: Rc<Cell<Progress>>) -> Self {
+    pub fn with_progress(mut self, progress: Rc<Cell<Progress>>) -> Self {
         self.progress = progress;
         self
     }

@@ -39,8 +39,8 @@ pub(crate) fn open(page: &str) -> Option<Opened> {
         .arg(url(&file))
         .output()
         .expect("the browser starts");
-    let said = String::from_utf8_lossy(&output.stderr);
-    let complaints = said
+    let console = String::from_utf8_lossy(&output.stderr);
+    let complaints = console
         .lines()
         .filter(|line| line.contains("CONSOLE") || line.contains("Content Security Policy"))
         .map(str::to_owned)
@@ -48,7 +48,7 @@ pub(crate) fn open(page: &str) -> Option<Opened> {
     let dom = String::from_utf8_lossy(&output.stdout);
     let (dom, _) = dom
         .split_once("<script type=\"application/json\"")
-        .unwrap_or_else(|| panic!("nothing shown: {said}"));
+        .unwrap_or_else(|| panic!("nothing shown: {console}"));
     Some(Opened { dom: dom.to_owned(), complaints })
 }
 

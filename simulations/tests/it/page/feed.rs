@@ -88,17 +88,17 @@ impl Stage<'_> {
         let nodes = plan.nodes;
         let Range { start: begins, end: healed } = self.feed.partition;
         for node in 0..nodes {
-            self.tell(0, Some(node), What::Process { to: ProcessChange::Up, epoch: 1 });
+            self.emit(0, Some(node), What::Process { to: ProcessChange::Up, epoch: 1 });
             self.lists[node * nodes + node] = true;
         }
         let step = 50 * MS;
         let mut next_sample = 0;
         for t in (0..end).step_by(step as usize) {
             if t == begins || t == healed {
-                self.tell(t, None, What::Fault { index: 0, begins: t == begins });
+                self.emit(t, None, What::Fault { index: 0, begins: t == begins });
             }
             if t == healed {
-                self.tell(t, None, What::Heal);
+                self.emit(t, None, What::Heal);
             }
             self.change_minds(t);
             let count = (nodes as u64 * self.feed.rate * step / (1_000 * MS)).max(1);
@@ -124,7 +124,7 @@ impl Stage<'_> {
         t >= begins && t < healed && (one < self.feed.side) != (other < self.feed.side)
     }
 
-    fn tell(&mut self, t: u64, node: Option<usize>, what: What) {
+    fn emit(&mut self, t: u64, node: Option<usize>, what: What) {
         let record = Record {
             i: self.event,
             t,
@@ -158,7 +158,7 @@ impl Stage<'_> {
                 if self.lists[at] != should {
                     self.lists[at] = should;
                     let to = if should { MemberChange::Up } else { MemberChange::Down };
-                    self.tell(t, Some(node), What::Member { about: about as u32, to });
+                    self.emit(t, Some(node), What::Member { about: about as u32, to });
                 }
             }
         }
@@ -177,12 +177,12 @@ impl Stage<'_> {
         let sz = 60 + self.draw(300) as u32;
         self.message += 1;
         self.bytes += u64::from(sz);
-        self.tell(t, Some(from), What::Send { id, to: to as u32, msg, sz, stream: false });
+        self.emit(t, Some(from), What::Send { id, to: to as u32, msg, sz, stream: false });
         let from = from as u32;
         if self.apart(t, from as usize, to) {
-            self.tell(t + delay, Some(to), What::Drop { id, from, msg, reason: "cut" });
+            self.emit(t + delay, Some(to), What::Drop { id, from, msg, reason: "cut" });
         } else {
-            self.tell(t + delay, Some(to), What::Recv { id, from, msg, sz, stream: false });
+            self.emit(t + delay, Some(to), What::Recv { id, from, msg, sz, stream: false });
         }
     }
 

@@ -94,7 +94,7 @@ impl Stage {
     }
 
     /// Applies a delta for `(from, to]` with these writes: `ver` and `topic`, or `-topic`.
-    fn tell(&mut self, from: u64, to: u64, ops: &[(u64, &str)]) -> Result<(), Violation> {
+    fn receive_delta(&mut self, from: u64, to: u64, ops: &[(u64, &str)]) -> Result<(), Violation> {
         self.viewer.apply_delta(OWNER, &delta(EPOCH, from, to, ops));
         self.viewer_handled()
     }
@@ -126,21 +126,21 @@ fn assert_broken(result: Result<(), Violation>, rule: &str, what: &str) {
 #[test]
 fn a_remote_state_that_follows_its_owner_breaks_nothing() {
     let mut stage = Stage::new().written(&["a", "b"]);
-    assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()));
+    assert_eq!(stage.receive_delta(0, 1, &[(1, "a")]), Ok(()));
     // "a" is written again before the next delta is made, so that delta lacks nothing.
     stage = stage.written(&["-b", "-a", "a"]);
-    assert_eq!(stage.tell(1, 3, &[(3, "-b")]), Ok(()));
-    assert_eq!(stage.tell(3, 5, &[(5, "a")]), Ok(()));
+    assert_eq!(stage.receive_delta(1, 3, &[(3, "-b")]), Ok(()));
+    assert_eq!(stage.receive_delta(3, 5, &[(5, "a")]), Ok(()));
     stage.viewer = catalogue(VIEWER, 2);
     stage.node_states.ended(1);
     stage.node_states.started(1, &stage.viewer);
-    assert_eq!(stage.tell(0, 5, &[(3, "-b"), (5, "a")]), Ok(()), "a new process");
+    assert_eq!(stage.receive_delta(0, 5, &[(3, "-b"), (5, "a")]), Ok(()), "a new process");
 }
 
 #[test]
 fn s1_a_remote_state_of_what_was_never_written_is_noticed() {
     let mut stage = Stage::new().written(&["a"]);
-    assert_broken(stage.tell(0, 2, &[(1, "a")]), "S1", "owner=0 ver=2 written=1");
+    assert_broken(stage.receive_delta(0, 2, &[(1, "a")]), "S1", "owner=0 ver=2 written=1");
     let mut stage = Stage::new().written(&["a"]);
     stage.viewer.apply_delta(OWNER, &delta(EPOCH + 1, 0, 1, &[(1, "a")]));
     assert_broken(stage.viewer_handled(), "S1", "owner=0 epoch=8 ver=1 written=none");
@@ -149,22 +149,26 @@ fn s1_a_remote_state_of_what_was_never_written_is_noticed() {
 #[test]
 fn s2_a_remote_state_that_goes_back_is_noticed_unless_it_was_dropped() {
     let mut stage = Stage::new().written(&["a", "b"]);
-    assert_eq!(stage.tell(0, 2, &[(1, "a"), (2, "b")]), Ok(()));
+    assert_eq!(stage.receive_delta(0, 2, &[(1, "a"), (2, "b")]), Ok(()));
     stage.viewer.forget(OWNER);
     assert_eq!(stage.viewer_handled(), Ok(()));
-    assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()), "dropped, and learnt from somebody behind");
-    assert_eq!(stage.tell(1, 2, &[(2, "b")]), Ok(()));
+    assert_eq!(
+        stage.receive_delta(0, 1, &[(1, "a")]),
+        Ok(()),
+        "dropped, and learnt from somebody behind"
+    );
+    assert_eq!(stage.receive_delta(1, 2, &[(2, "b")]), Ok(()));
     stage.swap_viewer();
-    assert_broken(stage.tell(0, 1, &[(1, "a")]), "S2", "owner=0 ver=1 held=2");
+    assert_broken(stage.receive_delta(0, 1, &[(1, "a")]), "S2", "owner=0 ver=1 held=2");
 }
 
 #[test]
 fn s3_an_entry_that_the_owner_did_not_write_is_noticed() {
     let mut stage = Stage::new().written(&["a"]);
-    let result = stage.tell(0, 1, &[(1, "b")]);
+    let result = stage.receive_delta(0, 1, &[(1, "b")]);
     assert_broken(result, "S3", "owner=0 key=b ver=1 is=live");
     let mut stage = Stage::new().written(&["a"]);
-    let result = stage.tell(0, 1, &[(1, "-a")]);
+    let result = stage.receive_delta(0, 1, &[(1, "-a")]);
     assert_broken(result, "S3", "owner=0 key=a ver=1 is=deleted");
 }
 
@@ -180,10 +184,10 @@ fn s3_keys_of_an_earlier_epoch_are_noticed() {
 #[test]
 fn s4_a_write_that_is_missing_is_noticed() {
     let mut stage = Stage::new().written(&["a", "b", "c"]);
-    let result = stage.tell(0, 3, &[(1, "a"), (3, "c")]);
+    let result = stage.receive_delta(0, 3, &[(1, "a"), (3, "c")]);
     assert_broken(result, "S4", "owner=0 key=b ver=2 is=live held=none");
     let mut stage = Stage::new().written(&["a", "-a", "c"]);
-    let result = stage.tell(0, 3, &[(1, "a"), (3, "c")]);
+    let result = stage.receive_delta(0, 3, &[(1, "a"), (3, "c")]);
     assert_broken(result, "S4", "owner=0 key=a ver=2 is=deleted held=1");
 }
 
@@ -202,7 +206,7 @@ fn s4_a_deletion_may_be_missing_at_or_below_the_floor_only() {
 #[test]
 fn s4_a_key_may_not_be_removed_while_its_last_write_counts() {
     let mut stage = Stage::new().written(&["a", "b"]);
-    assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()));
+    assert_eq!(stage.receive_delta(0, 1, &[(1, "a")]), Ok(()));
     let without = Snapshot { epoch: EPOCH, ver: 2, floor: 1, ops: ops(&[(2, "b")]) };
     stage.viewer.apply_snapshot(OWNER, &without);
     let what = "owner=0 key=a ver=1 is=live held=none floor=1";
@@ -212,13 +216,13 @@ fn s4_a_key_may_not_be_removed_while_its_last_write_counts() {
 #[test]
 fn s5_a_key_or_an_epoch_that_goes_back_is_noticed() {
     let mut stage = Stage::new().written(&["a", "b", "-a", "a"]);
-    assert_eq!(stage.tell(0, 4, &[(2, "b"), (4, "a")]), Ok(()));
+    assert_eq!(stage.receive_delta(0, 4, &[(2, "b"), (4, "a")]), Ok(()));
     stage.swap_viewer();
-    let result = stage.tell(0, 4, &[(1, "a"), (2, "b")]);
+    let result = stage.receive_delta(0, 4, &[(1, "a"), (2, "b")]);
     assert_broken(result, "S5", "owner=0 key=a ver=1 is=live held=4");
 
     let mut stage = Stage::new().written(&["a"]);
-    assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()));
+    assert_eq!(stage.receive_delta(0, 1, &[(1, "a")]), Ok(()));
     stage.owner = catalogue(OWNER, EPOCH - 1);
     stage.node_states.started(0, &stage.owner);
     stage = stage.written(&["a"]);
@@ -230,16 +234,16 @@ fn s5_a_key_or_an_epoch_that_goes_back_is_noticed() {
 #[test]
 fn s5_a_snapshot_that_replaces_what_it_should_be_merged_into_is_noticed() {
     let mut stage = Stage::new().written(&["a", "b"]);
-    assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()));
+    assert_eq!(stage.receive_delta(0, 1, &[(1, "a")]), Ok(()));
     stage.swap_viewer();
-    let result = stage.tell(0, 2, &[(1, "a"), (2, "b")]);
+    let result = stage.receive_delta(0, 2, &[(1, "a"), (2, "b")]);
     assert_broken(result, "S5", "owner=0 key=a ver=1 is=live held=1");
 }
 
 #[test]
 fn s7_other_live_keys_at_the_owners_own_version_are_noticed() {
     let mut stage = Stage::new().written(&["a", "b"]);
-    assert_eq!(stage.tell(0, 2, &[(1, "a"), (2, "b")]), Ok(()));
+    assert_eq!(stage.receive_delta(0, 2, &[(1, "a"), (2, "b")]), Ok(()));
     stage.swap_viewer();
     stage.viewer.apply_delta(OWNER, &delta(EPOCH, 0, 2, &[(2, "b")]));
     let untouched = [Touched { owner: OWNER, touches: vec![] }];
@@ -297,7 +301,7 @@ fn s9_nothing_can_be_said_of_remote_states_of_an_epoch_that_two_processes_used()
     let mut stage = Stage::of(&plan).written(&["a"]);
     stage.node_states.fault(&plan.faults[0].fault);
     stage.node_states.started(2, &catalogue(OWNER, EPOCH));
-    assert_eq!(stage.tell(0, 2, &[(1, "b"), (2, "a")]), Ok(()));
+    assert_eq!(stage.receive_delta(0, 2, &[(1, "b"), (2, "a")]), Ok(()));
 }
 
 #[test]
@@ -349,9 +353,9 @@ fn s9_a_node_that_found_its_id_elsewhere_is_silent() {
 #[test]
 fn v3_a_deleted_key_that_comes_back_is_noticed() {
     let mut stage = Stage::new().written(&["a", "b", "-a"]);
-    assert_eq!(stage.tell(0, 3, &[(2, "b"), (3, "-a")]), Ok(()));
+    assert_eq!(stage.receive_delta(0, 3, &[(2, "b"), (3, "-a")]), Ok(()));
     stage.swap_viewer();
-    let result = stage.tell(0, 3, &[(1, "a"), (2, "b")]);
+    let result = stage.receive_delta(0, 3, &[(1, "a"), (2, "b")]);
     assert_broken(result, "V3", "owner=0 key=a ver=1 is=live held=3");
 }
 
@@ -360,7 +364,7 @@ fn v3_an_owner_that_left_is_not_shown_again_in_that_epoch() {
     for by_event in [false, true] {
         let mut stage = Stage::new().written(&["a"]);
         stage.viewer.member_up(OWNER, EPOCH);
-        assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()));
+        assert_eq!(stage.receive_delta(0, 1, &[(1, "a")]), Ok(()));
         stage.viewer.forget(OWNER);
         if !by_event {
             stage.left.insert(OWNER, EPOCH);
@@ -369,7 +373,7 @@ fn v3_an_owner_that_left_is_not_shown_again_in_that_epoch() {
         if by_event {
             stage.node_states.event(1, &ClusterEvent::MemberLeft(OWNER));
         }
-        assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()), "held, and not shown");
+        assert_eq!(stage.receive_delta(0, 1, &[(1, "a")]), Ok(()), "held, and not shown");
         stage.viewer.member_up(OWNER, EPOCH);
         assert_broken(stage.viewer_handled(), "V3", "owner=0 epoch=7 left=7");
     }

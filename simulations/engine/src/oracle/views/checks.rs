@@ -90,9 +90,11 @@ impl Views {
     ) -> Result<(), Violation> {
         let Some(since) = self.conditions.steady_since() else { return Ok(()) };
         for (at, node) in nodes.iter().enumerate().filter(|(at, _)| self.table.is_judged(*at)) {
-            let Some(told) = node.cluster.map(|it| it.membership().me().addr) else { continue };
-            if told != node.addr && now.since(since) > self.limits.content {
-                let what = format!("advertises={told} has={}", node.addr);
+            let Some(advertised) = node.cluster.map(|it| it.membership().me().addr) else {
+                continue;
+            };
+            if advertised != node.addr && now.since(since) > self.limits.content {
+                let what = format!("advertises={advertised} has={}", node.addr);
                 return Err(violation("L2", "old-address", at, what));
             }
         }
@@ -147,12 +149,12 @@ impl Views {
         // A node must forget an owner that left soon after another node knows of it.
         let Some(left_at) = self.table.owners[owner].left_at else { return Ok(()) };
         let epoch = self.table.owners[owner].epoch;
-        let is_told = (0..self.nodes.len()).any(|other| {
+        let is_leave_known = (0..self.nodes.len()).any(|other| {
             self.table.is_judged(other) && self.nodes[other].left.contains(&(owner, epoch))
         });
         let age = now.since(since.max(left_at).max(steady_since).max(self.incarnations_changed_at));
         let most = self.limits.agreement;
-        if is_told && self.table.is_judged(at) && self.is_judgeable() && age > most {
+        if is_leave_known && self.table.is_judged(at) && self.is_judgeable() && age > most {
             return broken("kept-after-leaving", age, most);
         }
         Ok(())

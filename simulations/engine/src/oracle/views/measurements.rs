@@ -94,8 +94,9 @@ impl Measurements {
         let mut listed = 0;
         for at in (0..table.viewers.len()).filter(concerned) {
             // A node says goodbye only to those that it lists.
-            let is_told = why != Departure::Leave || table.is_listed(node, table.viewers[at].owner);
-            if !table.is_listed(at, owner) || !is_told {
+            let is_notified =
+                why != Departure::Leave || table.is_listed(node, table.viewers[at].owner);
+            if !table.is_listed(at, owner) || !is_notified {
                 return;
             }
             listed += 1;

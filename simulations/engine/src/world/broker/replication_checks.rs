@@ -55,12 +55,13 @@ impl World<'_> {
         // place.
         let repeats_compaction = b.reused_ids.contains(&self.nodes[index].id)
             && b.replica_ledger.was_compacted(message.number);
-        let told = |chapter: &Chapter| process.filter(|_| !repeats_compaction)?.finished(chapter);
+        let known_finished =
+            |chapter: &Chapter| process.filter(|_| !repeats_compaction)?.finished(chapter);
         b.replica_ledger.delivered(Delivery {
             node: index,
             channel,
             number: message.number,
-            told: &told,
+            known_finished: &known_finished,
             is_calm,
             now: Timestamp { wall: now.wall, run: self.now },
         })
