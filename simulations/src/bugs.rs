@@ -286,14 +286,14 @@ mod tests {
     #[test]
     fn a_bug_that_only_makes_runs_differ_is_found_too() {
         let calls = std::sync::atomic::AtomicU64::new(0);
-        let moody = |mutant: Option<Mutant>, plan: &Plan| {
+        let nondeterministic = |mutant: Option<Mutant>, plan: &Plan| {
             let mut outcome = outcome_of(plan, 100);
             if mutant.is_some() && plan.seed == 3 {
                 outcome.hash ^= calls.fetch_add(1, Ordering::Relaxed);
             }
             outcome
         };
-        let all = search(&[Mutant::SeedsRngPerProcess]).start(&plan, &moody, &|_| ());
+        let all = search(&[Mutant::SeedsRngPerProcess]).start(&plan, &nondeterministic, &|_| ());
         let found = all[0].found.as_ref().unwrap();
         assert_eq!((found.rule.as_str(), found.seed), (TWICE_RULE, 3));
     }

@@ -99,23 +99,23 @@ mod tests {
     use crate::trace::Record;
 
     /// A recorder that panics at this time with this message.
-    struct Clumsy(Duration, &'static str);
+    struct PanickingRecorder(Duration, &'static str);
 
-    impl Recorder for Clumsy {
+    impl Recorder for PanickingRecorder {
         fn record(&mut self, record: &Record) {
             assert!(Duration::from_nanos(record.t) < self.0, "{}", self.1);
         }
     }
 
-    fn clumsy(second: u64, message: &'static str) -> Outcome {
+    fn run_that_panics(second: u64, message: &'static str) -> Outcome {
         let plan = builtin::find("partition-5").expect("it is built in").plan(3);
-        let mut recorder = Clumsy(Duration::from_secs(second), message);
+        let mut recorder = PanickingRecorder(Duration::from_secs(second), message);
         execute(&plan, Some(&mut recorder))
     }
 
     #[test]
     fn a_panic_says_how_far_the_run_had_come_and_where() {
-        let outcome = clumsy(5, "oh dear");
+        let outcome = run_that_panics(5, "oh dear");
         let panic = outcome.violation.expect("it panics");
         assert_eq!((panic.rule.as_str(), panic.event), (PANIC_RULE, outcome.stats.events));
         assert_eq!(panic.at.as_secs(), 5);
@@ -131,12 +131,12 @@ mod tests {
     #[test]
     fn a_replay_of_a_panic_is_exact_only_if_it_is_the_same_panic_after_the_same_events() {
         let plan = builtin::find("partition-5").expect("it is built in").plan(3);
-        let mut case = Case::new("partition-5", "", &plan, &clumsy(5, "oh dear"));
+        let mut case = Case::new("partition-5", "", &plan, &run_that_panics(5, "oh dear"));
         case.commit = "1a2b3c4".to_owned();
         let replay = |outcome: &Outcome| case.exactness(outcome, "1a2b3c4");
-        assert_eq!(replay(&clumsy(5, "oh dear")), Exactness::Exact);
-        assert_eq!(replay(&clumsy(5, "oh my")), Exactness::Broken);
-        assert_eq!(replay(&clumsy(6, "oh dear")), Exactness::Broken);
+        assert_eq!(replay(&run_that_panics(5, "oh dear")), Exactness::Exact);
+        assert_eq!(replay(&run_that_panics(5, "oh my")), Exactness::Broken);
+        assert_eq!(replay(&run_that_panics(6, "oh dear")), Exactness::Broken);
         assert_eq!(replay(&execute(&plan, None)), Exactness::Broken);
     }
 }

@@ -217,12 +217,12 @@ mod tests {
         let mut whole = outcome();
         whole.stats.watched.insert("V1".to_owned());
         assert_eq!(missed(&plan, &whole), Vec::<String>::new());
-        let mut blind = outcome();
-        blind.stats.staleness_ms.clear();
-        blind.stats.watched.clear();
-        assert_eq!(broken(&plan, &blind), None);
+        let mut without_readings = outcome();
+        without_readings.stats.staleness_ms.clear();
+        without_readings.stats.watched.clear();
+        assert_eq!(broken(&plan, &without_readings), None);
         assert_eq!(
-            missed(&plan, &blind),
+            missed(&plan, &without_readings),
             [
                 "a measurement for staleness.p99",
                 "a measurement for false_down",

@@ -128,8 +128,8 @@ impl Swarm {
             seed: settings.seeds.start + index / scenarios,
         };
         let swarm = Self { wanted, ..Self::default() };
-        let gathered = Mutex::new(Gathering { swarm, ..Gathering::default() });
-        let gathering = || gathered.lock().unwrap_or_else(PoisonError::into_inner);
+        let collector = Mutex::new(Collector { swarm, ..Collector::default() });
+        let gathering = || collector.lock().unwrap_or_else(PoisonError::into_inner);
         let is_over = || settings.budget.is_some_and(|budget| started.elapsed() >= budget);
         in_threads(settings.jobs, &|| {
             while !is_over() {
@@ -177,7 +177,7 @@ fn is_repeated(seed: u64, share: f64) -> bool {
 
 /// Puts finished runs in order.
 #[derive(Default)]
-struct Gathering {
+struct Collector {
     swarm: Swarm,
     /// Number of runs that were given out.
     started: u64,
@@ -187,7 +187,7 @@ struct Gathering {
     out_of_order: BTreeMap<u64, (Run, Option<Outcome>)>,
 }
 
-impl Gathering {
+impl Collector {
     /// The index of a run to do. Indices are given out in order, so all lower ones were before.
     fn give_out(&mut self) -> Option<u64> {
         let is_open = self.swarm.stopped == Stopped::Done && self.started < self.swarm.wanted;

@@ -175,9 +175,9 @@ impl Disk {
 
     /// Handles lost power during writes.
     pub(crate) fn lose_power(&mut self, now: u64, draw: Draw) {
-        let mut doubtful = std::mem::take(&mut self.unsynced);
-        doubtful.append(&mut self.pending);
-        for (field, write) in (0..).zip(&doubtful) {
+        let mut not_durable = std::mem::take(&mut self.unsynced);
+        not_durable.append(&mut self.pending);
+        for (field, write) in (0..).zip(&not_durable) {
             if self.torn().is_some_and(|p| draw.chance(1000 + field, p)) {
                 self.durable.tear(write);
             } else if draw.chance(field, 0.5) {

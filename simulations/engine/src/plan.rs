@@ -120,7 +120,7 @@ pub struct Knobs {
     pub probe_period: Option<Duration>,
     /// Time that a probed member has before other nodes probe it.
     pub probe_rtt: Option<Duration>,
-    /// Time that a suspect has to object.
+    /// Time that a suspect has to refute the suspicion.
     pub suspicion: Option<Duration>,
     /// Time between two rounds of broadcasts.
     pub spread_period: Option<Duration>,

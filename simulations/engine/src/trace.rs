@@ -71,7 +71,7 @@ pub enum What {
     Member { about: u32, to: MemberChange },
     /// The node wrote its own state.
     Write { key: String, live: bool, ver: u64 },
-    /// The node updated its replica of another node's state.
+    /// The node updated its copy of another node's state.
     Apply { owner: u32, epoch: u64, ver: u64 },
     /// The state of the node's process changes.
     #[serde(rename = "life")]

@@ -21,7 +21,7 @@ const REDRAWS_PER_SECOND: u8 = 10;
 pub(super) struct Answer {
     is_json: bool,
     fields: Map<String, Value>,
-    /// Errors of files that could not be written. They are told last, so that a broken rule is
+    /// Errors of files that could not be written. They are printed last, so that a broken rule is
     /// reported first and sets the exit code.
     unwritten: Vec<String>,
 }

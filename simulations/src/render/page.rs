@@ -379,7 +379,7 @@ fn two_views(recording: &Recording, node: usize, fields: &[(&str, &str)]) -> Mar
 const ROWS_MAX: usize = 40;
 
 fn why(recording: &Recording, plan: &Plan) -> Markup {
-    let Some(cone) = recording.cone.as_ref().filter(|cone| !cone.why.is_empty()) else {
+    let Some(history) = recording.history.as_ref().filter(|it| !it.why.is_empty()) else {
         return html! {};
     };
     html! {
@@ -391,7 +391,7 @@ fn why(recording: &Recording, plan: &Plan) -> Markup {
         div class="scroll" { table {
             thead { tr { th { "Time" } th { "Node" } th { "Event" } } }
             tbody {
-                @for record in &cone.why {
+                @for record in &history.why {
                     tr {
                         td {
                             button type="button" class="jump" data-t=(record.t as f64 / 1e6) {

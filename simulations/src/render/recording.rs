@@ -37,7 +37,7 @@ pub struct Recording {
     /// How often a node declared a running node dead.
     pub(super) mistaken: u64,
     pub(super) end: u64,
-    pub(super) cone: Option<Cone>,
+    pub(super) history: Option<CausalHistory>,
     /// For each node and owner: epoch and version of the node's replica. Small clusters only.
     pub(super) applied: Vec<(u64, u64)>,
     /// For each node: the version of its own state.
@@ -246,7 +246,7 @@ impl Recorder for Recording {
     fn end(&mut self, at: Duration, violation: Option<&Violation>) {
         self.end = at.as_nanos() as u64;
         self.traffic.end(self.end, violation.is_some());
-        self.cone = violation.map(|violation| Cone::of(&self.recent, violation));
+        self.history = violation.map(|violation| CausalHistory::of(&self.recent, violation));
     }
 }
 
@@ -257,17 +257,17 @@ pub(super) const WHY_MAX: usize = 20;
 
 /// Possible causes of a violation.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Cone {
+pub(super) struct CausalHistory {
     /// Ids of the messages that connect the causes.
     pub messages: BTreeSet<u64>,
     /// The last causes, oldest first. Timers and unrelated messages are left out.
     pub why: Vec<Record>,
 }
 
-impl Cone {
+impl CausalHistory {
     /// Follows the causes back from the end of the run, where the rule broke.
     fn of(recent: &VecDeque<Record>, violation: &Violation) -> Self {
-        let mut cone = Self::default();
+        let mut history = Self::default();
         let mut reached = BTreeSet::from_iter(violation.node.map(|node| node as u32));
         let mut wanted = BTreeSet::new();
         for record in recent.iter().rev() {
@@ -278,7 +278,7 @@ impl Cone {
                 What::Send { id, .. } => {
                     let is_wanted = wanted.contains(id);
                     if is_wanted {
-                        cone.messages.insert(*id);
+                        history.messages.insert(*id);
                         reached.extend(record.n);
                     }
                     is_wanted
@@ -287,11 +287,11 @@ impl Cone {
                 What::Fault { .. } | What::Heal => true,
                 _ => record.n.is_some_and(|node| reached.contains(&node)),
             };
-            if is_cause && cone.why.len() < WHY_MAX {
-                cone.why.push(record.clone());
+            if is_cause && history.why.len() < WHY_MAX {
+                history.why.push(record.clone());
             }
         }
-        cone.why.reverse();
-        cone
+        history.why.reverse();
+        history
     }
 }

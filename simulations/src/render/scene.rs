@@ -460,8 +460,7 @@ fn bundles(traffic: &Traffic) -> Bundles {
 
 /// Single messages. If lanes show groups, only those that led to a broken rule.
 fn messages(recording: &Recording, grouped: bool) -> Messages {
-    let is_cause =
-        |id: u64| recording.cone.as_ref().is_some_and(|cone| cone.messages.contains(&id));
+    let is_cause = |id: u64| recording.history.as_ref().is_some_and(|it| it.messages.contains(&id));
     let retained =
         recording.traffic.retained.iter().filter(|message| !grouped || is_cause(message.id));
     let retained: Vec<_> = retained.collect();

@@ -16,7 +16,7 @@ use crate::plan::{
     Workload,
 };
 
-/// The only supported version of the format.
+/// The newest version of the format.
 const VERSION: u32 = 2;
 /// Default number of topics.
 const TOPICS: usize = 10;
@@ -30,7 +30,7 @@ const AFTER_HEAL: Duration = Duration::from_secs(30);
 /// given up and forgotten within this time.
 const FAULT_LASTS: Duration = Duration::from_secs(30);
 /// Default time of client activity in a run without faults.
-const PEACE: Duration = Duration::from_secs(30);
+const ACTIVE_WITHOUT_FAULTS: Duration = Duration::from_secs(30);
 /// By default, nodes start within this time.
 const STARTS: Duration = Duration::from_millis(200);
 
@@ -191,8 +191,10 @@ fn heals(run: &Key<'_>) -> Checked<bool> {
 /// Time of the healing: from the file, or when the last fault is `over`.
 fn heal_at(run: &Key<'_>, over: Option<Duration>, starts: &[Option<Duration>]) -> Duration {
     let started = starts.iter().flatten().max().copied().unwrap_or_default();
-    let peace = || fixed(&run.get("end")).map_or(PEACE, |end| end - AFTER_HEAL.min(end / 2));
-    fixed(&run.get("heal")).unwrap_or_else(|| started.max(over.unwrap_or_else(peace)))
+    let without_faults = || {
+        fixed(&run.get("end")).map_or(ACTIVE_WITHOUT_FAULTS, |end| end - AFTER_HEAL.min(end / 2))
+    };
+    fixed(&run.get("heal")).unwrap_or_else(|| started.max(over.unwrap_or_else(without_faults)))
 }
 
 /// Duration of a fault, if set.

@@ -15,7 +15,7 @@ pub(super) const KEY: &str = "plan";
 const VERSION: u64 = 1;
 
 /// Keys whose values are always text, even if they look like times.
-const WORDS: [&str; 5] = ["name", "label", "regions", "sometimes", "durability"];
+const TEXT_KEYS: [&str; 5] = ["name", "label", "regions", "sometimes", "durability"];
 
 /// Replaces `None` in lists, since TOML has no null.
 const NEVER: &str = "never";
@@ -62,9 +62,9 @@ fn to_file_form(value: Value) -> Value {
 fn exact(value: Value) -> Value {
     match value {
         Value::Object(table) => {
-            let is_word = |key: &String| WORDS.contains(&key.as_str());
+            let is_text = |key: &String| TEXT_KEYS.contains(&key.as_str());
             let exact =
-                |(key, value)| if is_word(&key) { (key, value) } else { (key, exact(value)) };
+                |(key, value)| if is_text(&key) { (key, value) } else { (key, exact(value)) };
             table.into_iter().map(exact).collect::<Map<_, _>>().into()
         }
         Value::Array(all) => all.into_iter().map(exact).collect(),

@@ -85,14 +85,14 @@ fn the_failure_that_is_reported_is_the_one_with_the_lowest_seed() {
 #[test]
 fn a_run_that_differs_when_repeated_is_found() {
     let calls = AtomicU64::new(0);
-    let moody = |plan: &Plan| {
+    let nondeterministic = |plan: &Plan| {
         let mut outcome = passes(plan);
         if plan.seed == 5 {
             outcome.hash ^= calls.fetch_add(1, Ordering::Relaxed);
         }
         outcome
     };
-    let twice = swarm(&Settings { twice: 1.0, ..settings(0..10) }, moody);
+    let twice = swarm(&Settings { twice: 1.0, ..settings(0..10) }, nondeterministic);
     assert_eq!(twice.mismatches.len(), 1);
     assert_eq!(twice.mismatches[0].0.item.seed, 5);
     assert_eq!(twice.stopped, Stopped::Failed);

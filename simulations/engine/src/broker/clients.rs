@@ -57,17 +57,17 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Ends the connections to a node that `is_meant` selects. Returns them.
+    /// Ends the connections to a node that `is_selected` selects. Returns them.
     pub(crate) fn hang_up(
         &mut self,
         node: usize,
-        is_meant: impl Fn(&Conn) -> bool,
+        is_selected: impl Fn(&Conn) -> bool,
     ) -> Vec<(u64, Conn)> {
         let all = (node, 0)..=(node, u64::MAX);
         let ended: Vec<(u64, Conn)> = self
             .conns
             .range(all)
-            .filter(|(_, conn)| is_meant(conn))
+            .filter(|(_, conn)| is_selected(conn))
             .map(|(&(_, number), &conn)| (number, conn))
             .collect();
         for (number, conn) in &ended {

@@ -78,11 +78,11 @@ impl Process {
         if !core.has_limits() {
             return Ok(all);
         }
-        let figures = core.limit_stats();
-        let channels = figures.channels.iter().map(|(name, dropped)| {
+        let stats = core.limit_stats();
+        let channels = stats.channels.iter().map(|(name, dropped)| {
             (names::channel_number(name), dropped.overflow + dropped.expired)
         });
-        let of_topic = figures.topic.overflow + figures.topic.expired;
+        let of_topic = stats.topic.overflow + stats.topic.expired;
         for (channel, counted) in channels.chain([(None, of_topic)]) {
             let before = self.dropped.insert((topic, channel), counted).unwrap_or(0);
             if counted > before {
@@ -101,9 +101,12 @@ impl Process {
         }
     }
 
-    /// Ends the dead letters that the last call found. Returns these, and those that the next call
-    /// will end. A crash may come between two calls.
-    pub(crate) fn bury(&mut self, topic: u32) -> io::Result<(Vec<DeadLetter>, Vec<DeadLetter>)> {
+    /// Finishes the dead letters that the last call found. Returns these, and those that the next
+    /// call will finish. A crash may come between two calls.
+    pub(crate) fn finish_dead_letters(
+        &mut self,
+        topic: u32,
+    ) -> io::Result<(Vec<DeadLetter>, Vec<DeadLetter>)> {
         let Some(hosted) = self.topics.get(&topic) else { return Ok(Default::default()) };
         let stored = self.dead_letters.remove(&topic).unwrap_or_default();
         if !stored.is_empty() {

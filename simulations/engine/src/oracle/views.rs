@@ -87,9 +87,9 @@ struct SeenNode {
     /// When the node last opened a stream.
     dialed_at: Moment,
     /// Since when the node has no members although it knows of nodes that are down.
-    lonely_since: Option<Moment>,
+    alone_since: Option<Moment>,
     /// Nodes whose addresses belong, or belonged, to members of this node.
-    vouched: BTreeSet<usize>,
+    member_addresses: BTreeSet<usize>,
     answered: Answered,
 }
 
@@ -290,8 +290,8 @@ impl Views {
         if is_stream {
             return traffic::fits(node, bytes, FRAME_BYTES_MAX, "frame");
         }
-        let is_vouched = self.has_vouched(node, to);
-        self.traffic.sent(node, to, bytes, is_vouched, cluster, now)
+        let is_to_member = self.is_member_address(node, to);
+        self.traffic.sent(node, to, bytes, is_to_member, cluster, now)
     }
 
     /// A node opens a stream.
@@ -301,17 +301,17 @@ impl Views {
 
     /// A datagram is about to be handed to a core.
     pub(crate) fn received(&mut self, node: usize, from: SocketAddr, bytes: usize) {
-        if !self.has_vouched(node, from) {
+        if !self.is_member_address(node, from) {
             self.traffic.received(node, from, bytes);
         }
     }
 
     /// Whether a member of `node` has or had `addr`. Clones pass: no node lists its own twin.
-    fn has_vouched(&self, node: usize, addr: SocketAddr) -> bool {
+    fn is_member_address(&self, node: usize, addr: SocketAddr) -> bool {
         if self.has_clones {
             return true;
         }
-        index_of(addr).is_some_and(|at| self.nodes[node].vouched.contains(&at))
+        index_of(addr).is_some_and(|at| self.nodes[node].member_addresses.contains(&at))
     }
 
     pub(super) fn fault(&mut self, index: usize, begins: bool, now: Moment) {

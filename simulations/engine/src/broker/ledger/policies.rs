@@ -197,7 +197,7 @@ impl Ledger {
     }
 
     /// Notes that channels have forgotten these letters, which are stored elsewhere.
-    pub(crate) fn buried(&mut self, home: Home, dead_letters: &[DeadLetter]) {
+    pub(crate) fn note_dead_letters(&mut self, home: Home, dead_letters: &[DeadLetter]) {
         for letter in dead_letters {
             let Some(ledger) = self.topics.get_mut(&home) else { return };
             let message =

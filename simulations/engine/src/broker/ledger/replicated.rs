@@ -54,8 +54,8 @@ impl Deliveries {
         }
     }
 
-    /// Forgets the messages that `is_meant` selects, because a node gets or loses their chapter.
-    pub(crate) fn forget(&mut self, node: usize, is_meant: impl Fn(u64) -> bool) {
-        self.0.retain(|&(of, number, _), _| of != node || !is_meant(number));
+    /// Forgets the messages that `is_selected` selects, because a node gets or loses their chapter.
+    pub(crate) fn forget(&mut self, node: usize, is_selected: impl Fn(u64) -> bool) {
+        self.0.retain(|&(of, number, _), _| of != node || !is_selected(number));
     }
 }

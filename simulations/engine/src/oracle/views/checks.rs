@@ -68,10 +68,10 @@ impl Views {
                     && !node.is_paused
             });
             let Some(cluster) = cluster.filter(|it| !it.membership().down().is_empty()) else {
-                known.lonely_since = None;
+                known.alone_since = None;
                 continue;
             };
-            let since = *known.lonely_since.get_or_insert(now);
+            let since = *known.alone_since.get_or_insert(now);
             let since = since.max(known.dialed_at).max(self.conditions.fast_at());
             let age = now.since(since);
             if age > most && !self.conditions.is_slow() && cluster.sizes().outbound == 0 {

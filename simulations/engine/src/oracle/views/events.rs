@@ -33,8 +33,8 @@ impl Views {
     }
 
     fn member_up(&mut self, node: usize, id: &Identity, now: Moment) -> Result<(), Violation> {
-        self.nodes[node].vouched.extend(index_of(id.addr));
-        self.traffic.vouched(node, id.addr);
+        self.nodes[node].member_addresses.extend(index_of(id.addr));
+        self.traffic.note_member_address(node, id.addr);
         let owner = self.table.owner(id.node, now);
         let left = self.nodes[node].left.iter();
         let left = left.filter(|(known, epoch)| *known == owner && *epoch >= id.epoch);

@@ -26,7 +26,7 @@ const RENEWALS_PERIOD: Duration = Duration::from_secs(45);
 /// answers.
 const DATAGRAMS_BASE_MAX: u32 = 400;
 
-/// Most datagrams in a round of broadcasts. Membership and catalogue have three listeners each, and
+/// Most datagrams in a round of broadcasts. Membership and catalogue have three receivers each, and
 /// a burst of changes takes several datagrams.
 const DATAGRAMS_PER_ROUND_MAX: f64 = 12.0;
 
@@ -121,13 +121,13 @@ impl Traffic {
         Ok(())
     }
 
-    /// Checks a datagram. `is_vouched`: the receiver is, or was, a member at the sender.
+    /// Checks a datagram. `is_to_member`: the receiver is, or was, a member at the sender.
     pub(super) fn sent(
         &mut self,
         node: usize,
         to: SocketAddr,
         bytes: &[u8],
-        is_vouched: bool,
+        is_to_member: bool,
         cluster: Option<&Cluster>,
         now: Moment,
     ) -> Result<(), Violation> {
@@ -143,7 +143,7 @@ impl Traffic {
         let is_checked = (header.as_ref().zip(cluster))
             .is_some_and(|(header, cluster)| cluster.membership().is_checking(&header.dst));
         match header.as_ref().map(|header| &header.message) {
-            // A member asked for this probe, and so vouches for the address.
+            // A member asked for this probe, so the address counts as a member's.
             Some(
                 SwimMessage::PingReq { .. }
                 | SwimMessage::IndirectPing { .. }
@@ -162,11 +162,11 @@ impl Traffic {
             Some(SwimMessage::TurnUndead) => expelled(node, header.map(|it| it.dst), cluster)?,
             _ => {}
         }
-        if is_vouched { Ok(()) } else { meter.outside_sent(node, to, bytes.len()) }
+        if is_to_member { Ok(()) } else { meter.outside_sent(node, to, bytes.len()) }
     }
 
     /// Stops counting bytes to `addr`, because a member has this address.
-    pub(super) fn vouched(&mut self, node: usize, addr: SocketAddr) {
+    pub(super) fn note_member_address(&mut self, node: usize, addr: SocketAddr) {
         self.meters[node].outside.remove(&addr);
     }
 

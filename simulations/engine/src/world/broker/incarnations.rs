@@ -169,14 +169,15 @@ impl World<'_> {
         self.brokers = Some(brokers);
     }
 
-    /// Disconnects the clients of a node that `is_meant` selects. Their messages are ready again.
+    /// Disconnects the clients of a node that `is_selected` selects. Their messages are ready
+    /// again.
     pub(super) fn disconnect(
         &mut self,
         b: &mut Brokers,
         index: usize,
-        is_meant: impl Fn(&Conn) -> bool,
+        is_selected: impl Fn(&Conn) -> bool,
     ) {
-        for (conn, state) in b.clients.hang_up(index, is_meant) {
+        for (conn, state) in b.clients.hang_up(index, is_selected) {
             if let Some(process) = &mut b.hosts[index].process {
                 process.unsubscribe(state.topic, state.channel, conn);
             }

@@ -46,11 +46,12 @@ impl World<'_> {
             b.ledger.are_retained(home, &found, &rules, now)?;
         }
         if b.rules.max_attempts.is_some() {
-            let (buried, next) =
-                process.bury(topic).map_err(|error| unreadable(index, topic, &error))?;
-            b.counters.dead_letters += buried.len() as u64;
-            b.ledger.buried(home, &buried);
-            for letter in &buried {
+            let (finished, next) = process
+                .finish_dead_letters(topic)
+                .map_err(|error| unreadable(index, topic, &error))?;
+            b.counters.dead_letters += finished.len() as u64;
+            b.ledger.note_dead_letters(home, &finished);
+            for letter in &finished {
                 let channel = names::channel_number(&letter.channel);
                 if let Some((number, channel)) = number(&letter.message.body).zip(channel) {
                     b.replica_ledger.finished(number, channel);
