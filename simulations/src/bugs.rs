@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn when_time_is_over_it_is_said() {
+    fn a_search_that_runs_out_of_time_reports_that() {
         let late = Search { budget: Duration::ZERO, ..search(&[Mutant::NeverRetriesDeadMembers]) };
         let all = late.start(&plan, &run, &|_| ());
         assert!(all[0].is_cut_short && all[0].found.is_none());

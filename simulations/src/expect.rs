@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn who_had_no_time_to_agree_did_not_break_the_promise() {
+    fn a_run_without_time_to_agree_does_not_break_the_promise() {
         let mut plan = plan();
         let mut outcome = outcome();
         outcome.stats.members_agreed = None;

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_that_does_not_show_again_is_said_so() {
+    fn a_difference_that_does_not_show_again_is_reported_as_such() {
         let plan = failing_plan();
         let a = execute(&plan, None);
         let mut b = a.clone();

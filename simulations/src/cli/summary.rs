@@ -255,7 +255,7 @@ mod tests {
     use crate::testing::{failing_plan, outcome_of, violation};
 
     #[test]
-    fn a_run_is_told_in_a_table_and_a_sentence() {
+    fn a_run_is_summarised_in_a_table_and_a_sentence() {
         let mut plan = failing_plan();
         plan.expect.membership_agree = Some(Duration::from_secs(5));
         let mut outcome = outcome_of(&plan, 12_345);

@@ -382,7 +382,7 @@ fn what_would_have_no_effect_or_another_than_it_says_is_refused() {
 }
 
 #[test]
-fn a_mistake_is_told_in_words_of_the_file_and_not_of_the_program() {
+fn an_error_uses_the_terms_of_the_file_and_not_those_of_the_program() {
     for (text, what) in [
         ("", "the file has no format version\n  write schema = 2"),
         ("schema = 1\n[fault]\nat = \"1s\"\n", "a list of tables has two brackets: [[fault]]"),

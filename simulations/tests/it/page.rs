@@ -27,7 +27,7 @@ fn show(name: &str, page: &str) {
 }
 
 #[test]
-fn a_split_brain_is_told_in_plain_words() {
+fn a_split_brain_is_described_in_plain_words() {
     let feed = split_brain(5, 3, 60, 20..50);
     let mut recording = Recording::new(&feed.plan);
     let outcome = feed.play(&mut recording);

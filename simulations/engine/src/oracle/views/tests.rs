@@ -190,7 +190,7 @@ fn a_start_that_nobody_notices_is_exile_and_one_that_some_notice_is_a_lost_membe
 }
 
 #[test]
-fn who_is_gone_may_be_listed_for_a_while_and_no_longer() {
+fn a_node_that_is_gone_may_be_listed_for_a_while_and_no_longer() {
     let mut stage = Stage::agreed(&plan(vec![]));
     stage.views.ended(2, at(20.0), End::Crashed);
     assert_eq!(rule(stage.check_all(at(26.0))), "none");
@@ -342,7 +342,7 @@ fn a_goodbye_reaches_everyone_at_once_or_is_too_slow() {
 }
 
 #[test]
-fn those_who_leave_together_need_not_hear_of_each_other() {
+fn nodes_that_leave_together_need_not_hear_of_each_other() {
     let mut stage = Stage::agreed(&plan(vec![]));
     for node in 0..3 {
         stage.views.handled(node, &stage.clusters[node], &[], at(20.0), Cause::Leave).unwrap();
@@ -351,7 +351,7 @@ fn those_who_leave_together_need_not_hear_of_each_other() {
 }
 
 #[test]
-fn who_has_left_does_not_come_back_in_the_same_incarnation() {
+fn a_node_that_has_left_does_not_come_back_in_the_same_incarnation() {
     let mut stage = Stage::agreed(&plan(vec![]));
     stage.views.handled(2, &stage.clusters[2], &[], at(20.0), Cause::Leave).unwrap();
     stage.down(0, 2, at(20.1)).unwrap();
@@ -361,7 +361,7 @@ fn who_has_left_does_not_come_back_in_the_same_incarnation() {
 }
 
 #[test]
-fn a_node_that_stops_for_a_twin_that_never_was_is_exiled() {
+fn a_node_that_stops_for_a_duplicate_id_that_never_was_is_exiled() {
     let mut stage = Stage::agreed(&plan(vec![]));
     let conflict = ClusterEvent::NodeIdConflict;
     assert_eq!(rule(stage.views.event(0, &conflict, None, at(20.0))), "L3");
@@ -416,7 +416,7 @@ fn an_idle_cluster_that_talks_too_much_breaks_a_rule() {
 }
 
 #[test]
-fn conditions_is_calm_while_links_are_as_on_a_lan() {
+fn conditions_are_calm_while_links_are_as_on_a_lan() {
     let link = |loss: f64, dup: f64| Fault::Link {
         from: vec![],
         to: vec![],
