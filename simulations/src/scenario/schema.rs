@@ -6,18 +6,29 @@
 //!
 //! `schemars` derives a schema from serde types, but a scenario is never read into such types. It
 //! stays a TOML tree, for three reasons: the path of a key names its random choice (see [`Key`]),
-//! `--set` changes any key by its path, and `[report]` names a key by its path. So the types would
-//! exist only for the schema: about 35 structs with over 200 fields, and a comment for each
-//! description. That is the same list in another syntax, with one more dependency. The types
-//! that `parse` checks, such as a time that may be a range, would still need schemas by hand.
+//! `--set` changes any key by its path, and `[report]` names a key by its path.
 //!
-//! Reading files into those types instead would make errors worse:
+//! A trial with `schemars` 1.2 and types for the whole format found no gain in either way of using
+//! them. If the types exist only to derive the schema:
 //!
-//! - Many values have several forms, such as a word or a table. For an untagged enum serde says
-//!   only that no variant matches, while `check_forms` reports the error of the intended form.
-//! - Three tables share the keys of a link, and serde does not support `flatten` together with
-//!   `deny_unknown_fields`. Either those keys are written three times, or misspelt ones pass.
-//! - Hints come from the schema: the nearest key, and an example of the expected table.
+//! - The 775 lines of JSON become about 1,270 lines of Rust that nothing reads: 42 structs and 19
+//!   enums. They need six more crates.
+//! - Seven types that `parse` checks, such as a time that may be a range, still need their schemas
+//!   written by hand.
+//! - `check` has to grow. Each optional key becomes "this or null", which TOML cannot express, and
+//!   a table with exactly one key becomes a choice between tables.
+//!
+//! If files are also read into the types, in place of `check`, the errors get worse:
+//!
+//! | mistake | serde | `check` |
+//! |---|---|---|
+//! | `partition = { minorty = 2 }` | no variant of an untagged enum matches | suggests `minority` |
+//! | `lss = 0.1` in `[net]` | points at the table, and lists no keys | suggests `loss` at the key |
+//! | `nat = 3` in `[net]` | points at the table | points at the value |
+//! | `flap = "8s"` | "expected struct Flap" | shows an example of the table |
+//!
+//! Errors in `[net]` lose their place because three tables share the keys of a link, which takes
+//! serde's `flatten`.
 //!
 //! A test checks that the program names every key that the schema has.
 
