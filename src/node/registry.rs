@@ -102,6 +102,7 @@ impl Registry {
         ids: IdSource,
         cluster: ClusterLink,
     ) -> Arc<Self> {
+        let (me, epoch) = cluster.handle().identity();
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             topics: DashMap::new(),
@@ -128,7 +129,7 @@ impl Registry {
             policies: PolicyStore::default(),
             disk_space: DiskSpace::default(),
             neighbours: Neighbours::default(),
-            replication: Replication::new(cluster.handle().identity(), options.replication.clone()),
+            replication: Replication::new(me, epoch, options.replication.clone()),
             timer_task: Arc::default(),
             cluster,
             sync_every: options.sync_every,

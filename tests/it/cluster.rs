@@ -340,7 +340,8 @@ fn a_seed_leads_a_node_to_another_cluster_only_if_it_has_no_topics() {
         return;
     }
     let ids = ["00000000000000aa", "00000000000000bb"];
-    let [mut there, mut comes] = [Nsqd::prepare(&[]), Nsqd::prepare(&[])];
+    let mut there = Nsqd::prepare(&[]);
+    let mut comes = Nsqd::prepare(&[]);
     for (node, id) in [&mut there, &mut comes].into_iter().zip(ids) {
         std::fs::write(node.data_path().join("cluster.id"), id).expect("a file");
         node.launch();

@@ -190,7 +190,8 @@ fn mem_queue_size_limits_what_is_ephemeral_and_splits_depth_and_nothing_else() {
     }
     let stats = node.get("/stats?format=json&include_mem=false").json();
     let depths = |of: &Value| (of["depth"].clone(), of["backend_depth"].clone());
-    let [ephemeral, durable] = [&stats["topics"][0], &stats["topics"][1]];
+    let ephemeral = &stats["topics"][0];
+    let durable = &stats["topics"][1];
     assert_eq!(depths(ephemeral), (json!(3), json!(0)), "the rest is dropped");
     assert_eq!(ephemeral["message_count"], 10);
     assert_eq!(depths(&durable["channels"][0]), (json!(10), json!(7)));

@@ -285,7 +285,8 @@ fn a_receipt_answers_one_delivery_at_any_node() {
         return;
     }
     let mut cluster = cluster(2, &[]);
-    let [near, far] = [&cluster.nodes[0], &cluster.nodes[1]];
+    let near = &cluster.nodes[0];
+    let far = &cluster.nodes[1];
     far.post_ok("/pub?topic=t", b"\xff");
     let old = taken(near, "timeout=100ms").remove(0);
     assert_eq!((&old["encoding"], &old["body"]), (&json!("base64"), &json!("/w==")));

@@ -45,7 +45,8 @@ fn publishers_name_keys_and_ids_over_tcp_and_http() {
     assert_eq!(depth(&node), 5);
     let mut consumer = node.consumer("t", "c", 10);
     let mut other = node.consumer("t", "c", 0);
-    let [(first, ..), (_, _, second)] = [consumer.message(), consumer.message()];
+    let (first, ..) = consumer.message();
+    let (_, _, second) = consumer.message();
     assert_eq!(second, lines[2]);
     assert_silent(&mut consumer);
     other.command("RDY 10", None);

@@ -116,10 +116,12 @@ impl Options {
 
 /// Checks that none of these listeners is a unix socket.
 pub(super) fn validate_network_only(listeners: &[(&str, &Address)]) -> Result<(), String> {
-    listeners.iter().try_for_each(|(flag, address)| match address {
-        Address::Unix(path) => Err(malformed(flag, &path.to_string_lossy())),
-        Address::Off | Address::Tcp(_) => Ok(()),
-    })
+    for (flag, address) in listeners {
+        if let Address::Unix(path) = address {
+            return Err(malformed(flag, &path.to_string_lossy()));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that `-http-auth` comes with an `-auth-file`.

@@ -15,9 +15,12 @@ use crate::{Executor, Host, HostedTopic as _, Waiters as _};
 impl<H: Host> Executor<'_, H> {
     /// Does a job of [`Replicator::io_batch`](grapevine_replication::Replicator::io_batch).
     pub fn do_job(self, job: Vec<Output>) {
-        match job.first() {
-            Some(Output::Write { .. }) => self.write_all(&job),
-            Some(_) | None => job.into_iter().for_each(|output| self.carry_out(output)),
+        if matches!(job.first(), Some(Output::Write { .. })) {
+            self.write_all(&job);
+        } else {
+            for output in job {
+                self.carry_out(output);
+            }
         }
     }
 
@@ -150,7 +153,7 @@ impl<H: Host> Executor<'_, H> {
                 end?
             }
             Place::Topic(topic) | Place::Forgotten(topic) => {
-                self.append_span(chapter, topic, (after, span, bytes))?
+                self.append_span(chapter, topic, after, span, bytes)?
             }
         };
         if bytes.is_empty() {

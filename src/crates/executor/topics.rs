@@ -168,17 +168,19 @@ impl<H: Host> Executor<'_, H> {
         self,
         chapter: &Chapter,
         topic: &Arc<H::Topic>,
-        records: (Position, Span, &[u8]),
+        after: Position,
+        span: Span,
+        bytes: &[u8],
     ) -> io::Result<Position> {
         let (end, created) = self.change(topic, |core, now, wakes| {
-            let appended = core.append_span(chapter.name(), records, now, wakes);
+            let appended = core.append_span(chapter.name(), (after, span, bytes), now, wakes);
             if let Ok(log) = core.log_of(chapter.name()) {
                 // After a power failure these may be this node's own, and `in_order` sorts by id.
                 self.host().ids().raise(log.highest_found_id());
             }
             appended.inspect(|(_, created)| self.apply_channel_pauses(topic, core, created, wakes))
         })?;
-        topic.stored().appended(records.1.end.seq - records.1.first.seq);
+        topic.stored().appended(span.end.seq - span.first.seq);
         self.host().channels_created(topic, &created);
         Ok(end)
     }

@@ -184,7 +184,10 @@ impl Codec for Snappy {
             self.has_begun_output = true;
             outgoing.extend_from_slice(STREAM_IDENTIFIER);
         }
-        plain.chunks(CHUNK_BYTES_MAX).try_for_each(|chunk| self.chunk(chunk, outgoing))
+        for chunk in plain.chunks(CHUNK_BYTES_MAX) {
+            self.chunk(chunk, outgoing)?;
+        }
+        Ok(())
     }
 
     fn flush(&mut self, _outgoing: &mut Vec<u8>) -> io::Result<()> {

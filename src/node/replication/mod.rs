@@ -80,7 +80,7 @@ pub(crate) enum PublishOutcome {
 }
 
 impl Replication {
-    pub(crate) fn new((me, epoch): (NodeId, u64), options: ReplicationOptions) -> Self {
+    pub(crate) fn new(me: NodeId, epoch: u64, options: ReplicationOptions) -> Self {
         let core = Replicator::new(me, epoch, options.config);
         let is_on = ReplicasRule::most_replicas(&options.replicas) > 1;
         Self {

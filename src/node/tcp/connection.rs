@@ -152,9 +152,10 @@ impl Connection {
     /// waits.
     fn split(&mut self) -> (Heartbeats<'_>, &mut Session, &mut BytesMut) {
         let clock = self.session.clock();
-        let schedule = self.heartbeat_at.zip(self.session.heartbeat_interval());
+        let next = self.heartbeat_at;
+        let interval = self.session.heartbeat_interval();
         let heartbeats =
-            Heartbeats::new(&mut self.transport, &mut self.heartbeat_task, clock, schedule);
+            Heartbeats::new(&mut self.transport, &mut self.heartbeat_task, clock, next, interval);
         (heartbeats, &mut self.session, &mut self.input)
     }
 

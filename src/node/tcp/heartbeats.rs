@@ -22,8 +22,10 @@ pub(crate) struct Heartbeats<'a> {
     transport: &'a mut Transport,
     heartbeat_task: &'a mut Option<Box<HeartbeatTask>>,
     clock: Clock,
-    /// The next heartbeat, and the interval. `None`: the client wants none.
-    schedule: Option<(Moment, Duration)>,
+    /// When the next heartbeat is due.
+    next: Option<Moment>,
+    /// `None`: the client wants no heartbeats.
+    interval: Option<Duration>,
 }
 
 impl<'a> Heartbeats<'a> {
@@ -31,15 +33,19 @@ impl<'a> Heartbeats<'a> {
         transport: &'a mut Transport,
         heartbeat_task: &'a mut Option<Box<HeartbeatTask>>,
         clock: Clock,
-        schedule: Option<(Moment, Duration)>,
+        next: Option<Moment>,
+        interval: Option<Duration>,
     ) -> Self {
-        Self { transport, heartbeat_task, clock, schedule }
+        Self { transport, heartbeat_task, clock, next, interval }
     }
 
     /// Lends the transport to a heartbeat task, unless one has it.
     #[cold]
     pub(crate) fn start(self) {
-        if let (None, Some((next, interval))) = (&self.heartbeat_task, self.schedule) {
+        if self.heartbeat_task.is_none()
+            && let Some(next) = self.next
+            && let Some(interval) = self.interval
+        {
             let heartbeat_task =
                 HeartbeatTask::start(self.transport.detach(), self.clock, next, interval);
             *self.heartbeat_task = Some(Box::new(heartbeat_task));
@@ -53,7 +59,9 @@ impl<'a> Heartbeats<'a> {
         if let Poll::Ready(output) = first {
             return output;
         }
-        if let Some((next, _)) = self.schedule {
+        if let Some(next) = self.next
+            && self.interval.is_some()
+        {
             match timeout_at(self.clock.instant(next), work.as_mut()).await {
                 Ok(output) => return output,
                 Err(_) => self.start(),

@@ -221,7 +221,8 @@ impl Work<'_> {
         mode: PublishMode,
         wanted: u64,
     ) -> Result<u64, Broken> {
-        let (topics, body): (Arc<[_]>, _) = (topics.into(), self.body());
+        let topics: Arc<[_]> = topics.into();
+        let body = self.body();
         let publish = async move |_: u64, connection: &mut Connection, tally: &Tally| {
             load::publish(connection, &topics, mode, &body, tally).await
         };

@@ -63,13 +63,14 @@ impl World {
 
     /// Checks R2 after messages were removed from a replica.
     fn is_kept(&self, x: usize, messages: impl IntoIterator<Item = usize>) -> Checked {
-        messages.into_iter().try_for_each(|number| {
+        for number in messages {
             let message = &self.messages[number];
             let is_enough = self.replicas(message) + message.lost >= message.promised;
             check(is_enough || !self.is_needed(message), || {
                 format!("R2 kept: {x} removed {number}, a channel needs it")
-            })
-        })
+            })?;
+        }
+        Ok(())
     }
 
     pub(super) fn removed(&mut self, x: usize, chapter: &Chapter) -> Checked {

@@ -24,7 +24,10 @@ impl World {
                     self.hang_up(x, z)?;
                 }
             }
-            19..22 => (self.is_cut[x][y], self.is_cut[y][x]) = (false, false),
+            19..22 => {
+                self.is_cut[x][y] = false;
+                self.is_cut[y][x] = false;
+            }
             22 => self.is_cut = Default::default(),
             23..25 if self.faults == 2 && x != y && is_up && has(6) => {
                 self.machines[x].view[y] = None; // a wrong suspicion
@@ -66,7 +69,8 @@ impl World {
         let machine = &mut self.machines[x];
         machine.core = None;
         machine.writes = None;
-        (machine.work, machine.served) = Default::default();
+        machine.work.clear();
+        machine.served.clear();
         machine.pending.clear();
         for y in 0..SLOTS {
             self.hang_up(x, y)?;

@@ -87,9 +87,11 @@ impl World {
     pub(super) fn new(seed: u64, is_traced: bool) -> Self {
         let rng = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
         let mut world = Self { rng, is_traced, ..Self::default() };
-        (world.faults, world.kinds) = ((seed % 4).min(2) as u8, world.draw(128));
+        world.faults = (seed % 4).min(2) as u8;
+        world.kinds = world.draw(128);
         world.slowness = 1 << world.draw(4);
-        (world.factor, world.factor_min) = (2 + world.draw(2) as u8, 1 + world.draw(2) as u8);
+        world.factor = 2 + world.draw(2) as u8;
+        world.factor_min = 1 + world.draw(2) as u8;
         if world.draw(4) > 0 {
             world.channels.insert(channel(0));
         }
@@ -543,7 +545,9 @@ impl World {
     }
 
     pub(super) fn run(&mut self, steps: usize) -> Checked {
-        (0..steps).try_for_each(|_| self.step())?;
+        for _ in 0..steps {
+            self.step()?;
+        }
         self.is_cut = Default::default();
         self.add_channel(channel(0))?;
         for x in (0..SLOTS).filter(|&x| !self.machines[x].is_up()).collect::<Vec<_>>() {
