@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::Registry;
 use crate::node::topic::{Owner, Topic};
-use crate::node::upkeep::checkpointer::for_each;
+use crate::node::upkeep::checkpointer::in_parallel;
 
 impl Registry {
     /// Loads all topics of the data path. Returns the highest message id found.
@@ -29,7 +29,7 @@ impl Registry {
         self.startup.begin("topics loaded", names.len() as u64);
         let highest_id = AtomicU64::new(0);
         let failed = parking_lot::Mutex::new(None);
-        for_each(&names, |name| {
+        in_parallel(&names, |name| {
             if self.startup.is_cancelled() || failed.lock().is_some() {
                 return;
             }

@@ -87,7 +87,7 @@ pub(crate) fn round(registry: &Registry, checks_ages: bool) {
     for topic in quiet.iter() {
         visit(topic);
     }
-    for_each(&busy, visit);
+    in_parallel(&busy, visit);
     retry_failed_tasks(registry);
     let members = registry.cluster.handle().recent_transitions().first().map_or(0, |it| it.at);
     registry.neighbours.set_own(registry.backlog(), members);
@@ -131,7 +131,7 @@ pub(crate) async fn run_syncs(registry: Arc<Registry>, sync_timeout: Duration) {
         let synced = task::blocking(move || {
             let mut topics = syncing.active.list();
             topics.retain(|topic| topic.storage().unsynced_messages() > 0);
-            for_each(&topics, |topic| {
+            in_parallel(&topics, |topic| {
                 topic.storage().sync_now();
             });
             syncing.executor().sync_replicas();
@@ -152,7 +152,7 @@ const SINGLY_MAX: usize = 64;
 impl Registry {
     /// Writes all messages that are only in memory.
     pub(crate) fn write_logs(&self) {
-        for_each(&self.all_topics(), |topic| topic.storage().write_log());
+        in_parallel(&self.all_topics(), |topic| topic.storage().write_log());
     }
 
     /// Writes and syncs all changes. The node ends after this.
@@ -160,7 +160,7 @@ impl Registry {
         self.write_logs();
         self.follow_clock();
         let mut topics = self.all_topics();
-        for_each(&topics, |topic| topic.storage().save_last());
+        in_parallel(&topics, |topic| topic.storage().save_last());
         if let Err(error) = self.save_ids() {
             error!(%error, "cannot store the message id mark");
         }
@@ -173,7 +173,7 @@ impl Registry {
                 Err(error) => warn!(%error, "cannot sync the file system; syncing each topic"),
             }
         }
-        for_each(&topics, |topic| topic.storage().sync_all());
+        in_parallel(&topics, |topic| topic.storage().sync_all());
     }
 }
 
@@ -184,7 +184,7 @@ const THREADS_MAX: usize = 8;
 const ITEMS_MIN: usize = 8;
 
 /// Runs `work` for every item, in any order, and returns when all are done.
-pub(crate) fn for_each<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
+pub(crate) fn in_parallel<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
     let threads = (items.len() / ITEMS_MIN).clamp(1, THREADS_MAX);
     let next = AtomicUsize::new(0);
     let work = || {
@@ -208,7 +208,7 @@ mod tests {
     fn every_item_is_worked_on_once() {
         for count in [0, 1, 9, 1_000] {
             let items: Vec<AtomicUsize> = (0..count).map(|_| AtomicUsize::new(0)).collect();
-            for_each(&items, |item| {
+            in_parallel(&items, |item| {
                 item.fetch_add(1, Ordering::Relaxed);
             });
             assert!(items.iter().all(|item| item.load(Ordering::Relaxed) == 1), "{count}");
