@@ -7,13 +7,14 @@
 mod driver;
 mod host;
 mod members;
+mod outcomes;
 mod streams;
 mod waiters;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use grapevine_config::ReplicasRule;
 use grapevine_executor::{Executor, ExecutorState};
@@ -31,6 +32,7 @@ use super::registry::Registry;
 use super::topic::Topic;
 
 pub(crate) use self::driver::{hand_over, run, scrub};
+pub(crate) use self::outcomes::{OutcomeCounters, PublishOutcome};
 pub(crate) use self::waiters::ChapterWaiters;
 
 /// `-replicas` and related flags.
@@ -58,25 +60,13 @@ pub(crate) struct Replication {
     /// Whether there is anything to do: replicas are wanted, or are here, or another node may send
     /// some.
     is_active: AtomicBool,
-    /// Publishes by what became of them: all replicas stored, fewer, or too few.
-    outcomes: [AtomicU64; 3],
+    outcomes: OutcomeCounters,
 }
 
 /// The core and the streams, under one lock.
 struct Locked {
     core: Replicator,
     streams: Streams,
-}
-
-/// How well a publish was replicated when it was answered.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum PublishOutcome {
-    /// It has as many replicas as the replication factor.
-    Replicated,
-    /// It has fewer, but at least `-min-replicas`.
-    Degraded,
-    /// It has fewer than `-min-replicas`.
-    Refused,
 }
 
 impl Replication {
@@ -92,7 +82,7 @@ impl Replication {
             topics_with_updates: Mutex::default(),
             has_work: Notify::new(),
             is_active: AtomicBool::new(is_on),
-            outcomes: Default::default(),
+            outcomes: OutcomeCounters::default(),
         }
     }
 
@@ -101,21 +91,9 @@ impl Replication {
         self.is_active.load(Ordering::Acquire)
     }
 
-    /// Counts a publish by its number of replicas.
-    pub(crate) fn count(&self, copies: usize, target: ReplicaTarget) -> PublishOutcome {
-        let ReplicaTarget { factor, min } = target;
-        let outcome = match copies {
-            copies if copies >= usize::from(factor) => PublishOutcome::Replicated,
-            copies if copies >= usize::from(min) => PublishOutcome::Degraded,
-            _ => PublishOutcome::Refused,
-        };
-        self.outcomes[outcome as usize].fetch_add(1, Ordering::Relaxed);
-        outcome
-    }
-
-    /// Number of publishes with all replicas, with fewer, and with too few.
-    pub(crate) fn outcomes(&self) -> [u64; 3] {
-        self.outcomes.each_ref().map(|count| count.load(Ordering::Relaxed))
+    /// The publishes of all topics, by how well they were replicated.
+    pub(crate) const fn outcomes(&self) -> &OutcomeCounters {
+        &self.outcomes
     }
 
     /// The wanted and the smallest number of replicas, for a topic with this replication factor.

@@ -1,6 +1,6 @@
 //! A topic's replication factor, and how well its publishes were replicated.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use grapevine_executor::TopicFlags;
 use grapevine_protocol::TopicName;
@@ -8,7 +8,7 @@ use grapevine_protocol::documents::ReplicationStats;
 use grapevine_replication::Summary;
 use tracing::{info, warn};
 
-use crate::node::replication::{PublishOutcome, Replication};
+use crate::node::replication::{OutcomeCounters, PublishOutcome, Replication};
 
 /// The flags and counters of one topic's replication. None of them needs the topic's lock.
 #[derive(Default)]
@@ -18,8 +18,7 @@ pub(crate) struct ReplicationState {
     flags: TopicFlags,
     /// Whether anything has happened since the last updates.
     has_updates: AtomicBool,
-    /// Number of publishes for each [`PublishOutcome`].
-    outcomes: [AtomicU64; 3],
+    outcomes: OutcomeCounters,
     /// Whether the last publish had fewer replicas than the factor.
     is_degraded: AtomicBool,
 }
@@ -61,8 +60,9 @@ impl ReplicationState {
         replicas: usize,
     ) -> PublishOutcome {
         let target = node.replica_target(self.factor.load(Ordering::Relaxed));
-        let outcome = node.count(replicas, target);
-        self.outcomes[outcome as usize].fetch_add(1, Ordering::Relaxed);
+        let outcome = PublishOutcome::of(replicas, target);
+        node.outcomes().add(outcome);
+        self.outcomes.add(outcome);
         self.log_change(topic, replicas, outcome != PublishOutcome::Replicated);
         outcome
     }
@@ -85,13 +85,11 @@ impl ReplicationState {
     /// messages of which this node is the primary.
     pub(crate) fn stats(&self, summary: Option<&Summary>) -> Option<ReplicationStats> {
         let factor = self.factor.load(Ordering::Relaxed);
-        let count =
-            |outcome: PublishOutcome| self.outcomes[outcome as usize].load(Ordering::Relaxed);
         (factor > 1 || summary.is_some()).then(|| ReplicationStats {
             replicas: factor.into(),
             copies_min: summary.map_or(factor.into(), |summary| summary.replicas_min as u64),
-            degraded: count(PublishOutcome::Degraded),
-            refused: count(PublishOutcome::Refused),
+            degraded: self.outcomes.get(PublishOutcome::Degraded),
+            refused: self.outcomes.get(PublishOutcome::Refused),
             behind: summary.map_or(0, |summary| summary.behind),
         })
     }

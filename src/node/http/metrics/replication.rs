@@ -4,6 +4,7 @@ use grapevine_replication::Role;
 
 use super::exposition::Exposition;
 use crate::node::Registry;
+use crate::node::replication::PublishOutcome;
 
 /// Writes the metrics of replicas, if this node takes part in replication.
 pub(super) fn write(page: &mut Exposition, registry: &Registry) {
@@ -12,7 +13,12 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry) {
         return;
     }
     let help = "Publishes by how well they were replicated when they were answered.";
-    let results = ["replicated", "degraded", "refused"].into_iter().zip(replication.outcomes());
+    let outcomes = replication.outcomes();
+    let results = [
+        ("replicated", outcomes.get(PublishOutcome::Replicated)),
+        ("degraded", outcomes.get(PublishOutcome::Degraded)),
+        ("refused", outcomes.get(PublishOutcome::Refused)),
+    ];
     page.metric("grapevine_replica_publishes_total", help).by("result", results);
     let help = "Under-replicated messages that this node serves.";
     let missing = replication.under_replicated_messages();
