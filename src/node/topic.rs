@@ -117,7 +117,7 @@ impl Topic {
         if !policies.is_empty() {
             core.lock().set_policies(&policies);
         }
-        let (factor, _) = registry.replicas_of(&name);
+        let factor = registry.replication_factor(&name);
         let keys = KeyPolicy::new(core.lock().key_extractor());
         let metrics = MetricsCache::new(&mut core.lock(), registry.now());
         let topic = Arc::new(Self {

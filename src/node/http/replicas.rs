@@ -100,12 +100,12 @@ pub(super) async fn set_factor(State(node): State<Arc<Node>>, query: Query) -> O
 
 fn factor_setting(node: &Node, topic: &TopicName) -> Response {
     let replication = &node.registry.replication;
-    let (replicas, by) = node.registry.replicas_of(topic);
+    let (replicas, source) = node.registry.replication_factor_with_source(topic);
     json(&FactorDocument {
         topic: topic.to_string(),
         replicas,
         min_replicas: replication.replica_target(replicas).min,
-        by,
+        by: source.name(),
     })
 }
 

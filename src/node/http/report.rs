@@ -94,9 +94,9 @@ fn settings(registry: &Registry, topic: &str, channel: &str) -> Vec<String> {
             }
         }
     }
-    settings.push(match registry.replicas_of(topic) {
+    settings.push(match registry.replication_factor_with_source(topic) {
         (1, _) => "no replicas on other nodes".to_owned(),
-        (replicas, by) => format!("each message on {replicas} nodes (set by {by})"),
+        (factor, source) => format!("each message on {factor} nodes (set by {})", source.name()),
     });
     settings
 }

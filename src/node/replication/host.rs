@@ -59,12 +59,12 @@ impl Host for Registry {
     }
 
     fn replica_target(&self, topic: &TopicName) -> ReplicaTarget {
-        self.replication.replica_target(self.replicas_of(topic).0)
+        self.replication.replica_target(self.replication_factor(topic))
     }
 
     fn factor_changed(&self, topic: &TopicName) {
         if let Some(found) = self.existing_topic(topic) {
-            found.set_replicas(self.replicas_of(topic).0);
+            found.set_replicas(self.replication_factor(topic));
         }
     }
 

@@ -69,6 +69,28 @@ struct Locked {
     streams: Streams,
 }
 
+/// What has set the replication factor of a topic.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum FactorSource {
+    /// `POST /topic/replicas`.
+    Request,
+    /// A policy with `replicas`.
+    Policy,
+    /// `-replicas`, or its default.
+    Flag,
+}
+
+impl FactorSource {
+    /// Its name in answers to operators.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Request => "request",
+            Self::Policy => "policy",
+            Self::Flag => "flag",
+        }
+    }
+}
+
 impl Replication {
     pub(crate) fn new(me: NodeId, epoch: u64, options: ReplicationOptions) -> Self {
         let core = Replicator::new(me, epoch, options.config);
@@ -224,8 +246,14 @@ impl Registry {
         (may_return || core.may_hand_over()) && core.messages_to_hand_over() > 0
     }
 
-    /// Number of nodes that should have the messages of a topic, and the source of the number.
-    pub(crate) fn replicas_of(&self, topic: &str) -> (u8, &'static str) {
+    /// Number of nodes that should have the messages of a topic.
+    pub(crate) fn replication_factor(&self, topic: &str) -> u8 {
+        let (factor, _) = self.replication_factor_with_source(topic);
+        factor
+    }
+
+    /// The replication factor of a topic, and what has set it.
+    pub(crate) fn replication_factor_with_source(&self, topic: &str) -> (u8, FactorSource) {
         let Replication { state, options, .. } = &self.replication;
         let factor_setting = state
             .lock()
@@ -233,10 +261,12 @@ impl Registry {
             .factor_setting(topic)
             .filter(|factor_setting| factor_setting.factor > 0);
         match (factor_setting, self.policies.policies().replicas(topic)) {
-            _ if is_ephemeral(topic) => (1, "flag"),
-            (Some(factor_setting), _) => (factor_setting.factor, "request"),
-            (None, Some(replicas)) => (replicas, "policy"),
-            (None, None) => (ReplicasRule::replicas_of(&options.replicas, topic), "flag"),
+            _ if is_ephemeral(topic) => (1, FactorSource::Flag),
+            (Some(factor_setting), _) => (factor_setting.factor, FactorSource::Request),
+            (None, Some(replicas)) => (replicas, FactorSource::Policy),
+            (None, None) => {
+                (ReplicasRule::replicas_of(&options.replicas, topic), FactorSource::Flag)
+            }
         }
     }
 

@@ -16,7 +16,7 @@ impl Registry {
     /// A sentence for the operator, if this node has no other node for its replicas.
     pub(super) fn why_alone(&self) -> Option<String> {
         // The empty name matches only the rules and policies for all topics.
-        let replicas = self.replicas_of("").0.max(self.most_replicas());
+        let replicas = self.replication_factor("").max(self.most_replicas());
         let is_alone =
             replicas > 1 && self.startup.is_over() && !self.cluster.handle().has_other_nodes();
         is_alone.then(|| {

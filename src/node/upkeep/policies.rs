@@ -222,7 +222,7 @@ impl Registry {
         }
         for topic in self.all_topics().iter().filter(|_| !is_same) {
             topic.set_policies(&policies);
-            topic.set_replicas(self.replicas_of(topic.name()).0);
+            topic.set_replicas(self.replication_factor(topic.name()));
         }
         drop(creation);
         self.policies.changed.notify_one();
