@@ -19,6 +19,44 @@ use super::queue::Queue;
 const PLACES: &str = "oldest, newest, an age (90m, 2d), yesterday, a time (2026-01-15 08:00), or a \
                       message id";
 
+/// What a command does to a queue.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Action {
+    Pause,
+    Resume,
+    Empty,
+    Delete,
+}
+
+impl Action {
+    /// The word after `grapevine`.
+    const fn command(self) -> &'static str {
+        match self {
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+            Self::Empty => "empty",
+            Self::Delete => "delete",
+        }
+    }
+
+    /// The last segment of nsqd's route.
+    const fn route(self) -> &'static str {
+        match self {
+            Self::Resume => "unpause",
+            Self::Pause | Self::Empty | Self::Delete => self.command(),
+        }
+    }
+
+    const fn wording(self) -> Wording {
+        match self {
+            Self::Pause => Wording::Keeping("paused"),
+            Self::Resume => Wording::Keeping("resumed"),
+            Self::Empty => Wording::Moving("emptied"),
+            Self::Delete => Wording::Moving("deleted"),
+        }
+    }
+}
+
 #[derive(Clone, Debug, Parser)]
 pub(crate) struct SeekFlags {
     #[command(flatten)]
@@ -52,38 +90,38 @@ pub(crate) fn seek(SeekFlags { mut consent, drop }: SeekFlags, words: &[String])
 }
 
 pub(crate) fn pause(consent: ChangeFlags, words: &[String]) -> Started {
-    change("pause", Wording::Keeping("paused"), consent, words)
+    change(Action::Pause, consent, words)
 }
 
 pub(crate) fn resume(consent: ChangeFlags, words: &[String]) -> Started {
-    change("resume", Wording::Keeping("resumed"), consent, words)
+    change(Action::Resume, consent, words)
 }
 
 pub(crate) fn empty(consent: ChangeFlags, words: &[String]) -> Started {
-    change("empty", Wording::Moving("emptied"), consent, words)
+    change(Action::Empty, consent, words)
 }
 
 pub(crate) fn delete(consent: ChangeFlags, words: &[String]) -> Started {
-    change("delete", Wording::Moving("deleted"), consent, words)
+    change(Action::Delete, consent, words)
 }
 
 /// Changes the topic or channel that `words` name. Exit code 1 if that fails on a node.
-fn change(command: &str, wording: Wording, mut consent: ChangeFlags, words: &[String]) -> Started {
+fn change(action: Action, mut consent: ChangeFlags, words: &[String]) -> Started {
     let queue = Queue::named(words)?;
     consent.node.check()?;
-    let action = if command == "resume" { "unpause" } else { command };
+    let wording = action.wording();
     let kind = if queue.channel.is_some() { "channel" } else { "topic" };
     let query = queue.query();
     let counts = |count| match wording {
         Wording::Keeping(_) => SeekDocument { waiting: count, ..SeekDocument::default() },
         _ => SeekDocument { dropped: count, ..SeekDocument::default() },
     };
-    let mut path = format!("/{kind}/{action}?{query}");
-    if action == "delete" {
+    let mut path = format!("/{kind}/{}?{query}", action.route());
+    if action == Action::Delete {
         path += "&name=true";
     }
-    Ok(queue.run(command, &consent.node, async {
-        if action == "delete" && delete_bare_name(&consent, &queue, &path).await? {
+    Ok(queue.run(action.command(), &consent.node, async {
+        if action == Action::Delete && delete_bare_name(&consent, &queue, &path).await? {
             return Ok(());
         }
         let (servers, nodes) = consent.node.nodes_of(&queue.topic).await?;
@@ -111,7 +149,7 @@ async fn delete_bare_name(
         Some(channel) if found.channels.iter().any(|known| known == channel.as_str()) => {
             let stats = format!("{STATS}&{}", queue.query());
             let replies = servers.get_all(&nodes, &stats, Patience::Full).await;
-            let lacks = |stats: &StatsDocument| count(queue, stats, "delete").is_none();
+            let lacks = |stats: &StatsDocument| count(queue, stats, Action::Delete).is_none();
             replies.iter().all(|(_, reply)| reply.as_ref().is_ok_and(lacks))
         }
         Some(_) => false,
@@ -125,13 +163,13 @@ async fn delete_bare_name(
 }
 
 /// The messages that `action` concerns at a node. `None`: the node does not have the queue.
-fn count(queue: &Queue, stats: &StatsDocument, action: &str) -> Option<u64> {
+fn count(queue: &Queue, stats: &StatsDocument, action: Action) -> Option<u64> {
     let topic = stats.topics.as_ref()?.first()?;
     let mut channels =
         topic.channels.iter().map(|it| it.depth + it.in_flight_count + it.deferred_count);
     let count = match (&queue.channel, action) {
         (Some(_), _) => channels.next()?,
-        (None, "empty") => topic.depth,
+        (None, Action::Empty) => topic.depth,
         (None, _) => topic.depth + channels.sum::<i64>(),
     };
     Some(count.unsigned_abs())
