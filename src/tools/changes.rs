@@ -60,7 +60,7 @@ impl Action {
 #[derive(Clone, Debug, Parser)]
 pub(crate) struct SeekFlags {
     #[command(flatten)]
-    consent: ChangeFlags,
+    change_flags: ChangeFlags,
     /// drop unfinished messages before POSITION, which is oldest, newest (always drops), an age
     /// (90m, 2d), yesterday, a time (2026-01-15 08:00), or a message id
     #[arg(long)]
@@ -76,39 +76,39 @@ fn channel_and_place(words: &[String]) -> Result<(Queue, &str), String> {
 }
 
 /// Moves a channel. Exit code 1 if that fails on a node.
-pub(crate) fn seek(SeekFlags { mut consent, drop }: SeekFlags, words: &[String]) -> Started {
+pub(crate) fn seek(SeekFlags { mut change_flags, drop }: SeekFlags, words: &[String]) -> Started {
     let (queue, place) = channel_and_place(words)?;
-    // In a script, `newest` or `-drop` is the consent.
-    consent.yes |= !std::io::stdin().is_terminal();
-    consent.node.check()?;
-    Ok(queue.run("seek", &consent.node, async {
-        let (servers, nodes) = consent.node.nodes_of(&queue.topic).await?;
+    // In a script, `newest` or `-drop` is the confirmation.
+    change_flags.yes |= !std::io::stdin().is_terminal();
+    change_flags.node.check()?;
+    Ok(queue.run("seek", &change_flags.node, async {
+        let (servers, nodes) = change_flags.node.nodes_of(&queue.topic).await?;
         let query = format!("{}&drop={drop}", queue.query());
         let steps = replay::plan(&servers, &nodes, &query, place).await;
-        consent.make(&servers, &steps, Wording::Moving("moved")).await
+        change_flags.make(&servers, &steps, Wording::Moving("moved")).await
     }))
 }
 
-pub(crate) fn pause(consent: ChangeFlags, words: &[String]) -> Started {
-    change(Action::Pause, consent, words)
+pub(crate) fn pause(change_flags: ChangeFlags, words: &[String]) -> Started {
+    change(Action::Pause, change_flags, words)
 }
 
-pub(crate) fn resume(consent: ChangeFlags, words: &[String]) -> Started {
-    change(Action::Resume, consent, words)
+pub(crate) fn resume(change_flags: ChangeFlags, words: &[String]) -> Started {
+    change(Action::Resume, change_flags, words)
 }
 
-pub(crate) fn empty(consent: ChangeFlags, words: &[String]) -> Started {
-    change(Action::Empty, consent, words)
+pub(crate) fn empty(change_flags: ChangeFlags, words: &[String]) -> Started {
+    change(Action::Empty, change_flags, words)
 }
 
-pub(crate) fn delete(consent: ChangeFlags, words: &[String]) -> Started {
-    change(Action::Delete, consent, words)
+pub(crate) fn delete(change_flags: ChangeFlags, words: &[String]) -> Started {
+    change(Action::Delete, change_flags, words)
 }
 
 /// Changes the topic or channel that `words` name. Exit code 1 if that fails on a node.
-fn change(action: Action, mut consent: ChangeFlags, words: &[String]) -> Started {
+fn change(action: Action, mut change_flags: ChangeFlags, words: &[String]) -> Started {
     let queue = Queue::named(words)?;
-    consent.node.check()?;
+    change_flags.node.check()?;
     let wording = action.wording();
     let kind = if queue.channel.is_some() { "channel" } else { "topic" };
     let query = queue.query();
@@ -120,15 +120,15 @@ fn change(action: Action, mut consent: ChangeFlags, words: &[String]) -> Started
     if action == Action::Delete {
         path += "&name=true";
     }
-    Ok(queue.run(action.command(), &consent.node, async {
-        if action == Action::Delete && delete_bare_name(&consent, &queue, &path).await? {
+    Ok(queue.run(action.command(), &change_flags.node, async {
+        if action == Action::Delete && delete_bare_name(&change_flags, &queue, &path).await? {
             return Ok(());
         }
-        let (servers, nodes) = consent.node.nodes_of(&queue.topic).await?;
+        let (servers, nodes) = change_flags.node.nodes_of(&queue.topic).await?;
         let stats = servers.get_all(&nodes, &format!("{STATS}&{query}"), Patience::Full).await;
         match &Step::at_each(stats, &path, |stats| count(&queue, &stats, action).map(counts))[..] {
             [] => Err(format!("no node has this {kind}")),
-            steps => consent.make(&servers, steps, wording).await,
+            steps => change_flags.make(&servers, steps, wording).await,
         }
     }))
 }
@@ -136,12 +136,12 @@ fn change(action: Action, mut consent: ChangeFlags, words: &[String]) -> Started
 /// Deletes a queue that the cluster knows by name, but no running node has. Returns `false` for any
 /// other queue.
 async fn delete_bare_name(
-    consent: &ChangeFlags,
+    change_flags: &ChangeFlags,
     queue: &Queue,
     path: &str,
 ) -> Result<bool, String> {
-    let servers = consent.node.servers();
-    let found = consent.node.ask::<LookupDocument>(&servers, &queue.lookup()).await;
+    let servers = change_flags.node.servers();
+    let found = change_flags.node.ask::<LookupDocument>(&servers, &queue.lookup()).await;
     let (asked, found) = found.map_err(|refused| in_one_line(&refused))?;
     let nodes = Vec::from_iter(found.producers.iter().map(|producer| producer.http_address()));
     let is_bare = match &queue.channel {
@@ -157,7 +157,9 @@ async fn delete_bare_name(
     if is_bare {
         let step =
             Step { node: asked, path: path.to_owned(), preview: Ok(SeekDocument::default()) };
-        consent.make(&servers, &[step], Wording::Plain("deleted: only its name was left")).await?;
+        change_flags
+            .make(&servers, &[step], Wording::Plain("deleted: only its name was left"))
+            .await?;
     }
     Ok(is_bare)
 }

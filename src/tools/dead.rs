@@ -21,7 +21,7 @@ use super::table::table;
 #[command(mut_arg("http_client_request_timeout", |arg| arg.default_value("5m")))]
 pub(crate) struct DeadFlags {
     #[command(flatten)]
-    consent: ChangeFlags,
+    change_flags: ChangeFlags,
     /// only the dead letter with this id, or with this original id (may be given multiple times)
     #[arg(long = "id", value_name = "string")]
     ids: Vec<String>,
@@ -47,7 +47,7 @@ const VERBS: [(&str, Verb); 4] =
 
 /// Runs the command. Exit code 1 if a node fails.
 pub(crate) fn main(flags: DeadFlags, words: &[String]) -> Started {
-    let DeadFlags { mut consent, ids, reason, contains } = flags;
+    let DeadFlags { mut change_flags, ids, reason, contains } = flags;
     let (verb, names) = verb(words, &VERBS)?;
     let queue = Queue::channel(names)?;
     let reason = single_value("reason", reason)?;
@@ -62,25 +62,29 @@ pub(crate) fn main(flags: DeadFlags, words: &[String]) -> Started {
     if let Some(bad) = ids.iter().find(|id| id.len() != 16) {
         return Err(format!("-id={bad:?}: an id has 16 hexadecimal digits"));
     }
-    consent.node.check()?;
+    change_flags.node.check()?;
     let reason = reason.unwrap_or_default();
     let contains = contains.unwrap_or_default();
     let filter = query_of(&[("id", &ids.join(",")), ("reason", &reason), ("contains", &contains)]);
     Ok(match verb {
-        Verb::Make => queue.run("dead", &consent.node, make(&consent, &queue, &ids[0])),
-        _ => queue.run("dead", &consent.node, handle(&consent, &queue, verb, &filter, &ids)),
+        Verb::Make => queue.run("dead", &change_flags.node, make(&change_flags, &queue, &ids[0])),
+        _ => queue.run(
+            "dead",
+            &change_flags.node,
+            handle(&change_flags, &queue, verb, &filter, &ids),
+        ),
     })
 }
 
 /// Lists, returns or drops the letters that `filter` selects. `ids`: those that it names.
 async fn handle(
-    consent: &ChangeFlags,
+    change_flags: &ChangeFlags,
     queue: &Queue,
     verb: Verb,
     filter: &str,
     ids: &[String],
 ) -> Result<(), String> {
-    let (servers, members) = consent.node.members().await?;
+    let (servers, members) = change_flags.node.members().await?;
     let nodes = nodes_up(&members);
     let query = format!("{}&{filter}", queue.query());
     let mut answers =
@@ -92,16 +96,16 @@ async fn handle(
     let all_found = if verb == Verb::List { Ok(()) } else { check_found(ids, &answers) };
     if answers.is_empty() {
         // A misspelt topic is an error.
-        consent.node.nodes_of(&queue.topic).await?;
+        change_flags.node.nodes_of(&queue.topic).await?;
         all_found?;
-        consent.say("There are no such dead letters.\n");
-        if let Some(absence) = queue.absence(&consent.node).await {
-            consent.say(&format!("Note: {absence}\n"));
+        change_flags.say("There are no such dead letters.\n");
+        if let Some(absence) = queue.absence(&change_flags.node).await {
+            change_flags.say(&format!("Note: {absence}\n"));
         }
-        return consent.end(&[], &[]);
+        return change_flags.end(&[], &[]);
     }
     let (wording, route) = match verb {
-        Verb::List => return show(answers, consent.node.json, text),
+        Verb::List => return show(answers, change_flags.node.json, text),
         Verb::Return => (Wording::Letters("returned"), "return"),
         Verb::Drop => (Wording::Letters("dropped"), "drop"),
         Verb::Make => unreachable!("`make` selects no dead letters"),
@@ -110,7 +114,7 @@ async fn handle(
         Verb::Drop => Some(SeekDocument { dropped: found.count, ..SeekDocument::default() }),
         _ => Some(SeekDocument { again: found.count, ..SeekDocument::default() }),
     });
-    consent.make(&servers, &steps, wording).await?;
+    change_flags.make(&servers, &steps, wording).await?;
     all_found
 }
 
@@ -133,16 +137,16 @@ fn check_found(ids: &[String], answers: &Replies<LettersDocument>) -> Result<(),
 }
 
 /// Makes a dead letter of a message, at the node that has it.
-async fn make(consent: &ChangeFlags, queue: &Queue, id: &str) -> Result<(), String> {
+async fn make(change_flags: &ChangeFlags, queue: &Queue, id: &str) -> Result<(), String> {
     let query = format!("{}&id={}", queue.query(), escaped(id));
-    let (servers, nodes) = consent.node.nodes_of(&queue.topic).await?;
+    let (servers, nodes) = change_flags.node.nodes_of(&queue.topic).await?;
     let path = format!("/channel/peek?{query}");
     let mut found = servers.get_all::<MessagesDocument>(&nodes, &path, Patience::Full).await;
     found.retain(|(_, answer)| !answer.as_ref().is_err_and(Unanswered::is_refusal));
     let has_it = |it: MessagesDocument| (!it.messages.is_empty()).then(SeekDocument::default);
     match &Step::at_each(found, &format!("/dead/make?{query}"), has_it)[..] {
         [] => Err(format!("no node has message {id} in this channel")),
-        steps => consent.make(&servers, steps, Wording::Plain("made a dead letter")).await,
+        steps => change_flags.make(&servers, steps, Wording::Plain("made a dead letter")).await,
     }
 }
 

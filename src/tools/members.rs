@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug, Parser)]
 pub(crate) struct DrainFlags {
     #[command(flatten)]
-    consent: ChangeFlags,
+    change_flags: ChangeFlags,
     /// end the drain: the node accepts publishes again
     #[arg(long)]
     undo: bool,
@@ -73,18 +73,18 @@ fn find<'a>(members: &'a [Member], name: &str, is_down: bool) -> Result<&'a Memb
 }
 
 /// Lists the members, or forgets one. Exit code 1 if that fails.
-pub(crate) fn members(mut consent: ChangeFlags, words: &[String]) -> Started {
+pub(crate) fn members(mut change_flags: ChangeFlags, words: &[String]) -> Started {
     let forgotten = match words {
         [] => None,
         _ => Some(one_node(verb(words, &[("forget", ())])?.1)?),
     };
-    consent.node.check()?;
+    change_flags.node.check()?;
     Ok(run("members", async {
-        let (servers, members) = consent.node.members().await?;
+        let (servers, members) = change_flags.node.members().await?;
         if let Some(name) = forgotten {
-            return forget(&consent, &servers, &members, find(&members, name, true)?).await;
+            return forget(&change_flags, &servers, &members, find(&members, name, true)?).await;
         }
-        terminal::out(&if consent.node.json { json_line(&members) } else { text(members) });
+        terminal::out(&if change_flags.node.json { json_line(&members) } else { text(members) });
         Ok(())
     }))
 }
@@ -101,7 +101,7 @@ fn text(mut members: Vec<Member>) -> String {
 }
 
 async fn forget(
-    consent: &ChangeFlags,
+    change_flags: &ChangeFlags,
     servers: &Servers,
     members: &[Member],
     gone: &Member,
@@ -122,7 +122,7 @@ async fn forget(
     );
     let name = gone.name();
     let nodes = nodes_up(members);
-    consent.confirm(
+    change_flags.confirm(
         "",
         &format!("{} will stop waiting for {name}; {cost}", counted(nodes.len(), "node")),
     )?;
@@ -130,15 +130,15 @@ async fn forget(
     let mut refused = Vec::new();
     for node in &nodes {
         let path = format!("/replicas/forget?node={}", gone.node);
-        match if consent.dry_run { None } else { servers.post(node, &path).await.err() } {
+        match if change_flags.dry_run { None } else { servers.post(node, &path).await.err() } {
             Some(error) => refused.push(error),
             None => changed.push(node),
         }
     }
-    let would = if consent.dry_run { "would be " } else { "" };
-    consent
+    let would = if change_flags.dry_run { "would be " } else { "" };
+    change_flags
         .say(&format!("{name}: {would}forgotten by {}; {cost}\n", counted(changed.len(), "node")));
-    consent.end(&changed, &refused)
+    change_flags.end(&changed, &refused)
 }
 
 /// `GET /drain`
@@ -154,14 +154,14 @@ pub(crate) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
         return Err("-undo goes with neither -wait nor -exit-when-empty".to_owned());
     }
     let name = one_node(words)?;
-    let consent = &mut flags.consent;
-    consent.node.check()?;
+    let change_flags = &mut flags.change_flags;
+    change_flags.node.check()?;
     Ok(run("drain", async {
-        let (servers, members) = consent.node.members().await?;
+        let (servers, members) = change_flags.node.members().await?;
         let node = find(&members, name, false)?.name();
         let open = Vec::from_iter(members.iter().filter(|it| !it.draining).cloned());
         if !flags.undo && nodes_up(&open) == [&*node] {
-            consent
+            change_flags
                 .confirm("", "no other node accepts messages, so all publishers will be refused")?;
         }
         let (path, wording) = match (flags.undo, flags.exit_when_empty) {
@@ -173,10 +173,10 @@ pub(crate) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
         let preview =
             preview.map(|it| SeekDocument { waiting: it.unfinished, ..SeekDocument::default() });
         let step = Step { node: node.clone(), path: path.to_owned(), preview };
-        consent.make(&servers, &[step], Wording::Keeping(wording)).await?;
-        if flags.wait && !consent.dry_run {
+        change_flags.make(&servers, &[step], Wording::Keeping(wording)).await?;
+        if flags.wait && !change_flags.dry_run {
             let end = emptied(&servers, &node, flags.exit_when_empty).await?;
-            consent.say(&format!("{node}: {end}\n"));
+            change_flags.say(&format!("{node}: {end}\n"));
         }
         Ok(())
     }))

@@ -50,24 +50,26 @@ const VERBS: [(&str, Verb); 4] =
     [("get", Verb::Get), ("set", Verb::Set), ("edit", Verb::Edit), ("remove", Verb::Remove)];
 
 /// Runs the command. Exit code 1 if it fails.
-pub(crate) fn main(mut consent: ChangeFlags, words: &[String]) -> Started {
+pub(crate) fn main(mut change_flags: ChangeFlags, words: &[String]) -> Started {
     let (verb, file) = match verb(words, &VERBS)? {
         (Verb::Set, [file]) => (Verb::Set, if file == "-" { "/dev/stdin" } else { file }),
         (Verb::Set, _) => return Err("name one file with policies; - is stdin".to_owned()),
         (verb, rest) => no_more(rest).map(|()| (verb, ""))?,
     };
-    consent.node.check()?;
+    change_flags.node.check()?;
     Ok(run("policy", async {
-        let (servers, members) = consent.node.members().await?;
+        let (servers, members) = change_flags.node.members().await?;
         let older = members.iter().filter(|it| !reads_all_spellings(&it.producer.version));
         let older = older.map(Member::name).collect();
         let nodes = Nodes { servers, names: nodes_up(&members), older };
         let (_, old) = nodes.newest().await?;
         match verb {
-            Verb::Get => terminal::out(&if consent.node.json { json_line(&old) } else { old.text }),
-            Verb::Set => nodes.replace(&consent, &old, read(Path::new(file))?).await?,
-            Verb::Edit => edit(&nodes, &consent, &old).await?,
-            Verb::Remove => nodes.replace(&consent, &old, String::new()).await?,
+            Verb::Get => {
+                terminal::out(&if change_flags.node.json { json_line(&old) } else { old.text })
+            }
+            Verb::Set => nodes.replace(&change_flags, &old, read(Path::new(file))?).await?,
+            Verb::Edit => edit(&nodes, &change_flags, &old).await?,
+            Verb::Remove => nodes.replace(&change_flags, &old, String::new()).await?,
         }
         Ok(())
     }))
@@ -82,7 +84,11 @@ fn read(file: &Path) -> Result<String, String> {
 }
 
 /// Opens the user's editor. A text that is not saved on the nodes stays in its file.
-async fn edit(nodes: &Nodes, consent: &ChangeFlags, old: &PolicyDocument) -> Result<(), String> {
+async fn edit(
+    nodes: &Nodes,
+    change_flags: &ChangeFlags,
+    old: &PolicyDocument,
+) -> Result<(), String> {
     let made = tempfile::Builder::new()
         .prefix("policies-")
         .suffix(".toml")
@@ -101,7 +107,9 @@ async fn edit(nodes: &Nodes, consent: &ChangeFlags, old: &PolicyDocument) -> Res
             return Err(format!("{editor} has failed; EDITOR names another editor"));
         }
         let is_same = std::fs::read(&file).is_ok_and(|text| text == old.text.as_bytes());
-        nodes.replace(consent, old, if is_same { old.text.clone() } else { read(&file)? }).await
+        nodes
+            .replace(change_flags, old, if is_same { old.text.clone() } else { read(&file)? })
+            .await
     };
     saved.await.map_err(|why| format!("{why}; your text is in {}", file.display()))?;
     let _ = std::fs::remove_file(&file); // the nodes have the text
@@ -124,7 +132,7 @@ impl Nodes {
     /// Shows what changes, and asks if that can drop messages or takes a setting away.
     fn review(
         &self,
-        consent: &ChangeFlags,
+        change_flags: &ChangeFlags,
         old: &str,
         new: &str,
         depths: &Depths,
@@ -133,27 +141,27 @@ impl Nodes {
         let come = lacking(new, old);
         for (sign, lines) in [('-', &gone), ('+', &come)] {
             for line in lines {
-                consent.say(&format!("{sign} {}\n", plain(line)));
+                change_flags.say(&format!("{sign} {}\n", plain(line)));
             }
         }
         let effects = Effects::of(old, new, depths);
         // The lines above do not say which queues a setting reaches: order and patterns decide.
         for line in effects.lines() {
-            consent.say(&format!("~ {line}\n"));
+            change_flags.say(&format!("~ {line}\n"));
         }
         if effects.is_empty() {
-            consent.say("No queue gets other settings.\n");
+            change_flags.say("No queue gets other settings.\n");
         }
-        consent.say(&matches(new, depths));
+        change_flags.say(&matches(new, depths));
         let nodes = counted(self.names.len(), "node");
         match effects.risk() {
-            Some(risk) => consent.confirm("", &format!("on {nodes}, {risk}")),
+            Some(risk) => change_flags.confirm("", &format!("on {nodes}, {risk}")),
             None if effects.weakens() && !gone.is_empty() => {
                 let lines = counted(gone.len(), "line");
-                consent.confirm("", &format!("this takes away {lines} on {nodes}"))
+                change_flags.confirm("", &format!("this takes away {lines} on {nodes}"))
             }
             None if effects.weakens() => {
-                consent.confirm("", &format!("this takes away or lowers a setting on {nodes}"))
+                change_flags.confirm("", &format!("this takes away or lowers a setting on {nodes}"))
             }
             None => Ok(()),
         }
@@ -162,22 +170,22 @@ impl Nodes {
     /// Replaces the policies after a review, and waits until all nodes have `new`.
     async fn replace(
         &self,
-        consent: &ChangeFlags,
+        change_flags: &ChangeFlags,
         old: &PolicyDocument,
         new: String,
     ) -> Result<(), String> {
         let depths = depths(&self.servers, &self.names).await;
         if new == old.text {
-            consent.say(&matches(&new, &depths));
-            consent.say("The nodes have these policies already.\n");
-            return consent.end(&[], &[]);
+            change_flags.say(&matches(&new, &depths));
+            change_flags.say("The nodes have these policies already.\n");
+            return change_flags.end(&[], &[]);
         }
         check_readable_by(&new, &self.older)?;
-        self.review(consent, &old.text, &new, &depths)?;
+        self.review(change_flags, &old.text, &new, &depths)?;
         let nodes = counted(self.names.len(), "node");
-        if consent.dry_run {
-            consent.say(&format!("would be saved on {nodes}\n"));
-            return consent.end(&Vec::from_iter(&self.names), &[]);
+        if change_flags.dry_run {
+            change_flags.say(&format!("would be saved on {nodes}\n"));
+            return change_flags.end(&Vec::from_iter(&self.names), &[]);
         }
         let (node, now) = self.newest().await?;
         if now.version != old.version {
@@ -188,8 +196,8 @@ impl Nodes {
         sent.map_err(|error| error.to_string())?;
         let late = self.late(old.version).await;
         let saved = Vec::from_iter(self.names.iter().filter(|node| !late.contains(node)));
-        consent.say(&format!("saved on {}\n", counted(saved.len(), "node")));
-        consent.end(&saved, &[])?;
+        change_flags.say(&format!("saved on {}\n", counted(saved.len(), "node")));
+        change_flags.end(&saved, &[])?;
         if late.is_empty() { Ok(()) } else { Err(format!("not yet on {}", listed(&late, 5))) }
     }
 
