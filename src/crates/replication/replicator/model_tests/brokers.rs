@@ -3,6 +3,7 @@
 use grapevine_protocol::ChannelName;
 use grapevine_storage::Ranges;
 
+use super::faults::Faults;
 use super::machine::Done;
 use super::world::{Checked, SLOTS, World, check, join, slot};
 use crate::{Chapter, Input};
@@ -116,7 +117,9 @@ impl World {
         check(!was_known, || {
             format!("R4 asks-first: somebody {x} asked knew that {number} is finished")
         })?;
-        check(self.faults != 0, || format!("R5 once: {number} came twice without a fault"))
+        check(self.faults != Faults::None, || {
+            format!("R5 once: {number} came twice without a fault")
+        })
     }
 
     /// Finishes the first message in flight of each chapter, even if its primary has changed.

@@ -1,5 +1,6 @@
 //! Checks the rules that the parent module lists.
 
+use super::faults::Faults;
 use super::machine::{File, Machine};
 use super::world::{Checked, Message, World, check};
 use crate::{Chapter, Leaving, Role};
@@ -46,7 +47,7 @@ impl World {
         self.count("taken over");
         let known = self.known(x, chapter);
         self.machines[x].served.entry(chapter.clone()).or_default().known = known;
-        check(self.faults == 2 || self.primaries(chapter) <= 1, || {
+        check(self.faults == Faults::CrashesAndPartitions || self.primaries(chapter) <= 1, || {
             format!("R6 one-server: two serve {chapter}, {x} is one")
         })
     }

@@ -4,24 +4,54 @@ use super::machine::Machine;
 use super::world::{Checked, IDS, SLOTS, World, check};
 use crate::{Input, Leaving, Output};
 
+/// The worst that may happen in a run.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) enum Faults {
+    #[default]
+    None,
+    Crashes,
+    CrashesAndPartitions,
+}
+
+/// A kind of fault. Each run has only some of them.
+#[derive(Clone, Copy)]
+pub(super) enum FaultKind {
+    Kill,
+    PowerLoss,
+    DiskLoss,
+    Leave,
+    LinkDown,
+    Isolation,
+    WrongSuspicion,
+}
+
+/// What a crash destroys.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Loss {
+    Memory,
+    UnsyncedData,
+    Disk,
+}
+
 impl World {
     pub(super) fn fault(&mut self, x: usize, y: usize, what: usize) -> Checked {
         let is_up = self.machines[x].is_up();
-        let has = |kind: usize| self.kinds >> kind & 1 == 1; // each run has some kinds of faults
+        let has = |kind: FaultKind| self.kinds >> kind as usize & 1 == 1;
+        let has_partitions = self.faults == Faults::CrashesAndPartitions;
         match what {
-            0..5 if is_up && has(0) => self.crash(x, false, false)?,
-            5 if is_up && has(1) => self.crash(x, true, false)?,
-            6 if is_up && has(2) && self.machines[x].id < IDS - SLOTS as u64 => {
-                self.crash(x, true, true)?;
+            0..5 if is_up && has(FaultKind::Kill) => self.crash(x, Loss::Memory)?,
+            5 if is_up && has(FaultKind::PowerLoss) => self.crash(x, Loss::UnsyncedData)?,
+            6 if is_up && has(FaultKind::DiskLoss) && self.machines[x].id < IDS - SLOTS as u64 => {
+                self.crash(x, Loss::Disk)?;
             }
             7..13 if !is_up => self.start(x),
-            13 if is_up && has(3) => self.set_leaving(x, Leaving::Drains)?,
-            14 if is_up && has(3) => self.set_leaving(x, Leaving::Stops)?,
+            13 if is_up && has(FaultKind::Leave) => self.set_leaving(x, Leaving::Drains)?,
+            14 if is_up && has(FaultKind::Leave) => self.set_leaving(x, Leaving::Stops)?,
             15 => self.set_leaving(x, Leaving::No)?,
-            16..19 if self.faults == 2 && has(4 + usize::from(what == 18)) => {
-                for z in (0..SLOTS).filter(|&z| z != x && (z == y || what == 18)) {
-                    self.is_cut[x][z] = true;
-                    self.hang_up(x, z)?;
+            16..18 if has_partitions && has(FaultKind::LinkDown) => self.cut(x, y)?,
+            18 if has_partitions && has(FaultKind::Isolation) => {
+                for z in 0..SLOTS {
+                    self.cut(x, z)?;
                 }
             }
             19..22 => {
@@ -29,8 +59,8 @@ impl World {
                 self.is_cut[y][x] = false;
             }
             22 => self.is_cut = Default::default(),
-            23..25 if self.faults == 2 && x != y && is_up && has(6) => {
-                self.machines[x].view[y] = None; // a wrong suspicion
+            23..25 if has_partitions && x != y && is_up && has(FaultKind::WrongSuspicion) => {
+                self.machines[x].view[y] = None;
                 self.hang_up(x, y)?;
                 self.tell_members(x);
             }
@@ -42,6 +72,15 @@ impl World {
     pub(super) fn set_leaving(&mut self, x: usize, leaving: Leaving) -> Checked {
         self.machines[x].leaving = leaving;
         self.tell(x, Input::Leaving(leaving))
+    }
+
+    /// Partitions the network between two machines.
+    fn cut(&mut self, x: usize, y: usize) -> Checked {
+        if x == y {
+            return Ok(());
+        }
+        self.is_cut[x][y] = true;
+        self.hang_up(x, y)
     }
 
     /// Ends the stream between two machines. Frames on their way are lost.
@@ -62,9 +101,9 @@ impl World {
         Ok(())
     }
 
-    /// Kills the process. With `is_power` unsynced data is lost, with `is_disk` all data.
-    fn crash(&mut self, x: usize, is_power: bool, is_disk: bool) -> Checked {
-        self.log(|| format!("{x} crashes, power {is_power}, disk {is_disk}"));
+    /// Kills the process.
+    fn crash(&mut self, x: usize, loss: Loss) -> Checked {
+        self.log(|| format!("{x} crashes, with loss of {loss:?}"));
         self.count("crashes");
         let machine = &mut self.machines[x];
         machine.core = None;
@@ -78,19 +117,19 @@ impl World {
         let machine = &mut self.machines[x];
         let mut lost = Vec::new();
         machine.disk.retain(|_, file| {
-            let kept = match file.synced_state.is_some() {
-                _ if is_disk => 0,
-                false if is_power => 0,
-                _ if is_power => file.synced,
-                _ => file.log.len(),
+            let surviving = match loss {
+                Loss::Memory => Some(file.log.len()),
+                Loss::UnsyncedData => file.synced_state.is_some().then_some(file.synced),
+                Loss::Disk => None,
             };
-            lost.extend(file.log.drain(kept.min(file.log.len())..).flatten());
-            if is_power {
+            let first_lost = surviving.unwrap_or(0).min(file.log.len());
+            lost.extend(file.log.drain(first_lost..).flatten());
+            if loss != Loss::Memory {
                 file.state = file.synced_state.clone().unwrap_or_default();
             }
-            !(is_disk || is_power && file.synced_state.is_none())
+            surviving.is_some()
         });
-        if is_disk {
+        if loss == Loss::Disk {
             *machine = Machine { id: machine.id + SLOTS as u64, ..Machine::default() };
         }
         for number in lost {

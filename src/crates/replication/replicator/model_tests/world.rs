@@ -7,6 +7,7 @@ use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::Span;
 
+use super::faults::Faults;
 use super::machine::{Done, File, Machine, RECORD_BYTES, Served, cursor};
 use crate::frame::{Frame, Payload, StatusKind, Updates};
 use crate::{
@@ -47,9 +48,8 @@ pub(super) struct World {
     pub(super) channels: BTreeSet<ChannelName>,
     is_traced: bool,
     slowness: usize,
-    /// 0: none, 1: crashes, 2: partitions too.
-    pub(super) faults: u8,
-    /// The kinds of faults, one bit each.
+    pub(super) faults: Faults,
+    /// The [kinds of faults](super::faults::FaultKind) that this run has, one bit each.
     pub(super) kinds: usize,
     pub(super) machines: [Machine; SLOTS],
     pub(super) is_cut: [[bool; SLOTS]; SLOTS],
@@ -87,7 +87,11 @@ impl World {
     pub(super) fn new(seed: u64, is_traced: bool) -> Self {
         let rng = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
         let mut world = Self { rng, is_traced, ..Self::default() };
-        world.faults = (seed % 4).min(2) as u8;
+        world.faults = match seed % 4 {
+            0 => Faults::None,
+            1 => Faults::Crashes,
+            _ => Faults::CrashesAndPartitions,
+        };
         world.kinds = world.draw(128);
         world.slowness = 1 << world.draw(4);
         world.factor = 2 + world.draw(2) as u8;
@@ -474,7 +478,7 @@ impl World {
         let y = self.draw(SLOTS);
         let what = self.draw(1000);
         self.now = self.now + Duration::from_millis(1);
-        if what >= 970 && self.faults > 0 {
+        if what >= 970 && self.faults != Faults::None {
             return self.fault(x, y, what - 970);
         }
         if !self.machines[x].is_up() {
