@@ -7,5 +7,8 @@
 
 pub mod health;
 pub mod pages;
+mod sort_order;
 pub mod sums;
 pub mod words;
+
+pub use sort_order::SortOrder;

@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
+use grapevine_admin::SortOrder;
 use grapevine_admin::health::{Health, Queue, Selection, SurveyedNode, channel_rows};
 use grapevine_admin::pages::{ChannelPage, Content, TopicList, TopicPage, Wanted};
 use grapevine_admin::sums::{self, Cluster, HostStats, MetricSource, TopicRow};
@@ -37,7 +38,7 @@ pub(super) enum Subject {
     /// The channels of all topics, searched and sorted.
     Channels {
         search: String,
-        sort: String,
+        sort: SortOrder,
     },
     /// All members and their troubles. Each page shows a part of that.
     Nodes,
@@ -84,7 +85,7 @@ impl Subject {
                 format!("/api/topics/{}/{}", escaped(topic), escaped(name))
             }
             Self::Channels { search, sort } => {
-                format!("/api/channels?q={}&sort={}", escaped(search), escaped(sort))
+                format!("/api/channels?q={}&sort={}", escaped(search), escaped(sort.as_str()))
             }
             Self::Nodes => "/api/health".to_owned(),
             Self::Node(address) => format!("/api/nodes/{}", escaped(address)),
@@ -158,7 +159,7 @@ impl Admin {
         let mut found: Vec<String> = names.value;
         found.retain(|name| wanted.has(name));
         list.found = found.len();
-        let is_sorted = !matches!(&*wanted.sort, "" | "name") && list.is_sortable;
+        let is_sorted = matches!(wanted.sort, SortOrder::Column(_)) && list.is_sortable;
         if !is_sorted {
             found = wanted.part(&found).to_vec();
         }
@@ -175,7 +176,7 @@ impl Admin {
         }
         list.rows = sums::topic_rows(&found, &nodes.value, stats);
         if is_sorted {
-            let number = |row: &TopicRow| match &*wanted.sort {
+            let number = |row: &TopicRow| match wanted.sort.as_str() {
                 "nodes" => i64::try_from(row.nodes).ok(),
                 column => row.metrics?.column(column),
             };
@@ -225,14 +226,14 @@ impl Admin {
         let hosts = self.upstreams.hosts_of_letters(topic, channel).await.ok()?.value;
         let selection = Selection::One { topic: topic.to_owned(), channel: channel.to_owned() };
         let queues = self.upstreams.queues(&hosts, &selection).await;
-        channel_rows(queues.iter(), "").pop().map(|row| row.queue)
+        channel_rows(queues.iter(), &SortOrder::Default).pop().map(|row| row.queue)
     }
 
-    async fn channel_list(&self, search: &str, sort: &str) -> Result<Found, Failure> {
+    async fn channel_list(&self, search: &str, sort: &SortOrder) -> Result<Found, Failure> {
         let mut nodes =
             self.upstreams.nodes(Patience::Page).await?.map(|rows| survey::all_nodes(rows, &[]));
         let count = QUEUES_MAX / nodes.value.len().max(1);
-        let selection = Selection::List { search: search.to_owned(), sort: sort.to_owned(), count };
+        let selection = Selection::List { search: search.to_owned(), sort: sort.clone(), count };
         survey::ask(&self.upstreams.servers, &mut nodes.value, &selection, Patience::Page).await;
         let silent = nodes.value.iter().filter_map(|one| {
             let reason = one.answer.as_ref()?.as_ref().err()?.reason.clone();

@@ -6,10 +6,14 @@ use std::collections::BTreeMap;
 use grapevine_http::Query;
 
 use super::{Kind, Queue};
+use crate::SortOrder;
 use crate::words::{escaped, matches};
 
-/// Queues in a report: the default, and the maximum.
-const COUNT: (usize, usize) = (100, 100_000);
+/// Queues in a report, unless the request names a number.
+const COUNT_DEFAULT: usize = 100;
+
+/// Most queues in a report.
+const COUNT_MAX: usize = 100_000;
 
 /// The queues that a report is asked for.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -27,8 +31,8 @@ pub enum Selection {
     List {
         /// Words that the name must have.
         search: String,
-        /// A name that [`Queue::number`] knows, or `name`. Any other: the worst first.
-        sort: String,
+        /// By default the worst come first, as with a column that [`Queue::number`] does not know.
+        sort: SortOrder,
         /// Most queues.
         count: usize,
     },
@@ -41,8 +45,8 @@ impl Selection {
         match (query.first("topic"), query.first("count")) {
             (Some(_), _) => Self::One { topic: text("topic"), channel: text("channel") },
             (None, Some(count)) => {
-                let count = count.parse().unwrap_or(COUNT.0).min(COUNT.1);
-                Self::List { search: text("q"), sort: text("sort"), count }
+                let count = count.parse().unwrap_or(COUNT_DEFAULT).min(COUNT_MAX);
+                Self::List { search: text("q"), sort: SortOrder::parse(&text("sort")), count }
             }
             (None, None) => Self::Troubled,
         }
@@ -56,7 +60,7 @@ impl Selection {
                 format!("?topic={}&channel={}", escaped(topic), escaped(channel))
             }
             Self::List { search, sort, count } => {
-                format!("?count={count}&q={}&sort={}", escaped(search), escaped(sort))
+                format!("?count={count}&q={}&sort={}", escaped(search), escaped(sort.as_str()))
             }
         }
     }
@@ -70,9 +74,10 @@ impl Selection {
                 (!it.channel.is_empty() || it.waiting > 0) && matches(&it.name(), search)
             }
         });
-        let (found, (sort, count)) = match self {
-            Self::List { sort, count, .. } => (queues.len(), (sort.as_str(), *count)),
-            Self::Troubled | Self::One { .. } => (queues.len(), ("", COUNT.0)),
+        let found = queues.len();
+        let (sort, count) = match self {
+            Self::List { sort, count, .. } => (sort, *count),
+            Self::Troubled | Self::One { .. } => (&SortOrder::Default, COUNT_DEFAULT),
         };
         if found > count {
             queues.sort_by_cached_key(|it| rank(it, it.troubles().next(), sort));
@@ -101,10 +106,14 @@ impl Queue {
 }
 
 /// A key for a stable sort of queues that are in the order of their names.
-fn rank(queue: &Queue, worst: Option<Kind>, sort: &str) -> impl Ord + use<> {
-    match queue.number(sort) {
+fn rank(queue: &Queue, worst: Option<Kind>, sort: &SortOrder) -> impl Ord + use<> {
+    let number = match sort {
+        SortOrder::Default => None,
+        SortOrder::Name => Some(0),
+        SortOrder::Column(column) => queue.number(column),
+    };
+    match number {
         Some(number) => (None, Reverse(number)),
-        None if sort == "name" => (None, Reverse(0)),
         None => (Some((worst.is_none(), worst.map(Kind::level))), Reverse(queue.waiting)),
     }
 }
@@ -120,7 +129,10 @@ pub struct ChannelRow {
 }
 
 /// Sums the queues of several reports, and sorts them as [`Selection::List`] says.
-pub fn channel_rows<'a>(queues: impl Iterator<Item = &'a Queue>, sort: &str) -> Vec<ChannelRow> {
+pub fn channel_rows<'a>(
+    queues: impl Iterator<Item = &'a Queue>,
+    sort: &SortOrder,
+) -> Vec<ChannelRow> {
     let mut rows: BTreeMap<(&str, &str), ChannelRow> = BTreeMap::new();
     for queue in queues {
         let row = rows.entry((&queue.topic, &queue.channel)).or_default();

@@ -3,6 +3,7 @@
 use jiff::tz::TimeZone;
 
 use super::*;
+use crate::SortOrder;
 use crate::sums::NodeRow;
 
 /// 08:00 in UTC.
@@ -90,7 +91,7 @@ fn consumers_at_other_nodes_do_not_hide_a_node_without_any() {
     let heard = [with("a", late()), with("b", Queue { consumers: 0, ..late() })];
     assert_eq!(texts(&heard), ["t/c: 2,471 wait at b, where no consumer is connected"]);
     let queues = heard.iter().filter_map(SurveyedNode::report).flat_map(|it| &it.queues);
-    let rows = channel_rows(queues, "");
+    let rows = channel_rows(queues, &SortOrder::Default);
     assert_eq!((rows[0].queue.waiting, rows[0].trouble), (4_942, Some(Kind::NoConsumer)));
 }
 
@@ -142,7 +143,8 @@ fn a_node_cuts_its_list_in_the_order_that_is_asked_for() {
     for (search, sort, first) in
         [("", "", "b"), ("", "name", "a"), ("", "waiting", "cc"), ("C t", "", "cc")]
     {
-        let asked = Selection::List { search: search.to_owned(), sort: sort.to_owned(), count: 1 };
+        let asked =
+            Selection::List { search: search.to_owned(), sort: SortOrder::parse(sort), count: 1 };
         let query = grapevine_http::Query::parse(Some(&asked.query()[1..])).expect("a query");
         let mut queues = all.to_vec();
         Selection::of(&query).apply(&mut queues);

@@ -6,13 +6,11 @@ use grapevine_http::Query;
 use maud::{Markup, html};
 
 use super::numbers::{Column, headed_table};
+use crate::SortOrder;
 use crate::words::{count, escaped, matches};
 
 /// Most rows of a table on one page.
 const ROWS_MAX: usize = 100;
-
-/// The order by the first column. Each other order has the name of its column.
-const BY_NAME: &str = "name";
 
 /// The requested part of a list, from the query of a page's address.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
@@ -21,8 +19,8 @@ pub struct Wanted {
     page: usize,
     /// Words that names must contain; empty for all names.
     pub search: String,
-    /// The column to sort by, the highest number first. Empty: the page's own order.
-    pub sort: String,
+    /// The order of the rows.
+    pub sort: SortOrder,
 }
 
 /// A row of a list.
@@ -41,7 +39,7 @@ impl Wanted {
         Self {
             page: usize::max(page, 1),
             search: query.first("q").unwrap_or_default().trim_start().to_owned(),
-            sort: if sort == "depth" { "waiting" } else { sort }.to_owned(),
+            sort: SortOrder::parse(if sort == "depth" { "waiting" } else { sort }),
         }
     }
 
@@ -79,7 +77,7 @@ impl Wanted {
         rows: impl IntoIterator<Item = Markup>,
     ) -> Markup {
         html! { div {
-            (search(what, &self.search, &self.sort))
+            (search(what, &self.search, self.sort.as_str()))
             @if len == 0 {
                 p { "No " (what) " matches " b { (self.search) } ". " a href="?" { "Show all" } }
             } @else {
@@ -101,9 +99,10 @@ impl Wanted {
 
     fn sorted<'a, T: Listed>(&self, rows: impl Iterator<Item = &'a T>) -> Vec<&'a T> {
         let mut rows = Vec::from_iter(rows);
-        match self.sort.as_str() {
-            BY_NAME => rows.sort_by_cached_key(|row| row.name()),
-            column => rows.sort_by_cached_key(|row| Reverse(row.number(column))),
+        match &self.sort {
+            SortOrder::Default => {}
+            SortOrder::Name => rows.sort_by_cached_key(|row| row.name()),
+            SortOrder::Column(column) => rows.sort_by_cached_key(|row| Reverse(row.number(column))),
         }
         rows
     }
@@ -111,10 +110,10 @@ impl Wanted {
     /// The head of a column, as a link that sorts by it. `None`: the column of names.
     pub(super) fn head(&self, words: &str, column: Option<String>) -> (Markup, Option<&str>) {
         let order = if column.is_some() { "descending" } else { "ascending" };
-        let sort = column.unwrap_or_else(|| BY_NAME.to_owned());
+        let sort = column.map_or(SortOrder::Name, SortOrder::Column);
         let is_chosen = sort == self.sort;
         // A second press leads back to the page's own order.
-        let to = self.link(1, if is_chosen { "" } else { &sort });
+        let to = self.link(1, &if is_chosen { SortOrder::Default } else { sort });
         (html! { a href=(to) { (words) } }, is_chosen.then_some(order))
     }
 
@@ -144,8 +143,8 @@ impl Wanted {
     }
 
     /// The link to a page of the same search.
-    fn link(&self, page: usize, sort: &str) -> String {
-        let given = [("q", self.search.as_str()), ("sort", sort)].into_iter();
+    fn link(&self, page: usize, sort: &SortOrder) -> String {
+        let given = [("q", self.search.as_str()), ("sort", sort.as_str())].into_iter();
         let given = given.filter(|(_, value)| !value.is_empty());
         given.fold(format!("?page={page}"), |link, (key, it)| {
             format!("{link}&{key}={}", escaped(it))
