@@ -23,7 +23,7 @@ pub use history::{History, Key, row};
 pub use latency::{LatencySums, PercentileSums};
 pub(crate) use metric::signed;
 pub use metric::{Metric, MetricSource};
-pub use moves::MoveRow;
+pub use moves::{MoveKind, MoveRow};
 pub use network::Network;
 pub use nodes::{NodeRow, NodeTopic, finish, nodes};
 pub use processes::{Process, processes};

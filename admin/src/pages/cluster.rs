@@ -7,7 +7,7 @@ use super::list::Wanted;
 use super::numbers::{number, numbers, table, text};
 use super::troubles::About;
 use crate::health::NodeState;
-use crate::sums::{Cluster, Disagreement, MemberRow, PeerStatus};
+use crate::sums::{Cluster, Disagreement, MemberRow, MoveKind, PeerStatus};
 use crate::words::{count, counted, lasted, listed};
 
 /// Largest side of the picture, in pixels.
@@ -263,10 +263,10 @@ fn disagreements(found: &[Disagreement]) -> Markup {
 
 /// Lists the members that came or went recently.
 fn moves(frame: &Frame, found: &Cluster) -> Markup {
-    let happened = |what: &str| match what {
-        "up" => "came up",
-        "left" => "left cleanly",
-        _ => "went down",
+    let happened = |what: &MoveKind| match what {
+        MoveKind::Up => "came up",
+        MoveKind::Left => "left cleanly",
+        MoveKind::Down | MoveKind::Other(_) => "went down",
     };
     let ago = |at: i64| lasted((found.at - at) / 1_000_000_000);
     let columns = [
@@ -279,7 +279,8 @@ fn moves(frame: &Frame, found: &Cluster) -> Markup {
     let rows = found.moves.iter().map(|one| {
         html! { tr data-row=(format!("{} {}", one.at, one.member)) {
             th scope="row" { (one.member) }
-            td class=(if one.what == "down" { "bad" } else { "" }) { (happened(&one.what)) }
+            @let class = if one.what == MoveKind::Down { "bad" } else { "" };
+            td class=(class) { (happened(&one.what)) }
             (numbers([frame.clock.time(one.at), ago(one.at), count(one.noticed_by)]))
         } }
     });
@@ -314,7 +315,7 @@ mod tests {
         let moved = MoveRow {
             at: 1_000_000_000,
             member: "b:1".to_owned(),
-            what: "down".to_owned(),
+            what: MoveKind::Down,
             noticed_by: 2,
         };
         let found = Cluster {

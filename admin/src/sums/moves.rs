@@ -13,6 +13,32 @@ const ROWS_MAX: usize = 50;
 /// Reports of the same event within this time of the first are one move.
 const NOTICED_WITHIN_NS: i64 = 60_000_000_000;
 
+/// How a member came or went.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MoveKind {
+    /// It has joined, or is back.
+    Up,
+    /// It has stopped answering.
+    Down,
+    /// It has said goodbye.
+    Left,
+    /// A word of a newer build. The API passes it on.
+    #[serde(untagged)]
+    Other(String),
+}
+
+impl MoveKind {
+    fn parse(text: &str) -> Self {
+        match text {
+            "up" => Self::Up,
+            "down" => Self::Down,
+            "left" => Self::Left,
+            other => Self::Other(other.to_owned()),
+        }
+    }
+}
+
 /// A member that came or went.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub struct MoveRow {
@@ -20,8 +46,8 @@ pub struct MoveRow {
     pub at: i64,
     /// `host:port` of its HTTP, or of its gossip.
     pub member: String,
-    /// `up`, `down` or `left`.
-    pub what: String,
+    /// What happened.
+    pub what: MoveKind,
     /// How many members noticed.
     pub noticed_by: usize,
 }
@@ -47,7 +73,7 @@ pub(super) fn moves(views: &[View], names: &BTreeMap<&str, String>) -> Vec<MoveR
         }
         last.insert(key, (rows.len(), BTreeSet::from([by])));
         let member = names.get(one.node.as_str()).unwrap_or(&one.gossip_address).clone();
-        rows.push(MoveRow { at: one.at, member, what: one.what.clone(), noticed_by: 1 });
+        rows.push(MoveRow { at: one.at, member, what: MoveKind::parse(&one.what), noticed_by: 1 });
     }
     rows.reverse();
     rows.truncate(ROWS_MAX);
@@ -83,8 +109,11 @@ mod tests {
         let names = BTreeMap::from([("c", "c:4151".to_owned())]);
         let found = moves(&views, &names);
         let found: Vec<_> =
-            found.iter().map(|row| (row.at / SECOND, row.what.as_str(), row.noticed_by)).collect();
-        assert_eq!(found, [(900, "up", 2), (105, "down", 1), (95, "down", 2)]);
+            found.iter().map(|row| (row.at / SECOND, row.what.clone(), row.noticed_by)).collect();
+        assert_eq!(
+            found,
+            [(900, MoveKind::Up, 2), (105, MoveKind::Down, 1), (95, MoveKind::Down, 2)]
+        );
         assert_eq!(moves(&views, &names)[0].member, "c:4151");
         assert_eq!(moves(&views, &BTreeMap::new())[0].member, "c:4162");
     }
