@@ -26,8 +26,11 @@ use crate::terminal;
 
 const DOCUMENT: &str = "/config/policy?format=json";
 
-/// Longest wait for all nodes to have new policies, and the time between two polls.
-const SPREAD: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(100));
+/// Longest wait for all nodes to have new policies.
+const SPREAD_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Time between two polls during that wait.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The nodes that are up.
 struct Nodes {
@@ -203,7 +206,7 @@ impl Nodes {
 
     /// Waits for all nodes to have a version after `old`. Returns those that do not get it in time.
     async fn late(&self, old: u64) -> Vec<String> {
-        let end = Instant::now() + SPREAD.0;
+        let end = Instant::now() + SPREAD_TIME_MAX;
         let mut late = self.names.clone();
         loop {
             let answers = self.servers.get_all::<PolicyDocument>(&late, DOCUMENT, Patience::Full);
@@ -212,7 +215,7 @@ impl Nodes {
             if late.is_empty() || Instant::now() >= end {
                 return late;
             }
-            tokio::time::sleep(SPREAD.1).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -19,26 +19,29 @@ const COUNTS: [Column; 4] = [
 ];
 
 /// A process, and the messages that it finishes in a second.
-struct Row<'a>(Process<'a>, f64);
+struct Row<'a> {
+    process: Process<'a>,
+    per_second: f64,
+}
 
 impl Listed for Row<'_> {
     fn name(&self) -> String {
-        self.0.name()
+        self.process.name()
     }
 
     fn number(&self, column: &str) -> Option<i64> {
         let count = COUNTS.iter().position(|it| it.key() == column);
         match column {
-            "per_second" => Some((self.1 * 1e3) as i64),
-            "connections" => Some(signed(self.0.connections.len() as u64)),
-            _ => count.map(|index| self.0.counts()[index]),
+            "per_second" => Some((self.per_second * 1e3) as i64),
+            "connections" => Some(signed(self.process.connections.len() as u64)),
+            _ => count.map(|index| self.process.counts()[index]),
         }
     }
 }
 
 /// The metrics from which rates are made.
 pub(super) fn moving(clients: &[ClientRow]) -> Vec<(Key, i64)> {
-    let finished = |it: Process<'_>| ((it.name(), Metric::Finished), it.counts()[2]);
+    let finished = |it: Process<'_>| ((it.name(), Metric::Finished), it.finished());
     processes(clients).into_iter().map(finished).collect()
 }
 
@@ -46,18 +49,20 @@ pub(super) fn moving(clients: &[ClientRow]) -> Vec<(Key, i64)> {
 pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -> Markup {
     let rows = processes(clients).into_iter().map(|process| {
         let lately = frame.history.rate(&process.name(), Metric::Finished);
-        let rate = lately.unwrap_or_else(|| process.mean_rate());
-        Row(process, rate)
+        let per_second = lately.unwrap_or_else(|| process.mean_rate());
+        Row { process, per_second }
     });
     let mut rows = Vec::from_iter(rows);
-    let finished = |row: &Row<'_>| row.0.counts()[2];
-    rows.sort_by(|a, b| a.1.total_cmp(&b.1).then_with(|| finished(a).cmp(&finished(b))));
+    let finished = |row: &Row<'_>| row.process.finished();
+    rows.sort_by(|a, b| {
+        a.per_second.total_cmp(&b.per_second).then_with(|| finished(a).cmp(&finished(b)))
+    });
     let mut columns = vec![
         text("Consumer").means("connections grouped by name, host and library; the slowest first"),
         number("Per second").means("messages that it has finished recently"),
     ];
     columns.extend(COUNTS.into_iter().chain([number("Connections")]));
-    let draw = |Row(process, per_second): &Row<'_>| {
+    let draw = |Row { process, per_second }: &Row<'_>| {
         let stats = &process.connections[0].stats;
         html! { tr data-row=(process.name()) {
             th scope="row" {

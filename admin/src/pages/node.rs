@@ -19,18 +19,21 @@ pub(super) fn moving(totals: &StatsTotals) -> Vec<(Key, i64)> {
 }
 
 /// A topic with the sums of its channels, or one of these.
-struct Row<'a>(&'a TopicSums, Option<&'a ChannelSums>);
+struct Row<'a> {
+    topic: &'a TopicSums,
+    channel: Option<&'a ChannelSums>,
+}
 
 impl MetricSource for Row<'_> {
     fn metric(&self, metric: Metric) -> i64 {
-        self.1.map_or_else(|| self.0.metric(metric), |channel| channel.metric(metric))
+        self.channel.map_or_else(|| self.topic.metric(metric), |channel| channel.metric(metric))
     }
 }
 
 impl Listed for Row<'_> {
     fn name(&self) -> String {
-        let topic = &self.0.topic_name;
-        self.1.map_or_else(|| topic.clone(), |it| format!("{topic}/{}", it.channel_name))
+        let topic = &self.topic.topic_name;
+        self.channel.map_or_else(|| topic.clone(), |it| format!("{topic}/{}", it.channel_name))
     }
 
     fn number(&self, column: &str) -> Option<i64> {
@@ -83,9 +86,11 @@ pub(super) fn node(
 
 fn queues(frame: &Frame, node: &str, topics: &[TopicSums], wanted: &Wanted) -> Markup {
     let rows = topics.iter().flat_map(|topic| {
-        std::iter::once(None).chain(topic.channels.iter().map(Some)).map(|it| Row(topic, it))
+        std::iter::once(None)
+            .chain(topic.channels.iter().map(Some))
+            .map(|channel| Row { topic, channel })
     });
-    let draw = |row @ Row(topic, channel): &Row<'_>| {
+    let draw = |row @ Row { topic, channel }: &Row<'_>| {
         let mut path = vec!["topics", &topic.topic_name];
         path.extend(channel.map(|it| it.channel_name.as_str()));
         html! { tr data-row=(row.name()) {

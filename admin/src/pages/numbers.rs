@@ -43,36 +43,41 @@ pub(super) fn head_with(
                         (curve(frame, "", *metric, true))
                     }
                 }
-                @for (Column(label, _, meaning), value) in more.iter().filter(|_| index == 0) {
-                    div { dt { (term(label, meaning)) } dd { (value) } }
+                @for (column, value) in more.iter().filter(|_| index == 0) {
+                    div { dt { (term(column.head, column.meaning)) } dd { (value) } }
                 }
             }
         }
     }
 }
 
-/// A column of a table: its head, whether it has numbers, and its meaning if that needs words.
+/// A column of a table.
 #[derive(Clone, Copy)]
-pub(super) struct Column(&'static str, bool, &'static str);
+pub(super) struct Column {
+    head: &'static str,
+    has_numbers: bool,
+    /// Empty if the head says it all.
+    meaning: &'static str,
+}
 
 /// A column of text.
 pub(super) const fn text(head: &'static str) -> Column {
-    Column(head, false, "")
+    Column { head, has_numbers: false, meaning: "" }
 }
 
 /// A column of numbers.
 pub(super) const fn number(head: &'static str) -> Column {
-    Column(head, true, "")
+    Column { head, has_numbers: true, meaning: "" }
 }
 
 impl Column {
     pub(super) const fn means(self, meaning: &'static str) -> Self {
-        Self(self.0, self.1, meaning)
+        Self { meaning, ..self }
     }
 
     /// Its name in an address.
     pub(super) fn key(&self) -> String {
-        column_key(self.0)
+        column_key(self.head)
     }
 }
 
@@ -96,13 +101,15 @@ pub(super) fn headed_table(
     wanted: Option<&Wanted>,
     rows: impl IntoIterator<Item = Markup>,
 ) -> Markup {
-    let explained = Vec::from_iter(columns.iter().filter(|column| !column.2.is_empty()));
-    let head = |index, column @ &Column(words, is_number, _): &Column| {
+    let explained = Vec::from_iter(columns.iter().filter(|column| !column.meaning.is_empty()));
+    let head = |index, column: &Column| {
+        let Column { head: words, has_numbers: is_number, .. } = *column;
         let (words, order) = match wanted.filter(|_| is_number || index == 0) {
             Some(wanted) => wanted.head(words, is_number.then(|| column.key())),
-            None => {
-                (html! { span class=[(words == ACTION.0).then_some("unseen")] { (words) } }, None)
-            }
+            None => (
+                html! { span class=[(words == ACTION.head).then_some("unseen")] { (words) } },
+                None,
+            ),
         };
         html! { th scope="col" class=[is_number.then_some("n")] aria-sort=[order] { (words) } }
     };
@@ -117,7 +124,7 @@ pub(super) fn headed_table(
         @if !explained.is_empty() {
             details class="legend" {
                 summary { "What the columns mean" }
-                dl { @for Column(head, _, meaning) in explained { dt { (head) } dd { (meaning) } } }
+                dl { @for column in explained { dt { (column.head) } dd { (column.meaning) } } }
             }
         }
     }

@@ -48,6 +48,11 @@ impl Process<'_> {
         std::array::from_fn(sum)
     }
 
+    /// Messages that it has finished.
+    pub fn finished(&self) -> i64 {
+        self.connections.iter().map(|it| signed(it.stats.finish_count)).sum()
+    }
+
     /// Messages that it has finished in a second, since it connected.
     pub fn mean_rate(&self) -> f64 {
         let rate =
