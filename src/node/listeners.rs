@@ -10,7 +10,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use grapevine_config::{Address, Given, Options, TlsRequired};
+use grapevine_config::{Address, GivenFlags, Options, TlsRequired};
 use grapevine_gossip::agent::{DEFAULT_PORT, ask_for_port};
 use grapevine_net::sockets;
 use grapevine_net::task::Tasks;
@@ -146,7 +146,7 @@ impl PortConflicts {
     }
 
     /// Where the listener of `flag` belongs.
-    fn placed(&self, given: &Given, flag: &str, address: &Address) -> Address {
+    fn placed(&self, given: &GivenFlags, flag: &str, address: &Address) -> Address {
         match self.loopback {
             Some(ip) if !given.contains_key(flag) => address.at(ip),
             Some(_) | None => address.clone(),
@@ -157,7 +157,7 @@ impl PortConflicts {
     /// Another port would not help, because clients do not know it.
     pub(super) async fn bind(
         &mut self,
-        given: &Given,
+        given: &GivenFlags,
         flag: &'static str,
         address: &Address,
     ) -> Result<Option<Listener>, StartError> {

@@ -7,7 +7,7 @@ use grapevine_gossip::config::Profile;
 
 use super::address::is_host_port;
 use super::validate::{malformed, validate_network_only};
-use super::{Address, Given};
+use super::{Address, GivenFlags};
 
 /// The flags that every member of a cluster has.
 #[derive(clap::Args, Clone, Debug)]
@@ -71,7 +71,7 @@ impl GossipOptions {
     }
 
     /// Warnings for the log about flags that were given and have no effect.
-    pub(super) fn without_effect(&self, given: &Given) -> Vec<&'static str> {
+    pub(super) fn without_effect(&self, given: &GivenFlags) -> Vec<&'static str> {
         let is_given = |flags: &[&str]| flags.iter().any(|flag| given.contains_key(*flag));
         let phrases = [
             (!self.key_file.is_empty(), "gossip is off, so -gossip-key-file has no effect"),

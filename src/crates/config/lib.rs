@@ -45,7 +45,7 @@ pub use lints::did_you_mean;
 pub use live::{ConfigValue, Live, SetError};
 pub use lookupd::LookupdOptions;
 pub use options::Options;
-pub use parse::{Basics, Given, Invocation, OptionsError, ServerOptions};
+pub use parse::{Basics, GivenFlags, Invocation, OptionsError, ServerOptions};
 pub use pattern::{BadPattern, pattern};
 pub use policy_file::{POLICY_BYTES_MAX, check_new_policies, parse_policies, settings_of};
 pub use policy_spelling::{check_readable_by, in_older_spelling, reads_all_spellings};

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::go_flags::{default_text, is_list, kind};
-use super::{Given, LogLevel, Options, file, values};
+use super::{GivenFlags, LogLevel, Options, file, values};
 
 /// Maximum number of nsqlookupds that a node registers with. Each costs a connection, and every new
 /// topic asks all of them. Clusters have two to five.
@@ -33,7 +33,7 @@ pub enum ConfigValue {
 
 impl ConfigValue {
     /// The given or default value of the flag with this `key` in the config file.
-    pub fn of_flag(command: &Command, given: &Given, key: &str) -> Option<Self> {
+    pub fn of_flag(command: &Command, given: &GivenFlags, key: &str) -> Option<Self> {
         let has_key = |arg: &&Arg| arg.get_long().and_then(file::key).is_some_and(|it| it == key);
         let arg = command.get_arguments().find(has_key)?;
         let default = || Vec::from_iter(Some(default_text(arg)).filter(|text| !text.is_empty()));

@@ -40,7 +40,7 @@ pub enum OptionsError {
 }
 
 /// The values of all flags that the command line or the file sets, by name.
-pub type Given = BTreeMap<String, Vec<String>>;
+pub type GivenFlags = BTreeMap<String, Vec<String>>;
 
 /// The flags that all of NSQ's servers have.
 #[derive(clap::Args, Clone, Debug)]
@@ -65,7 +65,7 @@ pub struct Basics {
     pub log_prefix: String,
     /// The flags that the command line or the config file has set.
     #[arg(skip)]
-    pub given: Given,
+    pub given: GivenFlags,
 }
 
 impl Basics {
