@@ -27,15 +27,15 @@ impl Clock {
     /// The minute that was so many seconds ago: `08:01 UTC`, `yesterday 08:01 UTC`.
     pub fn ago(&self, seconds: u64) -> String {
         let ago = SignedDuration::from_secs(seconds.try_into().unwrap_or(i64::MAX));
-        self.told(&self.0.saturating_sub(ago), "%H:%M %Z")
+        self.with_day(&self.0.saturating_sub(ago), "%H:%M %Z")
     }
 
     /// The second of a time in Unix nanoseconds, as a log has it.
     pub fn time(&self, nanos: i64) -> String {
-        self.told(&Self::new(nanos, self.0.time_zone().clone()).0, "%H:%M:%S %Z")
+        self.with_day(&Self::new(nanos, self.0.time_zone().clone()).0, "%H:%M:%S %Z")
     }
 
-    fn told(&self, time: &Zoned, format: &str) -> String {
+    fn with_day(&self, time: &Zoned, format: &str) -> String {
         let day = match time.date() {
             day if day == self.0.date() => String::new(),
             day if day.tomorrow().ok() == Some(self.0.date()) => "yesterday ".to_owned(),

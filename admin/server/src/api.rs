@@ -139,7 +139,7 @@ impl Admin {
             "changed by an admin"
         );
         // Despite the error, some nodes may have been emptied or paused.
-        let is_told_anyway = matches!(
+        let is_notified_anyway = matches!(
             change.action,
             Action::Pause
                 | Action::Unpause
@@ -148,7 +148,7 @@ impl Admin {
                 | Action::Return
                 | Action::Drop
         );
-        if report.is_ok() || is_told_anyway {
+        if report.is_ok() || is_notified_anyway {
             self.notifier.tell(caller, change, wall_ns() / 1_000_000_000);
         }
         report

@@ -144,9 +144,9 @@ impl<'a> IndirectReports<'a> {
                 let seconds = all.down.entry(&down.node).or_default();
                 *seconds = down.seconds.max(*seconds);
             }
-            for told in &report.neighbours {
-                let said = (told.milliseconds, told.backlog);
-                let known = all.backlogs.entry(&told.node).or_insert(said);
+            for reported in &report.neighbours {
+                let said = (reported.milliseconds, reported.backlog);
+                let known = all.backlogs.entry(&reported.node).or_insert(said);
                 *known = std::cmp::min_by_key(*known, said, |(age, _)| *age);
             }
         }
@@ -223,7 +223,7 @@ fn node(
         None if state == NodeState::Lookup => "stores no messages".to_owned(),
         None => Vec::from_iter(said.map(|it| it.text.as_str())).join("; "),
     };
-    let told = || reports.backlogs.get(&*one.id).map(|(_, backlog)| *backlog);
+    let reported = || reports.backlogs.get(&*one.id).map(|(_, backlog)| *backlog);
     let uptime = |it: &Report| (clock.seconds() + one.ahead).saturating_sub(it.start_time).max(0);
     NodeHealth {
         row: one.row.clone(),
@@ -232,7 +232,7 @@ fn node(
         reason,
         is_draining: report.is_some_and(|it| it.says(Kind::Draining)),
         uptime: report.map(|it| uptime(it).unsigned_abs()),
-        backlog: report.map(|it| it.backlog).or_else(told),
+        backlog: report.map(|it| it.backlog).or_else(reported),
         disk: report.and_then(|it| it.disk),
     }
 }

@@ -53,11 +53,11 @@ pub fn disagreements(
         Some(row.into_iter().flat_map(|row| &row.topics).map(String::as_str).collect())
     };
     let compared = behind.into_iter().filter_map(|(member, about)| {
-        let told = topics(&member, &about)?;
+        let listed = topics(&member, &about)?;
         let own = topics(&about, &about)?;
         let names = |found: BTreeSet<&str>| found.into_iter().map(str::to_owned).collect();
-        let unheard: Vec<String> = names(&own - &told);
-        let outdated: Vec<String> = names(&told - &own);
+        let unheard: Vec<String> = names(&own - &listed);
+        let outdated: Vec<String> = names(&listed - &own);
         let differ = !unheard.is_empty() || !outdated.is_empty();
         differ.then_some(Disagreement { member, about, unheard, outdated })
     });

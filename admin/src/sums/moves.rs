@@ -54,15 +54,15 @@ pub struct MoveRow {
 
 /// The moves in `views`, the newest first. `names` has the names of known members, by id.
 pub(super) fn moves(views: &[View], names: &BTreeMap<&str, String>) -> Vec<MoveRow> {
-    let told = views
+    let reported = views
         .iter()
         .flat_map(|view| view.document.moves.iter().map(|one| (one, view.document.node.as_str())));
-    let mut told: Vec<(&MemberMove, &str)> = told.collect();
-    told.sort_by_key(|(one, _)| one.at);
+    let mut reported: Vec<(&MemberMove, &str)> = reported.collect();
+    reported.sort_by_key(|(one, _)| one.at);
     // The last row of each member and kind of move, and the members that reported it.
     let mut last: BTreeMap<(&str, &str), (usize, BTreeSet<&str>)> = BTreeMap::new();
     let mut rows: Vec<MoveRow> = Vec::new();
-    for (one, by) in told {
+    for (one, by) in reported {
         let key = (one.node.as_str(), one.what.as_str());
         if let Some((row, noticed)) = last.get_mut(&key)
             && one.at - rows[*row].at <= NOTICED_WITHIN_NS

@@ -41,9 +41,12 @@ struct Words {
 
 /// Fills all commands and flags into a template.
 fn script(template: &str, write: fn(&Words) -> String) -> String {
-    let told = commands().map(|tool| (tool.name.to_owned(), brief(tool.about)));
-    let mut all =
-        vec![Words { place: "grapevine".to_owned(), commands: told.collect(), flags: Vec::new() }];
+    let described = commands().map(|tool| (tool.name.to_owned(), brief(tool.about)));
+    let mut all = vec![Words {
+        place: "grapevine".to_owned(),
+        commands: described.collect(),
+        flags: Vec::new(),
+    }];
     for tool in commands() {
         let places = Subcommand::all_of(tool);
         let is_linked = linked().any(|link| link.name == tool.name);

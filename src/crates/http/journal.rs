@@ -37,12 +37,12 @@ impl Line {
             | Verdict::Redirect(_)
             | Verdict::Options(_) => Logged::Never,
         };
-        let is_told = match logged {
+        let is_logged = match logged {
             Logged::Never => false,
             Logged::Quietly => tracing::enabled!(tracing::Level::DEBUG),
             Logged::Always | Logged::IfRefused => tracing::enabled!(tracing::Level::INFO),
         };
-        let request = is_told.then(|| (request.method().clone(), request.uri().clone()));
+        let request = is_logged.then(|| (request.method().clone(), request.uri().clone()));
         Self { started: Instant::now(), logged, request, user: None }
     }
 

@@ -448,12 +448,12 @@ mod tests {
         let uri: Uri = "http://one.example:4161/channels?topic=t".parse().unwrap();
         let answer =
             |status, body: &'static str| Answer { status, body: body.into(), ..Answer::default() };
-        let told = r#"{"message": "TLS_REQUIRED", "https_port": 4162}"#;
-        let again = https_of(&uri, &answer(403, told)).unwrap();
+        let refusal = r#"{"message": "TLS_REQUIRED", "https_port": 4162}"#;
+        let again = https_of(&uri, &answer(403, refusal)).unwrap();
         assert_eq!(again, "https://one.example:4162/channels?topic=t");
-        assert_eq!(https_of(&uri, &answer(400, told)), None);
+        assert_eq!(https_of(&uri, &answer(400, refusal)), None);
         assert_eq!(https_of(&uri, &answer(403, "{}")), None);
-        assert_eq!(https_of(&again, &answer(403, told)), None, "once only");
+        assert_eq!(https_of(&again, &answer(403, refusal)), None, "once only");
     }
 
     #[tokio::test]

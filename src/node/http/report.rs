@@ -58,7 +58,7 @@ fn report(node: &Node, selection: &Selection) -> Report {
         disk: registry.disk_space.disk(),
         backlog,
         down: down(registry, now.wall),
-        neighbours: registry.neighbours.told(now.mono),
+        neighbours: registry.neighbours.reports(now.mono),
         found,
         queues,
         now: wall_ns(),

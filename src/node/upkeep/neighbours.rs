@@ -1,4 +1,4 @@
-//! Tells two members how many messages this node has. They say so when it is gone.
+//! Reports the backlog of this node to two other members, which show it when this node is gone.
 //!
 //! Gossip does not carry the number: it changes each second, and would reach all nodes each time.
 
@@ -19,25 +19,25 @@ use tracing::debug;
 use super::exchange;
 use crate::node::registry::Registry;
 
-/// Members that are told. One of them may be gone too.
+/// Number of members that get the report. One of them may be gone too.
 const NEIGHBOURS: usize = 2;
 
 /// Most members whose backlogs are remembered. The oldest report goes first.
 const REMEMBERED_MAX: usize = 16;
 
-/// Time after which a number that has not changed is told again, to members that may be new.
+/// Time after which a number that has not changed is sent again, to members that may be new.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// After a member has come or gone, the number is told so many times at this interval. A member
+/// After a member has come or gone, the number is sent this many times at this interval. A member
 /// that starts listens a little later than it joins.
 const REPEATS_AFTER_CHANGE: u32 = 5;
 const INTERVAL_AFTER_CHANGE: Duration = Duration::from_secs(1);
 
-/// The backlog of this node, and those that other members have told.
+/// The backlog of this node, and those that other members have reported.
 #[derive(Debug, Default)]
 pub(crate) struct Neighbours {
     own: watch::Sender<(Backlog, i64)>,
-    told: Mutex<BTreeMap<NodeId, (Moment, Backlog)>>,
+    reports: Mutex<BTreeMap<NodeId, (Moment, Backlog)>>,
 }
 
 impl Neighbours {
@@ -46,28 +46,28 @@ impl Neighbours {
         self.own.send_if_modified(|own| std::mem::replace(own, (backlog, members)) != *own);
     }
 
-    /// What other members have told.
-    pub(crate) fn told(&self, now: Moment) -> Vec<ReportedBacklog> {
-        let told = |(node, &(at, backlog)): (&NodeId, &(Moment, Backlog))| ReportedBacklog {
+    /// The backlogs that other members have reported.
+    pub(crate) fn reports(&self, now: Moment) -> Vec<ReportedBacklog> {
+        let report = |(node, &(at, backlog)): (&NodeId, &(Moment, Backlog))| ReportedBacklog {
             node: node.to_string(),
             backlog,
             milliseconds: now.since(at).as_millis() as u64,
         };
-        self.told.lock().iter().map(told).collect()
+        self.reports.lock().iter().map(report).collect()
     }
 
-    fn hear(&self, node: NodeId, frame: &[u8], now: Moment) {
+    fn receive(&self, node: NodeId, frame: &[u8], now: Moment) {
         let Ok(backlog) = serde_json::from_slice(frame) else { return };
-        let mut told = self.told.lock();
-        told.insert(node, (now, backlog));
-        let oldest = told.iter().min_by_key(|(_, (at, _))| *at).map(|(node, _)| *node);
-        if let Some(oldest) = oldest.filter(|_| told.len() > REMEMBERED_MAX) {
-            told.remove(&oldest);
+        let mut reports = self.reports.lock();
+        reports.insert(node, (now, backlog));
+        let oldest = reports.iter().min_by_key(|(_, (at, _))| *at).map(|(node, _)| *node);
+        if let Some(oldest) = oldest.filter(|_| reports.len() > REMEMBERED_MAX) {
+            reports.remove(&oldest);
         }
     }
 }
 
-/// Tells and listens, for ever.
+/// Sends and receives reports, for ever.
 pub(in crate::node) async fn run(registry: Arc<Registry>) {
     let mut streams = registry.cluster.handle().take_streams(side::BACKLOG);
     let mut own = registry.neighbours.own.subscribe();
@@ -83,7 +83,7 @@ pub(in crate::node) async fn run(registry: Arc<Registry>) {
             }
             _ = tokio::time::timeout(interval, own.changed()) => {}
         }
-        // A call that hangs has an old number.
+        // A call that still hangs would deliver an outdated backlog.
         calls.shutdown().await;
         let (backlog, moved) = *own.borrow_and_update();
         let is_new = std::mem::replace(&mut moved_at, moved) != moved;
@@ -105,7 +105,7 @@ pub(in crate::node) async fn run(registry: Arc<Registry>) {
 
 async fn listen(registry: Arc<Registry>, stream: tokio::net::TcpStream) {
     match exchange::accept(registry.cluster.handle(), side::BACKLOG, stream, |_| Vec::new()).await {
-        Ok((node, frame)) => registry.neighbours.hear(node, &frame, registry.clock.moment()),
+        Ok((node, frame)) => registry.neighbours.receive(node, &frame, registry.clock.moment()),
         Err(error) => debug!(%error, "cannot get the backlog of a neighbour"),
     }
 }

@@ -114,24 +114,24 @@ impl Timings {
 #[derive(Debug)]
 struct FailureLog {
     name: String,
-    told: Option<Instant>,
-    untold: u64,
+    logged_at: Option<Instant>,
+    suppressed: u64,
 }
 
 impl FailureLog {
     const fn new(name: String) -> Self {
-        Self { name, told: None, untold: 0 }
+        Self { name, logged_at: None, suppressed: 0 }
     }
 
     fn note(&mut self, why: &str, now: Instant) -> Option<String> {
-        if self.told.is_some_and(|told| now < told + COMPLAINT_INTERVAL) {
-            self.untold += 1;
+        if self.logged_at.is_some_and(|logged_at| now < logged_at + COMPLAINT_INTERVAL) {
+            self.suppressed += 1;
             return None;
         }
-        self.told = Some(now);
-        let others = match std::mem::take(&mut self.untold) {
+        self.logged_at = Some(now);
+        let others = match std::mem::take(&mut self.suppressed) {
             0 => String::new(),
-            untold => format!(" ({untold} more failures before)"),
+            suppressed => format!(" ({suppressed} more failures before)"),
         };
         Some(format!("ERROR: [{}]: {why}{others}", self.name))
     }
@@ -178,11 +178,11 @@ mod tests {
     fn a_destination_complains_once_a_second() {
         let mut report = Report::new(&["a:1".to_owned(), "b:1".to_owned()], 0);
         let now = Instant::now();
-        let mut told = |index, after| report.failed(index, "refused", now + MS * after);
-        assert_eq!(told(0, 0).as_deref(), Some("ERROR: [a:1]: refused"));
-        assert_eq!([told(0, 1), told(0, 999)], [None, None]);
-        assert_eq!(told(1, 999).as_deref(), Some("ERROR: [b:1]: refused"));
+        let mut fail = |index, after| report.failed(index, "refused", now + MS * after);
+        assert_eq!(fail(0, 0).as_deref(), Some("ERROR: [a:1]: refused"));
+        assert_eq!([fail(0, 1), fail(0, 999)], [None, None]);
+        assert_eq!(fail(1, 999).as_deref(), Some("ERROR: [b:1]: refused"));
         let line = "ERROR: [a:1]: refused (2 more failures before)";
-        assert_eq!(told(0, 1000).as_deref(), Some(line));
+        assert_eq!(fail(0, 1000).as_deref(), Some(line));
     }
 }

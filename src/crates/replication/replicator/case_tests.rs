@@ -270,8 +270,9 @@ fn the_next_server_knows_how_often_messages_were_tried() {
     let channel = ChannelName::new("c").unwrap();
     let prior_attempts = PriorAttempts::from([(1, Attempt { attempts: 4, due: 0 })]);
     let chapter = &pair.chapter;
-    let told = prior_attempts.clone();
-    pair.writer.handle(NOW, Input::Attempts { chapter, channel: &channel, prior_attempts: told });
+    let attempts = prior_attempts.clone();
+    pair.writer
+        .handle(NOW, Input::Attempts { chapter, channel: &channel, prior_attempts: attempts });
     pair.writer.handle(NOW + Duration::from_secs(2), Input::Wake);
     pair.append(3);
 

@@ -67,10 +67,10 @@ impl World {
         let others = (0..SLOTS).filter(|&y| self.is_linked(x, y) && self.is_open[x][y]);
         for y in others {
             let has_replica = self.machines[y].disk.contains_key(chapter);
-            if let Some(told) = self.told.get(&(chapter.clone(), self.machines[y].id))
+            if let Some(finished) = self.known_finished.get(&(chapter.clone(), self.machines[y].id))
                 && has_replica
             {
-                join(&mut known, told);
+                join(&mut known, finished);
             }
         }
         known
@@ -111,9 +111,10 @@ impl World {
             return Ok(());
         }
         self.count("deliveries after FIN");
-        let told = self.told.get(&(chapter.clone(), self.machines[x].id));
-        let was_told = told.and_then(|told| told.get(channel)).is_some_and(|d| d.contains(seq));
-        check(!was_told, || format!("R3 finished-stays: {x} had been told of {number}"))?;
+        let finished = self.known_finished.get(&(chapter.clone(), self.machines[x].id));
+        let knew_itself =
+            finished.and_then(|it| it.get(channel)).is_some_and(|it| it.contains(seq));
+        check(!knew_itself, || format!("R3 finished-stays: {x} had been told of {number}"))?;
         check(!was_known, || {
             format!("R4 asks-first: somebody {x} asked knew that {number} is finished")
         })?;
@@ -138,8 +139,9 @@ impl World {
             self.log(|| {
                 format!("{x} finishes {seq} of {} for {channel}: {done:?}", chapter.folder())
             });
-            let told = self.told.entry((chapter.clone(), self.machines[x].id)).or_default();
-            told.entry(channel.clone()).or_default().insert(seq, seq + 1);
+            let finished =
+                self.known_finished.entry((chapter.clone(), self.machines[x].id)).or_default();
+            finished.entry(channel.clone()).or_default().insert(seq, seq + 1);
             let is_it = |message: &&mut super::world::Message| {
                 message.chapter == chapter && message.seq == seq
             };

@@ -77,7 +77,7 @@ impl World {
     pub(super) fn removed(&mut self, x: usize, chapter: &Chapter) -> Checked {
         self.log(|| format!("{x} removes {}", chapter.folder()));
         let id = self.machines[x].id;
-        self.told.remove(&(chapter.clone(), id));
+        self.known_finished.remove(&(chapter.clone(), id));
         self.machines[x].served.remove(chapter);
         let file = self.machines[x].disk.remove(chapter);
         self.is_kept(x, file.into_iter().flat_map(|file| file.log).flatten())

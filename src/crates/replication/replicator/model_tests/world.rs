@@ -59,7 +59,7 @@ pub(super) struct World {
     /// The channels that must get each chapter. Empty: the topic had none when the chapter began.
     pub(super) owed: BTreeMap<Chapter, BTreeSet<ChannelName>>,
     /// The finished records that each node was told, by chapter and node.
-    pub(super) told: BTreeMap<(Chapter, u64), Done>,
+    pub(super) known_finished: BTreeMap<(Chapter, u64), Done>,
     /// Parts of a state that belong to the next frame, by sender and receiver.
     pub(super) parts: BTreeMap<(usize, usize), Updates>,
     pub(super) counts: BTreeMap<&'static str, usize>,
@@ -366,13 +366,13 @@ impl World {
             let work: Vec<Output> = std::iter::from_fn(|| core.poll()).collect();
             self.machines[y].work.extend(work.into_iter().filter(|output| !is_refused(output)));
         }
-        self.note_told(x, y, &bytes)?;
+        self.note_known_finished(x, y, &bytes)?;
         self.take_work(y)
     }
 
     /// Notes which records the receiver of a frame now knows as finished. Checks R3 if the receiver
     /// has dropped its replica: the sender must know all that was finished there.
-    fn note_told(&mut self, x: usize, y: usize, bytes: &[u8]) -> Checked {
+    fn note_known_finished(&mut self, x: usize, y: usize, bytes: &[u8]) -> Checked {
         let Ok(Frame { chapter, payload, .. }) = Frame::decode(bytes) else { return Ok(()) };
         let Ok(chapter) = chapter.chapter() else { return Ok(()) };
         let mut updates = self.parts.remove(&(x, y)).unwrap_or_default();
@@ -384,9 +384,11 @@ impl World {
         let receiver = (chapter.clone(), self.machines[y].id);
         let has_replica = |core: &Replicator| core.replicas.contains_key(&chapter);
         if self.machines[y].core.as_ref().is_some_and(has_replica) {
-            join(self.told.entry(receiver).or_default(), &updates.state.channels);
+            join(self.known_finished.entry(receiver).or_default(), &updates.state.channels);
         } else if matches!(payload, Payload::Status { kind: StatusKind::Drop, .. }) {
-            let known = |node| self.told.get(&(chapter.clone(), node)).cloned().unwrap_or_default();
+            let known = |node| {
+                self.known_finished.get(&(chapter.clone(), node)).cloned().unwrap_or_default()
+            };
             let [sender, receiver] = [self.machines[x].id, receiver.1]
                 .map(|node| ChapterState { channels: known(node), ..ChapterState::default() });
             check(sender.covers(&receiver), || {
@@ -454,7 +456,7 @@ impl World {
         let mut core = Replicator::new(machine.node(), machine.epoch, config);
         for (chapter, file) in &machine.disk {
             let state = file.remembered();
-            self.told.insert((chapter.clone(), machine.id), state.channels.clone());
+            self.known_finished.insert((chapter.clone(), machine.id), state.channels.clone());
             let chapter = chapter.clone();
             let end = file.end();
             let found = Input::Found { chapter: chapter.clone(), state, end, is_stale: false };
