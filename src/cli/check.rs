@@ -113,13 +113,13 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
     let topics = data_path.topics().map_err(failed)?;
     let topics =
         topics.into_iter().map(|name| (name.clone(), data_path.topic_dir(&name).files(), false));
-    let copies = data_path.chapters().map_err(failed)?.into_iter().map(|(topic, folder)| {
+    let replicas = data_path.chapters().map_err(failed)?.into_iter().map(|(topic, folder)| {
         let disk = data_path.chapter_dir(&topic, &folder).disk();
         let files = TopicFiles { log: disk.clone(), compacted: disk.clone(), journal: disk };
         (format!("{topic} (replica {folder})"), files, true)
     });
-    for (name, files, is_copy) in topics.chain(copies) {
-        let findings = match is_copy {
+    for (name, files, is_replica) in topics.chain(replicas) {
+        let findings = match is_replica {
             true => replica::findings(&files.log),
             false => of_topic(&name, &files, flags.repair),
         };
@@ -127,7 +127,7 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
         for line in findings.iter() {
             terminal::out(&format!("{name}: {line}\n"));
         }
-        *if is_copy { &mut found.replicas } else { &mut found.own } += findings.len();
+        *if is_replica { &mut found.replicas } else { &mut found.own } += findings.len();
     }
     if flags.write_format.is_some() && found == Found::default() {
         format::write_format_1(&data_path)?;

@@ -195,7 +195,7 @@ impl Registry {
         let cache = Arc::clone(&self.cache);
         let log = LogOptions { mode, segment_bytes_max, cache: Arc::clone(&cache) };
         // Small, so that files with few unfinished messages can be removed.
-        let segment_bytes_max = segment_bytes_max.min(SIDE_SEGMENT_BYTES_MAX);
+        let segment_bytes_max = segment_bytes_max.min(COMPACTED_SEGMENT_BYTES_MAX);
         let side = LogOptions { mode: Mode::WriteThrough, segment_bytes_max, cache };
         FileOptions { log, compacted: side, is_fsync: self.is_fsync }
     }
@@ -442,7 +442,7 @@ fn creation_lock_of(name: &str) -> usize {
 const PROBE_BYTES: usize = 64 * 1024;
 
 /// Maximum size of a compacted log's segment, in bytes.
-const SIDE_SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;
+const COMPACTED_SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// Maximum size of message data in memory: recent messages and read-ahead of all topics.
 const CACHE_BYTES_MAX: u64 = 32 * 1024 * 1024;

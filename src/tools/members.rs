@@ -113,9 +113,9 @@ async fn forget(
     let cost = backlog.map_or(
         "its messages are not known".to_owned(),
         |Backlog { unfinished, only_here }| {
-            let copies = unfinished.saturating_sub(only_here);
+            let replicated = unfinished.saturating_sub(only_here);
             format!(
-                "it alone has {}, and other nodes serve replicas of {copies}",
+                "it alone has {}, and other nodes serve replicas of {replicated}",
                 counted(only_here, "message")
             )
         },

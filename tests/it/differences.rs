@@ -222,8 +222,8 @@ fn compression_that_is_not_on_offer_is_declined() {
     }
     let node = Nsqd::start(&["-snappy=false", "-deflate=false"]);
     let mut client = node.client();
-    let wishes = br#"{"feature_negotiation":true,"snappy":true,"deflate":true,"tls_v1":true}"#;
-    client.command("IDENTIFY", Some(wishes));
+    let features = br#"{"feature_negotiation":true,"snappy":true,"deflate":true,"tls_v1":true}"#;
+    client.command("IDENTIFY", Some(features));
     let Frame::Response(body) = client.frame() else { panic!("a response") };
     let answer: serde_json::Value = serde_json::from_slice(&body).unwrap();
     for feature in ["snappy", "deflate", "tls_v1"] {

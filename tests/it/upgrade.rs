@@ -36,8 +36,8 @@ fn settled(client: &mut RawClient) -> Value {
 }
 
 fn identify(features: &[&str]) -> Vec<u8> {
-    let wishes: String = features.iter().map(|feature| format!(r#","{feature}":true"#)).collect();
-    let body = format!(r#"{{"feature_negotiation":true{wishes}}}"#);
+    let fields: String = features.iter().map(|feature| format!(r#","{feature}":true"#)).collect();
+    let body = format!(r#"{{"feature_negotiation":true{fields}}}"#);
     command("IDENTIFY", Some(body.as_bytes()))
 }
 

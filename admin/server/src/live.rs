@@ -86,7 +86,9 @@ async fn serve(visit: Visit, subject: Subject, events: Events, _place: OwnedSema
 
 fn shown_of(visit: &Visit, poll: &Poll, frame: Frame) -> (&'static str, String) {
     match &*poll.found {
-        Ok(found) => (PAGE, found.content.page(&Frame { is_part: true, ..frame }, &visit.wanted())),
+        Ok(found) => {
+            (PAGE, found.content.page(&Frame { is_refresh: true, ..frame }, &visit.wanted()))
+        }
         Err(failure) => (FAILURE, failure.message()),
     }
 }

@@ -35,13 +35,13 @@ impl Queue {
     /// What is wrong with one node's part of a queue, the worst first.
     pub fn troubles(&self) -> impl Iterator<Item = Kind> + use<> {
         // Ephemeral queues drop by design, and no publisher waits for them.
-        let is_lasting = !is_ephemeral(&self.topic) && !is_ephemeral(&self.channel);
+        let is_durable = !is_ephemeral(&self.topic) && !is_ephemeral(&self.channel);
         let kinds = [
             self.full.then_some(Kind::Full),
-            (self.overflow > 0.0 && is_lasting).then_some(Kind::Overflow),
+            (self.overflow > 0.0 && is_durable).then_some(Kind::Overflow),
             (!self.blocking.is_empty()).then_some(Kind::Blocked),
             self.failing.as_ref().filter(|_| self.blocking.is_empty()).map(|_| Kind::Failing),
-            self.why_late().filter(|_| is_lasting),
+            self.why_late().filter(|_| is_durable),
             (self.dead > 0).then_some(Kind::DeadLetters),
         ];
         kinds.into_iter().flatten()

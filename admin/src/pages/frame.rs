@@ -35,7 +35,7 @@ pub struct Frame {
     /// The recent values of this page's metrics.
     pub history: Arc<History>,
     /// Whether only the part that changes is wanted, to refresh an open page.
-    pub is_part: bool,
+    pub is_refresh: bool,
     /// The visitor; `None` if this server has no login.
     pub user: Option<User>,
     /// The state of the cluster; `None` if the visitor may not see it, or no server answers.
@@ -99,7 +99,7 @@ impl Frame {
     pub(super) fn page(&self, tab: Tab, about: About<'_>, title: &str, body: &Markup) -> String {
         // An element of its own, so that the others keep their places when a notice appears.
         let body = html! { div { (self.troubles(about)) (self.missing()) } (body) };
-        match self.is_part {
+        match self.is_refresh {
             true => body.into_string(),
             false => self.any_page(Some(tab), title, &html! { div id="live" { (body) } }),
         }

@@ -27,8 +27,8 @@ pub(super) fn write_format_1(data_path: &DataPath) -> Result<(), String> {
             with_letters.join(", ")
         ));
     }
-    let with_marks = topics_with(data_path, |_| true, |it| it.keys() != MessageKeys::default());
-    if let [first, ..] = &with_marks.map_err(|error| error.to_string())?[..] {
+    let with_keys = topics_with(data_path, |_| true, |it| it.keys() != MessageKeys::default());
+    if let [first, ..] = &with_keys.map_err(|error| error.to_string())?[..] {
         return Err(format!(
             "older builds cannot read the keys and ids in topic {first}; take key, once, id and \
              in_order out of the policies, consume and delete the topic, and stop the node again"
@@ -56,11 +56,11 @@ fn topics_with(
         let files = data_path.topic_dir(&topic).files();
         [(files.log, topic.clone()), (files.compacted, topic)]
     });
-    let copies = data_path.chapters()?.into_iter();
-    let copies =
-        copies.map(|(topic, folder)| (data_path.chapter_dir(&topic, &folder).disk(), topic));
+    let replicas = data_path.chapters()?.into_iter();
+    let replicas =
+        replicas.map(|(topic, folder)| (data_path.chapter_dir(&topic, &folder).disk(), topic));
     let mut topics = Vec::new();
-    for (disk, topic) in own.chain(copies) {
+    for (disk, topic) in own.chain(replicas) {
         if is_wanted(&topic) && has_record(disk, is_such)? {
             topics.push(topic);
         }

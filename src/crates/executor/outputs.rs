@@ -89,8 +89,8 @@ impl<H: Host> Executor<'_, H> {
         match place {
             Place::Replica(replica) => replica.sync(),
             Place::Topic(topic) | Place::Forgotten(topic) => {
-                let part = topic.stored().lock().chapter(chapter.name());
-                part.map_or(Ok(()), |(id, _)| topic.stored().sync(id, &self.host().owner(topic)))
+                let log = topic.stored().lock().chapter(chapter.name());
+                log.map_or(Ok(()), |(id, _)| topic.stored().sync(id, &self.host().owner(topic)))
             }
         }
     }

@@ -64,16 +64,15 @@ impl<H: Host> TopicCopier<'_, H> {
 }
 
 impl<H: Host> ReplicationHandle<DiskOf<H>> for TopicCopier<'_, H> {
-    fn begin(&mut self, part: &NewChapter) -> Result<(ChapterName, Log<DiskOf<H>>), PublishError> {
+    fn begin(&mut self, new: &NewChapter) -> Result<(ChapterName, Log<DiskOf<H>>), PublishError> {
         let host = self.executor.host();
         let name = self.topic.name();
         let target = host.replica_target(name);
-        let begun =
-            host.replicator().begin(self.now.mono, name, &part.listed, part.is_early, target);
+        let begun = host.replicator().begin(self.now.mono, name, &new.listed, new.is_early, target);
         host.wake_driver();
         let chapter = begun.map_err(|TooFew| PublishError::TooFew)?;
         let options = host.file_options(name);
-        let options = if part.is_compacted { options.compacted } else { options.log };
+        let options = if new.is_compacted { options.compacted } else { options.log };
         let opened = host.chapter_disk(&chapter).and_then(|disk| Log::open(disk, options));
         let ended = Input::Ended { chapter: &chapter, end: Position::default() };
         let (log, _) = opened.inspect_err(|_| self.executor.submit(ended))?;
@@ -82,29 +81,29 @@ impl<H: Host> ReplicationHandle<DiskOf<H>> for TopicCopier<'_, H> {
         Ok((chapter.name(), log))
     }
 
-    fn list(&mut self, part: ChapterName, channel: &ChannelName, first: u64) -> bool {
+    fn list(&mut self, name: ChapterName, channel: &ChannelName, first: u64) -> bool {
         let host = self.executor.host();
-        let chapter = Chapter::of(self.topic.name(), part);
+        let chapter = Chapter::of(self.topic.name(), name);
         let is_listed = host.replicator().add_channel(self.now.mono, &chapter, channel, first);
         host.wake_driver();
         is_listed
     }
 
-    fn appended(&mut self, part: ChapterName, end: Position) {
-        let chapter = Chapter::of(self.topic.name(), part);
+    fn appended(&mut self, name: ChapterName, end: Position) {
+        let chapter = Chapter::of(self.topic.name(), name);
         self.waiters = self.executor.places().waiters(&chapter);
         self.appended = Some((chapter, end));
     }
 
-    fn replica_count(&self, part: ChapterName, end: Position) -> Option<usize> {
+    fn replica_count(&self, name: ChapterName, end: Position) -> Option<usize> {
         self.executor
             .host()
             .replicator()
-            .replica_count(&Chapter::of(self.topic.name(), part), end.seq)
+            .replica_count(&Chapter::of(self.topic.name(), name), end.seq)
     }
 
-    fn is_own(&self, part: ChapterName) -> bool {
-        Chapter::of(self.topic.name(), part).writer == self.executor.state().me()
+    fn is_own(&self, name: ChapterName) -> bool {
+        Chapter::of(self.topic.name(), name).writer == self.executor.state().me()
     }
 }
 

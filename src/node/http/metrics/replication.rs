@@ -23,23 +23,23 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry) {
     let help = "Under-replicated messages that this node serves.";
     let missing = replication.under_replicated_messages();
     page.metric("grapevine_replica_copies_missing", help).add(&[], missing);
-    let (figures, behind) = replication.metrics();
+    let (metrics, behind) = replication.metrics();
     let help = "Replication lag: bytes served by this node that a member still has to receive.";
     let mut behind_bytes = page.metric("grapevine_replica_behind_bytes", help);
     for (member, bytes) in behind {
         behind_bytes.add(&[("member", member.to_string().as_str())], bytes);
     }
     let help = "Bytes sent to restore missing replicas.";
-    page.metric("grapevine_replica_repair_bytes_total", help).add(&[], figures.repair_bytes);
+    page.metric("grapevine_replica_repair_bytes_total", help).add(&[], metrics.repair_bytes);
     let help = "Unfinished messages that are damaged in this node's replicas.";
     page.metric("grapevine_replica_damaged_messages", help).add(&[], replication.damage().messages);
     let help = "Damaged messages that were repaired from another replica.";
     page.metric("grapevine_replica_repaired_messages_total", help)
-        .add(&[], figures.repaired_messages);
+        .add(&[], metrics.repaired_messages);
     let help = "Unfinished messages that were damaged in all their replicas.";
-    page.metric("grapevine_replica_lost_messages_total", help).add(&[], figures.lost_messages);
+    page.metric("grapevine_replica_lost_messages_total", help).add(&[], metrics.lost_messages);
     let help = "Replicas that differed from another one, as after the restore of a snapshot.";
-    page.metric("grapevine_replica_diverged_total", help).add(&[], figures.diverged);
+    page.metric("grapevine_replica_diverged_total", help).add(&[], metrics.diverged);
     let scrub = replication.executor_state().scrub_metrics();
     let help = "Bytes of replicas that the scrub has checked.";
     page.metric("grapevine_replica_scrubbed_bytes_total", help).add(&[], scrub.bytes);
@@ -47,9 +47,9 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry) {
     page.metric("grapevine_replica_scrubs_total", help).add(&[], scrub.passes);
     let help = "Failovers and handovers of chapters to this node, by reason.";
     let reasons = [
-        ("gone", figures.failovers),
-        ("request", figures.requested_failovers),
-        ("handed_over", figures.handovers),
+        ("gone", metrics.failovers),
+        ("request", metrics.requested_failovers),
+        ("handed_over", metrics.handovers),
     ];
     page.metric("grapevine_replica_takeovers_total", help).by("reason", reasons);
     let help = "Chapters (replicated logs) on this node, by its role in them.";
