@@ -96,7 +96,7 @@ fn consumers_at_other_nodes_do_not_hide_a_node_without_any() {
 }
 
 #[test]
-fn a_dead_node_is_named_with_what_it_has_last_told() {
+fn a_dead_node_is_named_with_what_it_has_last_reported() {
     let mut heard = [missing("a", &["c"]), missing("b", &["c"]), silent("c", true)];
     for (one, (milliseconds, unfinished)) in heard.iter_mut().zip([(900, 9_000), (100, 5_108)]) {
         let backlog = Backlog { unfinished, only_here: unfinished - 7 };

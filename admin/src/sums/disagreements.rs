@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_behind_is_told_with_the_topics_it_has_wrong() {
+    fn a_member_that_is_behind_is_listed_with_the_topics_it_has_wrong() {
         use PeerStatus::{Behind, Right};
         let members = [
             member(0, vec![Right, Behind, Right]),

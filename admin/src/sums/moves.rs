@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_many_notice_is_told_once_and_what_happens_again_is_told_again() {
+    fn a_move_is_listed_once_however_many_notice_it_and_again_if_it_recurs() {
         let views = [
             view("a", &[(900, "c", "up"), (105, "c", "down"), (95, "c", "down")]),
             view("b", &[(901, "c", "up"), (96, "c", "down")]),

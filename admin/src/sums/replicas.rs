@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_is_told_by_those_who_deliver_it() {
+    fn a_topic_is_reported_by_its_primaries() {
         let node = |id: &str, chapters| ReplicasDocument {
             node: id.to_owned(),
             chapters,

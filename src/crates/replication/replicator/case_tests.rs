@@ -157,11 +157,11 @@ fn a_write_that_fails_is_no_reason_to_leave_a_hole() {
 }
 
 #[test]
-fn no_record_counts_while_the_state_of_its_copy_cannot_be_saved() {
+fn no_record_counts_while_the_state_of_its_replica_cannot_be_saved() {
     let mut pair = Pair::new();
     pair.append(3);
     let Some(Output::Save { chapter, version, .. }) = first_after_hello(&mut pair.replica) else {
-        panic!("a copy begins with its state");
+        panic!("a replica begins with its state");
     };
     pair.replica.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
     assert_eq!(pair.writes_of_replica(), []);
@@ -173,7 +173,7 @@ fn no_record_counts_while_the_state_of_its_copy_cannot_be_saved() {
 }
 
 #[test]
-fn a_publisher_without_any_copy_is_refused() {
+fn a_publisher_without_any_replica_is_refused() {
     let mut pair = Pair::new();
     let Some(Output::Save { chapter, version, .. }) = first_after_hello(&mut pair.writer) else {
         panic!("a chapter begins with its state");
@@ -189,9 +189,9 @@ fn a_publisher_without_any_copy_is_refused() {
 }
 
 #[test]
-fn a_chapter_that_could_not_be_served_is_served_later() {
+fn a_chapter_that_could_not_be_delivered_is_delivered_later() {
     let mut pair = Pair::with_records(3);
-    let serves = |core: &mut Replicator, at: Moment| {
+    let delivers = |core: &mut Replicator, at: Moment| {
         core.handle(at, Input::Wake);
         std::iter::from_fn(|| core.poll())
             .any(|output| matches!(output, Output::StartDelivery { .. }))
@@ -199,13 +199,13 @@ fn a_chapter_that_could_not_be_served_is_served_later() {
     pair.replica.handle(NOW, Input::StreamLost(WRITER));
     pair.replica.handle(NOW, Input::Members(Vec::new()));
     let mut now = NOW;
-    while !serves(&mut pair.replica, now) {
+    while !delivers(&mut pair.replica, now) {
         now = now + Duration::from_secs(1);
-        assert!(now < NOW + Duration::from_secs(60), "nobody else has a copy");
+        assert!(now < NOW + Duration::from_secs(60), "nobody else has a replica");
     }
     pair.replica.handle(now, Input::DeliveryFailed(&pair.chapter));
-    assert!(!serves(&mut pair.replica, now + Duration::from_secs(1)));
-    assert!(serves(&mut pair.replica, now + Duration::from_secs(11)));
+    assert!(!delivers(&mut pair.replica, now + Duration::from_secs(1)));
+    assert!(delivers(&mut pair.replica, now + Duration::from_secs(11)));
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn records_that_were_refused_are_not_sent_again_at_once() {
 }
 
 #[test]
-fn the_chapters_of_a_host_without_power_are_served_although_its_stream_looks_open() {
+fn the_chapters_of_a_host_without_power_fail_over_although_its_stream_looks_open() {
     let mut pair = Pair::with_records(3);
     pair.replica.handle(NOW, Input::Members(Vec::new()));
     let mut seen = Vec::new();
@@ -238,12 +238,12 @@ fn the_chapters_of_a_host_without_power_are_served_although_its_stream_looks_ope
             }
         }
     }
-    let [(left, WRITER), (served, REPLICA)] = seen[..] else { panic!("{seen:?}") };
-    assert!(left <= 5 && served <= left + 12, "{seen:?}");
+    let [(left, WRITER), (delivered, REPLICA)] = seen[..] else { panic!("{seen:?}") };
+    assert!(left <= 5 && delivered <= left + 12, "{seen:?}");
 }
 
 #[test]
-fn an_old_copy_is_served_only_if_an_operator_says_so() {
+fn a_stale_replica_is_delivered_only_if_an_operator_says_so() {
     let mut core = Replicator::new(REPLICA, 2, Config::default());
     let topic = TopicName::new("t").unwrap();
     let chapter = Chapter { topic, writer: REPLICA, epoch: 1, number: 1 };
@@ -253,19 +253,19 @@ fn an_old_copy_is_served_only_if_an_operator_says_so() {
     let found = Input::Found { chapter, state, end: cursor(3), is_stale: true };
     core.handle(NOW, found);
     core.handle(NOW, Input::Members(Vec::new()));
-    let serves = |core: &mut Replicator, second: u64| {
+    let delivers = |core: &mut Replicator, second: u64| {
         core.handle(NOW + Duration::from_secs(second), Input::Wake);
         std::iter::from_fn(|| core.poll())
             .any(|output| matches!(output, Output::StartDelivery { .. }))
     };
-    assert!((0..100).all(|second| !serves(&mut core, second)));
+    assert!((0..100).all(|second| !delivers(&mut core, second)));
     assert!(core.report()[0].is_stale);
     core.handle(NOW + Duration::from_secs(100), Input::Dead(REPLICA));
-    assert!(serves(&mut core, 101));
+    assert!(delivers(&mut core, 101));
 }
 
 #[test]
-fn the_next_server_knows_how_often_messages_were_tried() {
+fn the_next_primary_knows_the_attempts_of_messages() {
     let mut pair = Pair::with_records(3);
     let channel = ChannelName::new("c").unwrap();
     let prior_attempts = PriorAttempts::from([(1, Attempt { attempts: 4, due: 0 })]);
@@ -278,14 +278,14 @@ fn the_next_server_knows_how_often_messages_were_tried() {
 
     pair.replica.handle(NOW, Input::StreamLost(WRITER));
     pair.replica.handle(NOW, Input::Members(Vec::new()));
-    let served = (0..60).find_map(|second| {
+    let delivered = (0..60).find_map(|second| {
         pair.replica.handle(NOW + Duration::from_secs(second), Input::Wake);
         std::iter::from_fn(|| pair.replica.poll()).find_map(|output| match output {
             Output::StartDelivery { prior_attempts, .. } => Some(prior_attempts),
             _ => None,
         })
     });
-    assert_eq!(served.unwrap()[&channel], prior_attempts);
+    assert_eq!(delivered.unwrap()[&channel], prior_attempts);
 }
 
 #[test]
@@ -321,10 +321,10 @@ fn repairs_keep_to_their_rate() {
     assert!(limiter.allows(NOW + Duration::from_secs(5)));
 }
 
-/// Checks that `is_kept` returns `true`, and that it does not with this bug.
-fn check(is_kept: fn() -> bool, bug: Mutant) {
-    assert!(is_kept());
-    assert!(!IS_AVAILABLE || !plant(Some(bug), is_kept), "{bug} is not found");
+/// Checks that `rule_holds` returns `true`, and that it does not with this bug.
+fn check(rule_holds: fn() -> bool, bug: Mutant) {
+    assert!(rule_holds());
+    assert!(!IS_AVAILABLE || !plant(Some(bug), rule_holds), "{bug} is not found");
 }
 
 fn finish(core: &mut Replicator, chapter: &Chapter, records: std::ops::Range<u64>) {
@@ -335,8 +335,8 @@ fn finish(core: &mut Replicator, chapter: &Chapter, records: std::ops::Range<u64
 }
 
 #[test]
-fn a_copy_stays_while_only_it_knows_what_is_finished() {
-    let is_kept = || {
+fn a_replica_stays_while_only_it_knows_what_is_finished() {
+    let rule_holds = || {
         let mut pair = Pair::with_records(3);
         // The in-sync replica was the primary before, and a consumer finishes a message in flight.
         finish(&mut pair.replica, &pair.chapter, 0..1);
@@ -344,12 +344,12 @@ fn a_copy_stays_while_only_it_knows_what_is_finished() {
         pair.append(3);
         !std::iter::from_fn(|| pair.replica.poll()).any(|it| matches!(it, Output::Remove(_)))
     };
-    check(is_kept, Mutant::DropsReplicaAheadOfPrimary);
+    check(rule_holds, Mutant::DropsReplicaAheadOfPrimary);
 }
 
 #[test]
 fn records_are_left_out_only_after_the_state_shows_them_as_finished() {
-    let is_kept = || {
+    let rule_holds = || {
         let mut pair = Pair::with_records(3);
         finish(&mut pair.writer, &pair.chapter, 1..5);
         pair.append_without(5, 6);
@@ -364,14 +364,14 @@ fn records_are_left_out_only_after_the_state_shows_them_as_finished() {
                 _ => {}
             }
         }
-        panic!("the keeper does not write the last record");
+        panic!("the replica does not write the last record");
     };
-    check(is_kept, Mutant::SkipsRecordsBeforeCheckpoint);
+    check(rule_holds, Mutant::SkipsRecordsBeforeCheckpoint);
 }
 
 #[test]
-fn a_node_needs_its_copy_while_records_from_it_are_on_their_way() {
-    let is_kept = || {
+fn a_node_needs_its_replica_while_records_from_it_are_on_their_way() {
+    let rule_holds = || {
         let mut pair = Pair::new();
         pair.append(3); // the in-sync replica answers nothing yet
         finish(&mut pair.writer, &pair.chapter, 0..3);
@@ -396,7 +396,7 @@ fn a_node_needs_its_copy_while_records_from_it_are_on_their_way() {
         });
         answers.last().expect("an answer") == 0
     };
-    check(is_kept, Mutant::ReleasesWhileShipping);
+    check(rule_holds, Mutant::ReleasesWhileShipping);
 }
 
 #[test]
@@ -505,7 +505,7 @@ fn a_replica_syncs_a_new_channel_before_it_writes_later_records() {
 }
 
 #[test]
-fn an_older_build_gets_no_order_no_backlog_and_no_joining_channel() {
+fn an_older_build_gets_no_setting_no_backlog_and_no_joining_channel() {
     for (wire, is_new) in [(2, false), (3, true)] {
         let Pair { mut writer, chapter, .. } = Pair::speaking(wire);
         let [new, backlog] = ["new", BACKLOG].map(|name| ChannelName::new(name).unwrap());

@@ -129,7 +129,7 @@ fn a_node_that_has_lost_a_state_learns_it_from_another_and_keeps_both_replicas()
 }
 
 #[test]
-fn no_file_is_freed_on_the_word_of_an_assumed_list_of_channels() {
+fn no_file_is_freed_while_the_list_of_channels_is_only_assumed() {
     let (mut nodes, chapter) = stopped_pair();
     nodes.disk(1, &chapter).unwrap().damage(CHAPTER_STATE_FILE, Vec::clear);
     nodes.start(1);

@@ -40,7 +40,7 @@ fn a_publish_takes_the_same_work_beside_2000_quiet_topics() {
 }
 
 #[test]
-fn a_second_at_rest_visits_few_of_the_copies() {
+fn an_idle_second_visits_few_of_the_replicas() {
     let (mut nodes, quiet) = with_quiet_chapters(2, 2_000);
     assert_eq!(
         nodes.core(0).active_replicas().count() + nodes.core(1).active_replicas().count(),

@@ -8,7 +8,7 @@
 //! | R3 finished-stays | a node that was told that a message is finished does not deliver it |
 //! | R4 asks-first | nor does a new primary, if a node that it asked knew |
 //! | R5 once | without a fault no message is delivered after its FIN |
-//! | R6 one-primary | without a partition one node serves a chapter; after a heal exactly one |
+//! | R6 one-primary | without a partition one node delivers a chapter; after a heal exactly one |
 //! | R7 repaired | after a heal each unfinished message has as many replicas as asked for |
 //! | R8 freed | once all is finished and all nodes are back, no replica is left or returns |
 //! | R9 drained | a draining node ends without unfinished records, if there are others |
@@ -48,7 +48,7 @@ fn first_broken(seeds: impl Iterator<Item = u64>, mutant: Option<Mutant>) -> Opt
 }
 
 #[test]
-fn no_rule_of_copies_is_broken_whatever_happens() {
+fn no_rule_of_replication_is_broken_whatever_happens() {
     let runs = number("GRAPEVINE_COPIES_RUNS").unwrap_or(RUNS);
     let seeds = number("GRAPEVINE_COPIES_SEED").map_or(1..=runs, |seed| seed..=seed);
     assert_eq!(first_broken(seeds, None), None);

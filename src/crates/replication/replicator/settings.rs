@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_later_order_counts_and_a_deletion_ends_earlier_pauses() {
+    fn the_later_setting_wins_and_a_deletion_ends_earlier_pauses() {
         let mut settings = Settings::default();
         let channel = Subject::of(topic(0), "c").unwrap();
         assert!(
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_order_makes_room() {
+    fn the_oldest_setting_is_evicted_from_a_full_list() {
         let mut settings = Settings::default();
         for number in 0..=SETTINGS_MAX {
             assert!(

@@ -48,7 +48,7 @@ impl World {
         let known = self.known(x, chapter);
         self.machines[x].served.entry(chapter.clone()).or_default().known = known;
         check(self.faults == Faults::CrashesAndPartitions || self.primaries(chapter) <= 1, || {
-            format!("R6 one-server: two serve {chapter}, {x} is one")
+            format!("R6 one-primary: two deliver {chapter}, {x} is one")
         })
     }
 
@@ -63,7 +63,7 @@ impl World {
     }
 
     /// Checks R2 after messages were removed from a replica.
-    fn is_kept(&self, x: usize, messages: impl IntoIterator<Item = usize>) -> Checked {
+    fn check_removal(&self, x: usize, messages: impl IntoIterator<Item = usize>) -> Checked {
         for number in messages {
             let message = &self.messages[number];
             let is_enough = self.replicas(message) + message.lost >= message.promised;
@@ -80,7 +80,7 @@ impl World {
         self.known_finished.remove(&(chapter.clone(), id));
         self.machines[x].served.remove(chapter);
         let file = self.machines[x].disk.remove(chapter);
-        self.is_kept(x, file.into_iter().flat_map(|file| file.log).flatten())
+        self.check_removal(x, file.into_iter().flat_map(|file| file.log).flatten())
     }
 
     pub(super) fn free(&mut self, x: usize, chapter: &Chapter, below: u64) -> Checked {
@@ -88,7 +88,7 @@ impl World {
         file.synced_state = Some(file.state.clone());
         let below = (below as usize).min(file.log.len());
         let freed: Vec<usize> = file.log[..below].iter_mut().filter_map(Option::take).collect();
-        self.is_kept(x, freed)
+        self.check_removal(x, freed)
     }
 
     /// Checks R6, R7 and R9 after a heal, before messages are consumed.
@@ -100,7 +100,7 @@ impl World {
                     self.all(&message.chapter).map(|(machine, file)| (machine.id, &file.log));
                 let logs = Vec::from_iter(logs);
                 format!(
-                    "R7 repaired: {replicas} copies of {} in {}: {logs:?}",
+                    "R7 repaired: {replicas} replicas of {} in {}: {logs:?}",
                     message.seq, message.chapter
                 )
             })?;
@@ -109,7 +109,7 @@ impl World {
             for (chapter, file) in &machine.disk {
                 let primaries = self.primaries(chapter);
                 check(primaries == 1, || {
-                    format!("R6 one-server: {primaries} serve {chapter}, {} has it", machine.id)
+                    format!("R6 one-primary: {primaries} deliver {chapter}, {} has it", machine.id)
                 })?;
                 check(machine.leaving != Leaving::Drains || !file.is_open(), || {
                     format!("R9 drained: {} has {chapter}", machine.id)

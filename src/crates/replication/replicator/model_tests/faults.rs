@@ -137,10 +137,10 @@ impl World {
             let message = self.messages[number].clone();
             if self.is_needed(&message) && self.replicas(&message) == 0 {
                 check(message.lost >= message.promised, || {
-                    format!("R2 kept: {number} is gone with {} copies", message.lost)
+                    format!("R2 kept: {number} is gone with {} replicas", message.lost)
                 })?;
                 self.messages[number].is_gone = true;
-                self.count("gone with all copies");
+                self.count("gone with all replicas");
             }
         }
         Ok(())

@@ -186,7 +186,7 @@ impl World {
             Output::Free { chapter, below } => self.free(x, &chapter, below),
             Output::Remove(chapter) | Output::Forget(chapter) => self.removed(x, &chapter),
             Output::StartDelivery { chapter, channels, .. } => {
-                self.log(|| format!("{x} serves {}", chapter.folder()));
+                self.log(|| format!("{x} delivers {}", chapter.folder()));
                 let remembered = self.machines[x].disk.get(&chapter).map(|file| file.done.clone());
                 if !channels.is_empty() {
                     self.owe(&chapter, channels.keys());
