@@ -365,7 +365,8 @@ impl Registry {
         topic.delete();
         self.active.remove(&topic);
         info!(topic = %name, "topic deleted");
-        // Told under the lock: later, the cluster could forget a new topic of the same name.
+        // The cluster is told under the lock. Otherwise it could forget a new topic of the same
+        // name.
         self.cluster.topic_deleted(&name);
         drop(creation);
         true

@@ -50,7 +50,7 @@ const SLOW_FOR: Duration = Duration::from_secs(1);
 /// is waited for may lack a processor for a shorter time, and healthy syncs vary as much.
 pub(super) const BRIEF_MAX: Duration = Duration::from_millis(500);
 
-/// Time of waiting after which the log has a line.
+/// A wait that lasts this long is logged.
 const LOG_AFTER: Duration = Duration::from_secs(1);
 
 /// Shortest time between two such lines.

@@ -26,7 +26,7 @@ enum Work {
     Restore(Chapter),
     /// Detach a chapter that its topic does not need.
     Close(Chapter),
-    /// The same with its files, because the other nodes have forgotten it.
+    /// Detach a chapter and remove its files, because the other nodes have forgotten it.
     Remove(Chapter),
 }
 

@@ -124,7 +124,7 @@ impl<H: Host> Executor<'_, H> {
         Ok(())
     }
 
-    /// Holds up the channels with `in_order` until the topic delivers these chapters, or another
+    /// Holds back the channels with `in_order` until the topic delivers these chapters, or another
     /// node is going to.
     fn await_chapters(self, topic: &Arc<H::Topic>, chapters: &[Chapter]) {
         if chapters.is_empty() {

@@ -69,7 +69,7 @@ pub trait Host {
     /// Locks the replicator. A topic's lock may be held meanwhile, but is never taken.
     fn replicator(&self) -> impl DerefMut<Target = Replicator>;
 
-    /// Has the outputs of the replicator carried out soon.
+    /// Wakes the driver, which carries out the replicator's outputs.
     fn wake_driver(&self);
 
     /// The present time.
@@ -156,6 +156,6 @@ pub trait Host {
     /// Locks a topic for work that can be done later, unless it waits for its disk.
     fn try_lock<'t>(&self, topic: &'t Self::Topic) -> Option<LockGuard<'t, Topic<DiskOf<Self>>>>;
 
-    /// What receives the events of a topic's files.
+    /// The receiver of the events of a topic's files.
     fn owner<'t>(&'t self, topic: &'t Self::Topic) -> impl TopicOwner;
 }

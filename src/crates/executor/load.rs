@@ -25,7 +25,8 @@ const ALIVE_FILE: &str = "last-alive";
 const NS_PER_SECOND: i64 = 1_000_000_000;
 
 impl<H: Host> Executor<'_, H> {
-    /// Where a chapter is. Opens its log if that is not open. The first record makes one.
+    /// Returns the place of a chapter, and opens its log if necessary. A new log gets its files
+    /// with its first record.
     pub(crate) fn place(self, chapter: &Chapter) -> io::Result<Place<H::Topic>> {
         if let Some(place) = self.places().get(chapter) {
             return Ok(place);
@@ -111,7 +112,7 @@ impl<H: Host> Executor<'_, H> {
             host.ids().raise(replica.with_log(|log| Ok(log.highest_found_id()))?);
         }
         self.places().set(chapter, Place::Replica(replica));
-        // What only this node has, no other can have finished.
+        // If no other node has a replica, none can have finished the chapter.
         let is_stale = is_stale && state.replica_nodes.iter().any(|&node| node != me);
         let must_assume = state.lacks_channels() && chapter.writer == me;
         self.submit(Input::Found { chapter: chapter.clone(), state, end, is_stale });
@@ -129,8 +130,8 @@ impl<H: Host> Executor<'_, H> {
         Ok(true)
     }
 
-    /// Tells a topic with `in_order` or `once` of a chapter that this node wrote or delivered. Its
-    /// journal may lack the last one, and its files of ids the last messages.
+    /// Tells a topic with `in_order` or `once` of a chapter that this node wrote or delivered. The
+    /// topic's journal may lack the last chapter, and its files of ids may lack the last messages.
     fn find_own_chapter(self, chapter: &Chapter) -> io::Result<()> {
         mutant!(ForgetsOldChaptersOnStart, return Ok(()));
         let host = self.host();

@@ -104,7 +104,7 @@ impl<H: Host> Executor<'_, H> {
             }
             match replica.sync() {
                 Ok(()) => self.host().report_write(&chapter.topic, None),
-                // Removed during its sync.
+                // The replica was removed during its sync.
                 Err(_) if self.places().get(&chapter).is_none() => {}
                 Err(error) => {
                     self.host().report_write(&chapter.topic, Some(&error));
@@ -157,7 +157,8 @@ impl<H: Host> Executor<'_, H> {
             }
         };
         if bytes.is_empty() {
-            // The records are damaged at their sender, and so here. The replicator must learn that.
+            // The records are damaged at their sender, and so they are damaged here too. The
+            // replicator must learn that.
             self.with_log(chapter, &place, |_| Ok(()))?;
         }
         Ok(end)

@@ -42,7 +42,7 @@ impl<T: HostedTopic> Place<T> {
 /// The places of all chapters.
 pub(crate) struct Places<T: HostedTopic> {
     all: Mutex<BTreeMap<Chapter, Place<T>>>,
-    /// Of the chapters that this process wrote. Publishers may outlast the topic.
+    /// The waiting publishers of the chapters that this process wrote. They may outlast the topic.
     waiters: Mutex<BTreeMap<Chapter, Arc<T::Waiters>>>,
     /// The replicas without a topic that the next background sync must check.
     unsynced: Mutex<BTreeSet<Chapter>>,

@@ -27,7 +27,7 @@ pub struct TopicCopier<'a, H: Host> {
 }
 
 impl<'a, H: Host> Executor<'a, H> {
-    /// The copier for one publish to `topic`, or for one move of its messages.
+    /// The copier for one publish to `topic`, or for one compaction of its messages.
     pub const fn copier(self, topic: &'a Arc<H::Topic>, now: Now) -> TopicCopier<'a, H> {
         TopicCopier { executor: self, topic, now, appended: None, waiters: None }
     }

@@ -119,7 +119,7 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Compares the last record of another replica with the own one.
+    /// Compares the last record of another replica with this node's.
     pub(crate) fn compare(self, chapter: &Chapter, with: NodeId, fingerprint: Fingerprint) {
         if self.host().replicator().state(chapter).is_none() {
             return;

@@ -36,7 +36,8 @@ impl<H: Host> Executor<'_, H> {
             Err(error) => error!(%chapter, %error, "cannot repair a replica; trying again later"),
         }
         if let Ok(SalvageRest::Moved { chapter: new, .. }) = &salvaged.rest {
-            // Opened only when it is needed, a log that is damaged by then would seem shorter.
+            // Open the log now. If it were opened later and were damaged by then, it would seem
+            // shorter.
             drop(self.place(new));
         }
         self.answer(Input::Salvaged { chapter, salvaged });

@@ -111,7 +111,7 @@ impl<H: Host> Executor<'_, H> {
         progress.debt = spent.saturating_sub(config.scrub_rate);
     }
 
-    /// Has the state file of a chapter written again if it is damaged.
+    /// Asks for a new save of the state of a chapter, if its file is damaged.
     fn scrub_state(self, chapter: &Chapter) {
         if !self.host().has_chapter(chapter) {
             return;

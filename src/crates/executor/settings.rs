@@ -21,7 +21,7 @@ const FACTORS_FILE: &str = "replicas-of-topics";
 
 const NS_PER_MS: i64 = 1_000_000;
 
-/// Which of the two files lack something.
+/// Which of the two files must be written again.
 #[derive(Debug, Default)]
 pub(crate) struct UnsavedSettings {
     has_settings: AtomicBool,

@@ -15,7 +15,7 @@ use crate::scrub::Scrubber;
 use crate::settings::UnsavedSettings;
 use crate::{HostedTopic, ScrubMetrics};
 
-/// Gossip declares no node dead that has stood still for a shorter time.
+/// Shortest stall that counts. After a shorter one, gossip does not declare a node dead.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// The replicas of one process, apart from what its replicator knows.

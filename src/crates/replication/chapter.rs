@@ -81,8 +81,9 @@ pub struct Term {
     pub epoch: u64,
 }
 
-/// Stands among the channels of a state whose list a node has assumed, with all records finished.
-/// It travels and is saved like a channel. Brokers ignore it, as they do every ephemeral name.
+/// A marker among the channels of a state: a node has only assumed the list. All its records are
+/// finished. It travels and is saved like a channel. Brokers ignore it, as they do every ephemeral
+/// name.
 pub(crate) const ASSUMED: &str = "assumed#ephemeral";
 
 /// Everything that a node knows about a chapter besides its records.
@@ -120,8 +121,8 @@ impl ChapterState {
         }
     }
 
-    /// Whether the list of channels is lost: a chapter that begins without a channel is early. All
-    /// durable channels of the topic get such a chapter.
+    /// Whether the list of channels is lost: a real state without channels has always begun as
+    /// backlog. All durable channels of the topic get such a chapter.
     pub fn lacks_channels(&self) -> bool {
         self.channels.is_empty() && !self.is_early
     }

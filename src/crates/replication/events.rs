@@ -237,7 +237,7 @@ pub enum Input<'a> {
     /// A chapter cannot be delivered, for example because its files cannot be read or the disk is
     /// full. [`Output::StartDelivery`] comes again after a while.
     DeliveryFailed(&'a Chapter),
-    /// Such a chapter can be delivered at once.
+    /// A chapter whose delivery has failed can be tried again at once.
     RetryDelivery(&'a Chapter),
     /// The caller is about to deliver a finished chapter, for replays. It then needs
     /// [`Output::StopDelivery`] as for any other: more records may come.
@@ -272,7 +272,7 @@ pub enum Input<'a> {
     FactorSetting {
         /// The topic.
         topic: &'a TopicName,
-        /// The number, with its time and node.
+        /// The replication factor, with the time and the node of the request.
         factor_setting: FactorSetting,
     },
     /// This node wrote the chapter and must deliver it itself, before the messages that it stores
@@ -381,7 +381,7 @@ pub enum Output {
     },
     /// Scrub the whole log of a replica soon. Answer with [`Input::Verified`].
     Verify(Chapter),
-    /// Compare a record of another replica with the own one. See [`Input::Diverged`].
+    /// Compare a record of another replica with this node's. See [`Input::Diverged`].
     Compare {
         /// The chapter.
         chapter: Chapter,

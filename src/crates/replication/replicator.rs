@@ -252,7 +252,7 @@ impl Replicator {
         for &node in self.members.iter().flat_map(|members| members.keys()) {
             if !members.contains_key(&node) {
                 self.gone.entry(node).or_insert(now);
-                // Its stream may be open still. Ask soon, to know.
+                // Its stream may still be open. Ask soon, to find out whether it answers.
                 let affected =
                     self.replicas.values_mut().filter(|replica| replica.state.term.primary == node);
                 for replica in affected {

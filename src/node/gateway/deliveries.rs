@@ -24,7 +24,7 @@ impl OpenDelivery {
         self.delivered_at
     }
 
-    /// The time that a touch gives: that of the take, or the last one that a touch has named.
+    /// The timeout that a touch restarts: the take's, or the last one that a touch has named.
     pub(super) const fn timeout(&self) -> Duration {
         self.timeout
     }

@@ -29,7 +29,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Time between two checks of gossip for changes that it does not report.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long the list of all nodes is used again. Making it visits every topic.
+/// How long the list of all nodes is cached. Making it visits every topic.
 const PEERS_CACHE_TIME: Duration = Duration::from_millis(250);
 
 /// The TCP addresses of a topic's nodes; `None` before the first answer.

@@ -113,7 +113,7 @@ impl Gateway {
         own: Option<Port>,
         directory: Directory,
     ) -> Arc<Self> {
-        // JSON needs up to six bytes for one of a body.
+        // JSON needs up to six bytes for each byte of a body.
         let body_bytes = options.max_body_size.max(options.max_msg_size).saturating_mul(7);
         let limits = Limits {
             connect_timeout: options.http_client_connect_timeout,
@@ -186,7 +186,7 @@ impl Gateway {
     }
 
     /// Takes no more clients and messages, and waits until the clients have answered those that
-    /// they have, at most until `deadline`. So a restart doubles nothing.
+    /// they have, at most until `deadline`. So a restart causes no duplicates.
     pub(super) async fn stop(&self, deadline: tokio::time::Instant) {
         self.stop.send_replace(true);
         let ended = async {

@@ -113,7 +113,7 @@ impl Relay {
     }
 }
 
-/// Whether a node's reason is the answer: another node would evade a limit, or double a message.
+/// Whether a node's reason is the answer: another node would evade a limit, or duplicate a message.
 pub(crate) fn is_final(reason: &str) -> bool {
     reason.ends_with(" is full") && !reason.starts_with("-max-disk-bytes")
         || reason == PublishError::TooFew.to_string()

@@ -188,7 +188,8 @@ async fn pass_on(
     }
 }
 
-/// Tries nodes until one takes the request. Stops at an unclear end, which could double a message.
+/// Tries nodes until one takes the request. Stops if the result is unknown, because another attempt
+/// could duplicate a message.
 async fn at_another_node(
     gateway: &Gateway,
     request: &Parts,

@@ -52,7 +52,8 @@ pub(super) async fn change(
     }
 }
 
-/// `DELETE`: removes the policies of all nodes. The answer is their text, for a way back.
+/// `DELETE`: removes the policies of all nodes. The answer is their text, so that they can be
+/// restored.
 pub(super) async fn remove(
     State(node): State<Arc<Node>>,
     axum::Extension(remote): axum::Extension<Remote>,

@@ -49,7 +49,7 @@ pub(super) fn refusal(error: &SeekError) -> ApiError {
     }
 }
 
-/// Whether a body has `text`. Each has the empty one.
+/// Whether a body contains `text`. Every body contains the empty text.
 pub(super) fn contains(body: &[u8], text: &str) -> bool {
     memchr::memmem::find(body, text.as_bytes()).is_some()
 }

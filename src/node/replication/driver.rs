@@ -40,7 +40,8 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
     let mut has_fired = true;
     loop {
         driver.carry_out_all().await;
-        // Setting a timer takes the lock of all timers, so one that is early stays.
+        // Setting a timer takes the lock of all timers, so a timer that is too early is left as it
+        // is.
         let wake_at = driver.wake_at();
         if has_fired || wake_at < timer.deadline() {
             timer.as_mut().reset(wake_at);

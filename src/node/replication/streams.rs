@@ -48,7 +48,7 @@ pub(super) struct Streams {
     starts: BTreeMap<NodeId, Start>,
 }
 
-/// The epoch in which a process has started, which its terms and greetings have.
+/// The epoch in which a process has started. Its terms and greetings carry this one.
 #[derive(Clone, Copy)]
 struct Start {
     epoch: u64,
@@ -70,7 +70,8 @@ impl Ends {
         Self { own_address, address: Some(member.address), epoch: member.epoch }
     }
 
-    /// Whether a stream that was opened between these ends is of no use between the `present` ones.
+    /// Whether a stream that was opened between these ends is useless, now that gossip has the
+    /// `present` ones.
     fn are_outdated(&self, present: &Self) -> bool {
         self.own_address != present.own_address
             || self.address.is_some() && self.address != present.address

@@ -24,8 +24,8 @@ const SLEEPS_MANY: u64 = 60;
 /// Workers come back if each of those at work sleeps less often in a tick.
 const SLEEPS_FEW: u64 = 30;
 
-/// Ticks after workers came back in which none goes on standby. A load for which one worker is too
-/// few and two are too many thus loses one tick in so many.
+/// For this many ticks after workers came back, none goes on standby. A load for which one worker
+/// is too few and two are too many thus loses one tick in so many.
 const CALM_TICKS: u32 = 20;
 
 /// What the workers have done during one tick of the watchdog.

@@ -45,7 +45,7 @@ impl Stored {
 
     /// The same for a batch that had repeats.
     pub(super) fn with_repeats(self, batch: &Batch, core: &Core) -> Self {
-        // The compacted log stands for nothing to wait for.
+        // If all were repeats, nothing was stored. A place in the compacted log needs no wait.
         let own =
             if batch.is_empty() { Self::unreplicated(LogId::COMPACTED, self.end) } else { self };
         Self {

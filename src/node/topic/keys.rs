@@ -14,7 +14,7 @@ use tracing::warn;
 pub(crate) struct KeyPolicy {
     has_extractor: AtomicBool,
     extractor: RwLock<Option<Arc<KeyExtractor>>>,
-    /// Whether the log has the line, for each [`Warning`].
+    /// Whether each [`Warning`] has been logged.
     is_logged: [AtomicBool; 4],
 }
 

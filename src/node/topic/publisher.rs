@@ -197,7 +197,7 @@ impl<'a> Publisher<'a> {
         Ok(if batch.repeats().is_empty() { stored } else { stored.with_repeats(batch, core) })
     }
 
-    /// Ends a trouble with writes, and asks for a background sync if `-sync-every` is reached.
+    /// Clears any trouble with writes, and asks for a background sync if `-sync-every` is reached.
     fn note_stored(self, count: u64) {
         let registry = &self.topic.registry;
         registry.health.succeeded(Task::Write, Some(&self.topic.name));

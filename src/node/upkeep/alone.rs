@@ -1,4 +1,4 @@
-//! Says so if a node that should replicate its messages finds no other node.
+//! Warns if a node that should replicate its messages finds no other node.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,12 +1,11 @@
 //! The work on disk: checkpoints, removal of finished segments, syncs, and the save at a stop.
 //!
-//! Saves all topics when the node stops: first writes everything, then syncs everything.
-//! A supervisor kills a node that stops too slowly. Written data survives that, but data in the
-//! node's memory does not. So the slow part comes last.
+//! When the node stops, it first writes all topics and then syncs them. A supervisor kills a node
+//! that stops too slowly. Written data survives that, but data in the node's memory does not. So
+//! the slow part comes last.
 //!
-//! Runs work on the files of many topics in parallel.
-//! Such work mostly waits: for a freed block, or for a flush. A file system does this for several
-//! files in nearly the time of one.
+//! Work on the files of many topics runs in parallel, because it mostly waits: for a freed block,
+//! or for a flush. A file system does this for several files in nearly the time of one.
 
 use std::io::ErrorKind;
 use std::sync::Arc;

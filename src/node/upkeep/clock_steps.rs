@@ -18,7 +18,7 @@ const NS_PER_SECOND: i64 = 1_000_000_000;
 /// Smallest change that counts as a step, in nanoseconds. Smaller ones add up.
 const STEP_MIN: u64 = 500_000_000;
 
-/// Compares the wall clock with the monotonic one. Only a step or a suspension parts them.
+/// Compares the wall clock with the monotonic one. Only a step or a suspension makes them differ.
 #[derive(Debug)]
 pub(crate) struct ClockWatch {
     /// The start of the process in Unix nanoseconds, by the wall clock as it was then.
@@ -26,7 +26,7 @@ pub(crate) struct ClockWatch {
     /// The same by the present wall clock.
     started: AtomicI64,
     noting: Mutex<()>,
-    /// Whether topics and file lack a step.
+    /// Whether there is a step that the topics and the file do not have yet.
     has_new_step: AtomicBool,
 }
 

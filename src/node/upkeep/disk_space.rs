@@ -17,7 +17,8 @@ const LOW_SHARE: u64 = 10;
 /// would be accepted and refused in turns.
 const FREE_SHARE: u64 = 20;
 
-/// History goes while less than one part in `SPARE_SHARE` is left, of the limit or of the disk.
+/// Retained messages are deleted while less than one part in `SPARE_SHARE` is left, of the limit or
+/// of the disk.
 const SPARE_SHARE: u64 = 5;
 
 /// Of a large disk, this many bytes are enough: more than arrives between two measurements.
@@ -117,13 +118,14 @@ pub(crate) fn measure(registry: &Registry) {
         lacking(Disk { size: max, free: max.saturating_sub(used) }) + used.saturating_sub(max)
     });
     let freed = give_up_history(registry, of_limit.max(disk.map_or(0, lacking)));
-    // History that is on its way out refuses no publisher.
+    // Retained messages that are about to be deleted are no reason to refuse publishes.
     let history =
         idle.history_bytes + topics.iter().map(|it| it.storage().history_bytes()).sum::<u64>();
     registry.disk_space.update(used.saturating_sub(freed.min(history)), disk);
 }
 
-/// Gives up the oldest history of all topics, until `bytes` are reached. Returns the bytes.
+/// Deletes the oldest retained messages of all topics, until `bytes` are freed. Returns the bytes
+/// freed.
 fn give_up_history(registry: &Registry, bytes: u64) -> u64 {
     if bytes == 0 || registry.policies.policies().is_empty() {
         return 0;

@@ -18,7 +18,7 @@ pub(crate) struct Handles {
     share: Share,
     open_files: Arc<OpenFiles>,
     connections: Arc<Semaphore>,
-    /// `connections` without a few for HTTP only, so that probes work while clients wait.
+    /// `connections` less a few that are reserved for HTTP, so that probes work while clients wait.
     clients: Arc<Semaphore>,
     is_full: AtomicBool,
 }

@@ -214,7 +214,8 @@ impl Registry {
             warn!(%error, "cannot store the policies; after a restart another node must send them");
         }
         if let Ok(None) = self.data_path().read_file(LAST_TEXT_FILE) {
-            // So a file that is named later is a change. Without this mark it only counts less.
+            // With this empty file, a `-policy-file` that is named later counts as a change. If the
+            // write fails, that file only gets a lower version.
             let _ = self.data_path().replace_file(LAST_TEXT_FILE, b"", false);
         }
         if policies.has_replicas() {

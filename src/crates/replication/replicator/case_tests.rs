@@ -36,7 +36,7 @@ fn member(node: NodeId) -> Member {
     }
 }
 
-/// The first output but the frame with which each stream begins.
+/// The first output, apart from the frame with which each stream begins.
 fn first_after_hello(core: &mut Replicator) -> Option<Output> {
     assert!(matches!(core.poll(), Some(Output::Send { .. })));
     core.poll()

@@ -262,7 +262,7 @@ impl Replicator {
             });
             return;
         }
-        // Otherwise they may be among the records that are set aside.
+        // Otherwise the missing records may be among the records that are set aside.
         if self.replicas.get(chapter).is_none_or(|replica| replica.repair.is_none()) {
             // The asking node must know all replicas before it calls the records lost.
             self.send_status(now, to, chapter, StatusKind::Update);

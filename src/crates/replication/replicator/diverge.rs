@@ -47,7 +47,8 @@ impl Replica {
 }
 
 impl Replicator {
-    /// Keeps this process from using the number of a chapter that it has forgotten to have begun.
+    /// Keeps this process from using the number of a chapter that it began before it went back to a
+    /// snapshot.
     pub(super) fn note_name(&mut self, chapter: &Chapter) {
         if (chapter.writer, chapter.epoch) == (self.me, self.epoch) {
             self.chapters_begun = self.chapters_begun.max(chapter.number);
@@ -83,7 +84,8 @@ impl Replicator {
         }
     }
 
-    /// Handles the last record of another replica. Of two nodes, that with the longer log compares.
+    /// Handles the last record of another replica. Of two nodes, the one with the longer log
+    /// compares.
     pub(super) fn compare(
         &mut self,
         now: Moment,
@@ -110,7 +112,7 @@ impl Replicator {
         }
     }
 
-    /// Whether a frame must be ignored that says that `node` has a chapter up to `end`. No node can
+    /// Whether to ignore a frame in which `node` claims to have a chapter up to `end`. No node can
     /// have more than the writer has sent.
     pub(super) fn has_diverged(
         &mut self,

@@ -96,8 +96,9 @@ impl Replicator {
             || (is_wanted || lacks_primary) && !replica.is_stale && !replica.is_finished()
     }
 
-    /// Whether later messages here would overtake those of an own chapter that another node
-    /// delivers. A node that leaves gets no new messages, but it may still deliver some.
+    /// Whether later messages here would overtake those of a chapter that this node wrote and
+    /// another node delivers. A node that leaves gets no new messages, but it may still deliver
+    /// some.
     pub fn needs_failback(&self, chapter: &Chapter) -> bool {
         let mut later =
             self.written_by(&chapter.topic, chapter.writer).skip_while(|(it, _)| *it <= chapter);
@@ -138,8 +139,8 @@ impl Replicator {
         false
     }
 
-    /// Notes the request of a writer. The next round acts on it, when those for its other chapters
-    /// have arrived too.
+    /// Notes the request of a writer. The next round acts on it, when the requests for the writer's
+    /// other chapters have arrived too.
     pub(super) fn receive_failback_request(
         &mut self,
         now: Moment,

@@ -67,7 +67,7 @@ impl ActiveSet {
 }
 
 impl Replicator {
-    /// Makes the replicas active that `input` concerns. A frame does so when it has been decoded.
+    /// Activates the replicas that `input` concerns. For a frame that happens after it is decoded.
     pub(super) fn activate_for(&mut self, input: &Input<'_>) {
         match input {
             Input::SetAside { chapter, .. }

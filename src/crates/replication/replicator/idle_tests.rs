@@ -8,7 +8,7 @@ use crate::{Chapter, Config, Role};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Nodes with so many open chapters of one message each, which have been quiet for a while.
+/// Nodes with this many open chapters of one message each. They have been quiet for a while.
 fn with_quiet_chapters(nodes: usize, chapters: usize) -> (Nodes, Vec<Chapter>) {
     let mut nodes = Nodes::new(nodes, Config::default());
     let mut quiet = Vec::new();

@@ -1,8 +1,8 @@
 //! Groups outputs into batches whose disk work can run in parallel.
 //!
 //! Changes to one chapter keep their order, and no frame is sent before an earlier output is done.
-//! Work on the files of a chapter may overtake the outputs for other chapters: nothing relies on
-//! its being late.
+//! Work on the files of a chapter may overtake the outputs for other chapters: nothing relies on it
+//! coming after them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -53,7 +53,7 @@ impl Replicator {
     }
 }
 
-/// Number of unfinished messages of a replica that none of the nodes which `counts` selects has.
+/// Number of unfinished messages of a replica that are on none of the nodes that `counts` selects.
 fn lacking(chapter: &Chapter, replica: &Replica, counts: impl Fn(NodeId) -> bool) -> u64 {
     if replica.is_stale {
         return 0; // the cluster has gone on without it

@@ -39,9 +39,9 @@ pub struct TooFew;
 /// costs at most one chapter a second.
 const LIFE_MIN: Duration = Duration::from_secs(1);
 
-/// An in-sync replica that gossip reaches is replaced after so many `-replication-timeout`s without
-/// progress. New chapters cost syncs, so replacing an in-sync replica that is only late makes
-/// others late too.
+/// An in-sync replica that gossip reaches is replaced after this many `-replication-timeout`s
+/// without progress. New chapters cost syncs, so replacing an in-sync replica that is only late
+/// makes others late too.
 const LATE_TIMEOUTS_MAX: u32 = 5;
 
 impl Replicator {
@@ -142,7 +142,8 @@ impl Replicator {
         self.members.as_ref().is_some_and(|all| all.values().all(crate::Member::speaks_version_3))
     }
 
-    /// Whether a member is known not to speak version 3. None is before the first list of members.
+    /// Whether a member is known not to speak version 3. Before the first list of members, the
+    /// answer is `false`.
     pub fn has_older_member(&self) -> bool {
         self.members.iter().flatten().any(|(_, member)| !member.speaks_version_3())
     }

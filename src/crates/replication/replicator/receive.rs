@@ -426,8 +426,8 @@ impl Replicator {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let own_end = replica.end.seq;
         let peer = replica.peer(sender.from);
-        // It has dealt with all records that it was sent, and did not take them: others before them
-        // are damaged here, or its disk fails.
+        // The node has processed all records that it was sent, and has not stored them: earlier
+        // ones are damaged here, or its disk fails.
         peer.has_refused = sender.seen >= peer.pending_frame && end.seq < peer.sent.seq;
         peer.note_finished_mark(sender.seen, 0);
         peer.ends_at(end, now);

@@ -66,9 +66,9 @@ impl Replicator {
         }
     }
 
-    /// If this node has the real list and `updates` an assumed one, finishes for the channels of
-    /// the latter what the real ones have finished. These records may be gone, and a gap that a
-    /// channel needs would keep the later records from the primary.
+    /// If this node has the real list of channels and `updates` has an assumed one, marks as
+    /// finished for the assumed channels what the real ones have finished. These records may be
+    /// gone, and a gap that a channel needs would keep the later records from the primary.
     pub(super) fn limit_assumed(&mut self, now: Moment, chapter: &Chapter, updates: &ChapterState) {
         let Some(replica) = self.replicas.get(chapter) else { return };
         if replica.state.may_lack_channels()
@@ -90,7 +90,7 @@ impl Replicator {
         );
     }
 
-    /// Lists the assumed channels, before `updates` of another node end the lack of a list.
+    /// Lists the assumed channels, before the `updates` of another node bring a list.
     pub(super) fn add_assumed_channels(
         &mut self,
         now: Moment,
@@ -102,7 +102,8 @@ impl Replicator {
             return;
         };
         let assumed = std::mem::take(&mut replica.assumed);
-        // Only the real state is early. Its backlog goes to the channels of its primary.
+        // An assumed state never begins as backlog. Real backlog goes to the channels of its
+        // primary.
         if replica.state.lacks_channels() && !updates.is_early {
             let unlisted = assumed.into_iter().filter(|name| !updates.channels.contains_key(name));
             let channels = unlisted.map(|name| (name, Ranges::new())).collect();

@@ -48,7 +48,7 @@ pub(super) struct Replica {
     pub(super) damage: Damage,
     /// The last record that this node has received or sent.
     pub(super) last_record: Option<Fingerprint>,
-    /// Until then another node may report that it has another history.
+    /// Until this time another node may report that it has another history.
     pub(super) retain_files_until: Option<Moment>,
     /// If this process has written the chapter: the end of all records that it has sent.
     pub(super) sent_end: Option<u64>,
@@ -64,7 +64,7 @@ pub(super) struct Replica {
     pub(super) role: Role,
     /// Whether this node still writes new messages to the chapter.
     pub(super) is_open: bool,
-    /// Whether consumers get it, and the earliest time for giving it to them.
+    /// Whether consumers get the chapter, and the earliest time to start that after a failure.
     pub(super) is_delivering: bool,
     pub(super) retry_delivery_at: Moment,
     /// Whether other nodes may have finished and forgotten the chapter. This node begins no term

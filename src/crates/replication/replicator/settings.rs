@@ -56,10 +56,11 @@ impl Subject {
     }
 }
 
-/// A request of an operator at one node. Of two about one subject the greater counts.
+/// A request of an operator at one node. Of two settings for one subject, the greater one wins.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Setting {
-    /// Time of the request in milliseconds since 1970, but later than that of the setting before.
+    /// Time of the request in milliseconds since 1970, but always later than that of the previous
+    /// setting.
     pub at: u64,
     /// The node that got the request.
     pub node: NodeId,
@@ -171,8 +172,8 @@ pub const FACTOR_SETTINGS_MAX: usize = 10_000;
 /// two such settings.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct FactorSetting {
-    /// Time of the request in milliseconds since 1970, but always later than that of the
-    /// replication factor before.
+    /// Time of the request in milliseconds since 1970, but always later than that of the previous
+    /// setting.
     pub at: u64,
     /// The node that got the request.
     pub node: NodeId,
@@ -217,7 +218,7 @@ impl Replicator {
             topic: topic.clone(),
             factor: factor_setting.factor,
         });
-        // The number of existing replicas changes too.
+        // The new factor applies to existing chapters too.
         let of_topic = self.replicas.iter_mut().filter(|(chapter, _)| chapter.topic == *topic);
         for (chapter, replica) in of_topic {
             replica.ask_soon(now);

@@ -52,7 +52,7 @@ impl StateFile {
 
     /// Returns whether a durable save must begin, because `version` has finished all below `end`.
     pub(super) fn begin_final_save(&mut self, version: u64, end: u64) -> bool {
-        // The next round saves a state again that the disk has refused.
+        // If the disk has refused the state, the next round saves it again.
         let is_due =
             !self.is_refused() && self.final_save.is_none() && !self.is_durably_finished(end);
         self.final_save = self.final_save.or(is_due.then_some((version, end)));
@@ -65,7 +65,7 @@ impl StateFile {
         self.final_save = None;
     }
 
-    /// Lets this replica count, or not. Returns whether that is a change.
+    /// Sets whether this node counts as one of the replicas. Returns whether that is a change.
     pub(super) const fn set_on_disk(&mut self, is_on_disk: bool) -> bool {
         std::mem::replace(&mut self.is_on_disk, is_on_disk) != is_on_disk
     }

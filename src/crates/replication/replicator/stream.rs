@@ -29,7 +29,7 @@ pub(super) struct Stream {
     pub(super) read: u64,
     /// Since when a request waits for any frame of the other node.
     pub(super) asked_since: Option<Moment>,
-    /// Frames that were dealt with: before this one, all records are written.
+    /// Number of frames that are processed: all their records are written.
     pub(super) processed: u64,
     /// Number of unfinished writes of records from this stream.
     writing: usize,

@@ -195,7 +195,7 @@ impl Session {
         }
     }
 
-    /// Whether acknowledgements must wait for [`durable`](Self::kept).
+    /// Whether acknowledgements must wait for [`durable`](Self::durable).
     pub(crate) fn awaits_durability(&self) -> bool {
         !self.awaiting_durability.is_empty()
     }

@@ -12,8 +12,8 @@ use tracing::info;
 pub(crate) struct Tls {
     /// For clients and for HTTPS; `None` without a certificate.
     pub(crate) server: Option<Arc<ServerConfig>>,
-    /// For requests to other servers. Trusts `-tls-root-ca-file`, or the system's authorities
-    /// without that flag.
+    /// For requests to other servers. Trusts `-tls-root-ca-file`, or the system's CAs without that
+    /// flag.
     pub(crate) client: Arc<ClientConfig>,
     /// The same for other nodes. With `-tls-root-ca-file`, they are shown the certificate.
     pub(crate) peer: Arc<ClientConfig>,
