@@ -85,7 +85,7 @@ pub(super) fn import_topic(
     let state = SavedTopic { is_paused: topic.is_paused, high_watermark, ..SavedTopic::default() };
     // In format 1, which any build can finish after a crash. The start converts it.
     let channels = checkpoints.iter().map(|(name, state)| (&***name, state));
-    format_1::write(&dir.disk(), (LogId::OWN, &state), channels).map_err(at())?;
+    format_1::write(&dir.disk(), LogId::OWN, &state, channels).map_err(at())?;
     let Writer { log, sections, imported, ids, .. } = writer;
     drop(log);
     if ids.renamed() > 0 {

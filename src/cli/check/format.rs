@@ -95,12 +95,13 @@ fn write_topic(data_path: &DataPath, name: &str) -> io::Result<()> {
         let is_paused = topic.is_paused && part.backlog_from.is_some();
         format_1::write(
             &dir.disk(),
-            (id, &SavedTopic { is_paused, high_watermark: released, ..topic }),
+            id,
+            &SavedTopic { is_paused, high_watermark: released, ..topic },
             channels(),
         )?;
         format_1::sync(&dir.disk())?;
     }
-    format_1::write(&disk, (LogId::OWN, &topic), channels())?;
+    format_1::write(&disk, LogId::OWN, &topic, channels())?;
     format_1::sync(&disk)?;
     journal.remove()
 }

@@ -138,7 +138,8 @@ impl Progress {
     /// are among those that it holds then. Returns whether it has moved.
     pub(crate) fn advance(
         &self,
-        (channel, id): (&ChannelName, LogId),
+        channel: &ChannelName,
+        id: LogId,
         saved: &mut InactiveCursor,
         end: Position,
     ) -> bool {

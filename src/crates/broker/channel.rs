@@ -17,6 +17,7 @@ use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{Disk, LogId, Position};
 
 pub(crate) use self::delivery::PullSource;
+pub(crate) use self::saved::RestoredLog;
 use crate::clock::{Due, Now, Stamp};
 use crate::consumers::Consumers;
 use crate::cursor::ChannelCursors;
@@ -224,17 +225,19 @@ impl Channel {
         Ok(())
     }
 
-    /// TOUCH. `timeouts`: the one from `now` on, if not the consumer's, and the longest one after
-    /// the delivery.
+    /// TOUCH: the message gets `timeout` from now on, or else the consumer's own. Its deadline stays
+    /// within `timeout_max` of its delivery.
     pub(crate) fn touch(
         &mut self,
         consumer: ConsumerId,
         id: u64,
         now: Now,
-        timeouts: (Option<Duration>, Duration),
+        timeout: Option<Duration>,
+        timeout_max: Duration,
     ) -> Result<(), Unanswered> {
         let entry = self.pending.owned(id, consumer)?;
-        let deadline = self.consumers.touch(entry, now, timeouts).ok_or(Unanswered::NotInFlight)?;
+        let deadline = self.consumers.touch(entry, now, timeout, timeout_max);
+        let deadline = deadline.ok_or(Unanswered::NotInFlight)?;
         self.next_due = self.next_due.min(deadline);
         Ok(())
     }
@@ -392,8 +395,7 @@ impl Channel {
             .first_ready()
             .into_iter()
             .chain(self.pending.key_queues().and_then(KeyQueues::oldest));
-        let again = again.map(|pending| (pending.id, pending.timestamp));
-        new.into_iter().chain(again).min_by_key(|(_, published)| *published)
+        new.into_iter().chain(again.map(PendingMessage::stamp)).min_by_key(|stamp| stamp.timestamp)
     }
 
     /// Latencies from publish to FIN in microseconds, if they are measured.

@@ -257,7 +257,8 @@ impl<D: Disk> TopicLog<D> {
     pub(crate) fn admit(
         &mut self,
         id: LogId,
-        (name, channel): (&ChannelName, &mut Channel),
+        name: &ChannelName,
+        channel: &mut Channel,
         from: Position,
     ) -> bool {
         let age = self.age();

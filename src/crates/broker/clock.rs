@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::Disk;
+use grapevine_storage::{Disk, Record};
 use parking_lot::Mutex;
 
 use crate::topic::Topic;
@@ -126,15 +126,27 @@ impl ClockSteps {
     }
 
     /// When a message was published, by the clock of `now`.
-    pub(crate) fn published(&self, (id, timestamp): Stamp, now: Now) -> i64 {
+    pub(crate) fn published(&self, stamp: Stamp, now: Now) -> i64 {
         let steps = self.0.lock();
         let past = steps.iter().filter(|step| step.at <= now.mono);
-        past.fold(timestamp, |published, step| step.correct(id, published))
+        past.fold(stamp.timestamp, |published, step| step.correct(stamp.id, published))
     }
 }
 
 /// The id and the timestamp of a message.
-pub(crate) type Stamp = (u64, i64);
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Stamp {
+    /// The message id, as a number.
+    pub id: u64,
+    /// When it was published, in Unix nanoseconds.
+    pub timestamp: i64,
+}
+
+impl Stamp {
+    pub(crate) const fn of(record: &Record<'_>) -> Self {
+        Self { id: record.id, timestamp: record.timestamp }
+    }
+}
 
 impl<D: Disk> Topic<D> {
     /// Compares all delays with a wall clock that was set. The next checkpoint has the new times.

@@ -235,7 +235,8 @@ impl Consumers {
         &mut self,
         entry: &mut InFlightEntry,
         now: Now,
-        (timeout, timeout_max): (Option<Duration>, Duration),
+        timeout: Option<Duration>,
+        timeout_max: Duration,
     ) -> Option<Moment> {
         let owner = self.consumers.get_mut(&entry.consumer)?;
         let id = entry.pending.id;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use grapevine_storage::{Jump, LogId, Position, PriorAttempts, Ranges, SavedCursor};
 
-use crate::topic::limits::{Oldest, Waiting};
+use crate::topic::limits::{Head, Waiting};
 use crate::topic_log::Age;
 
 /// A channel's place in one part.
@@ -22,7 +22,7 @@ pub(crate) struct ChannelCursor {
     pub(crate) deferred_from: Position,
     /// Messages below this place are a replay. Bounds do not count them.
     pub(crate) new_from: Position,
-    pub(crate) oldest: Oldest,
+    pub(crate) oldest: Option<Head>,
     /// Messages that are finished at other nodes.
     pub(crate) elsewhere: Ranges,
     /// Deliveries at other nodes, of messages at or above `next`.

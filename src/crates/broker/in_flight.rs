@@ -7,8 +7,10 @@ use grapevine_storage::{LogId, Position, Record, SavedMessage};
 use rustc_hash::FxHashMap;
 
 use crate::ConsumerId;
+use crate::clock::Stamp;
 use crate::key_queues::{NO_KEY, UNKNOWN_KEY};
 use crate::topic::limits::Waiting;
+use crate::topic_log::Location;
 
 /// Why a FIN, REQ or TOUCH did nothing. `Display` is the end of the error frame's text.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -92,6 +94,14 @@ impl PendingMessage {
             turn,
             bytes: 0,
         }
+    }
+
+    pub(crate) const fn location(&self) -> Location {
+        Location { log_id: self.log_id, position: self.position }
+    }
+
+    pub(crate) const fn stamp(&self) -> Stamp {
+        Stamp { id: self.id, timestamp: self.timestamp }
     }
 
     /// What it counts for bounds while it stands in a line.

@@ -49,7 +49,7 @@ mod work_tests;
 
 pub use channel::Channel;
 pub use chapter::Role;
-pub use clock::{ClockStep, ClockSteps, Now};
+pub use clock::{ClockStep, ClockSteps, Now, Stamp};
 pub use consumers::{ConsumerId, ConsumerSettings, Locality, Signal};
 pub use device::Waited;
 pub use ids::{IDS_FILE, IdSource};

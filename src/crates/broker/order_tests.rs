@@ -283,7 +283,7 @@ fn a_message_that_is_given_up_frees_its_key_when_it_is_stored_and_returns_with_i
     letter.id = bench.ids.reserve(1, letter.timestamp);
     bench
         .topic
-        .return_to_channel(("c", &[letter]), None, bench.now, &mut Wakes::default(), &Quiet)
+        .return_to_channel("c", &[letter], None, bench.now, &mut Wakes::default(), &Quiet)
         .unwrap();
     assert_eq!([bench.pull(), bench.finish("a:2")], ["", "a:1"]);
 }

@@ -270,7 +270,7 @@ impl<D: Disk> StoredTopic<D> {
         };
         let written = match (&mut files.journal, &checkpoint.frame) {
             (Some(journal), Some(frame)) => {
-                self.write(journal, frame, (is_whole, checkpoint.has_compacted), owner)
+                self.write(journal, frame, is_whole, checkpoint.has_compacted, owner)
             }
             (None, _) | (_, None) => Ok(()),
         };
@@ -313,7 +313,8 @@ impl<D: Disk> StoredTopic<D> {
         &self,
         journal: &mut Journal<D>,
         frame: &Frame,
-        (is_whole, has_compacted): (bool, bool),
+        is_whole: bool,
+        has_compacted: bool,
         owner: &dyn TopicOwner,
     ) -> io::Result<()> {
         #[cfg(feature = "mutants")]
@@ -451,7 +452,8 @@ impl<D: Disk> StoredTopic<D> {
     /// The disk's error, or too few nodes for the copies. `Unsupported` for an ephemeral topic.
     pub fn return_to_channel(
         &self,
-        (channel, letters): (&str, &[StoredMessage<'_>]),
+        channel: &str,
+        letters: &[StoredMessage<'_>],
         replication: Option<&mut dyn ReplicationHandle<D>>,
         now: Now,
         wakes: &mut Wakes,
@@ -459,7 +461,7 @@ impl<D: Disk> StoredTopic<D> {
     ) -> Result<Option<Stored>, PublishError> {
         let mut open = || self.open_compacted();
         let given = self.unless_gone(|| {
-            self.lock().return_to_channel(channel, letters, (&mut open, replication), wakes)
+            self.lock().return_to_channel(channel, letters, &mut open, replication, wakes)
         });
         self.touch();
         let Some(stored) = given.transpose()?.flatten() else { return Ok(None) };
@@ -483,7 +485,8 @@ impl<D: Disk> StoredTopic<D> {
     /// The log cannot be read; or as [`Topic::add_chapter`].
     pub fn add_chapter(
         &self,
-        (name, mut log): (ChapterName, Log<D>),
+        name: ChapterName,
+        mut log: Log<D>,
         mut known: KnownChapter,
         now: Now,
         wakes: &mut Wakes,
@@ -495,7 +498,7 @@ impl<D: Disk> StoredTopic<D> {
         let positions = self.lock().saved_positions(name);
         searched.catch_up(&known, &positions)?;
         let mut core = self.lock();
-        let created = core.add_chapter(name, (searched, known), now, wakes)?;
+        let created = core.add_chapter(name, searched, known, now, wakes)?;
         core.announce_channels(name, assumed);
         core.wake_for_free_keys(wakes);
         self.needs_rewrite.fetch_or(core.needs_rewrite(), Ordering::Relaxed);

@@ -244,7 +244,7 @@ impl<D: Disk> Topic<D> {
             let first_id = ids.reserve(batch.len() as u64, now.wall);
             let first = log.records.append(batch, first_id, IdSource::STEP, now.wall)?;
             if batch.has_deferred() {
-                log.deferred.extend(deferred(batch, (id, first), is_ephemeral, now));
+                log.deferred.extend(deferred(batch, id, first, is_ephemeral, now));
             }
         }
         let end = log.records.end();
@@ -480,7 +480,8 @@ impl<D: Disk> Topic<D> {
 /// The deferred publishes of a batch that was just appended at `first`.
 fn deferred(
     batch: &Batch,
-    (log_id, first): (LogId, Position),
+    log_id: LogId,
+    first: Position,
     keeps_bodies: bool,
     now: Now,
 ) -> impl Iterator<Item = DeferredPublish> {

@@ -12,7 +12,7 @@ use crate::clock::{Due, Now};
 use crate::in_flight::PendingMessage;
 use crate::key_queues::NO_KEY;
 use crate::topic::compaction::Emptying;
-use crate::topic::limits::Oldest;
+use crate::topic::limits::Head;
 use crate::topic::retention::Retention;
 
 /// Channels read parts in this order. Parts of this process come last: a part that is still written
@@ -30,6 +30,13 @@ impl Age {
     }
 }
 
+/// Where a record is, among all logs of a topic.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct Location {
+    pub(crate) log_id: LogId,
+    pub(crate) position: Position,
+}
+
 /// One log of a topic.
 pub(crate) struct TopicLog<D: Disk> {
     pub(crate) records: Log<D>,
@@ -38,7 +45,7 @@ pub(crate) struct TopicLog<D: Disk> {
     /// Deferred publishes at or above `high_watermark`.
     pub(crate) deferred: Vec<DeferredPublish>,
     /// The message at `high_watermark`.
-    pub(crate) oldest: Oldest,
+    pub(crate) oldest: Option<Head>,
     /// `None`: the part never had copies.
     pub(crate) chapter: Option<ChapterInfo>,
     /// The segment whose messages were moved last.
@@ -241,7 +248,8 @@ impl DeferredPublish {
 
     /// All from `first` to the end of a log.
     pub(crate) fn all_from<D: Disk>(
-        (log_id, log): (LogId, &mut Log<D>),
+        log_id: LogId,
+        log: &mut Log<D>,
         first: Position,
         now: Now,
     ) -> io::Result<Vec<Self>> {

@@ -75,9 +75,11 @@ impl<H: Host> Executor<'_, H> {
                         let finished = self.host().replicator().finished(chapter).cloned();
                         core.repair_chapter(
                             chapter.name(),
-                            (span, bytes),
+                            span,
+                            bytes,
                             &finished.unwrap_or_default(),
-                            (now, wakes),
+                            now,
+                            wakes,
                         )
                     })?
                 }

@@ -92,7 +92,7 @@ impl<H: Host> Executor<'_, H> {
         topic.flags().set_replicated();
         let mut wakes = Wakes::default();
         let added =
-            topic.stored().add_chapter((chapter.name(), log), known, self.host().now(), &mut wakes);
+            topic.stored().add_chapter(chapter.name(), log, known, self.host().now(), &mut wakes);
         let created = added.inspect_err(|_| drop(self.places().remove(chapter)))?;
         let unfinished = self.change(topic, |core, _, wakes| {
             self.apply_channel_pauses(topic, core, &created, wakes);
@@ -173,7 +173,7 @@ impl<H: Host> Executor<'_, H> {
         bytes: &[u8],
     ) -> io::Result<Position> {
         let (end, created) = self.change(topic, |core, now, wakes| {
-            let appended = core.append_span(chapter.name(), (after, span, bytes), now, wakes);
+            let appended = core.append_span(chapter.name(), after, span, bytes, now, wakes);
             if let Ok(log) = core.log_of(chapter.name()) {
                 // After a power failure these may be this node's own, and `in_order` sorts by id.
                 self.host().ids().raise(log.highest_found_id());

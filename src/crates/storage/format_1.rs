@@ -92,7 +92,8 @@ pub fn read<D: Disk>(disk: &D, files: &[String]) -> io::Result<Found> {
 /// The disk's error.
 pub fn write<'a, D: Disk>(
     disk: &D,
-    (log_id, topic): (LogId, &SavedTopic),
+    log_id: LogId,
+    topic: &SavedTopic,
     channels: impl IntoIterator<Item = (&'a str, &'a SavedChannel)>,
 ) -> io::Result<()> {
     for (name, state) in channels {
@@ -248,7 +249,7 @@ mod tests {
     fn written() -> MemoryDisk {
         let disk = MemoryDisk::default();
         let topic = SavedTopic::default();
-        write(&disk, (LogId::OWN, &topic), [("c", &channel())]).unwrap();
+        write(&disk, LogId::OWN, &topic, [("c", &channel())]).unwrap();
         disk
     }
 

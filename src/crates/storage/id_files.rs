@@ -150,8 +150,10 @@ impl<D: Disk> IdFiles<D> {
     pub fn write(
         &mut self,
         lines: Vec<IdLine>,
-        (window, ids_max): (Duration, usize),
-        (now, is_durable): (i64, bool),
+        window: Duration,
+        ids_max: usize,
+        now: i64,
+        is_durable: bool,
     ) -> io::Result<()> {
         let window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
         self.unwritten.extend(lines);
@@ -234,7 +236,7 @@ mod tests {
                 ..IdLine::default()
             };
             files
-                .write(vec![line], (Duration::from_secs(20), 1_000), (second * SECOND, false))
+                .write(vec![line], Duration::from_secs(20), 1_000, second * SECOND, false)
                 .unwrap();
         }
         let all = ids(&disk);
@@ -243,7 +245,7 @@ mod tests {
         disk.truncate(&first, disk.len(&first).unwrap() - 1).unwrap();
         assert_eq!(ids(&disk).len(), all.len() - 1);
         files.forget();
-        files.write(Vec::new(), (Duration::from_secs(20), 1_000), (100 * SECOND, false)).unwrap();
+        files.write(Vec::new(), Duration::from_secs(20), 1_000, 100 * SECOND, false).unwrap();
         assert_eq!(disk.list().unwrap(), [""; 0]);
     }
 }

@@ -198,7 +198,7 @@ impl<D: Disk> Log<D> {
         until_seq: u64,
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
     ) -> io::Result<Position> {
-        self.read_by(from, until_seq, (Extent::Onwards, AtDamage::Skip), visit)
+        self.read_by(from, until_seq, Extent::Onwards, AtDamage::Skip, visit)
     }
 
     /// As [`read`](Self::read), but stops at damage that [waits for its repair](Self::waits_at).
@@ -213,7 +213,7 @@ impl<D: Disk> Log<D> {
         until_seq: u64,
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
     ) -> io::Result<Position> {
-        self.read_by(from, until_seq, (Extent::Onwards, AtDamage::Wait), visit)
+        self.read_by(from, until_seq, Extent::Onwards, AtDamage::Wait, visit)
     }
 
     /// Passes the record at `at` to `visit`. Returns `false` if it is damaged or gone.
@@ -227,7 +227,7 @@ impl<D: Disk> Log<D> {
         visit: &mut dyn FnMut(Record<'_>),
     ) -> io::Result<bool> {
         let mut is_found = false;
-        self.read_by(at, at.seq.saturating_add(1), (Extent::One, AtDamage::Skip), &mut |record| {
+        self.read_by(at, at.seq.saturating_add(1), Extent::One, AtDamage::Skip, &mut |record| {
             is_found = record.position == at;
             if is_found {
                 visit(record);
@@ -419,7 +419,8 @@ impl<D: Disk> Log<D> {
         &mut self,
         from: Position,
         until_seq: u64,
-        (extent, at_damage): (Extent, AtDamage),
+        extent: Extent,
+        at_damage: AtDamage,
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
     ) -> io::Result<Position> {
         let mut position = from;

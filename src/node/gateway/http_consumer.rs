@@ -232,7 +232,7 @@ impl HttpConsumer {
                         take(Receipt { node, topic, channel, id, attempts, serial }, message);
                 });
                 core.set_ready(channel, by, 0);
-                taken.map(|id| core.touch_for(channel, by, (id, Some(timeout)), now));
+                taken.map(|id| core.touch_for(channel, by, id, Some(timeout), now));
                 pulled
             })?;
             wants_more &= pulled.has_more;
@@ -294,7 +294,7 @@ impl HttpConsumer {
                         delivery.set_timeout(timeout);
                     }
                     self.need_for(delivery.timeout(), now.mono);
-                    core.touch_for(channel, by, (id, Some(delivery.timeout())), now)
+                    core.touch_for(channel, by, id, Some(delivery.timeout()), now)
                 }
             };
             answered.map_err(|_| AnswerError::NotInFlight)

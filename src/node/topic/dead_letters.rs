@@ -157,7 +157,8 @@ impl<'a> DeadLetters<'a> {
             .wants_replicas()
             .then_some(&mut copier as &mut dyn ReplicationHandle<DirDisk>);
         let returned = self.topic.core.return_to_channel(
-            (channel, &letters),
+            channel,
+            &letters,
             wanted,
             now,
             &mut wakes,

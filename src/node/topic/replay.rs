@@ -64,7 +64,7 @@ impl<'a> Replay<'a> {
         wants: Wants<'_>,
     ) -> io::Result<Option<Vec<Seen>>> {
         let now = self.topic.expire_if_due();
-        self.topic.core.lock().peek_where(channel, state, (limits, wants), now)
+        self.topic.core.lock().peek_where(channel, state, limits, wants, now)
     }
 
     /// The same for the messages that the topic holds back. Dead letters have their listed ids.
@@ -108,7 +108,7 @@ impl<'a> Replay<'a> {
             self.topic.storage().save();
             info!(topic = %self.topic.name, %channel, again, dropped, waiting, "channel moved");
         }
-        let timestamp = seek.found().map_or(0, |(_, published)| published);
+        let timestamp = seek.found().map_or(0, |found| found.timestamp);
         Ok(SeekDocument { again, dropped, waiting, timestamp })
     }
 
@@ -127,7 +127,7 @@ impl<'a> Replay<'a> {
         }
         while !self.topic.core.lock().search(&mut seek, now)? {}
         match target {
-            Target::Id(id) if seek.found().is_none_or(|(found, _)| found != id) => {
+            Target::Id(id) if seek.found().is_none_or(|found| found.id != id) => {
                 Err(SeekError::NoMessage)
             }
             _ => Ok(seek),

@@ -8,12 +8,12 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Disk, Log, LogId, Record};
 
 use super::Channel;
-use crate::clock::{ClockSteps, Now};
+use crate::clock::{ClockSteps, Now, Stamp};
 use crate::consumers::Consumer;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
 use crate::topic::dead_letters::{DEAD_LETTERS_MAX, NO_CONSUMER};
-use crate::topic::limits::Cut;
+use crate::topic::limits::{Cut, Head};
 use crate::topic::order::KeyCheck;
 use crate::topic_log::TopicLogs;
 use crate::{ConsumerId, Delivery, PullLimits, Pulled, Wakes};
@@ -57,7 +57,8 @@ impl Channel {
     pub(crate) fn pull<D: Disk>(
         &mut self,
         source: PullSource<'_, D>,
-        (consumer, limits): (ConsumerId, PullLimits),
+        consumer: ConsumerId,
+        limits: PullLimits,
         now: Now,
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
@@ -141,7 +142,8 @@ impl Channel {
     #[inline] // for each delivery
     fn passes(
         &mut self,
-        (log_id, cursor): (LogId, &mut ChannelCursor),
+        log_id: LogId,
+        cursor: &mut ChannelCursor,
         record: &Record<'_>,
         now: Now,
     ) -> bool {
@@ -152,14 +154,15 @@ impl Channel {
         };
         !cursor.elsewhere.is_empty() && cursor.elsewhere.contains(record.position.seq)
             || !self.compacted_ids.is_empty() && is_moved(&mut self.compacted_ids)
-            || record.deliver_at != 0 && self.pass_deferred((log_id, cursor), record, now)
+            || record.deliver_at != 0 && self.pass_deferred(log_id, cursor, record, now)
     }
 
     /// Passes a deferred publish that was read from the log. Returns `false` if it must be
     /// delivered at once: the channel has gone back, and the delay is over.
     fn pass_deferred(
         &mut self,
-        (log_id, cursor): (LogId, &mut ChannelCursor),
+        log_id: LogId,
+        cursor: &mut ChannelCursor,
         record: &Record<'_>,
         now: Now,
     ) -> bool {
@@ -232,7 +235,8 @@ impl Channel {
     pub(crate) fn drop_excess<D: Disk>(
         &mut self,
         logs: &mut TopicLogs<D>,
-        (now, steps): (Now, &ClockSteps),
+        now: Now,
+        steps: &ClockSteps,
         bytes_left: &mut usize,
     ) -> io::Result<()> {
         // The oldest part loses first. Any part may have messages that are too old.
@@ -241,8 +245,8 @@ impl Channel {
             let Some(log) = logs.get_mut(id) else { continue };
             let Some(mut cursor) = self.cursors.take(id) else { continue };
             newer = newer.without(cursor.unread());
-            let cut = Cut::new(self.rules, (cursor.unread(), newer), cursor.end, now, steps);
-            let dropped = self.drop_from((id, &mut log.records), &mut cursor, cut, bytes_left);
+            let cut = Cut::new(self.rules, cursor.unread(), newer, cursor.end, now, steps);
+            let dropped = self.drop_from(id, &mut log.records, &mut cursor, cut, bytes_left);
             let keeps_some = cursor.has_unread();
             self.cursors.put(id, cursor);
             dropped?;
@@ -256,7 +260,8 @@ impl Channel {
     /// Drops from one part what `cut` decides.
     fn drop_from<D: Disk>(
         &mut self,
-        (id, log): (LogId, &mut Log<D>),
+        id: LogId,
+        log: &mut Log<D>,
         cursor: &mut ChannelCursor,
         mut cut: Cut<'_>,
         bytes_left: &mut usize,
@@ -276,13 +281,13 @@ impl Channel {
                 let is_replayed = record.position < first_new;
                 is_over = *bytes_left == 0 || !(is_replayed || cut.is_due(&record));
                 if is_over {
-                    cursor.oldest = Some((cursor.next.seq, (record.id, record.timestamp)));
+                    cursor.oldest = Some(Head { seq: cursor.next.seq, stamp: Stamp::of(&record) });
                     return ControlFlow::Break(());
                 }
                 *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
                 cursor.next = record.next;
                 // Deferred messages stay in the channel.
-                if self.passes((id, cursor), &record, cut.now) {
+                if self.passes(id, cursor, &record, cut.now) {
                     return ControlFlow::Continue(());
                 }
                 // So do those that a consumer has had.
@@ -348,7 +353,7 @@ impl Filling<'_> {
         }
         while let Some(compacted) = channel.unread_compacted() {
             if !self.wants_more()
-                || !self.read_log(channel, logs, (compacted, 0), deliver)?
+                || !self.read_log(channel, logs, compacted, 0, deliver)?
                 || channel.cursors.wait_for_repair()
             {
                 return Ok(());
@@ -369,7 +374,7 @@ impl Filling<'_> {
             && let Some((log_id, until_id)) = channel.oldest_unread(logs)
         {
             self.until_id = until_id;
-            if !self.read_log(channel, logs, (log_id, 0), deliver)? {
+            if !self.read_log(channel, logs, log_id, 0, deliver)? {
                 break;
             }
         }
@@ -405,7 +410,7 @@ impl Filling<'_> {
         while self.wants_more()
             && self.left > stop_at
             && let Some(id) = channel.cursors.first_readable()
-            && self.read_log(channel, logs, (id, stop_at), deliver)?
+            && self.read_log(channel, logs, id, stop_at, deliver)?
         {}
         Ok(())
     }
@@ -415,14 +420,15 @@ impl Filling<'_> {
         &mut self,
         channel: &mut Channel,
         logs: &mut TopicLogs<D>,
-        (id, stop_at): (LogId, u64),
+        id: LogId,
+        stop_at: u64,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<bool> {
         let Some(log) = logs.get_mut(id) else { return Ok(false) };
         let Some(mut cursor) = channel.cursors.take(id) else { return Ok(false) };
         let from = cursor.next;
         let before = self.count;
-        let read = self.read(channel, (id, &mut log.records), &mut cursor, stop_at, deliver);
+        let read = self.read(channel, id, &mut log.records, &mut cursor, stop_at, deliver);
         cursor.waits_for_repair |= cursor.has_unread() && log.records.waits_at(cursor.next);
         let has_moved = cursor.next != from || cursor.waits_for_repair;
         channel.cursors.put(id, cursor);
@@ -438,7 +444,8 @@ impl Filling<'_> {
     fn read<D: Disk>(
         &mut self,
         channel: &mut Channel,
-        (id, log): (LogId, &mut Log<D>),
+        id: LogId,
+        log: &mut Log<D>,
         cursor: &mut ChannelCursor,
         stop_at: u64,
         deliver: &mut dyn FnMut(Delivery<'_>),
@@ -454,7 +461,7 @@ impl Filling<'_> {
                     return ControlFlow::Break(());
                 }
             }
-            self.visit(channel, (id, cursor), &record, deliver);
+            self.visit(channel, id, cursor, &record, deliver);
             match self.wants_more() && self.left > stop_at {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
@@ -476,12 +483,13 @@ impl Filling<'_> {
     fn visit(
         &mut self,
         channel: &mut Channel,
-        (log_id, cursor): (LogId, &mut ChannelCursor),
+        log_id: LogId,
+        cursor: &mut ChannelCursor,
         record: &Record<'_>,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
         cursor.next = record.next;
-        if channel.passes((log_id, cursor), record, self.now) {
+        if channel.passes(log_id, cursor, record, self.now) {
             // Its bytes count, so that a pull that passes many ends.
             self.bytes_left = self
                 .bytes_left

@@ -11,9 +11,9 @@ use crate::Wakes;
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::{PendingMessage, Turn};
-use crate::topic::compaction::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
+use crate::topic::compaction::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX};
 use crate::topic::replication::Updates;
-use crate::topic_log::DeferredPublish;
+use crate::topic_log::{DeferredPublish, Location};
 
 impl Channel {
     /// Takes the messages from `from` up to `to` of a part. Only the first `kept` fit.
@@ -21,7 +21,8 @@ impl Channel {
     pub(crate) fn receive(
         &mut self,
         log_id: LogId,
-        (from, to): (Position, Position),
+        from: Position,
+        to: Position,
         kept: u64,
         deferred: &[DeferredPublish],
         now: Now,
@@ -213,18 +214,18 @@ impl Channel {
     }
 
     /// The records that a move must take along.
-    pub(crate) fn movable(&self) -> impl Iterator<Item = Spot> {
-        self.pending
-            .iter()
-            .filter(|(_, it)| self.may_move(it))
-            .map(|(_, it)| (it.log_id, it.position))
+    pub(crate) fn movable(&self) -> impl Iterator<Item = Location> {
+        self.pending.iter().filter(|(_, it)| self.may_move(it)).map(|(_, it)| it.location())
     }
 
     /// Points moved messages to their new places in part `to`. Returns the seqs of these.
-    pub(crate) fn point_to(&mut self, to: LogId, places: &BTreeMap<Spot, Position>) -> Vec<u64> {
+    pub(crate) fn point_to(
+        &mut self,
+        to: LogId,
+        places: &BTreeMap<Location, Position>,
+    ) -> Vec<u64> {
         let pending = self.pending.iter().filter(|(_, pending)| self.may_move(pending));
-        let moved =
-            pending.filter_map(|(at, it)| Some((at, *places.get(&(it.log_id, it.position))?)));
+        let moved = pending.filter_map(|(at, it)| Some((at, *places.get(&it.location())?)));
         let moved = Vec::from_iter(moved);
         for &(slot, new) in moved.iter() {
             self.pending.move_record(slot, to, new);
@@ -242,18 +243,20 @@ impl Channel {
     /// Reads new messages before `end` into memory, as many as one call may move.
     pub(crate) fn keep<D: Disk>(
         &mut self,
-        (id, log): (LogId, &mut Log<D>),
+        id: LogId,
+        log: &mut Log<D>,
         end: Position,
     ) -> io::Result<()> {
         let Some(mut cursor) = self.cursors.take(id) else { return Ok(()) };
-        let kept = self.keep_from((id, log), &mut cursor, end);
+        let kept = self.keep_from(id, log, &mut cursor, end);
         self.cursors.put(id, cursor);
         kept
     }
 
     fn keep_from<D: Disk>(
         &mut self,
-        (id, log): (LogId, &mut Log<D>),
+        id: LogId,
+        log: &mut Log<D>,
         cursor: &mut ChannelCursor,
         end: Position,
     ) -> io::Result<()> {

@@ -196,7 +196,7 @@ impl Channel {
             Vec::from_iter(Vec::from_iter(self.cursors.readable()).into_iter().filter_map(|id| {
                 let log = &mut logs.get_mut(id)?.records;
                 let first = self.cursors.change(id, |it| first_at(log, it.next, &mut it.oldest))?;
-                Some((first.map_or(0, |(message, _)| message), id))
+                Some((first.map_or(0, |stamp| stamp.id), id))
             }));
         firsts.sort_unstable();
         Some((firsts.first()?.1, firsts.get(1).map_or(u64::MAX, |(message, _)| *message)))
@@ -347,5 +347,5 @@ impl Channel {
 }
 
 fn is_expired(pending: &PendingMessage, cut: &Cut<'_>) -> bool {
-    pending.turn == Turn::Fresh && cut.is_expired((pending.id, pending.timestamp))
+    pending.turn == Turn::Fresh && cut.is_expired(pending.stamp())
 }

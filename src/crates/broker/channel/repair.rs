@@ -32,7 +32,8 @@ impl Channel {
         log_id: LogId,
         repaired: &[(DeferredPublish, bool)],
         finished: &Ranges,
-        (now, wakes): (Now, &mut Wakes),
+        now: Now,
+        wakes: &mut Wakes,
     ) {
         let Some(mut cursor) = self.cursors.take(log_id) else { return };
         let pending = self.pending.iter().filter(|(_, pending)| pending.log_id == log_id);

@@ -17,6 +17,14 @@ use crate::{Settings, Wakes};
 /// Pending messages up to which a checkpoint of a debug build checks the channel.
 const CHECKED_MAX: usize = 1_000;
 
+/// A log in which a channel goes on after a start or a failover.
+pub(crate) struct RestoredLog<'a, D: Disk> {
+    pub(crate) id: LogId,
+    pub(crate) records: &'a Log<D>,
+    /// Deferred publishes that the channel's saved state may lack.
+    pub(crate) deferred: &'a [DeferredPublish],
+}
+
 impl Channel {
     /// The entry for the next checkpoint, if the channel has changed.
     ///
@@ -135,7 +143,8 @@ impl Channel {
     /// A channel as the journal has it. `is_inactive`: whether the topic still has such a part.
     pub(crate) fn recover<D: Disk>(
         state: Option<SavedChannel>,
-        (logs, is_inactive): (&TopicLogs<D>, impl Fn(&LogId) -> bool),
+        logs: &TopicLogs<D>,
+        is_inactive: impl Fn(&LogId) -> bool,
         deferred: &[DeferredPublish],
         settings: &Settings,
         now: Now,
@@ -164,7 +173,8 @@ impl Channel {
         }
         channel.note_compacted_ids();
         let cursor = ChannelCursor::new(Age::default(), logs.own.high_watermark);
-        channel.restore((LogId::OWN, &logs.own.records), cursor, of_own, deferred, now);
+        let own = RestoredLog { id: LogId::OWN, records: &logs.own.records, deferred };
+        channel.restore(own, cursor, of_own, now);
         channel
     }
 
@@ -192,27 +202,29 @@ impl Channel {
     /// restart, its messages do not count as new ones.
     pub(crate) fn add_chapter<D: Disk>(
         &mut self,
-        (id, log): (LogId, &Log<D>),
-        (cursor, saved): (ChannelCursor, InactiveCursor),
-        deferred: &[DeferredPublish],
-        (now, wakes): (Now, &mut Wakes),
+        log: RestoredLog<'_, D>,
+        cursor: ChannelCursor,
+        saved: InactiveCursor,
+        now: Now,
+        wakes: &mut Wakes,
     ) {
-        self.inactive.remove(&id);
-        self.restore((id, log), cursor, saved, deferred, now);
+        self.inactive.remove(&log.id);
+        self.restore(log, cursor, saved, now);
         self.write_whole();
         self.wake_for(self.waiting(), wakes);
     }
 
     /// Goes on with a part where `saved` says. `cursor` has the end of the part, and what other
-    /// nodes know. `deferred`: publishes that the saved state may lack.
+    /// nodes know.
     fn restore<D: Disk>(
         &mut self,
-        (id, log): (LogId, &Log<D>),
+        log: RestoredLog<'_, D>,
         mut cursor: ChannelCursor,
-        InactiveCursor { cursor: saved, mut pending }: InactiveCursor,
-        deferred: &[DeferredPublish],
+        saved: InactiveCursor,
         now: Now,
     ) {
+        let RestoredLog { id, records: log, deferred } = log;
+        let InactiveCursor { cursor: saved, mut pending } = saved;
         // After lost power a part with copies may be shorter. The copies bring the rest.
         let end = cursor.end;
         let finished = std::mem::take(&mut cursor.elsewhere);

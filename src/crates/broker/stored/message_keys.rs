@@ -65,12 +65,12 @@ impl<D: Disk> StoredTopic<D> {
             return Ok(());
         }
         let lines = core.safe_ids(now);
-        let limits = core.id_limits();
+        let (window, ids_max) = core.id_limits();
         drop(core);
         if is_void {
             files.forget();
         }
-        let written = files.write(lines, limits, (now.wall, self.options.is_fsync));
+        let written = files.write(lines, window, ids_max, now.wall, self.options.is_fsync);
         if written.is_err() {
             self.touch(); // the next round tries again
         }

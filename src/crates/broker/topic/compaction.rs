@@ -17,7 +17,7 @@ use crate::cursor::ChannelCursor;
 use crate::in_flight::PendingMessage;
 use crate::topic::replication::{ReplicationHandle, Stored};
 use crate::topic::{PublishError, Wakes};
-use crate::topic_log::TopicLog;
+use crate::topic_log::{Location, TopicLog};
 use crate::{Channel, Topic};
 
 /// Messages moved in one call. Bounds the time the topic's lock is held.
@@ -42,13 +42,10 @@ const CHAPTERS_MAX: usize = 64;
 /// Opens the side log on first use.
 pub type OpenCompacted<'a, D> = &'a mut dyn FnMut() -> io::Result<Log<D>>;
 
-/// A record in a part.
-pub(crate) type Spot = (LogId, Position);
-
 /// Records that were read to be moved.
 #[derive(Default)]
 struct Cargo {
-    records: Vec<(Spot, Batch)>,
+    records: Vec<(Location, Batch)>,
     bytes: u64,
     /// The state of each part once the records are moved.
     emptying: Vec<(LogId, Emptying)>,
@@ -58,14 +55,14 @@ struct Cargo {
 #[derive(Debug)]
 pub(crate) struct PendingMove {
     to: Stored,
-    places: BTreeMap<Spot, Position>,
+    places: BTreeMap<Location, Position>,
 }
 
 impl PendingMove {
     /// The records of a part that are being moved.
     pub(crate) fn seqs_in(&self, log_id: LogId) -> Ranges {
-        let of_log = self.places.keys().filter(|(id, _)| *id == log_id);
-        of_log.map(|(_, position)| (position.seq, position.seq + 1)).collect()
+        let of_log = self.places.keys().filter(|old| old.log_id == log_id);
+        of_log.map(|old| (old.position.seq, old.position.seq + 1)).collect()
     }
 }
 
@@ -106,8 +103,8 @@ impl<D: Disk> Topic<D> {
         }
         self.open_compacted(open_compacted)?;
         let (places, result) = self.unload(LogId::COMPACTED, cargo);
-        for &(id, position) in places.keys() {
-            if let Some(log) = self.logs.get_mut(id) {
+        for &Location { log_id, position } in places.keys() {
+            if let Some(log) = self.logs.get_mut(log_id) {
                 log.unsaved = Some(log.unsaved.map_or(position, |before| before.min(position)));
             }
         }
@@ -160,7 +157,7 @@ impl<D: Disk> Topic<D> {
             mutant!(FinishesCompactedEarly, return true);
             let after = |position: Position| Position { seq: position.seq + 1, ..position };
             let before =
-                places.keys().map(|&(id, position)| replica_count(id, after(position))).max();
+                places.keys().map(|old| replica_count(old.log_id, after(old.position))).max();
             replica_count(to.log_id, to.end) >= before.flatten()
         };
         if !self.moving.as_ref().is_some_and(is_replicated) {
@@ -169,7 +166,7 @@ impl<D: Disk> Topic<D> {
         let Some(PendingMove { to, mut places }) = self.moving.take() else { return false };
         // Another node delivers those of a part that has ceased meanwhile.
         let is_primary = |id| self.logs.get(id).is_some_and(|it| it.role() == Some(Role::Primary));
-        places.retain(|&(id, _), _| is_primary(id));
+        places.retain(|old, _| is_primary(old.log_id));
         self.point_to(to.log_id, &places);
         true
     }
@@ -192,10 +189,8 @@ impl<D: Disk> Topic<D> {
         &mut self,
         channel: &str,
         letters: &[StoredMessage<'_>],
-        (open_compacted, mut replication): (
-            OpenCompacted<'_, D>,
-            Option<&mut dyn ReplicationHandle<D>>,
-        ),
+        open_compacted: OpenCompacted<'_, D>,
+        mut replication: Option<&mut dyn ReplicationHandle<D>>,
         wakes: &mut Wakes,
     ) -> Result<Option<Stored>, PublishError> {
         let name = self.channels.get_key_value(channel).filter(|_| !self.is_exiting);
@@ -273,7 +268,7 @@ impl<D: Disk> Topic<D> {
             if let Some(kept) = log.retention.from {
                 old.retain(|segment| segment.end <= kept); // retention keeps the others anyway
             }
-            self.gather_from(id, (&old, is_forced), &mut pending, &mut cargo)?;
+            self.gather_from(id, &old, is_forced, &mut pending, &mut cargo)?;
         }
         Ok(cargo)
     }
@@ -287,8 +282,9 @@ impl<D: Disk> Topic<D> {
     fn gather_from(
         &mut self,
         id: LogId,
-        (segments, is_forced): (&[SegmentInfo], bool),
-        pending: &mut Option<Vec<Spot>>,
+        segments: &[SegmentInfo],
+        is_forced: bool,
+        pending: &mut Option<Vec<Location>>,
         cargo: &mut Cargo,
     ) -> io::Result<()> {
         for (segment, movable) in segments.iter().zip(self.movable_bytes(id, segments)) {
@@ -304,9 +300,10 @@ impl<D: Disk> Topic<D> {
             if left == 0 || is_refused || is_too_many(least, segment, movable) {
                 break;
             }
-            let pending = pending.get_or_insert_with(|| spots(self.channels.values()));
-            let wanted = &pending[pending.partition_point(|spot| *spot < (id, segment.first))..];
-            let wanted = &wanted[..wanted.partition_point(|spot| *spot < (id, segment.end))];
+            let pending = pending.get_or_insert_with(|| pending_locations(self.channels.values()));
+            let index_of =
+                |position| pending.partition_point(|it| *it < Location { log_id: id, position });
+            let wanted = &pending[index_of(segment.first)..index_of(segment.end)];
             if is_too_many(wanted.len() as u64, segment, movable) {
                 break;
             }
@@ -354,11 +351,15 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Appends records to a side part. Returns the new places of those before the first error.
-    fn unload(&mut self, to: LogId, cargo: Cargo) -> (BTreeMap<Spot, Position>, io::Result<()>) {
+    fn unload(
+        &mut self,
+        to: LogId,
+        cargo: Cargo,
+    ) -> (BTreeMap<Location, Position>, io::Result<()>) {
         let mut places = BTreeMap::new();
         let Some(log) = self.logs.get_mut(to) else { return (places, Ok(())) };
-        let result = cargo.records.into_iter().try_for_each(|(spot, mut batch)| {
-            places.insert(spot, log.records.append(&mut batch, 0, 0, 0)?);
+        let result = cargo.records.into_iter().try_for_each(|(location, mut batch)| {
+            places.insert(location, log.records.append(&mut batch, 0, 0, 0)?);
             Ok(())
         });
         for (id, emptying) in cargo.emptying.into_iter().filter(|_| result.is_ok()) {
@@ -370,7 +371,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Points all channels to the new places of their messages, also of those in flight.
-    fn point_to(&mut self, to: LogId, places: &BTreeMap<Spot, Position>) {
+    fn point_to(&mut self, to: LogId, places: &BTreeMap<Location, Position>) {
         let mut needed = BTreeMap::new();
         for (name, channel) in self.channels.iter_mut().filter(|_| !places.is_empty()) {
             needed.insert(name.clone(), channel.point_to(to, places));
@@ -409,20 +410,20 @@ impl Cargo {
     fn load<D: Disk>(
         &mut self,
         log: &mut Log<D>,
-        wanted: &[Spot],
+        wanted: &[Location],
         bytes_max: u64,
     ) -> io::Result<Option<usize>> {
         let mut records = Vec::new();
         let mut count = 0;
         let mut bytes = 0;
-        for &spot in wanted {
+        for &location in wanted {
             if self.bytes + bytes >= MOVED_BYTES_MAX {
                 break;
             }
-            log.read_one(spot.1, &mut |record| {
+            log.read_one(location.position, &mut |record| {
                 let mut batch = Batch::new();
                 batch.push_message(&record.message().moved());
-                records.push((spot, batch));
+                records.push((location, batch));
                 bytes += record.body.len() as u64;
             })?;
             if bytes > bytes_max {
@@ -447,7 +448,7 @@ impl Emptying {
 }
 
 /// The records that channels hold, sorted.
-fn spots<'a>(channels: impl Iterator<Item = &'a Channel>) -> Vec<Spot> {
+fn pending_locations<'a>(channels: impl Iterator<Item = &'a Channel>) -> Vec<Location> {
     let mut all = Vec::from_iter(channels.flat_map(Channel::movable));
     all.sort_unstable();
     all.dedup();
@@ -506,7 +507,7 @@ impl<D: Disk> Topic<D> {
             let old = behind(&log.records, log.high_watermark, is_thorough, is_forced);
             let Some(oldest) = old.first() else { continue };
             for (_, channel) in self.channels.iter_mut().filter(|(name, _)| name.is_ephemeral()) {
-                channel.keep((id, &mut log.records), oldest.end)?;
+                channel.keep(id, &mut log.records, oldest.end)?;
             }
         }
         Ok(())

@@ -317,7 +317,8 @@ mod tests {
             let given = topic.return_to_channel(
                 name,
                 &letters,
-                (&mut open_compacted, None),
+                &mut open_compacted,
+                None,
                 &mut Wakes::default(),
             );
             assert_eq!(given.expect("writes").is_some(), is_there);

@@ -214,8 +214,9 @@ pub(crate) struct Search {
 impl Search {
     pub(crate) fn run<D: Disk>(self, log: &mut Log<D>) -> io::Result<VecDeque<Noted>> {
         let mut firsts = log.segments().into_iter().map(|segment| segment.first).rev();
-        let is_old =
-            |first: &Position| first_at(log, *first, &mut None).is_some_and(|it| it.1 < self.since);
+        let is_old = |first: &Position| {
+            first_at(log, *first, &mut None).is_some_and(|it| it.timestamp < self.since)
+        };
         let from = self.covered.or_else(|| firsts.find(is_old)).unwrap_or_default();
         ids_from(log, from, self.ids_max)
     }

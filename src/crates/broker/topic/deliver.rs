@@ -77,7 +77,7 @@ impl<D: Disk> Topic<D> {
             steps: &self.settings.clock_steps,
             key_check: &self.limits.key_check,
         };
-        let pulled = channel.pull(source, (consumer, limits), now, wakes, deliver);
+        let pulled = channel.pull(source, consumer, limits, now, wakes, deliver);
         self.next_due = self.next_due.min(channel.next_due());
         pulled
     }

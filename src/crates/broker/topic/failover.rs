@@ -14,6 +14,7 @@ use grapevine_storage::{
 };
 
 use crate::catch_up::Progress;
+use crate::channel::RestoredLog;
 use crate::chapter::{ChapterInfo, ListedChannel, Role};
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
@@ -262,7 +263,8 @@ impl<D: Disk> Topic<D> {
     pub fn add_chapter(
         &mut self,
         name: ChapterName,
-        (mut searched, known): (Searched<D>, KnownChapter),
+        mut searched: Searched<D>,
+        known: KnownChapter,
         now: Now,
         wakes: &mut Wakes,
     ) -> io::Result<Vec<ChannelName>> {
@@ -308,7 +310,7 @@ impl<D: Disk> Topic<D> {
                 let fresh = SavedCursor { next: first, known_end: first, ..Default::default() };
                 let fresh = InactiveCursor { cursor: fresh, pending: Vec::new() };
                 let mut saved = channel.inactive(id).cloned().unwrap_or(fresh);
-                if progress.advance((name, id), &mut saved, high_watermark) {
+                if progress.advance(name, id, &mut saved, high_watermark) {
                     let ahead = saved.pending.iter().filter(|it| it.position >= saved.cursor.next);
                     saved.cursor.deferred_ahead = ahead.count() as u64;
                 }
@@ -316,7 +318,8 @@ impl<D: Disk> Topic<D> {
                 cursor.elsewhere = finished;
                 cursor.prior_attempts = prior_attempts;
                 cursor.deferred_from = if saved_end.unwrap_or(first) < from { from } else { start };
-                channel.add_chapter((id, &log.records), (cursor, saved), &deferred, (now, wakes));
+                let restored = RestoredLog { id, records: &log.records, deferred: &deferred };
+                channel.add_chapter(restored, cursor, saved, now, wakes);
                 self.next_due = self.next_due.min(channel.next_due());
             }
             if has_backlog {

@@ -7,7 +7,7 @@ use grapevine_storage::{Disk, Log, Position, Record};
 
 use crate::clock::{Now, Stamp};
 use crate::topic::Topic;
-use crate::topic::limits::Oldest;
+use crate::topic::limits::Head;
 use crate::topic::order::{Blocked, blocked};
 
 /// One queue at one moment: a channel, or the messages that its topic keeps back.
@@ -84,16 +84,16 @@ impl<D: Disk> Topic<D> {
 pub(crate) fn first_at<D: Disk>(
     log: &mut Log<D>,
     place: Position,
-    known: &mut Oldest,
+    known: &mut Option<Head>,
 ) -> Option<Stamp> {
-    if known.is_none_or(|(seq, _)| seq != place.seq) {
+    if known.is_none_or(|head| head.seq != place.seq) {
         *known = None;
         let _ = log.read(place, u64::MAX, &mut |record: Record<'_>| {
-            *known = Some((place.seq, (record.id, record.timestamp)));
+            *known = Some(Head { seq: place.seq, stamp: Stamp::of(&record) });
             ControlFlow::Break(())
         });
     }
-    known.map(|(_, stamp)| stamp)
+    known.map(|head| head.stamp)
 }
 
 #[cfg(test)]

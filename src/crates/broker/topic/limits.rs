@@ -53,9 +53,13 @@ pub struct LimitStats {
     pub dead: Vec<(ChannelName, u64)>,
 }
 
-/// The first waiting message of a queue: its seq, and when it was published. Each publish and pull
-/// compares its age, and need not read it again.
-pub(crate) type Oldest = Option<(u64, Stamp)>;
+/// The first waiting message of a queue. Each publish and pull compares its age, and need not read
+/// it again.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Head {
+    pub(crate) seq: u64,
+    pub(crate) stamp: Stamp,
+}
 
 /// The policies of a topic, and counters of their effects.
 #[derive(Debug, Default)]
@@ -154,12 +158,12 @@ impl<D: Disk> Topic<D> {
     /// [`PublishError::Full`]
     pub(crate) fn check_limits(&mut self, batch: &mut Batch) -> Result<(), PublishError> {
         mutant!(AcceptsWhenFull, return Ok(()));
-        let size = (batch.len(), batch.bytes());
+        let size = Waiting::of(batch.len(), batch.bytes());
         let full = self.full_with(size).filter(|_| !batch.is_exempt());
-        let refused = Waiting { messages: size.0 as u64, bytes: size.1 as u64 };
-        self.limits.refused = full.as_ref().map(|_| refused);
+        self.limits.refused = full.as_ref().map(|_| size);
         let Some(full) = full else { return Ok(()) };
-        let fitting = batch.beginnings().take_while(|&some| self.full_with(some).is_none()).count();
+        let beginnings = batch.beginnings().map(|(messages, bytes)| Waiting::of(messages, bytes));
+        let fitting = beginnings.take_while(|&size| self.full_with(size).is_none()).count();
         self.limits.rejected += (batch.len() - fitting) as u64;
         if fitting == 0 {
             return Err(PublishError::Full(full));
@@ -169,18 +173,17 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Names a queue that has no room for so many more messages and bytes.
-    fn full_with(&self, (messages, bytes): (usize, usize)) -> Option<String> {
-        let new = Waiting { messages: messages as u64, bytes: bytes as u64 };
-        let is_disk_full =
+    fn full_with(&self, new: Waiting) -> Option<String> {
+        let is_full =
             |rules: &Rules, waiting: Waiting| rules.rejects() && waiting.and(new).exceeds(rules);
         match self.is_held_back() {
             true => {
                 let waiting = self.backlog();
-                is_disk_full(&self.limits.rules, waiting).then(|| format!("topic {}", self.name))
+                is_full(&self.limits.rules, waiting).then(|| format!("topic {}", self.name))
             }
             false => self.channels.iter().find_map(|(name, channel)| {
                 let waiting = channel.limited();
-                is_disk_full(channel.rules(), waiting).then(|| format!("channel {name}"))
+                is_full(channel.rules(), waiting).then(|| format!("channel {name}"))
             }),
         }
     }
@@ -212,7 +215,8 @@ impl<D: Disk> Topic<D> {
             mutant!(DeliversExpired, break);
             channel.drop_excess(
                 &mut self.logs,
-                (now, &self.settings.clock_steps),
+                now,
+                &self.settings.clock_steps,
                 &mut bytes_left,
             )?;
             self.next_due = self.next_due.min(channel.next_due());
@@ -230,8 +234,7 @@ impl<D: Disk> Topic<D> {
             let waiting = log.waiting();
             newer = newer.without(waiting);
             let rules = self.limits.rules;
-            let waiting = (waiting, newer);
-            let mut cut = Cut::new(rules, waiting, end, now, &self.settings.clock_steps);
+            let mut cut = Cut::new(rules, waiting, newer, end, now, &self.settings.clock_steps);
             if !cut.is_too_long(from) && !cut.may_expire(from, log.oldest) {
                 continue;
             }
@@ -239,7 +242,7 @@ impl<D: Disk> Topic<D> {
             log.records.read_gapless(from, end.seq, &mut |record: Record<'_>| {
                 cut.pass_lost(to, record.position);
                 if *bytes_left == 0 || !cut.takes(&record) {
-                    log.oldest = Some((to.seq, (record.id, record.timestamp)));
+                    log.oldest = Some(Head { seq: to.seq, stamp: Stamp::of(&record) });
                     return ControlFlow::Break(());
                 }
                 *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
@@ -306,6 +309,10 @@ impl Waiting {
         Self { messages, bytes: to.offset.saturating_sub(from.offset) }
     }
 
+    pub(crate) const fn of(messages: usize, bytes: usize) -> Self {
+        Self { messages: messages as u64, bytes: bytes as u64 }
+    }
+
     pub(crate) const fn one(bytes: u64) -> Self {
         Self { messages: 1, bytes }
     }
@@ -341,7 +348,8 @@ impl<'a> Cut<'a> {
     /// `waiting`: the messages in one part, which ends at `end`. `newer`: those in newer parts.
     pub(crate) fn new(
         rules: Rules,
-        (waiting, newer): (Waiting, Waiting),
+        waiting: Waiting,
+        newer: Waiting,
         end: Position,
         now: Now,
         steps: &'a ClockSteps,
@@ -364,7 +372,8 @@ impl<'a> Cut<'a> {
     pub(crate) fn by_age(rules: Rules, now: Now, steps: &'a ClockSteps) -> Self {
         Self::new(
             Rules { overflow: None, ..rules },
-            Default::default(),
+            Waiting::default(),
+            Waiting::default(),
             Position::default(),
             now,
             steps,
@@ -377,8 +386,8 @@ impl<'a> Cut<'a> {
     }
 
     /// Whether messages of a queue that begins at `next` may be too old. Reads no message.
-    pub(crate) fn may_expire(&self, next: Position, oldest: Oldest) -> bool {
-        let is_young = |(seq, stamp)| seq == next.seq && !self.is_expired(stamp);
+    pub(crate) fn may_expire(&self, next: Position, oldest: Option<Head>) -> bool {
+        let is_young = |head: Head| head.seq == next.seq && !self.is_expired(head.stamp);
         self.expired_before > i64::MIN && !oldest.is_some_and(is_young)
     }
 
@@ -389,13 +398,11 @@ impl<'a> Cut<'a> {
 
     pub(crate) fn is_due(&self, record: &Record<'_>) -> bool {
         mutant!(DropsAllWhenFull, return true);
-        self.excess > 0
-            || record.position.offset < self.below
-            || self.is_expired((record.id, record.timestamp))
+        self.excess > 0 || record.position.offset < self.below || self.is_expired(Stamp::of(record))
     }
 
     pub(crate) fn count(&mut self, record: &Record<'_>) {
-        match self.is_expired((record.id, record.timestamp)) {
+        match self.is_expired(Stamp::of(record)) {
             true => self.dropped.expired += 1,
             false => self.dropped.overflow += 1,
         }

@@ -77,7 +77,7 @@ impl<D: Disk> Topic<D> {
         limits: PeekLimits,
         now: Now,
     ) -> io::Result<Option<Vec<Seen>>> {
-        self.peek_where(channel, state, (limits, &|_, _| true), now)
+        self.peek_where(channel, state, limits, &|_, _| true, now)
     }
 
     /// As [`peek`](Self::peek), for the messages that `wants` selects among the first 16 MiB.
@@ -89,22 +89,22 @@ impl<D: Disk> Topic<D> {
         &mut self,
         channel: &str,
         state: MessageState,
-        (limits, wants): (PeekLimits, Wants<'_>),
+        limits: PeekLimits,
+        wants: Wants<'_>,
         now: Now,
     ) -> io::Result<Option<Vec<Seen>>> {
         let Some(channel) = self.channels.get(channel).filter(|_| !self.is_exiting) else {
             return Ok(None);
         };
-        let mut all = Vec::new();
-        let mut bytes_left = READ_BYTES_MAX;
+        let mut peek = Peek::new(limits, wants);
         for (pending, seen) in pending_in(channel.pending(), state, now) {
-            if all.len() >= limits.messages_max || bytes_left == 0 {
+            if !peek.wants_more() {
                 break;
             }
             // A damaged record cannot be delivered, so it is not shown.
             self.logs.body_of(pending, &mut |body| match wants(pending.id, body) {
-                true => all.push(seen.clone().with_body(body, limits)),
-                false => bytes_left = bytes_left.saturating_sub(body.len() + HELD_BYTES),
+                true => peek.add(seen.clone(), body),
+                false => peek.count_read(body.len() + HELD_BYTES),
             })?;
         }
         let is_late = state == MessageState::Deferred;
@@ -112,17 +112,10 @@ impl<D: Disk> Topic<D> {
             // A channel that has gone back finds deferred messages only while it reads.
             let cursor = channel.cursors().get(id).filter(|it| !is_late || it.is_behind_deferred());
             if let Some((cursor, log)) = cursor.zip(self.logs.get_mut(id)) {
-                peek_ahead(
-                    cursor,
-                    &mut log.records,
-                    (limits, wants, &mut bytes_left),
-                    now,
-                    is_late,
-                    &mut all,
-                )?;
+                peek.read_ahead(cursor, &mut log.records, now, is_late)?;
             }
         }
-        Ok(Some(all))
+        Ok(Some(peek.seen))
     }
 
     /// As [`peek_where`](Self::peek_where), for the messages that the topic holds back because it
@@ -139,10 +132,9 @@ impl<D: Disk> Topic<D> {
         shown_id: ShownId,
         now: Now,
     ) -> io::Result<Vec<Seen>> {
-        let mut all = Vec::new();
-        let mut bytes_left = READ_BYTES_MAX;
+        let mut peek = Peek::new(limits, wants);
         for id in self.logs.with_backlog() {
-            if self.is_exiting || all.len() >= limits.messages_max || bytes_left == 0 {
+            if self.is_exiting || !peek.wants_more() {
                 break;
             }
             let Some(log) = self.logs.get_mut(id) else { continue };
@@ -153,69 +145,93 @@ impl<D: Disk> Topic<D> {
             };
             let Some(first) = first else { continue };
             log.records.read(first, u64::MAX, &mut |record: Record<'_>| {
-                let bytes = (record.next.offset - record.position.offset) as usize;
-                bytes_left = bytes_left.saturating_sub(bytes);
+                peek.count_read((record.next.offset - record.position.offset) as usize);
                 let is_deferred = record.deliver_at > now.wall;
                 let id = shown_id(record.id, record.origin);
                 if is_deferred == (state == MessageState::Deferred) && wants(id, record.body) {
                     let mut seen = Seen::of(id, record.timestamp);
                     seen.due = if is_deferred { record.deliver_at } else { 0 };
-                    all.push(seen.with_body(record.body, limits));
+                    peek.add(seen, record.body);
                 }
-                match all.len() < limits.messages_max && bytes_left > 0 {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
-                }
+                peek.control_flow()
             })?;
         }
-        Ok(all)
+        Ok(peek.seen)
     }
 }
 
-/// Adds messages that the channel has not handed out yet: those that wait, or with `is_late` those
-/// whose delay is not over.
-fn peek_ahead<D: Disk>(
-    cursor: &ChannelCursor,
-    log: &mut Log<D>,
-    (limits, wants, bytes_left): (PeekLimits, Wants<'_>, &mut usize),
-    now: Now,
-    is_late: bool,
-    all: &mut Vec<Seen>,
-) -> io::Result<()> {
-    let mut jumps = cursor.jumps.iter().peekable();
-    let mut next = cursor.next;
-    let high_watermark = cursor.end;
-    while all.len() < limits.messages_max && *bytes_left > 0 {
-        while let Some(jump) = jumps.next_if(|jump| jump.at <= next.seq) {
-            next = next.max(jump.to);
-        }
-        let until = jumps.peek().map_or(high_watermark.seq, |jump| jump.at.min(high_watermark.seq));
-        if next.seq >= until {
-            break;
-        }
-        let after = log.read(next, until, &mut |record: Record<'_>| {
-            *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
-            let is_shown = match record.deliver_at {
-                _ if cursor.elsewhere.contains(record.position.seq) => false,
-                0 => !is_late,
-                due => record.position < cursor.deferred_from && (due > now.wall) == is_late,
-            };
-            if is_shown && wants(record.id, record.body) {
-                let mut seen = Seen::of(record.id, record.timestamp);
-                seen.due = if is_late { record.deliver_at } else { 0 };
-                all.push(seen.with_body(record.body, limits));
-            }
-            match all.len() < limits.messages_max && *bytes_left > 0 {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            }
-        })?;
-        if after == next {
-            break;
-        }
-        next = after;
+/// A peek that is under way.
+struct Peek<'a> {
+    limits: PeekLimits,
+    wants: Wants<'a>,
+    /// Bytes of the log that it may still read.
+    bytes_left: usize,
+    seen: Vec<Seen>,
+}
+
+impl<'a> Peek<'a> {
+    const fn new(limits: PeekLimits, wants: Wants<'a>) -> Self {
+        Self { limits, wants, bytes_left: READ_BYTES_MAX, seen: Vec::new() }
     }
-    Ok(())
+
+    const fn wants_more(&self) -> bool {
+        self.seen.len() < self.limits.messages_max && self.bytes_left > 0
+    }
+
+    const fn control_flow(&self) -> ControlFlow<()> {
+        if self.wants_more() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+
+    const fn count_read(&mut self, bytes: usize) {
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+    }
+
+    fn add(&mut self, seen: Seen, body: &[u8]) {
+        self.seen.push(seen.with_body(body, self.limits));
+    }
+
+    /// Adds messages that the channel has not handed out yet: those that wait, or with `is_late`
+    /// those whose delay is not over.
+    fn read_ahead<D: Disk>(
+        &mut self,
+        cursor: &ChannelCursor,
+        log: &mut Log<D>,
+        now: Now,
+        is_late: bool,
+    ) -> io::Result<()> {
+        let mut jumps = cursor.jumps.iter().peekable();
+        let mut next = cursor.next;
+        let high_watermark = cursor.end;
+        while self.wants_more() {
+            while let Some(jump) = jumps.next_if(|jump| jump.at <= next.seq) {
+                next = next.max(jump.to);
+            }
+            let until =
+                jumps.peek().map_or(high_watermark.seq, |jump| jump.at.min(high_watermark.seq));
+            if next.seq >= until {
+                break;
+            }
+            let after = log.read(next, until, &mut |record: Record<'_>| {
+                self.count_read(record.body.len() + 1);
+                let is_shown = match record.deliver_at {
+                    _ if cursor.elsewhere.contains(record.position.seq) => false,
+                    0 => !is_late,
+                    due => record.position < cursor.deferred_from && (due > now.wall) == is_late,
+                };
+                if is_shown && (self.wants)(record.id, record.body) {
+                    let mut seen = Seen::of(record.id, record.timestamp);
+                    seen.due = if is_late { record.deliver_at } else { 0 };
+                    self.add(seen, record.body);
+                }
+                self.control_flow()
+            })?;
+            if after == next {
+                break;
+            }
+            next = after;
+        }
+        Ok(())
+    }
 }
 
 impl Seen {
@@ -312,7 +328,7 @@ mod tests {
         let seen = topic.peek("c", MessageState::Waiting, one, NOW).expect("reads").expect("there");
         assert_eq!((seen.len(), seen[0].bytes, seen[0].body.len()), (1, 4, 0));
         let found =
-            topic.peek_where("c", MessageState::Waiting, (one, &|_, it| it == b"second"), NOW);
+            topic.peek_where("c", MessageState::Waiting, one, &|_, it| it == b"second", NOW);
         assert_eq!(found.expect("reads").expect("there")[0].bytes, 6);
         assert_eq!(topic.peek("d", MessageState::Waiting, one, NOW).expect("reads"), None);
     }

@@ -82,8 +82,15 @@ impl<D: Disk> Topic<D> {
         let mut moved = BTreeMap::new();
         for (name, found) in found.channels {
             let Ok(name) = ChannelName::new(name) else { continue };
-            let logs = (&topic.logs, |id: &LogId| topic.inactive.contains_key(id));
-            let mut channel = Channel::recover(found.state, logs, &deferred, &topic.settings, now);
+            let is_inactive = |id: &LogId| topic.inactive.contains_key(id);
+            let mut channel = Channel::recover(
+                found.state,
+                &topic.logs,
+                is_inactive,
+                &deferred,
+                &topic.settings,
+                now,
+            );
             let in_compacted = match moved.entry(found.compacted_end) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(topic.only_in_compacted(found.compacted_end)?),

@@ -30,7 +30,7 @@ impl<D: Disk> Topic<D> {
         log.high_watermark = to;
         let deferred = std::mem::take(&mut log.deferred);
         for (name, channel) in &mut self.channels {
-            if log.chapter.is_some() && !log.admit(id, (name, channel), from) {
+            if log.chapter.is_some() && !log.admit(id, name, channel, from) {
                 continue;
             }
             let mut from = from;
@@ -49,7 +49,7 @@ impl<D: Disk> Topic<D> {
                 }
                 kept = room.min(to.seq.saturating_sub(from.seq));
             }
-            channel.receive(id, (from, to), kept, deferred, now);
+            channel.receive(id, from, to, kept, deferred, now);
             if log.chapter.as_ref().is_some_and(|it| it.is_suspended) && !name.is_ephemeral() {
                 channel.set_handed_over(id, true, wakes); // the channel may be new
             }

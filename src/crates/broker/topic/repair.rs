@@ -34,9 +34,11 @@ impl<D: Disk> Topic<D> {
     pub fn repair_chapter(
         &mut self,
         name: ChapterName,
-        (span, bytes): (Span, &[u8]),
+        span: Span,
+        bytes: &[u8],
         finished: &BTreeMap<ChannelName, Ranges>,
-        (now, wakes): (Now, &mut Wakes),
+        now: Now,
+        wakes: &mut Wakes,
     ) -> io::Result<Vec<Span>> {
         let id = self.logs.id_of(name).ok_or(io::ErrorKind::NotFound)?;
         let log = self.logs.get_mut(id).ok_or(io::ErrorKind::NotFound)?;
@@ -63,7 +65,7 @@ impl<D: Disk> Topic<D> {
         }
         for (name, channel) in &mut self.channels {
             if let Some(finished) = finished.get(name) {
-                channel.take_repaired(id, &messages, finished, (now, wakes));
+                channel.take_repaired(id, &messages, finished, now, wakes);
                 self.next_due = self.next_due.min(channel.next_due());
             }
         }

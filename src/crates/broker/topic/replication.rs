@@ -233,7 +233,9 @@ impl<D: Disk> Topic<D> {
     pub fn append_span(
         &mut self,
         name: ChapterName,
-        (after, span, bytes): (Position, Span, &[u8]),
+        after: Position,
+        span: Span,
+        bytes: &[u8],
         now: Now,
         wakes: &mut Wakes,
     ) -> io::Result<(Position, Vec<ChannelName>)> {
@@ -247,7 +249,7 @@ impl<D: Disk> Topic<D> {
         if log.role() == Some(Role::Demoted) {
             return Ok((end, Vec::new()));
         }
-        log.deferred.extend(DeferredPublish::all_from((id, &mut log.records), first, now)?);
+        log.deferred.extend(DeferredPublish::all_from(id, &mut log.records, first, now)?);
         if let Some(once) = &mut self.once {
             once.recall(
                 Some(name),

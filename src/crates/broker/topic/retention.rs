@@ -93,7 +93,7 @@ impl<D: Disk> Topic<D> {
             let log = self.logs.get_mut(id)?;
             let from = log.retention.from?.max(log.retention.given_up);
             let oldest = log.records.segments().into_iter().find(|segment| segment.end > from)?;
-            let message = log.published_at(oldest.first).map_or(0, |(message, _)| message);
+            let message = log.published_at(oldest.first).map_or(0, |stamp| stamp.id);
             (oldest.first < log.free_below(floor)).then_some((message, id, oldest))
         });
         files.min_by_key(|(message, ..)| *message)
@@ -111,7 +111,7 @@ impl<D: Disk> TopicLog<D> {
         let mut found = None;
         let end = self.records.end().seq;
         let read = self.records.read(place, end, &mut |record: Record<'_>| {
-            found = Some((record.id, record.timestamp));
+            found = Some(Stamp::of(&record));
             ControlFlow::Break(())
         });
         let at = found.filter(|_| read.is_ok())?;

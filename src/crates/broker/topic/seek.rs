@@ -34,12 +34,12 @@ pub enum Target {
 
 impl Target {
     /// Whether a message comes before the target.
-    const fn is_after(self, (id, published): Stamp) -> bool {
+    const fn is_after(self, message: Stamp) -> bool {
         match self {
             Self::Oldest => false,
             Self::Newest => true,
-            Self::Time(at) => published < at,
-            Self::Id(first) => id < first,
+            Self::Time(at) => message.timestamp < at,
+            Self::Id(first) => message.id < first,
         }
     }
 }
@@ -83,7 +83,7 @@ impl Seek {
     }
 
     /// The id and the time of publish of the first message at the place that was found.
-    pub fn found(&self) -> Option<(u64, i64)> {
+    pub fn found(&self) -> Option<Stamp> {
         self.searches.values().filter_map(|search| search.found).min()
     }
 }
@@ -133,7 +133,8 @@ impl<D: Disk> Topic<D> {
         let mut found = None;
         let mut has_passed = false;
         log.records.read(from, high_watermark.seq, &mut |record: Record<'_>| {
-            let stamp = (record.id, steps.published((record.id, record.timestamp), now));
+            let timestamp = steps.published(Stamp::of(&record), now);
+            let stamp = Stamp { id: record.id, timestamp };
             if !target.is_after(stamp) {
                 found = Some(stamp);
                 return ControlFlow::Break(());
@@ -234,7 +235,7 @@ impl Seek {
     fn keeps(&self, pending: &PendingMessage, step: Option<&Step>) -> bool {
         match step {
             Some(step) => !self.drops && pending.position < step.to,
-            None => !(self.drops && self.target.is_after((pending.id, pending.timestamp))),
+            None => !(self.drops && self.target.is_after(pending.stamp())),
         }
     }
 }

@@ -136,7 +136,7 @@ impl<D: Disk> Topic<D> {
         id: u64,
         now: Now,
     ) -> Result<(), Unanswered> {
-        self.touch_for(channel, consumer, (id, None), now)
+        self.touch_for(channel, consumer, id, None, now)
     }
 
     /// The same, with another timeout than the consumer's if one is given.
@@ -148,12 +148,13 @@ impl<D: Disk> Topic<D> {
         &mut self,
         channel: &str,
         consumer: ConsumerId,
-        (id, timeout): (u64, Option<Duration>),
+        id: u64,
+        timeout: Option<Duration>,
         now: Now,
     ) -> Result<(), Unanswered> {
-        let timeouts = (timeout, self.settings.msg_timeout_max);
+        let timeout_max = self.settings.msg_timeout_max;
         let channel = self.channel(channel)?;
-        let result = channel.touch(consumer, id, now, timeouts);
+        let result = channel.touch(consumer, id, now, timeout, timeout_max);
         let due = channel.next_due();
         self.next_due = self.next_due.min(due);
         result

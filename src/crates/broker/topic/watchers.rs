@@ -33,7 +33,7 @@ impl<D: Disk> Topic<D> {
         let end = log.records.end();
         for (name, channel) in &mut self.channels {
             debug_assert!(name.is_ephemeral(), "a durable channel gets the backlog released");
-            if !log.admit(id, (name, channel), high_watermark) {
+            if !log.admit(id, name, channel, high_watermark) {
                 continue;
             }
             let from =
@@ -44,7 +44,7 @@ impl<D: Disk> Topic<D> {
             // `mem_queue_size` does not apply, since the topic keeps these messages anyway.
             let count = end.seq - from.seq;
             let first_deferred = log.deferred.partition_point(|it| it.pending.position < from);
-            channel.receive(id, (from, end), count, &log.deferred[first_deferred..], now);
+            channel.receive(id, from, end, count, &log.deferred[first_deferred..], now);
             channel.wake_for(count, wakes);
             self.next_due = self.next_due.min(channel.next_due());
         }

@@ -45,7 +45,7 @@ fn send(from: &Twin, to: &Twin) {
         let span = span.expect("reads");
         let Some(span) = span else { return };
         let wakes = &mut Wakes::default();
-        to.node.lock().append_span(name, (end, span, &bytes), to.now, wakes).expect("writes");
+        to.node.lock().append_span(name, end, span, &bytes, to.now, wakes).expect("writes");
     }
 }
 

@@ -206,7 +206,7 @@ impl Node {
     pub(super) fn add(&self, name: ChapterName, disk: &MemoryDisk, known: KnownChapter, now: Now) {
         let (mut log, _) = Log::open(disk.clone(), options().log).expect("opens");
         log.set_replicated(true);
-        self.topic.add_chapter((name, log), known, now, &mut Wakes::default()).expect("adds");
+        self.topic.add_chapter(name, log, known, now, &mut Wakes::default()).expect("adds");
     }
 
     /// Another node that has nothing but the copies, and takes them over.

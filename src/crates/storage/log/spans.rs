@@ -68,7 +68,7 @@ impl<D: Disk> Log<D> {
         let mut first = None;
         let at_damage = if self.is_replicated() { AtDamage::Stop } else { AtDamage::Skip };
         // This loads the record into memory, and skips removed ones.
-        let stop = self.read_by(from, u64::MAX, (Extent::Onwards, at_damage), &mut |record| {
+        let stop = self.read_by(from, u64::MAX, Extent::Onwards, at_damage, &mut |record| {
             first = Some(record.position);
             ControlFlow::Break(())
         })?;

@@ -90,7 +90,7 @@ fn topics_and_channels_are_found_again_whatever_their_valid_names() {
         let topic = SavedTopic::default();
         let channel = channel();
         let channels = names.map(|name| (name, &channel));
-        format_1::write(&topic_dir.disk(), (LogId::OWN, &topic), channels).unwrap();
+        format_1::write(&topic_dir.disk(), LogId::OWN, &topic, channels).unwrap();
     }
     let topics = dir.path().join("topics");
     fs::create_dir(topics.join("not valid.topic")).unwrap();
