@@ -8,10 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Disk, Record};
+use grapevine_storage::Record;
 use parking_lot::Mutex;
-
-use crate::topic::Topic;
 
 /// Most steps that are remembered. The oldest one goes first.
 const STEPS_MAX: usize = 64;
@@ -148,28 +146,16 @@ impl Stamp {
     }
 }
 
-impl<D: Disk> Topic<D> {
-    /// Compares all delays with a wall clock that was set. The next checkpoint has the new times.
-    pub fn clock_was_set(&mut self, now: Now) {
-        for publish in self.logs.iter_mut().flat_map(|(_, log)| &mut log.deferred) {
-            publish.due = publish.due.after_step(now);
-        }
-        for channel in self.channels.values_mut() {
-            channel.clock_was_set(now);
-            self.next_due = self.next_due.min(channel.next_due());
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+
     use grapevine_storage::MemoryDisk;
 
     use super::*;
     use crate::edge_tests::{
         BY, MINUTE, NOW, channel, consumer, drain, later, publish, topic_named,
     };
-    use crate::{IdSource, Pattern, Policies, Policy, Rules};
+    use crate::{IdSource, Pattern, Policies, Policy, Rules, Topic};
 
     const HOUR: i64 = 3_600_000_000_000;
 
@@ -225,7 +211,7 @@ mod tests {
             let at = NOW.mono;
             let from = NOW.wall;
             let to = NOW.wall + by;
-            topic.settings.clock_steps.add(ClockStep {
+            topic.settings().clock_steps.add(ClockStep {
                 at,
                 below_id: u64::MAX,
                 started: from,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use grapevine_storage::{Jump, LogId, Position, PriorAttempts, Ranges, SavedCursor};
 
-use crate::topic::limits::{Head, Waiting};
+use crate::limits::{Head, Waiting};
 use crate::topic_log::Age;
 
 /// A channel's place in one part.

@@ -6,33 +6,7 @@ use std::sync::atomic::Ordering;
 
 use grapevine_storage::{Disk, Lock, LogId, Synced, Syncing};
 
-use crate::{FileTask, Notice, StoredTopic, Topic, TopicOwner};
-
-impl<D: Disk> Topic<D> {
-    /// See [`Log::begin_sync`](grapevine_storage::Log::begin_sync). `None` also without the part.
-    ///
-    /// # Errors
-    ///
-    /// The error of an earlier sync, until its range has been written again.
-    pub fn begin_sync(&mut self, log_id: LogId) -> io::Result<Option<Syncing<D>>> {
-        self.logs.get_mut(log_id).map_or(Ok(None), |log| log.records.begin_sync())
-    }
-
-    /// Syncs in one call, during which the owner holds the topic.
-    #[cfg(test)]
-    pub(crate) fn sync(&mut self, log_id: LogId) -> io::Result<()> {
-        self.logs.get_mut(log_id).map_or(Ok(()), |log| log.records.sync())
-    }
-
-    /// Whether a failed sync left data that must be written again.
-    pub fn needs_rewrite(&self) -> bool {
-        self.logs.iter().any(|(_, log)| log.records.needs_rewrite())
-    }
-
-    fn log_ids(&self) -> Vec<LogId> {
-        self.logs.iter().map(|(id, _)| id).collect()
-    }
-}
+use crate::{FileTask, Notice, StoredTopic, TopicOwner};
 
 impl<D: Disk> StoredTopic<D> {
     /// Counts appended messages. Returns how many there are since the last background sync.
@@ -63,7 +37,7 @@ impl<D: Disk> StoredTopic<D> {
 
     /// The lock for the syncs of a part.
     pub(crate) fn device(&self, log_id: LogId) -> Arc<Lock<()>> {
-        self.lock().logs.get(log_id).map(|log_id| Arc::clone(&log_id.device)).unwrap_or_default()
+        self.lock().log_mut(log_id).map(|log| Arc::clone(&log.device)).unwrap_or_default()
     }
 
     /// Syncs everything written to a part. If that fails, writes again at once what may be
@@ -78,8 +52,8 @@ impl<D: Disk> StoredTopic<D> {
         let begun = {
             let mut core = self.lock();
             // Not for logs with replicas: a start finds a hole in them by the length of the file.
-            if self.options.is_fsync && log_id == LogId::OWN && !core.is_exiting {
-                core.logs.own.records.preallocate();
+            if self.options.is_fsync && log_id == LogId::OWN && !core.is_exiting() {
+                core.own_log().preallocate();
             }
             core.begin_sync(log_id)
         };
@@ -107,8 +81,7 @@ impl<D: Disk> StoredTopic<D> {
     }
 
     fn synced(&self, log_id: LogId, synced: Synced, owner: &dyn TopicOwner) -> io::Result<()> {
-        let result =
-            self.lock().logs.get_mut(log_id).map_or(Ok(()), |it| it.records.end_sync(synced));
+        let result = self.lock().log_mut(log_id).map_or(Ok(()), |it| it.records.end_sync(synced));
         if self.is_deleted.load(Ordering::SeqCst) {
             // The files were removed during the sync. They must not be written again: a new topic
             // of this name may have its own files there.
@@ -145,11 +118,11 @@ impl<D: Disk> StoredTopic<D> {
     }
 
     fn rewrite(&self, log_id: LogId, owner: &dyn TopicOwner) {
-        let rewrite = self.lock().logs.get_mut(log_id).and_then(|it| it.records.begin_rewrite());
+        let rewrite = self.lock().log_mut(log_id).and_then(|it| it.records.begin_rewrite());
         let Some(rewrite) = rewrite else { return };
         let rewritten = rewrite.run();
         let result =
-            self.lock().logs.get_mut(log_id).map_or(Ok(()), |it| it.records.end_rewrite(rewritten));
+            self.lock().log_mut(log_id).map_or(Ok(()), |it| it.records.end_rewrite(rewritten));
         self.note(&result, owner);
     }
 

@@ -407,7 +407,7 @@ fn touching_a_message_again_and_again_costs_no_memory() {
     for i in 1..10_000 {
         topic.touch("c", BY, id, later(NOW, Duration::from_micros(i))).expect("in flight");
     }
-    let noted = topic.channels["c"].consumers().deadlines_noted(BY);
+    let noted = topic.channel_named("c").consumers().deadlines_noted(BY);
     assert!(noted < 100, "{noted} deadlines for one message");
     topic.finish("c", BY, id, NOW).expect("in flight");
 }

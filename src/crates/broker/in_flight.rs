@@ -9,7 +9,7 @@ use rustc_hash::FxHashMap;
 use crate::ConsumerId;
 use crate::clock::Stamp;
 use crate::key_queues::{NO_KEY, UNKNOWN_KEY};
-use crate::topic::limits::Waiting;
+use crate::limits::Waiting;
 use crate::topic_log::Location;
 
 /// Why a FIN, REQ or TOUCH did nothing. `Display` is the end of the error frame's text.

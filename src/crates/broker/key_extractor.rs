@@ -190,7 +190,9 @@ impl Pointer {
     /// JSON, or has nothing or `null` there. Reads only as far as the first match.
     pub(crate) fn find<'a>(&self, body: &'a [u8]) -> Option<Cow<'a, [u8]>> {
         let mut json = Json::of_body(body);
-        self.steps.iter().try_for_each(|step| json.enter(step))?;
+        for step in &self.steps {
+            json.enter(step)?;
+        }
         json.value().filter(|value| *value != b"null").and_then(canonical)
     }
 
@@ -253,7 +255,12 @@ impl<'a> Json<'a> {
     fn enter(&mut self, step: &str) -> Option<()> {
         let skip = |json: &mut Self| json.value().and_then(|_| json.expect(b','));
         match self.sign()? {
-            b'[' => (0..step.parse::<usize>().ok()?).try_for_each(|_| skip(self)),
+            b'[' => {
+                for _ in 0..step.parse::<usize>().ok()? {
+                    skip(self)?;
+                }
+                Some(())
+            }
             b'{' => loop {
                 let name = text_of(self.value()?)?;
                 self.expect(b':')?;

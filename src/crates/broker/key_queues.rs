@@ -14,7 +14,7 @@ use grapevine_storage::LogId;
 use rustc_hash::FxHashMap;
 
 use crate::in_flight::{PendingMessage, Turn};
-use crate::topic::limits::Waiting;
+use crate::limits::Waiting;
 
 /// The key of a message from the journal, until its record is read.
 pub(crate) const UNKNOWN_KEY: u32 = 0;

@@ -17,20 +17,26 @@ macro_rules! mutant {
 mod catch_up;
 mod channel;
 mod chapter;
+mod chapters;
 #[cfg(test)]
 mod choice_tests;
 mod clock;
 mod consumers;
 mod cursor;
+mod dedup;
 mod device;
 #[cfg(test)]
 mod edge_tests;
 mod ids;
 mod in_flight;
+mod key_check;
 mod key_extractor;
+mod key_policy;
 mod key_queues;
+mod limits;
 #[cfg(test)]
 mod model_tests;
+mod moves;
 #[cfg(test)]
 mod order_tests;
 mod pending_messages;
@@ -44,6 +50,7 @@ mod topic;
 mod topic_log;
 #[cfg(test)]
 mod twin_tests;
+mod unsaved;
 #[cfg(test)]
 mod work_tests;
 
@@ -51,10 +58,12 @@ pub use channel::Channel;
 pub use chapter::Role;
 pub use clock::{ClockStep, ClockSteps, Now, Stamp};
 pub use consumers::{ConsumerId, ConsumerSettings, Locality, Signal};
+pub use dedup::DedupStats;
 pub use device::Waited;
 pub use ids::{IDS_FILE, IdSource};
 pub use in_flight::Unanswered;
 pub use key_extractor::{Fields, KeyExtractor, Named, Pointer};
+pub use limits::Dropped;
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules};
 pub use policy_change::{DropCause, QueueChange, QueueName, example_queues};
 pub use replica_log::ReplicaLog;
@@ -63,12 +72,11 @@ pub use stored::{FileTask, Loss, Notice, TopicOwner};
 pub use topic::checkpoint::{Checkpoint, Forgotten};
 pub use topic::compaction::OpenCompacted;
 pub use topic::dead_letters::{BacklogEnd, DEAD_SUFFIX, DeadLetter, dead_topic};
-pub use topic::dedup::DedupStats;
 pub use topic::deliver::{Delivery, PullLimits, Pulled};
 pub use topic::failover::{KnownChapter, Searched};
 pub use topic::gauge::Gauge;
 pub use topic::handover::Handover;
-pub use topic::limits::{Dropped, LimitStats};
+pub use topic::limits::LimitStats;
 pub use topic::order::{Blocked, OrderLimits};
 pub use topic::peek::{MessageState, PeekLimits, Seen, ShownId, Wants};
 pub use topic::recovery::{Missing, missing};

@@ -262,7 +262,7 @@ impl World {
         for (name, found) in read() {
             let stored = found.state.expect("we wrote it");
             if Some(&stored) != state_before(&name) {
-                let state = self.topic.lock().channels[&*name].saved(self.now);
+                let state = self.topic.lock().channel_named(&name).saved(self.now);
                 assert_eq!(plain(stored), plain(state), "{name}");
             }
         }

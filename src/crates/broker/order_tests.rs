@@ -501,7 +501,7 @@ fn an_id_is_known_for_its_window_although_its_message_is_gone() {
     }
     bench.topic.lock().give_up_last();
     bench.pass(99 * SECOND);
-    assert_eq!(bench.topic.lock().logs.own.records.start().seq, 3);
+    assert_eq!(bench.topic.lock().own_log().start().seq, 3);
     bench.crash();
     assert_eq!(bench.publish("a b c"), 3);
     bench.pass(27 * SECOND);

@@ -1,5 +1,6 @@
 //! The unfinished messages of a channel that it has handed out or deferred.
 
+mod changes;
 mod turns;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -7,11 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 use grapevine_protocol::Moment;
 use grapevine_storage::{LogId, Position};
 
+pub(crate) use self::changes::{Changes, Slot};
 use crate::clock::{Due, Now};
 use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
 use crate::key_queues::KeyQueues;
 use crate::places::Places;
-use crate::topic::checkpoint::{Changes, Slot};
+
 use crate::topic::replication::Updates;
 use crate::{ConsumerId, Unanswered};
 

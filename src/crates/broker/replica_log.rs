@@ -157,7 +157,10 @@ impl<D: Disk> ReplicaLog<D> {
                 return Ok(());
             }
             before()?;
-            names.iter().try_for_each(|name| log.disk().remove(name))
+            for name in &names {
+                log.disk().remove(name)?;
+            }
+            Ok(())
         })
     }
 }

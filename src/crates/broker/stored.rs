@@ -143,13 +143,13 @@ impl<D: Disk> StoredTopic<D> {
     }
 
     pub(crate) fn new(
-        core: Topic<D>,
+        mut core: Topic<D>,
         files: Option<(Journal<D>, D)>,
         options: FileOptions,
     ) -> Self {
         let needs_rewrite = AtomicBool::new(core.needs_rewrite());
         let (journal, compacted) = files.unzip();
-        let ids = IdFiles::new(core.logs.own.records.disk().clone());
+        let ids = IdFiles::new(core.own_log().disk().clone());
         Self {
             core: Lock::new(core),
             compacted,
@@ -296,12 +296,12 @@ impl<D: Disk> StoredTopic<D> {
 
     /// Notes how much of the topic's own backlog a start need not read, once for each segment.
     fn mark_backlog(&self, files: &mut Files<D>) {
-        let core = self.lock();
+        let mut core = self.lock();
         let Some(range) = core.undeferred_backlog().filter(|it| it.end != files.marked_until)
         else {
             return;
         };
-        let disk = core.logs.own.records.disk().clone();
+        let disk = core.own_log().disk().clone();
         drop(core);
         // After a failure a start only takes longer.
         if write_backlog_mark(&disk, &range).is_ok() {
@@ -336,7 +336,7 @@ impl<D: Disk> StoredTopic<D> {
     /// The last save before the process ends. Call [`sync_all`](Self::sync_all) afterwards.
     pub fn save_last(&self, now: Now, owner: &dyn TopicOwner) -> bool {
         mutant!(ForgetsAttemptsOnStop, self.lock().forget_attempts());
-        self.unless_gone(|| self.lock().logs.own.records.end_preallocation());
+        self.unless_gone(|| self.lock().own_log().end_preallocation());
         self.lock().touch_grown();
         self.save(now, owner)
     }
@@ -394,7 +394,7 @@ impl<D: Disk> StoredTopic<D> {
         if is_quiet || is_disk_full {
             self.lock().give_up_last();
         }
-        self.lock().is_disk_full = is_disk_full;
+        self.lock().set_disk_full(is_disk_full);
         self.drop_excess(now, owner);
         self.sweep_key_queues(now);
         let mut is_written = self.save(now, owner);
@@ -523,7 +523,7 @@ impl<D: Disk> StoredTopic<D> {
         let Some((id, _)) = self.lock().chapter(name) else { return Ok(None) };
         if is_kept {
             // With `--durability=memory`, some records may exist only in memory.
-            self.lock().logs.get_mut(id).map_or(Ok(()), |log| log.records.flush())?;
+            self.lock().log_mut(id).map_or(Ok(()), |log| log.records.flush())?;
             self.sync(id, owner)?;
         }
         let _files = self.files.lock();
@@ -586,7 +586,9 @@ fn with_planted_bugs(frame: &Frame, is_whole: bool) -> Frame {
     let mut frame = frame.clone();
     mutant!(
         CheckpointOmitsPending,
-        frame.channels.iter_mut().for_each(|(_, entry)| entry.state.pending.clear())
+        for (_, entry) in &mut frame.channels {
+            entry.state.pending.clear();
+        }
     );
     mutant!(
         IgnoresFailedCheckpoint && !is_whole,

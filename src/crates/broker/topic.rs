@@ -1,11 +1,13 @@
 //! A topic: its parts, which are append-only logs of messages, and the channels that read them.
 
+mod channels;
 pub(crate) mod checkpoint;
 pub(crate) mod compaction;
 pub(crate) mod dead_letters;
-pub(crate) mod dedup;
+mod dedup;
 pub(crate) mod deliver;
 pub(crate) mod failover;
+mod files;
 pub(crate) mod gauge;
 pub(crate) mod handover;
 pub(crate) mod limits;
@@ -21,21 +23,24 @@ pub(crate) mod stats;
 pub(crate) mod subscription;
 pub(crate) mod watchers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Batch, ChapterName, Damage, Disk, Log, LogId, Position, SavedChapter};
+use grapevine_storage::{Batch, Disk, Log, LogId, Position};
 
+use crate::chapters::Chapters;
 use crate::clock::{ClockSteps, Now};
+use crate::dedup::Dedup;
 use crate::in_flight::{PendingMessage, Turn};
+use crate::key_policy::KeyPolicy;
 use crate::key_queues::NO_KEY;
+use crate::limits::Limits;
+use crate::moves::Moves;
 use crate::topic::checkpoint::WHOLE_BYTES_MAX;
-use crate::topic::compaction::PendingMove;
-use crate::topic::dedup::Dedup;
-use crate::topic::limits::Limits;
 use crate::topic_log::{DeferredPublish, TopicLogs};
+use crate::unsaved::UnsavedChanges;
 use crate::{Channel, IdSource, OrderLimits, Signal};
 
 /// Settings shared by all topics of a node.
@@ -102,53 +107,34 @@ pub struct Deleted {
 const MEMORY_BYTES_UNSWEPT_MAX: u64 = 1 << 20;
 
 /// A topic with its channels. The owner guards all of it with one lock.
+///
+/// Only this module and those in `topic/` see its fields.
 pub struct Topic<D: Disk> {
-    pub(crate) name: TopicName,
-    pub(crate) settings: Arc<Settings>,
-    pub(crate) logs: TopicLogs<D>,
-    /// The open parts with copies: for publishes, and for moved messages.
-    pub(crate) written: Option<LogId>,
-    pub(crate) moved_to: Option<LogId>,
-    pub(crate) moving: Option<PendingMove>,
-    /// The last move, if it was given up.
-    pub(crate) given_up_move: Option<PendingMove>,
-    /// Parts of the last process that the topic does not deliver yet (see `take_over`).
-    pub(crate) inactive: BTreeMap<LogId, SavedChapter>,
-    /// Parts of the last process that channels with `in_order` wait for.
-    pub(crate) awaited: BTreeSet<ChapterName>,
-    /// Channels with `in_order` that may be able to go on.
-    pub(crate) freed: Vec<ChannelName>,
+    name: TopicName,
+    settings: Arc<Settings>,
+    logs: TopicLogs<D>,
+    channels: BTreeMap<ChannelName, Channel>,
+    chapters: Chapters,
+    moves: Moves,
+    unsaved: UnsavedChanges,
+    limits: Limits,
+    keys: KeyPolicy,
     /// The ids of the last messages; `None` without the policy `once`.
-    pub(crate) once: Option<Box<Dedup>>,
-    /// Whether the ids in the topic's files must go.
-    pub(crate) has_void_ids: bool,
-    /// The highest number of any part.
-    pub(crate) last_log_id: LogId,
-    pub(crate) channels: BTreeMap<ChannelName, Channel>,
-    pub(crate) is_paused: bool,
-    pub(crate) is_exiting: bool,
-    /// Changes since the last checkpoint: of the topic itself, of its parts with copies, and new
-    /// records in the side log.
-    pub(crate) is_dirty: bool,
-    pub(crate) has_changed_chapters: bool,
-    pub(crate) has_unsaved_compacted: bool,
-    /// Lasting channels that were deleted, and that were created, since the last checkpoint.
-    pub(crate) unsaved_names: (BTreeSet<ChannelName>, BTreeSet<ChannelName>),
-    /// How far the own log was released at the last checkpoint.
-    pub(crate) saved_high_watermark: Position,
-    /// The number of segments that had been filled when the ends of all logs were last saved.
-    pub(crate) known_segments: u64,
+    dedup: Option<Box<Dedup>>,
+    /// Channels with `in_order` in which a key may have become free.
+    freed: Vec<ChannelName>,
+    is_paused: bool,
+    is_exiting: bool,
     /// Size up to which a channel's checkpoint is written whole each time.
-    pub(crate) whole_bytes_max: u64,
+    whole_bytes_max: u64,
     /// Whether finished segments stay.
-    pub(crate) keeps_finished: bool,
-    pub(crate) limits: Limits,
+    keeps_finished: bool,
     /// Whether retention is off because the disk is full.
-    pub(crate) is_disk_full: bool,
+    is_disk_full: bool,
     /// No later than the `next_due` of any channel.
-    pub(crate) next_due: Moment,
-    pub(crate) message_count: u64,
-    pub(crate) message_bytes: u64,
+    next_due: Moment,
+    message_count: u64,
+    message_bytes: u64,
 }
 
 impl<D: Disk> Topic<D> {
@@ -157,29 +143,19 @@ impl<D: Disk> Topic<D> {
         Self {
             name,
             settings,
-            saved_high_watermark: log.start(),
-            known_segments: 0,
+            unsaved: UnsavedChanges::of_new_topic(log.start()),
             logs: TopicLogs::new(log),
-            written: None,
-            moved_to: None,
-            moving: None,
-            given_up_move: None,
-            inactive: BTreeMap::new(),
-            awaited: BTreeSet::new(),
-            freed: Vec::new(),
-            once: None,
-            has_void_ids: false,
-            last_log_id: LogId::COMPACTED,
             channels: BTreeMap::new(),
+            chapters: Chapters::new(),
+            moves: Moves::default(),
+            limits: Limits::default(),
+            keys: KeyPolicy::default(),
+            dedup: None,
+            freed: Vec::new(),
             is_paused: false,
             is_exiting: false,
-            is_dirty: true,
-            has_changed_chapters: false,
-            has_unsaved_compacted: false,
-            unsaved_names: Default::default(),
             whole_bytes_max: WHOLE_BYTES_MAX,
             keeps_finished: false,
-            limits: Limits::default(),
             is_disk_full: false,
             next_due: Moment::MAX,
             message_count: 0,
@@ -210,7 +186,7 @@ impl<D: Disk> Topic<D> {
     /// Whether the batches of several publishers may be stored as one. They may not if the topic
     /// can cut a batch or drop repeats from it, because each publisher needs its own answer then.
     pub fn may_merge_batches(&self) -> bool {
-        !self.limits.is_used && self.once.is_none() && !self.name.is_ephemeral()
+        !self.limits.are_used() && self.dedup.is_none() && !self.name.is_ephemeral()
     }
 
     /// Checks that the topic takes a batch. Drops repeats. Cuts a divisible one to what fits.
@@ -218,10 +194,10 @@ impl<D: Disk> Topic<D> {
         if self.is_exiting {
             return Err(PublishError::Exiting);
         }
-        if let Some(once) = self.once.as_mut().filter(|_| batch.has_keys()) {
-            once.drop_repeats(batch, now);
+        if let Some(dedup) = self.dedup.as_mut().filter(|_| batch.has_keys()) {
+            dedup.drop_repeats(batch, now);
         }
-        if self.limits.is_used && !batch.is_empty() { self.check_limits(batch) } else { Ok(()) }
+        if self.limits.are_used() && !batch.is_empty() { self.check_limits(batch) } else { Ok(()) }
     }
 
     /// Appends a batch to an open part, and releases it. Returns the new end of the part.
@@ -249,14 +225,17 @@ impl<D: Disk> Topic<D> {
         }
         let end = log.records.end();
         log.retention.last = Some(now.mono);
-        self.limits.key_check.note_stored(batch);
-        if self.limits.extractor.is_some() {
-            self.note_keys(id, batch, now);
+        self.keys.note_stored(batch);
+        if let Some(dedup) = &mut self.dedup
+            && self.keys.extractor().is_some()
+        {
+            let source = log.chapter.as_ref().map(|chapter| chapter.name);
+            dedup.note_stored(source, end.seq - batch.len() as u64, batch, now);
         }
         self.message_count += count;
         self.message_bytes += bytes;
         self.release(id, now, wakes);
-        if self.limits.is_used {
+        if self.limits.are_used() {
             drop(self.drop_excess(now)); // the next pull reports an error
         }
         if is_ephemeral {
@@ -294,67 +273,6 @@ impl<D: Disk> Topic<D> {
         })
     }
 
-    /// Whether the channel exists.
-    pub fn has_channel(&self, channel: &str) -> bool {
-        self.channels.contains_key(channel)
-    }
-
-    /// The channels' names, in order.
-    pub fn channel_names(&self) -> impl Iterator<Item = &ChannelName> {
-        self.channels.keys()
-    }
-
-    /// Creates a channel; `false` if it was there, or the topic is gone.
-    ///
-    /// The first channel gets the topic's backlog, later ones what is released from now on.
-    pub fn create_channel(&mut self, channel: &ChannelName, now: Now, wakes: &mut Wakes) -> bool {
-        !self.create_channels([channel], now, wakes).is_empty()
-    }
-
-    /// Creates channels together, so that each gets the topic's backlog. Returns the new ones.
-    pub fn create_channels<'a>(
-        &mut self,
-        channels: impl IntoIterator<Item = &'a ChannelName>,
-        now: Now,
-        wakes: &mut Wakes,
-    ) -> Vec<ChannelName> {
-        let mut created = Vec::new();
-        for channel in channels {
-            if !self.is_exiting && !self.has_channel(channel) {
-                self.insert_channel(channel, now);
-                created.push(channel.clone());
-            }
-        }
-        if !created.is_empty() {
-            self.release_all(now, wakes);
-        }
-        created
-    }
-
-    /// Adds a channel, and releases nothing.
-    pub(crate) fn insert_channel(&mut self, name: &ChannelName, now: Now) {
-        let mut created = Channel::new(self.logs.own.high_watermark, &self.settings, now);
-        created.set_rules(self.rules_for(name), &self.settings, !self.awaited.is_empty());
-        self.channels.insert(name.clone(), created);
-        self.is_dirty = true;
-        if !name.is_ephemeral() {
-            self.unsaved_names.1.insert(name.clone());
-            self.list_channel(name);
-        }
-    }
-
-    /// Deletes a channel with everything in it; `None` if there is none.
-    pub fn delete_channel(&mut self, channel: &str) -> Option<Deleted> {
-        let (name, channel) = self.channels.remove_entry(channel)?;
-        self.is_dirty = true;
-        if !name.is_ephemeral() {
-            self.unlist_channel(&name);
-            self.unsaved_names.1.remove(&name);
-            self.unsaved_names.0.insert(name);
-        }
-        Some(Deleted { consumers: channel.consumers().signals().cloned().collect() })
-    }
-
     /// Refuses further publishes and subscriptions. The owner then deletes or stores the topic.
     pub fn exit(&mut self) -> Deleted {
         self.is_exiting = true;
@@ -368,55 +286,14 @@ impl<D: Disk> Topic<D> {
         self.is_exiting
     }
 
+    #[cfg(test)]
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
     /// Where a part's log ends.
     pub fn end_of(&self, log_id: LogId) -> Position {
         self.logs.get(log_id).map(|log| log.records.end()).unwrap_or_default()
-    }
-
-    /// Keeps the files of finished messages, also without a `retention`.
-    pub const fn keep_finished(&mut self) {
-        self.keeps_finished = true;
-    }
-
-    /// Bytes of the topic's message files. No I/O.
-    pub fn disk_bytes(&self) -> u64 {
-        let segments = self.logs.iter().flat_map(|(_, log)| log.records.segments());
-        segments.map(|segment| segment.bytes).sum()
-    }
-
-    /// Writes what is only in memory (`--durability=memory`).
-    ///
-    /// # Errors
-    ///
-    /// When the log cannot be written.
-    pub fn flush(&mut self) -> std::io::Result<()> {
-        self.logs.iter_mut().map(|(_, log)| log.records.flush()).fold(Ok(()), Result::and)
-    }
-
-    /// Whether storing this batch takes disk space.
-    pub fn needs_disk(&self, batch: &Batch) -> bool {
-        let written = self.written.and_then(|id| self.logs.get(id));
-        written.unwrap_or(&self.logs.own).records.needs_disk(batch)
-    }
-
-    /// Lets the next checkpoint remove the last segments too, if everything in them is finished.
-    /// For a quiet topic or a full disk.
-    pub fn give_up_last(&mut self) {
-        for (_, log) in self.logs.iter_mut() {
-            log.records.give_up_last();
-        }
-    }
-
-    /// Releases file handles and buffers.
-    pub fn rest(&mut self) {
-        for (_, log) in self.logs.iter_mut() {
-            log.records.go_idle();
-        }
-    }
-
-    /// Damage found while reading since the last call.
-    pub fn take_damage(&mut self) -> Vec<Damage> {
-        self.logs.iter_mut().flat_map(|(_, log)| log.records.take_damage()).collect()
     }
 
     /// The time of the next [`expire`](Self::expire), or an earlier one.
@@ -436,6 +313,17 @@ impl<D: Disk> Topic<D> {
         }
     }
 
+    /// Compares all delays with a wall clock that was set. The next checkpoint has the new times.
+    pub fn clock_was_set(&mut self, now: Now) {
+        for publish in self.logs.iter_mut().flat_map(|(_, log)| &mut log.deferred) {
+            publish.due = publish.due.after_step(now);
+        }
+        for channel in self.channels.values_mut() {
+            channel.clock_was_set(now);
+            self.next_due = self.next_due.min(channel.next_due());
+        }
+    }
+
     /// Whether consumers have messages, or can get some before `end`.
     pub fn has_work_until(&self, end: Moment) -> bool {
         self.channels.values().any(|channel| channel.has_work_until(end))
@@ -449,31 +337,11 @@ impl<D: Disk> Topic<D> {
     /// Pauses or resumes the release of messages to channels.
     pub fn set_paused(&mut self, is_paused: bool, now: Now, wakes: &mut Wakes) {
         if std::mem::replace(&mut self.is_paused, is_paused) != is_paused {
-            self.is_dirty = true;
+            self.unsaved.topic_changed();
             mutant!(PauseKeepsLogOpen, return self.release_all(now, wakes));
             self.end_chapters();
         }
         self.release_all(now, wakes);
-    }
-
-    /// Stops or resumes a channel's deliveries; `false` if there is no such channel.
-    pub fn set_channel_paused(
-        &mut self,
-        channel: &str,
-        is_paused: bool,
-        wakes: &mut Wakes,
-    ) -> bool {
-        self.channels.get_mut(channel).map(|channel| channel.set_paused(is_paused, wakes)).is_some()
-    }
-
-    /// Drops all unfinished messages of a channel. Returns `false` if there is no such channel.
-    pub fn empty_channel(&mut self, channel: &str, wakes: &mut Wakes) -> bool {
-        let Some(found) = self.channels.get_mut(channel) else {
-            return false;
-        };
-        found.empty(wakes);
-        self.finish_inactive(channel);
-        true
     }
 }
 

@@ -11,8 +11,8 @@ use crate::chapter::{ChapterInfo, Role};
 use crate::clock::{Due, Now};
 use crate::in_flight::PendingMessage;
 use crate::key_queues::NO_KEY;
+use crate::limits::{Head, Waiting};
 use crate::topic::compaction::Emptying;
-use crate::topic::limits::Head;
 use crate::topic::retention::Retention;
 
 /// Channels read parts in this order. Parts of this process come last: a part that is still written
@@ -100,6 +100,27 @@ impl<D: Disk> TopicLog<D> {
     /// Messages that wait for their release.
     pub(crate) fn backlog(&self) -> u64 {
         if self.may_hold_back() { self.records.end().seq - self.high_watermark.seq } else { 0 }
+    }
+
+    /// `floor`, or an earlier place if the saved state of the copies does not reach so far.
+    pub(crate) fn free_below(&self, floor: Position) -> Position {
+        let Some(chapter) = self.chapter.as_ref().filter(|chapter| chapter.role != Role::LocalOnly)
+        else {
+            return floor;
+        };
+        if floor.seq <= chapter.free_below {
+            return floor;
+        }
+        let firsts = self.records.segments().into_iter().map(|segment| segment.first);
+        firsts.take_while(|first| first.seq <= chapter.free_below).last().unwrap_or_default()
+    }
+
+    /// The size of its backlog.
+    pub(crate) fn waiting(&self) -> Waiting {
+        match self.backlog() {
+            0 => Waiting::default(),
+            messages => Waiting::between(self.high_watermark, self.records.end(), messages),
+        }
     }
 
     /// Whether new records may come.

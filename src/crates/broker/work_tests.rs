@@ -85,7 +85,7 @@ fn timeouts_one_by_one_do_not_look_at_the_others() {
         }
         for id in 0..count {
             topic.expire(later(NOW, MINUTE + Duration::from_millis(id)), &mut Wakes::default());
-            assert_eq!(topic.channels["c"].pending().in_flight().len() as u64, count - id - 1);
+            assert_eq!(topic.channel_named("c").pending().in_flight().len() as u64, count - id - 1);
         }
     });
 }

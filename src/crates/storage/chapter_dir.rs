@@ -46,7 +46,10 @@ impl ChapterDir {
     /// Creates the directory, and syncs all names above it.
     pub fn create(&self) -> io::Result<()> {
         create_dir(&self.dir)?;
-        self.dir.ancestors().skip(1).take(ANCESTORS).try_for_each(sync_dir)
+        for ancestor in self.dir.ancestors().skip(1).take(ANCESTORS) {
+            sync_dir(ancestor)?;
+        }
+        Ok(())
     }
 
     /// Replaces the state file atomically. Creates the directory if it is missing. `durable`: the

@@ -126,7 +126,10 @@ pub fn sync<D: Disk>(disk: &D) -> io::Result<()> {
 pub fn remove<D: Disk>(disk: &D) -> io::Result<()> {
     // Backwards, so that the mark of a channel goes before its state.
     let files = disk.list()?;
-    files.iter().rev().filter(|file| is_its_file(file)).try_for_each(|file| disk.remove(file))
+    for file in files.iter().rev().filter(|file| is_its_file(file)) {
+        disk.remove(file)?;
+    }
+    Ok(())
 }
 
 /// The records of a part with copies that a channel has finished, by the files in its folder.

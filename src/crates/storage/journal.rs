@@ -188,7 +188,9 @@ impl<D: Disk> Journal<D> {
     ///
     /// The disk's error.
     pub fn remove(self) -> io::Result<()> {
-        [OLD_FILE, NEW_FILE, JOURNAL_FILE].iter().try_for_each(|file| self.disk.remove(file))?;
+        for file in [OLD_FILE, NEW_FILE, JOURNAL_FILE] {
+            self.disk.remove(file)?;
+        }
         self.disk.sync_replaced(&[])
     }
 

@@ -381,7 +381,9 @@ impl SyncHandle for MemoryHandle {
         let mut state = self.disk.state.lock();
         if let Err(error) = state.sync() {
             for (name, _) in &self.names {
-                state.files.get_mut(name).into_iter().for_each(File::lose);
+                if let Some(file) = state.files.get_mut(name) {
+                    file.lose();
+                }
             }
             return Err(error);
         }

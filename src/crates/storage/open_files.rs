@@ -163,7 +163,9 @@ impl OpenFiles {
             }
         }
         drop(ring);
-        closed.into_iter().map(Some).for_each(close);
+        for file in closed {
+            close(Some(file));
+        }
     }
 }
 

@@ -69,7 +69,10 @@ impl Ranges {
         }
         let is_behind = self.ranges.last() <= other.ranges.first();
         if other.len() <= FEW || is_behind {
-            return other.iter().for_each(|(from, until)| self.insert(from, until));
+            for (from, until) in other.iter() {
+                self.insert(from, until);
+            }
+            return;
         }
         let mut all = [&self.ranges[..], &other.ranges].concat();
         all.sort_unstable();

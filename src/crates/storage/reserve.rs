@@ -82,7 +82,10 @@ pub fn is_disk_full(error: &io::Error) -> bool {
 /// Fills the file with zeros, where the file system cannot reserve space.
 fn fill(file: &fs::File, bytes: u64) -> io::Result<()> {
     let block = vec![0; BYTES_MIN as usize];
-    (0..bytes).step_by(block.len()).try_for_each(|at| file.write_all_at(&block, at))
+    for at in (0..bytes).step_by(block.len()) {
+        file.write_all_at(&block, at)?;
+    }
+    Ok(())
 }
 
 /// The reserve is one part in this many of the disk.

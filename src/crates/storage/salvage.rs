@@ -145,7 +145,10 @@ impl<D: Disk> Salvage<D> {
     ///
     /// The disk's error.
     pub fn remove(self) -> io::Result<()> {
-        self.files.iter().try_for_each(|file| self.disk.remove(&file.name))
+        for file in &self.files {
+            self.disk.remove(&file.name)?;
+        }
+        Ok(())
     }
 }
 

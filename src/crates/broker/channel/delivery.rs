@@ -12,9 +12,9 @@ use crate::clock::{ClockSteps, Now, Stamp};
 use crate::consumers::Consumer;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
+use crate::key_check::KeyCheck;
+use crate::limits::{Cut, Head};
 use crate::topic::dead_letters::{DEAD_LETTERS_MAX, NO_CONSUMER};
-use crate::topic::limits::{Cut, Head};
-use crate::topic::order::KeyCheck;
 use crate::topic_log::TopicLogs;
 use crate::{ConsumerId, Delivery, PullLimits, Pulled, Wakes};
 

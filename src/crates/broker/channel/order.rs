@@ -8,11 +8,11 @@ use grapevine_storage::{Disk, LogId, Record};
 use super::Channel;
 use crate::clock::Now;
 use crate::in_flight::{PendingMessage, Turn};
+use crate::key_check::KeyCheck;
 use crate::key_queues::{KeyQueues, UNKNOWN_KEY, UNREADABLE_KEY};
-use crate::topic::checkpoint::Slot;
+use crate::limits::{Cut, Waiting};
+use crate::pending_messages::Slot;
 use crate::topic::gauge::first_at;
-use crate::topic::limits::{Cut, Waiting};
-use crate::topic::order::KeyCheck;
 use crate::topic_log::TopicLogs;
 use crate::{OrderLimits, Rules, Settings, Wakes};
 

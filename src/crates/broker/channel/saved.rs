@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use grapevine_storage::{Attempt, ChannelEntry, Disk, Log, LogId, SavedChannel, SavedMessage};
 
 use super::Channel;
-use crate::clock::Now;
+use crate::clock::{Due, Now};
 use crate::cursor::ChannelCursor;
 use crate::in_flight::{PendingMessage, Turn};
-use crate::topic::checkpoint::remembered;
+
 use crate::topic::failover::InactiveCursor;
 use crate::topic::recovery::is_in;
 use crate::topic_log::{Age, DeferredPublish, TopicLogs};
@@ -108,7 +108,7 @@ impl Channel {
         };
         let pending = self.pending.iter().filter(|(_, pending)| !is_searched(pending));
         let pending =
-            pending.map(|(place, pending)| remembered(self.pending.due_at(place), pending, now));
+            pending.map(|(place, pending)| saved_message(self.pending.due_at(place), pending, now));
         let inactive = self.inactive.values().flat_map(|inactive| inactive.pending.iter().copied());
         self.saved_with(pending.chain(inactive).collect())
     }
@@ -130,7 +130,7 @@ impl Channel {
             if let Some(pending) = self.pending.get_mut(place)
                 && !pending.is_saved
             {
-                changed.push(remembered(due, pending, now));
+                changed.push(saved_message(due, pending, now));
                 pending.is_saved = true;
             }
         }
@@ -290,4 +290,15 @@ impl Channel {
             }
         }
     }
+}
+
+/// A pending message as the journal has it. `due`: the end of its delay.
+fn saved_message(due: Option<Due>, pending: &PendingMessage, now: Now) -> SavedMessage {
+    // Such a message has its key's turn and only waits for its part. Saved with a delay, it would
+    // come back as a deferred publish, which later messages pass.
+    let due = due.filter(|_| pending.turn != Turn::Has || pending.attempts > 0);
+    let (timestamp, deliver_at) =
+        due.map_or((pending.timestamp, 0), |due| due.stored(pending.timestamp, now));
+    let PendingMessage { log_id, position, id, attempts, .. } = *pending;
+    SavedMessage { log_id, position, id, attempts, timestamp, deliver_at }
 }

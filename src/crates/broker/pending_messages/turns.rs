@@ -4,7 +4,7 @@
 use super::PendingMessages;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_queues::{KeyQueues, UNKNOWN_KEY};
-use crate::topic::checkpoint::Slot;
+use crate::pending_messages::Slot;
 
 /// Has the key of a message that stands in no line read again when it enters one. Only its record
 /// tells whether the key is outdated by then.

@@ -17,18 +17,14 @@ impl<D: Disk> StoredTopic<D> {
         let mut files = self.files.lock();
         let mut core = self.lock();
         core.begin_recall();
-        files.ids.read(&mut |line| core.recall_line(line, now))?;
-        if let Some(search) = core.search_ids(None, now) {
-            let noted = search.run(&mut core.logs.own.records)?;
-            core.recall_log(None, noted, now);
-        }
-        Ok(())
+        files.ids.read(&mut |line| core.recall_line(&line, now))?;
+        core.recall_own_log(now)
     }
 
     /// Whether [`found_chapter`](Self::found_chapter) has anything to do.
     pub fn awaits_chapters(&self) -> bool {
         let core = self.lock();
-        core.once.is_some() || core.is_ordered()
+        core.has_once() || core.is_ordered()
     }
 
     /// Notes at a start that the last process delivered a part. Its ids count at once, and channels
@@ -39,7 +35,7 @@ impl<D: Disk> StoredTopic<D> {
     /// Its log cannot be read.
     pub fn found_chapter(&self, name: ChapterName, disk: D, now: Now) -> io::Result<()> {
         self.lock().await_chapter(name);
-        if self.lock().once.is_none() {
+        if !self.lock().has_once() {
             return Ok(());
         }
         self.recall_chapter(name, &mut Log::open(DryDisk(disk), self.options.log.clone())?.0, now)
@@ -51,21 +47,25 @@ impl<D: Disk> StoredTopic<D> {
         log: &mut Log<E>,
         now: Now,
     ) -> io::Result<()> {
-        let Some(search) = self.lock().search_ids(Some(name), now) else { return Ok(()) };
-        let noted = search.run(log)?;
-        self.lock().recall_log(Some(name), noted, now);
+        let search = self.lock().dedup_mut().map(|dedup| dedup.search(Some(name), now));
+        let Some(search) = search else { return Ok(()) };
+        let records = search.run(log)?;
+        if let Some(dedup) = self.lock().dedup_mut() {
+            dedup.recall_log(Some(name), records, now);
+        }
         Ok(())
     }
 
     /// Writes new ids, before the segments that have them go.
     pub(super) fn save_ids(&self, files: &mut IdFiles<D>, now: Now) -> io::Result<()> {
         let mut core = self.lock();
-        let is_void = std::mem::take(&mut core.has_void_ids);
-        if self.compacted.is_none() || !is_void && core.once.is_none() {
+        let is_void = core.take_void_ids();
+        if self.compacted.is_none() || !is_void && !core.has_once() {
             return Ok(());
         }
         let lines = core.safe_ids(now);
-        let (window, ids_max) = core.id_limits();
+        let window = core.dedup_window();
+        let ids_max = core.ids_max();
         drop(core);
         if is_void {
             files.forget();

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{
-    Batch, Disk, Log, LogId, Position, Ranges, Record, SegmentInfo, StoredMessage,
-};
+use grapevine_storage::{Batch, Disk, Log, LogId, Position, Record, SegmentInfo, StoredMessage};
 
 use crate::chapter::Role;
+use crate::chapters::Purpose;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::PendingMessage;
+use crate::moves::Move;
 use crate::topic::replication::{ReplicationHandle, Stored};
 use crate::topic::{PublishError, Wakes};
 use crate::topic_log::{Location, TopicLog};
@@ -44,26 +44,11 @@ pub type OpenCompacted<'a, D> = &'a mut dyn FnMut() -> io::Result<Log<D>>;
 
 /// Records that were read to be moved.
 #[derive(Default)]
-struct Cargo {
+struct ReadRecords {
     records: Vec<(Location, Batch)>,
     bytes: u64,
     /// The state of each part once the records are moved.
     emptying: Vec<(LogId, Emptying)>,
-}
-
-/// Messages that are in their new places too, and wait for the copies of these.
-#[derive(Debug)]
-pub(crate) struct PendingMove {
-    to: Stored,
-    places: BTreeMap<Location, Position>,
-}
-
-impl PendingMove {
-    /// The records of a part that are being moved.
-    pub(crate) fn seqs_in(&self, log_id: LogId) -> Ranges {
-        let of_log = self.places.keys().filter(|old| old.log_id == log_id);
-        of_log.map(|old| (old.position.seq, old.position.seq + 1)).collect()
-    }
 }
 
 /// The segment of a log whose messages were moved last.
@@ -97,12 +82,12 @@ impl<D: Disk> Topic<D> {
             return Ok(false);
         }
         self.keep_in_memory()?;
-        let cargo = self.gather(None, is_thorough)?;
-        if cargo.records.is_empty() {
+        let read = self.read_movable(None, is_thorough)?;
+        if read.records.is_empty() {
             return Ok(false);
         }
         self.open_compacted(open_compacted)?;
-        let (places, result) = self.unload(LogId::COMPACTED, cargo);
+        let (places, result) = self.append_moved(LogId::COMPACTED, read);
         for &Location { log_id, position } in places.keys() {
             if let Some(log) = self.logs.get_mut(log_id) {
                 log.unsaved = Some(log.unsaved.map_or(position, |before| before.min(position)));
@@ -124,26 +109,25 @@ impl<D: Disk> Topic<D> {
         is_thorough: bool,
         replication: &mut dyn ReplicationHandle<D>,
     ) -> Result<Option<Stored>, PublishError> {
-        if self.moving.is_some() || self.is_exiting {
+        if self.is_compacting() || self.is_exiting {
             return Ok(None);
         }
-        let cargo = self.gather(Some(&*replication), is_thorough)?;
-        if cargo.records.is_empty() {
+        let read = self.read_movable(Some(&*replication), is_thorough)?;
+        if read.records.is_empty() {
             return Ok(None);
         }
-        let id = self.open_chapter(true, replication)?;
-        let (places, result) = self.unload(id, cargo);
+        let id = self.open_chapter(Purpose::Compaction, replication)?;
+        let (places, result) = self.append_moved(id, read);
         let end = self.logs.get(id).map(|log| log.records.end()).unwrap_or_default();
         let to = self.ship(id, end, replication);
-        self.moving = Some(PendingMove { to, places });
-        self.given_up_move = None;
+        self.moves.begin(Move { to, places });
         result.inspect_err(|_| self.abort_compaction())?;
         Ok(Some(to))
     }
 
     /// Whether a move waits for its copies.
     pub const fn is_compacting(&self) -> bool {
-        self.moving.is_some()
+        self.moves.pending().is_some()
     }
 
     /// Gives up the old places of a move, if the new ones have as many copies. Returns whether it
@@ -153,17 +137,16 @@ impl<D: Disk> Topic<D> {
             let name = self.logs.get(id)?.chapter.as_ref()?.name;
             replication.replica_count(name, end)
         };
-        let is_replicated = |PendingMove { to, places }: &PendingMove| {
+        let is_replicated = |Move { to, places }: &Move| {
             mutant!(FinishesCompactedEarly, return true);
             let after = |position: Position| Position { seq: position.seq + 1, ..position };
             let before =
                 places.keys().map(|old| replica_count(old.log_id, after(old.position))).max();
             replica_count(to.log_id, to.end) >= before.flatten()
         };
-        if !self.moving.as_ref().is_some_and(is_replicated) {
+        let Some(Move { to, mut places }) = self.moves.finish_if(is_replicated) else {
             return false;
-        }
-        let Some(PendingMove { to, mut places }) = self.moving.take() else { return false };
+        };
         // Another node delivers those of a part that has ceased meanwhile.
         let is_primary = |id| self.logs.get(id).is_some_and(|it| it.role() == Some(Role::Primary));
         places.retain(|old, _| is_primary(old.log_id));
@@ -173,9 +156,8 @@ impl<D: Disk> Topic<D> {
 
     /// Leaves the messages of a move in their old places.
     pub fn abort_compaction(&mut self) {
-        if let Some(moving) = self.moving.take() {
-            self.point_to(moving.to.log_id, &BTreeMap::new());
-            self.given_up_move = Some(moving);
+        if let Some(log_id) = self.moves.abort() {
+            self.point_to(log_id, &BTreeMap::new());
         }
     }
 
@@ -198,7 +180,7 @@ impl<D: Disk> Topic<D> {
         replication.take_if(|_| !is_durable);
         self.abort_compaction();
         let id = match &mut replication {
-            Some(replication) => self.open_chapter(true, *replication)?,
+            Some(replication) => self.open_chapter(Purpose::Compaction, *replication)?,
             None => self.open_compacted(open_compacted)?,
         };
         let Some(log) = self.logs.get_mut(id) else { return Ok(None) };
@@ -231,16 +213,16 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Reads the unfinished messages of old segments: those that have copies, or the others.
-    fn gather(
+    fn read_movable(
         &mut self,
         replication: Option<&dyn ReplicationHandle<D>>,
         is_thorough: bool,
-    ) -> io::Result<Cargo> {
+    ) -> io::Result<ReadRecords> {
         let with_replicas = replication.is_some();
         let is_ordered = self.is_ordered();
         let has_durable = self.channels.keys().any(|name| !name.is_ephemeral());
         let has_replicas = |log: &TopicLog<D>| has_durable && log.role() == Some(Role::Primary);
-        let mut cargo = Cargo::default();
+        let mut read = ReadRecords::default();
         let mut pending = None;
         let chapter = self.logs.oldest_first(|id, _| id.is_chapter());
         let too_many = &chapter[..chapter.len().saturating_sub(CHAPTERS_MAX)];
@@ -248,7 +230,9 @@ impl<D: Disk> Topic<D> {
         for id in self.logs.oldest_first(|_, _| true) {
             newer -= if id.is_chapter() { self.segments(id).len() } else { 0 };
             let Some(log) = self.logs.get(id) else { continue };
-            if has_replicas(log) != with_replicas || Some(id) == self.moved_to {
+            if has_replicas(log) != with_replicas
+                || Some(id) == self.chapters.open_for(Purpose::Compaction)
+            {
                 continue;
             }
             let heads = self.channels.values().filter_map(|it| Some(it.cursors().get(id)?.next));
@@ -268,9 +252,9 @@ impl<D: Disk> Topic<D> {
             if let Some(kept) = log.retention.from {
                 old.retain(|segment| segment.end <= kept); // retention keeps the others anyway
             }
-            self.gather_from(id, &old, is_forced, &mut pending, &mut cargo)?;
+            self.read_movable_from(id, &old, is_forced, &mut pending, &mut read)?;
         }
-        Ok(cargo)
+        Ok(read)
     }
 
     pub(crate) fn segments(&self, id: LogId) -> Vec<SegmentInfo> {
@@ -279,13 +263,13 @@ impl<D: Disk> Topic<D> {
 
     /// Reads from `segments` in order, up to the first that has too many unfinished messages.
     /// `pending`: the places of all unfinished messages, once they are needed.
-    fn gather_from(
+    fn read_movable_from(
         &mut self,
         id: LogId,
         segments: &[SegmentInfo],
         is_forced: bool,
         pending: &mut Option<Vec<Location>>,
-        cargo: &mut Cargo,
+        read: &mut ReadRecords,
     ) -> io::Result<()> {
         for (segment, movable) in segments.iter().zip(self.movable_bytes(id, segments)) {
             let movable = if is_forced { movable.max(MOVED_BYTES_MAX) } else { movable };
@@ -295,7 +279,7 @@ impl<D: Disk> Topic<D> {
                 .fold((0, 0), |(least, most), of_one| (u64::max(least, of_one.0), most + of_one.1));
             let Some(log) = self.logs.get_mut(id).filter(|_| most > 0) else { continue };
             let mut emptying = log.emptying.of(segment);
-            let left = MOVED_MESSAGES_MAX - cargo.records.len();
+            let left = MOVED_MESSAGES_MAX - read.records.len();
             let is_refused = emptying.refused == Some((most, movable));
             if left == 0 || is_refused || is_too_many(least, segment, movable) {
                 break;
@@ -308,17 +292,17 @@ impl<D: Disk> Topic<D> {
                 break;
             }
             let bytes_max = movable.saturating_sub(emptying.moved_bytes);
-            let before = cargo.bytes;
+            let before = read.bytes;
             // The next call moves the rest.
             let Some(count) =
-                cargo.load(&mut log.records, &wanted[..wanted.len().min(left)], bytes_max)?
+                read.load(&mut log.records, &wanted[..wanted.len().min(left)], bytes_max)?
             else {
                 // Read these messages again only after some are finished, or if more can be freed.
                 log.emptying = Emptying { refused: Some((most, movable)), ..emptying };
                 break;
             };
-            emptying.moved_bytes += cargo.bytes - before;
-            cargo.emptying.push((id, emptying));
+            emptying.moved_bytes += read.bytes - before;
+            read.emptying.push((id, emptying));
             if count < wanted.len() {
                 break;
             }
@@ -351,23 +335,25 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Appends records to a side part. Returns the new places of those before the first error.
-    fn unload(
+    fn append_moved(
         &mut self,
         to: LogId,
-        cargo: Cargo,
+        read: ReadRecords,
     ) -> (BTreeMap<Location, Position>, io::Result<()>) {
         let mut places = BTreeMap::new();
         let Some(log) = self.logs.get_mut(to) else { return (places, Ok(())) };
-        let result = cargo.records.into_iter().try_for_each(|(location, mut batch)| {
-            places.insert(location, log.records.append(&mut batch, 0, 0, 0)?);
-            Ok(())
-        });
-        for (id, emptying) in cargo.emptying.into_iter().filter(|_| result.is_ok()) {
+        for (location, mut batch) in read.records {
+            match log.records.append(&mut batch, 0, 0, 0) {
+                Ok(position) => places.insert(location, position),
+                Err(error) => return (places, Err(error)),
+            };
+        }
+        for (id, emptying) in read.emptying {
             if let Some(log) = self.logs.get_mut(id) {
                 log.emptying = emptying;
             }
         }
-        (places, result)
+        (places, Ok(()))
     }
 
     /// Points all channels to the new places of their messages, also of those in flight.
@@ -387,8 +373,7 @@ impl<D: Disk> Topic<D> {
         let end = log.records.end();
         let from = std::mem::replace(&mut log.high_watermark, end);
         if !id.is_chapter() {
-            self.has_unsaved_compacted = true;
-            self.is_dirty = true;
+            self.unsaved.compacted();
             return;
         }
         for (name, channel) in &mut self.channels {
@@ -404,7 +389,7 @@ impl<D: Disk> Topic<D> {
     }
 }
 
-impl Cargo {
+impl ReadRecords {
     /// Reads the `wanted` records, until there are [`MOVED_BYTES_MAX`]. Returns their number.
     /// `None`: they have more than `bytes_max`, and none is taken.
     fn load<D: Disk>(

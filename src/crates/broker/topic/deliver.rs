@@ -60,7 +60,7 @@ impl<D: Disk> Topic<D> {
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<Pulled> {
-        if self.limits.is_used {
+        if self.limits.are_used() {
             self.drop_excess(now)?;
         }
         let keeps_bodies = self.name.is_ephemeral();
@@ -75,7 +75,7 @@ impl<D: Disk> Topic<D> {
             logs: &mut self.logs,
             keeps_bodies,
             steps: &self.settings.clock_steps,
-            key_check: &self.limits.key_check,
+            key_check: self.keys.check(),
         };
         let pulled = channel.pull(source, consumer, limits, now, wakes, deliver);
         self.next_due = self.next_due.min(channel.next_due());

@@ -16,6 +16,7 @@ use grapevine_storage::{
 use crate::catch_up::Progress;
 use crate::channel::RestoredLog;
 use crate::chapter::{ChapterInfo, ListedChannel, Role};
+use crate::chapters::Purpose;
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
 use crate::topic::{Topic, Wakes};
@@ -152,28 +153,22 @@ fn first_unfinished(
 impl<D: Disk> Topic<D> {
     /// The positions that the journal has for the channels of a resting part.
     pub(crate) fn saved_positions(&self, name: ChapterName) -> BTreeMap<ChannelName, Position> {
-        let Some(id) = self.inactive_id(name) else { return BTreeMap::new() };
+        let Some(id) = self.chapters.inactive_id(name) else { return BTreeMap::new() };
         let all = self.channels.iter();
         all.filter_map(|(name, it)| Some((name.clone(), it.inactive(id)?.cursor.next))).collect()
     }
 
-    fn inactive_id(&self, name: ChapterName) -> Option<LogId> {
-        self.inactive.iter().find(|(_, log_id)| log_id.name == name).map(|(&id, _)| id)
-    }
-
     /// The resting parts, and for each whether the other nodes have forgotten it.
     pub fn inactive_chapters(&self) -> Vec<(ChapterName, bool)> {
-        let unsaved = self.awaited.iter().filter(|name| self.inactive_id(**name).is_none());
-        let inactive = self.inactive.values().map(|log_id| (log_id.name, log_id.is_local_only));
-        inactive.chain(unsaved.map(|name| (*name, false))).collect()
+        self.chapters.inactive_names()
     }
 
     /// Forgets a resting part: it is gone, or another node delivers it.
     pub fn drop_inactive(&mut self, name: ChapterName) {
         self.stop_awaiting(name);
-        let Some(id) = self.inactive_id(name) else { return };
-        self.inactive.remove(&id);
-        self.has_changed_chapters = true;
+        let Some(id) = self.chapters.inactive_id(name) else { return };
+        self.chapters.remove_inactive(id);
+        self.unsaved.chapters_changed();
         for channel in self.channels.values_mut() {
             channel.set_inactive(id, None);
         }
@@ -181,10 +176,10 @@ impl<D: Disk> Topic<D> {
 
     /// Lets a part rest whose folder has files of format 1. `found`: what these say.
     pub fn adopt_chapter(&mut self, name: ChapterName, found: Found) {
-        if self.inactive_id(name).is_some() {
+        if self.chapters.inactive_id(name).is_some() {
             return;
         }
-        let id = self.next_log_id(false);
+        let id = self.next_log_id(Purpose::Publishes);
         let topic = found.topic.unwrap_or_default();
         let mut high_watermark = topic.high_watermark;
         let has_channels = !found.channels.is_empty();
@@ -201,14 +196,14 @@ impl<D: Disk> Topic<D> {
             channel.set_inactive(id, Some(InactiveCursor { cursor, pending: state.pending }));
         }
         let backlog_from = (topic.is_paused || !has_channels).then_some(high_watermark);
-        self.inactive.insert(id, SavedChapter { name, backlog_from, ..SavedChapter::default() });
+        self.chapters
+            .add_inactive(id, SavedChapter { name, backlog_from, ..SavedChapter::default() });
     }
 
     /// Notes that a channel was emptied or deleted. That covers all records of resting parts.
     pub(crate) fn finish_inactive(&mut self, channel: &str) {
-        for log_id in self.inactive.values_mut() {
-            log_id.deleted.insert(channel.to_owned(), u64::MAX);
-            self.has_changed_chapters = true;
+        if self.chapters.finish_inactive(channel) {
+            self.unsaved.chapters_changed();
         }
         if let Some(channel) = self.channels.get_mut(channel) {
             channel.forget_inactive();
@@ -223,7 +218,7 @@ impl<D: Disk> Topic<D> {
         known: &mut KnownChapter,
     ) -> Vec<ChannelName> {
         mutant!(LostStateHasNoChannels, return Vec::new());
-        let saved = self.inactive_id(name).map(|id| &self.inactive[&id]);
+        let saved = self.chapters.inactive(name).map(|(_, saved)| saved);
         if !known.lacks_channels() || saved.is_some_and(|saved| saved.is_local_only) {
             return Vec::new();
         }
@@ -245,14 +240,14 @@ impl<D: Disk> Topic<D> {
 
     /// From where the log of a part must be searched for deferred publishes.
     pub fn search_from(&self, name: ChapterName, known: &KnownChapter) -> Position {
-        let Some(id) = self.inactive_id(name) else { return Position::default() };
+        let Some((id, saved)) = self.chapters.inactive(name) else { return Position::default() };
         let saved_end = |channel: &crate::Channel| Some(channel.inactive(id)?.cursor.known_end);
         let listed = known.channels.iter();
         let listed = listed.filter(|(name, done)| !name.is_ephemeral() && **done != Ranges::all());
         let of_listed = listed.map(|(name, _)| self.channels.get(name).and_then(saved_end));
         let ends = of_listed.map(Option::unwrap_or_default);
         let ends = ends.chain(self.channels.values().filter_map(saved_end));
-        ends.chain(self.inactive[&id].backlog_from).min().unwrap_or_default()
+        ends.chain(saved.backlog_from).min().unwrap_or_default()
     }
 
     /// Gives a part to the channels (rule K3). Returns the channels that were created for it.
@@ -271,8 +266,9 @@ impl<D: Disk> Topic<D> {
         if self.is_exiting || self.logs.id_of(name).is_some() {
             return Err(io::Error::other("the topic is closing, or has the chapter already"));
         }
-        let id = self.inactive_id(name).unwrap_or_else(|| self.next_log_id(false));
-        let saved = self.inactive.remove(&id);
+        let id =
+            self.chapters.inactive_id(name).unwrap_or_else(|| self.next_log_id(Purpose::Publishes));
+        let saved = self.chapters.remove_inactive(id);
         self.stop_awaiting(name);
         for publish in searched.deferred.iter_mut() {
             publish.pending.log_id = id;
@@ -294,7 +290,7 @@ impl<D: Disk> Topic<D> {
         log.deferred =
             deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));
         self.logs.insert(id, log);
-        self.has_changed_chapters = true;
+        self.unsaved.chapters_changed();
 
         let created = self.create_listed(id, now);
         let Some(log) = self.logs.get_mut(id) else { return Ok(created) };

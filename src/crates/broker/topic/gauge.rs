@@ -1,13 +1,14 @@
 //! What an operator needs to judge a queue: what waits, since when, and what holds it up.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Disk, Log, Position, Record};
 
 use crate::clock::{Now, Stamp};
+use crate::limits::Head;
 use crate::topic::Topic;
-use crate::topic::limits::Head;
 use crate::topic::order::{Blocked, blocked};
 
 /// One queue at one moment: a channel, or the messages that its topic keeps back.
@@ -52,8 +53,9 @@ impl<D: Disk> Topic<D> {
     pub fn gauges(&mut self, now: Now) -> Vec<Gauge> {
         let mut own = Gauge {
             received: self.message_count,
-            overflowed: self.limits.dropped.overflow,
-            is_full: self.is_held_back() && self.limits.refuses(&self.limits.rules, self.backlog()),
+            overflowed: self.limits.dropped().overflow,
+            is_full: self.is_held_back()
+                && self.limits.refuses(self.limits.rules(), self.backlog()),
             is_paused: self.is_paused,
             ..Gauge::default()
         };
@@ -71,7 +73,7 @@ impl<D: Disk> Topic<D> {
             channel: Some(name.clone()),
             oldest: channel.first_waiting(&mut self.logs).map(|it| steps.published(it, now)),
             is_full: self.limits.refuses(channel.rules(), channel.limited()),
-            blocked: blocked(channel, &mut self.logs, &self.limits.extractor),
+            blocked: blocked(channel, &mut self.logs, self.keys.extractor().map(Arc::as_ref)),
             reads_no_further: channel.reads_no_further(),
             ..channel.gauge()
         });

@@ -9,36 +9,15 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Batch, Disk, Position, Record};
+use grapevine_storage::{Batch, Disk, Record};
 
-use crate::clock::{ClockSteps, Stamp};
-use crate::policy::{Overflow, Policies, Rules};
-use crate::topic::order::KeyCheck;
-use crate::topic_log::TopicLog;
+use crate::clock::Stamp;
+use crate::limits::{Cut, Dropped, Head, Waiting};
+use crate::policy::Policies;
 use crate::{KeyExtractor, Now, PublishError, Topic};
 
 /// Most bytes of messages that one call drops. Bounds the time the topic's lock is held.
 const DROPPED_BYTES_MAX: usize = 4 << 20;
-
-/// Messages that policies have dropped, since the start of the process.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Dropped {
-    /// Dropped because a queue was full.
-    pub overflow: u64,
-    /// Dropped because they were too old.
-    pub expired: u64,
-}
-
-impl Dropped {
-    pub(crate) const fn add(&mut self, more: Self) {
-        self.overflow += more.overflow;
-        self.expired += more.expired;
-    }
-
-    const fn is_some(self) -> bool {
-        self.overflow > 0 || self.expired > 0
-    }
-}
 
 /// Messages that policies have kept out of a topic's queues, since the start of the process.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -53,101 +32,49 @@ pub struct LimitStats {
     pub dead: Vec<(ChannelName, u64)>,
 }
 
-/// The first waiting message of a queue. Each publish and pull compares its age, and need not read
-/// it again.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Head {
-    pub(crate) seq: u64,
-    pub(crate) stamp: Stamp,
-}
-
-/// The policies of a topic, and counters of their effects.
-#[derive(Debug, Default)]
-pub(crate) struct Limits {
-    pub(crate) policies: Arc<Policies>,
-    pub(crate) rules: Rules,
-    pub(crate) extractor: Option<Arc<KeyExtractor>>,
-    pub(crate) key_check: KeyCheck,
-    /// Messages that were stored without the key, and without the id, that a policy names.
-    pub(crate) unmarked: [u64; 2],
-    /// Whether any of the topic's queues has bounds.
-    pub(crate) is_used: bool,
-    rejected: u64,
-    /// The size of the last publish, if it was refused.
-    refused: Option<Waiting>,
-    pub(crate) dropped: Dropped,
-    /// Whether the log has a line about refused or dropped messages.
-    is_told: bool,
-}
-
-impl Limits {
-    /// Whether a queue refuses even a small message, or still has no room for the refused publish.
-    pub(crate) fn refuses(&self, rules: &Rules, waiting: Waiting) -> bool {
-        let next = self.refused.unwrap_or(Waiting { messages: 1, bytes: 1 });
-        rules.rejects() && waiting.messages > 0 && waiting.and(next).exceeds(rules)
-    }
-}
-
 impl<D: Disk> Topic<D> {
     /// Sets the policies of the topic and its channels.
     pub fn set_policies(&mut self, policies: &Arc<Policies>) {
-        self.limits.policies = Arc::clone(policies);
+        self.limits.set_policies(policies);
         self.apply_policies();
     }
 
     /// Gives every queue its rules.
     pub(crate) fn apply_policies(&mut self) {
-        let policies = &self.limits.policies;
-        let rules = policies.rules(&self.name, None);
-        let is_held_up = !self.awaited.is_empty();
-        let mut is_used = rules.has_limits();
-        let extractor = policies.key_extractor(&self.name);
-        let has_new_key =
-            self.limits.key_check.change(self.limits.extractor.as_ref(), extractor.as_ref());
+        self.limits.apply_to_topic(&self.name);
+        let change = self.keys.change(self.limits.policies().key_extractor(&self.name));
+        let must_wait = self.chapters.is_any_awaited();
         for (name, channel) in &mut self.channels {
             let was_ordered = channel.is_ordered();
-            channel.set_rules(policies.rules(&self.name, Some(name)), &self.settings, is_held_up);
-            if channel.is_ordered() && (has_new_key || !was_ordered) {
-                channel.check_pending_keys(&self.limits.key_check);
+            let rules = self.limits.apply_to_channel(&self.name, name);
+            channel.set_rules(rules, &self.settings, must_wait);
+            if channel.is_ordered() && (change.has_new_key || !was_ordered) {
+                channel.check_pending_keys(self.keys.check());
             }
-            is_used |= channel.rules().has_limits();
-            self.freed.extend((was_ordered || channel.is_ordered()).then(|| name.clone()));
+            if was_ordered || channel.is_ordered() {
+                self.freed.push(name.clone());
+            }
         }
-        let old_id = self.limits.extractor.as_ref().map(|it| &it.fields.id);
-        let new_id = extractor.as_ref().map(|it| &it.fields.id);
-        if old_id.zip(new_id).is_some_and(|(old, new)| old != new) {
+        if change.has_new_id {
             // The ids of earlier builds have no domain, and order 7 is no repeat of event 7.
             self.forget_ids();
         }
-        // An equal marker stays the same one, so that `KeyCheck` sees all publishers that have it.
-        if self.limits.extractor.as_deref() != extractor.as_ref() {
-            self.limits.extractor = extractor.map(Arc::new);
-        }
-        self.limits.rules = rules;
-        self.limits.is_used = is_used;
-        self.set_once(rules.once);
-    }
-
-    /// The rules of a new channel.
-    pub(crate) fn rules_for(&mut self, channel: &ChannelName) -> Rules {
-        let rules = self.limits.policies.rules(&self.name, Some(channel));
-        self.limits.is_used |= rules.has_limits();
-        rules
+        self.set_once(self.limits.rules().once);
     }
 
     /// What marks the topic's messages, if a policy does.
     pub fn key_extractor(&self) -> Option<Arc<KeyExtractor>> {
-        self.limits.extractor.clone()
+        self.keys.extractor().cloned()
     }
 
     /// Whether any of the topic's queues has bounds.
     pub const fn has_limits(&self) -> bool {
-        self.limits.is_used
+        self.limits.are_used()
     }
 
     /// Whether messages or files of the topic may become too old.
     pub const fn ages(&self) -> bool {
-        self.limits.is_used || self.limits.rules.retention.is_some() || self.once.is_some()
+        self.limits.are_used() || self.limits.rules().retention.is_some() || self.dedup.is_some()
     }
 
     /// Checks that `batch` fits into every queue that refuses publishes when full. A divisible
@@ -160,11 +87,11 @@ impl<D: Disk> Topic<D> {
         mutant!(AcceptsWhenFull, return Ok(()));
         let size = Waiting::of(batch.len(), batch.bytes());
         let full = self.full_with(size).filter(|_| !batch.is_exempt());
-        self.limits.refused = full.as_ref().map(|_| size);
+        self.limits.set_refused(full.is_some().then_some(size));
         let Some(full) = full else { return Ok(()) };
         let beginnings = batch.beginnings().map(|(messages, bytes)| Waiting::of(messages, bytes));
         let fitting = beginnings.take_while(|&size| self.full_with(size).is_none()).count();
-        self.limits.rejected += (batch.len() - fitting) as u64;
+        self.limits.count_rejected((batch.len() - fitting) as u64);
         if fitting == 0 {
             return Err(PublishError::Full(full));
         }
@@ -174,18 +101,13 @@ impl<D: Disk> Topic<D> {
 
     /// Names a queue that has no room for so many more messages and bytes.
     fn full_with(&self, new: Waiting) -> Option<String> {
-        let is_full =
-            |rules: &Rules, waiting: Waiting| rules.rejects() && waiting.and(new).exceeds(rules);
-        match self.is_held_back() {
-            true => {
-                let waiting = self.backlog();
-                is_full(&self.limits.rules, waiting).then(|| format!("topic {}", self.name))
-            }
-            false => self.channels.iter().find_map(|(name, channel)| {
-                let waiting = channel.limited();
-                is_full(channel.rules(), waiting).then(|| format!("channel {name}"))
-            }),
+        if self.is_held_back() {
+            let is_full = self.backlog().refuses(new, self.limits.rules());
+            return is_full.then(|| format!("topic {}", self.name));
         }
+        let mut channels = self.channels.iter();
+        let (name, _) = channels.find(|(_, it)| it.limited().refuses(new, it.rules()))?;
+        Some(format!("channel {name}"))
     }
 
     /// The messages that the topic keeps back.
@@ -195,7 +117,7 @@ impl<D: Disk> Topic<D> {
 
     /// Counts messages that were refused because of the node's own bound.
     pub const fn count_rejected(&mut self, messages: u64) {
-        self.limits.rejected += messages;
+        self.limits.count_rejected(messages);
     }
 
     /// Drops messages that are too old or too many. Returns whether there are more to drop.
@@ -205,7 +127,7 @@ impl<D: Disk> Topic<D> {
     /// When the log cannot be read.
     pub fn drop_excess(&mut self, now: Now) -> io::Result<bool> {
         let mut bytes_left = DROPPED_BYTES_MAX;
-        if !self.limits.is_used || self.is_exiting {
+        if !self.limits.are_used() || self.is_exiting {
             return Ok(false);
         }
         if self.is_held_back() {
@@ -233,7 +155,7 @@ impl<D: Disk> Topic<D> {
             let end = log.records.end();
             let waiting = log.waiting();
             newer = newer.without(waiting);
-            let rules = self.limits.rules;
+            let rules = *self.limits.rules();
             let mut cut = Cut::new(rules, waiting, newer, end, now, &self.settings.clock_steps);
             if !cut.is_too_long(from) && !cut.may_expire(from, log.oldest) {
                 continue;
@@ -249,7 +171,7 @@ impl<D: Disk> Topic<D> {
                 to = record.next;
                 ControlFlow::Continue(())
             })?;
-            self.limits.dropped.add(cut.dropped);
+            self.limits.count_dropped(cut.dropped);
             self.drop_backlog(id, to);
         }
         Ok(())
@@ -266,8 +188,8 @@ impl<D: Disk> Topic<D> {
             .iter()
             .filter(|(_, it)| it.rules().max_attempts.is_some() || it.counters().dead > 0);
         LimitStats {
-            rejected: self.limits.rejected,
-            topic: self.limits.dropped,
+            rejected: self.limits.rejected(),
+            topic: self.limits.dropped(),
             channels: channels
                 .map(|(name, channel)| (name.clone(), channel.counters().dropped))
                 .collect(),
@@ -277,151 +199,13 @@ impl<D: Disk> Topic<D> {
 
     /// Returns `true` once, after the first message was refused or dropped.
     pub fn takes_first_loss(&mut self) -> bool {
-        let has_lost = self.has_lost();
-        has_lost && !std::mem::replace(&mut self.limits.is_told, has_lost)
+        self.has_lost() && self.limits.is_first_report()
     }
 
     fn has_lost(&self) -> bool {
-        self.limits.rejected > 0
-            || self.limits.dropped.is_some()
+        self.limits.rejected() > 0
+            || self.limits.dropped().is_some()
             || self.channels.values().any(|channel| channel.counters().dropped.is_some())
-    }
-}
-
-impl<D: Disk> TopicLog<D> {
-    fn waiting(&self) -> Waiting {
-        match self.backlog() {
-            0 => Waiting::default(),
-            messages => Waiting::between(self.high_watermark, self.records.end(), messages),
-        }
-    }
-}
-
-/// Messages that wait in a queue, and their bytes in the log.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Waiting {
-    messages: u64,
-    bytes: u64,
-}
-
-impl Waiting {
-    pub(crate) const fn between(from: Position, to: Position, messages: u64) -> Self {
-        Self { messages, bytes: to.offset.saturating_sub(from.offset) }
-    }
-
-    pub(crate) const fn of(messages: usize, bytes: usize) -> Self {
-        Self { messages: messages as u64, bytes: bytes as u64 }
-    }
-
-    pub(crate) const fn one(bytes: u64) -> Self {
-        Self { messages: 1, bytes }
-    }
-
-    pub(crate) const fn and(self, more: Self) -> Self {
-        Self { messages: self.messages + more.messages, bytes: self.bytes + more.bytes }
-    }
-
-    pub(crate) const fn without(self, less: Self) -> Self {
-        Self { messages: self.messages - less.messages, bytes: self.bytes - less.bytes }
-    }
-
-    fn exceeds(self, rules: &Rules) -> bool {
-        rules.max_messages.is_some_and(|max| self.messages > max)
-            || rules.max_bytes.is_some_and(|max| self.bytes > max)
-    }
-}
-
-/// Decides which messages at the head of a queue are dropped.
-pub(crate) struct Cut<'a> {
-    /// Number of messages beyond the queue's maximum.
-    excess: u64,
-    /// Offset below which messages are beyond the maximum of bytes.
-    below: u64,
-    /// Messages published before this time are too old.
-    expired_before: i64,
-    pub(crate) now: Now,
-    steps: &'a ClockSteps,
-    pub(crate) dropped: Dropped,
-}
-
-impl<'a> Cut<'a> {
-    /// `waiting`: the messages in one part, which ends at `end`. `newer`: those in newer parts.
-    pub(crate) fn new(
-        rules: Rules,
-        waiting: Waiting,
-        newer: Waiting,
-        end: Position,
-        now: Now,
-        steps: &'a ClockSteps,
-    ) -> Self {
-        let drops = rules.overflow == Some(Overflow::DropOldest);
-        let (messages_max, bytes_max) =
-            if drops { (rules.max_messages, rules.max_bytes) } else { (None, None) };
-        let ttl = rules.message_ttl.map(|ttl| i64::try_from(ttl.as_nanos()).unwrap_or(i64::MAX));
-        Self {
-            excess: messages_max.map_or(0, |max| waiting.and(newer).messages.saturating_sub(max)),
-            below: bytes_max.map_or(0, |max| (end.offset + newer.bytes).saturating_sub(max)),
-            expired_before: ttl.map_or(i64::MIN, |ttl| now.wall.saturating_sub(ttl)),
-            now,
-            steps,
-            dropped: Dropped::default(),
-        }
-    }
-
-    /// A cut that only knows which messages are too old.
-    pub(crate) fn by_age(rules: Rules, now: Now, steps: &'a ClockSteps) -> Self {
-        Self::new(
-            Rules { overflow: None, ..rules },
-            Waiting::default(),
-            Waiting::default(),
-            Position::default(),
-            now,
-            steps,
-        )
-    }
-
-    /// Whether a queue that begins at `next` has more messages or bytes than its maximum.
-    pub(crate) const fn is_too_long(&self, next: Position) -> bool {
-        self.excess > 0 || next.offset < self.below
-    }
-
-    /// Whether messages of a queue that begins at `next` may be too old. Reads no message.
-    pub(crate) fn may_expire(&self, next: Position, oldest: Option<Head>) -> bool {
-        let is_young = |head: Head| head.seq == next.seq && !self.is_expired(head.stamp);
-        self.expired_before > i64::MIN && !oldest.is_some_and(is_young)
-    }
-
-    pub(crate) fn is_expired(&self, stamp: Stamp) -> bool {
-        self.expired_before > i64::MIN
-            && self.steps.published(stamp, self.now) < self.expired_before
-    }
-
-    pub(crate) fn is_due(&self, record: &Record<'_>) -> bool {
-        mutant!(DropsAllWhenFull, return true);
-        self.excess > 0 || record.position.offset < self.below || self.is_expired(Stamp::of(record))
-    }
-
-    pub(crate) fn count(&mut self, record: &Record<'_>) {
-        match self.is_expired(Stamp::of(record)) {
-            true => self.dropped.expired += 1,
-            false => self.dropped.overflow += 1,
-        }
-        self.excess = self.excess.saturating_sub(1);
-    }
-
-    /// Takes missing records off `excess`. The queue has counted them, but a crash has taken them
-    /// from the log.
-    pub(crate) fn pass_lost(&mut self, from: Position, to: Position) {
-        self.excess = self.excess.saturating_sub(to.seq.saturating_sub(from.seq));
-    }
-
-    /// Returns whether `record` must be dropped, and counts it if so.
-    fn takes(&mut self, record: &Record<'_>) -> bool {
-        let is_due = self.is_due(record);
-        if is_due {
-            self.count(record);
-        }
-        is_due
     }
 }
 
@@ -432,11 +216,11 @@ mod tests {
     use grapevine_storage::MemoryDisk;
 
     use super::*;
-    use crate::Seek;
+
     use crate::edge_tests::{
         BY, MINUTE, NOW, channel, consumer, drain, later, publish, publish_at, seek, topic_named,
     };
-    use crate::{Delivery, IdSource, Pattern, Policy, PullLimits, Wakes};
+    use crate::{Delivery, IdSource, Overflow, Pattern, Policy, PullLimits, Rules, Seek, Wakes};
 
     /// A topic with the channel `c`, all of whose queues have `rules`.
     fn topic_with(rules: Rules) -> Topic<MemoryDisk> {

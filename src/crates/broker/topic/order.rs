@@ -1,13 +1,10 @@
 //! The policy `in_order`, as a topic and its owner see it. `key_queues` has the messages.
 
-mod key_check;
-
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use grapevine_storage::{ChapterName, Disk};
 
-pub(crate) use self::key_check::KeyCheck;
 use crate::topic_log::TopicLogs;
 use crate::{Channel, KeyExtractor, Named, Now, Policy, Topic, Wakes};
 
@@ -58,13 +55,13 @@ pub struct Blocked {
 pub(crate) fn blocked<D: Disk>(
     channel: &Channel,
     logs: &mut TopicLogs<D>,
-    extractor: &Option<Arc<KeyExtractor>>,
+    extractor: Option<&KeyExtractor>,
 ) -> Vec<Blocked> {
     let longest = channel.pending().key_queues().map(|key_queues| key_queues.longest(BLOCKED_MAX));
     let all = longest.into_iter().flatten().map(|((id, attempts), behind, first)| {
         let mut key = String::new();
         if let Some((extractor, pointer)) =
-            extractor.as_ref().and_then(|it| Some((it, it.fields.key.as_ref()?)))
+            extractor.and_then(|it| Some((it, it.fields.key.as_ref()?)))
         {
             // A delivery reports the errors of a log.
             let _ = logs.body_of(first, &mut |body| {
@@ -84,7 +81,7 @@ impl<D: Disk> Topic<D> {
     /// Whether any channel has `in_order`, or a future one may have it.
     pub fn may_be_ordered(&self) -> bool {
         let orders = |it: &Policy| it.rules.in_order == Some(true) && it.topic.fits(&self.name);
-        self.is_ordered() || self.channels.is_empty() && self.limits.policies.iter().any(orders)
+        self.is_ordered() || self.channels.is_empty() && self.limits.policies().iter().any(orders)
     }
 
     /// Whether any channel has `in_order`.
@@ -121,13 +118,13 @@ impl<D: Disk> Topic<D> {
     /// Holds up the channels with `in_order` until a part of the last process is added or dropped.
     /// New messages would pass its older ones.
     pub fn await_chapter(&mut self, name: ChapterName) {
-        if self.awaited.insert(name) && self.awaited.len() == 1 {
+        if self.chapters.begin_waiting_for(name) {
             self.apply_policies();
         }
     }
 
     pub(crate) fn stop_awaiting(&mut self, name: ChapterName) {
-        if self.awaited.remove(&name) && self.awaited.is_empty() {
+        if self.chapters.stop_waiting_for(name) {
             self.apply_policies();
         }
     }

@@ -10,8 +10,8 @@ use crate::clock::Now;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::PendingMessage;
 use crate::pending_messages::PendingMessages;
+use crate::pending_messages::Slot;
 use crate::topic::Topic;
-use crate::topic::checkpoint::Slot;
 
 /// Most bytes of the log that one look reads. Many of the messages there may not be waiting.
 const READ_BYTES_MAX: usize = 16 << 20;

@@ -13,10 +13,12 @@ use grapevine_storage::{
 };
 
 use crate::Channel;
+use crate::chapters::Chapters;
 use crate::clock::Now;
 use crate::in_flight::PendingMessage;
 use crate::topic::{Settings, Topic};
 use crate::topic_log::DeferredPublish;
+use crate::unsaved::UnsavedChanges;
 
 impl<D: Disk> Topic<D> {
     /// Builds a topic from its own log, its side log and its saved state. Parts with copies rest
@@ -49,11 +51,10 @@ impl<D: Disk> Topic<D> {
         if let Some(compacted) = compacted {
             topic.logs.insert_compacted(compacted);
         }
-        let ids = states().flat_map(|state| state.cursors.keys()).chain(found.chapters.keys());
-        topic.last_log_id = ids.copied().fold(topic.last_log_id, LogId::max);
+        let used_ids = states().flat_map(|state| state.cursors.keys().copied());
+        topic.chapters = Chapters::recovered(found.chapters, used_ids);
         topic.is_paused = found.topic.is_some_and(|topic| topic.is_paused);
-        topic.is_dirty = false;
-        topic.saved_high_watermark = known;
+        topic.unsaved = UnsavedChanges::none(known);
         if found.topic.is_none() && found.channels.is_empty() {
             topic.bring_back_moved()?;
         }
@@ -77,12 +78,11 @@ impl<D: Disk> Topic<D> {
         own.deferred =
             deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));
         own.high_watermark = high_watermark;
-        topic.inactive = found.chapters;
 
         let mut moved = BTreeMap::new();
         for (name, found) in found.channels {
             let Ok(name) = ChannelName::new(name) else { continue };
-            let is_inactive = |id: &LogId| topic.inactive.contains_key(id);
+            let is_inactive = |id: &LogId| topic.chapters.all_inactive().contains_key(id);
             let mut channel = Channel::recover(
                 found.state,
                 &topic.logs,

@@ -58,7 +58,7 @@ impl<D: Disk> Topic<D> {
         }
         if let Some(chapter) = log.chapter.as_mut().filter(|chapter| chapter.is_early) {
             chapter.released_backlog();
-            self.has_changed_chapters = true;
+            self.unsaved.chapters_changed();
         }
     }
 
@@ -74,9 +74,9 @@ impl<D: Disk> Topic<D> {
         }
         if let Some(chapter) = &mut log.chapter {
             chapter.dropped_backlog(from, to);
-            self.has_changed_chapters = true;
+            self.unsaved.chapters_changed();
         }
-        self.is_dirty = true;
+        self.unsaved.topic_changed();
     }
 
     /// Drops the messages not yet released to channels, and forgets the ids of all.

@@ -13,6 +13,7 @@ use grapevine_storage::{
 };
 
 use crate::chapter::{ChapterInfo, Role};
+use crate::chapters::Purpose;
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::PendingMessage;
@@ -74,10 +75,10 @@ impl<D: Disk> Topic<D> {
     /// The open part for publishes, or for moved messages. Begins one if there is none.
     pub(crate) fn open_chapter(
         &mut self,
-        is_compacted: bool,
+        purpose: Purpose,
         replication: &mut dyn ReplicationHandle<D>,
     ) -> Result<LogId, PublishError> {
-        let open = if is_compacted { self.moved_to } else { self.written };
+        let open = self.chapters.open_for(purpose);
         if let Some((id, log)) = open.and_then(|id| Some((id, self.logs.get_mut(id)?))) {
             let end = log.records.end();
             if end.offset / CHAPTER_SEGMENTS_MAX < log.records.options().segment_bytes_max
@@ -89,22 +90,22 @@ impl<D: Disk> Topic<D> {
         }
         let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
         let listed: BTreeSet<_> = durable.cloned().collect();
+        let is_compacted = purpose == Purpose::Compaction;
         let is_early = listed.is_empty() || self.is_paused && !is_compacted;
         let new = NewChapter { listed, is_early, is_compacted };
         let (name, mut log) = replication.begin(&new)?;
         log.set_replicated(true);
-        let id = self.next_log_id(is_compacted);
+        let id = self.next_log_id(purpose);
         let chapter = ChapterInfo::begun(name, new.listed, is_early);
         self.logs.insert(id, TopicLog::new(log, Position::default(), Some(chapter)));
-        *(if is_compacted { &mut self.moved_to } else { &mut self.written }) = Some(id);
+        self.chapters.open(purpose, id);
         Ok(id)
     }
 
     /// The number for a part that is added.
-    pub(crate) fn next_log_id(&mut self, is_compacted: bool) -> LogId {
-        self.last_log_id = self.last_log_id.next(is_compacted);
-        self.has_changed_chapters = true;
-        self.last_log_id
+    pub(crate) fn next_log_id(&mut self, purpose: Purpose) -> LogId {
+        self.unsaved.chapters_changed();
+        self.chapters.next_log_id(purpose)
     }
 
     /// As [`publish`](Self::publish), into a part with copies.
@@ -126,7 +127,7 @@ impl<D: Disk> Topic<D> {
             let end = self.store(LogId::OWN, batch, ids, now, wakes)?;
             return Ok(Stored { log_id: LogId::OWN, name: None, end });
         }
-        let log_id = self.open_chapter(false, replication)?;
+        let log_id = self.open_chapter(Purpose::Publishes, replication)?;
         let end = self.store(log_id, batch, ids, now, wakes)?;
         Ok(self.ship(log_id, end, replication))
     }
@@ -147,9 +148,8 @@ impl<D: Disk> Topic<D> {
 
     /// Ends the open parts. The next message begins another one (rule K1).
     pub fn end_chapters(&mut self) {
-        for id in [self.written, self.moved_to].into_iter().flatten() {
-            self.end(id);
-        }
+        self.end_open(Purpose::Publishes);
+        self.end_open(Purpose::Compaction);
     }
 
     /// Ends one part, if it is open. Returns where its log ends; `None` without such a part.
@@ -159,9 +159,14 @@ impl<D: Disk> Topic<D> {
         self.logs.get(id).map(|log| log.records.end())
     }
 
+    fn end_open(&mut self, purpose: Purpose) {
+        if let Some(id) = self.chapters.open_for(purpose) {
+            self.end(id);
+        }
+    }
+
     fn end(&mut self, id: LogId) {
-        self.written.take_if(|open| *open == id);
-        if self.moved_to.take_if(|open| *open == id).is_some() {
+        if self.chapters.close(id) == Some(Purpose::Compaction) {
             self.abort_compaction();
         }
         if let Some(TopicLog { records: log, chapter: Some(chapter), .. }) = self.logs.get_mut(id)
@@ -174,18 +179,17 @@ impl<D: Disk> Topic<D> {
     /// Notes a new durable channel. It gets the next message, and any backlog.
     pub(crate) fn list_channel(&mut self, channel: &ChannelName) {
         mutant!(PausedChannelSkipsLog, return self.end_chapters());
-        let written = self.written.and_then(|id| self.logs.get_mut(id)?.chapter.as_mut());
+        let written = self.chapters.open_for(Purpose::Publishes);
+        let written = written.and_then(|id| self.logs.get_mut(id)?.chapter.as_mut());
         if written.is_some_and(|chapter| chapter.join(channel)) {
-            if let Some(id) = self.moved_to {
-                self.end(id);
-            }
+            self.end_open(Purpose::Compaction);
         } else {
             self.end_chapters();
         }
         for (_, log) in self.logs.iter_mut().filter(|(_, log)| log.backlog() > 0) {
             if let Some(chapter) = &mut log.chapter {
                 chapter.list(channel, log.high_watermark.seq);
-                self.has_changed_chapters = true;
+                self.unsaved.chapters_changed();
             }
         }
     }
@@ -196,7 +200,7 @@ impl<D: Disk> Topic<D> {
         for (_, log) in self.logs.iter_mut() {
             if let Some(chapter) = log.chapter.as_mut().filter(|it| it.role == Role::Primary) {
                 chapter.delete(channel, log.high_watermark.seq, log.records.end().seq);
-                self.has_changed_chapters = true;
+                self.unsaved.chapters_changed();
             }
         }
         self.finish_inactive(channel);
@@ -250,12 +254,8 @@ impl<D: Disk> Topic<D> {
             return Ok((end, Vec::new()));
         }
         log.deferred.extend(DeferredPublish::all_from(id, &mut log.records, first, now)?);
-        if let Some(once) = &mut self.once {
-            once.recall(
-                Some(name),
-                crate::topic::dedup::ids_from(&mut log.records, first, once.ids_max)?,
-                now,
-            );
+        if let Some(dedup) = &mut self.dedup {
+            dedup.recall_appended(name, &mut log.records, first, now)?;
         }
         Ok((end, self.give_to_listed(id, now, wakes)))
     }
@@ -274,8 +274,7 @@ impl<D: Disk> Topic<D> {
         };
         // If this process has gone back to a snapshot, others may know the end of its own move. The
         // old places are finished then, but the messages are not.
-        let last_move = self.moving.as_ref().or(self.given_up_move.as_ref());
-        let moving = last_move.map(|moving| moving.seqs_in(id)).unwrap_or_default();
+        let moving = self.moves.seqs_of_last(id);
         for (name, done) in finished.iter().filter(|(name, _)| !name.is_ephemeral()) {
             let Some(chapter) = self.logs.get_mut(id).and_then(|it| it.chapter.as_mut()) else {
                 break;
@@ -370,7 +369,7 @@ impl<D: Disk> Topic<D> {
         self.end(id);
         if let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) {
             chapter.role = role;
-            self.has_changed_chapters = true;
+            self.unsaved.chapters_changed();
         }
     }
 
@@ -414,7 +413,7 @@ impl<D: Disk> Topic<D> {
         for channel in self.channels.values_mut() {
             channel.leave_log(id, wakes);
         }
-        self.has_changed_chapters = true;
+        self.unsaved.chapters_changed();
         self.logs.remove(id).map(|log| log.records)
     }
 }

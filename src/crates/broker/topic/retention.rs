@@ -32,7 +32,7 @@ impl<D: Disk> Topic<D> {
         mutant!(IgnoresRetention, return floor);
         let Some(log) = self.logs.get_mut(id) else { return floor };
         let is_history = !id.is_compacted() && log.role() != Some(Role::Demoted);
-        let Some(time) = self.limits.rules.retention.filter(|_| is_history && !self.is_disk_full)
+        let Some(time) = self.limits.rules().retention.filter(|_| is_history && !self.is_disk_full)
         else {
             log.retention.from = None;
             return floor;

@@ -4,12 +4,12 @@
 //! chapter lacks replicas, so the log of that chapter is indexed then, and only once.
 
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
-use grapevine_storage::{ChapterName, Disk, Position};
+use grapevine_storage::{ChapterName, Disk, Log, Position};
 use rustc_hash::FxHashMap;
 
-use crate::Topic;
+use super::Dedup;
 
 /// Most bytes of a log that are indexed in one step, under the topic's lock.
 const STEP_BYTES_MAX: u64 = 1 << 20;
@@ -22,34 +22,26 @@ pub(super) struct Index {
     seqs: FxHashMap<u128, u64>,
 }
 
-impl<D: Disk> Topic<D> {
-    /// The seqs of the records of a chapter that have one of `ids`. Finished ones may be left out.
-    /// `None`: the chapter is not indexed up to `end` yet, so call again.
-    ///
-    /// # Errors
-    ///
-    /// The log cannot be read.
-    pub fn find_originals(
+impl Dedup {
+    /// See [`Topic::find_originals`](crate::Topic::find_originals). Only the records in `range` are
+    /// indexed.
+    pub(crate) fn find_originals<D: Disk>(
         &mut self,
         name: ChapterName,
-        end: Position,
+        log: &mut Log<D>,
+        range: Range<Position>,
         ids: &[u128],
     ) -> io::Result<Option<Vec<u64>>> {
-        let Some(id) = self.logs.id_of(name) else { return Ok(Some(Vec::new())) };
-        let floor = self.floor(id);
-        let (Some(once), Some(log)) = (&mut self.once, self.logs.get_mut(id)) else {
-            return Ok(Some(Vec::new()));
-        };
-        let sets = &once.sets;
+        let sets = &self.sets;
         let is_known = |id: &u128| sets.iter().any(|set| set.ids.contains(id));
-        let index = once.indexes.entry(name).or_default();
-        if index.seqs.len() > once.ids_max.saturating_mul(2) {
+        let index = self.indexes.entry(name).or_default();
+        if index.seqs.len() > self.ids_max.saturating_mul(2) {
             index.seqs.retain(|id, _| is_known(id));
         }
-        let from = index.next.max(floor).max(log.records.start());
+        let from = index.next.max(range.start).max(log.start());
         let mut is_cut_short = false;
-        if from < end {
-            index.next = log.records.read(from, end.seq, &mut |record| {
+        if from < range.end {
+            index.next = log.read(from, range.end.seq, &mut |record| {
                 if let Some(id) = record.keys().id.filter(is_known) {
                     index.seqs.insert(id, record.position.seq);
                 }
@@ -64,8 +56,17 @@ impl<D: Disk> Topic<D> {
         for id in ids {
             seqs.extend(index.seqs.get(id).copied());
             // An earlier build has stored the id without its domain.
-            seqs.extend(once.domains.iter().filter_map(|it| index.seqs.get(&(id ^ it)).copied()));
+            seqs.extend(self.domains.iter().filter_map(|it| index.seqs.get(&(id ^ it)).copied()));
         }
         Ok(Some(seqs))
+    }
+
+    /// The chapters that have an index.
+    pub(crate) fn indexed(&self) -> impl Iterator<Item = ChapterName> {
+        self.indexes.keys().copied()
+    }
+
+    pub(crate) fn drop_index(&mut self, name: ChapterName) {
+        self.indexes.remove(&name);
     }
 }

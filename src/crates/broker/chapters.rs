@@ -1,0 +1,136 @@
+//! Which chapters a topic writes to, and which it does not deliver yet.
+//!
+//! The chapters that it delivers are logs like any other, in `TopicLogs`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_storage::{ChapterName, LogId, SavedChapter};
+
+/// What this node writes to a chapter. A topic has at most one open chapter for each.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Purpose {
+    Publishes,
+    Compaction,
+}
+
+/// The open and the inactive chapters of a topic.
+#[derive(Debug)]
+pub(crate) struct Chapters {
+    open_for_publishes: Option<LogId>,
+    open_for_compaction: Option<LogId>,
+    /// Chapters of the last process that the topic does not deliver yet (see `topic::failover`).
+    inactive: BTreeMap<LogId, SavedChapter>,
+    /// Chapters of the last process that channels with `in_order` wait for.
+    awaited: BTreeSet<ChapterName>,
+    /// The highest id that any log of the topic has had.
+    last_log_id: LogId,
+}
+
+impl Chapters {
+    pub(crate) const fn new() -> Self {
+        Self {
+            open_for_publishes: None,
+            open_for_compaction: None,
+            inactive: BTreeMap::new(),
+            awaited: BTreeSet::new(),
+            last_log_id: LogId::COMPACTED,
+        }
+    }
+
+    /// The chapters of the journal, which are all inactive at first. `used_ids`: the logs in which
+    /// channels have a saved cursor.
+    pub(crate) fn recovered(
+        inactive: BTreeMap<LogId, SavedChapter>,
+        used_ids: impl Iterator<Item = LogId>,
+    ) -> Self {
+        let ids = used_ids.chain(inactive.keys().copied());
+        let last_log_id = ids.fold(LogId::COMPACTED, LogId::max);
+        Self { inactive, last_log_id, ..Self::new() }
+    }
+
+    /// The id for the log of a chapter that is added.
+    pub(crate) fn next_log_id(&mut self, purpose: Purpose) -> LogId {
+        self.last_log_id = self.last_log_id.next(purpose == Purpose::Compaction);
+        self.last_log_id
+    }
+
+    /// The chapter that takes the next records for `purpose`.
+    pub(crate) const fn open_for(&self, purpose: Purpose) -> Option<LogId> {
+        match purpose {
+            Purpose::Publishes => self.open_for_publishes,
+            Purpose::Compaction => self.open_for_compaction,
+        }
+    }
+
+    pub(crate) fn open(&mut self, purpose: Purpose, id: LogId) {
+        debug_assert!(self.open_for(purpose).is_none(), "the chapter before it has ended");
+        match purpose {
+            Purpose::Publishes => self.open_for_publishes = Some(id),
+            Purpose::Compaction => self.open_for_compaction = Some(id),
+        }
+    }
+
+    /// Writes no more to a chapter. Returns what it was open for.
+    pub(crate) fn close(&mut self, id: LogId) -> Option<Purpose> {
+        if self.open_for_publishes.take_if(|open| *open == id).is_some() {
+            return Some(Purpose::Publishes);
+        }
+        self.open_for_compaction.take_if(|open| *open == id).map(|_| Purpose::Compaction)
+    }
+
+    pub(crate) const fn all_inactive(&self) -> &BTreeMap<LogId, SavedChapter> {
+        &self.inactive
+    }
+
+    /// An inactive chapter, with the id of its log.
+    pub(crate) fn inactive(&self, name: ChapterName) -> Option<(LogId, &SavedChapter)> {
+        self.inactive.iter().find(|(_, saved)| saved.name == name).map(|(&id, saved)| (id, saved))
+    }
+
+    pub(crate) fn inactive_id(&self, name: ChapterName) -> Option<LogId> {
+        self.inactive(name).map(|(id, _)| id)
+    }
+
+    /// The names of the inactive chapters, and for each whether the other nodes have forgotten it.
+    /// The journal may lack one that channels wait for.
+    pub(crate) fn inactive_names(&self) -> Vec<(ChapterName, bool)> {
+        let unsaved = self.awaited.iter().filter(|name| self.inactive(**name).is_none());
+        let saved = self.inactive.values().map(|saved| (saved.name, saved.is_local_only));
+        saved.chain(unsaved.map(|name| (*name, false))).collect()
+    }
+
+    pub(crate) fn add_inactive(&mut self, id: LogId, saved: SavedChapter) {
+        self.inactive.insert(id, saved);
+    }
+
+    pub(crate) fn remove_inactive(&mut self, id: LogId) -> Option<SavedChapter> {
+        self.inactive.remove(&id)
+    }
+
+    /// Notes that a channel needs no record of any inactive chapter. Returns whether there are any.
+    pub(crate) fn finish_inactive(&mut self, channel: &str) -> bool {
+        for saved in self.inactive.values_mut() {
+            saved.deleted.insert(channel.to_owned(), u64::MAX);
+        }
+        !self.inactive.is_empty()
+    }
+
+    /// Whether channels with `in_order` must wait.
+    pub(crate) fn is_any_awaited(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    pub(crate) fn is_awaited(&self, name: ChapterName) -> bool {
+        self.awaited.contains(&name)
+    }
+
+    /// Returns whether the wait of the channels begins with this chapter.
+    pub(crate) fn begin_waiting_for(&mut self, name: ChapterName) -> bool {
+        self.awaited.insert(name) && self.awaited.len() == 1
+    }
+
+    /// Returns whether the wait of the channels ends with this chapter.
+    pub(crate) fn stop_waiting_for(&mut self, name: ChapterName) -> bool {
+        self.awaited.remove(&name) && self.awaited.is_empty()
+    }
+}

@@ -1,0 +1,260 @@
+//! The policy `once`: a topic remembers the ids of its last messages, and stores no repeat.
+//!
+//! Each record has its id. An id goes into the topic's [`IdFiles`] only when its message is on the
+//! device, or finished. So no crash leaves an id without its message. A start reads the files, and
+//! from the logs what they do not cover.
+//!
+//! [`IdFiles`]: grapevine_storage::IdFiles
+
+mod files;
+mod originals;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use grapevine_storage::{Batch, ChapterName, Disk, Log, Position};
+use rustc_hash::FxHashSet;
+
+use self::files::UnsavedIds;
+use self::originals::Index;
+
+use crate::{KeyExtractor, Now};
+
+/// A set of ids spans at most this share of the window. The oldest set goes whole, so no id needs
+/// a date.
+const SETS_PER_WINDOW: i64 = 4;
+
+/// A set has at most this share of the ids. A fifth of a million fills its table well.
+const SETS_PER_LIMIT: usize = 5;
+
+/// A log: a part with copies, or the own one.
+pub(crate) type Source = Option<ChapterName>;
+
+/// The dedup id of a record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RecordId {
+    seq: u64,
+    /// When the record was published, by the wall clock.
+    wall: i64,
+    id: u128,
+}
+
+/// The ids of one topic.
+#[derive(Debug, Default)]
+pub(crate) struct Dedup {
+    window: i64,
+    ids_max: usize,
+    /// The oldest first.
+    sets: VecDeque<Set>,
+    /// See [`KeyExtractor::domains`].
+    domains: Vec<u128>,
+    /// Whether the last set that went was still within the window.
+    is_cut: bool,
+    repeats: u64,
+    /// `None` for a topic without files.
+    files: Option<UnsavedIds>,
+    /// Where the last message with an id ends, in each log.
+    ends: BTreeMap<Source, u64>,
+    /// Only for chapters in which a repeat has looked for its original.
+    indexes: BTreeMap<ChapterName, Index>,
+}
+
+#[derive(Debug)]
+struct Set {
+    /// Monotonic times of its first and last id, in nanoseconds. Below 0: before the process.
+    first_at: i64,
+    last_at: i64,
+    ids: FxHashSet<u128>,
+    /// Whether it has ids from files or replicas, which an earlier build may have written.
+    is_recalled: bool,
+}
+
+/// What the policies `key` and `once` have done, since the start of the process.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct DedupStats {
+    /// Messages that were not stored, because their ids were known.
+    pub repeats: u64,
+    /// Messages in whose bodies the pointer `key` has led nowhere.
+    pub without_key: u64,
+    /// The same for the pointer `id`.
+    pub without_id: u64,
+    /// Ids in memory.
+    pub ids: u64,
+    /// How far back all ids are known. Less than the policy says if there are too many.
+    pub window: Duration,
+    /// Whether it is less.
+    pub is_cut: bool,
+}
+
+const fn mono(now: Now) -> i64 {
+    now.mono.as_nanos().cast_signed()
+}
+
+impl Dedup {
+    /// Follows a change of the policies.
+    pub(crate) fn configure(
+        &mut self,
+        window: Duration,
+        ids_max: usize,
+        extractor: Option<&KeyExtractor>,
+    ) {
+        self.window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
+        self.ids_max = ids_max;
+        self.domains = extractor.map(KeyExtractor::domains).unwrap_or_default();
+    }
+
+    /// Forgets all ids. `log_ends`: where each log ends, so that a start does not read them again
+    /// from there; `None` for a topic without files.
+    pub(crate) fn forget(&mut self, log_ends: Option<BTreeMap<Source, Position>>) {
+        self.files = log_ends.map(UnsavedIds::starting_at);
+        self.sets = VecDeque::new();
+        self.is_cut = false;
+    }
+
+    /// Whether every message of a batch is a repeat.
+    pub(crate) fn has_only_repeats(&self, batch: &Batch) -> bool {
+        batch.messages().all(|message| message.keys.id.is_some_and(|id| self.is_known(id)))
+    }
+
+    /// For each log with ids: the seq after the last record that has one.
+    pub(crate) const fn ends(&self) -> &BTreeMap<Source, u64> {
+        &self.ends
+    }
+
+    /// Fills in the statistics of the policy `once`.
+    pub(crate) fn fill_stats(&self, stats: &mut DedupStats, now: Now) {
+        let first = self.sets.front().filter(|_| self.is_cut);
+        let window =
+            first.map_or(self.window, |set| (mono(now) - set.first_at).clamp(0, self.window));
+        stats.repeats = self.repeats;
+        stats.ids = self.sets.iter().map(|set| set.ids.len() as u64).sum();
+        stats.window = Duration::from_nanos(window.unsigned_abs());
+        stats.is_cut = window < self.window;
+    }
+
+    /// Whether a new message with this id is a repeat. The ids of earlier builds have no domain.
+    /// They expire like all others, so they count for one window after an upgrade.
+    fn is_known(&self, id: u128) -> bool {
+        self.sets.iter().any(|set| {
+            set.ids.contains(&id)
+                || set.is_recalled && self.domains.iter().any(|it| set.ids.contains(&(id ^ it)))
+        })
+    }
+
+    /// Takes the messages out of a batch whose ids are known, or stand earlier in it.
+    pub(crate) fn drop_repeats(&mut self, batch: &mut Batch, now: Now) {
+        self.expire(now);
+        let mut seen = FxHashSet::default();
+        let has_several = batch.len() > 1;
+        let repeats = Vec::from_iter(batch.messages().filter_map(|message| {
+            let id = message.keys.id?;
+            let is_known = self.is_known(id);
+            mutant!(NotesIdBeforeStore, self.remember(id, mono(now)));
+            (is_known || has_several && !seen.insert(id)).then_some(message.index)
+        }));
+        batch.drop_repeats(repeats);
+    }
+
+    fn expire(&mut self, now: Now) {
+        let is_old = |set: &mut Set| mono(now).saturating_sub(set.last_at) >= self.window;
+        while self.sets.pop_front_if(is_old).is_some() {
+            self.is_cut = false;
+        }
+    }
+
+    fn remember(&mut self, id: u128, at: i64) {
+        let has_room = |set: &&mut Set| {
+            at - set.first_at <= self.window / SETS_PER_WINDOW
+                && set.ids.len() < self.ids_max.div_ceil(SETS_PER_LIMIT)
+        };
+        if let Some(set) = self.sets.back_mut().filter(has_room) {
+            set.last_at = set.last_at.max(at);
+            set.ids.insert(id);
+            return;
+        }
+        while self.sets.iter().skip(1).map(|set| set.ids.len()).sum::<usize>() >= self.ids_max {
+            self.sets.pop_front();
+            self.is_cut = true;
+        }
+        let ids = FxHashSet::from_iter([id]);
+        self.sets.push_back(Set { first_at: at, last_at: at, ids, is_recalled: false });
+    }
+
+    /// Remembers an id that was published at this wall time, unless that is too long ago.
+    fn remember_from(&mut self, id: u128, wall: i64, now: Now) {
+        let age = now.wall.saturating_sub(wall).max(0);
+        if age < self.window {
+            self.remember(id, mono(now) - age);
+        }
+    }
+
+    /// Notes that any set may have got ids that this process has not computed.
+    fn mark_recalled(&mut self) {
+        for set in &mut self.sets {
+            set.is_recalled = true;
+        }
+    }
+
+    /// Remembers the ids of a batch that was just appended to a log, at `first_seq`.
+    pub(crate) fn note_stored(&mut self, source: Source, first_seq: u64, batch: &Batch, now: Now) {
+        self.repeats += batch.repeats().len() as u64;
+        for message in batch.messages() {
+            if let Some(id) = message.keys.id {
+                let seq = first_seq + message.index as u64;
+                self.note(source, RecordId { seq, wall: now.wall, id }, now);
+            }
+        }
+    }
+
+    /// Remembers the ids of the records that another replica has added to a chapter, from `first`
+    /// on.
+    pub(crate) fn recall_appended<D: Disk>(
+        &mut self,
+        chapter: ChapterName,
+        log: &mut Log<D>,
+        first: Position,
+        now: Now,
+    ) -> io::Result<()> {
+        self.recall(Some(chapter), ids_from(log, first, self.ids_max)?, now);
+        Ok(())
+    }
+
+    /// Remembers ids that a log has, and the files do not.
+    fn recall(&mut self, source: Source, records: VecDeque<RecordId>, now: Now) {
+        for record in records {
+            self.note(source, record, now);
+        }
+        self.mark_recalled();
+    }
+
+    /// Remembers the id of a record, and keeps it for the files.
+    #[inline] // for each publish with an id
+    fn note(&mut self, source: Source, record: RecordId, now: Now) {
+        self.remember_from(record.id, record.wall, now);
+        self.ends.insert(source, record.seq + 1);
+        if let Some(files) = &mut self.files {
+            files.add(source, record, self.ids_max);
+        }
+    }
+}
+
+/// The ids in a log from `from` on, and the last `ids_max` of them at most.
+fn ids_from<D: Disk>(
+    log: &mut Log<D>,
+    from: Position,
+    ids_max: usize,
+) -> io::Result<VecDeque<RecordId>> {
+    let mut all = VecDeque::new();
+    log.read(from.min(log.end()), u64::MAX, &mut |record| {
+        if let Some(id) = record.keys().id {
+            all.push_back(RecordId { seq: record.position.seq, wall: record.timestamp, id });
+        }
+        if all.len() > ids_max {
+            all.pop_front();
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(all)
+}

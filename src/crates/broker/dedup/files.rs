@@ -1,0 +1,140 @@
+//! The dedup ids on their way to the topic's files, and back from files and logs at a start.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+
+use grapevine_storage::{ChapterName, Disk, IdLine, Log, Position};
+
+use super::{Dedup, RecordId, Source, ids_from};
+use crate::Now;
+use crate::topic::gauge::first_at;
+
+/// What the files lack.
+#[derive(Debug, Default)]
+pub(super) struct UnsavedIds {
+    ids: BTreeMap<Source, VecDeque<RecordId>>,
+    /// For each log: the files have, or need not have, all ids below this position.
+    covered: BTreeMap<Source, Position>,
+    /// Whether the files must get `covered`, although it has not moved.
+    is_new: bool,
+}
+
+impl UnsavedIds {
+    /// For new files, which need no ids from before `log_ends`.
+    pub(super) fn starting_at(log_ends: BTreeMap<Source, Position>) -> Self {
+        Self { covered: log_ends, is_new: true, ..Self::default() }
+    }
+
+    pub(super) fn add(&mut self, source: Source, record: RecordId, ids_max: usize) {
+        let unsaved = self.ids.entry(source).or_default();
+        unsaved.push_back(record);
+        if unsaved.len() > ids_max {
+            unsaved.pop_front();
+        }
+    }
+
+    /// Takes the ids of one log below `safe`. `None`: the files cover that already.
+    fn take_line(&mut self, source: Source, safe: Position, now: Now) -> Option<IdLine> {
+        let covered = self.covered.entry(source).or_default();
+        if safe <= *covered && !self.is_new {
+            return None;
+        }
+        *covered = safe.max(*covered);
+        let unsaved = self.ids.entry(source).or_default();
+        let count = unsaved.partition_point(|record| record.seq < covered.seq);
+        let records = Vec::from_iter(unsaved.drain(..count));
+        Some(IdLine {
+            chapter: source,
+            covered: if covered.seq == u64::MAX { Position::default() } else { *covered },
+            wall: records.iter().map(|record| record.wall).max().unwrap_or(now.wall),
+            ids: records.iter().map(|record| record.id).collect(),
+        })
+    }
+}
+
+impl Dedup {
+    /// Takes the ids that may go into the files, and forgets the logs that have left the topic.
+    ///
+    /// `safe` has, for each log of the topic, the position below which all messages are on the
+    /// device or finished. A chapter that `is_awaited` counts as there, although it has none.
+    pub(crate) fn take_safe_ids(
+        &mut self,
+        mut safe: BTreeMap<Source, Position>,
+        is_awaited: impl Fn(ChapterName) -> bool,
+        now: Now,
+    ) -> Vec<IdLine> {
+        self.expire(now);
+        let is_there =
+            |source: &Source| safe.contains_key(source) || source.is_some_and(&is_awaited);
+        self.ends.retain(|source, _| is_there(source));
+        let Some(files) = &mut self.files else { return Vec::new() };
+        files.covered.retain(|source, _| is_there(source));
+        // A chapter that has left the topic is finished, or another node has it.
+        let gone = Vec::from_iter(files.ids.keys().copied().filter(|source| !is_there(source)));
+        for source in gone {
+            safe.insert(source, Position { seq: u64::MAX, offset: 0 });
+        }
+        let mut lines = Vec::new();
+        for (source, safe) in safe {
+            lines.extend(files.take_line(source, safe, now));
+        }
+        files.is_new = false;
+        files.ids.retain(|_, unsaved| !unsaved.is_empty());
+        lines
+    }
+
+    /// Prepares for the lines of the files that the last process has written.
+    pub(crate) fn begin_recall(&mut self) {
+        self.files = Some(UnsavedIds::default());
+    }
+
+    /// Takes a line of the files. `log_end`: where the line's log ends, if that is known.
+    pub(crate) fn recall_line(&mut self, line: &IdLine, log_end: Option<Position>, now: Now) {
+        for id in &line.ids {
+            self.remember_from(*id, line.wall, now);
+        }
+        self.mark_recalled();
+        if let Some(files) = &mut self.files {
+            // After a power failure the log may be shorter than the files say.
+            let covered = log_end.map_or(line.covered, |end| line.covered.min(end));
+            files.covered.insert(line.chapter, covered);
+        }
+        if line.chapter.is_some() && !line.ids.is_empty() {
+            self.ends.insert(line.chapter, line.covered.seq);
+        }
+    }
+
+    /// The search for the ids that a log has and the files lack.
+    pub(crate) fn search(&self, source: Source, now: Now) -> Search {
+        let covered = self.files.as_ref().and_then(|files| files.covered.get(&source)).copied();
+        Search { covered, since: now.wall.saturating_sub(self.window), ids_max: self.ids_max }
+    }
+
+    /// Takes the result of that search, in place of an earlier one.
+    pub(crate) fn recall_log(&mut self, source: Source, records: VecDeque<RecordId>, now: Now) {
+        if let Some(files) = &mut self.files {
+            files.ids.remove(&source);
+        }
+        self.recall(source, records, now);
+    }
+}
+
+/// What a search for ids in one log needs. It runs without the topic's lock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Search {
+    covered: Option<Position>,
+    /// The wall time at which the window begins.
+    since: i64,
+    ids_max: usize,
+}
+
+impl Search {
+    pub(crate) fn run<D: Disk>(self, log: &mut Log<D>) -> io::Result<VecDeque<RecordId>> {
+        let mut firsts = log.segments().into_iter().map(|segment| segment.first).rev();
+        let is_old = |first: &Position| {
+            first_at(log, *first, &mut None).is_some_and(|it| it.timestamp < self.since)
+        };
+        let from = self.covered.or_else(|| firsts.find(is_old)).unwrap_or_default();
+        ids_from(log, from, self.ids_max)
+    }
+}

@@ -1,0 +1,109 @@
+//! Which messages a queue drops, because it is too long or they are too old.
+
+use grapevine_storage::{Position, Record};
+
+use super::{Dropped, Waiting};
+use crate::clock::{ClockSteps, Now, Stamp};
+use crate::policy::{Overflow, Rules};
+
+/// The first waiting message of a queue. Each publish and pull compares its age, and need not read
+/// it again.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Head {
+    pub(crate) seq: u64,
+    pub(crate) stamp: Stamp,
+}
+
+/// Decides which messages at the head of a queue are dropped.
+pub(crate) struct Cut<'a> {
+    /// Number of messages beyond the queue's maximum.
+    excess: u64,
+    /// Offset below which messages are beyond the maximum of bytes.
+    below: u64,
+    /// Messages published before this time are too old.
+    expired_before: i64,
+    pub(crate) now: Now,
+    steps: &'a ClockSteps,
+    pub(crate) dropped: Dropped,
+}
+
+impl<'a> Cut<'a> {
+    /// `waiting`: the messages in one part, which ends at `end`. `newer`: those in newer parts.
+    pub(crate) fn new(
+        rules: Rules,
+        waiting: Waiting,
+        newer: Waiting,
+        end: Position,
+        now: Now,
+        steps: &'a ClockSteps,
+    ) -> Self {
+        let drops = rules.overflow == Some(Overflow::DropOldest);
+        let (messages_max, bytes_max) =
+            if drops { (rules.max_messages, rules.max_bytes) } else { (None, None) };
+        let ttl = rules.message_ttl.map(|ttl| i64::try_from(ttl.as_nanos()).unwrap_or(i64::MAX));
+        Self {
+            excess: messages_max.map_or(0, |max| waiting.and(newer).messages().saturating_sub(max)),
+            below: bytes_max.map_or(0, |max| (end.offset + newer.bytes()).saturating_sub(max)),
+            expired_before: ttl.map_or(i64::MIN, |ttl| now.wall.saturating_sub(ttl)),
+            now,
+            steps,
+            dropped: Dropped::default(),
+        }
+    }
+
+    /// A cut that only knows which messages are too old.
+    pub(crate) fn by_age(rules: Rules, now: Now, steps: &'a ClockSteps) -> Self {
+        Self::new(
+            Rules { overflow: None, ..rules },
+            Waiting::default(),
+            Waiting::default(),
+            Position::default(),
+            now,
+            steps,
+        )
+    }
+
+    /// Whether a queue that begins at `next` has more messages or bytes than its maximum.
+    pub(crate) const fn is_too_long(&self, next: Position) -> bool {
+        self.excess > 0 || next.offset < self.below
+    }
+
+    /// Whether messages of a queue that begins at `next` may be too old. Reads no message.
+    pub(crate) fn may_expire(&self, next: Position, oldest: Option<Head>) -> bool {
+        let is_young = |head: Head| head.seq == next.seq && !self.is_expired(head.stamp);
+        self.expired_before > i64::MIN && !oldest.is_some_and(is_young)
+    }
+
+    pub(crate) fn is_expired(&self, stamp: Stamp) -> bool {
+        self.expired_before > i64::MIN
+            && self.steps.published(stamp, self.now) < self.expired_before
+    }
+
+    pub(crate) fn is_due(&self, record: &Record<'_>) -> bool {
+        mutant!(DropsAllWhenFull, return true);
+        self.excess > 0 || record.position.offset < self.below || self.is_expired(Stamp::of(record))
+    }
+
+    pub(crate) fn count(&mut self, record: &Record<'_>) {
+        match self.is_expired(Stamp::of(record)) {
+            true => self.dropped.expired += 1,
+            false => self.dropped.overflow += 1,
+        }
+        self.excess = self.excess.saturating_sub(1);
+    }
+
+    /// Takes missing records off `excess`. The queue has counted them, but a crash has taken them
+    /// from the log.
+    pub(crate) fn pass_lost(&mut self, from: Position, to: Position) {
+        self.excess = self.excess.saturating_sub(to.seq.saturating_sub(from.seq));
+    }
+
+    /// Returns whether `record` must be dropped, and counts it if so.
+    pub(crate) fn takes(&mut self, record: &Record<'_>) -> bool {
+        let is_due = self.is_due(record);
+        if is_due {
+            self.count(record);
+        }
+        is_due
+    }
+}
