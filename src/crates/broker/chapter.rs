@@ -41,7 +41,7 @@ pub(crate) struct ChapterInfo {
     pub(crate) role: Role,
     /// Whether the part began while the topic held messages back, or had no durable channel. Then
     /// it is for the channels that are there at its release.
-    pub(crate) is_early: bool,
+    pub(crate) began_as_backlog: bool,
     /// Whether this process wrote the part. Then no other node has more of it.
     pub(crate) is_of_this_process: bool,
     /// Whether this process still writes it.
@@ -69,21 +69,29 @@ pub(crate) struct ChapterInfo {
 
 impl ChapterInfo {
     /// A part that this process begins.
-    pub(crate) fn begun(name: ChapterName, listed: BTreeSet<ChannelName>, is_early: bool) -> Self {
+    pub(crate) fn begun(
+        name: ChapterName,
+        listed: BTreeSet<ChannelName>,
+        began_as_backlog: bool,
+    ) -> Self {
         let listed = listed.into_iter().map(|name| (name, ListedChannel::default())).collect();
-        Self { is_of_this_process: true, is_open: true, ..Self::found(name, listed, is_early) }
+        Self {
+            is_of_this_process: true,
+            is_open: true,
+            ..Self::found(name, listed, began_as_backlog)
+        }
     }
 
     /// A part that another process wrote.
     pub(crate) fn found(
         name: ChapterName,
         listed: BTreeMap<ChannelName, ListedChannel>,
-        is_early: bool,
+        began_as_backlog: bool,
     ) -> Self {
         Self {
             name,
             role: Role::Primary,
-            is_early,
+            began_as_backlog,
             is_of_this_process: false,
             is_open: false,
             free_below: 0,
@@ -94,7 +102,7 @@ impl ChapterInfo {
             deleted: BTreeMap::new(),
             newly_listed: Vec::new(),
             joining: Vec::new(),
-            has_less_backlog: is_early,
+            has_less_backlog: began_as_backlog,
             updates: ChapterUpdates::default(),
         }
     }
@@ -103,7 +111,7 @@ impl ChapterInfo {
     pub(crate) fn saved(&self, high_watermark: Position) -> SavedChapter {
         SavedChapter {
             name: self.name,
-            backlog_from: self.is_early.then_some(high_watermark),
+            backlog_from: self.began_as_backlog.then_some(high_watermark),
             is_local_only: self.role == Role::LocalOnly,
             deleted: self.deleted.iter().map(|(name, end)| (name.to_string(), *end)).collect(),
         }
@@ -114,7 +122,7 @@ impl ChapterInfo {
         self.is_open = false;
         self.updates.ended = Some(end);
         // Older builds are told of a backlog only when the part has ended.
-        self.has_less_backlog |= self.is_early;
+        self.has_less_backlog |= self.began_as_backlog;
     }
 
     pub(crate) fn has_listed(&self) -> bool {
@@ -141,7 +149,7 @@ impl ChapterInfo {
 
     /// Lets a new channel join this open part. Returns `false` if the part must end instead.
     pub(crate) fn join(&mut self, channel: &ChannelName) -> bool {
-        let may_join = !self.is_early && !self.is_listed(channel);
+        let may_join = !self.began_as_backlog && !self.is_listed(channel);
         self.joining.extend(may_join.then(|| channel.clone()));
         may_join
     }
@@ -190,7 +198,7 @@ impl ChapterInfo {
         }
         let covers_all = self.is_of_this_process;
         mutant!(DeletionCoversLaterRecords, return self.finish_for_good(channel, Ranges::all()));
-        if high_watermark < end && self.is_early {
+        if high_watermark < end && self.began_as_backlog {
             self.deleted.insert(channel.clone(), end);
             return self.finish_for_good(channel, Ranges::below(high_watermark));
         }
@@ -263,7 +271,8 @@ impl<D: Disk> TopicLog<D> {
     ) -> bool {
         let age = self.age();
         let Some(chapter) = self.chapter.as_mut() else { return true };
-        let is_for_all = chapter.is_early || name.is_ephemeral() && chapter.is_of_this_process;
+        let is_for_all =
+            chapter.began_as_backlog || name.is_ephemeral() && chapter.is_of_this_process;
         mutant!(
             PausedChannelSkipsLog && !chapter.is_listed(name) && !name.is_ephemeral(),
             return false

@@ -94,7 +94,7 @@ impl<D: Disk> TopicLog<D> {
     pub(crate) fn may_hold_back(&self) -> bool {
         self.chapter
             .as_ref()
-            .is_none_or(|chapter| chapter.is_early && chapter.role != Role::Demoted)
+            .is_none_or(|chapter| chapter.began_as_backlog && chapter.role != Role::Demoted)
     }
 
     /// Messages that wait for their release.

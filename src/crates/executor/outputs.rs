@@ -47,8 +47,11 @@ impl<H: Host> Executor<'_, H> {
             Output::Salvage(job) => self.salvage(&job),
             Output::Remove(chapter) => self.remove(&chapter),
             Output::Forget(chapter) => self.forget(&chapter),
-            Output::StartDelivery { chapter, channels, is_early, prior_attempts } => {
-                self.start_delivery(&chapter, KnownChapter { channels, is_early, prior_attempts });
+            Output::StartDelivery { chapter, channels, began_as_backlog, prior_attempts } => {
+                self.start_delivery(
+                    &chapter,
+                    KnownChapter { channels, began_as_backlog, prior_attempts },
+                );
             }
             Output::Suspend(chapter) => self.set_suspended(&chapter, true),
             Output::Resume(chapter) => self.set_suspended(&chapter, false),

@@ -68,7 +68,8 @@ impl<H: Host> ReplicationHandle<DiskOf<H>> for TopicCopier<'_, H> {
         let host = self.executor.host();
         let name = self.topic.name();
         let target = host.replica_target(name);
-        let begun = host.replicator().begin(self.now.mono, name, &new.listed, new.is_early, target);
+        let begun =
+            host.replicator().begin(self.now.mono, name, &new.listed, new.began_as_backlog, target);
         host.wake_driver();
         let chapter = begun.map_err(|TooFew| PublishError::TooFew)?;
         let options = host.file_options(name);

@@ -97,7 +97,7 @@ pub struct ChapterState {
     pub channels: BTreeMap<ChannelName, Ranges>,
     /// Whether the topic was paused or had no channel at first. Finished records then stay until
     /// the chapter is forgotten: the sides of a partition may release them to different channels.
-    pub is_early: bool,
+    pub began_as_backlog: bool,
     /// Nodes that may have a replica.
     pub replica_nodes: BTreeSet<NodeId>,
     /// The greatest known term.
@@ -124,7 +124,7 @@ impl ChapterState {
     /// Whether the list of channels is lost: a real state without channels has always begun as
     /// backlog. All durable channels of the topic get such a chapter.
     pub fn lacks_channels(&self) -> bool {
-        self.channels.is_empty() && !self.is_early
+        self.channels.is_empty() && !self.began_as_backlog
     }
 
     /// Whether the list of channels is lost or assumed. An absent node may know another channel, so
@@ -159,7 +159,7 @@ impl ChapterState {
                 None => drop(self.channels.insert(channel.clone(), done.clone())),
             }
         }
-        self.is_early |= other.is_early;
+        self.began_as_backlog |= other.began_as_backlog;
         self.replica_nodes.extend(&other.replica_nodes);
         self.term = self.term.max(other.term);
         self.factor = self.factor.max(other.factor);
@@ -194,7 +194,7 @@ impl ChapterState {
 
     /// The first record from `from` on that a replica must have, or `end`.
     pub fn first_retained(&self, from: u64, end: u64) -> u64 {
-        if self.is_early && !self.is_deleted {
+        if self.began_as_backlog && !self.is_deleted {
             return from.min(end);
         }
         self.first_needed(from, end)

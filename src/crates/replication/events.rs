@@ -411,8 +411,8 @@ pub enum Output {
         chapter: Chapter,
         /// Its channels, each with its finished records.
         channels: BTreeMap<ChannelName, Ranges>,
-        /// See [`ChapterState::is_early`].
-        is_early: bool,
+        /// See [`ChapterState::began_as_backlog`].
+        began_as_backlog: bool,
         /// Earlier deliveries of unfinished messages.
         prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
     },

@@ -161,7 +161,7 @@ pub(crate) struct Updates {
 #[derive(Clone, Debug, Default, Eq, PartialEq, Decode, Encode)]
 pub(crate) struct StatePart {
     is_whole: bool,
-    is_early: bool,
+    began_as_backlog: bool,
     is_deleted: bool,
     factor: u8,
     term: WireTerm,
@@ -231,8 +231,15 @@ impl StatePart {
         }
         let term = Term { number, primary, epoch };
         let replica_nodes = self.replica_nodes.into_iter().collect();
-        let Self { is_early, is_deleted, factor, .. } = self;
-        state.join(&ChapterState { channels, is_early, replica_nodes, term, factor, is_deleted });
+        let Self { began_as_backlog, is_deleted, factor, .. } = self;
+        state.join(&ChapterState {
+            channels,
+            began_as_backlog,
+            replica_nodes,
+            term,
+            factor,
+            is_deleted,
+        });
         let is_bounded =
             state.replica_nodes.len() <= REPLICA_NODES_MAX && state.range_count() <= RANGES_MAX;
         if is_bounded { Ok(()) } else { Err(FrameError::TooLong) }
@@ -255,7 +262,7 @@ impl Updates {
         let term = WireTerm { number, primary, epoch };
         let head = StatePart {
             is_whole: *is_whole,
-            is_early: state.is_early,
+            began_as_backlog: state.began_as_backlog,
             is_deleted: state.is_deleted,
             factor: state.factor,
             term,
@@ -338,7 +345,7 @@ mod tests {
         let name = |i| ChannelName::new(format!("{i:0>64}")).unwrap();
         ChapterState {
             channels: (0..channels).map(|i| (name(i), done.clone())).collect(),
-            is_early: true,
+            began_as_backlog: true,
             replica_nodes: (0..REPLICA_NODES_MAX as u64).map(|i| NodeId(u64::MAX - i)).collect(),
             term: Term { number: 7, primary: NodeId(u64::MAX), epoch: u64::MAX },
             factor: 3,

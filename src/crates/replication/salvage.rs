@@ -244,7 +244,7 @@ impl SalvageJob {
         }
         let state = ChapterState {
             channels,
-            is_early: self.state.is_early,
+            began_as_backlog: self.state.began_as_backlog,
             replica_nodes: [new.writer].into(),
             term: Term { number: 0, primary: new.writer, epoch: new.epoch },
             factor: self.state.factor,

@@ -27,8 +27,8 @@ use crate::topic_log::{DeferredPublish, TopicLog};
 pub struct KnownChapter {
     /// The listed channels, and what each has finished.
     pub channels: BTreeMap<ChannelName, Ranges>,
-    /// See [`NewChapter::is_early`](crate::NewChapter::is_early).
-    pub is_early: bool,
+    /// See [`NewChapter::began_as_backlog`](crate::NewChapter::began_as_backlog).
+    pub began_as_backlog: bool,
     /// Earlier deliveries of unfinished messages.
     pub prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
 }
@@ -43,7 +43,7 @@ impl KnownChapter {
 
     /// Whether the list of channels is lost: a part that begins without a channel is early.
     pub fn lacks_channels(&self) -> bool {
-        self.channels.is_empty() && !self.is_early
+        self.channels.is_empty() && !self.began_as_backlog
     }
 
     /// The first record of an early part that its last server had not released.
@@ -226,7 +226,7 @@ impl<D: Disk> Topic<D> {
         let durable = Vec::from_iter(durable.cloned());
         known.channels.extend(durable.iter().map(|name| (name.clone(), Ranges::new())));
         // If the journal has the part, it also knows what a pause holds back.
-        known.is_early = durable.is_empty() || self.is_paused && saved.is_none();
+        known.began_as_backlog = durable.is_empty() || self.is_paused && saved.is_none();
         durable
     }
 
@@ -280,7 +280,7 @@ impl<D: Disk> Topic<D> {
         let backlog_from = match saved.as_ref().and_then(|saved| saved.backlog_from) {
             Some(own) if known.channels.contains_key(BACKLOG) => Some(told.max(own)),
             Some(own) => Some(own),
-            None => known.is_early.then_some(told),
+            None => known.began_as_backlog.then_some(told),
         };
         let high_watermark = backlog_from.map_or(end, |from| from.clamp(start, end));
         let chapter =

@@ -56,7 +56,7 @@ impl<D: Disk> Topic<D> {
             channel.wake_for(kept, wakes);
             self.next_due = self.next_due.min(channel.next_due());
         }
-        if let Some(chapter) = log.chapter.as_mut().filter(|chapter| chapter.is_early) {
+        if let Some(chapter) = log.chapter.as_mut().filter(|chapter| chapter.began_as_backlog) {
             chapter.released_backlog();
             self.unsaved.chapters_changed();
         }

@@ -32,7 +32,7 @@ pub struct NewChapter {
     /// The topic's durable channels.
     pub listed: BTreeSet<ChannelName>,
     /// Whether other channels may get it, because it is not released to durable ones at once.
-    pub is_early: bool,
+    pub began_as_backlog: bool,
     /// Whether it is for moved messages.
     pub is_compacted: bool,
 }
@@ -91,12 +91,12 @@ impl<D: Disk> Topic<D> {
         let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
         let listed: BTreeSet<_> = durable.cloned().collect();
         let is_compacted = purpose == Purpose::Compaction;
-        let is_early = listed.is_empty() || self.is_paused && !is_compacted;
-        let new = NewChapter { listed, is_early, is_compacted };
+        let began_as_backlog = listed.is_empty() || self.is_paused && !is_compacted;
+        let new = NewChapter { listed, began_as_backlog, is_compacted };
         let (name, mut log) = replication.begin(&new)?;
         log.set_replicated(true);
         let id = self.next_log_id(purpose);
-        let chapter = ChapterInfo::begun(name, new.listed, is_early);
+        let chapter = ChapterInfo::begun(name, new.listed, began_as_backlog);
         self.logs.insert(id, TopicLog::new(log, Position::default(), Some(chapter)));
         self.chapters.open(purpose, id);
         Ok(id)

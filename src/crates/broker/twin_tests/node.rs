@@ -51,7 +51,11 @@ impl ReplicationHandle<MemoryDisk> for FakeReplication {
     fn begin(&mut self, new: &NewChapter) -> Result<(ChapterName, Log<MemoryDisk>), PublishError> {
         self.last.number += 1;
         let channels = new.listed.iter().map(|name| (name.clone(), Ranges::new())).collect();
-        let known = KnownChapter { channels, is_early: new.is_early, ..KnownChapter::default() };
+        let known = KnownChapter {
+            channels,
+            began_as_backlog: new.began_as_backlog,
+            ..KnownChapter::default()
+        };
         let chapter =
             self.chapters.entry(self.last).or_insert(Chapter { known, ..Chapter::default() });
         Ok((self.last, Log::open(chapter.disk.clone(), options().log)?.0))
@@ -144,7 +148,7 @@ impl Node {
             if is_over {
                 self.topic.lock().forget_chapter(name, &mut Wakes::default());
                 alone.insert(name, chapter.disk.clone());
-            } else if !chapter.known.is_early {
+            } else if !chapter.known.began_as_backlog {
                 self.topic.lock().free_chapter(name, finished.unwrap_or(0));
             }
             !is_over

@@ -226,13 +226,13 @@ impl Replicator {
         {
             replica.is_delivering = true;
             let channels = replica.state.channels.clone();
-            let is_early = replica.state.is_early;
+            let began_as_backlog = replica.state.began_as_backlog;
             let chapter = chapter.clone();
             let prior_attempts = replica.prior_attempts.clone();
             self.outputs.push_back(Output::StartDelivery {
                 chapter,
                 channels,
-                is_early,
+                began_as_backlog,
                 prior_attempts,
             });
         }

@@ -46,7 +46,7 @@ const LATE_TIMEOUTS_MAX: u32 = 5;
 
 impl Replicator {
     /// Begins a chapter of `topic`, to which this node writes from now on. `channels` get it,
-    /// without ephemeral ones. `is_early`: see [`ChapterState::is_early`].
+    /// without ephemeral ones. `began_as_backlog`: see [`ChapterState::began_as_backlog`].
     ///
     /// # Errors
     ///
@@ -56,7 +56,7 @@ impl Replicator {
         now: Moment,
         topic: &TopicName,
         channels: &BTreeSet<ChannelName>,
-        is_early: bool,
+        began_as_backlog: bool,
         target: ReplicaTarget,
     ) -> Result<Chapter, TooFew> {
         let others = usize::from(target.factor.saturating_sub(1));
@@ -74,7 +74,7 @@ impl Replicator {
         in_sync.truncate(others);
         let state = ChapterState {
             channels: channels.iter().map(|channel| (channel.clone(), Ranges::new())).collect(),
-            is_early,
+            began_as_backlog,
             replica_nodes: in_sync.iter().copied().chain([self.me]).collect(),
             term: Term { number: 0, primary: self.me, epoch },
             factor: target.factor,

@@ -73,7 +73,7 @@ impl Replicator {
         let Some(replica) = self.replicas.get(chapter) else { return };
         if replica.state.may_lack_channels()
             || !updates.may_lack_channels()
-            || replica.state.is_early
+            || replica.state.began_as_backlog
         {
             return;
         }
@@ -104,7 +104,7 @@ impl Replicator {
         let assumed = std::mem::take(&mut replica.assumed);
         // An assumed state never begins as backlog. Real backlog goes to the channels of its
         // primary.
-        if replica.state.lacks_channels() && !updates.is_early {
+        if replica.state.lacks_channels() && !updates.began_as_backlog {
             let unlisted = assumed.into_iter().filter(|name| !updates.channels.contains_key(name));
             let channels = unlisted.map(|name| (name, Ranges::new())).collect();
             self.apply_updates(

@@ -213,7 +213,7 @@ impl Replica {
         let is_known = fresh.is_empty()
             && updates.replica_nodes.is_subset(&self.state.replica_nodes)
             && updates.term <= self.state.term
-            && updates.is_early <= self.state.is_early
+            && updates.began_as_backlog <= self.state.began_as_backlog
             && updates.factor <= self.state.factor
             && updates.is_deleted <= self.state.is_deleted;
         if is_known {
@@ -387,7 +387,7 @@ impl ChapterState {
     fn without_channels(&self) -> Self {
         Self {
             channels: BTreeMap::new(),
-            is_early: self.is_early,
+            began_as_backlog: self.began_as_backlog,
             replica_nodes: self.replica_nodes.clone(),
             term: self.term,
             factor: self.factor,

@@ -86,7 +86,8 @@ impl World<'_> {
             if let Some(end) = primary_chapters.get(chapter) {
                 // A restored node may hold a backlog back that it had released before. And after a
                 // failover, another node may have released the later part of a paused one.
-                let state = process.replicator().and_then(|it| Some(it.state(chapter)?.0.is_early));
+                let state =
+                    process.replicator().and_then(|it| Some(it.state(chapter)?.0.began_as_backlog));
                 let is_paused = || process.topic(topic).is_some_and(|it| it.lock().is_paused());
                 let may_be_held_back = host.has_lost_data || !b.is_planned && is_paused();
                 return seq < end && !(may_be_held_back && state == Some(true));
@@ -138,7 +139,8 @@ impl World<'_> {
         index: usize,
         promotion: &Output,
     ) -> Result {
-        let Output::StartDelivery { chapter, prior_attempts, is_early: false, .. } = promotion
+        let Output::StartDelivery { chapter, prior_attempts, began_as_backlog: false, .. } =
+            promotion
         else {
             return Ok(());
         };
