@@ -421,7 +421,7 @@ impl Topic {
             return false;
         }
         let has_compacted = self.core.compact_chapters(
-            &mut self.registry.executor().copier(self, self.now()),
+            &mut self.registry.executor().replication_handle(self, self.now()),
             &self.owner(),
         );
         if has_compacted || has_worked {

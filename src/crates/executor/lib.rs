@@ -50,7 +50,7 @@ pub use executor::Executor;
 pub use host::{Host, HostedTopic, TopicFlags};
 pub use leave::HAND_OVER_MAX;
 pub use load::ALIVE_PERIOD;
-pub use publish::TopicCopier;
+pub use publish::TopicReplication;
 pub use repeats::Originals;
 pub use scrub::{SCRUB_PERIOD, ScrubMetrics};
 pub use state::ExecutorState;

@@ -18,7 +18,7 @@ type WaitersOf<H> = <<H as Host>::Topic as HostedTopic>::Waiters;
 
 /// The [`ReplicationHandle`] of one topic. New records go out when it is dropped, so drop it after
 /// the topic's lock.
-pub struct TopicCopier<'a, H: Host> {
+pub struct TopicReplication<'a, H: Host> {
     executor: Executor<'a, H>,
     topic: &'a Arc<H::Topic>,
     now: Now,
@@ -27,13 +27,17 @@ pub struct TopicCopier<'a, H: Host> {
 }
 
 impl<'a, H: Host> Executor<'a, H> {
-    /// The copier for one publish to `topic`, or for one compaction of its messages.
-    pub const fn copier(self, topic: &'a Arc<H::Topic>, now: Now) -> TopicCopier<'a, H> {
-        TopicCopier { executor: self, topic, now, appended: None, waiters: None }
+    /// The handle for one publish to `topic`, or for one compaction of its messages.
+    pub const fn replication_handle(
+        self,
+        topic: &'a Arc<H::Topic>,
+        now: Now,
+    ) -> TopicReplication<'a, H> {
+        TopicReplication { executor: self, topic, now, appended: None, waiters: None }
     }
 }
 
-impl<H: Host> TopicCopier<'_, H> {
+impl<H: Host> TopicReplication<'_, H> {
     /// Publishes into the open chapter of the topic, whose lock is `core`.
     ///
     /// # Errors
@@ -63,7 +67,7 @@ impl<H: Host> TopicCopier<'_, H> {
     }
 }
 
-impl<H: Host> ReplicationHandle<DiskOf<H>> for TopicCopier<'_, H> {
+impl<H: Host> ReplicationHandle<DiskOf<H>> for TopicReplication<'_, H> {
     fn begin(&mut self, new: &NewChapter) -> Result<(ChapterName, Log<DiskOf<H>>), PublishError> {
         let host = self.executor.host();
         let name = self.topic.name();
@@ -108,7 +112,7 @@ impl<H: Host> ReplicationHandle<DiskOf<H>> for TopicCopier<'_, H> {
     }
 }
 
-impl<H: Host> Drop for TopicCopier<'_, H> {
+impl<H: Host> Drop for TopicReplication<'_, H> {
     fn drop(&mut self) {
         if let Some((chapter, end)) = &self.appended {
             let host = self.executor.host();

@@ -150,12 +150,12 @@ impl<'a> DeadLetters<'a> {
             // The same letter may be stored twice, so each gets a new id.
             letter.id = self.topic.registry.ids.reserve(1, now.wall);
         }
-        let mut copier = self.topic.registry.executor().copier(self.topic, now);
+        let mut handle = self.topic.registry.executor().replication_handle(self.topic, now);
         let wanted = self
             .topic
             .replication
             .wants_replicas()
-            .then_some(&mut copier as &mut dyn ReplicationHandle<DirDisk>);
+            .then_some(&mut handle as &mut dyn ReplicationHandle<DirDisk>);
         let returned = self.topic.core.return_to_channel(
             channel,
             &letters,
@@ -169,7 +169,7 @@ impl<'a> DeadLetters<'a> {
         self.topic.change(|_, _, _| ());
         // Consumers wake after the save, so that each message is stored before it is finished.
         wakes.wake();
-        Ok(returned?.map(|stored| Stored::replicated(stored, &copier)))
+        Ok(returned?.map(|stored| Stored::replicated(stored, &handle)))
     }
 
     /// The notes of older builds about letters, by their ids. Damaged lines are left out.

@@ -10,7 +10,7 @@ use grapevine_net::task;
 use grapevine_replication::Chapter;
 use grapevine_storage::{Batch, ChapterName, LogId, Position};
 
-use super::publisher::NodeCopier;
+use super::publisher::NodeReplication;
 use super::{Core, StoreError, Topic};
 use crate::node::replication::{ChapterWaiters, PublishOutcome};
 
@@ -38,9 +38,9 @@ impl Stored {
         Self { log_id, end, waiters: None, originals: Vec::new(), repeated_ids: Vec::new() }
     }
 
-    /// What to wait for after the last append of `copier`.
-    pub(super) fn replicated(place: Place, copier: &NodeCopier<'_>) -> Self {
-        Self { waiters: copier.waiters(), ..Self::unreplicated(place.log_id, place.end) }
+    /// What to wait for after the last append of `handle`.
+    pub(super) fn replicated(place: Place, handle: &NodeReplication<'_>) -> Self {
+        Self { waiters: handle.waiters(), ..Self::unreplicated(place.log_id, place.end) }
     }
 
     /// The same for a batch that had repeats.

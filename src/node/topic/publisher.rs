@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use grapevine_broker::{Now, PublishError, Wakes};
-use grapevine_executor::TopicCopier;
+use grapevine_executor::TopicReplication;
 use grapevine_storage::{Batch, LogId};
 
 use super::{Core, Stored, Topic, full};
@@ -12,7 +12,7 @@ use crate::node::upkeep::drain::REFUSAL;
 use crate::node::upkeep::health::Task;
 
 /// Appends to the chapters of a topic of this node.
-pub(super) type NodeCopier<'a> = TopicCopier<'a, Registry>;
+pub(super) type NodeReplication<'a> = TopicReplication<'a, Registry>;
 
 /// Why a batch was not stored.
 #[derive(Debug, thiserror::Error)]
@@ -78,12 +78,12 @@ impl<'a> Publisher<'a> {
         if destination == Destination::Chapter && batch.has_keys() && source == Source::Publisher {
             self.check_keys(batch)?;
         }
-        let mut copier = self.copier(destination, now);
+        let mut handle = self.replication_handle(destination, now);
         let result = topic.with_at(now, |core, now, wakes| {
             self.admit(core, source, batch)?;
-            Ok(self.append(core, copier.as_mut(), batch, now, wakes)?)
+            Ok(self.append(core, handle.as_mut(), batch, now, wakes)?)
         });
-        drop(copier);
+        drop(handle);
         match &result {
             Ok(_) => self.note_stored(count),
             Err(StoreError::Publish(PublishError::Disk(error))) => {
@@ -109,15 +109,15 @@ impl<'a> Publisher<'a> {
             return None;
         }
         let now = self.topic.now();
-        let mut copier = self.copier(destination, now);
+        let mut handle = self.replication_handle(destination, now);
         let stored = self.topic.with_at(now, |core, now, wakes| {
             let lacks_space = registry.disk_space.is_over() || registry.reserve.is_given_up();
             if registry.drain.is_on() || lacks_space || !core.may_merge_batches() {
                 return None;
             }
-            self.append(core, copier.as_mut(), merged, now, wakes).ok()
+            self.append(core, handle.as_mut(), merged, now, wakes).ok()
         })?;
-        drop(copier);
+        drop(handle);
         self.note_stored(merged.len() as u64);
         Some(stored)
     }
@@ -131,10 +131,12 @@ impl<'a> Publisher<'a> {
         }
     }
 
-    fn copier(self, destination: Destination, now: Now) -> Option<NodeCopier<'a>> {
+    fn replication_handle(self, destination: Destination, now: Now) -> Option<NodeReplication<'a>> {
         match destination {
             Destination::OwnLog => None,
-            Destination::Chapter => Some(self.topic.registry.executor().copier(self.topic, now)),
+            Destination::Chapter => {
+                Some(self.topic.registry.executor().replication_handle(self.topic, now))
+            }
         }
     }
 
@@ -182,13 +184,13 @@ impl<'a> Publisher<'a> {
     fn append(
         self,
         core: &mut Core,
-        copier: Option<&mut NodeCopier<'_>>,
+        handle: Option<&mut NodeReplication<'_>>,
         batch: &mut Batch,
         now: Now,
         wakes: &mut Wakes,
     ) -> Result<Stored, PublishError> {
-        let stored = match copier {
-            Some(copier) => Stored::replicated(copier.publish(core, batch, wakes)?, copier),
+        let stored = match handle {
+            Some(handle) => Stored::replicated(handle.publish(core, batch, wakes)?, handle),
             None => {
                 let end = core.publish(batch, &self.topic.registry.ids, now, wakes)?;
                 Stored::unreplicated(LogId::OWN, end)

@@ -93,9 +93,9 @@ impl World<'_> {
             let Some(process) = &mut host.process else { return Ok(()) };
             let is_saved = process.round(topic, now) == Some(true);
             let compacted_into = self.on_topic(b, index, topic, |machine, topic| {
-                let mut copier = Executor::new(machine).copier(topic, now);
-                topic.compact_chapters(&mut copier, &NoLog);
-                copier.chapter().cloned()
+                let mut handle = Executor::new(machine).replication_handle(topic, now);
+                topic.compact_chapters(&mut handle, &NoLog);
+                handle.chapter().cloned()
             });
             b.replica_ledger.compacted(places_in(&b.hosts[index].store, compacted_into.flatten()));
             self.check_dropped(b, index, topic)?;

@@ -29,13 +29,13 @@ impl World<'_> {
         let now = self.broker_now(index);
         let is_refused = b.hosts[index].leaving != Leaving::No;
         let published = self.on_topic(b, index, topic, |machine, topic| {
-            let mut copier = Executor::new(machine).copier(topic, now);
+            let mut handle = Executor::new(machine).replication_handle(topic, now);
             let stored =
-                topic.with(|core, wakes| (!is_refused).then(|| copier.publish(core, batch, wakes)));
+                topic.with(|core, wakes| (!is_refused).then(|| handle.publish(core, batch, wakes)));
             let stored = stored?.ok()?;
             topic.appended(batch.len() as u64);
             let is_synced = !machine.is_fsync() || topic.sync(stored.log_id, &NoLog).is_ok();
-            Some((stored, copier.chapter().cloned(), copier.waiters(), is_synced))
+            Some((stored, handle.chapter().cloned(), handle.waiters(), is_synced))
         });
         let Some((at, chapter, waiters, is_synced)) = published.flatten() else {
             b.counters.refused += numbers.len() as u64;
