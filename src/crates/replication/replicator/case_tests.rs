@@ -10,10 +10,10 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Attempt, BACKLOG, Position, PriorAttempts, Ranges, Span};
 
 use super::replicate::RateLimiter;
-use crate::frame::{Frame, Payload, StatusKind};
+use crate::frame::{Frame, Payload, StatusKind, Updates};
 use crate::{
     Chapter, ChapterState, Config, FactorSetting, Input, Member, Output, ReplicaTarget, Replicator,
-    Setting, Subject,
+    Setting, Subject, Term,
 };
 
 const NOW: Moment = Moment(1_000_000_000);
@@ -543,4 +543,39 @@ fn a_finished_record_is_durable_without_replicas() {
     assert!(pair.writer.is_durable(&pair.chapter, 0..1, 2));
     assert!(!pair.writer.is_durable(&pair.chapter, 1..2, 2));
     assert!(!pair.writer.is_durable(&pair.chapter, 0..3, 2));
+}
+
+/// Whether the writer, which has sent 60 records, gives up its chapter on this report of a replica.
+/// Its own consumers have finished nothing.
+fn suspects_a_snapshot(term: u32, replica_end: u64, finished_end: u64) -> bool {
+    let mut pair = Pair::with_records(10);
+    pair.append(60); // the replica writes none of these
+    let primary = if term == 0 { WRITER } else { REPLICA };
+    let state = ChapterState {
+        channels: [(ChannelName::new("c").unwrap(), Ranges::below(finished_end))].into(),
+        term: Term { number: term, primary, epoch: 1 },
+        ..ChapterState::default()
+    };
+    let updates = Updates { state, is_whole: false };
+    let end = cursor(replica_end).into();
+    let status = Payload::Status { kind: StatusKind::Update, end, finished_mark: 0 };
+    for payload in updates.parts().into_iter().map(Payload::State).chain([status]) {
+        let bytes = Frame::new(0, &pair.chapter, payload).encode();
+        pair.writer.handle(NOW, Input::Frame { from: REPLICA, bytes: &bytes });
+    }
+    std::iter::from_fn(|| pair.writer.poll()).any(|output| matches!(output, Output::Salvage(_)))
+}
+
+#[test]
+fn a_writer_from_a_snapshot_does_not_take_its_new_records_for_finished() {
+    assert!(suspects_a_snapshot(0, 10, 40), "no other node has delivered the chapter");
+    assert!(suspects_a_snapshot(0, 40, 40), "the same, and the replica has no record to compare");
+    assert!(suspects_a_snapshot(1, 10, 40), "the next primary has never had these records");
+    assert!(suspects_a_snapshot(2, 10, 100), "the writer has never sent these records");
+}
+
+#[test]
+fn records_that_a_later_primary_has_finished_are_no_sign_of_a_snapshot() {
+    assert!(!suspects_a_snapshot(1, 60, 40));
+    assert!(!suspects_a_snapshot(2, 10, 40), "the primary before it may have had them");
 }

@@ -128,26 +128,31 @@ impl Replicator {
         self.diverged.contains_key(chapter)
     }
 
-    /// Whether `updates` of a node whose log ends at `end` show that this process has gone back to
-    /// a snapshot. This process has been the only primary, so it would know all finished records.
-    /// Those that the other node has are told apart by their checksums, but later ones are not.
+    /// Whether the `updates` of `node`, whose log ends at `end`, show that this process has gone
+    /// back to a snapshot: they call records finished that no other node can have delivered.
     pub(super) fn has_forgotten_records(
         &self,
+        node: NodeId,
         chapter: &Chapter,
         updates: &ChapterState,
         end: Position,
     ) -> bool {
-        let Some(replica) = self.replicas.get(chapter).filter(|it| it.sent_end.is_some()) else {
-            return false;
+        let Some(replica) = self.replicas.get(chapter) else { return false };
+        let Some(sent_end) = replica.sent_end else { return false };
+        let term = updates.term.max(replica.state.term);
+        let deliverable_end = match term.number {
+            // This process has been the only primary, so it knows all finished records.
+            0 => 0,
+            // The only other primary has delivered from its own log.
+            1 if term.primary == node => end.seq.min(sent_end),
+            _ => sent_end,
         };
-        let is_only_primary = replica.state.term.number == 0 && updates.term <= replica.state.term;
-        is_only_primary
-            && updates.channels.iter().any(|(name, finished)| {
-                let Some(known) = replica.state.channels.get(name) else { return false };
-                let last_unknown = finished.without(known).iter().last();
-                // A deleted channel has finished all records that there will ever be.
-                last_unknown.is_some_and(|(_, until)| until > end.seq && until != u64::MAX)
-            })
+        updates.channels.iter().any(|(name, finished)| {
+            let Some(known) = replica.state.channels.get(name) else { return false };
+            let last_unknown = finished.without(known).iter().last();
+            // A deleted channel has finished all records that there will ever be.
+            last_unknown.is_some_and(|(_, until)| until > deliverable_end && until != u64::MAX)
+        })
     }
 
     /// Takes a replica out of its chapter. `other`: a node with another history, to be told.

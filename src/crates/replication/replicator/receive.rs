@@ -297,7 +297,7 @@ impl Replicator {
         let Status { kind, end, finished_mark } = status;
         let FrameSender { from, seen } = sender;
         if let Some(Updates { state, .. }) = &updates
-            && self.has_forgotten_records(chapter, state, end)
+            && self.has_forgotten_records(from, chapter, state, end)
         {
             self.diverge(now, chapter, Some(from));
         }
