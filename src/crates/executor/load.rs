@@ -148,6 +148,9 @@ impl<H: Host> Executor<'_, H> {
         let primary = state.map_or(chapter.writer, |state| state.term.primary);
         if primary == me || chapter.writer == me {
             topic.stored().found_chapter(chapter.name(), disk, host.now())?;
+            // The replicator must know this before it starts to deliver the chapter.
+            let is_ordered = topic.stored().lock().may_be_ordered();
+            host.replicator().set_ordered(topic.name(), is_ordered);
         }
         Ok(())
     }

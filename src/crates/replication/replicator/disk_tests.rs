@@ -91,6 +91,27 @@ fn a_replica_without_its_first_block_gets_it_from_another() {
 }
 
 #[test]
+fn an_ordered_topic_gets_a_chapter_only_when_its_gap_is_filled() {
+    let (mut nodes, chapter) = stopped_pair();
+    flip_bit(&nodes, 0, &chapter, 10);
+    nodes.start(1);
+    nodes.start(0);
+    nodes.set_ordered();
+    nodes.run(Duration::from_secs(5));
+    assert_eq!(nodes.ends_at_delivery(), [COUNT], "or the next chapter would pass the rest");
+}
+
+#[test]
+fn an_ordered_topic_does_not_wait_for_a_gap_that_no_node_can_fill() {
+    let (mut nodes, chapter) = stopped_pair();
+    flip_bit(&nodes, 0, &chapter, 10);
+    nodes.start(0);
+    nodes.set_ordered();
+    nodes.run(Duration::from_secs(5));
+    assert_eq!(nodes.ends_at_delivery(), [10]);
+}
+
+#[test]
 fn records_that_are_set_aside_outlast_a_restart_and_a_finished_log() {
     let (mut nodes, chapter) = stopped_pair();
     flip_bit(&nodes, 0, &chapter, 10);

@@ -214,28 +214,24 @@ impl Replicator {
 
     /// Starts to deliver a chapter whose primary is this node, if it has unfinished records.
     pub(super) fn start_delivery(&mut self, now: Moment, chapter: &Chapter) {
-        let replica = self.replicas.get_mut(chapter);
-        let is_due = |replica: &&mut Replica| {
+        let is_due = |replica: &Replica| {
             replica.role == Role::Primary
                 && !replica.is_delivering
                 && replica.retry_delivery_at <= now
+                && !replica.is_finished()
+                && !replica.handover.is_suspended()
         };
-        if let Some(replica) = replica
-            .filter(is_due)
-            .filter(|replica| !replica.is_finished() && !replica.handover.is_suspended())
-        {
-            replica.is_delivering = true;
-            let channels = replica.state.channels.clone();
-            let began_as_backlog = replica.state.began_as_backlog;
-            let chapter = chapter.clone();
-            let prior_attempts = replica.prior_attempts.clone();
-            self.outputs.push_back(Output::StartDelivery {
-                chapter,
-                channels,
-                began_as_backlog,
-                prior_attempts,
-            });
+        if !self.replicas.get(chapter).is_some_and(is_due) || self.is_catching_up(now, chapter) {
+            return;
         }
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        replica.is_delivering = true;
+        self.outputs.push_back(Output::StartDelivery {
+            chapter: chapter.clone(),
+            channels: replica.state.channels.clone(),
+            began_as_backlog: replica.state.began_as_backlog,
+            prior_attempts: replica.prior_attempts.clone(),
+        });
     }
 
     /// Asks `nodes` about a chapter, if `ask_at` has come.

@@ -27,12 +27,18 @@ const LONGER_LOG_WAIT: Duration = Duration::from_secs(60);
 pub(super) struct Repair {
     /// The records that were set aside have lower seqs than this.
     end: u64,
-    /// Where the log ends, and since when it has waited there.
-    stalled: (u64, Moment),
+    stalled: Stalled,
     /// Where the log ended after the last job.
     last_job_end: Option<u64>,
     /// The earliest time for the next job. `Moment::MAX` while one runs.
     next_at: Moment,
+}
+
+/// Where a log ends, and since when it has not grown.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stalled {
+    end: u64,
+    since: Moment,
 }
 
 impl Replica {
@@ -118,7 +124,7 @@ impl Replicator {
 
     pub(super) fn set_aside(&mut self, now: Moment, chapter: &Chapter, end: u64) {
         if let Some(replica) = self.replicas.get_mut(chapter) {
-            let stalled = (replica.end.seq, now);
+            let stalled = Stalled { end: replica.end.seq, since: now };
             replica.repair = Some(Repair { end, stalled, last_job_end: None, next_at: now });
         }
     }
@@ -129,6 +135,24 @@ impl Replicator {
             Leaving::No => self.config.takeover_after.max(REPAIR_TIMEOUT_MIN),
             Leaving::Stops | Leaving::Drains => REPAIR_TIMEOUT_MIN,
         }
+    }
+
+    /// Whether an ordered topic must not get a chapter yet, because its log is about to grow. The
+    /// channels would reach the end of the short log, and go on with the next chapter. The wait
+    /// ends if the log stops growing, since only consumers can empty a full disk.
+    pub(super) fn is_catching_up(&mut self, now: Moment, chapter: &Chapter) -> bool {
+        let timeout = self.repair_timeout();
+        let Some(replica) = self.replicas.get_mut(chapter) else { return false };
+        let end = replica.end.seq;
+        let may_restore = replica.repair.as_ref().is_some_and(|it| it.last_job_end != Some(end));
+        let may_grow = may_restore || replica.has_longer_remote();
+        if !may_grow || !self.ordered_topics.contains(&chapter.topic) {
+            replica.catching_up = None;
+            return false;
+        }
+        replica.catching_up.take_if(|stalled| stalled.end != end);
+        let stalled = replica.catching_up.get_or_insert(Stalled { end, since: now });
+        now.since(stalled.since) < timeout
     }
 
     /// Starts a job when the log has stopped growing. If that leaves records behind the hole, they
@@ -145,11 +169,11 @@ impl Replicator {
         let Some(repair) = replica.repair.as_mut().filter(|repair| repair.next_at <= now) else {
             return;
         };
-        if !knows_remote_ends || repair.stalled.0 != replica.end.seq {
-            repair.stalled = (replica.end.seq, now);
+        if !knows_remote_ends || repair.stalled.end != replica.end.seq {
+            repair.stalled = Stalled { end: replica.end.seq, since: now };
         }
         let timeout = if has_longer_remote { timeout + LONGER_LOG_WAIT } else { timeout };
-        let is_overdue = now.since(repair.stalled.1) >= timeout;
+        let is_overdue = now.since(repair.stalled.since) >= timeout;
         let has_stopped_growing =
             knows_remote_ends && !has_longer_remote && repair.last_job_end != Some(replica.end.seq);
         if !is_overdue && !has_stopped_growing {

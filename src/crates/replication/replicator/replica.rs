@@ -12,7 +12,7 @@ use grapevine_storage::{Fingerprint, Position, PriorAttempts, Ranges};
 
 use super::damage::Damage;
 use super::handover::Handover;
-use super::repair::Repair;
+use super::repair::{Repair, Stalled};
 use super::state_file::StateFile;
 use crate::chapter::{ChapterState, Term};
 use crate::frame::{RANGES_MAX, Updates};
@@ -45,6 +45,8 @@ pub(super) struct Replica {
     pub(super) assumed: Vec<ChannelName>,
     /// Set while records wait behind a hole in the log.
     pub(super) repair: Option<Repair>,
+    /// Set while an ordered topic waits for more of the log.
+    pub(super) catching_up: Option<Stalled>,
     pub(super) damage: Damage,
     /// The last record that this node has received or sent.
     pub(super) last_record: Option<Fingerprint>,
@@ -143,6 +145,7 @@ impl Replica {
             progress_saved: now,
             assumed: Vec::new(),
             repair: None,
+            catching_up: None,
             damage: Damage::default(),
             last_record: None,
             retain_files_until: None,
@@ -319,6 +322,7 @@ impl Replica {
         self.answered.clear();
         self.handover = Handover::default();
         self.gone_since = None;
+        self.catching_up = None;
         self.ask_soon(now);
     }
 

@@ -88,6 +88,8 @@ pub(crate) struct Nodes {
     /// The highest record below which any node was told to free files.
     freed_below: u64,
     reads: usize,
+    /// Where the log ended each time that a node began to deliver a chapter.
+    ends_at_delivery: Vec<u64>,
 }
 
 pub(crate) fn channel() -> ChannelName {
@@ -97,7 +99,14 @@ pub(crate) fn channel() -> ChannelName {
 impl Nodes {
     pub(crate) fn new(count: usize, config: Config) -> Self {
         let nodes = (0..count).map(|_| Node::default()).collect();
-        let mut all = Self { nodes, config, now: Moment(1_000_000_000), freed_below: 0, reads: 0 };
+        let mut all = Self {
+            nodes,
+            config,
+            now: Moment(1_000_000_000),
+            freed_below: 0,
+            reads: 0,
+            ends_at_delivery: Vec::new(),
+        };
         for index in 0..count {
             all.start(index);
         }
@@ -280,6 +289,9 @@ impl Nodes {
                 let salvaged = job.run(files);
                 self.tell(index, Input::Salvaged { chapter: job.chapter(), salvaged });
             }
+            Output::StartDelivery { chapter, .. } => {
+                self.ends_at_delivery.push(files.log(&chapter).end().seq)
+            }
             Output::Verify(chapter) => self.tell(index, Input::Verified(&chapter)),
             Output::Free { below, .. } => self.freed_below = self.freed_below.max(below),
             Output::Remove(chapter) | Output::Forget(chapter) => files.discard(&chapter),
@@ -312,6 +324,10 @@ impl Nodes {
         let channel = ChannelName::new(channel).unwrap();
         let done = [(0, end)].into_iter().collect();
         self.tell(index, Input::Finished { chapter, channel: &channel, done: &done });
+    }
+
+    pub(crate) fn ends_at_delivery(&self) -> &[u64] {
+        &self.ends_at_delivery
     }
 
     pub(crate) const fn freed_below(&self) -> u64 {
