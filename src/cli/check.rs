@@ -11,8 +11,8 @@ use grapevine_broker::{FileOptions, Loss, Notice, Settings, StoredTopic, TopicOw
 use grapevine_clock::Clock;
 use grapevine_protocol::TopicName;
 use grapevine_storage::{
-    CacheBudget, Damage, DataPath, Disk, DryDisk, Flaw, Log, LogOptions, Mode, Position, Recovery,
-    TopicFiles, cut_damage,
+    CacheBudget, Damage, DataPath, Disk, DryDisk, Flaw, Journal, Log, LogId, LogOptions, Mode,
+    Position, Recovery, TopicFiles, cut_damage,
 };
 use parking_lot::Mutex;
 
@@ -140,10 +140,16 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
 /// Checks the files of a topic, and repairs them if `repairs`. Returns a line for each finding.
 fn of_topic<D: Disk>(name: &str, files: &TopicFiles<D>, repairs: bool) -> io::Result<Vec<String>> {
     let mut lines = Vec::new();
-    for disk in [&files.log, &files.compacted] {
-        let damage = damage(disk)?;
+    let (_, saved) = Journal::open(DryDisk(files.journal.clone()))?;
+    for (log_id, disk) in [(LogId::OWN, &files.log), (LogId::COMPACTED, &files.compacted)] {
+        let positions = saved.positions_in(log_id);
+        let damage = damage(disk, &positions)?;
         lines.extend(damage.iter().map(describe));
         if repairs {
+            // This writes the headers that can be rebuilt. Only files with one can be cut.
+            if damage.iter().any(|it| it.offset == 0) {
+                Log::open_with_positions(disk.clone(), options(), &positions)?;
+            }
             cut_damage(disk, &damage)?;
         }
     }
@@ -164,8 +170,8 @@ fn of_topic<D: Disk>(name: &str, files: &TopicFiles<D>, repairs: bool) -> io::Re
 }
 
 /// Reads a whole log. Returns its damaged parts, in order.
-fn damage<D: Disk>(disk: &D) -> io::Result<Vec<Damage>> {
-    let (mut log, recovery) = Log::open(DryDisk(disk.clone()), options())?;
+fn damage<D: Disk>(disk: &D, saved: &[Position]) -> io::Result<Vec<Damage>> {
+    let (mut log, recovery) = Log::open_with_positions(DryDisk(disk.clone()), options(), saved)?;
     let mut all = recovery.damaged;
     let mut from = Position::default();
     loop {

@@ -12,7 +12,7 @@ use super::{damage, describe, options};
 pub(super) fn findings<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
     let file = disk.read(CHAPTER_STATE_FILE)?;
     let state = file.as_deref().and_then(ChapterState::decode);
-    let mut lines = Vec::from_iter(damage(disk)?.iter().map(describe));
+    let mut lines = Vec::from_iter(damage(disk, &[])?.iter().map(describe));
     if let Some(state) = &state {
         let needed = unreadable(disk, state)?;
         let others = match state.replica_nodes.len().saturating_sub(1) {

@@ -94,13 +94,18 @@ impl<D: Disk> StoredTopic<D> {
         now: Now,
         owner: &dyn TopicOwner,
     ) -> io::Result<(Self, u64)> {
-        let (log, recovery) = Log::open(files.log, options.log.clone())?;
+        let (journal, mut found) = Journal::open(files.journal)?;
+        let saved = found.positions_in(LogId::OWN);
+        let (log, recovery) = Log::open_with_positions(files.log, options.log.clone(), &saved)?;
         owner.tell(Notice::Opened(&recovery));
         let compacted = match files.compacted.list()?.is_empty() {
             true => None,
-            false => Some(Log::open(files.compacted.clone(), options.compacted.clone())?.0),
+            false => {
+                let saved = found.positions_in(LogId::COMPACTED);
+                let disk = files.compacted.clone();
+                Some(Log::open_with_positions(disk, options.compacted.clone(), &saved)?.0)
+            }
         };
-        let (journal, mut found) = Journal::open(files.journal)?;
         found.undeferred = read_backlog_mark(&log);
         for flaw in found.flaws.iter() {
             owner.tell(Notice::Lost(Loss::File(flaw)));
@@ -761,6 +766,28 @@ mod tests {
         let loaded = StoredTopic::load(name(), files.clone(), options, settings(), NOW, &owner);
         let depth = loaded.unwrap().0.lock().stats(NOW, &|_| true).channels[0].depth;
         (depth, owner.losses.into_inner())
+    }
+
+    #[test]
+    fn a_bad_first_block_in_the_only_file_costs_only_the_messages_in_it() {
+        let files = files();
+        let owner = Owner::default();
+        let topic = topic(&files, Mode::WriteThrough);
+        for _ in 0..250 {
+            publish(&topic);
+        }
+        topic.lock().empty_channel("c", &mut Wakes::default());
+        for _ in 0..100 {
+            publish(&topic);
+        }
+        assert!(topic.save_last(NOW, &owner));
+        let mut segments = files.log.list().unwrap();
+        segments.retain(|name| name.ends_with(".seg"));
+        assert_eq!(segments, ["00000000000000000212.seg"], "no other file tells where it begins");
+
+        files.log.damage(&segments[0], |bytes| bytes[..512].fill(0));
+
+        assert_eq!(load(&files), (100, Vec::new()));
     }
 
     #[test]

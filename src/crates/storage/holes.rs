@@ -32,7 +32,7 @@ pub fn set_aside_behind_hole<D: Disk>(
     disk: &D,
     is_needed: impl Fn(u64, u64) -> bool,
 ) -> io::Result<bool> {
-    let found = recover(disk)?;
+    let found = recover(disk, &[])?;
     let names = disk.list()?;
     let seqs = Vec::from_iter(names.iter().filter_map(|name| seq_in_name(name)));
     let Some(Cut { last, rest }) = find_cut(disk, &found, &seqs, &is_needed)? else {
@@ -56,15 +56,14 @@ pub fn set_aside_behind_hole<D: Disk>(
     Ok(true)
 }
 
-/// Whether a segment file has lost its header. A log ignores such a file, also its good records.
+/// Whether a segment file has lost its header, and that cannot be rebuilt. A log ignores such a
+/// file, also its good records.
 ///
 /// # Errors
 ///
 /// The disk cannot be read.
 pub fn has_file_without_header<D: Disk>(disk: &D) -> io::Result<bool> {
-    let found = recover(disk)?;
-    let files = disk.list()?.iter().filter(|name| seq_in_name(name).is_some()).count();
-    Ok(files > found.segments.len())
+    Ok(recover(disk, &[])?.report.lacks_header)
 }
 
 /// `seqs`: those in the names of all segment files, also of files without a header.

@@ -15,6 +15,7 @@
 //! | `segment_files` | appending to the last segment, and what has to be synced |
 //! | `resync` | finding the next good record after damage |
 //! | `recovery` | what opening a log finds and repairs |
+//! | `lost_header` | rebuilding the header of a segment file |
 //! | `holes`, `salvage` | [`Salvage`]: good records behind a hole in the log of a replica |
 //! | `log` | [`Log`]: append, read, release; `log/sync`: syncs; `log/spans`: copies |
 //! | `log/repair`, `damaged_spans` | [`DamagedSpan`]: damage that another replica can repair |
@@ -61,6 +62,7 @@ mod journal;
 mod lock;
 mod log;
 mod log_id;
+mod lost_header;
 mod memory_disk;
 mod message;
 mod open_files;

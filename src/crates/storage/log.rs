@@ -87,9 +87,23 @@ impl<D: Disk> Log<D> {
     ///
     /// Only when the disk cannot be read at all. Damage is skipped and reported in [`Recovery`].
     pub fn open(disk: D, options: LogOptions) -> io::Result<(Self, Recovery)> {
+        Self::open_with_positions(disk, options, &[])
+    }
+
+    /// As [`open`](Self::open). `saved`: positions in this log that a journal has. They tell where
+    /// a file begins if it has lost its header and has no neighbour.
+    ///
+    /// # Errors
+    ///
+    /// As [`open`](Self::open).
+    pub fn open_with_positions(
+        disk: D,
+        options: LogOptions,
+        saved: &[Position],
+    ) -> io::Result<(Self, Recovery)> {
         let recovered = match options.mode {
             Mode::MemoryOnly => Recovered::default(),
-            Mode::WriteThrough | Mode::WriteBehind { .. } => recover(&disk)?,
+            Mode::WriteThrough | Mode::WriteBehind { .. } => recover(&disk, saved)?,
         };
         let Recovered { segments, end, is_torn, needs_rewrite, report, last, .. } = recovered;
         let current = segments

@@ -1,6 +1,6 @@
 //! Reading and repairing the files of a log when it is opened.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::blocks::{Blocks, Extent, Loaded, READ_BLOCK_BYTES};
 use crate::budget::CacheBudget;
 use crate::disk::{Disk, of_file};
+use crate::lost_header::rebuild_headers;
 use crate::preallocation::is_preallocated;
 use crate::record::{Fingerprint, Position};
 use crate::resync::resync;
@@ -28,6 +29,8 @@ pub struct Recovery {
     /// The last segment, if it was empty. The process ended while creating it, or the power was
     /// lost before its messages were synced.
     pub emptied: Option<String>,
+    /// Whether a file is ignored, because its header is lost and could not be rebuilt.
+    pub lacks_header: bool,
 }
 
 /// A range of a segment that could not be read and was skipped.
@@ -78,10 +81,13 @@ pub(crate) struct Recovered {
     pub(crate) last: Option<Fingerprint>,
     /// Bytes of the files after the last good one, which could not be used.
     lost_bytes: u64,
+    /// The headers of files that have lost theirs, once the first such file is found.
+    rebuilt: Option<BTreeMap<String, Segment>>,
 }
 
-/// Reads the headers of all segments and the whole last one. Cuts a torn tail.
-pub(crate) fn recover<D: Disk>(disk: &D) -> io::Result<Recovered> {
+/// Reads the headers of all segments and the whole last one. Cuts a torn tail. `saved`: see
+/// [`Log::open_with_positions`](crate::Log::open_with_positions).
+pub(crate) fn recover<D: Disk>(disk: &D, saved: &[Position]) -> io::Result<Recovered> {
     let mut recovered = Recovered::default();
     let (names, others): (Vec<String>, Vec<String>) =
         disk.list()?.into_iter().partition(|name| seq_in_name(name).is_some());
@@ -91,9 +97,8 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> io::Result<Recovered> {
             drop(disk.remove(copy)); // an unfinished copy is useless
         }
     }
-    for (i, name) in names.iter().enumerate() {
-        let is_last = i + 1 == names.len();
-        recovered.add(disk, name, is_last).map_err(|error| of_file(name, error))?;
+    for i in 0..names.len() {
+        recovered.add(disk, &names, i, saved).map_err(|error| of_file(&names[i], error))?;
     }
     recovered.close_gaps();
     recovered.read_last(disk)?;
@@ -102,7 +107,16 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> io::Result<Recovered> {
 }
 
 impl Recovered {
-    fn add<D: Disk>(&mut self, disk: &D, name: &str, is_last: bool) -> io::Result<()> {
+    /// Adds the file `names[i]`.
+    fn add<D: Disk>(
+        &mut self,
+        disk: &D,
+        names: &[String],
+        i: usize,
+        saved: &[Position],
+    ) -> io::Result<()> {
+        let name = names[i].as_str();
+        let is_last = i + 1 == names.len();
         let mut head = [0; SEGMENT_HEADER_BYTES as usize];
         let there = disk.read_at(name, 0, &mut head)?;
         let bytes = disk.len(name)?;
@@ -114,7 +128,11 @@ impl Recovered {
             self.end.seq = self.end.seq.max(seq_in_name(name).unwrap_or_default());
             return disk.remove(name);
         }
-        let decoded = Segment::decode_header(&head[..there])
+        let decoded = match Segment::decode_header(&head[..there]) {
+            Some(segment) => Some(segment),
+            None => self.rebuild_header(disk, names, name, saved)?,
+        };
+        let decoded = decoded
             .filter(|segment| segment.name() == name && segment.index_base <= segment.first.seq)
             .filter(|segment| segment.first.offset >= self.end.offset);
         let Some(mut segment) = decoded else {
@@ -125,6 +143,7 @@ impl Recovered {
                 messages: 0,
                 reason: "no valid segment header, file ignored",
             });
+            self.report.lacks_header = true;
             // New records must not take the file's name, nor the positions that were in it.
             self.lost_bytes = self.lost_bytes.saturating_add(bytes);
             let seq = seq_in_name(name).unwrap_or_default();
@@ -139,6 +158,31 @@ impl Recovered {
         // The header tells where this file begins. Replicas must agree on the offsets after it.
         self.lost_bytes = 0;
         Ok(())
+    }
+
+    /// Gives a file its header back, if that can be known.
+    fn rebuild_header<D: Disk>(
+        &mut self,
+        disk: &D,
+        names: &[String],
+        name: &str,
+        saved: &[Position],
+    ) -> io::Result<Option<Segment>> {
+        let rebuilt = match &mut self.rebuilt {
+            Some(rebuilt) => rebuilt,
+            none => none.insert(rebuild_headers(disk, names, saved)?),
+        };
+        let Some(segment) = rebuilt.remove(name) else { return Ok(None) };
+        // Readers need no header. After a failure, the next start rebuilds it again.
+        drop(disk.overwrite(name, 0, &segment.encode_header()));
+        self.report.damaged.push(Damage {
+            segment: name.to_owned(),
+            offset: 0,
+            bytes: SEGMENT_HEADER_BYTES,
+            messages: 0,
+            reason: "no valid segment header, rebuilt from the records",
+        });
+        Ok(Some(segment))
     }
 
     /// Ends each segment where the next one begins, or earlier.

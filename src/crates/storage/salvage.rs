@@ -204,6 +204,22 @@ impl File {
     }
 }
 
+/// Passes the good records of a file without a header to `visit`. Their seqs are their indexes, and
+/// their offsets count from the end of the header.
+pub(crate) fn visit_without_header<D: Disk>(
+    disk: &D,
+    name: &str,
+    visit: &mut dyn FnMut(&Record<'_>),
+) -> io::Result<()> {
+    File::open(disk, name, 0)?.read(disk, &mut |run| {
+        let _ = run.visit(run.first, 0..u64::MAX, &mut |record| {
+            visit(&record);
+            ControlFlow::Continue(())
+        });
+        Ok(())
+    })
+}
+
 fn seq_in_salvage_name(name: &str) -> Option<u64> {
     let (segment, _number) = name.strip_suffix(SUFFIX)?.rsplit_once('.')?;
     seq_in_name(segment)

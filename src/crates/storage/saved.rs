@@ -291,6 +291,25 @@ pub struct Found {
     pub undeferred: Option<std::ops::Range<Position>>,
 }
 
+impl Found {
+    /// All positions that the saved state has in one log.
+    pub fn positions_in(&self, log_id: LogId) -> Vec<Position> {
+        let mut all = Vec::new();
+        match self.topic {
+            Some(topic) if log_id == LogId::OWN => all.push(topic.high_watermark),
+            Some(topic) if log_id == LogId::COMPACTED => all.push(topic.compacted_end),
+            Some(_) | None => {}
+        }
+        for state in self.channels.values().filter_map(|channel| channel.state.as_ref()) {
+            if let Some(cursor) = state.cursors.get(&log_id) {
+                all.extend([cursor.next, cursor.known_end]);
+            }
+            all.extend(state.pending.iter().filter(|it| it.log_id == log_id).map(|it| it.position));
+        }
+        all
+    }
+}
+
 /// Something wrong with a file of saved state. No message is lost by it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Flaw {

@@ -185,3 +185,41 @@ fn an_earlier_file_without_a_header_does_not_move_the_end_of_the_log() {
     disk.damage(&names[0], |bytes| bytes[..100].fill(0));
     assert_eq!(open(&disk).end(), end, "other replicas send the next record for this position");
 }
+
+#[test]
+fn lost_headers_are_rebuilt_as_they_were_without_disk_space() {
+    let (whole, names) = written();
+    for damaged in [&names[..1], &names[1..2], &names[2..], &names[..]] {
+        let disk = whole.snapshot();
+        for name in damaged {
+            disk.damage(name, |bytes| bytes[..80].fill(0));
+        }
+        disk.set_free_space(Some(0));
+        assert!(!set_aside_behind_hole(&disk, |_, _| true).unwrap(), "{damaged:?}");
+        for name in &names {
+            assert_eq!(disk.read(name).unwrap(), whole.read(name).unwrap(), "{damaged:?}");
+        }
+    }
+}
+
+#[test]
+fn a_bad_first_block_costs_only_its_records_if_the_next_file_proves_the_header() {
+    let (disk, names) = written();
+    disk.remove(&names[0]).unwrap();
+    disk.damage(&names[1], |bytes| bytes[..150].fill(0));
+    assert_eq!(records(&disk), Vec::from_iter(17..RECORDS));
+}
+
+#[test]
+fn a_header_is_not_rebuilt_once_other_records_have_taken_the_place_of_its_file() {
+    let (disk, names) = written();
+    disk.damage(&names[2], |bytes| bytes[..150].fill(0));
+    let mut batch = Batch::new();
+    batch.push(b"new", 0);
+    open(&disk).append(&mut batch, 100, 1, 0).unwrap();
+
+    let options = open(&disk).options().clone();
+    let saved = [open(&disk).end()];
+    assert!(Log::open_with_positions(disk.clone(), options, &saved).unwrap().1.lacks_header);
+    assert_eq!(records(&disk), Vec::from_iter((0..30).chain([100])));
+}

@@ -239,7 +239,7 @@ fn a_body_that_looks_like_a_record_is_never_delivered_as_one() {
 }
 
 #[test]
-fn a_segment_whose_headers_are_both_gone_is_reported_and_the_others_are_read() {
+fn a_segment_whose_headers_are_both_gone_is_reported_and_read() {
     let disk = MemoryDisk::new();
     let (mut log, _) = open(&disk);
     for i in 0..3 {
@@ -251,10 +251,10 @@ fn a_segment_whose_headers_are_both_gone_is_reported_and_the_others_are_read() {
 
     let (mut log, recovery) = open(&disk);
 
-    assert_eq!(ids(&mut log), (0..10).chain(20..30).collect::<Vec<_>>());
+    assert_eq!(ids(&mut log), (0..30).collect::<Vec<_>>());
     assert_eq!(recovery.damaged[0].segment, name);
     append(&mut log, 30..40).unwrap();
-    assert_eq!(ids(&mut log), (0..10).chain(20..40).collect::<Vec<_>>());
+    assert_eq!(ids(&mut log), (0..40).collect::<Vec<_>>());
 }
 
 #[test]
