@@ -1,9 +1,10 @@
-//! Brings a channel to where the last server of a part had got, so that a failover is a restart.
+//! Advances a channel to where a chapter's last primary had got, so that a failover has the same
+//! effect as a restart.
 //!
-//! A journal has a channel's position, and the unfinished messages before it. Other nodes know only
-//! which messages are finished or were tried. The position is behind the last of these, and all
-//! unfinished messages before it are held. So depth, delays and policies treat them as a restart
-//! does.
+//! A journal stores a channel's position and the unfinished messages before it. Other nodes know
+//! only which messages are finished or have been attempted. So the position is set after the last
+//! of these, and all unfinished messages before it become pending. Depth, delays and policies then
+//! treat them as they do after a restart.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,15 +17,15 @@ use grapevine_storage::{PRIOR_ATTEMPTS_MAX, PriorAttempts};
 use crate::KnownChapter;
 use crate::topic::failover::InactiveCursor;
 
-/// Most messages that a channel holds this way: those with attempts, and as many behind busy keys.
-/// Later ones stay unread, and get their attempts when they are read.
+/// The most messages of a channel that become pending this way: those with attempts, and as many
+/// again behind busy keys. Later ones stay unread, and get their attempts when they are read.
 const PENDING_MAX: usize = 2 * PRIOR_ATTEMPTS_MAX;
 
-/// How far each channel had got in one part.
+/// How far each channel had got in one chapter.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     positions: BTreeMap<ChannelName, Position>,
-    /// The records that any channel may have to hold, in order.
+    /// The records that may become pending in any channel, in log order.
     unfinished: Vec<SavedMessage>,
 }
 
@@ -67,8 +68,8 @@ impl Search<'_> {
 }
 
 impl Progress {
-    /// Reads the part of `log` in which channels have gone on. `start_of`: where a channel would
-    /// begin without that.
+    /// Reads the range of `log` in which channels have made progress. `start_of` returns where a
+    /// channel would begin without that progress.
     pub(crate) fn find<D: Disk>(
         log: &mut Log<D>,
         known: &KnownChapter,
@@ -134,8 +135,9 @@ impl Progress {
         Ok(Self { positions: positions.collect(), unfinished })
     }
 
-    /// Moves the saved state of a channel in part `id` on, but not beyond `end`. Finished messages
-    /// are among those that it holds then. Returns whether it has moved.
+    /// Advances the saved state of a channel in the log `id`, but not beyond `end`. The messages
+    /// that become pending may include some that this channel has finished. Returns whether the
+    /// position has moved.
     pub(crate) fn advance(
         &self,
         channel: &ChannelName,
@@ -145,7 +147,8 @@ impl Progress {
     ) -> bool {
         let from = saved.cursor.next;
         let position = self.positions.get(channel).filter(|to| from < **to && **to <= end);
-        // Jumps belong to a replay or an emptied channel, which the journal knows better.
+        // Jumps come from a replay or from emptying the channel, and the journal knows more about
+        // those than other nodes do.
         let Some(&to) = position.filter(|_| saved.cursor.jumps.is_empty()) else { return false };
         let first = self.unfinished.partition_point(|it| it.position < from);
         let passed = self.unfinished[first..].iter().take_while(|it| it.position < to);

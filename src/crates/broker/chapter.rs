@@ -1,7 +1,7 @@
-//! What a topic knows of a part with copies on other nodes: above all, which channels get it.
+//! What a topic knows about a chapter (a replicated log), above all which channels receive it.
 //!
-//! The other nodes know the *listed* channels, and what each has finished. Ephemeral channels are
-//! never listed, nor are channels that have only gone back to the part.
+//! The replicas know the chapter's *listed* channels, and what each of them has finished. Ephemeral
+//! channels are never listed, nor are channels that only read the chapter in a replay.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,51 +16,55 @@ use crate::topic::replication::ChapterUpdates;
 use crate::topic_log::TopicLog;
 use crate::{Channel, ReplicationHandle};
 
-/// What this node does with a part that began with copies.
+/// This node's role for a chapter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Role {
-    /// It delivers the part.
+    /// This node delivers the chapter's messages.
     Primary,
-    /// Another node delivers it. Consumers may still answer, and ephemeral channels read on.
+    /// Another node has become the primary. Consumers may still answer the messages that they have,
+    /// and ephemeral channels keep reading.
     Demoted,
-    /// The other nodes have forgotten it. It stays for ephemeral channels, replays and retention.
+    /// The other nodes have forgotten the chapter. It stays here for ephemeral channels, replays
+    /// and retention.
     LocalOnly,
 }
 
-/// What other nodes have told of a listed channel. Its reading takes that over.
+/// What other nodes have reported about a listed channel. It moves into the channel's cursor when
+/// that is created.
 #[derive(Debug, Default)]
 pub(crate) struct ListedChannel {
     pub(crate) finished: Ranges,
     pub(crate) prior_attempts: PriorAttempts,
 }
 
-/// The state of a part with copies.
+/// The state of a chapter.
 #[derive(Debug)]
 pub(crate) struct ChapterInfo {
     pub(crate) name: ChapterName,
     pub(crate) role: Role,
-    /// Whether the part began while the topic held messages back, or had no durable channel. Then
-    /// it is for the channels that are there at its release.
+    /// Whether the chapter began while the topic held messages back or had no durable channel. If
+    /// so, it goes to the channels that exist when it is released.
     pub(crate) began_as_backlog: bool,
-    /// Whether this process wrote the part. Then no other node has more of it.
+    /// Whether this process wrote the chapter. If so, no other node has more of its records.
     pub(crate) is_of_this_process: bool,
-    /// Whether this process still writes it.
+    /// Whether this process still appends to the chapter.
     pub(crate) is_open: bool,
-    /// The saved state of the part shows the records below this one as finished. Only their files
-    /// may go: the next start takes any other gap for damage.
+    /// The chapter's saved state shows the records below this seq as finished. Only their files may
+    /// be removed, because the next start treats any other gap as damage.
     pub(crate) free_below: u64,
     /// Whether a handover has stopped the deliveries.
     pub(crate) is_suspended: bool,
-    /// The handover that waits until no message of the part is in flight.
+    /// The handover that is waiting until no message of the chapter is in flight.
     pub(crate) waits_for_answers: Option<Handover>,
     /// Damaged records that are finished, or that no node is going to repair.
     pub(crate) given_up: Ranges,
     listed: BTreeMap<ChannelName, ListedChannel>,
-    /// Listed channels that were deleted before the release, and the number of records then.
+    /// Listed channels that were deleted before the release, each with the number of records that
+    /// the chapter had at the time.
     deleted: BTreeMap<ChannelName, u64>,
-    /// Channels that the copies do not know yet, and the first record of each.
+    /// Listed channels that the replicas do not know yet, each with the records before its first.
     newly_listed: Vec<(ChannelName, Ranges)>,
-    /// New channels that are listed before the next record is written.
+    /// New channels that must be listed before the next record is written.
     joining: Vec<ChannelName>,
     /// Whether backlog was released or dropped since the last updates.
     has_less_backlog: bool,
@@ -68,7 +72,7 @@ pub(crate) struct ChapterInfo {
 }
 
 impl ChapterInfo {
-    /// A part that this process begins.
+    /// The state of a chapter that this process begins.
     pub(crate) fn begun(
         name: ChapterName,
         listed: BTreeSet<ChannelName>,
@@ -82,7 +86,7 @@ impl ChapterInfo {
         }
     }
 
-    /// A part that another process wrote.
+    /// The state of a chapter that another process wrote.
     pub(crate) fn found(
         name: ChapterName,
         listed: BTreeMap<ChannelName, ListedChannel>,
@@ -107,7 +111,7 @@ impl ChapterInfo {
         }
     }
 
-    /// The part for the journal.
+    /// What the journal stores about the chapter.
     pub(crate) fn saved(&self, high_watermark: Position) -> SavedChapter {
         SavedChapter {
             name: self.name,
@@ -117,11 +121,11 @@ impl ChapterInfo {
         }
     }
 
-    /// Ends the part, whose log ends at `end`.
+    /// Ends the chapter, whose log ends at `end`.
     pub(crate) fn end(&mut self, end: Position) {
         self.is_open = false;
         self.updates.ended = Some(end);
-        // Older builds are told of a backlog only when the part has ended.
+        // Progress in a backlog is sent to older builds only once the chapter has ended.
         self.has_less_backlog |= self.began_as_backlog;
     }
 
@@ -142,20 +146,20 @@ impl ChapterInfo {
         }
     }
 
-    /// Tells the copies of listed channels that they do not know.
+    /// Announces listed channels that the replicas do not know, with the next updates.
     pub(crate) fn announce(&mut self, channels: Vec<ChannelName>) {
         self.newly_listed.extend(channels.into_iter().map(|channel| (channel, Ranges::new())));
     }
 
-    /// Lets a new channel join this open part. Returns `false` if the part must end instead.
+    /// Lets a new channel join this open chapter. Returns `false` if the chapter must end instead.
     pub(crate) fn join(&mut self, channel: &ChannelName) -> bool {
         let may_join = !self.began_as_backlog && !self.is_listed(channel);
         self.joining.extend(may_join.then(|| channel.clone()));
         may_join
     }
 
-    /// Lists the joining channels, for the records from `first` on. Returns `false` if the copies
-    /// refuse, and the part must end.
+    /// Lists the joining channels for the records from `first` on. Returns `false` if replication
+    /// refuses, in which case the chapter must end.
     #[inline] // for each publish
     pub(crate) fn list_joining<D: Disk>(
         &mut self,
@@ -171,18 +175,18 @@ impl ChapterInfo {
         true
     }
 
-    /// Notes what another node has told of a channel that has no reading.
+    /// Records the progress that another node has reported for a channel without a cursor here.
     pub(crate) fn apply_remote_progress(&mut self, channel: &ChannelName, done: &Ranges) {
         self.listed.entry(channel.clone()).or_default().finished.union(done);
     }
 
-    /// Takes what is known of a channel, for its new reading.
+    /// Takes what is known about a channel, to initialise its new cursor.
     pub(crate) fn take_known(&mut self, channel: &str) -> ListedChannel {
         self.listed.get_mut(channel).map(std::mem::take).unwrap_or_default()
     }
 
-    /// Listed channels with an unfinished record before `end`. It means nothing for those that have
-    /// a reading.
+    /// The listed channels that have an unfinished record before `end`. The result is only
+    /// meaningful for channels without a cursor.
     pub(crate) fn with_something_left(&self, end: u64) -> impl Iterator<Item = &ChannelName> {
         let is_left = move |(name, known): &(&ChannelName, &ListedChannel)| {
             known.finished.first_missing(self.deleted.get(*name).copied().unwrap_or(0)) < end
@@ -190,37 +194,44 @@ impl ChapterInfo {
         self.listed.iter().filter(is_left).map(|(name, _)| name)
     }
 
-    /// Rule K4: a deletion covers the records that this node has, and no later ones. For a backlog
-    /// it counts from the release on, since a channel of that name may be there again by then.
+    /// Notes that a channel was deleted. By rule K4, a deletion covers the records that this node
+    /// has, and no later ones. For a backlog it takes effect only at the release, since a channel
+    /// of that name may exist again by then.
     pub(crate) fn delete(&mut self, channel: &ChannelName, high_watermark: u64, end: u64) {
         if !self.is_listed(channel) {
             return;
         }
         let covers_all = self.is_of_this_process;
-        mutant!(DeletionCoversLaterRecords, return self.finish_for_good(channel, Ranges::all()));
+        mutant!(
+            DeletionCoversLaterRecords,
+            return self.finish_without_cursor(channel, Ranges::all())
+        );
         if high_watermark < end && self.began_as_backlog {
             self.deleted.insert(channel.clone(), end);
-            return self.finish_for_good(channel, Ranges::below(high_watermark));
+            return self.finish_without_cursor(channel, Ranges::below(high_watermark));
         }
-        self.finish_for_good(channel, if covers_all { Ranges::all() } else { Ranges::below(end) });
+        self.finish_without_cursor(
+            channel,
+            if covers_all { Ranges::all() } else { Ranges::below(end) },
+        );
     }
 
-    /// Finishes records for a channel that has no reading to remember it.
-    fn finish_for_good(&mut self, channel: &ChannelName, done: Ranges) {
+    /// Marks records as finished for a channel that has no cursor to remember that.
+    fn finish_without_cursor(&mut self, channel: &ChannelName, done: Ranges) {
         self.apply_remote_progress(channel, &done);
         self.updates.finished.push((channel.clone(), done));
         self.updates.must_save = true;
     }
 
-    /// The backlog is released.
+    /// Notes that the backlog was released.
     pub(crate) fn released_backlog(&mut self) {
         for (channel, end) in std::mem::take(&mut self.deleted) {
-            self.finish_for_good(&channel, Ranges::below(end));
+            self.finish_without_cursor(&channel, Ranges::below(end));
         }
         self.has_less_backlog = true;
     }
 
-    /// The backlog from `from` up to `to` is dropped.
+    /// Notes that the backlog from `from` up to `to` was dropped.
     pub(crate) fn dropped_backlog(&mut self, from: Position, to: Position) {
         let done = Ranges::from_iter([(from.seq, to.seq)]);
         for (channel, known) in &mut self.listed {
@@ -245,7 +256,7 @@ impl ChapterInfo {
         }
     }
 
-    /// Takes the updates. `high_watermark`: how far the part is released.
+    /// Takes the updates for the replicas. The chapter is released up to `high_watermark`.
     pub(crate) fn take_updates(&mut self, high_watermark: Position) -> ChapterUpdates {
         let mut updates = std::mem::take(&mut self.updates);
         updates.finished.splice(..0, self.newly_listed.drain(..));
@@ -260,8 +271,8 @@ impl ChapterInfo {
 }
 
 impl<D: Disk> TopicLog<D> {
-    /// Whether a channel gets the records of this part from `from` on. If so, it has a reading
-    /// afterwards that ends there.
+    /// Returns whether a channel receives the records of this log from `from` on. If it does, and
+    /// the log is a chapter, the channel then has a cursor that reaches `from`.
     pub(crate) fn admit(
         &mut self,
         id: LogId,

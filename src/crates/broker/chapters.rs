@@ -37,8 +37,8 @@ impl Chapters {
         }
     }
 
-    /// The chapters of the journal, which are all inactive at first. `used_ids`: the logs in which
-    /// channels have a saved cursor.
+    /// Restores the chapters from the journal, which are all inactive at first. `used_ids` are the
+    /// logs in which channels have a saved cursor.
     pub(crate) fn recovered(
         inactive: BTreeMap<LogId, SavedChapter>,
         used_ids: impl Iterator<Item = LogId>,
@@ -48,7 +48,7 @@ impl Chapters {
         Self { inactive, last_log_id, ..Self::new() }
     }
 
-    /// The id for the log of a chapter that is added.
+    /// Allocates the log id for a chapter that is being added.
     pub(crate) fn next_log_id(&mut self, purpose: Purpose) -> LogId {
         self.last_log_id = self.last_log_id.next(purpose == Purpose::Compaction);
         self.last_log_id
@@ -70,7 +70,7 @@ impl Chapters {
         }
     }
 
-    /// Writes no more to a chapter. Returns what it was open for.
+    /// Stops writing to a chapter. Returns what it was open for.
     pub(crate) fn close(&mut self, id: LogId) -> Option<Purpose> {
         if self.open_for_publishes.take_if(|open| *open == id).is_some() {
             return Some(Purpose::Publishes);
@@ -92,7 +92,7 @@ impl Chapters {
     }
 
     /// The names of the inactive chapters, and for each whether the other nodes have forgotten it.
-    /// The journal may lack one that channels wait for.
+    /// Awaited chapters are included even if the journal lacks them.
     pub(crate) fn inactive_names(&self) -> Vec<(ChapterName, bool)> {
         let unsaved = self.awaited.iter().filter(|name| self.inactive(**name).is_none());
         let saved = self.inactive.values().map(|saved| (saved.name, saved.is_local_only));
@@ -124,12 +124,12 @@ impl Chapters {
         self.awaited.contains(&name)
     }
 
-    /// Returns whether the wait of the channels begins with this chapter.
+    /// Returns `true` if this is the first awaited chapter, so that the channels begin to wait.
     pub(crate) fn begin_waiting_for(&mut self, name: ChapterName) -> bool {
         self.awaited.insert(name) && self.awaited.len() == 1
     }
 
-    /// Returns whether the wait of the channels ends with this chapter.
+    /// Returns `true` if this was the last awaited chapter, so that the channels stop waiting.
     pub(crate) fn stop_waiting_for(&mut self, name: ChapterName) -> bool {
         self.awaited.remove(&name) && self.awaited.is_empty()
     }

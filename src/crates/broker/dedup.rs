@@ -1,8 +1,9 @@
-//! The policy `once`: a topic remembers the ids of its last messages, and stores no repeat.
+//! The policy `once`: a topic remembers the dedup ids of its recent messages, and does not store a
+//! repeat.
 //!
-//! Each record has its id. An id goes into the topic's [`IdFiles`] only when its message is on the
-//! device, or finished. So no crash leaves an id without its message. A start reads the files, and
-//! from the logs what they do not cover.
+//! Each record contains its id. An id is written to the topic's [`IdFiles`] only when its message
+//! is synced or finished, so no crash leaves an id without its message. A start reads these files,
+//! and then reads from the logs the ids that the files do not cover.
 //!
 //! [`IdFiles`]: grapevine_storage::IdFiles
 
@@ -22,14 +23,14 @@ use self::originals::Index;
 
 use crate::{KeyExtractor, Now};
 
-/// A set of ids spans at most this share of the window. The oldest set goes whole, so no id needs
-/// a date.
+/// A set of ids spans at most this fraction of the window. The oldest set is dropped as a whole, so
+/// ids need no timestamps of their own.
 const SETS_PER_WINDOW: i64 = 4;
 
-/// A set has at most this share of the ids. A fifth of a million fills its table well.
+/// A set holds at most this fraction of the ids. A fifth of a million fills its hash table well.
 const SETS_PER_LIMIT: usize = 5;
 
-/// A log: a part with copies, or the own one.
+/// The log that an id comes from: a chapter, or `None` for the topic's own log.
 pub(crate) type Source = Option<ChapterName>;
 
 /// The dedup id of a record.
@@ -41,29 +42,30 @@ pub(crate) struct RecordId {
     id: u128,
 }
 
-/// The ids of one topic.
+/// The dedup ids of one topic.
 #[derive(Debug, Default)]
 pub(crate) struct Dedup {
     window: i64,
     ids_max: usize,
-    /// The oldest first.
+    /// The known ids, with the oldest set first.
     sets: VecDeque<Set>,
     /// See [`KeyExtractor::domains`].
     domains: Vec<u128>,
-    /// Whether the last set that went was still within the window.
+    /// Whether the set that was dropped last was still within the window.
     is_cut: bool,
     repeats: u64,
-    /// `None` for a topic without files.
+    /// What the id files still lack, or `None` for a topic without files.
     files: Option<UnsavedIds>,
     /// Where the last message with an id ends, in each log.
     ends: BTreeMap<Source, u64>,
-    /// Only for chapters in which a repeat has looked for its original.
+    /// Only chapters in which a repeat has searched for its original have an index.
     indexes: BTreeMap<ChapterName, Index>,
 }
 
 #[derive(Debug)]
 struct Set {
-    /// Monotonic times of its first and last id, in nanoseconds. Below 0: before the process.
+    /// The monotonic times of the set's first and last id, in nanoseconds. A negative time is
+    /// before the start of the process.
     first_at: i64,
     last_at: i64,
     ids: FxHashSet<u128>,
@@ -76,15 +78,15 @@ struct Set {
 pub struct DedupStats {
     /// Messages that were not stored, because their ids were known.
     pub repeats: u64,
-    /// Messages in whose bodies the pointer `key` has led nowhere.
+    /// Messages in whose bodies the pointer `key` found nothing.
     pub without_key: u64,
-    /// The same for the pointer `id`.
+    /// Messages in whose bodies the pointer `id` found nothing.
     pub without_id: u64,
     /// Ids in memory.
     pub ids: u64,
-    /// How far back all ids are known. Less than the policy says if there are too many.
+    /// How far back all ids are known. With too many ids, this is shorter than the policy says.
     pub window: Duration,
-    /// Whether it is less.
+    /// Whether `window` is shorter than the policy says.
     pub is_cut: bool,
 }
 
@@ -93,7 +95,7 @@ const fn mono(now: Now) -> i64 {
 }
 
 impl Dedup {
-    /// Follows a change of the policies.
+    /// Applies a change of the policies.
     pub(crate) fn configure(
         &mut self,
         window: Duration,
@@ -105,8 +107,8 @@ impl Dedup {
         self.domains = extractor.map(KeyExtractor::domains).unwrap_or_default();
     }
 
-    /// Forgets all ids. `log_ends`: where each log ends, so that a start does not read them again
-    /// from there; `None` for a topic without files.
+    /// Forgets all ids. `log_ends` says where each log ends, so that a start does not read the ids
+    /// back from the logs. It is `None` for a topic without files.
     pub(crate) fn forget(&mut self, log_ends: Option<BTreeMap<Source, Position>>) {
         self.files = log_ends.map(UnsavedIds::starting_at);
         self.sets = VecDeque::new();
@@ -143,7 +145,7 @@ impl Dedup {
         })
     }
 
-    /// Takes the messages out of a batch whose ids are known, or stand earlier in it.
+    /// Removes the messages from a batch whose ids are known or occur earlier in the batch.
     pub(crate) fn drop_repeats(&mut self, batch: &mut Batch, now: Now) {
         self.expire(now);
         let mut seen = FxHashSet::default();
@@ -165,11 +167,11 @@ impl Dedup {
     }
 
     fn remember(&mut self, id: u128, at: i64) {
-        let has_room = |set: &&mut Set| {
+        let has_capacity = |set: &&mut Set| {
             at - set.first_at <= self.window / SETS_PER_WINDOW
                 && set.ids.len() < self.ids_max.div_ceil(SETS_PER_LIMIT)
         };
-        if let Some(set) = self.sets.back_mut().filter(has_room) {
+        if let Some(set) = self.sets.back_mut().filter(has_capacity) {
             set.last_at = set.last_at.max(at);
             set.ids.insert(id);
             return;
@@ -190,7 +192,7 @@ impl Dedup {
         }
     }
 
-    /// Notes that any set may have got ids that this process has not computed.
+    /// Notes that any set may now contain ids that this process did not compute.
     fn mark_recalled(&mut self) {
         for set in &mut self.sets {
             set.is_recalled = true;
@@ -221,7 +223,7 @@ impl Dedup {
         Ok(())
     }
 
-    /// Remembers ids that a log has, and the files do not.
+    /// Remembers ids that are in a log but not in the id files.
     fn recall(&mut self, source: Source, records: VecDeque<RecordId>, now: Now) {
         for record in records {
             self.note(source, record, now);
@@ -229,7 +231,7 @@ impl Dedup {
         self.mark_recalled();
     }
 
-    /// Remembers the id of a record, and keeps it for the files.
+    /// Remembers the id of a record, and queues it for the id files.
     #[inline] // for each publish with an id
     fn note(&mut self, source: Source, record: RecordId, now: Now) {
         self.remember_from(record.id, record.wall, now);
@@ -240,7 +242,7 @@ impl Dedup {
     }
 }
 
-/// The ids in a log from `from` on, and the last `ids_max` of them at most.
+/// Reads the ids in a log from `from` on, and returns at most the last `ids_max` of them.
 fn ids_from<D: Disk>(
     log: &mut Log<D>,
     from: Position,

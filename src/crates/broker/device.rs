@@ -14,12 +14,12 @@ impl<D: Disk> StoredTopic<D> {
         self.unsynced.fetch_add(messages, Ordering::Relaxed) + messages
     }
 
-    /// Number of messages since the last background sync.
+    /// The number of messages appended since the last background sync.
     pub fn unsynced_messages(&self) -> u64 {
         self.unsynced.load(Ordering::Relaxed)
     }
 
-    /// Background sync of `--durability=os`; `None` if there was nothing to do.
+    /// Runs the background sync of `--durability=os`. Returns `None` if there was nothing to sync.
     pub fn sync_now(&self, owner: &dyn TopicOwner) -> Option<io::Result<()>> {
         let count = self.unsynced.swap(0, Ordering::Relaxed);
         let synced = (count > 0).then(|| self.sync_logs(owner).and_then(|()| self.sync_names()))?;
@@ -29,19 +29,19 @@ impl<D: Disk> StoredTopic<D> {
         Some(synced)
     }
 
-    /// Syncs all parts. One that fails does not keep the others from the device.
+    /// Syncs all logs. If one fails, the others are still synced.
     pub(crate) fn sync_logs(&self, owner: &dyn TopicOwner) -> io::Result<()> {
-        let logs = self.lock().log_ids();
-        logs.into_iter().map(|log_id| self.sync(log_id, owner)).fold(Ok(()), Result::and)
+        let log_ids = self.lock().log_ids();
+        log_ids.into_iter().map(|log_id| self.sync(log_id, owner)).fold(Ok(()), Result::and)
     }
 
-    /// The lock for the syncs of a part.
+    /// The lock that serialises the syncs of a log.
     pub(crate) fn device(&self, log_id: LogId) -> Arc<Lock<()>> {
         self.lock().log_mut(log_id).map(|log| Arc::clone(&log.device)).unwrap_or_default()
     }
 
-    /// Syncs everything written to a part. If that fails, writes again at once what may be
-    /// lost. Until that succeeds, the log accepts no messages.
+    /// Syncs everything that was written to a log. If that fails, the data that may be lost is
+    /// rewritten at once, and the log accepts no messages until the rewrite succeeds.
     ///
     /// # Errors
     ///
@@ -51,7 +51,8 @@ impl<D: Disk> StoredTopic<D> {
         let _one_at_a_time = device.lock();
         let begun = {
             let mut core = self.lock();
-            // Not for logs with replicas: a start finds a hole in them by the length of the file.
+            // Replicated logs are not preallocated, because a start finds holes in them by the
+            // length of the file.
             if self.options.is_fsync && log_id == LogId::OWN && !core.is_exiting() {
                 core.own_log().preallocate();
             }
@@ -87,14 +88,14 @@ impl<D: Disk> StoredTopic<D> {
             // of this name may have its own files there.
             return Ok(());
         }
-        self.note(&result, owner);
+        self.report_sync(&result, owner);
         if result.is_err() {
             self.rewrite(log_id, owner);
         }
         result
     }
 
-    /// The bug `RetriesFailedSync`.
+    /// Implements the planted bug `RetriesFailedSync`.
     #[cfg(feature = "mutants")]
     fn sync_twice(&self, log_id: LogId, syncing: Syncing<D>) -> Synced {
         let synced = syncing.run();
@@ -105,11 +106,11 @@ impl<D: Disk> StoredTopic<D> {
         }
     }
 
-    /// Writes again what failed syncs may have lost.
+    /// Rewrites the data that failed syncs may have lost.
     pub(crate) fn rewrite_unsynced(&self, owner: &dyn TopicOwner) {
         if self.needs_rewrite.load(Ordering::Relaxed) {
-            let logs = self.lock().log_ids();
-            for log_id in logs {
+            let log_ids = self.lock().log_ids();
+            for log_id in log_ids {
                 let device = self.device(log_id);
                 let _one_at_a_time = device.lock();
                 self.rewrite(log_id, owner);
@@ -123,10 +124,10 @@ impl<D: Disk> StoredTopic<D> {
         let rewritten = rewrite.run();
         let result =
             self.lock().log_mut(log_id).map_or(Ok(()), |it| it.records.end_rewrite(rewritten));
-        self.note(&result, owner);
+        self.report_sync(&result, owner);
     }
 
-    fn note(&self, result: &io::Result<()>, owner: &dyn TopicOwner) {
+    fn report_sync(&self, result: &io::Result<()>, owner: &dyn TopicOwner) {
         let needs_rewrite = self.lock().needs_rewrite();
         self.needs_rewrite.store(needs_rewrite, Ordering::Relaxed);
         if needs_rewrite {
@@ -148,12 +149,13 @@ impl<D: Disk> StoredTopic<D> {
 pub struct Waited {
     /// Everything below this offset is synced.
     synced: u64,
-    /// The last failed sync: the offsets above which and up to which it failed, and the error.
+    /// The last failed sync: the offsets that it covered (exclusive start, inclusive end), and its
+    /// error.
     failed: Option<(u64, u64, io::ErrorKind, String)>,
 }
 
 impl Waited {
-    /// The known result for a publish that ends at `offset`; `None`: a sync is needed.
+    /// The result for a publish that ends at `offset`, or `None` if it still needs a sync.
     pub fn outcome(&self, offset: u64) -> Option<io::Result<()>> {
         match &self.failed {
             Some((above, up_to, kind, text)) if (above + 1..=*up_to).contains(&offset) => {
@@ -163,7 +165,8 @@ impl Waited {
         }
     }
 
-    /// Records the result of a sync. `begun` and `ended`: the log's end before and after the sync.
+    /// Records the result of a sync. The log ended at `begun` before the sync and at `ended` after
+    /// it.
     pub fn ended(&mut self, begun: u64, ended: u64, result: &io::Result<()>) {
         match result {
             Ok(()) => self.synced = begun,

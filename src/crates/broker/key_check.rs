@@ -1,8 +1,8 @@
 //! Finds the records whose stored key is not the one that the policy `key` gives today.
 //!
 //! A record keeps the hash that it got when it was published. If the pointer has changed since, a
-//! newer message of the same customer has another hash and would pass it. Neither a start nor a
-//! failover knows the pointers of the past, so the body of the record decides.
+//! newer message of the same customer has a different hash and could overtake it. Neither a start
+//! nor a failover knows the earlier pointers, so the check uses the body of the record.
 
 use std::sync::{Arc, Weak};
 
@@ -18,7 +18,8 @@ pub(crate) struct KeyCheck {
     is_used: bool,
     /// The first message that this process has stored under `pointer`.
     first: Option<First>,
-    /// The marker of the pointer before. Publishers may still have batches that it has marked.
+    /// The key extractor of the previous pointer. Publishers may still hold batches whose keys it
+    /// has extracted.
     previous: Weak<KeyExtractor>,
 }
 
@@ -29,7 +30,7 @@ struct First {
 }
 
 impl KeyCheck {
-    /// Follows a change of the topic's marker. Returns whether the pointer has changed.
+    /// Applies a change of the topic's key extractor. Returns whether the pointer has changed.
     pub(crate) fn change(
         &mut self,
         old: Option<&Arc<KeyExtractor>>,
@@ -62,19 +63,20 @@ impl KeyCheck {
         self.is_used && !self.first.is_some_and(is_newer)
     }
 
-    /// Whether the key of a record says nothing about the newer messages that belong to it.
+    /// Whether a record's stored key differs from the one that related newer messages get.
     pub(crate) fn is_outdated(&self, record: &Record<'_>) -> bool {
         let stored = record.keys().key;
         if stored.is_some() && !self.may_be_outdated(record.id, record.timestamp) {
             return false;
         }
-        let today = self.pointer.as_ref().and_then(|pointer| pointer.key_of(record.body));
+        let current = self.pointer.as_ref().and_then(|pointer| pointer.key_of(record.body));
         match stored {
-            // A batch that was under way when the first pointer came has no keys either. A message
-            // that has none today is in the right line already.
-            None => today.is_some(),
-            // A key that no pointer can have found was named by the publisher, and is still right.
-            Some(key) => today != Some(key) && Pointer::any_gives(key, record.body),
+            // A batch that was under way when the first pointer was set has no keys either. A
+            // message that still has no key under the current pointer is already in the right key
+            // queue.
+            None => current.is_some(),
+            // If no pointer can produce the key, the publisher named it, and it is still valid.
+            Some(key) => current != Some(key) && Pointer::any_gives(key, record.body),
         }
     }
 }

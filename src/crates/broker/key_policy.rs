@@ -10,12 +10,12 @@ use crate::key_check::KeyCheck;
 /// What the policies `key` and `id` say about one topic.
 #[derive(Debug, Default)]
 pub(crate) struct KeyPolicy {
-    /// `None`: the topic's messages have neither.
+    /// It is `None` if the topic's messages have neither a key nor an id.
     extractor: Option<Arc<KeyExtractor>>,
     check: KeyCheck,
-    /// Messages that were stored without the key that the policy names.
+    /// The number of messages that were stored without the key that the policy names.
     without_key: u64,
-    /// The same for the id.
+    /// The number of messages that were stored without the id that the policy names.
     without_id: u64,
 }
 
@@ -43,13 +43,13 @@ impl KeyPolicy {
         self.without_id
     }
 
-    /// Follows a change of the policies.
+    /// Applies a change of the policies.
     pub(crate) fn change(&mut self, new: Option<KeyExtractor>) -> PointerChange {
         let has_new_key = self.check.change(self.extractor.as_ref(), new.as_ref());
         let both = self.extractor.as_deref().zip(new.as_ref());
         let has_new_id = both.is_some_and(|(old, new)| old.fields.id != new.fields.id);
-        // An equal extractor stays the same one, so that `KeyCheck` sees all publishers that have
-        // it.
+        // An equal extractor is not replaced, so that its reference count shows `KeyCheck` all
+        // publishers that still use it.
         if self.extractor.as_deref() != new.as_ref() {
             self.extractor = new.map(Arc::new);
         }

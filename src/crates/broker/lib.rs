@@ -2,9 +2,9 @@
 //!
 //! This package is internal to Grapevine: any release may change its items.
 //!
-//! Pure state machines: time, ids and randomness are arguments, the disk is a trait. Nothing here
-//! awaits, reads a clock or starts a task, so the simulator runs the same code. Start reading at
-//! [`Topic`]; [`StoredTopic`] adds its files.
+//! It consists of pure state machines: time, ids and randomness are arguments, and the disk is a
+//! trait. Nothing here awaits, reads a clock or starts a task, so the simulator runs the same code.
+//! Start reading at [`Topic`]; [`StoredTopic`] adds its files.
 
 /// A planted bug, as in `grapevine_gossip::mutant`. Empty without the feature `mutants`.
 macro_rules! mutant {

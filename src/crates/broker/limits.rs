@@ -44,9 +44,9 @@ pub(crate) struct Limits {
     rejected: u64,
     /// The size of the last publish, if it was refused.
     refused: Option<Waiting>,
-    /// Messages that were dropped from the topic's backlog.
+    /// The messages that were dropped from the topic's backlog.
     dropped: Dropped,
-    /// Whether the owner has heard that messages were refused or dropped.
+    /// Whether it was reported to the owner that messages were refused or dropped.
     is_reported: bool,
 }
 
@@ -55,7 +55,7 @@ impl Limits {
         &self.policies
     }
 
-    /// The new policies count from the next [`apply_to_topic`](Self::apply_to_topic) on.
+    /// The new policies take effect at the next [`apply_to_topic`](Self::apply_to_topic).
     pub(crate) fn set_policies(&mut self, policies: &Arc<Policies>) {
         self.policies = Arc::clone(policies);
     }
@@ -84,7 +84,8 @@ impl Limits {
         self.are_used
     }
 
-    /// Whether a queue refuses even a small message, or still has no room for the refused publish.
+    /// Whether a queue refuses even a small message, or still lacks capacity for the last refused
+    /// publish.
     pub(crate) fn refuses(&self, rules: &Rules, waiting: Waiting) -> bool {
         waiting.messages() > 0 && waiting.refuses(self.refused.unwrap_or(Waiting::one(1)), rules)
     }
@@ -110,7 +111,8 @@ impl Limits {
         self.dropped
     }
 
-    /// Returns `true` the first time, so that the log gets one line and not one for each round.
+    /// Returns `true` only the first time, so that the node logs one line and not one in each
+    /// round.
     pub(crate) const fn is_first_report(&mut self) -> bool {
         !std::mem::replace(&mut self.is_reported, true)
     }

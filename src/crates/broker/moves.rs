@@ -10,7 +10,7 @@ use grapevine_storage::{LogId, Position, Ranges};
 use crate::Stored;
 use crate::topic_log::Location;
 
-/// Messages that have a second record in another chapter.
+/// Messages that compaction has copied to another chapter, so that each has two records.
 #[derive(Debug)]
 pub(crate) struct Move {
     pub(crate) to: Stored,
@@ -18,7 +18,7 @@ pub(crate) struct Move {
     pub(crate) places: BTreeMap<Location, Position>,
 }
 
-/// The last move of a topic. Only one is under way at a time.
+/// The latest compaction of a topic's replicated messages. Only one is under way at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Moves {
     /// The move that waits for its replicas.

@@ -1,4 +1,4 @@
-//! A copy of a part that this node keeps for the one that serves it: only a log.
+//! A replica of a chapter whose primary is another node. It is only a log, without channels.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -6,33 +6,35 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use grapevine_storage::{Disk, Lock, Log, LogOptions, Position, Span};
 
-/// The log of a copy behind a short lock.
+/// The log of a replica, behind a lock that is held only briefly.
 ///
 /// A process opens each log once, and then passes it between this type and a topic. Opening it
-/// again would take damage at its end for a torn write, and cut it off.
+/// again would mistake damage at its end for a torn write, and truncate it.
 pub struct ReplicaLog<D: Disk> {
     /// `None` once a topic has taken it.
     log: Lock<Option<Log<D>>>,
-    /// Held during a sync until the log has the result: the system reports a failure only once.
+    /// This lock is held from the start of a sync until the log has its result, because the
+    /// operating system reports a failure only once.
     device: Lock<()>,
-    /// Whether records came since the last sync.
+    /// Whether records were written since the last sync.
     is_unsynced: AtomicBool,
 }
 
 impl<D: Disk> ReplicaLog<D> {
-    /// Opens the log on this disk, or an empty one. It ends at its last record: other nodes bring
-    /// the rest.
+    /// Opens the log on this disk, or creates an empty one. The log ends at its last record, and
+    /// other nodes supply the rest.
     ///
     /// # Errors
     ///
     /// The disk cannot be read.
     pub fn open(disk: D, options: LogOptions) -> io::Result<Self> {
         let (log, recovery) = Log::open(disk.clone(), options.clone())?;
-        // Lost power left an empty file. That is removed, but this log would go on after it.
+        // A power failure left an empty file. Opening has removed it, but this log would continue
+        // after it, so open the log again.
         Ok(Self::new(if recovery.emptied.is_some() { Log::open(disk, options)?.0 } else { log }))
     }
 
-    /// Keeps a log whose records are all synced.
+    /// Wraps a log whose records are all synced.
     pub fn new(mut log: Log<D>) -> Self {
         log.set_replicated(true);
         log.go_idle();
@@ -44,7 +46,7 @@ impl<D: Disk> ReplicaLog<D> {
     ///
     /// # Errors
     ///
-    /// The device's error, or it was taken before.
+    /// The sync fails, or the log was already taken.
     pub fn take_log(&self) -> io::Result<Log<D>> {
         if self.must_sync() {
             self.sync()?;
@@ -62,7 +64,7 @@ impl<D: Disk> ReplicaLog<D> {
     ///
     /// # Errors
     ///
-    /// That of `work`, or a topic has taken the log.
+    /// `work` fails, or a topic has taken the log.
     pub fn with_log<R>(&self, work: impl FnOnce(&mut Log<D>) -> io::Result<R>) -> io::Result<R> {
         work(self.log.lock().as_mut().ok_or(io::ErrorKind::NotFound)?)
     }
@@ -72,7 +74,8 @@ impl<D: Disk> ReplicaLog<D> {
         self.log.lock().as_ref().map(Log::end).unwrap_or_default()
     }
 
-    /// The latest time of publication in the last file, in Unix nanoseconds; 0 without a record.
+    /// The latest publish time in the last segment, in Unix nanoseconds, or 0 if there is no
+    /// record.
     ///
     /// # Errors
     ///
@@ -91,7 +94,7 @@ impl<D: Disk> ReplicaLog<D> {
         })
     }
 
-    /// Adds records of another copy. Returns where the log ends then.
+    /// Appends records from another replica. Returns the new end of the log.
     ///
     /// # Errors
     ///
@@ -106,18 +109,18 @@ impl<D: Disk> ReplicaLog<D> {
         })
     }
 
-    /// Whether a sync is due: there are new records, or an earlier sync has failed. After a failure
-    /// the log takes no records before the next [`sync`](Self::sync).
+    /// Whether a sync is due, because there are new records or an earlier sync has failed. After a
+    /// failure, the log accepts no records until the next [`sync`](Self::sync).
     pub fn must_sync(&self) -> bool {
         self.is_unsynced.load(Ordering::Relaxed) || self.needs_rewrite()
     }
 
-    /// Whether a sync has failed, and its records were not written again.
+    /// Whether a sync has failed and its records have not been rewritten yet.
     pub fn needs_rewrite(&self) -> bool {
         self.log.lock().as_ref().is_some_and(Log::needs_rewrite)
     }
 
-    /// Brings the records to the device. After a failure, writes again what may be lost.
+    /// Syncs the records to the device. After a failure, it rewrites those that may be lost.
     ///
     /// # Errors
     ///
@@ -144,12 +147,12 @@ impl<D: Disk> ReplicaLog<D> {
         self.with_log(|log| log.end_rewrite(rewritten))
     }
 
-    /// Removes the files that have only records before `seq`. `before`: called first, if there are
-    /// any.
+    /// Removes the files that contain only records before `seq`. If there are any, it calls
+    /// `before` first.
     ///
     /// # Errors
     ///
-    /// That of `before`, or the disk's.
+    /// `before` fails, or a file cannot be removed.
     pub fn free(&self, seq: u64, before: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.with_log(|log| {
             let names = log.release_before(seq);
@@ -185,7 +188,7 @@ mod tests {
         LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 1_000, cache: Arc::default() }
     }
 
-    /// A log with ten records, and the place and bytes of each.
+    /// The span and the bytes of each record of a log with ten records.
     fn records() -> Vec<(Span, Vec<u8>)> {
         let mut log = Log::open(MemoryDisk::default(), options()).unwrap().0;
         let mut spans = Vec::new();

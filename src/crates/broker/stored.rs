@@ -1,7 +1,7 @@
-//! A topic with its files. Defines the order of writes, and handles failed ones.
+//! A topic with its files. This module defines the order of writes, and handles those that fail.
 //!
-//! `load` reads the files at a start, `device` syncs them. Nodes and simulated brokers run this
-//! code, on real and on simulated disks.
+//! [`StoredTopic::load`] reads the files at a start, and the module `device` syncs them. Nodes and
+//! simulated brokers run the same code, on real and on simulated disks.
 
 mod message_keys;
 
@@ -32,24 +32,25 @@ pub const EXPIRY_ROUNDS: u64 = 60;
 /// Options for a topic's files.
 #[derive(Clone, Debug)]
 pub struct FileOptions {
-    /// Options of the own log, and of parts with copies.
+    /// The options of the own log and of chapters.
     pub log: LogOptions,
-    /// Options of side parts.
+    /// The options of the compacted log and of compacted chapters.
     pub compacted: LogOptions,
     /// `--durability=fsync`: a checkpoint counts as written only after a sync.
     pub is_fsync: bool,
 }
 
-/// A broker's topic behind a short lock, with its files.
+/// A topic with its files. The topic is behind a lock that is held only briefly.
 pub struct StoredTopic<D: Disk> {
     core: Lock<Topic<D>>,
-    /// The disk of the side log. `None` for an ephemeral topic, which has no files.
+    /// The disk of the compacted log, or `None` for an ephemeral topic, which has no files.
     compacted: Option<D>,
     pub(crate) options: FileOptions,
-    /// Held while files are written. So an older snapshot never follows a newer one, and nothing is
-    /// written after a deletion.
+    /// This lock is held while files are written, so that an older snapshot never follows a newer
+    /// one and nothing is written after a deletion.
     files: Lock<Files<D>>,
-    /// Whether the files are being removed or gone. For syncs, which do not wait for `files`.
+    /// Whether the files are being removed or are gone. Syncs check this, because they do not take
+    /// the lock `files`.
     pub(crate) is_deleted: AtomicBool,
     /// Whether the start has found no saved state that names the channels.
     pub(crate) lacks_channels: AtomicBool,
@@ -63,9 +64,9 @@ pub struct StoredTopic<D: Disk> {
     is_touched: AtomicBool,
     /// Number of rounds in a row without activity.
     quiet_rounds: AtomicU64,
-    /// Whether the next move of messages with copies includes the newest segments.
+    /// Whether the next compaction of replicated messages includes the newest segments.
     is_thorough: AtomicBool,
-    /// Tells an owner that skips the rounds of idle topics that this one needs them again.
+    /// Notifies an owner that skips the rounds of idle topics that this topic needs them again.
     on_activity: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -81,7 +82,8 @@ struct Files<D> {
 impl<D: Disk> StoredTopic<D> {
     /// Loads a topic. Also returns the highest message id found.
     ///
-    /// Damaged parts are reported to `owner` and skipped. Their messages are lost, or come again.
+    /// Damaged data is reported to `owner` and skipped. The affected messages are lost or delivered
+    /// again.
     ///
     /// # Errors
     ///
@@ -122,7 +124,8 @@ impl<D: Disk> StoredTopic<D> {
         for lost in missing(&log, compacted.as_ref(), &found)? {
             owner.tell(Notice::Lost(Loss::Messages(&lost)));
         }
-        // With replicas the own log is empty, so that says nothing about the channels.
+        // With replication the own log is empty, so an empty log does not prove that there were no
+        // channels.
         let lacks_channels = found.topic.is_none();
         let core = Topic::recover(name, log, compacted, found, settings, now)?;
         let highest_id = recovery.highest_id.max(core.highest_pending_id());
@@ -177,7 +180,8 @@ impl<D: Disk> StoredTopic<D> {
         }
     }
 
-    /// Locks the topic. After a change, call [`touch`](Self::touch); then the next round saves it.
+    /// Locks the topic. After a change, call [`touch`](Self::touch) so that the next round saves
+    /// it.
     pub fn lock(&self) -> LockGuard<'_, Topic<D>> {
         self.core.lock()
     }
@@ -194,8 +198,9 @@ impl<D: Disk> StoredTopic<D> {
         }
     }
 
-    /// Has `report` called whenever the topic may have ceased to be [idle](Self::is_idle). It may
-    /// run under the topic's locks. Only the first call has an effect.
+    /// Registers `report`, which is called whenever the topic may no longer be
+    /// [idle](Self::is_idle). It may run under the topic's locks. Only the first registration has
+    /// an effect.
     pub fn on_activity(&self, report: impl Fn() + Send + Sync + 'static) {
         self.on_activity.get_or_init(|| Box::new(report));
     }
@@ -235,16 +240,16 @@ impl<D: Disk> StoredTopic<D> {
         (!files.is_gone).then(work)
     }
 
-    /// Returns `true` once, if the start has not found the topic's channels. Then create all
-    /// channels that other nodes know together: the first one would take the messages alone.
+    /// Returns `true` once if the start did not find the topic's channels. In that case, create all
+    /// channels that other nodes know in one step, or the first one would take all the messages.
     pub fn takes_lack_of_channels(&self) -> bool {
         self.lacks_channels.swap(false, Ordering::Relaxed)
     }
 
-    /// Saves that a channel was created or deleted; `false` if that failed.
+    /// Saves the creation or deletion of a channel. Returns `false` if that failed.
     ///
-    /// An ephemeral channel is not saved. While there are others, the regular round saves the
-    /// topic: thousands of channels may come and go together.
+    /// An ephemeral channel is not saved. While the topic has other channels, saving it is left to
+    /// the regular round, because thousands of channels may come and go at once.
     pub fn save_channel(&self, channel: &ChannelName, now: Now, owner: &dyn TopicOwner) -> bool {
         let has_others = || self.lock().channel_names().nth(1).is_some();
         (channel.is_ephemeral() && has_others()) || self.save(now, owner)
@@ -260,8 +265,8 @@ impl<D: Disk> StoredTopic<D> {
         deleted
     }
 
-    /// Saves all changes, then removes finished segments. `false` if a write failed; the next round
-    /// tries again.
+    /// Saves all changes, and then removes finished segments. Returns `false` if a write failed, in
+    /// which case the next round tries again.
     pub fn save(&self, now: Now, owner: &dyn TopicOwner) -> bool {
         let mut files = self.files.lock();
         if files.is_gone {
@@ -291,7 +296,8 @@ impl<D: Disk> StoredTopic<D> {
             if written.is_ok() { &ids } else { &written },
         ));
         self.mark_backlog(&mut files);
-        // Segments go although their ids are unwritten: only that frees a full disk.
+        // Segments are removed even if their dedup ids could not be written, because nothing else
+        // frees a full disk.
         let forgotten = self.lock().checkpointed(&checkpoint, written.is_ok());
         for forgotten in forgotten.iter() {
             remove_segments(forgotten, owner);
@@ -308,7 +314,7 @@ impl<D: Disk> StoredTopic<D> {
         };
         let disk = core.own_log().disk().clone();
         drop(core);
-        // After a failure a start only takes longer.
+        // If this fails, the next start only takes longer.
         if write_backlog_mark(&disk, &range).is_ok() {
             files.marked_until = range.end;
         }
@@ -363,7 +369,8 @@ impl<D: Disk> StoredTopic<D> {
         self.sync_journal().and(synced)
     }
 
-    /// Syncs the journal if it has new channels. Lost power would take their messages with them.
+    /// Syncs the journal if it has new channels. Otherwise a power failure would lose them, and
+    /// their messages with them.
     pub(crate) fn sync_names(&self) -> io::Result<()> {
         if self.has_unsynced_names.swap(false, Ordering::Relaxed) {
             self.sync_journal()
@@ -379,10 +386,10 @@ impl<D: Disk> StoredTopic<D> {
         journal.sync().inspect_err(|_| self.touch()) // the next round writes it anew
     }
 
-    /// The regular round: writes a checkpoint, and moves old messages to the side log. Returns
-    /// whether all writes succeeded; `None` if there was nothing to do.
+    /// Runs the regular round, which writes a checkpoint and moves old messages to the compacted
+    /// log. Returns whether all writes succeeded, or `None` if there was nothing to do.
     ///
-    /// `is_disk_full`: the disk is full, so all finished data must go.
+    /// If `is_disk_full`, all finished data is removed.
     pub fn round(&self, is_disk_full: bool, now: Now, owner: &dyn TopicOwner) -> Option<bool> {
         self.rewrite_unsynced(owner);
         let quiet_rounds = match self.is_touched.swap(false, Ordering::Relaxed) {
@@ -417,21 +424,22 @@ impl<D: Disk> StoredTopic<D> {
         Some(is_written)
     }
 
-    /// The regular round for parts with copies: ends a move of old messages, and begins the next.
-    /// Returns whether the copies have [updates](Topic::updates).
+    /// Runs the regular round for chapters, which ends one compaction and begins the next. Returns
+    /// whether there may be [updates](Topic::updates) for the replicas.
     pub fn compact_chapters(
         &self,
         replication: &mut dyn ReplicationHandle<D>,
         owner: &dyn TopicOwner,
     ) -> bool {
-        let has_moved = self.lock().end_compaction(replication);
-        if has_moved {
+        let has_compacted = self.lock().end_compaction(replication);
+        if has_compacted {
             self.touch();
             owner.tell(Notice::Compacted);
         }
         let is_thorough = self.is_thorough.load(Ordering::Relaxed);
-        if self.lock().is_compacting() || !has_moved && !is_thorough && self.quiet_rounds() > 0 {
-            return has_moved;
+        if self.lock().is_compacting() || !has_compacted && !is_thorough && self.quiet_rounds() > 0
+        {
+            return has_compacted;
         }
         let begun = self.lock().begin_compaction(is_thorough, replication);
         // There may be more to move.
@@ -450,11 +458,12 @@ impl<D: Disk> StoredTopic<D> {
         true
     }
 
-    /// See [`Topic::return_to_channel`]. The messages are on the device afterwards.
+    /// See [`Topic::return_to_channel`]. The messages are synced when this returns.
     ///
     /// # Errors
     ///
-    /// The disk's error, or too few nodes for the copies. `Unsupported` for an ephemeral topic.
+    /// The disk fails, or there are too few nodes for the replicas. An ephemeral topic returns
+    /// `Unsupported`.
     pub fn return_to_channel(
         &self,
         channel: &str,
@@ -482,7 +491,7 @@ impl<D: Disk> StoredTopic<D> {
         Ok(Log::open(compacted, self.options.compacted.clone())?.0)
     }
 
-    /// Gives a part that another process wrote to the channels. Returns the channels that were
+    /// Gives a chapter that another process wrote to the channels. Returns the channels that were
     /// created for it.
     ///
     /// # Errors
@@ -511,13 +520,13 @@ impl<D: Disk> StoredTopic<D> {
         Ok(created)
     }
 
-    /// Takes a part out of the topic, and ends all writes to its files. Take the
-    /// [updates](Topic::updates) first. `is_kept`: the files stay, as a copy for another node.
-    /// Returns the log, if the topic had the part.
+    /// Removes a chapter from the topic, and ends all writes to its files. Take the
+    /// [updates](Topic::updates) first. With `is_kept`, the files stay as a replica for another
+    /// primary. Returns the log, if the topic had the chapter.
     ///
     /// # Errors
     ///
-    /// A part that is kept cannot be written or synced. It is still in the topic then.
+    /// A chapter that is kept cannot be written or synced. It then stays in the topic.
     pub fn close_chapter(
         &self,
         name: ChapterName,
@@ -542,7 +551,8 @@ impl<D: Disk> StoredTopic<D> {
         Ok(log)
     }
 
-    /// Drops messages that are too old or too many, in steps. The lock is free between two steps.
+    /// Drops messages that are too old or exceed a limit. It works in steps, and releases the lock
+    /// between them.
     fn drop_excess(&self, now: Now, owner: &dyn TopicOwner) {
         if !self.lock().has_limits() {
             return;
@@ -554,28 +564,29 @@ impl<D: Disk> StoredTopic<D> {
         }
     }
 
-    /// Moves old unfinished messages to the side log. Returns whether there were any.
+    /// Moves old unfinished messages to the compacted log. Returns whether there were any.
     fn compact(&self, is_thorough: bool, owner: &dyn TopicOwner) -> bool {
         let mut open = || self.open_compacted();
         let moved = self.unless_gone(|| self.lock().compact(is_thorough, &mut open));
-        let (has_moved, result) = match moved.unwrap_or(Ok(false)) {
-            Ok(has_moved) => (has_moved, Ok(())),
+        let (has_compacted, result) = match moved.unwrap_or(Ok(false)) {
+            Ok(has_compacted) => (has_compacted, Ok(())),
             Err(error) => (false, Err(error)),
         };
         if result.is_err() {
             self.touch(); // the next round tries again
         }
         owner.tell(Notice::Tried(FileTask::Compaction, &result));
-        if has_moved {
+        if has_compacted {
             owner.tell(Notice::Compacted);
         }
-        has_moved
+        has_compacted
     }
 }
 
 fn remove_segments<D: Disk>(forgotten: &Forgotten<D>, owner: &dyn TopicOwner) {
     let Forgotten { disk, segments, has_replicas } = forgotten;
-    // The state says that the records are finished. Without it a start takes the gap for damage.
+    // The chapter's state shows that the records are finished. Without it, a start would mistake
+    // the gap for damage.
     let synced = if *has_replicas { disk.sync_replaced(&[CHAPTER_STATE_FILE]) } else { Ok(()) };
     for segment in segments {
         let removed = synced.is_ok().then(|| disk.remove(segment));
@@ -585,7 +596,7 @@ fn remove_segments<D: Disk>(forgotten: &Forgotten<D>, owner: &dyn TopicOwner) {
     }
 }
 
-/// The bugs `CheckpointOmitsPending` and `IgnoresFailedCheckpoint`.
+/// Implements the planted bugs `CheckpointOmitsPending` and `IgnoresFailedCheckpoint`.
 #[cfg(feature = "mutants")]
 fn with_planted_bugs(frame: &Frame, is_whole: bool) -> Frame {
     let mut frame = frame.clone();
@@ -607,7 +618,7 @@ pub trait TopicOwner {
     /// Reports an event of the topic's files. The topic has handled it already.
     fn tell(&self, notice: Notice<'_>);
 
-    /// Keeps older builds out, which cannot read a journal.
+    /// Prevents older builds, which cannot read a journal, from opening the files.
     ///
     /// # Errors
     ///
@@ -624,7 +635,7 @@ pub enum FileTask {
     Sync,
     /// Writing checkpoints.
     Checkpoint,
-    /// Moving old messages to a side part.
+    /// Moving old messages to a compacted log or chapter.
     Compaction,
 }
 
@@ -633,11 +644,11 @@ pub enum FileTask {
 pub enum Notice<'a> {
     /// The result of a task. The next round tries a failed task again.
     Tried(FileTask, &'a io::Result<()>),
-    /// Old unfinished messages were moved to a side part.
+    /// Old unfinished messages were moved to a compacted log or chapter.
     Compacted,
     /// Policies have refused or dropped messages of this topic for the first time.
     LimitReached,
-    /// Damaged parts of the log were skipped.
+    /// Damaged ranges of the log were skipped.
     Damaged(&'a [Damage]),
     /// A finished segment could not be removed.
     NotRemoved {
@@ -659,16 +670,16 @@ pub enum Notice<'a> {
 pub enum Loss<'a> {
     /// A file of saved state is damaged. Messages that were finished may come again.
     File(&'a Flaw),
-    /// The state of a channel: it gets all messages of the logs again.
+    /// The state of a channel is lost, so it gets all messages of the logs again.
     Channel {
         /// The channel.
         channel: &'a str,
         /// Number of messages in the logs.
         messages: u64,
     },
-    /// The state of the topic itself: it is not paused, and may lack channels.
+    /// The state of the topic itself is lost, so it is not paused and may lack channels.
     Topic,
-    /// Messages of the log.
+    /// Messages are missing from the log.
     Messages(&'a Missing),
 }
 
@@ -791,7 +802,7 @@ mod tests {
     }
 
     #[test]
-    fn an_orderly_stop_brings_to_the_device_what_was_only_in_memory() {
+    fn a_clean_stop_syncs_what_was_only_in_memory() {
         let files = files();
         let owner = Owner::default();
         let topic = topic(&files, Mode::WriteBehind { messages_max: 10 });
@@ -860,7 +871,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_goes_if_the_log_has_lost_what_it_is_about() {
+    fn a_backlog_mark_is_removed_if_the_log_has_lost_its_range() {
         let files = files_with_a_backlog();
         let segments = files.log.list().unwrap().into_iter().filter(|it| it.ends_with(".seg"));
         for segment in segments.skip(50) {

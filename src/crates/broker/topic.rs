@@ -1,4 +1,4 @@
-//! A topic: its parts, which are append-only logs of messages, and the channels that read them.
+//! A topic: its append-only logs of messages, and the channels that read them.
 
 mod channels;
 pub(crate) mod checkpoint;
@@ -46,17 +46,18 @@ use crate::{Channel, IdSource, OrderLimits, Signal};
 /// Settings shared by all topics of a node.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// `--mem-queue-size`: where an ephemeral topic or channel starts to drop, in messages.
+    /// `--mem-queue-size`: the depth at which an ephemeral topic or channel starts to drop
+    /// messages.
     pub mem_queue_size: u64,
-    /// `--max-msg-timeout`: how far TOUCH can reach beyond the delivery.
+    /// `--max-msg-timeout`: how far past the delivery TOUCH can extend a message's timeout.
     pub msg_timeout_max: Duration,
     /// `--max-channel-consumers`; 0 means any number.
     pub channel_consumers_max: usize,
     /// `--e2e-processing-latency-window-time`, if there are percentiles to keep.
     pub latency_window: Option<Duration>,
-    /// The steps of the node's wall clock, for the ages of messages.
+    /// The steps of the node's wall clock, which are needed to compute the ages of messages.
     pub clock_steps: ClockSteps,
-    /// The bounds of `in_order` and `once`.
+    /// The limits of the policies `in_order` and `once`.
     pub order: OrderLimits,
 }
 
@@ -82,13 +83,13 @@ impl Wakes {
 /// A publish that stored nothing.
 #[derive(Debug, thiserror::Error)]
 pub enum PublishError {
-    /// The named queue or disk bound is full, so the publish is refused.
+    /// The named queue or the disk has reached its limit, so the publish is refused.
     #[error("{0} is full")]
     Full(String),
     /// The topic was deleted or the node is stopping.
     #[error("exiting")]
     Exiting,
-    /// Too few nodes are in reach for the copies.
+    /// Too few nodes are reachable to replicate the messages.
     #[error("not enough replicas")]
     TooFew,
     /// The log could not be written. `Display` gives the operating system's message.
@@ -119,26 +120,26 @@ pub struct Topic<D: Disk> {
     unsaved: UnsavedChanges,
     limits: Limits,
     keys: KeyPolicy,
-    /// The ids of the last messages; `None` without the policy `once`.
+    /// The dedup ids of recent messages, or `None` without the policy `once`.
     dedup: Option<Box<Dedup>>,
     /// Channels with `in_order` in which a key may have become free.
     freed: Vec<ChannelName>,
     is_paused: bool,
     is_exiting: bool,
-    /// Size up to which a channel's checkpoint is written whole each time.
+    /// Up to this size, each checkpoint writes a channel's whole state and not just its changes.
     whole_bytes_max: u64,
-    /// Whether finished segments stay.
+    /// Whether segments are kept even when all their messages are finished.
     keeps_finished: bool,
     /// Whether retention is off because the disk is full.
     is_disk_full: bool,
-    /// No later than the `next_due` of any channel.
+    /// A lower bound for the `next_due` of all channels.
     next_due: Moment,
     message_count: u64,
     message_bytes: u64,
 }
 
 impl<D: Disk> Topic<D> {
-    /// A topic without saved state.
+    /// Creates a topic that has no saved state.
     pub fn new(name: TopicName, log: Log<D>, settings: Arc<Settings>) -> Self {
         Self {
             name,
@@ -165,9 +166,9 @@ impl<D: Disk> Topic<D> {
 
     /// Appends a batch to the own log, and releases it to the channels.
     ///
-    /// Returns the new end of the log: with `--durability=fsync` the owner waits until that is on
-    /// the device. An ephemeral topic that is paused or has no channels keeps `mem_queue_size`
-    /// messages. It drops the rest, as nsqd does.
+    /// Returns the new end of the log. With `--durability=fsync`, the owner waits until the log is
+    /// synced up to there. An ephemeral topic that is paused or has no channels keeps
+    /// `mem_queue_size` messages and drops the rest, as nsqd does.
     ///
     /// # Errors
     ///
@@ -184,12 +185,14 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Whether the batches of several publishers may be stored as one. They may not if the topic
-    /// can cut a batch or drop repeats from it, because each publisher needs its own answer then.
+    /// can truncate a batch or drop repeats from it, because each publisher then needs its own
+    /// answer.
     pub fn may_merge_batches(&self) -> bool {
         !self.limits.are_used() && self.dedup.is_none() && !self.name.is_ephemeral()
     }
 
-    /// Checks that the topic takes a batch. Drops repeats. Cuts a divisible one to what fits.
+    /// Checks that the topic accepts a batch. Drops the repeats from it, and truncates a divisible
+    /// batch to the messages that fit.
     pub(crate) fn accept(&mut self, batch: &mut Batch, now: Now) -> Result<(), PublishError> {
         if self.is_exiting {
             return Err(PublishError::Exiting);
@@ -200,7 +203,7 @@ impl<D: Disk> Topic<D> {
         if self.limits.are_used() && !batch.is_empty() { self.check_limits(batch) } else { Ok(()) }
     }
 
-    /// Appends a batch to an open part, and releases it. Returns the new end of the part.
+    /// Appends a batch to an open log and releases it. Returns the new end of the log.
     pub(crate) fn store(
         &mut self,
         id: LogId,
@@ -244,12 +247,12 @@ impl<D: Disk> Topic<D> {
         Ok(end)
     }
 
-    /// Whether published messages stay in the topic for now.
+    /// Whether the topic holds published messages back as its backlog.
     pub(crate) fn is_held_back(&self) -> bool {
         self.is_paused || self.waits_for_channel()
     }
 
-    /// Messages published and not yet released to channels.
+    /// The number of messages that are published but not yet released to channels.
     pub(crate) fn depth(&self) -> u64 {
         self.logs.iter().map(|(_, log)| log.backlog()).sum()
     }
@@ -264,7 +267,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// All channels have finished a part below this place.
+    /// The position in a log below which all channels have finished every message.
     pub(crate) fn floor(&self, id: LogId) -> Position {
         let Some(log) = self.logs.get(id) else { return Position::default() };
         self.channels.values().fold(log.high_watermark, |floor, channel| {
@@ -291,12 +294,12 @@ impl<D: Disk> Topic<D> {
         &self.settings
     }
 
-    /// Where a part's log ends.
+    /// The position at which a log ends.
     pub fn end_of(&self, log_id: LogId) -> Position {
         self.logs.get(log_id).map(|log| log.records.end()).unwrap_or_default()
     }
 
-    /// The time of the next [`expire`](Self::expire), or an earlier one.
+    /// When [`expire`](Self::expire) must be called next. The time may be earlier than necessary.
     pub fn next_due(&self) -> Option<Moment> {
         (self.next_due < Moment::MAX).then_some(self.next_due)
     }
@@ -313,7 +316,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Compares all delays with a wall clock that was set. The next checkpoint has the new times.
+    /// Adjusts all delays after the wall clock was set. The next checkpoint saves the new times.
     pub fn clock_was_set(&mut self, now: Now) {
         for publish in self.logs.iter_mut().flat_map(|(_, log)| &mut log.deferred) {
             publish.due = publish.due.after_step(now);

@@ -1,4 +1,4 @@
-//! The parts of a topic. Each is a log: the own log, the side log, or one with copies.
+//! The logs of a topic: its own log, the compacted log, and the chapters, which are replicated.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,8 +15,8 @@ use crate::limits::{Head, Waiting};
 use crate::topic::compaction::Emptying;
 use crate::topic::retention::Retention;
 
-/// Channels read parts in this order. Parts of this process come last: a part that is still written
-/// must not keep one that was taken over waiting.
+/// The order in which channels read logs. The chapters of this process come last, so that a chapter
+/// that is still being written cannot starve one that came from a failover.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Age {
     is_of_this_process: bool,
@@ -24,13 +24,13 @@ pub(crate) struct Age {
 }
 
 impl Age {
-    /// Whether one node has written both parts, and this one first.
+    /// Whether the same node wrote both chapters, and wrote this one first.
     pub(crate) fn precedes(&self, other: &Self) -> bool {
         self.name.writer == other.name.writer && self < other
     }
 }
 
-/// Where a record is, among all logs of a topic.
+/// Identifies a record among all logs of a topic.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Location {
     pub(crate) log_id: LogId,
@@ -44,18 +44,18 @@ pub(crate) struct TopicLog<D: Disk> {
     pub(crate) high_watermark: Position,
     /// Deferred publishes at or above `high_watermark`.
     pub(crate) deferred: Vec<DeferredPublish>,
-    /// The message at `high_watermark`.
+    /// The cached id and timestamp of the message at `high_watermark`.
     pub(crate) oldest: Option<Head>,
-    /// `None`: the part never had copies.
+    /// The replication state, or `None` if the log was never replicated.
     pub(crate) chapter: Option<ChapterInfo>,
-    /// The segment whose messages were moved last.
+    /// The segment that compaction last moved messages out of.
     pub(crate) emptying: Emptying,
-    /// The first old position of messages moved since the last written checkpoint. These records
-    /// must stay until the journal has the new positions.
+    /// The lowest old position of the messages that compaction has moved since the last written
+    /// checkpoint. These records must stay until the journal has the new positions.
     pub(crate) unsaved: Option<Position>,
     pub(crate) retention: Retention,
-    /// Held during a sync until the log has the result. The system reports a failure only once, so
-    /// a second sync would seem to succeed.
+    /// This lock is held from the start of a sync until the log has its result. The operating
+    /// system reports a failure only once, so a concurrent sync would seem to succeed.
     pub(crate) device: Arc<Lock<()>>,
 }
 
@@ -85,24 +85,25 @@ impl<D: Disk> TopicLog<D> {
         })
     }
 
-    /// What this node does with a part that began with copies.
+    /// This node's role, if the log is a chapter.
     pub(crate) fn role(&self) -> Option<Role> {
         self.chapter.as_ref().map(|chapter| chapter.role)
     }
 
-    /// Whether a pause, or the lack of a channel, keeps its messages back.
+    /// Whether a pause, or the lack of a channel, holds back the messages of this log.
     pub(crate) fn may_hold_back(&self) -> bool {
         self.chapter
             .as_ref()
             .is_none_or(|chapter| chapter.began_as_backlog && chapter.role != Role::Demoted)
     }
 
-    /// Messages that wait for their release.
+    /// The number of messages that are not yet released to channels.
     pub(crate) fn backlog(&self) -> u64 {
         if self.may_hold_back() { self.records.end().seq - self.high_watermark.seq } else { 0 }
     }
 
-    /// `floor`, or an earlier place if the saved state of the copies does not reach so far.
+    /// The position below which files may be removed. That is `floor`, or an earlier position if
+    /// the chapter's saved state does not yet show all records below `floor` as finished.
     pub(crate) fn free_below(&self, floor: Position) -> Position {
         let Some(chapter) = self.chapter.as_ref().filter(|chapter| chapter.role != Role::LocalOnly)
         else {
@@ -123,13 +124,13 @@ impl<D: Disk> TopicLog<D> {
         }
     }
 
-    /// Whether new records may come.
+    /// Whether records may still be appended.
     pub(crate) fn is_open(&self) -> bool {
         self.chapter.as_ref().is_none_or(|chapter| chapter.is_open)
     }
 }
 
-/// All parts of a topic.
+/// All logs of a topic.
 pub(crate) struct TopicLogs<D: Disk> {
     pub(crate) own: TopicLog<D>,
     others: BTreeMap<LogId, TopicLog<D>>,
@@ -151,18 +152,18 @@ impl<D: Disk> TopicLogs<D> {
         if id == LogId::OWN { Some(&mut self.own) } else { self.others.get_mut(&id) }
     }
 
-    /// The number of a part with copies.
+    /// The id of a chapter's log.
     pub(crate) fn id_of(&self, name: ChapterName) -> Option<LogId> {
         self.by_name.get(&name).copied()
     }
 
-    /// Adds any part but the own log.
+    /// Adds a log other than the own log.
     pub(crate) fn insert(&mut self, id: LogId, log: TopicLog<D>) {
         self.by_name.extend(log.chapter.as_ref().map(|chapter| (chapter.name, id)));
         self.others.insert(id, log);
     }
 
-    /// Adds the side log.
+    /// Adds the compacted log.
     pub(crate) fn insert_compacted(&mut self, log: Log<D>) {
         let end = log.end();
         self.insert(LogId::COMPACTED, TopicLog::new(log, end, None));
@@ -174,28 +175,28 @@ impl<D: Disk> TopicLogs<D> {
         Some(log)
     }
 
-    /// Whether there is more than the own log.
+    /// Whether the topic has any log besides its own.
     pub(crate) fn has_others(&self) -> bool {
         !self.others.is_empty()
     }
 
-    /// Number of parts that began with copies.
+    /// The number of chapters.
     pub(crate) fn chapter_count(&self) -> usize {
         self.by_name.len()
     }
 
-    /// All parts, by number.
+    /// All logs, in the order of their ids.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (LogId, &TopicLog<D>)> {
-        let others = self.others.iter().map(|(&id, log_id)| (id, log_id));
+        let others = self.others.iter().map(|(&id, log)| (id, log));
         std::iter::once((LogId::OWN, &self.own)).chain(others)
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (LogId, &mut TopicLog<D>)> {
-        let others = self.others.iter_mut().map(|(&id, log_id)| (id, log_id));
+        let others = self.others.iter_mut().map(|(&id, log)| (id, log));
         std::iter::once((LogId::OWN, &mut self.own)).chain(others)
     }
 
-    /// The parts that `wants` selects: the own log, then the oldest first.
+    /// The logs that `wants` selects: first the own log, then the others from oldest to newest.
     pub(crate) fn oldest_first(&self, wants: impl Fn(LogId, &TopicLog<D>) -> bool) -> Vec<LogId> {
         let wanted = self.iter().filter(|&(id, log)| wants(id, log));
         let mut wanted = Vec::from_iter(wanted.map(|(id, log)| (log.age(), id)));
@@ -203,7 +204,7 @@ impl<D: Disk> TopicLogs<D> {
         wanted.into_iter().map(|(_, id)| id).collect()
     }
 
-    /// The parts with messages that wait for their release, oldest first.
+    /// The logs that have a backlog, oldest first.
     pub(crate) fn with_backlog(&self) -> Vec<LogId> {
         self.oldest_first(|_, log| log.backlog() > 0)
     }
@@ -233,7 +234,8 @@ impl<D: Disk> TopicLogs<D> {
         log.records.read_one(pending.position, &mut |record| visit(record.body))
     }
 
-    /// A pending message as it goes to another log, without a delay. `None`: its record is damaged.
+    /// Reads a pending message, without its delay, so that it can be appended to another log.
+    /// Returns `None` if its record is damaged.
     pub(crate) fn message_to_move(
         &mut self,
         pending: &PendingMessage,
@@ -260,14 +262,14 @@ pub(crate) struct DeferredPublish {
 }
 
 impl DeferredPublish {
-    /// `None`: the record is not deferred.
+    /// Returns `None` if the record is not deferred.
     pub(crate) fn of(log_id: LogId, record: &Record<'_>, now: Now) -> Option<Self> {
         let due = || now.due(record.deliver_at, record.timestamp);
         (record.deliver_at != 0)
             .then(|| Self { pending: PendingMessage::new(log_id, record), due: due() })
     }
 
-    /// All from `first` to the end of a log.
+    /// The deferred publishes from `first` to the end of a log.
     pub(crate) fn all_from<D: Disk>(
         log_id: LogId,
         log: &mut Log<D>,

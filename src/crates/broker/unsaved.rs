@@ -24,7 +24,7 @@ pub(crate) struct UnsavedChanges {
 }
 
 impl UnsavedChanges {
-    /// For a new topic, which has no checkpoint yet.
+    /// The changes of a new topic, which has no checkpoint yet.
     pub(crate) const fn of_new_topic(high_watermark: Position) -> Self {
         Self {
             has_topic_changed: true,
@@ -38,7 +38,7 @@ impl UnsavedChanges {
         }
     }
 
-    /// For a topic that is as its last checkpoint says.
+    /// No changes: the topic matches its last checkpoint.
     pub(crate) fn none(high_watermark: Position) -> Self {
         Self { has_topic_changed: false, ..Self::of_new_topic(high_watermark) }
     }
@@ -57,7 +57,7 @@ impl UnsavedChanges {
         self.has_topic_changed = true;
     }
 
-    /// Notes that a checkpoint with such records could not be written.
+    /// Notes that a checkpoint that refers to new compacted records could not be written.
     pub(crate) const fn compacted_not_written(&mut self) {
         self.has_compacted = true;
     }
@@ -82,7 +82,7 @@ impl UnsavedChanges {
         self.has_topic_changed |= self.saved_high_watermark != high_watermark;
     }
 
-    /// Takes the number of filled segments. Returns whether it has changed since the last call.
+    /// Stores the number of filled segments. Returns whether it has changed since the last call.
     pub(crate) const fn has_new_segment(&mut self, segments: u64) -> bool {
         std::mem::replace(&mut self.saved_segments, segments) != segments
     }
@@ -112,7 +112,7 @@ impl UnsavedChanges {
         std::mem::take(&mut self.has_void_ids)
     }
 
-    /// Notes the high watermark that a checkpoint has got.
+    /// Notes the high watermark that a checkpoint contains.
     pub(crate) const fn saved(&mut self, high_watermark: Position) {
         self.saved_high_watermark = high_watermark;
     }

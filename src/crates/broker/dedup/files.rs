@@ -1,4 +1,4 @@
-//! The dedup ids on their way to the topic's files, and back from files and logs at a start.
+//! Writing dedup ids to the topic's id files, and reading them back from files and logs at a start.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -9,18 +9,18 @@ use super::{Dedup, RecordId, Source, ids_from};
 use crate::Now;
 use crate::topic::gauge::first_at;
 
-/// What the files lack.
+/// The ids that are not in the files yet.
 #[derive(Debug, Default)]
 pub(super) struct UnsavedIds {
     ids: BTreeMap<Source, VecDeque<RecordId>>,
-    /// For each log: the files have, or need not have, all ids below this position.
+    /// For each log, the position below which every id is in the files or is not needed there.
     covered: BTreeMap<Source, Position>,
-    /// Whether the files must get `covered`, although it has not moved.
+    /// Whether `covered` must be written to the files even if it has not moved.
     is_new: bool,
 }
 
 impl UnsavedIds {
-    /// For new files, which need no ids from before `log_ends`.
+    /// The state for new files, which need no ids from before `log_ends`.
     pub(super) fn starting_at(log_ends: BTreeMap<Source, Position>) -> Self {
         Self { covered: log_ends, is_new: true, ..Self::default() }
     }
@@ -33,7 +33,7 @@ impl UnsavedIds {
         }
     }
 
-    /// Takes the ids of one log below `safe`. `None`: the files cover that already.
+    /// Takes the ids of one log below `safe`. Returns `None` if the files already cover them.
     fn take_line(&mut self, source: Source, safe: Position, now: Now) -> Option<IdLine> {
         let covered = self.covered.entry(source).or_default();
         if safe <= *covered && !self.is_new {
@@ -55,8 +55,8 @@ impl UnsavedIds {
 impl Dedup {
     /// Takes the ids that may go into the files, and forgets the logs that have left the topic.
     ///
-    /// `safe` has, for each log of the topic, the position below which all messages are on the
-    /// device or finished. A chapter that `is_awaited` counts as there, although it has none.
+    /// `safe` has, for each log of the topic, the position below which all messages are synced or
+    /// finished. A chapter that `is_awaited` has no such position, but still counts as present.
     pub(crate) fn take_safe_ids(
         &mut self,
         mut safe: BTreeMap<Source, Position>,
@@ -83,12 +83,13 @@ impl Dedup {
         lines
     }
 
-    /// Prepares for the lines of the files that the last process has written.
+    /// Prepares to read the id files that the last process wrote.
     pub(crate) fn begin_recall(&mut self) {
         self.files = Some(UnsavedIds::default());
     }
 
-    /// Takes a line of the files. `log_end`: where the line's log ends, if that is known.
+    /// Remembers the ids in one line of the files. `log_end` is where the line's log ends, if that
+    /// is known.
     pub(crate) fn recall_line(&mut self, line: &IdLine, log_end: Option<Position>, now: Now) {
         for id in &line.ids {
             self.remember_from(*id, line.wall, now);
@@ -104,13 +105,13 @@ impl Dedup {
         }
     }
 
-    /// The search for the ids that a log has and the files lack.
+    /// Prepares a search for the ids that are in a log but not in the files.
     pub(crate) fn search(&self, source: Source, now: Now) -> Search {
         let covered = self.files.as_ref().and_then(|files| files.covered.get(&source)).copied();
         Search { covered, since: now.wall.saturating_sub(self.window), ids_max: self.ids_max }
     }
 
-    /// Takes the result of that search, in place of an earlier one.
+    /// Remembers the result of that search, which replaces any earlier result for the log.
     pub(crate) fn recall_log(&mut self, source: Source, records: VecDeque<RecordId>, now: Now) {
         if let Some(files) = &mut self.files {
             files.ids.remove(&source);
@@ -119,7 +120,7 @@ impl Dedup {
     }
 }
 
-/// What a search for ids in one log needs. It runs without the topic's lock.
+/// A search for ids in one log. It can run without the topic's lock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Search {
     covered: Option<Position>,

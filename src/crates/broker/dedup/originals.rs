@@ -1,7 +1,8 @@
-//! Finds the record that a repeat repeats, for a chapter that has too few replicas.
+//! Finds the original record of a repeat, in a chapter that has too few replicas.
 //!
-//! Known ids have no position, which would double their memory. A repeat needs one only while a
-//! chapter lacks replicas, so the log of that chapter is indexed then, and only once.
+//! Known ids are stored without a position, which would double their memory. A repeat needs the
+//! position only while a chapter lacks replicas, so that chapter's log is indexed then, and only
+//! once.
 
 use std::io;
 use std::ops::{ControlFlow, Range};

@@ -6,8 +6,7 @@ use super::{Dropped, Waiting};
 use crate::clock::{ClockSteps, Now, Stamp};
 use crate::policy::{Overflow, Rules};
 
-/// The first waiting message of a queue. Each publish and pull compares its age, and need not read
-/// it again.
+/// The first waiting message of a queue. It is cached because each publish and pull checks its age.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Head {
     pub(crate) seq: u64,
@@ -18,7 +17,7 @@ pub(crate) struct Head {
 pub(crate) struct Cut<'a> {
     /// Number of messages beyond the queue's maximum.
     excess: u64,
-    /// Offset below which messages are beyond the maximum of bytes.
+    /// Messages below this offset exceed the queue's limit in bytes.
     below: u64,
     /// Messages published before this time are too old.
     expired_before: i64,
@@ -28,7 +27,8 @@ pub(crate) struct Cut<'a> {
 }
 
 impl<'a> Cut<'a> {
-    /// `waiting`: the messages in one part, which ends at `end`. `newer`: those in newer parts.
+    /// `waiting` is the size of the queue in one log, which ends at `end`. `newer` is its size in
+    /// all newer logs.
     pub(crate) fn new(
         rules: Rules,
         waiting: Waiting,
@@ -51,7 +51,7 @@ impl<'a> Cut<'a> {
         }
     }
 
-    /// A cut that only knows which messages are too old.
+    /// Creates a cut that drops messages only for their age.
     pub(crate) fn by_age(rules: Rules, now: Now, steps: &'a ClockSteps) -> Self {
         Self::new(
             Rules { overflow: None, ..rules },
@@ -92,8 +92,8 @@ impl<'a> Cut<'a> {
         self.excess = self.excess.saturating_sub(1);
     }
 
-    /// Takes missing records off `excess`. The queue has counted them, but a crash has taken them
-    /// from the log.
+    /// Subtracts missing records from `excess`. The queue has counted them, but a crash has removed
+    /// them from the log.
     pub(crate) fn pass_lost(&mut self, from: Position, to: Position) {
         self.excess = self.excess.saturating_sub(to.seq.saturating_sub(from.seq));
     }

@@ -27,8 +27,8 @@ impl<D: Disk> StoredTopic<D> {
         core.has_once() || core.is_ordered()
     }
 
-    /// Notes at a start that the last process delivered a part. Its ids count at once, and channels
-    /// with `in_order` wait for it.
+    /// Notes at a start that the last process was the primary of a chapter. Its dedup ids take
+    /// effect at once, and channels with `in_order` wait for it.
     ///
     /// # Errors
     ///
@@ -56,7 +56,7 @@ impl<D: Disk> StoredTopic<D> {
         Ok(())
     }
 
-    /// Writes new ids, before the segments that have them go.
+    /// Writes new ids to the id files. This must happen before their segments are removed.
     pub(super) fn save_ids(&self, files: &mut IdFiles<D>, now: Now) -> io::Result<()> {
         let mut core = self.lock();
         let is_void = core.take_void_ids();

@@ -6,7 +6,7 @@ use grapevine_storage::Disk;
 use crate::{Channel, Deleted, Now, Topic, Wakes};
 
 impl<D: Disk> Topic<D> {
-    /// For tests that look into a channel.
+    /// Lets tests inspect a channel.
     #[cfg(test)]
     pub(crate) fn channel_named(&self, name: &str) -> &Channel {
         &self.channels[name]
@@ -22,9 +22,9 @@ impl<D: Disk> Topic<D> {
         self.channels.keys()
     }
 
-    /// Creates a channel; `false` if it was there, or the topic is gone.
+    /// Creates a channel. Returns `false` if it already exists or the topic is exiting.
     ///
-    /// The first channel gets the topic's backlog, later ones what is released from now on.
+    /// The first channel gets the topic's backlog. Later ones get what is released from now on.
     pub fn create_channel(&mut self, channel: &ChannelName, now: Now, wakes: &mut Wakes) -> bool {
         !self.create_channels([channel], now, wakes).is_empty()
     }
@@ -49,7 +49,7 @@ impl<D: Disk> Topic<D> {
         created
     }
 
-    /// Adds a channel, and releases nothing.
+    /// Adds a channel without releasing the backlog to it.
     pub(crate) fn insert_channel(&mut self, name: &ChannelName, now: Now) {
         let mut created = Channel::new(self.logs.own.high_watermark, &self.settings, now);
         let rules = self.limits.apply_to_channel(&self.name, name);
@@ -62,7 +62,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Deletes a channel with everything in it; `None` if there is none.
+    /// Deletes a channel with all its messages. Returns `None` if there is no such channel.
     pub fn delete_channel(&mut self, channel: &str) -> Option<Deleted> {
         let (name, channel) = self.channels.remove_entry(channel)?;
         self.unsaved.topic_changed();
@@ -73,7 +73,7 @@ impl<D: Disk> Topic<D> {
         Some(Deleted { consumers: channel.consumers().signals().cloned().collect() })
     }
 
-    /// Stops or resumes a channel's deliveries; `false` if there is no such channel.
+    /// Pauses or resumes a channel's deliveries. Returns `false` if there is no such channel.
     pub fn set_channel_paused(
         &mut self,
         channel: &str,

@@ -14,33 +14,34 @@ use crate::topic::Topic;
 /// A snapshot to write. The owner then reports the result to [`Topic::checkpointed`].
 #[derive(Debug)]
 pub struct Checkpoint {
-    /// What has changed; `None`: nothing that is saved.
+    /// The changes to write, or `None` if no saved state has changed.
     pub frame: Option<Frame>,
-    /// For each part: no channel needs anything below this position.
+    /// For each log, the position below which no channel needs anything.
     pub floors: Vec<(LogId, Position)>,
-    /// Whether the side log has a channel's only copy of a message since the last checkpoint. Then
-    /// sync the side log first, and write this durably: the message's old place will be removed.
+    /// Whether the compacted log has received a channel's only copy of a message since the last
+    /// checkpoint. If so, sync that log first and write this checkpoint durably, because the
+    /// message's old record will be removed.
     pub has_compacted: bool,
 }
 
-/// Largest channel, in bytes, that is written whole each time. Of a larger one only the changes are
-/// written, so that a write costs only as much as has changed.
+/// Up to this size in bytes, each checkpoint writes a channel's whole state. For a larger channel
+/// it writes only the changes, so that the cost is proportional to them.
 pub(crate) const WHOLE_BYTES_MAX: u64 = 32 * 1024;
 
-/// Segments of one part that may be removed.
+/// Segments of one log that may be removed.
 #[derive(Debug)]
 pub struct Forgotten<D> {
-    /// The part's own disk. Another one would keep the files open.
+    /// The log's own disk handle. Removing the files through another would leave them open.
     pub disk: D,
     /// The names of the files.
     pub segments: Vec<String>,
-    /// Whether other nodes have the part. Then its state must be synced first.
+    /// Whether the log is replicated. If so, the chapter's state must be synced first.
     pub has_replicas: bool,
 }
 
 impl<D: Disk> Topic<D> {
-    /// Marks as changed what has grown since its last checkpoint. Call it before the last one of a
-    /// process: the next start reads the log from the end saved there.
+    /// Marks everything that has grown since its last checkpoint as changed. Call it before the
+    /// last checkpoint of a process, because the next start reads the log from the end saved there.
     pub fn touch_grown(&mut self) {
         self.unsaved.compare_high_watermark(self.logs.own.high_watermark);
         for channel in self.channels.values_mut() {
@@ -70,7 +71,7 @@ impl<D: Disk> Topic<D> {
         (own.high_watermark < next.first).then_some(own.high_watermark..next.first)
     }
 
-    /// The bug `ForgetsAttemptsOnStop`.
+    /// Implements the planted bug `ForgetsAttemptsOnStop`.
     #[cfg(feature = "mutants")]
     pub(crate) fn forget_attempts(&mut self) {
         for channel in self.channels.values_mut() {
@@ -78,12 +79,12 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Sets the largest channel, in bytes, that is written whole each time.
+    /// Sets the size in bytes up to which each checkpoint writes a channel's whole state.
     pub const fn set_whole_bytes_max(&mut self, bytes: u64) {
         self.whole_bytes_max = bytes;
     }
 
-    /// About the bytes that the whole state takes in the journal.
+    /// The approximate size of the whole state in the journal, in bytes.
     pub(crate) fn saved_bytes(&self) -> u64 {
         self.channels.values().map(Channel::saved_bytes).sum()
     }
@@ -129,25 +130,26 @@ impl<D: Disk> Topic<D> {
     }
 
     fn saved_chapters(&self) -> BTreeMap<LogId, SavedChapter> {
-        let given = self.logs.iter().filter_map(|(id, log)| {
+        let active = self.logs.iter().filter_map(|(id, log)| {
             let chapter = log.chapter.as_ref().filter(|chapter| chapter.role != Role::Demoted)?;
             Some((id, chapter.saved(log.high_watermark)))
         });
-        given.chain(self.chapters.all_inactive().clone()).collect()
+        active.chain(self.chapters.all_inactive().clone()).collect()
     }
 
     /// Applies the result of writing `checkpoint`. Returns the segments that may be removed.
     ///
-    /// After a failed write the next checkpoint must have everything. Finished messages still go,
-    /// since the disk may be full of them; the older checkpoint stays usable. Only messages moved
-    /// since the last written checkpoint stay in their old places too.
+    /// After a failed write, the next checkpoint must contain everything. Finished messages are
+    /// still removed, since they may be what fills the disk, and the older checkpoint stays usable.
+    /// Only the old records of messages that were compacted since the last written checkpoint are
+    /// kept.
     pub fn checkpointed(&mut self, checkpoint: &Checkpoint, is_written: bool) -> Vec<Forgotten<D>> {
         if checkpoint.has_compacted && !is_written {
             self.unsaved.compacted_not_written();
         }
         let mut forgotten = Vec::new();
         for &(id, floor) in &checkpoint.floors {
-            // A channel may have gone back since the checkpoint was made.
+            // A channel may have been rewound since the checkpoint was taken.
             let floor = floor.min(self.floor(id));
             let Some(log) = self.logs.get_mut(id) else { continue };
             log.unsaved.take_if(|_| is_written);

@@ -1,8 +1,8 @@
-//! Moving a few unfinished messages out of old segments, into a side part. Otherwise one message
-//! deferred for a day would keep a day of disk.
+//! Compaction moves the few unfinished messages of old segments to a compacted log. Without it, one
+//! message that is deferred for a day would keep a whole day of segments on disk.
 //!
-//! Messages with copies go to a side part with copies. They stay in their old places until the new
-//! ones have as many copies (rule K5). All others go to the side log, at once.
+//! Replicated messages go to a compacted chapter, and their old records stay in use until the new
+//! ones have as many replicas (rule K5). All other messages move to the compacted log at once.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,13 +20,13 @@ use crate::topic::{PublishError, Wakes};
 use crate::topic_log::{Location, TopicLog};
 use crate::{Channel, Topic};
 
-/// Messages moved in one call. Bounds the time the topic's lock is held.
+/// The most messages that one call moves. This limits how long the topic's lock is held.
 pub(crate) const MOVED_MESSAGES_MAX: usize = 1_024;
 
-/// Bytes of bodies read in one call. Bounds the time the topic's lock is held.
+/// The most body bytes that one call reads. This limits how long the topic's lock is held.
 pub(crate) const MOVED_BYTES_MAX: u64 = 4 << 20;
 
-/// Segments that may lie between the oldest unfinished message and the channels' positions.
+/// How many segments may lie between the oldest unfinished message and the channels' cursors.
 pub(crate) const SEGMENTS_BEHIND_MAX: usize = 2;
 
 /// Messages are moved out of a segment if that frees this many times their bytes.
@@ -35,11 +35,11 @@ const LIVE_BYTES_DIVISOR: u64 = 8;
 /// Total size below which even a thorough run leaves the newest segments alone.
 const THOROUGH_BYTES_MIN: u64 = 256 * 1024;
 
-/// Number of parts above which the oldest are emptied, however little that frees. Each restart and
-/// each lost link may add a part.
+/// With more chapters than this, the oldest are compacted however little that frees. Each restart
+/// and each lost link may add a chapter.
 const CHAPTERS_MAX: usize = 64;
 
-/// Opens the side log on first use.
+/// Opens the compacted log on first use.
 pub type OpenCompacted<'a, D> = &'a mut dyn FnMut() -> io::Result<Log<D>>;
 
 /// Records that were read to be moved.
@@ -47,11 +47,11 @@ pub type OpenCompacted<'a, D> = &'a mut dyn FnMut() -> io::Result<Log<D>>;
 struct ReadRecords {
     records: Vec<(Location, Batch)>,
     bytes: u64,
-    /// The state of each part once the records are moved.
+    /// The state of each log once the records are moved.
     emptying: Vec<(LogId, Emptying)>,
 }
 
-/// The segment of a log whose messages were moved last.
+/// The segment of a log that compaction last moved messages out of.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Emptying {
     first: Position,
@@ -62,12 +62,12 @@ pub(crate) struct Emptying {
 }
 
 impl<D: Disk> Topic<D> {
-    /// Moves unfinished messages without copies out of old segments. All channels read far ahead of
-    /// an old segment, and need little of it.
+    /// Moves unreplicated, unfinished messages out of old segments. A segment qualifies if all
+    /// channels have read far beyond it and still need little of it.
     ///
-    /// `is_thorough` includes the newest segments: the topic is quiet, or the disk full. Returns
-    /// whether messages were moved. Then a checkpoint must be written before the segments can go,
-    /// and there may be more to move.
+    /// `is_thorough` includes the newest segments, for when the topic is quiet or the disk is full.
+    /// Returns whether messages were moved. If so, a checkpoint must be written before the segments
+    /// can be removed, and there may be more to move.
     ///
     /// # Errors
     ///
@@ -87,23 +87,23 @@ impl<D: Disk> Topic<D> {
             return Ok(false);
         }
         self.open_compacted(open_compacted)?;
-        let (places, result) = self.append_moved(LogId::COMPACTED, read);
-        for &Location { log_id, position } in places.keys() {
+        let (positions, result) = self.append_moved(LogId::COMPACTED, read);
+        for &Location { log_id, position } in positions.keys() {
             if let Some(log) = self.logs.get_mut(log_id) {
                 log.unsaved = Some(log.unsaved.map_or(position, |before| before.min(position)));
             }
         }
-        self.point_to(LogId::COMPACTED, &places);
+        self.point_to(LogId::COMPACTED, &positions);
         result.map(|()| true)
     }
 
-    /// As [`compact`](Self::compact), for messages with copies. Returns where they are stored, if
-    /// there were any. Sync that, then call [`end_compaction`](Self::end_compaction) until the move
-    /// is over.
+    /// Like [`compact`](Self::compact), but for replicated messages. Returns where the new records
+    /// are, if there are any. Sync them, then call [`end_compaction`](Self::end_compaction) until
+    /// the compaction is over.
     ///
     /// # Errors
     ///
-    /// No part can begin, or a log cannot be read or written.
+    /// A new chapter cannot be created, or a log cannot be read or written.
     pub fn begin_compaction(
         &mut self,
         is_thorough: bool,
@@ -117,21 +117,21 @@ impl<D: Disk> Topic<D> {
             return Ok(None);
         }
         let id = self.open_chapter(Purpose::Compaction, replication)?;
-        let (places, result) = self.append_moved(id, read);
+        let (positions, result) = self.append_moved(id, read);
         let end = self.logs.get(id).map(|log| log.records.end()).unwrap_or_default();
         let to = self.ship(id, end, replication);
-        self.moves.begin(Move { to, places });
+        self.moves.begin(Move { to, places: positions });
         result.inspect_err(|_| self.abort_compaction())?;
         Ok(Some(to))
     }
 
-    /// Whether a move waits for its copies.
+    /// Whether a compaction is waiting for its new records to be replicated.
     pub const fn is_compacting(&self) -> bool {
         self.moves.pending().is_some()
     }
 
-    /// Gives up the old places of a move, if the new ones have as many copies. Returns whether it
-    /// did.
+    /// Switches the channels to the new records of a compaction, if these have as many replicas as
+    /// the old ones. Returns whether it did.
     pub fn end_compaction(&mut self, replication: &dyn ReplicationHandle<D>) -> bool {
         let replica_count = |id: LogId, end| {
             let name = self.logs.get(id)?.chapter.as_ref()?.name;
@@ -147,26 +147,27 @@ impl<D: Disk> Topic<D> {
         let Some(Move { to, mut places }) = self.moves.finish_if(is_replicated) else {
             return false;
         };
-        // Another node delivers those of a part that has ceased meanwhile.
+        // If this node was demoted for a chapter meanwhile, another node delivers its messages.
         let is_primary = |id| self.logs.get(id).is_some_and(|it| it.role() == Some(Role::Primary));
         places.retain(|old, _| is_primary(old.log_id));
         self.point_to(to.log_id, &places);
         true
     }
 
-    /// Leaves the messages of a move in their old places.
+    /// Aborts the pending compaction, so that its messages stay at their old positions.
     pub fn abort_compaction(&mut self) {
         if let Some(log_id) = self.moves.abort() {
             self.point_to(log_id, &BTreeMap::new());
         }
     }
 
-    /// Gives messages to one channel alone. With a `replication` they get copies. Otherwise they
-    /// are safe once the next checkpoint is written. `None`: there is no such channel.
+    /// Gives messages to a single channel. With `replication`, they are replicated. Otherwise they
+    /// are durable once the next checkpoint is written. Returns `None` if there is no such channel.
     ///
     /// # Errors
     ///
-    /// When the side part cannot be opened or written. No message was given then.
+    /// When the compacted log or chapter cannot be opened or written. The channel then gets none of
+    /// the messages.
     pub fn return_to_channel(
         &mut self,
         channel: &str,
@@ -212,7 +213,8 @@ impl<D: Disk> Topic<D> {
         Ok(LogId::COMPACTED)
     }
 
-    /// Reads the unfinished messages of old segments: those that have copies, or the others.
+    /// Reads the unfinished messages of old segments: the replicated ones if `replication` is
+    /// given, and otherwise the rest.
     fn read_movable(
         &mut self,
         replication: Option<&dyn ReplicationHandle<D>>,
@@ -224,9 +226,9 @@ impl<D: Disk> Topic<D> {
         let has_replicas = |log: &TopicLog<D>| has_durable && log.role() == Some(Role::Primary);
         let mut read = ReadRecords::default();
         let mut pending = None;
-        let chapter = self.logs.oldest_first(|id, _| id.is_chapter());
-        let too_many = &chapter[..chapter.len().saturating_sub(CHAPTERS_MAX)];
-        let mut newer: usize = chapter.iter().map(|&id| self.segments(id).len()).sum();
+        let chapters = self.logs.oldest_first(|id, _| id.is_chapter());
+        let too_many = &chapters[..chapters.len().saturating_sub(CHAPTERS_MAX)];
+        let mut newer: usize = chapters.iter().map(|&id| self.segments(id).len()).sum();
         for id in self.logs.oldest_first(|_, _| true) {
             newer -= if id.is_chapter() { self.segments(id).len() } else { 0 };
             let Some(log) = self.logs.get(id) else { continue };
@@ -238,7 +240,8 @@ impl<D: Disk> Topic<D> {
             let heads = self.channels.values().filter_map(|it| Some(it.cursors().get(id)?.next));
             let head = heads.fold(log.high_watermark, Position::min);
             let is_forced = !log.is_open() && too_many.contains(&id);
-            // A writer takes back only its own parts, so its next messages would pass moved ones.
+            // A writer takes back only its own chapters, so its next messages would overtake any
+            // that were moved out of them.
             let name = log.chapter.as_ref().map(|chapter| chapter.name);
             if is_ordered
                 && !is_forced
@@ -249,8 +252,8 @@ impl<D: Disk> Topic<D> {
             let is_thorough = id != LogId::COMPACTED && is_thorough
                 || !log.is_open() && newer >= SEGMENTS_BEHIND_MAX;
             let mut old = behind(&log.records, head, is_thorough, is_forced);
-            if let Some(kept) = log.retention.from {
-                old.retain(|segment| segment.end <= kept); // retention keeps the others anyway
+            if let Some(retained_from) = log.retention.from {
+                old.retain(|segment| segment.end <= retained_from); // the others stay anyway
             }
             self.read_movable_from(id, &old, is_forced, &mut pending, &mut read)?;
         }
@@ -262,7 +265,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Reads from `segments` in order, up to the first that has too many unfinished messages.
-    /// `pending`: the places of all unfinished messages, once they are needed.
+    /// `pending` caches the locations of all unfinished messages once they are needed.
     fn read_movable_from(
         &mut self,
         id: LogId,
@@ -273,7 +276,8 @@ impl<D: Disk> Topic<D> {
     ) -> io::Result<()> {
         for (segment, movable) in segments.iter().zip(self.movable_bytes(id, segments)) {
             let movable = if is_forced { movable.max(MOVED_BYTES_MAX) } else { movable };
-            // Channels may hold the same messages, so only the greatest lower bound counts.
+            // The same message may be pending in several channels, so their lower bounds cannot be
+            // added up. Only the greatest counts.
             let (least, most) = self
                 .counts(id, segment)
                 .fold((0, 0), |(least, most), of_one| (u64::max(least, of_one.0), most + of_one.1));
@@ -327,25 +331,26 @@ impl<D: Disk> Topic<D> {
         movable
     }
 
-    /// For each channel: lower and upper bound for the number of its messages in `segment`.
+    /// For each channel, a lower and an upper bound for its pending messages in `segment`.
     fn counts(&self, id: LogId, segment: &SegmentInfo) -> impl Iterator<Item = (u64, u64)> {
         let first = segment.first;
         let end = segment.end;
         self.channels.values().map(move |channel| channel.pending().places().count(id, first, end))
     }
 
-    /// Appends records to a side part. Returns the new places of those before the first error.
+    /// Appends records to a compacted log or chapter. Returns the new positions of those that were
+    /// written before the first error.
     fn append_moved(
         &mut self,
         to: LogId,
         read: ReadRecords,
     ) -> (BTreeMap<Location, Position>, io::Result<()>) {
-        let mut places = BTreeMap::new();
-        let Some(log) = self.logs.get_mut(to) else { return (places, Ok(())) };
+        let mut positions = BTreeMap::new();
+        let Some(log) = self.logs.get_mut(to) else { return (positions, Ok(())) };
         for (location, mut batch) in read.records {
             match log.records.append(&mut batch, 0, 0, 0) {
-                Ok(position) => places.insert(location, position),
-                Err(error) => return (places, Err(error)),
+                Ok(position) => positions.insert(location, position),
+                Err(error) => return (positions, Err(error)),
             };
         }
         for (id, emptying) in read.emptying {
@@ -353,20 +358,20 @@ impl<D: Disk> Topic<D> {
                 log.emptying = emptying;
             }
         }
-        (places, Ok(()))
+        (positions, Ok(()))
     }
 
-    /// Points all channels to the new places of their messages, also of those in flight.
-    fn point_to(&mut self, to: LogId, places: &BTreeMap<Location, Position>) {
+    /// Points all channels to the new positions of their messages, including those in flight.
+    fn point_to(&mut self, to: LogId, positions: &BTreeMap<Location, Position>) {
         let mut needed = BTreeMap::new();
-        for (name, channel) in self.channels.iter_mut().filter(|_| !places.is_empty()) {
-            needed.insert(name.clone(), channel.point_to(to, places));
+        for (name, channel) in self.channels.iter_mut().filter(|_| !positions.is_empty()) {
+            needed.insert(name.clone(), channel.point_to(to, positions));
         }
         self.pass_compacted(to, |name| needed.remove(name).unwrap_or_default());
     }
 
-    /// Lets all channels pass the new records of a side part. `pending`: the seqs that a channel
-    /// holds. The others are finished for it.
+    /// Advances all channels past the new records of a compacted log or chapter. `pending` returns
+    /// the seqs that are pending in a channel. The other records count as finished for it.
     fn pass_compacted(&mut self, id: LogId, mut pending: impl FnMut(&str) -> Vec<u64>) {
         let Some(log) = self.logs.get_mut(id) else { return };
         let age = log.age();
@@ -390,8 +395,8 @@ impl<D: Disk> Topic<D> {
 }
 
 impl ReadRecords {
-    /// Reads the `wanted` records, until there are [`MOVED_BYTES_MAX`]. Returns their number.
-    /// `None`: they have more than `bytes_max`, and none is taken.
+    /// Reads the `wanted` records until [`MOVED_BYTES_MAX`] is reached, and returns how many it
+    /// read. If they exceed `bytes_max`, it keeps none and returns `None`.
     fn load<D: Disk>(
         &mut self,
         log: &mut Log<D>,
@@ -432,7 +437,7 @@ impl Emptying {
     }
 }
 
-/// The records that channels hold, sorted.
+/// The locations of the channels' pending messages, sorted.
 fn pending_locations<'a>(channels: impl Iterator<Item = &'a Channel>) -> Vec<Location> {
     let mut all = Vec::from_iter(channels.flat_map(Channel::movable));
     all.sort_unstable();
@@ -440,8 +445,8 @@ fn pending_locations<'a>(channels: impl Iterator<Item = &'a Channel>) -> Vec<Loc
     all
 }
 
-/// Whether a segment has too many unfinished `messages` to move them. `movable`: bytes that may be
-/// moved out of it.
+/// Whether a segment has too many unfinished `messages` to move them, given that `movable` bytes
+/// may be moved out of it.
 fn is_too_many(messages: u64, segment: &SegmentInfo, movable: u64) -> bool {
     messages > MOVED_MESSAGES_MAX as u64 && bytes_of(messages, segment) > movable
 }
@@ -452,8 +457,8 @@ fn bytes_of(messages: u64, segment: &SegmentInfo) -> u64 {
     segment.bytes / records * messages.min(records)
 }
 
-/// The segments that lie far enough behind `head`, oldest first. `is_thorough`: also the newest, if
-/// they are large. `is_forced`: all.
+/// The segments that lie far enough behind `head`, oldest first. `is_thorough` adds the newest ones
+/// behind `head` if the total is large, and `is_forced` adds them in any case.
 pub(crate) fn behind<D: Disk>(
     log: &Log<D>,
     head: Position,
@@ -469,12 +474,12 @@ pub(crate) fn behind<D: Disk>(
     segments
 }
 
-/// Most parts that stay only for the unread messages of ephemeral channels. Those of older parts
-/// are read into memory.
+/// The most logs that are kept only for the unread messages of ephemeral channels. Unread messages
+/// in older logs are read into memory.
 const LINGERING_MAX: usize = 16;
 
 impl<D: Disk> Topic<D> {
-    /// Reads the waiting messages of slow ephemeral channels into memory, so that they hold no
+    /// Reads the waiting messages of slow ephemeral channels into memory, so that they pin no
     /// segments. A channel whose queue is full skips new messages, and may never read the old ones.
     ///
     /// A channel keeps at most `--mem-queue-size` messages, as in nsqd.

@@ -1,10 +1,11 @@
 //! Dead letters: messages that were delivered too often.
 //!
-//! A message that has had all its deliveries is set aside: it is in flight without a consumer. The
-//! owner first stores it in another topic, then calls [`Topic::finish_dead_letter`]. After a crash
-//! in between, the message is set aside again. It may be stored twice, but is never lost.
+//! A message that has used up its attempts is set aside: it is in flight without a consumer. The
+//! owner first stores it in another topic, and then calls [`Topic::finish_dead_letter`]. After a
+//! crash in between, the message is set aside again. It may be stored twice, but it is never lost.
 //!
-//! An ephemeral channel drops such a message instead. Nothing of it may outlive its last consumer.
+//! An ephemeral channel drops such a message instead, because nothing of the channel may outlive
+//! its last consumer.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -18,14 +19,14 @@ use crate::{ConsumerId, Wakes};
 /// Stands for the consumer of messages that are set aside. No connection has this id.
 pub(crate) const NO_CONSUMER: ConsumerId = ConsumerId(u64::MAX);
 
-/// Most letters read at a time, and bytes of bodies after which reading stops.
+/// The most dead letters that are read at a time, and the body bytes after which reading stops.
 pub(crate) const DEAD_LETTERS_MAX: usize = 256;
 const DEAD_LETTER_BYTES_MAX: usize = 4 << 20;
 
-/// End of the names of topics with dead letters. Their channels have no dead letters themselves.
+/// The suffix of dead-letter topics. Their own channels produce no dead letters.
 pub const DEAD_SUFFIX: &str = ".dead";
 
-/// Suffix of ephemeral names. Topics with dead letters are durable, so their names leave it out.
+/// The suffix of ephemeral names. Dead-letter topics are durable, so their names leave it out.
 const EPHEMERAL_SUFFIX: &str = "#ephemeral";
 
 /// A message that was delivered too often.
@@ -43,8 +44,9 @@ pub struct DeadLetter {
 
 /// The topic for the dead letters of a channel: `<topic>.<channel>.dead`.
 ///
-/// A channel with a dot gets a number too, because `a.b` and `c` would share the topic of `a` and
-/// `b.c`. Names have 64 characters at most, so a longer one is cut and gets the number.
+/// If the channel's name has a dot, a hash is added, because `a.b` and `c` would otherwise share a
+/// topic with `a` and `b.c`. Names have at most 64 characters, so a longer one is truncated and
+/// gets the hash too.
 pub fn dead_topic(topic: &TopicName, channel: &ChannelName) -> TopicName {
     let plain = |name: &str| name.trim_end_matches(EPHEMERAL_SUFFIX).to_owned();
     let topic = plain(topic);
@@ -68,12 +70,12 @@ pub fn dead_topic(topic: &TopicName, channel: &ChannelName) -> TopicName {
 const KEPT_CHARS: usize = 64 - 9 - DEAD_SUFFIX.len();
 
 impl<D: Disk> Topic<D> {
-    /// Whether [`dead_letters`](Self::dead_letters) would return any. No I/O.
+    /// Whether [`dead_letters`](Self::dead_letters) would return any. This does no I/O.
     pub fn has_dead_letters(&mut self) -> bool {
         self.channels.values_mut().any(|channel| channel.exhausted().next().is_some())
     }
 
-    /// Messages to store as dead letters. Each call returns the same until
+    /// Reads the messages to store as dead letters. Each call returns the same ones until
     /// [`finish_dead_letter`](Self::finish_dead_letter) is called.
     ///
     /// # Errors
@@ -132,14 +134,14 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Makes a dead letter of a message that a channel with `in_order` has read. Returns whether
-    /// it has one.
+    /// Turns a message that a channel with `in_order` has read into a dead letter. Returns whether
+    /// the channel has that message.
     pub fn give_up(&mut self, channel: &str, id: u64, wakes: &mut Wakes) -> bool {
         self.channels.get_mut(channel).is_some_and(|it| it.is_ordered() && it.give_up(id, wakes))
     }
 
-    /// Reads the oldest messages that the topic keeps back, of one part. Returns them, and where
-    /// they end. `from`: the end that the last call returned.
+    /// Reads the oldest messages of the topic's backlog, all from one log. Returns them and where
+    /// they end. To continue, pass the end that the last call returned as `from`.
     ///
     /// # Errors
     ///
@@ -151,7 +153,7 @@ impl<D: Disk> Topic<D> {
         self.read_backlog_up_to(from, DEAD_LETTERS_MAX)
     }
 
-    /// As [`read_backlog`](Self::read_backlog), and `count` at most.
+    /// Like [`read_backlog`](Self::read_backlog), but reads at most `count` messages.
     ///
     /// # Errors
     ///
@@ -161,20 +163,21 @@ impl<D: Disk> Topic<D> {
         from: Option<BacklogEnd>,
         count: usize,
     ) -> io::Result<(Vec<StoredMessage<'static>>, BacklogEnd)> {
-        let mut logs = self.logs.with_backlog();
-        let done = from.and_then(|from| logs.iter().position(|&id| id == from.log_id));
-        logs.drain(..done.unwrap_or(0));
+        let mut log_ids = self.logs.with_backlog();
+        let done = from.and_then(|from| log_ids.iter().position(|&id| id == from.log_id));
+        log_ids.drain(..done.unwrap_or(0));
         let mut letters = Vec::new();
         let mut bytes = 0;
         let mut end = from.unwrap_or_default();
-        for id in logs {
+        for id in log_ids {
             let Some(log) = self.logs.get_mut(id).filter(|_| letters.is_empty()) else { break };
             let first = if end.log_id == id {
                 end.position.max(log.high_watermark)
             } else {
                 log.high_watermark
             };
-            // The caller drops all before the end, so that must not pass letters that may return.
+            // The caller drops everything before the returned end, so the read must stop at damaged
+            // records that may still be repaired.
             let chapter = log.chapter.as_ref();
             let awaited =
                 chapter.map(|it| log.records.skipped().without(&it.given_up)).unwrap_or_default();
@@ -201,8 +204,8 @@ impl<D: Disk> Topic<D> {
         Ok((letters, end))
     }
 
-    /// Drops the messages of one part before `end`, if no channel consumes the topic yet. Returns
-    /// whether it did.
+    /// Drops the backlog of one log up to the given end, if no channel consumes the topic yet.
+    /// Returns whether it did.
     pub fn drop_backlog_before(&mut self, BacklogEnd { log_id: id, position }: BacklogEnd) -> bool {
         let log = self.logs.get(id).filter(|log| self.waits_for_channel() && log.backlog() > 0);
         let may_drop =
@@ -214,7 +217,7 @@ impl<D: Disk> Topic<D> {
     }
 }
 
-/// The place after some messages that a topic keeps back.
+/// The position after some messages of a topic's backlog.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BacklogEnd {
     log_id: LogId,
@@ -245,7 +248,7 @@ mod tests {
         }]))
     }
 
-    /// Pulls one message and gives it back. `None`: there was none.
+    /// Pulls one message and requeues it. Returns `None` if there was none.
     fn fail(topic: &mut Topic<MemoryDisk>) -> Option<u64> {
         let mut got = None;
         let limits = PullLimits { messages_max: 1, bytes_max: 1 };
@@ -267,7 +270,7 @@ mod tests {
         let failed = [(); 4].map(|()| fail(&mut topic));
         assert!(failed[0].is_some() && failed[0] == failed[2] && failed[3].is_none());
         let letters = topic.dead_letters().expect("reads");
-        assert_eq!(letters, topic.dead_letters().expect("reads"), "until it is buried");
+        assert_eq!(letters, topic.dead_letters().expect("reads"), "until it is finished");
         let [letter] = &letters[..] else { panic!("{letters:?}") };
         assert_eq!((letter.attempts, &letter.message.body[..]), (3, &b"poison"[..]));
 
@@ -328,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_without_a_channel_gives_its_letters_away_in_parts() {
+    fn a_topic_without_a_channel_hands_out_its_dead_letters_in_batches() {
         let mut topic = topic_named("t.c.dead", &MemoryDisk::default(), 100);
         let ids = IdSource::new(1, 0);
         publish(&mut topic, &ids, &["x"; DEAD_LETTERS_MAX + 1], 0);

@@ -1,4 +1,4 @@
-//! The policy `once`, as a topic and its owner see it. [`Dedup`] has the ids.
+//! The topic's interface to the policy `once`. [`Dedup`] holds the ids.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -56,8 +56,9 @@ impl<D: Disk> Topic<D> {
         self.dedup.as_ref().is_some_and(|dedup| dedup.has_only_repeats(batch))
     }
 
-    /// Where messages with known ids are. A repeat gets `OK` when these are as safe as any other.
-    /// An inactive chapter is given the id of the own log, and has no replicas so far.
+    /// Where the messages with known ids end, in each log. A repeat gets `OK` once these are as
+    /// durable as a new publish would have to be. An inactive chapter is returned with the id of
+    /// the own log, and has no replicas yet.
     pub fn firsts_of_repeats(&self) -> Vec<Stored> {
         mutant!(AcksDuplicateEarly, return Vec::new());
         let ends = self.dedup.iter().flat_map(|dedup| dedup.ends());
@@ -78,8 +79,8 @@ impl<D: Disk> Topic<D> {
         stored.collect()
     }
 
-    /// The seqs of the records of a chapter that have one of `ids`. Finished ones may be left out.
-    /// `None`: the chapter is not indexed up to `end` yet, so call again.
+    /// The seqs of the records in a chapter that have one of `ids`. Finished records may be left
+    /// out. Returns `None` if the chapter is not indexed up to `end` yet, in which case call again.
     ///
     /// # Errors
     ///
@@ -98,12 +99,12 @@ impl<D: Disk> Topic<D> {
         dedup.find_originals(name, &mut log.records, floor..end, ids)
     }
 
-    /// Whether a log is on the device up to `end`.
+    /// Whether a log is synced up to `end`.
     pub fn is_synced(&self, log_id: LogId, end: Position) -> bool {
         self.logs.get(log_id).is_none_or(|log| log.records.synced() >= end)
     }
 
-    /// Takes the ids whose messages are on the device or finished.
+    /// Takes the ids whose messages are synced or finished.
     pub(crate) fn safe_ids(&mut self, now: Now) -> Vec<IdLine> {
         let Some(dedup) = &self.dedup else { return Vec::new() };
         // A log without unfinished records needs no index.
@@ -130,12 +131,12 @@ impl<D: Disk> Topic<D> {
         self.settings.order.ids_max.max(1)
     }
 
-    /// Returns `true` once after the ids in the topic's files have become void.
+    /// Returns `true` once after the ids in the topic's files have become invalid.
     pub(crate) fn take_void_ids(&mut self) -> bool {
         self.unsaved.take_void_ids()
     }
 
-    /// Begins to read the files at a start. Without the policy they are void.
+    /// Prepares to read the id files at a start. Without the policy, their ids are invalid.
     pub(crate) fn begin_recall(&mut self) {
         self.unsaved.set_void_ids(self.dedup.is_none());
         if let Some(dedup) = &mut self.dedup {
@@ -143,7 +144,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Takes a line of the files.
+    /// Remembers the ids in one line of the id files.
     pub(crate) fn recall_line(&mut self, line: &IdLine, now: Now) {
         let log_end = line.chapter.is_none().then(|| self.end_of(LogId::OWN));
         if let Some(dedup) = &mut self.dedup {
@@ -159,7 +160,7 @@ impl<D: Disk> Topic<D> {
         Ok(())
     }
 
-    /// `None` if no policy gives the topic's messages a key or an id.
+    /// Returns `None` if no policy gives the topic's messages a key or an id.
     pub fn dedup_stats(&self, now: Now) -> Option<DedupStats> {
         let mut stats = DedupStats {
             without_key: self.keys.without_key(),

@@ -1,4 +1,4 @@
-//! Handing messages to a consumer: one batch, one lock.
+//! Delivering messages to a consumer, a whole batch under one lock.
 
 use std::io;
 
@@ -23,7 +23,7 @@ pub struct Delivery<'a> {
 /// Limits of one pull.
 #[derive(Clone, Copy, Debug)]
 pub struct PullLimits {
-    /// Messages.
+    /// The most messages to deliver.
     pub messages_max: u64,
     /// Body bytes after which the pull ends; the message that crosses it is still delivered.
     pub bytes_max: usize,
@@ -36,7 +36,8 @@ pub struct Pulled {
     pub count: u64,
     /// Messages delivered for the first time.
     pub fresh: u64,
-    /// Whether the consumer has room and more is waiting: pull again after this turn.
+    /// Whether the consumer has credit left and more messages are waiting. If so, pull again after
+    /// this turn.
     pub has_more: bool,
     /// Whether the consumer can take another message.
     pub is_ready: bool,
@@ -45,7 +46,7 @@ pub struct Pulled {
 impl<D: Disk> Topic<D> {
     /// Passes the messages that `consumer` may have now to `deliver`.
     ///
-    /// Unknown channels and consumers get nothing. A consumer with room left calls
+    /// Unknown channels and consumers get nothing. A consumer with credit left calls
     /// [`park`](Self::park) once it has written its messages.
     ///
     /// # Errors
@@ -82,7 +83,8 @@ impl<D: Disk> Topic<D> {
         pulled
     }
 
-    /// Has the next message wake `consumer`. Returns `false` if there is one to pull already.
+    /// Puts `consumer` in the wait queue, so that the next message wakes it. Returns `false` if
+    /// there already is a message to pull.
     ///
     /// Only a connection whose output is written may park. Otherwise a message could wait behind a
     /// client that does not read.
@@ -100,8 +102,8 @@ impl<D: Disk> Topic<D> {
         channel.park(consumer)
     }
 
-    /// The ready notification. Returns whether a message waits that no woken consumer will take. If
-    /// not, the next such message wakes `consumer`, with or without room.
+    /// Requests a ready notification. Returns whether a message is waiting that no woken consumer
+    /// will take. If not, the next such message wakes `consumer`, whether or not it has credit.
     pub fn listen(&mut self, channel: &str, consumer: ConsumerId) -> bool {
         self.channels.get_mut(channel).is_some_and(|channel| channel.listen(consumer))
     }
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_gets_as_many_messages_as_it_has_room_for() {
+    fn a_consumer_gets_as_many_messages_as_it_has_credit_for() {
         let mut topic = topic_with_a_consumer(2);
         publish(&mut topic, &IdSource::new(1, 0), &["a", "b", "c"]);
 

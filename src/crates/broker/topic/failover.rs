@@ -1,7 +1,8 @@
-//! Adding a part that another process wrote: one of another node, or of this one before a restart.
+//! Adding a chapter that another process wrote: either another node, or this one before a restart.
 //!
-//! A node delivers its old parts only after the other nodes have answered. Until then the parts
-//! *rest*: the topic keeps their readings for the journal, and does nothing else with them.
+//! A node delivers its old chapters only after the other nodes have answered. Until then these
+//! chapters are *inactive*: the topic keeps their cursors for the journal, and does nothing else
+//! with them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +23,7 @@ use crate::cursor::ChannelCursor;
 use crate::topic::{Topic, Wakes};
 use crate::topic_log::{DeferredPublish, TopicLog};
 
-/// What the nodes with copies know of a part.
+/// What the replicas know about a chapter.
 #[derive(Clone, Debug, Default)]
 pub struct KnownChapter {
     /// The listed channels, and what each has finished.
@@ -34,43 +35,45 @@ pub struct KnownChapter {
 }
 
 impl KnownChapter {
-    /// A part that `channels` have finished. Its backlog is released too, maybe by another node:
-    /// the first channel of this node must not get it again.
+    /// Describes a chapter that `channels` have finished. Its backlog counts as released too,
+    /// perhaps by another node, so that the first channel of this node does not get it again.
     pub fn finished(mut channels: BTreeMap<ChannelName, Ranges>) -> Self {
         channels.extend(ChannelName::new(BACKLOG).map(|backlog| (backlog, Ranges::all())));
         Self { channels, ..Self::default() }
     }
 
-    /// Whether the list of channels is lost: a part that begins without a channel is early.
+    /// Whether the list of channels is lost. A chapter that really began without a channel would
+    /// have begun as a backlog.
     pub fn lacks_channels(&self) -> bool {
         self.channels.is_empty() && !self.began_as_backlog
     }
 
-    /// The first record of an early part that its last server had not released.
+    /// For a chapter that began as a backlog, the first record that its last primary had not
+    /// released.
     fn backlog_from(&self) -> u64 {
         match self.channels.get(BACKLOG) {
             Some(high_watermark) => high_watermark.first_missing(0),
-            // Older builds do not tell. They release a part whole.
+            // Older builds do not report this. They release a chapter as a whole.
             None if self.channels.values().any(|done| !done.is_empty()) => u64::MAX,
             None => 0,
         }
     }
 }
 
-/// A channel's saved state in a resting part.
+/// A channel's saved state in an inactive chapter.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InactiveCursor {
     pub(crate) cursor: SavedCursor,
     pub(crate) pending: Vec<SavedMessage>,
 }
 
-/// A part whose log was searched, outside the topic's lock.
+/// A chapter whose log has been searched, outside the topic's lock.
 pub struct Searched<D: Disk> {
     log: Log<D>,
     from: Position,
     deferred: Vec<DeferredPublish>,
-    /// For some seqs: the place of that record, or of the next one.
-    places: BTreeMap<u64, Position>,
+    /// For the seqs at which a channel or the backlog may begin, the position to read from.
+    positions: BTreeMap<u64, Position>,
     progress: Progress,
 }
 
@@ -92,13 +95,13 @@ impl<D: Disk> Searched<D> {
         let from = from.clamp(log.start(), log.end());
         let end = log.end();
         let mut deferred = Vec::new();
-        let mut places = BTreeMap::new();
+        let mut positions = BTreeMap::new();
         let mut last_end = from;
         if wanted.last().is_some_and(|&first| first < end.seq) || from > log.start() {
             log.read(from, end.seq, &mut |record| {
                 while let Some(seq) = wanted.pop_if(|seq| *seq <= record.position.seq) {
-                    // The record may be damaged, and a channel must not begin behind it.
-                    places.insert(
+                    // The record may be damaged, and a channel must not begin after it.
+                    positions.insert(
                         seq,
                         if seq == record.position.seq { record.position } else { last_end },
                     );
@@ -109,61 +112,63 @@ impl<D: Disk> Searched<D> {
             })?;
         }
         log.go_idle();
-        Ok(Self { log, from, deferred, places, progress: Progress::default() })
+        Ok(Self { log, from, deferred, positions, progress: Progress::default() })
     }
 
-    /// Finds how far the channels have got at other nodes. `saved`: their positions in the journal.
+    /// Finds how far the channels have got on other nodes. `saved` has their positions in the
+    /// journal.
     pub(crate) fn catch_up(
         &mut self,
         known: &KnownChapter,
         saved: &BTreeMap<ChannelName, Position>,
     ) -> io::Result<()> {
-        let Self { log, from, places, .. } = self;
+        let Self { log, from, positions, .. } = self;
         let start = log.start();
         let end = log.end();
         self.progress = Progress::find(log, known, |name, finished| match saved.get(name) {
             Some(position) => (*position).clamp(start, end),
-            None => first_unfinished(places, finished, *from, start..end),
+            None => first_unfinished(positions, finished, *from, start..end),
         })?;
         log.go_idle();
         Ok(())
     }
 }
 
-/// The place of the record `seq` in a log with the places `all`, or an earlier one.
-fn place_of(places: &BTreeMap<u64, Position>, seq: u64, all: Range<Position>) -> Position {
-    match places.range(..=seq).next_back() {
+/// The position of the record `seq`, or an earlier one, in a log that spans `all`.
+fn position_of(positions: &BTreeMap<u64, Position>, seq: u64, all: Range<Position>) -> Position {
+    match positions.range(..=seq).next_back() {
         _ if seq >= all.end.seq => all.end,
-        known => known.map_or(all.start, |(_, place)| *place),
+        known => known.map_or(all.start, |(_, position)| *position),
     }
 }
 
-/// Where a channel without a saved position begins. `searched_from`: where `places` begin.
+/// Where a channel without a saved position begins. `positions` covers the log from `searched_from`
+/// on.
 fn first_unfinished(
-    places: &BTreeMap<u64, Position>,
+    positions: &BTreeMap<u64, Position>,
     finished: &Ranges,
     searched_from: Position,
     all: Range<Position>,
 ) -> Position {
-    let first = place_of(places, finished.first_missing(0), all.clone());
-    // After a search that began later, the first place is not known.
+    let first = position_of(positions, finished.first_missing(0), all.clone());
+    // If the search began after the first unfinished record, its position is not known.
     if first <= searched_from { all.start } else { first }
 }
 
 impl<D: Disk> Topic<D> {
-    /// The positions that the journal has for the channels of a resting part.
+    /// The channels' positions in an inactive chapter, as the journal has them.
     pub(crate) fn saved_positions(&self, name: ChapterName) -> BTreeMap<ChannelName, Position> {
         let Some(id) = self.chapters.inactive_id(name) else { return BTreeMap::new() };
         let all = self.channels.iter();
         all.filter_map(|(name, it)| Some((name.clone(), it.inactive(id)?.cursor.next))).collect()
     }
 
-    /// The resting parts, and for each whether the other nodes have forgotten it.
+    /// The inactive chapters, and for each whether the other nodes have forgotten it.
     pub fn inactive_chapters(&self) -> Vec<(ChapterName, bool)> {
         self.chapters.inactive_names()
     }
 
-    /// Forgets a resting part: it is gone, or another node delivers it.
+    /// Forgets an inactive chapter, because it is gone or another node is its primary.
     pub fn drop_inactive(&mut self, name: ChapterName) {
         self.stop_awaiting(name);
         let Some(id) = self.chapters.inactive_id(name) else { return };
@@ -174,7 +179,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Lets a part rest whose folder has files of format 1. `found`: what these say.
+    /// Adds an inactive chapter whose folder has files of format 1. `found` is their content.
     pub fn adopt_chapter(&mut self, name: ChapterName, found: Found) {
         if self.chapters.inactive_id(name).is_some() {
             return;
@@ -200,7 +205,7 @@ impl<D: Disk> Topic<D> {
             .add_inactive(id, SavedChapter { name, backlog_from, ..SavedChapter::default() });
     }
 
-    /// Notes that a channel was emptied or deleted. That covers all records of resting parts.
+    /// Notes that a channel was emptied or deleted. That covers all records of inactive chapters.
     pub(crate) fn finish_inactive(&mut self, channel: &str) {
         if self.chapters.finish_inactive(channel) {
             self.unsaved.chapters_changed();
@@ -210,8 +215,9 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Fills in the channels of a part whose state is lost: all durable ones get it. Returns them,
-    /// for [`announce_channels`](Self::announce_channels). Without any, the part is a backlog.
+    /// Fills in the channels of a chapter whose state is lost: all durable channels get it. Returns
+    /// them, for [`announce_channels`](Self::announce_channels). If there are none, the chapter
+    /// becomes a backlog.
     pub(crate) fn assume_channels(
         &self,
         name: ChapterName,
@@ -225,12 +231,12 @@ impl<D: Disk> Topic<D> {
         let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
         let durable = Vec::from_iter(durable.cloned());
         known.channels.extend(durable.iter().map(|name| (name.clone(), Ranges::new())));
-        // If the journal has the part, it also knows what a pause holds back.
+        // If the journal has the chapter, it also knows what a pause holds back.
         known.began_as_backlog = durable.is_empty() || self.is_paused && saved.is_none();
         durable
     }
 
-    /// Has the other nodes told that these channels get a part.
+    /// Reports to the replicas, with the next updates, that these channels get a chapter.
     pub(crate) fn announce_channels(&mut self, name: ChapterName, channels: Vec<ChannelName>) {
         let log = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id));
         if let Some(chapter) = log.and_then(|log| log.chapter.as_mut()) {
@@ -238,7 +244,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// From where the log of a part must be searched for deferred publishes.
+    /// The position from which a chapter's log must be searched for deferred publishes.
     pub fn search_from(&self, name: ChapterName, known: &KnownChapter) -> Position {
         let Some((id, saved)) = self.chapters.inactive(name) else { return Position::default() };
         let saved_end = |channel: &crate::Channel| Some(channel.inactive(id)?.cursor.known_end);
@@ -250,11 +256,11 @@ impl<D: Disk> Topic<D> {
         ends.chain(saved.backlog_from).min().unwrap_or_default()
     }
 
-    /// Gives a part to the channels (rule K3). Returns the channels that were created for it.
+    /// Gives a chapter to the channels (rule K3). Returns the channels that were created for it.
     ///
     /// # Errors
     ///
-    /// The topic is closing, or has the part already.
+    /// The topic is closing, or already has the chapter.
     pub fn add_chapter(
         &mut self,
         name: ChapterName,
@@ -273,18 +279,18 @@ impl<D: Disk> Topic<D> {
         for publish in searched.deferred.iter_mut() {
             publish.pending.log_id = id;
         }
-        let Searched { mut log, from, mut deferred, places, progress } = searched;
+        let Searched { mut log, from, mut deferred, positions, progress } = searched;
         let start = log.start();
         let end = log.end();
-        let told = place_of(&places, known.backlog_from(), start..end);
+        let reported = position_of(&positions, known.backlog_from(), start..end);
         let backlog_from = match saved.as_ref().and_then(|saved| saved.backlog_from) {
-            Some(own) if known.channels.contains_key(BACKLOG) => Some(told.max(own)),
+            Some(own) if known.channels.contains_key(BACKLOG) => Some(reported.max(own)),
             Some(own) => Some(own),
-            None => known.began_as_backlog.then_some(told),
+            None => known.began_as_backlog.then_some(reported),
         };
         let high_watermark = backlog_from.map_or(end, |from| from.clamp(start, end));
         let chapter =
-            chapter(name, known, saved, backlog_from.map(|_| high_watermark.seq), end.seq);
+            chapter_info(name, known, saved, backlog_from.map(|_| high_watermark.seq), end.seq);
         log.set_replicated(chapter.role != Role::LocalOnly);
         let mut log = TopicLog::new(log, high_watermark, Some(chapter));
         log.deferred =
@@ -302,7 +308,7 @@ impl<D: Disk> Topic<D> {
             if saved_end.is_some() || chapter.is_listed(name) {
                 let ListedChannel { finished, prior_attempts } = chapter.take_known(name);
                 let first =
-                    first_unfinished(&places, &finished, from, start..end).min(high_watermark);
+                    first_unfinished(&positions, &finished, from, start..end).min(high_watermark);
                 let fresh = SavedCursor { next: first, known_end: first, ..Default::default() };
                 let fresh = InactiveCursor { cursor: fresh, pending: Vec::new() };
                 let mut saved = channel.inactive(id).cloned().unwrap_or(fresh);
@@ -327,17 +333,17 @@ impl<D: Disk> Topic<D> {
     }
 }
 
-/// The state of a part that is added. `high_watermark`: where its backlog begins, if it may have
-/// any.
-fn chapter(
+/// Builds the state of a chapter that is being added. `high_watermark` is where its backlog begins,
+/// if it can have one.
+fn chapter_info(
     name: ChapterName,
     KnownChapter { channels, mut prior_attempts, .. }: KnownChapter,
     saved: Option<SavedChapter>,
     high_watermark: Option<u64>,
     end: u64,
 ) -> ChapterInfo {
-    let real = channels.into_iter().filter(|(name, _)| !name.is_ephemeral());
-    let listed = real.map(|(name, finished)| {
+    let durable = channels.into_iter().filter(|(name, _)| !name.is_ephemeral());
+    let listed = durable.map(|(name, finished)| {
         let prior_attempts = prior_attempts.remove(&name).unwrap_or_default();
         (name, ListedChannel { finished, prior_attempts })
     });

@@ -27,7 +27,7 @@ impl<D: Disk> Topic<D> {
         self.keeps_finished = true;
     }
 
-    /// Bytes of the topic's message files. No I/O.
+    /// The size of the topic's message files in bytes. This does no I/O.
     pub fn disk_bytes(&self) -> u64 {
         let segments = self.logs.iter().flat_map(|(_, log)| log.records.segments());
         segments.map(|segment| segment.bytes).sum()
@@ -49,7 +49,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Lets the next checkpoint remove the last segments too, if everything in them is finished.
-    /// For a quiet topic or a full disk.
+    /// This is meant for a quiet topic or a full disk.
     pub fn give_up_last(&mut self) {
         for (_, log) in self.logs.iter_mut() {
             log.records.give_up_last();
@@ -68,7 +68,7 @@ impl<D: Disk> Topic<D> {
         self.logs.iter_mut().flat_map(|(_, log)| log.records.take_damage()).collect()
     }
 
-    /// See [`Log::begin_sync`]. `None` also without the part.
+    /// See [`Log::begin_sync`]. It also returns `None` if there is no such log.
     ///
     /// # Errors
     ///
@@ -77,7 +77,7 @@ impl<D: Disk> Topic<D> {
         self.logs.get_mut(log_id).map_or(Ok(None), |log| log.records.begin_sync())
     }
 
-    /// Syncs in one call, during which the owner holds the topic.
+    /// Syncs a log in a single call, without releasing the topic in between.
     #[cfg(test)]
     pub(crate) fn sync(&mut self, log_id: LogId) -> io::Result<()> {
         self.logs.get_mut(log_id).map_or(Ok(()), |log| log.records.sync())

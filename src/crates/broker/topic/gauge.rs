@@ -11,22 +11,22 @@ use crate::limits::Head;
 use crate::topic::Topic;
 use crate::topic::order::{Blocked, blocked};
 
-/// One queue at one moment: a channel, or the messages that its topic keeps back.
+/// A snapshot of one queue, which is a channel or the backlog of a topic.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Gauge {
-    /// `None`: the topic itself.
+    /// The channel, or `None` for the topic's backlog.
     pub channel: Option<ChannelName>,
     /// Messages that no consumer has, without deferred ones.
     pub waiting: u64,
     /// Messages with consumers.
     pub in_flight: u64,
-    /// Messages that wait for their time.
+    /// Messages whose delay is not over.
     pub deferred: u64,
-    /// Those of all three kinds that are in parts without copies.
+    /// The waiting, in-flight and deferred messages that are in unreplicated logs.
     pub unreplicated: u64,
     /// Subscribed connections.
     pub consumers: u64,
-    /// Messages that have come since the start of the process.
+    /// Messages received since the start of the process.
     pub received: u64,
     /// FINs since the start.
     pub finished: u64,
@@ -34,22 +34,24 @@ pub struct Gauge {
     pub overflowed: u64,
     /// When the first waiting message was published, by the present wall clock, in nanoseconds.
     pub oldest: Option<i64>,
-    /// An unfinished message that was delivered again and again: its id and its attempts.
+    /// The id and the attempts of an unfinished message that has been delivered many times.
     pub failing: Option<(u64, u16)>,
-    /// Waiting messages that `in_order` has read, and holds behind others of their keys.
+    /// Waiting messages that a channel with `in_order` has read and put into key queues.
     pub behind: u64,
     /// The messages that hold back the most others.
     pub blocked: Vec<Blocked>,
     /// Whether so many are held back that other keys wait too.
     pub reads_no_further: bool,
-    /// Whether its bound refuses the next message, or has no room for the last refused one.
+    /// Whether the queue's limit refuses the next message, or would still refuse the last refused
+    /// publish.
     pub is_full: bool,
     /// Whether it is paused.
     pub is_paused: bool,
 }
 
 impl<D: Disk> Topic<D> {
-    /// The topic, then each channel. Reads one record for each queue whose first message is new.
+    /// Returns the gauge of the topic, followed by that of each channel. It reads one record for
+    /// each queue whose first message has changed.
     pub fn gauges(&mut self, now: Now) -> Vec<Gauge> {
         let mut own = Gauge {
             received: self.message_count,
@@ -81,17 +83,18 @@ impl<D: Disk> Topic<D> {
     }
 }
 
-/// The record at `place`. `known` saves the read for as long as the queue stands still. A delivery
-/// reports the errors of a log, so here they only leave the time unknown.
+/// The id and timestamp of the record at `position`. `known` caches them for as long as the queue
+/// does not move. Deliveries report the errors of a log, so here an error only leaves the time
+/// unknown.
 pub(crate) fn first_at<D: Disk>(
     log: &mut Log<D>,
-    place: Position,
+    position: Position,
     known: &mut Option<Head>,
 ) -> Option<Stamp> {
-    if known.is_none_or(|head| head.seq != place.seq) {
+    if known.is_none_or(|head| head.seq != position.seq) {
         *known = None;
-        let _ = log.read(place, u64::MAX, &mut |record: Record<'_>| {
-            *known = Some(Head { seq: place.seq, stamp: Stamp::of(&record) });
+        let _ = log.read(position, u64::MAX, &mut |record: Record<'_>| {
+            *known = Some(Head { seq: position.seq, stamp: Stamp::of(&record) });
             ControlFlow::Break(())
         });
     }
@@ -142,11 +145,13 @@ mod tests {
         publish(&mut topic, &IdSource::new(1, 0), &["poison"], 0);
         for attempts in 1..=6 {
             let id = pull(&mut topic);
-            topic.requeue("c", BY, id, Duration::ZERO, NOW, &mut Wakes::default()).expect("held");
+            topic
+                .requeue("c", BY, id, Duration::ZERO, NOW, &mut Wakes::default())
+                .expect("in flight");
             assert_eq!(topic.gauges(NOW)[1].failing, (attempts >= 5).then_some((id, attempts)));
         }
         let id = pull(&mut topic);
-        topic.finish("c", BY, id, NOW).expect("held");
+        topic.finish("c", BY, id, NOW).expect("in flight");
         let gauge = &topic.gauges(NOW)[1];
         assert_eq!((gauge.failing, gauge.finished), (None, 1));
     }

@@ -1,16 +1,17 @@
-//! A planned handover of a part: its deliveries stop, and consumers answer what they have. Only
-//! then another node gets it, so that no two consumers work on one message or one key.
+//! The planned handover of a chapter: its deliveries stop, and consumers answer the messages that
+//! they have. Only then does another node become the primary, so that no two consumers work on the
+//! same message or key.
 
 use grapevine_storage::{ChapterName, Disk};
 
 use crate::{Channel, Role, Topic, Wakes};
 
-/// Why a part goes to another node.
+/// Why a chapter is handed over to another node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Handover {
     /// This node drains or stops.
     Leave,
-    /// The part's writer takes it back, and its channels with `in_order` wait meanwhile.
+    /// The chapter's writer takes it back. The writer's channels with `in_order` wait meanwhile.
     Return,
 }
 
@@ -23,9 +24,9 @@ impl Handover {
 }
 
 impl<D: Disk> Topic<D> {
-    /// Stops or resumes the deliveries from a part to durable channels. After a stop the
-    /// [updates](Self::updates) tell when no message of it is in flight. Returns `false` if the
-    /// topic does not deliver the part.
+    /// Stops or resumes the deliveries from a chapter to durable channels. After a stop, the
+    /// [updates](Self::updates) report when none of its messages is in flight any more. Returns
+    /// `false` if this node is not the chapter's primary.
     pub fn set_handed_over(
         &mut self,
         name: ChapterName,

@@ -1,8 +1,8 @@
-//! Bounds of queues: publishes that are refused, and old messages that are dropped.
+//! The limits of queues, which refuse publishes or drop old messages.
 //!
-//! A queue is a channel, or a topic that keeps messages back. Bounds count and drop only messages
-//! that no consumer has had and no channel has deferred. A replay does not count either. It ends
-//! early if new messages fill the queue, because the oldest messages go first.
+//! A queue is a channel or the backlog of a topic. Limits count and drop only messages that no
+//! consumer has had and no channel has deferred. Replayed messages do not count either. A replay
+//! ends early if new messages fill the queue, because the oldest messages are dropped first.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -16,7 +16,7 @@ use crate::limits::{Cut, Dropped, Head, Waiting};
 use crate::policy::Policies;
 use crate::{KeyExtractor, Now, PublishError, Topic};
 
-/// Most bytes of messages that one call drops. Bounds the time the topic's lock is held.
+/// The most message bytes that one call drops. This limits how long the topic's lock is held.
 const DROPPED_BYTES_MAX: usize = 4 << 20;
 
 /// Messages that policies have kept out of a topic's queues, since the start of the process.
@@ -26,7 +26,7 @@ pub struct LimitStats {
     pub rejected: u64,
     /// Messages dropped before a channel had them.
     pub topic: Dropped,
-    /// Dropped messages of each channel that has bounds, or has dropped any.
+    /// Dropped messages of each channel that has limits, or has dropped any.
     pub channels: Vec<(ChannelName, Dropped)>,
     /// Number of dead letters of each channel that has `max_attempts`, or has had any.
     pub dead: Vec<(ChannelName, u64)>,
@@ -56,18 +56,19 @@ impl<D: Disk> Topic<D> {
             }
         }
         if change.has_new_id {
-            // The ids of earlier builds have no domain, and order 7 is no repeat of event 7.
+            // The ids of earlier builds have no domain, so under the new pointer order 7 would be
+            // mistaken for a repeat of event 7.
             self.forget_ids();
         }
         self.set_once(self.limits.rules().once);
     }
 
-    /// What marks the topic's messages, if a policy does.
+    /// The extractor of ordering keys and dedup ids, if a policy asks for them.
     pub fn key_extractor(&self) -> Option<Arc<KeyExtractor>> {
         self.keys.extractor().cloned()
     }
 
-    /// Whether any of the topic's queues has bounds.
+    /// Whether any of the topic's queues has limits.
     pub const fn has_limits(&self) -> bool {
         self.limits.are_used()
     }
@@ -78,7 +79,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Checks that `batch` fits into every queue that refuses publishes when full. A divisible
-    /// batch is cut to the messages that fit.
+    /// batch is truncated to the messages that fit.
     ///
     /// # Errors
     ///
@@ -99,7 +100,7 @@ impl<D: Disk> Topic<D> {
         Ok(())
     }
 
-    /// Names a queue that has no room for so many more messages and bytes.
+    /// Names a queue that lacks the capacity for `new` more messages and bytes.
     fn full_with(&self, new: Waiting) -> Option<String> {
         if self.is_held_back() {
             let is_full = self.backlog().refuses(new, self.limits.rules());
@@ -110,17 +111,17 @@ impl<D: Disk> Topic<D> {
         Some(format!("channel {name}"))
     }
 
-    /// The messages that the topic keeps back.
+    /// The size of the topic's backlog.
     pub(crate) fn backlog(&self) -> Waiting {
         self.logs.iter().map(|(_, log)| log.waiting()).fold(Waiting::default(), Waiting::and)
     }
 
-    /// Counts messages that were refused because of the node's own bound.
+    /// Counts messages that were refused because of a limit of the whole node.
     pub const fn count_rejected(&mut self, messages: u64) {
         self.limits.count_rejected(messages);
     }
 
-    /// Drops messages that are too old or too many. Returns whether there are more to drop.
+    /// Drops messages that are too old or exceed a limit. Returns whether there are more to drop.
     ///
     /// # Errors
     ///
@@ -146,7 +147,7 @@ impl<D: Disk> Topic<D> {
         Ok(bytes_left == 0)
     }
 
-    /// Drops messages that are too old or too many from those that the topic keeps back.
+    /// Drops messages from the topic's backlog that are too old or exceed its limits.
     fn drop_unreleased(&mut self, now: Now, bytes_left: &mut usize) -> io::Result<()> {
         let mut newer = self.backlog();
         for id in self.logs.with_backlog() {
@@ -259,7 +260,7 @@ mod tests {
         consumer(&mut topic, "c", BY, 1);
         assert_eq!(drain(&mut topic, "c", NOW), numbers(0..10), "nothing was dropped");
         publish_numbers(&mut topic, &ids, 10..20);
-        assert!(topic.takes_first_loss() && !topic.takes_first_loss(), "told once");
+        assert!(topic.takes_first_loss() && !topic.takes_first_loss(), "reported once");
     }
 
     #[test]

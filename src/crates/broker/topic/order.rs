@@ -1,4 +1,4 @@
-//! The policy `in_order`, as a topic and its owner see it. `key_queues` has the messages.
+//! The topic's interface to the policy `in_order`. The module `key_queues` holds the messages.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -14,16 +14,16 @@ const BLOCKED_MAX: usize = 10;
 /// Most characters of a key's text.
 const KEY_CHARS_MAX: usize = 64;
 
-/// The bounds of `in_order` and `once`. Clones share the node's count.
+/// The limits of the policies `in_order` and `once`. All clones share the counter `behind`.
 #[derive(Clone, Debug)]
 pub struct OrderLimits {
-    /// Messages behind busy keys at which a channel reads no further.
+    /// A channel stops reading when it has this many messages in key queues.
     pub channel_max: u64,
-    /// The same for all channels together.
+    /// The same limit for all channels of the node together.
     pub node_max: u64,
-    /// Such messages in all channels.
+    /// The current number of messages in the key queues of all channels.
     pub behind: Arc<AtomicU64>,
-    /// Ids of one topic beyond which the oldest are forgotten.
+    /// The number of dedup ids in one topic beyond which the oldest are forgotten.
     pub ids_max: usize,
 }
 
@@ -43,15 +43,16 @@ impl Default for OrderLimits {
 pub struct Blocked {
     /// Its id.
     pub id: u64,
-    /// Its deliveries.
+    /// How often it has been delivered.
     pub attempts: u16,
     /// The messages behind it, as far as the channel has read.
     pub behind: u64,
-    /// The beginning of the key. Empty unless the body has it: records keep only a hash.
+    /// The beginning of the key. Records store only a hash, so this is empty unless the body
+    /// contains the key.
     pub key: String,
 }
 
-/// The longest lines of a channel. Reads one record for each.
+/// Describes the longest key queues of a channel. It reads one record for each.
 pub(crate) fn blocked<D: Disk>(
     channel: &Channel,
     logs: &mut TopicLogs<D>,
@@ -63,7 +64,7 @@ pub(crate) fn blocked<D: Disk>(
         if let Some((extractor, pointer)) =
             extractor.and_then(|it| Some((it, it.fields.key.as_ref()?)))
         {
-            // A delivery reports the errors of a log.
+            // Read errors are ignored here, because a delivery reports them.
             let _ = logs.body_of(first, &mut |body| {
                 let text = pointer.find(body).unwrap_or_default();
                 let named = Named { key: &text, ..Named::default() };
@@ -107,7 +108,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// The regular look at all lines. It also finds keys that another node has freed.
+    /// Runs the periodic check of all key queues. It also finds keys that another node has freed.
     pub(crate) fn sweep_key_queues(&mut self, now: Now) {
         for (name, channel) in self.channels.iter_mut().filter(|(_, it)| it.is_ordered()) {
             channel.sweep_key_queues(now, &self.settings);
@@ -115,8 +116,8 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Holds up the channels with `in_order` until a part of the last process is added or dropped.
-    /// New messages would pass its older ones.
+    /// Blocks the channels with `in_order` until a chapter of the last process is added or dropped.
+    /// Otherwise new messages would overtake the chapter's older ones.
     pub fn await_chapter(&mut self, name: ChapterName) {
         if self.chapters.begin_waiting_for(name) {
             self.apply_policies();

@@ -1,4 +1,4 @@
-//! Looking at the messages of a topic or a channel without taking them.
+//! Peeking at the messages of a topic or a channel without consuming them.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -13,11 +13,11 @@ use crate::pending_messages::PendingMessages;
 use crate::pending_messages::Slot;
 use crate::topic::Topic;
 
-/// Most bytes of the log that one look reads. Many of the messages there may not be waiting.
+/// The most bytes of the log that one peek reads. Many of the messages in them may not be waiting.
 const READ_BYTES_MAX: usize = 16 << 20;
 
-/// What a message that a channel holds counts in a look, in bytes. Each is a read of its own.
-const HELD_BYTES: usize = 1 << 10;
+/// The extra bytes that a pending message is charged in a peek, because each needs its own read.
+const PENDING_READ_BYTES: usize = 1 << 10;
 
 /// Selects messages by id and body.
 pub type Wants<'a> = &'a dyn Fn(u64, &[u8]) -> bool;
@@ -25,18 +25,18 @@ pub type Wants<'a> = &'a dyn Fn(u64, &[u8]) -> bool;
 /// Gives the id under which a message is shown, from the id and the origin of its record.
 pub type ShownId = fn(u64, &[u8]) -> u64;
 
-/// One of the places where a channel has messages.
+/// The state of a message in a channel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum MessageState {
-    /// Ready to be delivered; messages that come again are first.
+    /// Ready to be delivered. A peek shows redeliveries first.
     Waiting,
-    /// With consumers; the oldest first.
+    /// Delivered to a consumer and not yet answered. A peek shows the oldest first.
     InFlight,
-    /// Deferred or requeued with a delay; the one that is due next is first.
+    /// Deferred, or requeued with a delay. A peek shows the one that is due next first.
     Deferred,
 }
 
-/// Limits of one look.
+/// Limits of one peek.
 #[derive(Clone, Copy, Debug)]
 pub struct PeekLimits {
     /// Most messages.
@@ -65,7 +65,8 @@ pub struct Seen {
 }
 
 impl<D: Disk> Topic<D> {
-    /// Returns messages of a channel and changes nothing. `None`: there is no such channel.
+    /// Returns messages of a channel without changing anything, or `None` if there is no such
+    /// channel.
     ///
     /// # Errors
     ///
@@ -104,15 +105,16 @@ impl<D: Disk> Topic<D> {
             // A damaged record cannot be delivered, so it is not shown.
             self.logs.body_of(pending, &mut |body| match wants(pending.id, body) {
                 true => peek.add(seen.clone(), body),
-                false => peek.count_read(body.len() + HELD_BYTES),
+                false => peek.count_read(body.len() + PENDING_READ_BYTES),
             })?;
         }
-        let is_late = state == MessageState::Deferred;
+        let wants_deferred = state == MessageState::Deferred;
         for id in channel.cursors().with_unread().filter(|_| state != MessageState::InFlight) {
-            // A channel that has gone back finds deferred messages only while it reads.
-            let cursor = channel.cursors().get(id).filter(|it| !is_late || it.is_behind_deferred());
+            // A channel that was rewound finds deferred messages only as it reads.
+            let cursor =
+                channel.cursors().get(id).filter(|it| !wants_deferred || it.is_behind_deferred());
             if let Some((cursor, log)) = cursor.zip(self.logs.get_mut(id)) {
-                peek.read_ahead(cursor, &mut log.records, now, is_late)?;
+                peek.read_ahead(cursor, &mut log.records, now, wants_deferred)?;
             }
         }
         Ok(Some(peek.seen))
@@ -190,14 +192,14 @@ impl<'a> Peek<'a> {
         self.seen.push(seen.with_body(body, self.limits));
     }
 
-    /// Adds messages that the channel has not handed out yet: those that wait, or with `is_late`
-    /// those whose delay is not over.
+    /// Adds messages that the channel has not read yet: those that are waiting, or with
+    /// `wants_deferred` those whose delay is not over.
     fn read_ahead<D: Disk>(
         &mut self,
         cursor: &ChannelCursor,
         log: &mut Log<D>,
         now: Now,
-        is_late: bool,
+        wants_deferred: bool,
     ) -> io::Result<()> {
         let mut jumps = cursor.jumps.iter().peekable();
         let mut next = cursor.next;
@@ -215,12 +217,14 @@ impl<'a> Peek<'a> {
                 self.count_read(record.body.len() + 1);
                 let is_shown = match record.deliver_at {
                     _ if cursor.elsewhere.contains(record.position.seq) => false,
-                    0 => !is_late,
-                    due => record.position < cursor.deferred_from && (due > now.wall) == is_late,
+                    0 => !wants_deferred,
+                    due => {
+                        record.position < cursor.deferred_from && (due > now.wall) == wants_deferred
+                    }
                 };
                 if is_shown && (self.wants)(record.id, record.body) {
                     let mut seen = Seen::of(record.id, record.timestamp);
-                    seen.due = if is_late { record.deliver_at } else { 0 };
+                    seen.due = if wants_deferred { record.deliver_at } else { 0 };
                     self.add(seen, record.body);
                 }
                 self.control_flow()
@@ -245,21 +249,21 @@ impl Seen {
     }
 }
 
-/// The messages that the channel holds in `state`, without their bodies.
+/// The channel's pending messages in `state`, without their bodies.
 fn pending_in(
     all: &PendingMessages,
     state: MessageState,
     now: Now,
 ) -> impl Iterator<Item = (&PendingMessage, Seen)> {
-    let in_state = all.iter().filter(move |(place, _)| match place {
+    let in_state = all.iter().filter(move |(slot, _)| match slot {
         Slot::Ready(_) | Slot::Behind(..) => state == MessageState::Waiting,
         Slot::InFlight(_) => state == MessageState::InFlight,
         Slot::Deferred(..) => state == MessageState::Deferred,
     });
-    in_state.map(move |(place, pending)| {
+    in_state.map(move |(slot, pending)| {
         let mut seen = Seen::of(pending.id, pending.timestamp);
         seen.attempts = pending.attempts;
-        match place {
+        match slot {
             Slot::Ready(_) | Slot::Behind(..) => {}
             Slot::Deferred(due, ..) => seen.due = now.wall_of(due),
             Slot::InFlight(id) => {
@@ -292,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_shows_every_message_in_its_place_and_takes_none() {
+    fn a_peek_shows_every_message_in_its_state_and_takes_none() {
         let mut topic = topic_named("t", &MemoryDisk::default(), 100);
         let ids = IdSource::new(1, 0);
         channel(&mut topic, "c");
@@ -313,7 +317,9 @@ mod tests {
         let pull = PullLimits { messages_max: 2, bytes_max: 1 << 20 };
         let mut deliver = |message: Delivery<'_>| got.push(message.id);
         topic.pull("c", BY, pull, NOW, &mut Wakes::default(), &mut deliver).expect("reads");
-        topic.requeue("c", BY, got[1], Duration::ZERO, NOW, &mut Wakes::default()).expect("held");
+        topic
+            .requeue("c", BY, got[1], Duration::ZERO, NOW, &mut Wakes::default())
+            .expect("in flight");
 
         for _ in 0..2 {
             assert_eq!(bodies(&mut topic, MessageState::Waiting), ["back", "one", "seco"]);

@@ -21,8 +21,8 @@ use crate::topic_log::DeferredPublish;
 use crate::unsaved::UnsavedChanges;
 
 impl<D: Disk> Topic<D> {
-    /// Builds a topic from its own log, its side log and its saved state. Parts with copies rest
-    /// until they are added.
+    /// Builds a topic from its own log, its compacted log and its saved state. Its chapters are
+    /// inactive until they are added.
     ///
     /// Messages finished after the last checkpoint are delivered again. None is lost.
     ///
@@ -56,7 +56,7 @@ impl<D: Disk> Topic<D> {
         topic.is_paused = found.topic.is_some_and(|topic| topic.is_paused);
         topic.unsaved = UnsavedChanges::none(known);
         if found.topic.is_none() && found.channels.is_empty() {
-            topic.bring_back_moved()?;
+            topic.restore_compacted()?;
         }
         let start = topic.logs.own.records.start();
         let end = topic.logs.own.records.end();
@@ -103,15 +103,15 @@ impl<D: Disk> Topic<D> {
         Ok(topic)
     }
 
-    /// The highest message id that a channel holds. New ids must be above it, or a consumer could
-    /// finish one message by the id of another. After a power loss the log may end below it.
+    /// The highest id of any pending message. New ids must be above it, or a consumer could finish
+    /// one message by the id of another. After a power failure, the log may end below it.
     pub fn highest_pending_id(&self) -> u64 {
         let pending = self.channels.values().flat_map(|channel| channel.pending().iter());
         pending.map(|(_, pending)| pending.id).max().unwrap_or(0)
     }
 
-    /// The messages from `from` on in the side log that are in no older place any more. No saved
-    /// state tells which channels need them.
+    /// The messages of the compacted log from `from` on that no longer have an older record. No
+    /// saved state says which channels need them.
     fn only_in_compacted(&mut self, from: Position) -> io::Result<Vec<SavedMessage>> {
         let compacted = self.logs.get_mut(LogId::COMPACTED).map(|compacted| &mut compacted.records);
         let Some(compacted) = compacted.filter(|compacted| from < compacted.end()) else {
@@ -144,9 +144,9 @@ impl<D: Disk> Topic<D> {
         Ok(only.into_values().collect())
     }
 
-    /// Appends the messages that only the side log has to the own log. Without a saved state there
-    /// is no channel that could hold them.
-    fn bring_back_moved(&mut self) -> io::Result<()> {
+    /// Appends the messages that exist only in the compacted log to the own log. Without a saved
+    /// state, there is no channel in which they could be pending.
+    fn restore_compacted(&mut self) -> io::Result<()> {
         for moved in self.only_in_compacted(Position::default())? {
             let mut batch = Batch::new();
             if let Some(message) = self.logs.message_to_move(&PendingMessage::saved(&moved))? {
@@ -158,7 +158,7 @@ impl<D: Disk> Topic<D> {
     }
 }
 
-/// Drops the messages that lost power has taken from the end of the own log.
+/// Drops the pending messages that a power failure has removed from the end of the own log.
 fn forget_from(state: &mut SavedChannel, end: Position) {
     let Some(cursor) = state.cursors.get_mut(&LogId::OWN) else { return };
     for lost in state
@@ -183,8 +183,8 @@ pub struct Missing {
     pub messages: u64,
 }
 
-/// Finds messages that the saved state expects but the own log and the side log lack. Call it
-/// before [`Topic::recover`](crate::Topic::recover).
+/// Finds messages that the saved state expects but that are missing from the own log or the
+/// compacted log. Call it before [`Topic::recover`](crate::Topic::recover).
 ///
 /// # Errors
 ///
@@ -199,20 +199,22 @@ pub fn missing<D: Disk>(
     let known: Vec<_> = known.collect();
     let high_watermark =
         found.topic.map(|topic| topic.high_watermark).filter(|_| found.channels.is_empty());
-    let firsts =
-        known.iter().map(|(it, pending)| places(pending, LogId::OWN).fold(it.next, Position::min));
+    let firsts = known
+        .iter()
+        .map(|(it, pending)| positions_in(pending, LogId::OWN).fold(it.next, Position::min));
     let wanted = firsts.chain(high_watermark).min();
     let ends = known.iter().map(|(cursor, _)| cursor.known_end.max(cursor.next));
     let end = ends.chain(high_watermark).fold(log.end(), Position::max);
     let mut all = Vec::new();
     for gap in log.gaps(wanted.unwrap_or(end), end)? {
-        let lacks = known.iter().map(|(cursor, pending)| lacks(cursor, pending, &gap));
+        let of_channels =
+            known.iter().map(|(cursor, pending)| unfinished_in_gap(cursor, pending, &gap));
         let backlog = high_watermark
             .map(|high_watermark| gap.until.saturating_sub(gap.from.max(high_watermark.seq)));
-        let messages = lacks.chain(backlog).max().unwrap_or(0);
+        let messages = of_channels.chain(backlog).max().unwrap_or(0);
         all.extend((messages > 0).then_some(Missing { file: gap.file, messages }));
     }
-    let moved = known.iter().flat_map(|(_, pending)| places(pending, LogId::COMPACTED));
+    let moved = known.iter().flat_map(|(_, pending)| positions_in(pending, LogId::COMPACTED));
     let lost =
         moved.filter(|&position| !compacted.is_some_and(|compacted| compacted.holds(position)));
     let messages = BTreeSet::from_iter(lost).len() as u64;
@@ -220,19 +222,19 @@ pub fn missing<D: Disk>(
     Ok(all)
 }
 
-fn places(pending: &[SavedMessage], log_id: LogId) -> impl Iterator<Item = Position> {
+fn positions_in(pending: &[SavedMessage], log_id: LogId) -> impl Iterator<Item = Position> {
     pending.iter().filter(move |pending| pending.log_id == log_id).map(|pending| pending.position)
 }
 
-/// Messages within the gap that the channel has not finished.
-fn lacks(cursor: &SavedCursor, pending: &[SavedMessage], gap: &Gap) -> u64 {
+/// The number of messages within the gap that the channel has not finished.
+fn unfinished_in_gap(cursor: &SavedCursor, pending: &[SavedMessage], gap: &Gap) -> u64 {
     let next = cursor.next.seq;
     let from = gap.from.max(next);
     let until = gap.until;
     let jumps = cursor.jumps.iter();
     let skipped = jumps.map(|jump| jump.to.seq.min(until).saturating_sub(jump.at.max(from)));
     let ahead = until.saturating_sub(from).saturating_sub(skipped.sum());
-    let pending =
-        places(pending, LogId::OWN).filter(|it| (gap.from..until.min(next)).contains(&it.seq));
+    let pending = positions_in(pending, LogId::OWN)
+        .filter(|it| (gap.from..until.min(next)).contains(&it.seq));
     ahead + pending.count() as u64
 }

@@ -1,4 +1,4 @@
-//! Releasing a part's messages to the channels, or dropping them before that.
+//! Releasing a log's messages to the channels, or dropping them before their release.
 
 use grapevine_storage::{Disk, LogId, Position};
 
@@ -6,7 +6,7 @@ use crate::clock::Now;
 use crate::topic::{Topic, Wakes};
 
 impl<D: Disk> Topic<D> {
-    /// Releases the backlog of all parts, unless the topic is paused or has no channel.
+    /// Releases the backlog of all logs, unless the topic is paused or has no channel.
     pub(crate) fn release_all(&mut self, now: Now, wakes: &mut Wakes) {
         if !self.is_paused && !self.channels.is_empty() {
             for id in self.logs.with_backlog() {
@@ -15,7 +15,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Releases the new messages of one part to the channels that get it (rule K2).
+    /// Releases the new messages of one log to the channels that receive it (rule K2).
     pub(crate) fn release(&mut self, id: LogId, now: Now, wakes: &mut Wakes) {
         let is_held_back = self.is_held_back();
         let Some(log) = self.logs.get_mut(id) else { return };
@@ -41,13 +41,13 @@ impl<D: Disk> Topic<D> {
                 from = channel.cursors().get(id).map_or(from, |cursor| cursor.end.max(from));
                 deferred = &deferred[deferred.partition_point(|it| it.pending.position < from)..];
                 // With a queue of 0 only waiting consumers get messages, as in nsqd.
-                let room = self.settings.mem_queue_size.max(channel.waiting_room());
-                let mut room = room.saturating_sub(channel.depth());
-                // Deferred messages take no room in the queue.
+                let capacity = self.settings.mem_queue_size.max(channel.waiting_room());
+                let mut capacity = capacity.saturating_sub(channel.depth());
+                // Deferred messages do not count against the capacity.
                 for it in deferred.iter() {
-                    room += u64::from(it.pending.position.seq < from.seq + room);
+                    capacity += u64::from(it.pending.position.seq < from.seq + capacity);
                 }
-                kept = room.min(to.seq.saturating_sub(from.seq));
+                kept = capacity.min(to.seq.saturating_sub(from.seq));
             }
             channel.receive(id, from, to, kept, deferred, now);
             if log.chapter.as_ref().is_some_and(|it| it.is_suspended) && !name.is_ephemeral() {
@@ -62,7 +62,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Drops the backlog of a part up to `to`.
+    /// Drops the backlog of a log up to `to`.
     pub(crate) fn drop_backlog(&mut self, id: LogId, to: Position) {
         let Some(log) = self.logs.get_mut(id).filter(|log| log.high_watermark < to) else { return };
         let from = std::mem::replace(&mut log.high_watermark, to);
@@ -79,7 +79,7 @@ impl<D: Disk> Topic<D> {
         self.unsaved.topic_changed();
     }
 
-    /// Drops the messages not yet released to channels, and forgets the ids of all.
+    /// Drops the messages that are not yet released to channels, and forgets all dedup ids.
     pub fn empty(&mut self) {
         self.forget_ids();
         for id in self.logs.with_backlog() {

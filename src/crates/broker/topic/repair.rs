@@ -1,7 +1,7 @@
-//! Repairs in the parts of a topic that have replicas.
+//! Repairing damaged records in a topic's chapters.
 //!
-//! A channel waits at a damaged record. If no node in reach has it, the channel skips it, but does
-//! not call it finished. A later repair then gives it to the channel after all.
+//! A channel waits at a damaged record. If no reachable node has the record, the channel skips it
+//! but does not report it as finished. A later repair can then still give it to the channel.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,22 +15,22 @@ use crate::topic_log::DeferredPublish;
 use crate::{Now, Topic, Wakes};
 
 impl<D: Disk> Topic<D> {
-    /// The log of a part with copies, for work that changes none of its records.
+    /// The log of a chapter, for work that changes none of its records.
     ///
     /// # Errors
     ///
-    /// `NotFound` without such a part.
+    /// `NotFound` if there is no such chapter.
     pub fn log_of(&mut self, name: ChapterName) -> io::Result<&mut Log<D>> {
-        let log_id = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id));
-        Ok(&mut log_id.ok_or(io::ErrorKind::NotFound)?.records)
+        let log = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id));
+        Ok(&mut log.ok_or(io::ErrorKind::NotFound)?.records)
     }
 
-    /// See [`Log::repair`]. `finished`: what the listed channels have finished, with all
+    /// See [`Log::repair`]. `finished` is what the listed channels have finished, including all
     /// [updates](Self::updates) so far.
     ///
     /// # Errors
     ///
-    /// As [`Log::repair`], or the part is gone.
+    /// As [`Log::repair`], or the chapter is gone.
     pub fn repair_chapter(
         &mut self,
         name: ChapterName,
@@ -43,7 +43,8 @@ impl<D: Disk> Topic<D> {
         let id = self.logs.id_of(name).ok_or(io::ErrorKind::NotFound)?;
         let log = self.logs.get_mut(id).ok_or(io::ErrorKind::NotFound)?;
         let repaired = log.records.repair(span, bytes)?;
-        // From `bytes` and not from the disk: an error now would leave skipped messages behind.
+        // Decode `bytes` instead of reading the disk, because a read error at this point would
+        // leave skipped messages undelivered.
         let mut messages = Vec::new();
         span.visit(bytes, &mut |record| {
             if repaired.iter().any(|it| (it.first..it.end).contains(&record.position)) {
@@ -73,8 +74,8 @@ impl<D: Disk> Topic<D> {
         Ok(repaired)
     }
 
-    /// Lets the channels go on behind damage. `may_return`: an absent node may repair messages in
-    /// it that are not finished.
+    /// Lets the channels continue after a damaged span. `may_return` says that an absent node may
+    /// still repair unfinished messages in it.
     pub fn skip_damage(
         &mut self,
         name: ChapterName,

@@ -1,6 +1,6 @@
-//! The life of a topic's parts with copies: they begin, end, hear of other nodes, and go.
+//! The life cycle of a topic's chapters: how they begin, end, get updates and are removed.
 //!
-//! `ARCHITECTURE.md` has the rules K1 to K8. The topic does not know where the copies are. Its
+//! `ARCHITECTURE.md` has the rules K1 to K8. The topic does not know where the replicas are. Its
 //! owner does, and implements [`ReplicationHandle`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,57 +22,57 @@ use crate::topic::{PublishError, Wakes};
 use crate::topic_log::{DeferredPublish, TopicLog};
 use crate::{IdSource, Topic};
 
-/// Size of a part, in segments, after which the next one begins. It bounds what a node reads when
-/// it takes a part over.
+/// The size of a chapter, in segments, after which the next one begins. This limits how much a node
+/// must read in a failover.
 const CHAPTER_SEGMENTS_MAX: u64 = 8;
 
-/// What a new part with copies is for.
+/// Describes a chapter that is about to begin.
 #[derive(Clone, Debug)]
 pub struct NewChapter {
     /// The topic's durable channels.
     pub listed: BTreeSet<ChannelName>,
     /// Whether other channels may get it, because it is not released to durable ones at once.
     pub began_as_backlog: bool,
-    /// Whether it is for moved messages.
+    /// Whether it is for messages that compaction moves.
     pub is_compacted: bool,
 }
 
-/// The owner of a topic, as far as it keeps copies on other nodes. Called under the topic's lock.
+/// The topic's interface to replication. Its methods are called under the topic's lock.
 pub trait ReplicationHandle<D: Disk> {
-    /// Begins a part. Returns its name and its empty log.
+    /// Begins a chapter. Returns its name and its empty log.
     ///
     /// # Errors
     ///
-    /// Too few nodes are in reach, or the disk fails.
+    /// Too few nodes are reachable, or the disk fails.
     fn begin(&mut self, chapter: &NewChapter) -> Result<(ChapterName, Log<D>), PublishError>;
 
-    /// Lists a new channel in an open part, for the records from `first` on. Returns `false` if the
-    /// other nodes might store such a record before they store the channel.
+    /// Lists a new channel in an open chapter, for the records from `first` on. Returns `false` if
+    /// the other nodes might store such a record before they store the channel.
     fn list(&mut self, chapter: ChapterName, channel: &ChannelName, first: u64) -> bool;
 
-    /// Has the records of a part up to `end` sent to the other nodes.
+    /// Schedules the records of a chapter up to `end` to be sent to the replicas.
     fn appended(&mut self, chapter: ChapterName, end: Position);
 
-    /// Number of nodes that have a part up to `end`. `None`: it is finished and forgotten.
+    /// How many nodes have a chapter up to `end`, or `None` if it is finished and forgotten.
     fn replica_count(&self, chapter: ChapterName, end: Position) -> Option<usize>;
 
-    /// Whether this node has written a part.
+    /// Whether this node is the writer of a chapter.
     fn is_own(&self, chapter: ChapterName) -> bool;
 }
 
 /// Where a batch was stored.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Stored {
-    /// The part, for syncs.
+    /// The log, which is needed to sync it.
     pub log_id: LogId,
-    /// Its name, if it has copies.
+    /// The chapter's name, if the log is replicated.
     pub name: Option<ChapterName>,
     /// The end of its log after the batch.
     pub end: Position,
 }
 
 impl<D: Disk> Topic<D> {
-    /// The open part for publishes, or for moved messages. Begins one if there is none.
+    /// Returns the open chapter for `purpose`, and begins one if there is none.
     pub(crate) fn open_chapter(
         &mut self,
         purpose: Purpose,
@@ -102,13 +102,13 @@ impl<D: Disk> Topic<D> {
         Ok(id)
     }
 
-    /// The number for a part that is added.
+    /// Allocates the log id for a chapter that is being added.
     pub(crate) fn next_log_id(&mut self, purpose: Purpose) -> LogId {
         self.unsaved.chapters_changed();
         self.chapters.next_log_id(purpose)
     }
 
-    /// As [`publish`](Self::publish), into a part with copies.
+    /// Like [`publish`](Self::publish), but appends to a chapter.
     ///
     /// # Errors
     ///
@@ -132,7 +132,7 @@ impl<D: Disk> Topic<D> {
         Ok(self.ship(log_id, end, replication))
     }
 
-    /// Has new records of a part sent to the other nodes.
+    /// Schedules the new records of a chapter to be sent to the replicas.
     pub(crate) fn ship(
         &self,
         log_id: LogId,
@@ -146,13 +146,14 @@ impl<D: Disk> Topic<D> {
         Stored { log_id, name, end }
     }
 
-    /// Ends the open parts. The next message begins another one (rule K1).
+    /// Ends the open chapters. The next message begins a new one (rule K1).
     pub fn end_chapters(&mut self) {
         self.end_open(Purpose::Publishes);
         self.end_open(Purpose::Compaction);
     }
 
-    /// Ends one part, if it is open. Returns where its log ends; `None` without such a part.
+    /// Ends a chapter if it is open. Returns where its log ends, or `None` if there is no such
+    /// chapter.
     pub fn end_chapter(&mut self, name: ChapterName) -> Option<Position> {
         let id = self.logs.id_of(name)?;
         self.end(id);
@@ -206,18 +207,19 @@ impl<D: Disk> Topic<D> {
         self.finish_inactive(channel);
     }
 
-    /// The number of a part with copies, and what this node does with it.
+    /// The log id of a chapter, and this node's role for it.
     pub fn chapter(&self, name: ChapterName) -> Option<(LogId, Role)> {
         let id = self.logs.id_of(name)?;
         Some((id, self.logs.get(id)?.role()?))
     }
 
-    /// The names of all parts that began with copies.
+    /// The names of all chapters, except the inactive ones.
     pub fn chapter_names(&self) -> Vec<ChapterName> {
         self.logs.iter().filter_map(|(_, log)| Some(log.chapter.as_ref()?.name)).collect()
     }
 
-    /// Unfinished messages of a part, of the channel with the most, or its backlog.
+    /// The number of unfinished messages in a chapter: its backlog, plus those of the channel that
+    /// has the most.
     pub fn unfinished_in(&self, name: ChapterName) -> u64 {
         let Some(id) = self.logs.id_of(name) else { return 0 };
         let of_channels = self.channels.values().map(|channel| {
@@ -227,7 +229,7 @@ impl<D: Disk> Topic<D> {
         of_channels.max().unwrap_or(0) + self.logs.get(id).map_or(0, TopicLog::backlog)
     }
 
-    /// Appends records of another copy, and releases them. Returns the end of the log, and the
+    /// Appends records from another replica and releases them. Returns the end of the log, and the
     /// channels that were created for the records.
     ///
     /// # Errors
@@ -260,8 +262,9 @@ impl<D: Disk> Topic<D> {
         Ok((end, self.give_to_listed(id, now, wakes)))
     }
 
-    /// Takes channels that are new to a part, and records that were finished at other nodes.
-    /// Consumers may still answer those in flight. Returns the channels that were created.
+    /// Applies what other nodes have reported: channels that are new to a chapter, and finished
+    /// records. Consumers may still answer those that are in flight. Returns the channels that were
+    /// created.
     pub fn apply_remote_progress(
         &mut self,
         name: ChapterName,
@@ -272,9 +275,9 @@ impl<D: Disk> Topic<D> {
         let Some((id, Role::Primary)) = self.chapter(name).filter(|_| !self.is_exiting) else {
             return Vec::new();
         };
-        // If this process has gone back to a snapshot, others may know the end of its own move. The
-        // old places are finished then, but the messages are not.
-        let moving = self.moves.seqs_of_last(id);
+        // If this process was restored from a snapshot, other nodes may know that its compaction
+        // has ended. The old records are then finished, but their messages are not.
+        let compacting = self.moves.seqs_of_last(id);
         for (name, done) in finished.iter().filter(|(name, _)| !name.is_ephemeral()) {
             let Some(chapter) = self.logs.get_mut(id).and_then(|it| it.chapter.as_mut()) else {
                 break;
@@ -282,9 +285,10 @@ impl<D: Disk> Topic<D> {
             let channel = self.channels.get_mut(name).filter(|it| it.cursors().get(id).is_some());
             match channel {
                 Some(channel) if chapter.is_listed(name) => {
-                    channel.finish_elsewhere(id, &done.without(&moving));
+                    channel.finish_elsewhere(id, &done.without(&compacting));
                 }
-                // It had only gone back to the part, and begins again as a listed channel.
+                // The channel was only replaying the chapter, so it starts over as a listed
+                // channel.
                 Some(channel) => {
                     channel.leave_log(id, wakes);
                     chapter.apply_remote_progress(name, done);
@@ -295,8 +299,8 @@ impl<D: Disk> Topic<D> {
         self.give_to_listed(id, now, wakes)
     }
 
-    /// Rule K3: gives a part to all listed channels that have something left, and creates those
-    /// that the topic lacks. Returns the new ones.
+    /// Gives a chapter to all listed channels that have unfinished records in it, and creates those
+    /// that the topic lacks (rule K3). Returns the new channels.
     pub(crate) fn give_to_listed(
         &mut self,
         id: LogId,
@@ -312,7 +316,7 @@ impl<D: Disk> Topic<D> {
         for name in Vec::from_iter(chapter.with_something_left(high_watermark.seq).cloned()) {
             let channel = self.channels.get_mut(&name).filter(|it| it.cursors().get(id).is_none());
             let Some(channel) = channel else { continue };
-            // A search for deferred publishes would read the whole part under the lock.
+            // A search for deferred publishes would read the whole chapter under the lock.
             let known = chapter.take_known(&name);
             let mut cursor = ChannelCursor::new(age, start);
             cursor.end = high_watermark;
@@ -329,7 +333,7 @@ impl<D: Disk> Topic<D> {
         created
     }
 
-    /// Creates the listed channels that the topic lacks and that have something left.
+    /// Creates the listed channels that the topic lacks and that have unfinished records.
     pub(crate) fn create_listed(&mut self, id: LogId, now: Now) -> Vec<ChannelName> {
         mutant!(FailoverOmitsChannels, return Vec::new());
         let Some(TopicLog { records: log, chapter: Some(chapter), .. }) = self.logs.get(id) else {
@@ -343,8 +347,8 @@ impl<D: Disk> Topic<D> {
         missing
     }
 
-    /// Stops delivering a part, because another node does. Take the [`updates`](Self::updates)
-    /// first.
+    /// Stops delivering a chapter, because another node has become its primary. Take the
+    /// [`updates`](Self::updates) first.
     pub fn demote_chapter(&mut self, name: ChapterName) {
         let Some((id, Role::Primary)) = self.chapter(name) else { return };
         self.set_role(id, Role::Demoted);
@@ -353,7 +357,8 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Notes that the other nodes have forgotten a part. It stays while this node needs it (K7).
+    /// Notes that the other nodes have forgotten a chapter. It stays for as long as this node needs
+    /// it (rule K7).
     pub fn forget_chapter(&mut self, name: ChapterName, wakes: &mut Wakes) {
         if let Some(id) = self.logs.id_of(name) {
             self.set_handed_over(name, None, wakes);
@@ -373,7 +378,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Notes that the saved state of a part shows its records below `seq` as finished.
+    /// Notes that the saved state of a chapter shows its records below `seq` as finished.
     pub fn free_chapter(&mut self, name: ChapterName, seq: u64) {
         let log = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id));
         if let Some(chapter) = log.and_then(|log| log.chapter.as_mut()) {
@@ -381,7 +386,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// The parts that no other node expects this one to deliver, and that nothing here needs.
+    /// The chapters that no other node expects this one to deliver, and that nothing here needs.
     pub fn unneeded_chapters(&mut self, now: Now) -> Vec<(ChapterName, Role)> {
         let mut unneeded = Vec::new();
         for id in self.logs.oldest_first(|_, it| it.role().is_some_and(|it| it != Role::Primary)) {
@@ -389,7 +394,7 @@ impl<D: Disk> Topic<D> {
                 mutant!(DropsLogOfEphemeralReader && _name.is_ephemeral(), return false);
                 true
             });
-            // Each channel drops what another node delivers, so all are asked.
+            // `needs` also drops what another node delivers, so it must be called on every channel.
             let is_read = readers.fold(false, |is_read, (_, channel)| channel.needs(id) | is_read);
             let Some(TopicLog { records: log, chapter: Some(chapter), .. }) = self.logs.get(id)
             else {
@@ -407,7 +412,7 @@ impl<D: Disk> Topic<D> {
         unneeded
     }
 
-    /// Takes a part out, with all messages that channels have of it. Returns its log.
+    /// Removes a chapter, along with its messages in all channels. Returns its log.
     pub(crate) fn remove_chapter(&mut self, id: LogId, wakes: &mut Wakes) -> Option<Log<D>> {
         self.end(id);
         for channel in self.channels.values_mut() {
@@ -418,25 +423,26 @@ impl<D: Disk> Topic<D> {
     }
 }
 
-/// What has happened to one part since the last updates. Pass it on in the order of the fields.
+/// What has happened to one chapter since the last updates. Pass it on in the order of the fields.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ChapterUpdates {
-    /// Where the log ends, if the part has ended.
+    /// Where the log ends, if the chapter has ended.
     pub ended: Option<Position>,
-    /// Channels that get the part, and records that they have finished. New channels come first, so
-    /// that the part never seems finished while one of them needs it.
+    /// The channels that get the chapter, and the records that they have finished. New channels
+    /// come first, so that the chapter never seems finished while one of them needs it.
     pub finished: Vec<(ChannelName, Ranges)>,
     /// New deliveries and delays of unfinished messages.
     pub tried: Vec<(ChannelName, PriorAttempts)>,
-    /// Whether only the part's state has some of this, so that it must be saved at once.
+    /// Whether some of this is recorded only in the chapter's state, which must then be saved at
+    /// once.
     pub must_save: bool,
     /// All damage in its log that is not repaired, if that has changed.
     pub damage: Option<Vec<DamagedSpan>>,
-    /// Whether consumers have answered all messages of a part that is being handed over.
+    /// Whether consumers have answered all messages of a chapter that is being handed over.
     pub is_answered: bool,
 }
 
-/// What one channel has done with messages that have copies.
+/// What one channel has done with replicated messages.
 #[derive(Debug, Default)]
 pub(crate) struct Updates {
     pub(crate) finished: Vec<(LogId, u64, u64)>,
@@ -456,13 +462,13 @@ impl Updates {
         }
     }
 
-    /// Notes that a message is finished in its place.
+    /// Notes that the record of a message is finished.
     #[inline] // for each FIN
     pub(crate) fn finish_one(&mut self, pending: &PendingMessage) {
         self.finish(pending.log_id, pending.position.seq, pending.position.seq + 1);
     }
 
-    /// Notes the attempts of a message. `due`: the end of its delay, or 0.
+    /// Notes the attempts of a message. `due` is the end of its delay, or 0 if it has none.
     pub(crate) fn tried(&mut self, pending: &PendingMessage, due: i64) {
         if pending.log_id.is_chapter() && pending.attempts > 0 {
             self.tried.push((
@@ -475,8 +481,8 @@ impl Updates {
 }
 
 impl<D: Disk> Topic<D> {
-    /// Takes the updates for the copies. Pass them on before the topic's lock is released, so that
-    /// they keep their order.
+    /// Takes the updates for the replicas. Pass them on before the topic's lock is released, so
+    /// that they keep their order.
     pub fn updates(&mut self) -> Vec<(ChapterName, ChapterUpdates)> {
         if self.logs.chapter_count() == 0 {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Retention: finished messages stay for a time, so that channels can go back to them.
+//! Retention keeps finished messages for a time, so that channels can replay them.
 
 use std::ops::ControlFlow;
 
@@ -10,21 +10,22 @@ use crate::chapter::Role;
 use crate::clock::{Now, Stamp};
 use crate::topic_log::TopicLog;
 
-/// State of a part's retention.
+/// The retention state of one log.
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
-    /// Files before this place have made room for new messages.
+    /// The files before this position were given up to free disk space for new messages.
     given_up: Position,
-    /// The last place whose publish time was read, and that time.
+    /// The last position whose publish time was read, and that time.
     next: Option<(Position, Stamp)>,
-    /// Time of the last publish, or of the first look after a start.
+    /// The time of the last publish, or of the first check after a start.
     pub(crate) last: Option<Moment>,
     /// The first message that retention keeps, if there is a policy.
     pub(crate) from: Option<Position>,
 }
 
 impl<D: Disk> Topic<D> {
-    /// The first message that must stay. `floor`: all messages before it are finished.
+    /// The position of the first message that must be kept. All messages before `floor` are
+    /// finished.
     ///
     /// A file is removed when the first message after it is too old. The newest file is removed
     /// when the last publish is too old.
@@ -73,7 +74,8 @@ impl<D: Disk> Topic<D> {
         self.oldest_history_file().map(|(message, ..)| message)
     }
 
-    /// Lets the oldest file of history go, once all its messages are finished. Returns its bytes.
+    /// Allows the oldest retained file to be removed once all its messages are finished. Returns
+    /// its size in bytes.
     pub fn give_up_history(&mut self) -> u64 {
         let Some((_, id, oldest)) = self.oldest_history_file() else { return 0 };
         let Some(log) = self.logs.get_mut(id) else { return 0 };
@@ -85,7 +87,7 @@ impl<D: Disk> Topic<D> {
         oldest.bytes
     }
 
-    /// The oldest file of history, with the id of its first message and its part.
+    /// The oldest retained file, with the id of its first message and the id of its log.
     fn oldest_history_file(&mut self) -> Option<(u64, LogId, SegmentInfo)> {
         let ids = self.logs.oldest_first(|_, log| log.retention.from.is_some());
         let files = ids.into_iter().filter_map(|id| {
@@ -101,21 +103,22 @@ impl<D: Disk> Topic<D> {
 }
 
 impl<D: Disk> TopicLog<D> {
-    /// Id and timestamp of the first message from `place` on. `None`: no message can be read there.
-    fn published_at(&mut self, place: Position) -> Option<Stamp> {
+    /// The id and timestamp of the first message from `position` on, or `None` if none can be read
+    /// there.
+    fn published_at(&mut self, position: Position) -> Option<Stamp> {
         if let Some((known, at)) = self.retention.next
-            && known == place
+            && known == position
         {
             return Some(at);
         }
         let mut found = None;
         let end = self.records.end().seq;
-        let read = self.records.read(place, end, &mut |record: Record<'_>| {
+        let read = self.records.read(position, end, &mut |record: Record<'_>| {
             found = Some(Stamp::of(&record));
             ControlFlow::Break(())
         });
         let at = found.filter(|_| read.is_ok())?;
-        self.retention.next = Some((place, at));
+        self.retention.next = Some((position, at));
         Some(at)
     }
 }
@@ -192,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn history_makes_room_file_by_file_and_unfinished_messages_stay() {
+    fn history_frees_disk_space_file_by_file_and_unfinished_messages_stay() {
         let disk = MemoryDisk::default();
         let mut topic = topic_on(&disk);
         let ids = IdSource::new(1, 0);

@@ -1,9 +1,9 @@
-//! Moving a channel to another place of the topic. Each part has its own such place.
+//! Seeking moves a channel to another point in the topic, which is one position in each log.
 //!
-//! A channel that goes back gets finished messages again, as far as the files still have them.
-//! Deferred publishes among them are found while reading: a search would read the whole log under
-//! the topic's lock. Until the channel has passed them, its checkpoints tell a start to search
-//! there. Messages deferred in the meantime may then come twice.
+//! A channel that is rewound gets finished messages again, as far as the files still have them. It
+//! finds the deferred publishes among them as it reads, because a search would read the whole log
+//! under the topic's lock. Until the channel has passed them, its checkpoints tell the next start
+//! to search there. Messages that were deferred in the meantime may then be delivered twice.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +19,7 @@ use crate::in_flight::PendingMessage;
 use crate::topic::{Topic, Wakes};
 use crate::topic_log::TopicLog;
 
-/// The place to which a channel moves.
+/// Where a seek moves a channel to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Target {
     /// The oldest message that the node still has.
@@ -44,10 +44,10 @@ impl Target {
     }
 }
 
-/// Most bytes that one step of a search reads. Bounds the time the topic's lock is held.
+/// The most bytes that one step of a search reads. This limits how long the topic's lock is held.
 const STEP_BYTES_MAX: u64 = 256 << 10;
 
-/// A move of a channel, and the search for its place in each part.
+/// A seek, with the search for its target position in each log.
 #[derive(Clone, Debug)]
 pub struct Seek {
     target: Target,
@@ -55,10 +55,10 @@ pub struct Seek {
     searches: BTreeMap<LogId, Search>,
 }
 
-/// The search in one part.
+/// The search in one log.
 #[derive(Clone, Copy, Debug)]
 struct Search {
-    /// All messages before this place come before the target.
+    /// All messages before this position come before the target.
     from: Position,
     /// No file that begins at this seq or later begins before the target.
     until: u64,
@@ -67,7 +67,7 @@ struct Search {
     found: Option<Stamp>,
 }
 
-/// Where a channel goes in one part, and where it is.
+/// A seek in one log: the new position, the current position and the high watermark.
 pub(crate) struct Step {
     to: Position,
     next: Position,
@@ -75,32 +75,32 @@ pub(crate) struct Step {
 }
 
 impl Seek {
-    /// A move to `target`. Unfinished messages before it go only with `drops`, or for
-    /// [`Target::Newest`].
+    /// Creates a seek to `target`. Unfinished messages before the target are dropped only with
+    /// `drops`, or for [`Target::Newest`].
     pub fn new(target: Target, drops: bool) -> Self {
         let drops = drops || target == Target::Newest;
         Self { target, drops, searches: BTreeMap::new() }
     }
 
-    /// The id and the time of publish of the first message at the place that was found.
+    /// The id and the publish time of the first message at the position that was found.
     pub fn found(&self) -> Option<Stamp> {
         self.searches.values().filter_map(|search| search.found).min()
     }
 }
 
-/// What a move does to a channel, in messages.
+/// What a seek does to a channel, as numbers of messages.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Moved {
-    /// Finished ones that come again.
+    /// Finished messages that are delivered again.
     pub again: u64,
-    /// Unfinished ones that are dropped.
+    /// Unfinished messages that are dropped.
     pub dropped: u64,
-    /// Unfinished ones afterwards.
+    /// Unfinished messages after the seek.
     pub waiting: u64,
 }
 
 impl<D: Disk> Topic<D> {
-    /// Does one step of the search for a place. Returns whether the place is found.
+    /// Runs one step of the search for the target. Returns whether the search is complete.
     ///
     /// # Errors
     ///
@@ -117,18 +117,18 @@ impl<D: Disk> Topic<D> {
         let target = seek.target;
         let begun =
             Search { from: Position::default(), until: u64::MAX, is_over: false, found: None };
-        let seek = seek.searches.entry(id).or_insert(begun);
-        seek.from = match target {
+        let search = seek.searches.entry(id).or_insert(begun);
+        search.from = match target {
             Target::Newest => high_watermark,
-            _ => seek.from.max(log.records.start()).min(high_watermark),
+            _ => search.from.max(log.records.start()).min(high_watermark),
         };
-        // First the files are halved, by their first messages. Then one of them is read.
+        // A binary search over the first messages of the files finds the one file to read.
         let mut files = log.records.segments();
         files.retain(|file| {
-            file.first > seek.from && file.first.seq < seek.until.min(high_watermark.seq)
+            file.first > search.from && file.first.seq < search.until.min(high_watermark.seq)
         });
         let middle = files.get(files.len() / 2).map(|file| file.first);
-        let (from, bytes_max) = middle.map_or((seek.from, STEP_BYTES_MAX), |first| (first, 0));
+        let (from, bytes_max) = middle.map_or((search.from, STEP_BYTES_MAX), |first| (first, 0));
         let steps = &self.settings.clock_steps;
         let mut found = None;
         let mut has_passed = false;
@@ -139,7 +139,7 @@ impl<D: Disk> Topic<D> {
                 found = Some(stamp);
                 return ControlFlow::Break(());
             }
-            seek.from = record.next;
+            search.from = record.next;
             has_passed = true;
             match record.next.offset - from.offset < bytes_max {
                 true => ControlFlow::Continue(()),
@@ -147,15 +147,15 @@ impl<D: Disk> Topic<D> {
             }
         })?;
         match middle {
-            Some(first) if !has_passed => seek.until = first.seq,
+            Some(first) if !has_passed => search.until = first.seq,
             Some(_) => {}
-            None => seek.found = found,
+            None => search.found = found,
         }
-        seek.is_over = middle.is_none() && (found.is_some() || !has_passed);
+        search.is_over = middle.is_none() && (found.is_some() || !has_passed);
         Ok(false)
     }
 
-    /// What [`seek`](Self::seek) would do. `None`: there is no such channel.
+    /// What [`seek`](Self::seek) would do, or `None` if there is no such channel.
     pub fn preview(&self, channel: &str, seek: &Seek) -> Option<Moved> {
         let channel = self.channels.get(channel).filter(|_| !self.is_exiting)?;
         let before = channel.unfinished();
@@ -188,9 +188,9 @@ impl<D: Disk> Topic<D> {
         Some(Moved { again: (waiting + dropped).saturating_sub(before), dropped, waiting })
     }
 
-    /// Moves a channel to the place that [`search`](Self::search) has found. The channel gets all
-    /// messages from there on. Those in flight are taken from their consumers. `None`: there is no
-    /// such channel.
+    /// Moves a channel to the position that [`search`](Self::search) has found. The channel gets
+    /// all messages from there on, and those in flight are taken from their consumers. Returns
+    /// `None` if there is no such channel.
     pub fn seek(
         &mut self,
         channel: &str,
@@ -214,8 +214,8 @@ impl<D: Disk> Topic<D> {
         Some(moved)
     }
 
-    /// Where a channel goes in each part. Without `drops` it stays in those where it has that place
-    /// before it anyway.
+    /// Where a channel moves to in each log. Without `drops`, it does not move in logs where it has
+    /// not passed the target yet.
     fn steps(&self, channel: &Channel, seek: &Seek) -> BTreeMap<LogId, Step> {
         let steps = seek.searches.iter().filter_map(|(&id, search)| {
             let log = self.logs.get(id).filter(|log| log.role() != Some(Role::Demoted))?;
@@ -230,8 +230,8 @@ impl<D: Disk> Topic<D> {
 }
 
 impl Seek {
-    /// Whether a channel keeps holding a message. `step`: its move in the part of the message.
-    /// Later ones are read again.
+    /// Whether a message stays pending. `step` is the channel's move in the message's log. Messages
+    /// after the target are read from the log again.
     fn keeps(&self, pending: &PendingMessage, step: Option<&Step>) -> bool {
         match step {
             Some(step) => !self.drops && pending.position < step.to,
@@ -247,7 +247,7 @@ impl ChannelCursor {
         self.skip_all();
         self.next = step.to;
         self.deferred_from = step.end;
-        // The marks on other nodes stay, so a replay ends when one of them takes over.
+        // The other nodes still have these records as finished, so a failover ends the replay.
         self.elsewhere = self.elsewhere.without(&Ranges::from_iter([(step.to.seq, u64::MAX)]));
     }
 }
@@ -292,12 +292,12 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_gets_what_comes_from_its_new_place_on_and_nothing_else() {
+    fn a_channel_gets_what_comes_from_its_new_position_on_and_nothing_else() {
         let disk = MemoryDisk::default();
         let (mut topic, ids) = topic_with_a_past(&disk);
         assert!(
             topic.logs.own.records.segments().len() > 3,
-            "places are searched in several files"
+            "positions are searched in several files"
         );
         assert_eq!(drain(&mut topic, "c", NOW), numbers(0..100));
         let at = |second| later(NOW, Duration::from_secs(second)).wall;

@@ -1,4 +1,4 @@
-//! Figures of a topic, its channels and their consumers at one moment.
+//! Statistics of a topic, its channels and their consumers at one moment.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::ConsumerId;
 use crate::clock::Now;
 use crate::topic::Topic;
 
-/// One topic's figures; counters are since the start of the process.
+/// The statistics of one topic. Counters begin at the start of the process.
 #[derive(Clone, Debug)]
 pub struct TopicStats {
     /// Name.
@@ -23,15 +23,15 @@ pub struct TopicStats {
     pub message_count: u64,
     /// Bytes of their bodies.
     pub message_bytes: u64,
-    /// Whether its channels get nothing new.
+    /// Whether the topic is paused, so that its channels get no new messages.
     pub is_paused: bool,
     /// Latencies of its channels together, in microseconds, if percentiles are configured.
     pub latency: Option<Histogram<u64>>,
-    /// By name.
+    /// The channels, sorted by name.
     pub channels: Vec<ChannelStats>,
 }
 
-/// One channel's figures.
+/// The statistics of one channel.
 #[derive(Clone, Debug)]
 pub struct ChannelStats {
     /// Name.
@@ -40,15 +40,15 @@ pub struct ChannelStats {
     pub depth: u64,
     /// The part of `depth` beyond `--mem-queue-size`.
     pub backend_depth: u64,
-    /// With consumers, unanswered.
+    /// Messages that consumers have and have not answered.
     pub in_flight_count: u64,
-    /// Waiting for their time.
+    /// Messages whose delay is not over.
     pub deferred_count: u64,
-    /// Handed to the channel.
+    /// Messages released to the channel.
     pub message_count: u64,
     /// REQs.
     pub requeue_count: u64,
-    /// Deadlines passed.
+    /// Deliveries that timed out.
     pub timeout_count: u64,
     /// Deliveries to consumers of the node's zone.
     pub zone_local_count: u64,
@@ -56,20 +56,20 @@ pub struct ChannelStats {
     pub region_local_count: u64,
     /// Other deliveries.
     pub global_count: u64,
-    /// Whether consumers get nothing.
+    /// Whether the channel is paused, so that its consumers get no messages.
     pub is_paused: bool,
     /// Latencies in microseconds, if percentiles are configured.
     pub latency: Option<Histogram<u64>>,
-    /// Its consumers' figures.
+    /// The statistics of its consumers.
     pub consumers: BTreeMap<ConsumerId, ConsumerStats>,
 }
 
-/// One consumer's figures.
+/// The statistics of one consumer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConsumerStats {
-    /// RDY.
+    /// Its last RDY count.
     pub ready_count: u64,
-    /// Unanswered.
+    /// Messages that it has and has not answered.
     pub in_flight_count: u64,
     /// Deliveries.
     pub message_count: u64,
@@ -80,7 +80,7 @@ pub struct ConsumerStats {
 }
 
 impl<D: grapevine_storage::Disk> Topic<D> {
-    /// Figures at `now`; `wants` chooses the channels.
+    /// Returns the statistics at `now`, with the channels that `wants` selects.
     pub fn stats(&mut self, now: Now, wants: &dyn Fn(&ChannelName) -> bool) -> TopicStats {
         // Nothing of an ephemeral queue is on disk.
         let is_ephemeral = self.name.is_ephemeral();
@@ -125,7 +125,7 @@ impl ChannelStats {
 /// Longest latency that is recorded exactly: one day in microseconds.
 const LATENCY_US_MAX: u64 = 86_400_000_000;
 
-/// Two half-windows of latencies; the older one is dropped every half window.
+/// The latencies of two half windows. The older half is dropped after each half window.
 #[derive(Debug)]
 pub(crate) struct Latency {
     halves: [Histogram<u64>; 2],

@@ -76,7 +76,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// RDY: how many messages the consumer may hold from now on.
+    /// RDY: sets how many messages the consumer may have in flight from now on.
     pub fn set_ready(&mut self, channel: &str, consumer: ConsumerId, rdy: u64) {
         if let Some(it) = self.channels.get_mut(channel) {
             it.set_ready(consumer, rdy);
@@ -139,7 +139,7 @@ impl<D: Disk> Topic<D> {
         self.touch_for(channel, consumer, id, None, now)
     }
 
-    /// The same, with another timeout than the consumer's if one is given.
+    /// Like [`touch`](Self::touch), but `timeout` replaces the consumer's timeout if it is given.
     ///
     /// # Errors
     ///

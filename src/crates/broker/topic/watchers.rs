@@ -1,8 +1,8 @@
 //! Ephemeral channels of a dead-letter topic. They read its letters without consuming them.
 //!
-//! On other topics the first channel takes the backlog, as in NSQ. A look with `nsq_tail` would
-//! thus destroy all dead letters. So such a topic holds its letters back until it has a durable
-//! channel, and its ephemeral channels read ahead of `high_watermark` meanwhile.
+//! On other topics the first channel takes the backlog, as in NSQ. Inspecting dead letters with
+//! `nsq_tail` would thus destroy them all. So a dead-letter topic holds its messages back until it
+//! has a durable channel, and meanwhile its ephemeral channels read ahead of `high_watermark`.
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Disk, LogId};
@@ -18,12 +18,12 @@ impl<D: Disk> Topic<D> {
         self.channels.keys().filter(move |name| !(has_dead_letters && name.is_ephemeral()))
     }
 
-    /// Whether the topic keeps its messages for a channel that is still to come.
+    /// Whether the topic holds its messages back until a channel that consumes them is created.
     pub fn waits_for_channel(&self) -> bool {
         self.consuming_channels().next().is_none()
     }
 
-    /// Lets the channels of a topic that holds its messages back read the backlog of a part.
+    /// Lets ephemeral channels read the backlog of a log without releasing it.
     pub(crate) fn show_backlog(&mut self, id: LogId, now: Now, wakes: &mut Wakes) {
         if self.is_paused {
             return;
