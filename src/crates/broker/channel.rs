@@ -1,8 +1,9 @@
-//! A channel: a reader of the topic's parts, its unfinished messages, and its consumers.
+//! A channel: its cursors in the topic's logs, its unfinished messages, and its consumers.
 //!
-//! Only this module changes a channel. This file has the answers of consumers and the timeouts.
-//! `delivery` hands messages out, `logs` follows the topic's parts, `saved` is for the journal,
-//! `order` has what `in_order` adds.
+//! Only this module changes a channel. This file handles the answers of consumers and the timeouts.
+//! `delivery` delivers messages, `logs` follows the topic's logs, `saved` writes and reads the
+//! channel's state in the journal, `repair` handles damaged records, and `order` has what
+//! `in_order` adds.
 
 mod delivery;
 mod logs;
@@ -44,21 +45,20 @@ pub(crate) struct Counters {
     pub(crate) dropped: Dropped,
 }
 
-/// A reader of the topic's parts.
+/// A reader of the topic's logs.
 ///
-/// Every released message is in exactly one place: ahead of a reading (not yet handed out), in
-/// `pending`, or finished. A release puts deferred publishes into `pending`. A reading skips them
-/// when it reaches them.
+/// Every released message is in exactly one state: ahead of a cursor (not yet delivered), in
+/// `pending`, or finished. A release puts deferred publishes into `pending` at once, so a cursor
+/// skips them when it reaches them.
 pub struct Channel {
     cursors: ChannelCursors,
     /// Messages in flight, deferred or ready again.
     pending: PendingMessages,
-    /// Its saved state in parts that the topic does not deliver yet.
+    /// The channel's saved state in chapters that the topic does not deliver yet.
     inactive: BTreeMap<LogId, InactiveCursor>,
-    /// Moved messages that a replay may meet in their old places too: whether they have copies, and
-    /// their ids.
+    /// Compacted messages, which a replay may also meet at their old positions.
     compacted_ids: BTreeSet<(bool, u64)>,
-    /// Whether the last pull began with messages never handed out.
+    /// Whether the last pull began with messages that had never been delivered.
     is_turn_of_new: bool,
     rules: Rules,
     /// `None` without `in_order`.
@@ -69,7 +69,7 @@ pub struct Channel {
     is_paused: bool,
     /// Changed since the last checkpoint.
     is_dirty: bool,
-    /// Whether it has got messages since the last checkpoint.
+    /// Whether the channel has received messages since the last checkpoint.
     has_grown: bool,
     /// Not later than the first deadline in `pending`.
     next_due: Moment,
@@ -78,7 +78,7 @@ pub struct Channel {
 }
 
 impl Channel {
-    /// A channel that begins the own log at `next`.
+    /// Creates a channel that starts reading the topic's own log at `next`.
     pub(crate) fn new(next: Position, settings: &Settings, now: Now) -> Self {
         Self {
             cursors: ChannelCursors::new(next),
@@ -140,7 +140,7 @@ impl Channel {
         has_work && !self.is_paused && self.consumers.len() > 0
     }
 
-    /// Messages waiting: not yet handed out, or ready again.
+    /// The number of waiting messages: not yet delivered, ready again, or in a key queue.
     pub(crate) fn depth(&self) -> u64 {
         self.cursors.depth() + (self.pending.ready_len() + self.pending.behind_len()) as u64
     }
@@ -153,7 +153,7 @@ impl Channel {
     /// As [`depth`](Self::depth), but at least 1 while a log has unread messages.
     ///
     /// Damaged or lost deferred publishes still count as deferred, which makes `depth` too small.
-    /// With `in_order` these are only the messages that a pull can go on with.
+    /// With `in_order` this counts only the messages that a pull can make progress with.
     pub(crate) fn waiting(&self) -> u64 {
         if self.order.is_some() {
             return self.waiting_in_order();
@@ -162,7 +162,7 @@ impl Channel {
         depth.max(u64::from(self.cursors.first_readable().is_some()))
     }
 
-    /// The lowest position in a part that this channel holds, or `next` if that is lower.
+    /// The lowest position of a pending message in a log, or `next` if that is lower.
     pub(crate) fn floor(&self, log_id: LogId, next: Position) -> Position {
         self.pending.places().floor(log_id).map_or(next, |floor| floor.min(next))
     }
@@ -173,7 +173,8 @@ impl Channel {
         self.pending.add_deferred(pending, due);
     }
 
-    /// Forgets messages that are ready again or deferred. The copies are not told. Returns them.
+    /// Removes and returns the pending messages that `is_dropped` selects, except for those in
+    /// flight. This is not reported to the replicas.
     pub(crate) fn drop_waiting(
         &mut self,
         is_dropped: impl Fn(&PendingMessage) -> bool,
@@ -267,7 +268,7 @@ impl Channel {
         self.consumers.park(consumer, self.waiting())
     }
 
-    /// Takes `consumer` out of the line. If it was woken already, others are woken instead.
+    /// Takes `consumer` out of the wait queue. If it was woken already, others are woken instead.
     pub(crate) fn unpark(&mut self, consumer: ConsumerId, wakes: &mut Wakes) {
         if self.consumers.unpark(consumer) {
             self.wake_for(self.waiting(), wakes);
@@ -323,7 +324,7 @@ impl Channel {
         self.clear_pending(wakes);
     }
 
-    /// Forgets all messages that it holds. Consumers have room again.
+    /// Forgets all pending messages, which gives the consumers their credit back.
     pub(crate) fn clear_pending(&mut self, wakes: &mut Wakes) {
         self.pending.clear();
         self.exhausted.clear();
@@ -341,7 +342,7 @@ impl Channel {
         }
     }
 
-    /// The channel's figures. `memory_max`: the messages that do not count as on disk.
+    /// The channel's statistics. Up to `memory_max` waiting messages do not count as on disk.
     pub(crate) fn stats(&self, name: &ChannelName, memory_max: u64) -> ChannelStats {
         let [zone_local_count, region_local_count, global_count] = self.counters.deliveries;
         ChannelStats {
@@ -362,7 +363,7 @@ impl Channel {
         }
     }
 
-    /// The figures of a [`Gauge`] that the channel has alone.
+    /// The fields of a [`Gauge`] that the channel can fill in without its topic.
     pub(crate) fn gauge(&self) -> Gauge {
         let chapter = self.cursors.iter().filter(|(log_id, _)| log_id.is_chapter());
         let chapter =
@@ -383,7 +384,8 @@ impl Channel {
         }
     }
 
-    /// The older of two messages: the first that comes again, and the first new one.
+    /// The oldest of the messages that are next: the first unread one, the first that is ready
+    /// again, and the first of each key queue.
     pub(crate) fn first_waiting<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> Option<Stamp> {
         let unread = self.cursors.first_unread().filter(|_| self.cursors.depth() > 0);
         let new = unread.and_then(|id| {

@@ -118,7 +118,7 @@ fn a_message_requeued_is_offered_near_first_and_counted_again() {
     let mut wakes = Wakes::default();
     topic.pull("c", NEAR, limits, NOW, &mut wakes, &mut deliver).expect("reads");
 
-    // The near one has no room until it answers, and does not wait again before its next turn.
+    // The near one has no credit until it answers, and does not wait again before its next turn.
     topic.requeue("c", NEAR, taken, Duration::ZERO, NOW, &mut wakes).expect("in flight");
     wakes.wake();
     assert_eq!(woken(&signals), [0, 1, 1]);

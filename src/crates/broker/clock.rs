@@ -11,7 +11,7 @@ use grapevine_protocol::Moment;
 use grapevine_storage::Record;
 use parking_lot::Mutex;
 
-/// Most steps that are remembered. The oldest one goes first.
+/// The maximum number of steps that are remembered. The oldest one is dropped first.
 const STEPS_MAX: usize = 64;
 
 /// One instant on both clocks a broker needs.

@@ -1,4 +1,5 @@
-//! The consumers of a channel: what each may take, which waits for messages, and which is late.
+//! The consumers of a channel: how much credit each has, which are waiting for messages, and which
+//! have let a message time out.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,13 +15,13 @@ use crate::pending_messages::PendingMessages;
 use crate::steps::step;
 use crate::{ConsumerStats, Wakes};
 
-/// All consumers of a channel. The line and the deadlines name only consumers that are here.
+/// All consumers of a channel. The wait queue and the deadlines name only consumers that are here.
 #[derive(Default)]
 pub(crate) struct Consumers {
     consumers: BTreeMap<ConsumerId, Consumer>,
     line: Line,
     deadlines: Deadlines,
-    /// Consumers without room that are woken once a message waits.
+    /// Consumers without credit that get a ready notification once a message is waiting.
     listeners: BTreeSet<ConsumerId>,
 }
 
@@ -119,7 +120,8 @@ impl Consumers {
         }
     }
 
-    /// Puts a consumer into the line. Returns `false` if one of the `waiting` messages is for it.
+    /// Puts a consumer into the wait queue. Returns `false` if one of the `waiting` messages is for
+    /// it.
     pub(crate) fn park(&mut self, id: ConsumerId, waiting: u64) -> bool {
         let Some(consumer) = self.consumers.get_mut(&id) else { return waiting == 0 };
         let was_woken = matches!(consumer.standing, Standing::Woken { .. });
@@ -130,8 +132,8 @@ impl Consumers {
         must_wait
     }
 
-    /// Takes a consumer out of the line, because its client does not read. Returns whether it was
-    /// woken already.
+    /// Takes a consumer out of the wait queue, because its client does not read. Returns whether it
+    /// was woken already.
     pub(crate) fn unpark(&mut self, id: ConsumerId) -> bool {
         self.consumers.get_mut(&id).is_some_and(|consumer| {
             consumer.is_stuck = true;
@@ -139,7 +141,7 @@ impl Consumers {
         })
     }
 
-    /// Messages that the waiting and the woken consumers have room for.
+    /// The total credit of the waiting and the woken consumers.
     pub(crate) fn room(&self) -> u64 {
         self.line.woken.iter().fold(self.line.room, |room, woken| room + woken.room)
     }
@@ -157,7 +159,7 @@ impl Consumers {
         !self.listeners.is_empty()
     }
 
-    /// Wakes all listeners: any of them may be too busy to come.
+    /// Wakes all listeners, because any one of them may be too busy to respond.
     pub(crate) fn ring(&mut self, wakes: &mut Wakes) {
         let listeners = std::mem::take(&mut self.listeners);
         let found = listeners.iter().filter_map(|id| self.consumers.get(id));
@@ -214,7 +216,7 @@ impl Consumers {
         }
     }
 
-    /// Gives a consumer room again, because the channel has taken a message away from it.
+    /// Gives a consumer its credit back, because the channel has taken a message away from it.
     pub(crate) fn withdrawn(&mut self, id: ConsumerId, in_flight: &InFlight, wakes: &mut Wakes) {
         if let Some(consumer) = self.answered(id, in_flight) {
             wakes.push(&consumer.signal);
@@ -282,7 +284,7 @@ impl Consumers {
         }
         if ready > 0 {
             self.line.put_last(consumer);
-            // The consumer has room again, and may be the only one to take these messages.
+            // The consumer has credit again, and may be the only one to take these messages.
             match consumer.standing {
                 Standing::Away if consumer.is_stuck => wakes.push(&consumer.signal),
                 Standing::Away => self.line.join(consumer),
@@ -295,7 +297,7 @@ impl Consumers {
         ready
     }
 
-    /// Gives all consumers room again, because the channel has dropped their messages.
+    /// Gives all consumers their credit back, because the channel has dropped their messages.
     pub(crate) fn forget_in_flight(&mut self, wakes: &mut Wakes) {
         for consumer in self.consumers.values_mut() {
             consumer.in_flight = 0;
@@ -323,13 +325,14 @@ pub(crate) struct Consumer {
     msg_timeout: Duration,
     locality: Locality,
     rank: Rank,
-    /// Its place in the line, if it has had room since a timeout.
+    /// Its number in the wait queue, reserved when it let a message time out and kept until it gets
+    /// a message.
     ticket: Option<u64>,
-    /// Whether its client does not read, so that it may not wait in the line.
+    /// Whether its client does not read, so that it may not join the wait queue.
     is_stuck: bool,
     rdy: u64,
     in_flight: u64,
-    /// The consumer's state in the channel's line.
+    /// The consumer's state in the channel's wait queue.
     standing: Standing,
     /// The consumer's time in the channel's `Deadlines`, or `MAX` if it has no entry there.
     noted_due: Moment,
@@ -369,7 +372,7 @@ impl Consumer {
         }
     }
 
-    /// How many more messages the consumer may hold.
+    /// How many more messages the consumer may have in flight.
     pub(crate) fn room(&self) -> u64 {
         step();
         self.rdy.saturating_sub(self.in_flight)
@@ -443,7 +446,8 @@ impl Consumer {
         }
     }
 
-    /// Takes out the ids it may hold, in the order of delivery. Some were answered long ago.
+    /// Takes out the ids that it may have in flight, in the order of delivery. Some were answered
+    /// long ago.
     fn pending_ids(&mut self) -> impl Iterator<Item = u64> {
         let touched = std::mem::take(&mut self.touched).into_iter().map(|due| due.1);
         std::mem::take(&mut self.deadlines).into_iter().map(|due| due.1).chain(touched)
@@ -487,35 +491,35 @@ pub(crate) type Rank = usize;
 /// The rank of a consumer that has let a message time out, until that message is delivered again.
 const LATE: Rank = Locality::Global as Rank + 1;
 
-/// State of a consumer in the line.
+/// The state of a consumer in the wait queue.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum Standing {
-    /// Not in the line: its connection is busy, or it is full.
+    /// Not in the queue: its connection is busy, or it has no credit.
     #[default]
     Away,
-    /// In the line.
+    /// In the queue.
     Waiting {
         /// Smaller for consumers that have waited longer.
         number: u64,
-        /// Messages it has room for.
+        /// Its credit when it entered this state.
         room: u64,
     },
     /// Woken, and has not pulled since.
     Woken {
-        /// Messages it has room for.
+        /// Its credit when it entered this state.
         room: u64,
     },
 }
 
 /// Consumers that wait for messages, and those woken since.
 ///
-/// Joining, leaving and waking cost the same for any length of the line.
+/// Joining, leaving and waking cost the same for any length of the queue.
 #[derive(Debug, Default)]
 struct Line {
     /// Nearest first, then longest waiting.
     waiting: BTreeMap<(Rank, u64), ConsumerId>,
     next_number: u64,
-    /// Messages that the waiting consumers have room for.
+    /// The total credit of the waiting consumers.
     room: u64,
     /// Woken consumers by [`Rank`].
     woken: [Woken; LATE + 1],
@@ -527,7 +531,7 @@ struct Line {
 #[derive(Clone, Copy, Debug, Default)]
 struct Woken {
     consumers: u64,
-    /// Messages they had room for.
+    /// Their total credit when they were woken.
     room: u64,
 }
 
@@ -608,9 +612,9 @@ impl Line {
         woken.room += room;
     }
 
-    /// The part of `ready` messages that a consumer of `rank` may take.
+    /// How many of the `ready` messages a consumer of `rank` may take.
     ///
-    /// Nearer consumers that were woken get as many as they have room for. The woken ones of the
+    /// Nearer consumers that were woken get as many as they have credit for. The woken ones of the
     /// same rank share the rest. What cannot be divided is for those that were woken, because they
     /// have waited longer.
     fn share(&self, ready: u64, rank: Rank, was_woken: bool) -> u64 {
@@ -621,7 +625,7 @@ impl Line {
     }
 }
 
-/// Largest room counted for one consumer. Keeps the sums within their type.
+/// The largest credit that is counted for one consumer, so that the sums cannot overflow.
 const ROOM_MAX: u64 = u32::MAX as u64;
 
 /// Identifies a connection within its node. Never reused.

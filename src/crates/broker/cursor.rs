@@ -1,4 +1,4 @@
-//! How far a channel has read each part of its topic.
+//! How far a channel has read each log of its topic.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -7,37 +7,38 @@ use grapevine_storage::{Jump, LogId, Position, PriorAttempts, Ranges, SavedCurso
 use crate::limits::{Head, Waiting};
 use crate::topic_log::Age;
 
-/// A channel's place in one part.
+/// A channel's position in one log.
 #[derive(Debug, Default)]
 pub(crate) struct ChannelCursor {
-    /// First message never handed out.
+    /// The first message that has never been delivered.
     pub(crate) next: Position,
-    /// The channel has got the part up to here.
+    /// The channel has received the log up to here.
     pub(crate) end: Position,
     /// Ranges above `next` that the channel skips (emptied, or dropped when full).
     pub(crate) jumps: Jumps,
     /// Deferred publishes at or above `next`, which are not counted as waiting.
     pub(crate) deferred_ahead: u64,
-    /// Below this place the channel may lack deferred publishes, because it has gone back.
+    /// Below this position the channel may lack deferred publishes, because it was rewound.
     pub(crate) deferred_from: Position,
-    /// Messages below this place are a replay. Bounds do not count them.
+    /// Messages below this position are a replay, and do not count towards limits.
     pub(crate) new_from: Position,
     pub(crate) oldest: Option<Head>,
     /// Messages that are finished at other nodes.
     pub(crate) elsewhere: Ranges,
     /// Deliveries at other nodes, of messages at or above `next`.
     pub(crate) prior_attempts: PriorAttempts,
-    /// The copies were told that all records below this one are finished.
+    /// The channel has reported to the replicas that all records below this seq are finished.
     pub(crate) told: u64,
-    /// Whether the channel has met damage in the part, and waits for its repair.
+    /// Whether the channel has met damage in the log, and waits for its repair.
     pub(crate) waits_for_repair: bool,
-    /// Whether the channel delivers nothing of the part, because another node is to take it.
+    /// Whether deliveries from the chapter are stopped, because it is being handed over to another
+    /// node.
     pub(crate) is_handed_over: bool,
     age: Age,
 }
 
 impl ChannelCursor {
-    /// A reading that begins at `next`, and has got nothing yet.
+    /// Creates a cursor that begins at `next` and has received nothing yet.
     pub(crate) fn new(age: Age, next: Position) -> Self {
         Self { next, end: next, age, ..Self::default() }
     }
@@ -51,7 +52,7 @@ impl ChannelCursor {
         self.next.seq < self.end.seq
     }
 
-    /// Messages that are not handed out yet, without deferred ones.
+    /// The number of messages that are not delivered yet, without deferred ones.
     pub(crate) fn depth(&self) -> u64 {
         let mut passed_over = self.jumps.messages() + self.deferred_ahead;
         if !self.elsewhere.is_empty() {
@@ -60,13 +61,13 @@ impl ChannelCursor {
         self.end.seq.saturating_sub(self.next.seq + passed_over)
     }
 
-    /// The messages that bounds count: `depth` without a replay.
+    /// The messages that count towards limits: `depth` without replayed messages.
     pub(crate) fn unread(&self) -> Waiting {
         let from = self.first_new();
         Waiting::between(from, self.end, self.depth().saturating_sub(from.seq - self.next.seq))
     }
 
-    /// The first place from which on no message is part of a replay.
+    /// The first unread position that does not belong to a replay.
     pub(crate) fn first_new(&self) -> Position {
         self.next.max(self.new_from)
     }
@@ -87,7 +88,7 @@ impl ChannelCursor {
         }
     }
 
-    /// Skips all that the channel has got.
+    /// Skips everything that the channel has received.
     pub(crate) fn skip_all(&mut self) {
         self.next = self.end;
         self.deferred_ahead = 0;
@@ -105,14 +106,14 @@ impl ChannelCursor {
         }
     }
 
-    /// Whether the channel may meet deferred publishes that it does not hold.
+    /// Whether the channel may meet deferred publishes that are not pending.
     pub(crate) fn is_behind_deferred(&self) -> bool {
         self.next < self.deferred_from
     }
 
-    /// The reading for the journal.
+    /// The cursor as the journal stores it.
     pub(crate) fn saved(&self) -> SavedCursor {
-        // After a channel has gone back, a start searches deferred publishes from `next` on.
+        // After a rewind, a start searches the log for deferred publishes from `next` on.
         let is_behind = self.is_behind_deferred();
         SavedCursor {
             next: self.next,
@@ -123,7 +124,7 @@ impl ChannelCursor {
     }
 }
 
-/// The readings of one channel. The sums cost the same for any number of parts.
+/// The cursors of one channel. Their sums cost the same for any number of logs.
 #[derive(Debug, Default)]
 pub(crate) struct ChannelCursors {
     own: ChannelCursor,
@@ -141,7 +142,7 @@ pub(crate) struct ChannelCursors {
 }
 
 impl ChannelCursors {
-    /// The readings of a channel that begins the own log at `next`.
+    /// Creates the cursors of a channel that starts reading the topic's own log at `next`.
     pub(crate) fn new(next: Position) -> Self {
         Self { own: ChannelCursor::new(Age::default(), next), ..Self::default() }
     }
@@ -150,7 +151,7 @@ impl ChannelCursors {
         if log_id == LogId::OWN { Some(&self.own) } else { self.others.get(&log_id) }
     }
 
-    /// Takes a reading out. After a change, [`put`](Self::put) it back.
+    /// Takes a cursor out. After a change, [`put`](Self::put) it back.
     pub(crate) fn take(&mut self, log_id: LogId) -> Option<ChannelCursor> {
         if log_id == LogId::OWN {
             return Some(std::mem::take(&mut self.own));
@@ -167,7 +168,7 @@ impl ChannelCursors {
         Some(cursor)
     }
 
-    /// Adds the reading of a part that has none.
+    /// Adds the cursor of a log that has none.
     pub(crate) fn put(&mut self, log_id: LogId, mut cursor: ChannelCursor) {
         if !cursor.has_unread() {
             // Deferred publishes that were damaged or lost have been passed as well.
@@ -190,7 +191,7 @@ impl ChannelCursors {
         self.others.insert(log_id, cursor);
     }
 
-    /// Changes the reading of a part, if there is one.
+    /// Changes the cursor of a log, if there is one.
     #[inline] // for each publish
     pub(crate) fn change<R>(
         &mut self,
@@ -206,18 +207,18 @@ impl ChannelCursors {
         Some(result)
     }
 
-    /// All readings, by the numbers of their parts.
+    /// All cursors, ordered by the ids of their logs.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (LogId, &ChannelCursor)> {
         let others = self.others.iter().map(|(&log_id, cursor)| (log_id, cursor));
         std::iter::once((LogId::OWN, &self.own)).chain(others)
     }
 
-    /// The numbers of all parts that have a reading.
+    /// The ids of all logs that have a cursor.
     pub(crate) fn logs(&self) -> Vec<LogId> {
         self.iter().map(|(log_id, _)| log_id).collect()
     }
 
-    /// The parts with unread records: the own log, then the oldest first.
+    /// The logs with unread records: the own log, then the oldest first.
     pub(crate) fn with_unread(&self) -> impl Iterator<Item = LogId> {
         let own = self.own.has_unread().then_some(LogId::OWN);
         own.into_iter().chain(self.unread.iter().map(|&(_, log_id)| log_id))
@@ -247,18 +248,18 @@ impl ChannelCursors {
         self.stalled_depth
     }
 
-    /// Whether the channel waits for the repair of any part.
+    /// Whether the channel waits for the repair of any log.
     pub(crate) const fn wait_for_repair(&self) -> bool {
         self.awaited_repairs > 0
     }
 
-    /// Whether another node is to take this part.
+    /// Whether this chapter is being handed over to another node.
     pub(crate) fn is_handed_over(&self, log_id: LogId) -> bool {
         self.stalled.contains(&log_id) && self.get(log_id).is_some_and(|it| it.is_handed_over)
     }
 
-    /// Whether a part that another node is to take has unread messages, while a later part of its
-    /// writer goes on here.
+    /// Whether a chapter that is being handed over has unread messages, while a later chapter of
+    /// the same writer is still delivered here.
     pub(crate) fn would_pass_handed_over(&self) -> bool {
         let waiting = self.stalled.iter().filter_map(|log_id| self.get(*log_id));
         waiting.filter(|older| older.is_handed_over && older.has_unread()).any(|older| {
@@ -268,7 +269,8 @@ impl ChannelCursors {
         })
     }
 
-    /// Whether a part can be read that its writer has written before one that `is_meant`.
+    /// Whether a readable chapter has unread records, and its writer wrote it before a chapter that
+    /// `is_meant` selects.
     pub(crate) fn has_unread_before(&self, is_meant: impl Fn(LogId) -> bool) -> bool {
         let readable = self.unread.iter().filter(|(_, log_id)| !self.stalled.contains(log_id));
         readable.map(|(age, _)| age).any(|age| {
@@ -276,12 +278,12 @@ impl ChannelCursors {
         })
     }
 
-    /// Messages that are not handed out yet, without deferred ones.
+    /// The number of messages that are not delivered yet, without deferred ones.
     pub(crate) fn depth(&self) -> u64 {
         self.own.depth() + self.depth
     }
 
-    /// The messages that bounds count.
+    /// The messages that count towards limits.
     pub(crate) fn unread(&self) -> Waiting {
         self.own.unread().and(self.waiting)
     }

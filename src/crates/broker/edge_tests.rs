@@ -1,4 +1,4 @@
-//! Tests of edge cases: damage, lost power, full queues, consumers that do not read.
+//! Tests of edge cases: damage, power failures, full queues, consumers that do not read.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -114,7 +114,7 @@ pub(crate) fn publish_at(topic: &mut Topic<MemoryDisk>, ids: &IdSource, bodies: 
     topic.publish(&mut batch, ids, now, &mut Wakes::default()).expect("the disk is fine");
 }
 
-/// Searches a place, and moves the channel `c` there.
+/// Searches for a position, and moves the channel `c` there.
 pub(crate) fn seek(topic: &mut Topic<MemoryDisk>, mut seek: crate::Seek, now: Now) -> crate::Moved {
     while !topic.search(&mut seek, now).expect("reads") {}
     topic.seek("c", &seek, now, &mut Wakes::default()).expect("the channel is there")

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_storage::Disk;
 
-/// File with the mark below which message ids were given out, as a decimal number.
+/// The file with the high-water mark of message ids, as a decimal number. All ids that were given
+/// out are below it.
 pub const IDS_FILE: &str = "message-ids";
 
 /// The same for a mark that could not replace that file, because its sync has failed.
@@ -85,7 +86,7 @@ impl IdSource {
 
     /// Saves the [`mark`](Self::mark) for the next start. The first one after a start or a
     /// [`raise`](Self::raise) is always durable. These may put the counter ahead of the clock, so
-    /// ids would go back if a power cut took that mark.
+    /// ids would go back if that mark were lost in a power failure.
     ///
     /// # Errors
     ///

@@ -23,12 +23,12 @@ pub enum Unanswered {
     NotOwner,
 }
 
-/// An unfinished message: its place in a log, and its number of deliveries.
+/// An unfinished message: its position in a log, and its number of deliveries.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingMessage {
-    /// The part that has its record.
+    /// The log that has its record.
     pub(crate) log_id: LogId,
-    /// Its place there.
+    /// The position of the record in that log.
     pub(crate) position: Position,
     /// Message id.
     pub(crate) id: u64,
@@ -40,22 +40,25 @@ pub(crate) struct PendingMessage {
     pub(crate) is_saved: bool,
     /// The body, only when the log cannot be read again (ephemeral topics).
     pub(crate) body: Option<Arc<[u8]>>,
-    /// For `in_order`: the hash of its key, its standing there, and the size of its record.
+    /// For `in_order`: the hash of its key, whether it has that key's turn, and the size of its
+    /// record.
     pub(crate) key: u32,
     pub(crate) turn: Turn,
     pub(crate) bytes: u32,
 }
 
-/// The standing of a message among those of its key. It means nothing without `in_order`.
+/// The state of a message among those with the same key. It means nothing without `in_order`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Turn {
-    /// It keeps its key busy.
+    /// The message has the turn, and keeps its key busy.
     Has,
-    /// It does not.
+    /// The message does not have the turn.
     Waits,
-    /// It does not, and the channel holds it only because it has read on past it.
+    /// The message does not have the turn, and is pending only because the channel has read ahead
+    /// past it.
     Passed,
-    /// The same, and it is no replay. So the bounds of policies count it, and it may expire.
+    /// As `Passed`, but the message is not replayed. So it counts towards the limits of policies,
+    /// and may expire.
     Fresh,
 }
 
@@ -104,7 +107,7 @@ impl PendingMessage {
         Stamp { id: self.id, timestamp: self.timestamp }
     }
 
-    /// What it counts for bounds while it stands in a line.
+    /// What the message counts towards limits while it is in a key queue.
     pub(crate) fn counted(&self) -> Waiting {
         if self.turn == Turn::Fresh { Waiting::one(self.bytes.into()) } else { Waiting::default() }
     }

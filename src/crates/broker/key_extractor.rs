@@ -1,4 +1,4 @@
-//! Finds the key and the id of a message, before the topic's lock is taken.
+//! Finds the ordering key and the dedup id of a message, before the topic's lock is taken.
 
 mod canonical;
 
@@ -46,7 +46,8 @@ pub struct Fields {
     pub id: Option<Pointer>,
 }
 
-/// What the publisher says of a message. It wins over the policy. Empty: it says nothing.
+/// The key and the id that the publisher gives a message. They take precedence over the policy. An
+/// empty field is not set.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Named<'a> {
     /// The key.
@@ -109,7 +110,7 @@ impl<'a> Named<'a> {
     }
 }
 
-/// The policies of a topic that mark its messages.
+/// The policies of a topic that give its messages an ordering key or a dedup id.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct KeyExtractor {
     /// Where the key and the id are.
@@ -119,7 +120,7 @@ pub struct KeyExtractor {
 }
 
 impl KeyExtractor {
-    /// The marks of one message.
+    /// Returns the ordering key and the dedup id of one message.
     pub fn extract(&self, body: &[u8], named: Named<'_>) -> MessageKeys {
         let key = match (named.key, &self.fields.key) {
             ([], pointer) => pointer.as_ref().and_then(|pointer| pointer.key_of(body)),

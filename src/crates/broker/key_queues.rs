@@ -1,11 +1,11 @@
 //! The messages of a channel with `in_order`, by key.
 //!
-//! One message of a key *has the turn*: it is in flight, or will be again. The others stand in the
-//! key's line, by id. [`PendingMessages`](crate::pending_messages::PendingMessages) moves messages
+//! One message of a key *has the turn*: it is in flight, or will be again. The others wait in the
+//! key's queue, by id. [`PendingMessages`](crate::pending_messages::PendingMessages) moves messages
 //! in and out.
 //!
 //! A message from before a change of the policy `key` may belong to any key. While there is one,
-//! all messages share one line.
+//! all messages share one queue.
 
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
@@ -26,7 +26,7 @@ pub(crate) const NO_KEY: u32 = 1;
 /// the record back, so it is read again before the message is delivered.
 pub(crate) const UNREADABLE_KEY: u32 = u32::MAX;
 
-/// The keys that have a message with the turn, or in their line.
+/// The keys that have a message with the turn, or in their queue.
 #[derive(Debug, Default)]
 pub(crate) struct KeyQueues {
     by_key: FxHashMap<u32, KeyQueue>,
@@ -34,13 +34,14 @@ pub(crate) struct KeyQueues {
     free: VecDeque<u32>,
     /// Number of messages with the turn.
     turns: usize,
-    /// Number of messages in all lines.
+    /// Number of messages in all queues.
     len: usize,
-    /// Those that the channel has passed. Deferred publishes may wait for it to read on.
+    /// The number of those that the cursor has passed. Deferred publishes may be queued ahead of
+    /// the cursor.
     passed: usize,
-    /// Those that the bounds of policies count.
+    /// Those that count towards the limits of policies.
     fresh: Waiting,
-    /// While all keys share one line: the id of the newest message whose key is outdated.
+    /// While all keys share one queue: the id of the newest message whose key is outdated.
     merged_until: Option<u64>,
 }
 
@@ -72,38 +73,38 @@ impl KeyQueues {
         self.len
     }
 
-    /// The messages in lines that the channel has read, and could not deliver.
+    /// The number of queued messages that the channel has read but could not deliver.
     pub(crate) const fn passed(&self) -> usize {
         self.passed
     }
 
-    /// The messages in lines that no consumer has had, and that were not deferred.
+    /// The queued messages that no consumer has had, and that were not deferred.
     pub(crate) const fn fresh(&self) -> Waiting {
         self.fresh
     }
 
-    /// About the number of keys that can go on.
+    /// The approximate number of keys that can advance.
     pub(crate) fn free_len(&self) -> usize {
         self.free.len()
     }
 
-    /// Whether no key has a message on its way, or could have. Each line then begins with a
+    /// Whether no key has a message on its way, or could have. Each queue then begins with a
     /// deferred publish that waits for the channel to read up to it.
     pub(crate) fn wait_for_cursor(&self) -> bool {
         self.turns == 0 && self.free.is_empty()
     }
 
-    /// Whether all keys share one line.
+    /// Whether all keys share one queue.
     pub(crate) const fn is_merged(&self) -> bool {
         self.merged_until.is_some()
     }
 
-    /// The key of the line in which the messages of `key` stand.
+    /// The key of the queue in which the messages of `key` wait.
     pub(crate) const fn queue_of(&self, key: u32) -> u32 {
         if self.is_merged() && key != UNKNOWN_KEY { NO_KEY } else { key }
     }
 
-    /// Makes all keys share one line, until the message with this id is finished.
+    /// Makes all keys share one queue, until the message with this id is finished.
     pub(crate) fn merge_until(&mut self, id: u64) {
         let was_merged = self.is_merged();
         self.merged_until = self.merged_until.max(Some(id));
@@ -124,7 +125,7 @@ impl KeyQueues {
         self.recheck(NO_KEY);
     }
 
-    /// Gives each key its own line again, if no message with an outdated key is left.
+    /// Gives each key its own queue again, if no message with an outdated key is left.
     fn split_if_due(&mut self) {
         let Some(until) = self.merged_until else { return };
         let is_needed = |queue: &KeyQueue| {
@@ -165,12 +166,12 @@ impl KeyQueues {
         self.turns -= usize::from(self.change(key, |queue| queue.turns -= 1).is_some());
     }
 
-    /// Lets a key go on whose first message was not due before.
+    /// Lets a key advance whose first message was not due before.
     pub(crate) fn recheck(&mut self, key: u32) {
         self.change(key, |_| ());
     }
 
-    /// Changes a line. Removes it if it is empty, and lists it if it is free.
+    /// Changes a queue. Removes it if it is empty, and lists it if it is free.
     fn change<R>(&mut self, key: u32, change: impl FnOnce(&mut KeyQueue) -> R) -> Option<R> {
         let key = self.queue_of(key);
         let Entry::Occupied(mut entry) = self.by_key.entry(key) else { return None };
@@ -184,7 +185,7 @@ impl KeyQueues {
         Some(result)
     }
 
-    /// Puts a message into the line of its key.
+    /// Puts a message into the queue of its key.
     pub(crate) fn push(&mut self, pending: PendingMessage) {
         self.len += 1;
         self.fresh = self.fresh.and(pending.counted());
@@ -228,7 +229,7 @@ impl KeyQueues {
         None
     }
 
-    /// Takes the first message of a line, if `is_taken` says so.
+    /// Takes the first message of a queue, if `is_taken` says so.
     pub(crate) fn take_first(
         &mut self,
         key: u32,
@@ -239,7 +240,7 @@ impl KeyQueues {
         Some(pending)
     }
 
-    /// Takes one message out of its line.
+    /// Takes one message out of its queue.
     pub(crate) fn take(&mut self, key: u32, id: u64, log_id: LogId) -> Option<PendingMessage> {
         self.get_mut(key, id, log_id)?;
         let pending =
@@ -287,7 +288,7 @@ impl KeyQueues {
         queue.waiting.get_mut(place).filter(|it| (it.id, it.log_id) == (id, log_id))
     }
 
-    /// The keys that have a line. They are sorted, so that nothing depends on the hash.
+    /// The keys that have queued messages. They are sorted, so that nothing depends on the hash.
     pub(crate) fn keys(&self) -> Vec<u32> {
         let with_queue = self.by_key.iter().filter(|(_, queue)| !queue.waiting.is_empty());
         let mut keys = Vec::from_iter(with_queue.map(|(key, _)| *key));
@@ -295,7 +296,7 @@ impl KeyQueues {
         keys
     }
 
-    /// All messages in lines.
+    /// All queued messages.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &PendingMessage> {
         self.keys().into_iter().flat_map(|key| &self.by_key[&key].waiting)
     }
@@ -312,8 +313,9 @@ impl KeyQueues {
             .min_by_key(|it| (it.timestamp, it.id))
     }
 
-    /// Lines behind a message with the turn: its id and attempts, the length, and the first that
-    /// waits. Those behind a second attempt come first, then the longest.
+    /// Up to `count` queues that wait behind a message with the turn. For each it gives that
+    /// message's id and attempts, the queue's length, and its first message. Queues behind a
+    /// redelivered message come first, then the longest.
     pub(crate) fn longest(&self, count: usize) -> Vec<((u64, u16), usize, &PendingMessage)> {
         let busy = self.by_key.values().filter(|queue| queue.turns > 0);
         let mut all = Vec::from_iter(

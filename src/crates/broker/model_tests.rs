@@ -1,5 +1,5 @@
 //! The broker against a naive model: no message lost, none in two places, for random commands,
-//! restarts, crashes, power losses and full disks. Channel 2 is ephemeral.
+//! restarts, crashes, power failures and full disks. Channel 2 is ephemeral.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -133,7 +133,7 @@ struct World {
     unsynced_from: u64,
     /// Not synced before a restart, so that no later sync need cover them.
     never_synced: BTreeSet<u64>,
-    /// Published and not synced before a power loss. They may arrive or not.
+    /// Published and not synced before a power failure. They may arrive or not.
     doubtful: BTreeSet<u64>,
 }
 
@@ -274,7 +274,7 @@ impl World {
         let failure = is_failing.then_some(std::io::ErrorKind::StorageFull);
         self.files.log.set_failure(failure);
         self.files.compacted.set_failure(failure);
-        // Room for the start of some changes, which a crash then leaves unfinished.
+        // There is disk space for the start of some changes, which a crash then leaves unfinished.
         self.files.journal.set_free_space(is_failing.then_some(100));
         self.topic.rewrite_unsynced(&Owner);
         assert!(is_failing || !self.topic.lock().needs_rewrite(), "the disk is well again");
@@ -328,7 +328,7 @@ fn run(steps: Vec<Step>) {
         let lost = world.channels[&channel].waiting.keys();
         let lost: Vec<_> = lost.filter(|number| !world.doubtful.contains(number)).collect();
         if channel == EPHEMERAL && !world.is_depth_exact {
-            continue; // the model does not know how much room it had
+            continue; // the model does not know how much capacity it had
         }
         assert!(lost.is_empty(), "lost in channel {channel}: {lost:?}");
     }

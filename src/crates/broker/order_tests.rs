@@ -288,7 +288,7 @@ fn a_message_that_is_given_up_frees_its_key_when_it_is_stored_and_returns_with_i
     assert_eq!([bench.pull(), bench.finish("a:2")], ["", "a:1"]);
 }
 
-/// Requeued messages are moved out of their files here, and crashes go back to a checkpoint.
+/// Compaction moves requeued messages out of their files here, and crashes go back to a checkpoint.
 #[test]
 fn no_key_skips_a_message_or_has_two_in_flight() {
     for seed in 0..60 {

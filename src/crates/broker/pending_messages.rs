@@ -1,4 +1,5 @@
-//! The unfinished messages of a channel that it has handed out or deferred.
+//! The pending messages of a channel: those that it has read or deferred, and that are not
+//! finished.
 
 mod changes;
 mod turns;
@@ -17,17 +18,19 @@ use crate::places::Places;
 use crate::topic::replication::Updates;
 use crate::{ConsumerId, Unanswered};
 
-/// Most delays that end in one call. The others stay due, so the next call follows at once.
+/// The maximum number of delays that end in one call. The others stay due, so the next call follows
+/// at once.
 const ENDED_MAX: u64 = 16_384;
 
 /// Attempts from which a message counts as failing. Client libraries give up after as many.
 const FAILING_ATTEMPTS_MIN: u16 = 5;
 
-/// Most failing messages that are noted. Further ones get a place at a later attempt.
+/// The maximum number of failing messages that are noted. Further ones can be noted at a later
+/// attempt.
 const FAILING_MAX: usize = 16;
 
-/// Unfinished messages, each in exactly one of three places: ready again, deferred, or in flight.
-/// With `in_order` there is a fourth: behind another message of the same key.
+/// Unfinished messages, each in exactly one of three states: ready again, deferred, or in flight.
+/// With `in_order` there is a fourth: in a key queue, behind another message with the same key.
 ///
 /// Every step costs the same for any number of messages. That includes finding the part of the log
 /// that is needed, and the changes for a checkpoint.
@@ -35,7 +38,7 @@ const FAILING_MAX: usize = 16;
 pub(crate) struct PendingMessages {
     /// Ready to be delivered.
     ready: Requeued,
-    /// By due time, part and seq. Two parts may have the same id.
+    /// Ordered by due time, log and seq. The id would not do, since two logs may have the same one.
     deferred: BTreeMap<(Moment, LogId, u64), (PendingMessage, Due)>,
     in_flight: InFlight,
     key_queues: Option<Box<KeyQueues>>,
@@ -74,13 +77,13 @@ impl PendingMessages {
         self.note(Slot::Deferred(moment, log_id, seq));
     }
 
-    /// The end of the delay of the message at `place`, if it is deferred.
+    /// The end of the delay of the message in `slot`, if it is deferred.
     pub(crate) fn due_at(&self, place: Slot) -> Option<Due> {
         let Slot::Deferred(moment, log_id, seq) = place else { return None };
         self.deferred.get(&(moment, log_id, seq)).map(|(_, due)| *due)
     }
 
-    /// Sorts the deferred messages anew. Their places change, so a whole checkpoint must follow.
+    /// Sorts the deferred messages anew. Their slots change, so a whole checkpoint must follow.
     pub(crate) fn clock_was_set(&mut self, now: Now) {
         let all = std::mem::take(&mut self.deferred).into_values();
         let all = all.map(|(pending, due)| (pending, due.after_step(now)));
@@ -244,7 +247,7 @@ impl PendingMessages {
         in_flight.chain(ready).chain(behind).chain(deferred)
     }
 
-    /// Points the message at `place` to its new record. It is finished in its old place.
+    /// Points the message in `slot` to its new record. It counts as finished at its old position.
     pub(crate) fn move_record(&mut self, place: Slot, log_id: LogId, position: Position) {
         if let Slot::Deferred(moment, old, seq) = place {
             let Some((pending, due)) = self.deferred.remove(&(moment, old, seq)) else { return };
@@ -268,7 +271,7 @@ impl PendingMessages {
         self.note(place);
     }
 
-    /// The message at `place`, if it is still there.
+    /// The message in `slot`, if it is still there.
     pub(crate) fn get_mut(&mut self, place: Slot) -> Option<&mut PendingMessage> {
         match place {
             Slot::InFlight(id) => self.in_flight.pending_mut(id),
@@ -340,7 +343,7 @@ impl PendingMessages {
         self.changes.begin();
     }
 
-    /// Drops recorded places without changes. There are many, since most messages finish soon.
+    /// Drops recorded slots without changes. There are many, since most messages finish soon.
     pub(crate) fn sweep_changes(&mut self) {
         let mut places = self.changes.take_places();
         places.retain(|&place| self.get_mut(place).is_some_and(|pending| !pending.is_saved));

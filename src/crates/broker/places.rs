@@ -1,22 +1,23 @@
-//! The ranges of the logs that a channel still needs.
+//! The positions in the logs that a channel still needs for its pending messages.
 
 use std::collections::BTreeMap;
 
 use grapevine_storage::{LogId, Position};
 
-/// Bytes of the log per entry of [`Places`]: few entries, and small beside a segment.
+/// The bytes of a log that one bucket covers: enough to need few buckets, but much less than a
+/// segment.
 const STRETCH_BYTES: u64 = 64 * 1024;
 
-/// Counts the messages that a channel holds, by ranges of each part.
+/// Counts a channel's pending messages in buckets, each of which covers a range of one log.
 ///
-/// This gives the first position needed without a look at each message.
+/// This gives the first position that is still needed without visiting each message.
 #[derive(Debug, Default)]
 pub(crate) struct Places(BTreeMap<(LogId, u64), Stretch>);
 
 #[derive(Debug)]
 struct Stretch {
     messages: u64,
-    /// The lowest position added since the range was last empty.
+    /// The lowest position that was added since the bucket was last empty.
     first: Position,
 }
 
@@ -43,12 +44,12 @@ impl Places {
         self.0.clear();
     }
 
-    /// The first position needed, or one less than `STRETCH_BYTES` before it.
+    /// The first position that is needed, or a position less than `BUCKET_BYTES` before it.
     pub(crate) fn floor(&self, log_id: LogId) -> Option<Position> {
         self.of(log_id).next().map(|stretch| stretch.first)
     }
 
-    /// The number of messages held in a part.
+    /// The number of pending messages in a log.
     pub(crate) fn len(&self, log_id: LogId) -> u64 {
         self.of(log_id).map(|stretch| stretch.messages).sum()
     }
@@ -57,7 +58,7 @@ impl Places {
         self.0.range((log_id, 0)..=(log_id, u64::MAX)).map(|(_, stretch)| stretch)
     }
 
-    /// Bounds for the number of messages held from `first` to `end`: at least, and at most.
+    /// A lower and an upper bound for the number of pending messages from `first` to `end`.
     pub(crate) fn count(&self, log_id: LogId, first: Position, end: Position) -> (u64, u64) {
         let from = first.offset / STRETCH_BYTES;
         let to = end.offset / STRETCH_BYTES;

@@ -1,4 +1,4 @@
-//! Policies: bounds, expiry, retention, copies, dead letters and order of topics and channels.
+//! Policies: limits, expiry, retention, replication, dead letters and order of topics and channels.
 //!
 //! A policy has patterns for names, and some settings. A queue takes each setting from the first
 //! matching policy that has it. So exceptions come first, and a policy names only the settings that
@@ -23,9 +23,9 @@ pub enum Overflow {
 /// The settings of a policy or a queue. `None`: not set.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Rules {
-    /// Most bytes that wait.
+    /// The maximum number of bytes that may wait.
     pub max_bytes: Option<u64>,
-    /// Most messages that wait.
+    /// The maximum number of messages that may wait.
     pub max_messages: Option<u64>,
     /// What happens when the queue is full.
     pub overflow: Option<Overflow>,
@@ -101,12 +101,12 @@ impl Policies {
             .any(|policy| policy.rules.max_attempts.is_some() || policy.rules.in_order.is_some())
     }
 
-    /// Whether any topic can have copies.
+    /// Whether any topic can be replicated.
     pub fn has_replicas(&self) -> bool {
         self.0.iter().any(|policy| policy.rules.replicas > Some(1))
     }
 
-    /// The number of copies of a topic. General policies count for dead letters too.
+    /// The replication factor of a topic. General policies count for dead letters too.
     pub fn replicas(&self, topic: &str) -> Option<u8> {
         self.0.iter().filter(|it| it.topic.fits(topic)).find_map(|policy| policy.rules.replicas)
     }
@@ -123,7 +123,7 @@ impl Policies {
 
     /// The policies that match a topic or one of its channels, each with its number, from 1.
     pub fn matching(&self, topic: &str, channel: Option<&str>) -> Vec<(usize, &Policy)> {
-        // Dead letters are old when they come. General bounds would drop or refuse them.
+        // Dead letters are old when they come. General limits would drop or refuse them.
         let is_dead = topic.ends_with(DEAD_SUFFIX);
         let fits = |(_, policy): &(usize, &Policy)| {
             policy.topic.fits(topic)
@@ -137,7 +137,7 @@ impl Policies {
         (1..).zip(&self.0).filter(fits).collect()
     }
 
-    /// What marks the messages of a topic; `None` if no policy does.
+    /// The extractor of a topic's ordering keys and dedup ids; `None` if no policy needs either.
     pub fn key_extractor(&self, topic: &TopicName) -> Option<KeyExtractor> {
         let fields = self.fields(topic);
         let has_ids = self.rules(topic, None).once.is_some();

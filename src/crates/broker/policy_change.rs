@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 use crate::policy::{Overflow, Policies, Policy, Rules};
 use crate::{Fields, Pattern};
 
-/// Most patterns with a `*` whose overlaps are examined, since there is one for each pair.
+/// The maximum number of patterns with a `*` whose overlaps are examined, since there is one for
+/// each pair.
 const OVERLAPPING_MAX: usize = 32;
 
-/// Most queues that stand for patterns. Each is compared with all policies.
+/// The maximum number of queues that stand for patterns. Each is compared with all policies.
 const EXAMPLES_MAX: usize = 10_000;
 
 /// A topic or one of its channels. Names with a `*` stand for all that no more specific pattern

@@ -1,5 +1,6 @@
-//! A topic behaves the same with and without copies (rule T1), wherever its parts end, move or are
-//! forgotten (rule T2). In the end another node takes the copies over, and must have the same.
+//! A topic behaves the same with and without replication (rule T1), wherever its chapters end, are
+//! compacted or are forgotten (rule T2). Each history runs on twins, of which one is replicated. In
+//! the end that one fails over to another node, which must have the same messages.
 //!
 //! `GRAPEVINE_TWIN_HISTORIES` sets the number of histories of each kind.
 
@@ -28,9 +29,10 @@ const CHANNELS: [&str; 3] = ["c", "d", "e#ephemeral"];
 enum Kind {
     /// Restarts. Messages come in the same order.
     Restarts,
-    /// Restarts and moves. Consumers take all that is ready, since a move changes the order.
+    /// Restarts and compaction. Consumers take all that is ready, since compaction changes the
+    /// order.
     Moves,
-    /// Restarts, a bound, and a time to live.
+    /// Restarts, a limit, and a time to live.
     Limits,
     /// Retention and replays.
     Replays,
@@ -109,7 +111,7 @@ fn policies(kind: Kind) -> Arc<Policies> {
 /// A delivery: the message's number and its attempts.
 type Got = (u64, u16);
 
-/// A server and its consumers.
+/// A node and its consumers.
 struct Twin {
     node: Node,
     now: Now,
@@ -230,7 +232,7 @@ impl Twin {
         Vec::from_iter(picked).iter().filter_map(|number| pending.remove(number)).collect()
     }
 
-    /// The figures of `/stats` that do not say where messages are stored.
+    /// The statistics of `/stats` that do not say where messages are stored.
     fn stats(&self) -> String {
         let stats = self.node.lock().stats(self.now, &|_| true);
         let channels = stats.channels.iter().map(|it| {
@@ -285,8 +287,8 @@ fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
         channels.push(CHANNELS[0]);
     }
     if kind == Kind::Limits {
-        // Replicas do not hear of a first delivery, so the heir's limits would count it as unread.
-        // The consumers hand their messages back, as at a clean stop.
+        // A first delivery is not reported to replicas, so the successor's limits would count it as
+        // unread. The consumers hand their messages back, as at a clean stop.
         for &channel in &channels {
             plain.take(Step::Leave(channel));
             chapter.take(Step::Leave(channel));
@@ -294,7 +296,7 @@ fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
     }
     let is_there = |name: &&str| plain.node.lock().has_channel(name);
     let mut heir = Twin::new(chapter.node.heir(chapter.now), chapter.now);
-    // A replay ends with a takeover. Backlog goes to a channel that was deleted during the pause.
+    // A replay ends with a failover. Backlog goes to a channel that was deleted during the pause.
     let has_more = heir.node.lock().channel_names().any(|name| !is_there(&&**name));
     let [a, b, c] = [&mut plain, &mut chapter, &mut heir].map(|twin| twin.rest(&channels));
     let is_same = a == b && (a == c || kind == Kind::Replays || has_more);

@@ -21,7 +21,7 @@ fn grows_with_the_work(work: fn(u64)) {
     assert!(many < 20 * few, "{few} steps for 500 consumers, {many} for 5,000");
 }
 
-/// A channel whose consumers wait, each with room for one message.
+/// A channel whose consumers wait, each with credit for one message.
 fn waiting(channel_name: &str, count: u64, mem_queue_size: u64) -> Topic<MemoryDisk> {
     let mut topic = topic_named("t", &MemoryDisk::default(), mem_queue_size);
     channel(&mut topic, channel_name);

@@ -1,4 +1,5 @@
-//! Hands a channel's messages out: to a consumer, to the dead letters, or to a policy that drops.
+//! Passes a channel's messages on: to a consumer, to the dead letters, or to a policy that drops
+//! them.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -18,13 +19,13 @@ use crate::topic::dead_letters::{DEAD_LETTERS_MAX, NO_CONSUMER};
 use crate::topic_log::TopicLogs;
 use crate::{ConsumerId, Delivery, PullLimits, Pulled, Wakes};
 
-/// What a message that is set aside counts in a pull, in bytes.
+/// The bytes that a message counts towards the limit of a pull if it is set aside or stalled.
 const SET_ASIDE_BYTES: usize = 1024;
 
-/// Time after which a message tries again whose id another one has in flight.
+/// How long a message is deferred if another message with the same id is in flight.
 const TWIN_DELAY: Duration = Duration::from_secs(1);
 
-/// Time after which a message tries again that is damaged, or is being handed over.
+/// How long a message is deferred if its record is damaged or its chapter is being handed over.
 const STALLED_DELAY: Duration = Duration::from_secs(1);
 
 /// What a pull needs of the topic.
@@ -45,9 +46,10 @@ struct Filling<'a> {
     count: u64,
     fresh: u64,
     keeps_bodies: bool,
-    /// Whether two messages may have one id: they come from two nodes, or from a move.
+    /// Whether two messages may have the same id, because they come from two nodes or one is a
+    /// compacted copy of the other.
     has_twins: bool,
-    /// For `in_order`: the id at which the part that is read stops being the oldest.
+    /// For `in_order`: the id above which another log has an older message than the log being read.
     until_id: u64,
     key_check: &'a KeyCheck,
 }
@@ -113,7 +115,8 @@ impl Channel {
         self.defer(pending, now.after(TWIN_DELAY));
     }
 
-    /// Whether a message is still held, although another node delivers it or has finished it.
+    /// Whether a message is still pending here, although another node delivers it or has finished
+    /// it.
     pub(super) fn is_elsewhere(&self, pending: &PendingMessage) -> bool {
         pending.log_id.is_chapter()
             && self
@@ -137,8 +140,8 @@ impl Channel {
         attempts
     }
 
-    /// Passes a record that is finished at another node, or that the channel holds already: as
-    /// deferred, or in a side part. Returns `false` for all others.
+    /// Skips a record that is finished at another node, or that is already pending as a deferred or
+    /// compacted message. Returns `false` for all other records.
     #[inline] // for each delivery
     fn passes(
         &mut self,
@@ -148,7 +151,7 @@ impl Channel {
         now: Now,
     ) -> bool {
         let is_moved = |ids: &mut std::collections::BTreeSet<_>| {
-            // Outside a replay, a message of another node may have the id of a moved one.
+            // Outside a replay, a message of another node may have the id of a compacted one.
             let is_known = !log_id.is_chapter() || record.position < cursor.new_from;
             is_known && ids.remove(&(log_id.is_chapter(), record.id))
         };
@@ -157,8 +160,8 @@ impl Channel {
             || record.deliver_at != 0 && self.pass_deferred(log_id, cursor, record, now)
     }
 
-    /// Passes a deferred publish that was read from the log. Returns `false` if it must be
-    /// delivered at once: the channel has gone back, and the delay is over.
+    /// Skips a deferred publish that was read from the log. Returns `false` if it must be delivered
+    /// at once, because the channel was rewound and the delay is over.
     fn pass_deferred(
         &mut self,
         log_id: LogId,
@@ -182,7 +185,7 @@ impl Channel {
         true
     }
 
-    /// Sets aside the messages that have had all their deliveries. Returns all that are aside.
+    /// Sets aside the messages that have used up their attempts. Returns all that are set aside.
     pub(crate) fn exhausted(&mut self) -> impl Iterator<Item = &PendingMessage> {
         while self.exhausted.len() < DEAD_LETTERS_MAX && self.sets_aside() {}
         self.exhausted.iter().filter_map(|&id| Some(&self.pending.in_flight().get(id)?.pending))
@@ -193,7 +196,7 @@ impl Channel {
         is_used_up && !self.is_in_flight(pending.id)
     }
 
-    /// Sets the first ready message aside if it has had all its deliveries. Returns whether it did.
+    /// Sets the first ready message aside if it has used up its attempts. Returns whether it did.
     fn sets_aside(&mut self) -> bool {
         mutant!(ExceedsMaxAttempts, return false);
         let first = self.pending.first_ready().filter(|pending| self.has_no_attempt_left(pending));
@@ -203,7 +206,7 @@ impl Channel {
         self.pending.take_ready().map(|pending| self.set_aside(pending)).is_some()
     }
 
-    /// Keeps a message until it is stored as a dead letter. Its key stays busy for so long.
+    /// Keeps a message until it is stored as a dead letter. Its key stays busy until then.
     pub(super) fn set_aside(&mut self, pending: PendingMessage) {
         #[cfg(feature = "mutants")]
         let pending = if grapevine_gossip::mutant!(FreesKeyBeforeDeadLetter) {
@@ -231,7 +234,7 @@ impl Channel {
         }
     }
 
-    /// Drops unread messages that are beyond the channel's bounds, or too old.
+    /// Drops unread messages that are beyond the channel's limits, or too old.
     pub(crate) fn drop_excess<D: Disk>(
         &mut self,
         logs: &mut TopicLogs<D>,
@@ -239,7 +242,7 @@ impl Channel {
         steps: &ClockSteps,
         bytes_left: &mut usize,
     ) -> io::Result<()> {
-        // The oldest part loses first. Any part may have messages that are too old.
+        // Limits drop from the oldest log first, but any log may have messages that are too old.
         let mut newer = self.limited();
         for id in Vec::from_iter(self.cursors.with_unread()) {
             let Some(log) = logs.get_mut(id) else { continue };
@@ -257,7 +260,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Drops from one part what `cut` decides.
+    /// Drops the messages of one log that `cut` selects.
     fn drop_from<D: Disk>(
         &mut self,
         id: LogId,
@@ -305,7 +308,7 @@ impl Channel {
                 ControlFlow::Continue(())
             })?;
             if !is_over {
-                // This passes damaged records too.
+                // This skips damaged records too.
                 cursor.next = cursor.next.max(after);
                 is_over = cursor.next == from;
             }
@@ -317,8 +320,8 @@ impl Channel {
 }
 
 impl Filling<'_> {
-    /// Shares the room between ready and new messages. Pulls take turns at which come first: a
-    /// message that is requeued again and again must not block the others.
+    /// Shares the consumer's credit between requeued and new messages. Pulls alternate in which
+    /// come first, so that a message that is requeued again and again cannot block the others.
     fn fill<D: Disk>(
         &mut self,
         channel: &mut Channel,
@@ -398,7 +401,7 @@ impl Filling<'_> {
         Ok(())
     }
 
-    /// Delivers up to `count` new messages: from the own log, then from the oldest part.
+    /// Delivers up to `count` new messages: from the own log, then from the oldest other log.
     fn fill_new<D: Disk>(
         &mut self,
         channel: &mut Channel,
@@ -415,7 +418,7 @@ impl Filling<'_> {
         Ok(())
     }
 
-    /// As [`read`](Self::read). Returns whether the channel has moved, or waits for a repair.
+    /// As [`read`](Self::read). Returns whether the cursor has moved, or waits for a repair.
     fn read_log<D: Disk>(
         &mut self,
         channel: &mut Channel,
@@ -440,7 +443,7 @@ impl Filling<'_> {
         read.map(|()| has_moved)
     }
 
-    /// Delivers from one part, up to the next jump, until only `stop_at` more may be delivered.
+    /// Delivers from one log, up to the next jump, until only `stop_at` more may be delivered.
     fn read<D: Disk>(
         &mut self,
         channel: &mut Channel,
@@ -468,7 +471,7 @@ impl Filling<'_> {
             }
         })?;
         if !is_early {
-            // This passes damaged records too, unless they wait for their repair.
+            // This skips damaged records too, unless they are waiting for a repair.
             cursor.next = cursor.next.max(after);
         }
         cursor.take_jumps();
@@ -490,7 +493,7 @@ impl Filling<'_> {
     ) {
         cursor.next = record.next;
         if channel.passes(log_id, cursor, record, self.now) {
-            // Its bytes count, so that a pull that passes many ends.
+            // Its bytes count, so that a pull ends even if it skips many records.
             self.bytes_left = self
                 .bytes_left
                 .saturating_sub((record.next.offset - record.position.offset) as usize);
@@ -576,7 +579,8 @@ impl Filling<'_> {
         }
         let Some(pending) = channel.pending.take_ready() else { return Ok(()) };
         if is_handed_over || logs.may_repair(&pending) {
-            // Readers skip damage that no node in reach can repair, so its key goes on too.
+            // Readers skip damage that no reachable node can repair. In that case the message does
+            // not block its key either.
             let keeps_key = is_handed_over || logs.waits_at(&pending);
             let turn = if keeps_key { pending.turn } else { Turn::Waits };
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);

@@ -1,4 +1,5 @@
-//! Keeps a channel in step with the topic's parts: they grow, come, go, and have messages moved.
+//! Keeps a channel in step with the topic's logs as they grow, are added or removed, and are
+//! compacted.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +17,8 @@ use crate::topic::replication::Updates;
 use crate::topic_log::{DeferredPublish, Location};
 
 impl Channel {
-    /// Takes the messages from `from` up to `to` of a part. Only the first `kept` fit.
+    /// Receives the messages of a log from `from` up to `to`. Only the first `kept` fit into the
+    /// channel, and the rest are skipped.
     #[inline] // for each publish
     pub(crate) fn receive(
         &mut self,
@@ -47,7 +49,7 @@ impl Channel {
         }
     }
 
-    /// Holds a deferred publish, unless it is finished at another node.
+    /// Makes a deferred publish pending, unless it is finished at another node.
     pub(crate) fn defer_publish(
         &mut self,
         cursor: &mut ChannelCursor,
@@ -68,14 +70,14 @@ impl Channel {
         self.defer(pending, due);
     }
 
-    /// Begins to read a part, or reads it in another way.
+    /// Sets or replaces the cursor of a log.
     pub(crate) fn set_cursor(&mut self, log_id: LogId, cursor: ChannelCursor) {
         self.cursors.take(log_id);
         self.cursors.put(log_id, cursor);
         self.is_dirty = true;
     }
 
-    /// Begins to read a part whose records were released before.
+    /// Begins to read a log whose records were released earlier.
     pub(crate) fn add_released(&mut self, log_id: LogId, cursor: ChannelCursor, wakes: &mut Wakes) {
         self.counters.messages += cursor.depth();
         self.cursors.put(log_id, cursor);
@@ -83,17 +85,17 @@ impl Channel {
         self.wake_for(self.waiting(), wakes);
     }
 
-    /// Skips the records of a part from `from` up to `to`, which the channel never gets.
+    /// Skips the records of a log from `from` up to `to`, which the channel never gets.
     pub(crate) fn skip(&mut self, log_id: LogId, from: u64, to: Position) {
         self.is_dirty |= self.cursors.change(log_id, |cursor| cursor.skip(from, to)).is_some();
     }
 
-    /// Tells the copies that the channel does not need these records.
+    /// Reports to the replicas that the channel does not need these records.
     pub(crate) fn needs_not(&mut self, log_id: LogId, from: u64, until: u64) {
         self.pending.updates.finish(log_id, from, until);
     }
 
-    /// Stops or resumes the deliveries from a part that another node is to take.
+    /// Stops or resumes the deliveries from a chapter that is being handed over to another node.
     pub(crate) fn set_handed_over(
         &mut self,
         log_id: LogId,
@@ -104,7 +106,8 @@ impl Channel {
         if !is_handed_over {
             return self.wake_for(self.waiting(), wakes);
         }
-        // A first attempt is not told otherwise, and a node that stops cannot wait for long.
+        // First attempts are not reported otherwise, and a node that is stopping cannot wait long
+        // for the answers.
         let in_flight =
             self.pending.in_flight().sorted().into_iter().map(|entry| entry.pending.clone());
         for pending in Vec::from_iter(in_flight.filter(|pending| pending.log_id == log_id)) {
@@ -112,12 +115,12 @@ impl Channel {
         }
     }
 
-    /// Whether a consumer has a message of a part.
+    /// Whether a message of this log is in flight.
     pub(crate) fn has_in_flight(&self, log_id: LogId) -> bool {
         self.pending.in_flight().sorted().into_iter().any(|entry| entry.pending.log_id == log_id)
     }
 
-    /// Stops reading a part that another node delivers. Its messages in flight stay.
+    /// Stops reading a chapter that another node delivers. Its messages in flight stay.
     pub(crate) fn demote(&mut self, log_id: LogId) {
         self.cursors.take(log_id);
         self.drop_waiting(|pending| pending.log_id == log_id);
@@ -135,7 +138,8 @@ impl Channel {
         self.is_dirty = true;
     }
 
-    /// Whether the channel has messages in a part. Drops those that another node delivers.
+    /// Whether the channel has unfinished messages in a log. Drops those that another node
+    /// delivers.
     pub(crate) fn needs(&mut self, log_id: LogId) -> bool {
         let is_pending = |channel: &Self| channel.pending.places().floor(log_id).is_some();
         match self.cursors.get(log_id) {
@@ -148,7 +152,7 @@ impl Channel {
         }
     }
 
-    /// Forgets a part. Answers to its messages in flight are refused.
+    /// Forgets a log. Answers to its messages in flight are refused.
     pub(crate) fn leave_log(&mut self, log_id: LogId, wakes: &mut Wakes) {
         if self.cursors.take(log_id).is_some() {
             self.is_dirty = true;
@@ -168,14 +172,15 @@ impl Channel {
         self.drop_waiting(|pending| pending.log_id == log_id);
     }
 
-    /// Takes the finished records and the attempts that the copies do not know, by part.
-    /// `skipped`: the damaged records of a part that readers skip.
+    /// Takes the finished records and the attempts that the replicas do not know yet, by chapter.
+    /// `skipped` gives the damaged records of a chapter that readers skip.
     pub(crate) fn take_updates(
         &mut self,
         skipped: impl Fn(LogId) -> Ranges,
     ) -> BTreeMap<LogId, (Ranges, PriorAttempts)> {
         let Updates { mut finished, tried } = std::mem::take(&mut self.pending.updates);
-        // All before the first unfinished message is finished, except for what nobody could read.
+        // Everything before the first unfinished message is finished, except for records that
+        // nobody could read.
         let behind = self.cursors.iter().filter(|(log_id, it)| {
             log_id.is_chapter()
                 && it.told < it.end.seq
@@ -213,12 +218,12 @@ impl Channel {
         self.wake_for(count, wakes);
     }
 
-    /// The records that a move must take along.
+    /// The records that compaction must move.
     pub(crate) fn movable(&self) -> impl Iterator<Item = Location> {
         self.pending.iter().filter(|(_, it)| self.may_move(it)).map(|(_, it)| it.location())
     }
 
-    /// Points moved messages to their new places in part `to`. Returns the seqs of these.
+    /// Points compacted messages to their new positions in the log `to`. Returns their new seqs.
     pub(crate) fn point_to(
         &mut self,
         to: LogId,
@@ -234,8 +239,8 @@ impl Channel {
         moved.into_iter().map(|(_, new)| new.seq).collect()
     }
 
-    /// Whether a message needs its record. In a new place, one that another node has finished would
-    /// come again.
+    /// Whether a message needs its record. One that another node has finished does not: at a new
+    /// position it would be delivered again.
     fn may_move(&self, pending: &PendingMessage) -> bool {
         pending.body.is_none() && !self.is_elsewhere(pending)
     }
@@ -290,7 +295,8 @@ impl Channel {
         Ok(())
     }
 
-    /// Moves the place in a part. `fresh` is the reading for a part that the channel has finished.
+    /// Moves the cursor of a log. `fresh` is the cursor to start from if the channel has finished
+    /// the log and has none.
     pub(crate) fn go_to(
         &mut self,
         log_id: LogId,
@@ -302,7 +308,8 @@ impl Channel {
         self.cursors.put(log_id, cursor);
     }
 
-    /// Forgets the messages that it holds, but for some. Those in flight are ready again.
+    /// Forgets the pending messages, except for those that `keeps` selects. Of these, the ones in
+    /// flight become ready again.
     pub(crate) fn keep_pending(
         &mut self,
         keeps: impl Fn(&PendingMessage) -> bool,
@@ -327,7 +334,8 @@ impl Channel {
         self.note_compacted_ids();
     }
 
-    /// Notes the messages in side parts. Their old files may still be there for a replay.
+    /// Notes the pending messages in compacted logs and chapters. Their old files may still be
+    /// there for a replay.
     pub(crate) fn note_compacted_ids(&mut self) {
         let moved = self.pending.iter().filter(|(_, pending)| pending.log_id.is_compacted());
         self.compacted_ids =

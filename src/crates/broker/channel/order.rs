@@ -1,4 +1,4 @@
-//! What `in_order` adds to a channel: it reads on past busy keys, up to a bound.
+//! What `in_order` adds to a channel: it reads ahead past busy keys, up to a limit.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -16,17 +16,17 @@ use crate::topic::gauge::first_at;
 use crate::topic_log::TopicLogs;
 use crate::{OrderLimits, Rules, Settings, Wakes};
 
-/// Most records that one pull reads for their keys.
+/// The maximum number of records that one pull reads to learn their keys.
 const LEARNED_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Order {
     limits: OrderLimits,
-    /// The messages of this channel that the node's count has.
+    /// This channel's share of the node's count of messages in key queues.
     counted: u64,
-    /// Whether the topic expects parts with older messages.
+    /// Whether the topic expects chapters with older messages.
     is_held_up: bool,
-    /// Places of messages whose keys are still to read.
+    /// The slots of the messages whose keys have yet to be read.
     unknown: Vec<Slot>,
 }
 
@@ -52,7 +52,8 @@ pub(super) fn requeued(pending: PendingMessage) -> PendingMessage {
 }
 
 impl Channel {
-    /// `is_held_up`: the topic expects parts with older messages.
+    /// Applies the channel's policies. `is_held_up` says whether the topic expects chapters with
+    /// older messages.
     pub(crate) fn set_rules(&mut self, rules: Rules, settings: &Settings, is_held_up: bool) {
         let is_ordered = rules.in_order == Some(true);
         self.rules = rules;
@@ -63,8 +64,8 @@ impl Channel {
         self.count_behind();
     }
 
-    /// Lets no message pass those that the channel holds with the key of another pointer. Call it
-    /// when the pointer has changed, and when the order begins.
+    /// Keeps all messages from overtaking pending ones whose key came from another pointer. Call it
+    /// when the pointer has changed, and when `in_order` is switched on.
     pub(crate) fn check_pending_keys(&mut self, key_check: &KeyCheck) {
         let known =
             self.pending.iter().map(|(_, pending)| pending).filter(|it| it.key != UNKNOWN_KEY);
@@ -78,26 +79,29 @@ impl Channel {
         self.order.is_some()
     }
 
-    /// The messages that bounds count.
+    /// The messages that count towards the limits of policies.
     pub(crate) fn limited(&self) -> Waiting {
         self.cursors
             .unread()
             .and(self.pending.key_queues().map(KeyQueues::fresh).unwrap_or_default())
     }
 
-    /// Brings the node's count of messages in lines up to date.
+    /// Brings the node's count of messages in key queues up to date.
     pub(super) fn count_behind(&mut self) {
         if let Some(order) = &mut self.order {
             order.count(self.pending.key_queues().map_or(0, KeyQueues::passed) as u64);
         }
     }
 
-    /// Whether the lines are at their bound. A channel without any is never held up by others.
+    /// Whether the key queues are at their limit. A channel whose key queues are empty is never
+    /// stopped by those of other channels.
     ///
-    /// Lines that wait for the reading do not stop it. That happens when an older part is taken
-    /// over. The oldest unread message then goes to the front of its line, so no line grows.
+    /// Key queues that are waiting for the cursor do not stop it. Nor do any after the failover of
+    /// an older chapter: the oldest unread message then goes to the front of its queue, so no queue
+    /// grows.
     ///
-    /// A line that all keys share takes only one message, since none could pass another there.
+    /// A queue that all keys share takes only one message, since no message could overtake another
+    /// there.
     #[inline(never)]
     pub(crate) fn reads_no_further(&self) -> bool {
         let key_queues =
@@ -112,8 +116,9 @@ impl Channel {
         (is_merged || is_at_limit) && !self.lacks_older_messages()
     }
 
-    /// Whether the channel holds messages of a part, and has not read all that their writer has
-    /// published before. That happens after a failover. No line may go on until it has.
+    /// Whether the channel has pending messages of a chapter, but has not read everything that
+    /// their writer published before them. That happens after a failover. No key queue may advance
+    /// until the channel has caught up.
     pub(super) fn lacks_older_messages(&self) -> bool {
         let is_pending =
             |log_id: LogId| !log_id.is_compacted() && self.pending.places().floor(log_id).is_some();
@@ -143,7 +148,7 @@ impl Channel {
         }
     }
 
-    /// Whether a message that was just read goes into a line.
+    /// Whether a message that was just read must wait in a key queue.
     #[inline(never)]
     pub(super) fn must_wait(
         &mut self,
@@ -158,7 +163,7 @@ impl Channel {
             || self.pending.key_queues().is_some_and(|key_queues| key_queues.is_busy(pending.key))
     }
 
-    /// Puts it there. `is_new`: it is neither deferred nor replayed.
+    /// Puts a message into its key queue. `is_new` says that it is neither deferred nor replayed.
     #[inline(never)]
     pub(super) fn pass(&mut self, pending: PendingMessage, is_new: bool) {
         let turn =
@@ -171,7 +176,8 @@ impl Channel {
         self.order.is_some() && self.waiting() > 0
     }
 
-    /// Wakes consumers for what the channel can go on with, unless one is on its way.
+    /// Wakes consumers for the messages that the channel can deliver, unless a woken consumer has
+    /// yet to pull.
     pub(crate) fn wake_for_free_keys(&mut self, wakes: &mut Wakes) {
         mutant!(SkipsWakeOnFreeKey, return);
         if !self.consumers.has_woken() && self.waiting() > 0 {
@@ -179,12 +185,12 @@ impl Channel {
         }
     }
 
-    /// A part with moved messages that is not read yet. These are old, and in no order.
+    /// A compacted log or chapter with unread messages. Such messages are old, and not in order.
     pub(super) fn unread_compacted(&self) -> Option<LogId> {
         self.cursors.readable().find(|log_id| log_id.is_compacted())
     }
 
-    /// The part with the oldest unread message, and the id at which another part is older.
+    /// The log with the oldest unread message, and the id above which another log has an older one.
     pub(super) fn oldest_unread<D: Disk>(
         &mut self,
         logs: &mut TopicLogs<D>,
@@ -202,7 +208,8 @@ impl Channel {
         Some((firsts.first()?.1, firsts.get(1).map_or(u64::MAX, |(message, _)| *message)))
     }
 
-    /// Reads the keys of some messages from the journal. Returns whether deliveries may go on.
+    /// Reads the keys of some of the messages that were restored from the journal, which stores no
+    /// keys. Returns whether deliveries may continue.
     pub(super) fn learn_keys<D: Disk>(
         &mut self,
         logs: &mut TopicLogs<D>,
@@ -235,8 +242,8 @@ impl Channel {
         Ok(false)
     }
 
-    /// A message with what its record adds. A damaged one waits for its repair, unless readers
-    /// skip the damage.
+    /// Completes a message with the key and the size from its record. If the record is damaged, the
+    /// message waits for a repair, unless readers skip the damage.
     fn with_key<D: Disk>(
         &mut self,
         logs: &mut TopicLogs<D>,
@@ -250,7 +257,8 @@ impl Channel {
             pending.key = key;
             pending.bytes = bytes;
             if pending.attempts == 0 && record.deliver_at == 0 {
-                // A side part also has letters that were given back, and these do not expire.
+                // A compacted log also has dead letters that were returned, and these do not
+                // expire.
                 pending.turn =
                     if pending.log_id.is_compacted() { Turn::Passed } else { Turn::Fresh };
             }
@@ -267,7 +275,7 @@ impl Channel {
         Ok(pending)
     }
 
-    /// Puts the first ready message into the line of its real key, if its record has been repaired
+    /// Puts the first ready message into the queue of its real key, if its record has been repaired
     /// since the key was read. Returns whether it did.
     pub(super) fn learn_repaired_key<D: Disk>(
         &mut self,
@@ -286,12 +294,12 @@ impl Channel {
     }
 
     /// Makes the first message of a free key ready. Returns whether there was one. Messages that
-    /// are too old by `cut` go instead.
+    /// are too old by `cut` are dropped instead.
     pub(super) fn give_turn(&mut self, cut: &Cut<'_>) -> bool {
         let cursors = &self.cursors;
         let mut expired = Vec::new();
         let has_given = self.pending.give_turn(|pending| {
-            // A deferred publish must not pass older messages that are not read yet.
+            // A deferred publish must not overtake older messages that are not read yet.
             let is_ahead = cursors
                 .get(pending.log_id)
                 .is_some_and(|it| pending.position >= it.next && it.has_unread());
@@ -314,7 +322,7 @@ impl Channel {
         }
     }
 
-    /// Drops the messages in lines that are too old, and lets every free key go on.
+    /// Drops the messages in key queues that are too old, and lets every free key advance.
     pub(crate) fn sweep_key_queues(&mut self, now: Now, settings: &Settings) {
         let cut = Cut::by_age(self.rules, now, &settings.clock_steps);
         for key in self.pending.key_queues().map(KeyQueues::keys).unwrap_or_default() {
@@ -323,8 +331,8 @@ impl Channel {
         self.count_behind();
     }
 
-    /// Sets a message aside as a dead letter, wherever the channel holds it. Returns whether it has
-    /// such a message.
+    /// Sets a pending message aside as a dead letter, whatever its state. Returns whether the
+    /// channel has such a message.
     pub(crate) fn give_up(&mut self, id: u64, wakes: &mut Wakes) -> bool {
         let pending = match self.pending.in_flight().get(id).map(|entry| entry.consumer) {
             _ if self.exhausted.contains(&id) => return true,

@@ -1,4 +1,4 @@
-//! What a channel does while records of a part with replicas are damaged, and after their repair.
+//! What a channel does while records of a chapter are damaged, and after their repair.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,13 @@ use crate::topic_log::DeferredPublish;
 use crate::{Now, Wakes};
 
 impl Channel {
-    /// Stops reading a part until its damage is repaired or skipped. Returns `false` if the channel
-    /// does not read the part.
+    /// Stops reading a log until its damage is repaired or skipped. Returns `false` if the channel
+    /// does not read that log.
     pub(super) fn wait_for_repair(&mut self, log_id: LogId) -> bool {
         self.cursors.change(log_id, |cursor| cursor.waits_for_repair = true).is_some()
     }
 
-    /// Lets the channel try a damaged part again.
+    /// Lets the channel try to read a damaged log again.
     pub(crate) fn end_wait_for_repair(&mut self, log_id: LogId, wakes: &mut Wakes) {
         let end = |cursor: &mut crate::cursor::ChannelCursor| {
             std::mem::take(&mut cursor.waits_for_repair)
@@ -25,8 +25,8 @@ impl Channel {
         }
     }
 
-    /// Holds those of the `repaired` messages that the channel would not meet by reading on: it has
-    /// skipped them, or they are deferred publishes. The flag marks the latter.
+    /// Makes those `repaired` messages pending that the cursor would not deliver, either because it
+    /// has skipped them or because they are deferred publishes. The flag is set for the latter.
     pub(crate) fn take_repaired(
         &mut self,
         log_id: LogId,

@@ -14,10 +14,10 @@ use crate::topic::recovery::is_in;
 use crate::topic_log::{Age, DeferredPublish, TopicLogs};
 use crate::{Settings, Wakes};
 
-/// Pending messages up to which a checkpoint of a debug build checks the channel.
+/// A debug build checks a channel at each checkpoint if it has at most this many pending messages.
 const CHECKED_MAX: usize = 1_000;
 
-/// A log in which a channel goes on after a start or a failover.
+/// A log that a channel resumes reading after a start or a failover.
 pub(crate) struct RestoredLog<'a, D: Disk> {
     pub(crate) id: LogId,
     pub(crate) records: &'a Log<D>,
@@ -28,8 +28,9 @@ pub(crate) struct RestoredLog<'a, D: Disk> {
 impl Channel {
     /// The entry for the next checkpoint, if the channel has changed.
     ///
-    /// It leaves out the parts in `with_skips`, in which readers skip damage. A position behind
-    /// that would say that the damaged messages are finished. A start goes by the part's state.
+    /// It leaves out the chapters in `with_skips`, in which readers skip damage, because a position
+    /// beyond the damage would say that the damaged messages are finished. For these, a start
+    /// relies on the chapter's replicated state.
     pub(crate) fn checkpoint(
         &mut self,
         now: Now,
@@ -51,7 +52,7 @@ impl Channel {
         Some(entry)
     }
 
-    /// Has the next checkpoint write the channel, if it has got messages.
+    /// Makes the next checkpoint write the channel, if it has received messages.
     pub(crate) const fn touch_grown(&mut self) {
         self.is_dirty |= self.has_grown;
     }
@@ -101,7 +102,7 @@ impl Channel {
 
     /// The channel's whole state, as the journal has it.
     pub(crate) fn saved(&self, now: Now) -> SavedChannel {
-        // After a channel has gone back, a start searches deferred publishes from `next` on.
+        // After a rewind, a start searches the log for deferred publishes from `next` on.
         let is_searched = |pending: &PendingMessage| {
             let cursor = self.cursors.get(pending.log_id);
             cursor.is_some_and(|it| it.is_behind_deferred() && pending.position >= it.next)
@@ -140,7 +141,8 @@ impl Channel {
         }
     }
 
-    /// A channel as the journal has it. `is_inactive`: whether the topic still has such a part.
+    /// Restores a channel from the journal. `is_inactive` says whether the topic still has a
+    /// chapter as an inactive one.
     pub(crate) fn recover<D: Disk>(
         state: Option<SavedChannel>,
         logs: &TopicLogs<D>,
@@ -178,12 +180,12 @@ impl Channel {
         channel
     }
 
-    /// The saved state in a part that the topic does not deliver yet.
+    /// The saved state in a chapter that the topic does not deliver yet.
     pub(crate) fn inactive(&self, log_id: LogId) -> Option<&InactiveCursor> {
         self.inactive.get(&log_id)
     }
 
-    /// Replaces that state.
+    /// Replaces the saved state in an inactive chapter.
     pub(crate) fn set_inactive(&mut self, log_id: LogId, inactive: Option<InactiveCursor>) {
         let is_new = inactive.is_some();
         let before = self.inactive.remove(&log_id);
@@ -193,13 +195,13 @@ impl Channel {
         }
     }
 
-    /// Forgets the saved state in all such parts.
+    /// Forgets the saved state in all inactive chapters.
     pub(crate) fn forget_inactive(&mut self) {
         self.inactive.clear();
     }
 
-    /// Goes on with a part that the topic delivers from now on, where `saved` says. As after a
-    /// restart, its messages do not count as new ones.
+    /// Resumes from `saved` in a chapter that the topic delivers from now on. As after a restart,
+    /// its messages do not count as new ones.
     pub(crate) fn add_chapter<D: Disk>(
         &mut self,
         log: RestoredLog<'_, D>,
@@ -214,8 +216,8 @@ impl Channel {
         self.wake_for(self.waiting(), wakes);
     }
 
-    /// Goes on with a part where `saved` says. `cursor` has the end of the part, and what other
-    /// nodes know.
+    /// Resumes reading a log from `saved`. `cursor` has the end of the log, and what other nodes
+    /// know.
     fn restore<D: Disk>(
         &mut self,
         log: RestoredLog<'_, D>,
@@ -225,7 +227,7 @@ impl Channel {
     ) {
         let RestoredLog { id, records: log, deferred } = log;
         let InactiveCursor { cursor: saved, mut pending } = saved;
-        // After lost power a part with copies may be shorter. The copies bring the rest.
+        // After a power failure a chapter may be shorter. The other replicas send the rest.
         let end = cursor.end;
         let finished = std::mem::take(&mut cursor.elsewhere);
         cursor.next = saved.next.max(log.start()).min(end);
@@ -248,7 +250,7 @@ impl Channel {
             if tried
                 .is_after(Some(&Attempt { attempts: pending.attempts, due: pending.deliver_at }))
             {
-                // Other nodes are not told when a delay is over.
+                // The end of a delay is not reported to other nodes.
                 let deliver_at = if tried.due > now.wall { tried.due } else { 0 };
                 pending.attempts = tried.attempts;
                 pending.deliver_at = deliver_at;
@@ -265,7 +267,7 @@ impl Channel {
         self.cursors.put(id, cursor);
     }
 
-    /// Takes in messages of the side log that the saved state does not know.
+    /// Makes the messages of the compacted log pending that the saved state does not have.
     pub(crate) fn take_in_moved(&mut self, moved: &[SavedMessage], now: Now) {
         if moved.is_empty() {
             return;
@@ -277,7 +279,7 @@ impl Channel {
         self.is_dirty = true;
     }
 
-    /// Takes in an unfinished message.
+    /// Makes a saved message pending again.
     fn take_in(&mut self, saved: &SavedMessage, now: Now) {
         match saved.deliver_at {
             0 => self.pending.add_ready(PendingMessage::saved(saved)),
@@ -294,8 +296,8 @@ impl Channel {
 
 /// A pending message as the journal has it. `due`: the end of its delay.
 fn saved_message(due: Option<Due>, pending: &PendingMessage, now: Now) -> SavedMessage {
-    // Such a message has its key's turn and only waits for its part. Saved with a delay, it would
-    // come back as a deferred publish, which later messages pass.
+    // A message that has its key's turn but no attempts is only waiting for its chapter. If it were
+    // saved with a delay, it would come back as a deferred publish, which later messages overtake.
     let due = due.filter(|_| pending.turn != Turn::Has || pending.attempts > 0);
     let (timestamp, deliver_at) =
         due.map_or((pending.timestamp, 0), |due| due.stored(pending.timestamp, now));

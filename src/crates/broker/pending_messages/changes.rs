@@ -5,32 +5,33 @@ use grapevine_storage::LogId;
 
 use crate::in_flight::PendingMessage;
 
-/// The place of a message within its channel.
+/// Where a pending message is stored within its channel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Slot {
     /// With a consumer. Holds the message id.
     InFlight(u64),
     /// Ready again. Holds the message's number in `Requeued`.
     Ready(u64),
-    /// Deferred. Holds the due time, the part and the seq.
+    /// Deferred. Holds the due time, the log and the seq.
     Deferred(Moment, LogId, u64),
-    /// In the line of its key. Holds the key, the message id and the part.
+    /// In a key queue. Holds the key, the message id and the log.
     Behind(u32, u64, LogId),
 }
 
-/// Places recorded before the next sweep, beyond twice those that the last sweep kept.
+/// How many slots are recorded before the next sweep, beyond twice those that the last sweep kept.
 const STALE_PLACES_MAX: usize = 1_024;
 
 /// Changes since the last checkpoint.
 ///
-/// Nothing is recorded for a channel that holds little, or has mostly changed: it is written whole.
+/// Nothing is recorded for a channel that has few pending messages, or most of whose messages have
+/// changed. Such a channel is written whole.
 #[derive(Debug)]
 pub(crate) struct Changes {
     /// Whether changes are recorded. Otherwise the next checkpoint is a whole one.
     is_noting: bool,
-    /// Places of messages that were added or changed. Some have left since.
+    /// The slots of messages that were added or changed. Some have left since.
     places: Vec<Slot>,
-    /// Parts and seqs of saved messages that left or changed.
+    /// The logs and seqs of saved messages that left or changed.
     left: Vec<(LogId, u64)>,
     /// Length of `places` that triggers a sweep.
     sweep_at: usize,
@@ -68,25 +69,25 @@ impl Changes {
         self.places.len() >= self.sweep_at
     }
 
-    /// Records that a message leaves its place or changes, if the journal has it.
+    /// Records that a message leaves its slot or changes, if the journal has it.
     pub(crate) fn leave(&mut self, pending: &mut PendingMessage) {
         if std::mem::take(&mut pending.is_saved) && self.is_noting {
             self.left.push((pending.log_id, pending.position.seq));
         }
     }
 
-    /// Takes out the recorded places.
+    /// Takes out the recorded slots.
     pub(crate) fn take_places(&mut self) -> Vec<Slot> {
         std::mem::take(&mut self.places)
     }
 
-    /// Puts back the places that still have changes.
+    /// Puts back the slots that still have changes.
     pub(crate) fn put_places(&mut self, places: Vec<Slot>) {
         self.sweep_at = 2 * places.len() + STALE_PLACES_MAX;
         self.places = places;
     }
 
-    /// Takes out the parts and seqs of messages that left or changed.
+    /// Takes out the logs and seqs of messages that left or changed.
     pub(crate) fn take_left(&mut self) -> Vec<(LogId, u64)> {
         std::mem::take(&mut self.left)
     }

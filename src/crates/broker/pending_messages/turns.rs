@@ -1,13 +1,13 @@
-//! Pending messages with `in_order`: which message of a key has the turn, and which stand in its
-//! line.
+//! Pending messages with `in_order`: which message of a key has the turn, and which wait in the
+//! key's queue.
 
 use super::PendingMessages;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_queues::{KeyQueues, UNKNOWN_KEY};
 use crate::pending_messages::Slot;
 
-/// Has the key of a message that stands in no line read again when it enters one. Only its record
-/// tells whether the key is outdated by then.
+/// Forgets the key of a message that is in no key queue, so that it is read again when the message
+/// enters one. Only the record tells whether the key is outdated by then.
 pub(super) fn forget_key(pending: &mut PendingMessage) {
     if pending.turn == Turn::Waits && pending.body.is_none() {
         pending.key = UNKNOWN_KEY;
@@ -20,12 +20,12 @@ impl PendingMessages {
         self.key_queues.as_deref()
     }
 
-    /// Messages that stand in lines.
+    /// The number of messages in key queues.
     pub(crate) fn behind_len(&self) -> usize {
         self.key_queues().map_or(0, KeyQueues::len)
     }
 
-    /// Begins or ends the order. Messages that consumers have had keep their keys busy.
+    /// Switches `in_order` on or off. Messages that consumers have had keep their keys busy.
     pub(crate) fn set_ordered(&mut self, is_ordered: bool) {
         if is_ordered && self.key_queues.is_none() {
             self.begin_order();
@@ -62,7 +62,7 @@ impl PendingMessages {
         self.changes.write_all();
     }
 
-    /// Puts a message into the line of its key.
+    /// Puts a message into the queue of its key.
     pub(crate) fn add_behind(&mut self, mut pending: PendingMessage) {
         if pending.turn == Turn::Has || pending.attempts > 0 {
             pending.turn = Turn::Waits;
@@ -74,7 +74,7 @@ impl PendingMessages {
         self.note(place);
     }
 
-    /// Whether a message that is due, or is given back, may not come at once.
+    /// Whether a message that is due, or is given back, must wait in its key queue.
     pub(super) fn must_queue(&self, pending: &PendingMessage) -> bool {
         mutant!(DeferredIgnoresKey && pending.attempts == 0, return false);
         let Some(queues) = self.key_queues() else { return false };
@@ -104,7 +104,7 @@ impl PendingMessages {
         }
     }
 
-    /// Takes the first message out of the line of a key, if `is_taken` says so.
+    /// Takes the first message out of the queue of a key, if `is_taken` says so.
     pub(crate) fn take_behind(
         &mut self,
         key: u32,
@@ -114,13 +114,13 @@ impl PendingMessages {
         Some(self.left(pending))
     }
 
-    /// The places of the messages that have the turn of an unknown key.
+    /// The slots of the messages that have the turn of an unknown key.
     pub(crate) fn unknown_turns(&self) -> Vec<Slot> {
         let unknown = self.iter().filter(|(_, it)| it.key == UNKNOWN_KEY && it.turn == Turn::Has);
         unknown.map(|(place, _)| place).collect()
     }
 
-    /// Notes the key of one of these.
+    /// Sets the key of a message from [`unknown_turns`](Self::unknown_turns).
     pub(crate) fn set_key(&mut self, place: Slot, key: u32) {
         let is_unknown = |it: &&mut PendingMessage| it.key == UNKNOWN_KEY && it.turn == Turn::Has;
         let Some(pending) = self.get_mut(place).filter(is_unknown) else { return };

@@ -1,4 +1,4 @@
-//! Cases with parts that another node wrote.
+//! Cases with chapters that another node wrote.
 
 use grapevine_storage::{ChapterName, MemoryDisk, Position, Ranges};
 
@@ -33,7 +33,7 @@ fn numbers(got: &[Got]) -> Vec<u64> {
     got.iter().map(|&(number, _)| number).collect()
 }
 
-/// Brings the records that `to` lacks of the first part.
+/// Sends the records of the first chapter that `to` lacks.
 fn send(from: &Twin, to: &Twin) {
     let (name, _) = first_chapter(from);
     let (id, _) = to.node.lock().chapter(name).expect("it has the part");

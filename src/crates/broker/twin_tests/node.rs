@@ -1,4 +1,4 @@
-//! One node with a topic, and a pretended core of copies that knows all that the node has told.
+//! One node with a topic, and a fake replicator that knows everything that the node has reported.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,14 +24,14 @@ fn options() -> FileOptions {
     FileOptions { compacted: log.clone(), log, is_fsync: false }
 }
 
-/// A part as the other nodes know it.
+/// A chapter as the other nodes know it.
 #[derive(Clone, Default)]
 pub(super) struct Chapter {
     pub(super) disk: MemoryDisk,
     pub(super) known: KnownChapter,
     end: Position,
     is_ended: bool,
-    /// The part as the other nodes have it, while its last records are on their way.
+    /// The chapter as the other nodes have it, while its last records are on their way.
     shipped: Option<(MemoryDisk, Position)>,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Chapter {
 pub(super) struct FakeReplication {
     pub(super) chapters: BTreeMap<ChapterName, Chapter>,
     last: ChapterName,
-    /// The disks of parts that the other nodes have forgotten.
+    /// The disks of chapters that the other nodes have forgotten.
     alone: BTreeMap<ChapterName, MemoryDisk>,
 }
 
@@ -85,7 +85,7 @@ pub(super) struct Node {
     pub(super) topic: StoredTopic<MemoryDisk>,
     ids: IdSource,
     policies: Arc<Policies>,
-    /// `None`: messages have no copies.
+    /// `None`: messages are not replicated.
     pub(super) replication: Option<FakeReplication>,
 }
 
@@ -123,7 +123,7 @@ impl Node {
         }
     }
 
-    /// Passes the topic's updates on to the copies.
+    /// Passes the topic's updates on to the replicas.
     pub(super) fn tell_updates(&mut self) {
         let Some(replication) = &mut self.replication else { return };
         for (name, updates) in self.topic.lock().updates() {
@@ -138,7 +138,8 @@ impl Node {
         }
     }
 
-    /// Lets the copies forget finished parts and records, and closes the parts that can go.
+    /// Lets the replicas forget finished chapters and records, and closes the chapters that are no
+    /// longer needed.
     pub(super) fn forget(&mut self, now: Now) {
         self.tell_updates();
         let Some(FakeReplication { chapters, alone, .. }) = &mut self.replication else { return };
@@ -161,7 +162,8 @@ impl Node {
         }
     }
 
-    /// A regular round, which may move messages. The other nodes get these by the next one.
+    /// Runs a regular round, which may compact messages. The other nodes have these by the next
+    /// round.
     pub(super) fn round(&mut self, is_thorough: bool, now: Now) {
         self.topic.touch();
         self.topic.round(is_thorough, now, &Owner);
@@ -213,7 +215,7 @@ impl Node {
         self.topic.add_chapter(name, log, known, now, &mut Wakes::default()).expect("adds");
     }
 
-    /// Another node that has nothing but the copies, and takes them over.
+    /// Returns another node that has nothing but the replicas, after a failover to it.
     pub(super) fn heir(&mut self, now: Now) -> Self {
         self.tell_updates();
         let mut heir = Self::new(true, &self.policies);
