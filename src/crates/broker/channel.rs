@@ -260,7 +260,7 @@ impl Channel {
 
     /// How many messages the waiting and the woken consumers can take.
     pub(crate) fn waiting_room(&self) -> u64 {
-        if self.is_paused { 0 } else { self.consumers.room() }
+        if self.is_paused { 0 } else { self.consumers.credit() }
     }
 
     /// See [`Consumers::park`].
@@ -281,7 +281,7 @@ impl Channel {
         if !self.is_paused {
             self.consumers.wake_for(count, wakes);
             if self.consumers.has_listeners() && self.consumers.leaves_over(self.waiting()) {
-                self.consumers.ring(wakes);
+                self.consumers.notify_listeners(wakes);
             }
         }
     }

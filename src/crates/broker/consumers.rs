@@ -19,7 +19,7 @@ use crate::{ConsumerStats, Wakes};
 #[derive(Default)]
 pub(crate) struct Consumers {
     consumers: BTreeMap<ConsumerId, Consumer>,
-    line: Line,
+    wait_queue: WaitQueue,
     deadlines: Deadlines,
     /// Consumers without credit that get a ready notification once a message is waiting.
     listeners: BTreeSet<ConsumerId>,
@@ -43,7 +43,7 @@ impl Consumers {
         debug_assert_eq!(returned as u64, consumer.in_flight, "each message has a deadline");
         self.deadlines.forget(&mut consumer);
         // It may have been woken for a message that another must take.
-        let was_woken = matches!(self.line.remove(&mut consumer), Standing::Woken { .. });
+        let was_woken = matches!(self.wait_queue.remove(&mut consumer), WaitState::Woken { .. });
         Some(returned as u64 + u64::from(was_woken))
     }
 
@@ -78,8 +78,8 @@ impl Consumers {
     pub(crate) fn begin_pull(&mut self, id: ConsumerId, waiting: u64) -> Option<(Consumer, u64)> {
         let mut consumer = self.consumers.remove(&id)?;
         consumer.is_stuck = false;
-        let was_woken = matches!(self.line.leave(&mut consumer), Standing::Woken { .. });
-        let share = self.line.share(waiting, consumer.rank, was_woken);
+        let was_woken = matches!(self.wait_queue.leave(&mut consumer), WaitState::Woken { .. });
+        let share = self.wait_queue.share(waiting, consumer.rank, was_woken);
         Some((consumer, share))
     }
 
@@ -103,19 +103,19 @@ impl Consumers {
 
     /// Whether a consumer of this rank that was not woken may take one of the `waiting` messages.
     pub(crate) fn has_share(&self, rank: Rank, waiting: u64) -> bool {
-        self.line.share(waiting, rank, false) > 0
+        self.wait_queue.share(waiting, rank, false) > 0
     }
 
     /// Whether a woken consumer has yet to pull.
     pub(crate) fn has_woken(&self) -> bool {
-        self.line.woken.iter().any(|woken| woken.consumers > 0)
+        self.wait_queue.woken.iter().any(|woken| woken.consumers > 0)
     }
 
     /// Gives late consumers their ranks back.
     pub(crate) fn restore_ranks(&mut self) {
-        while let Some(id) = self.line.late.pop() {
+        while let Some(id) = self.wait_queue.late.pop() {
             if let Some(consumer) = self.consumers.get_mut(&id) {
-                self.line.set_rank(consumer, consumer.locality as Rank);
+                self.wait_queue.set_rank(consumer, consumer.locality as Rank);
             }
         }
     }
@@ -124,10 +124,10 @@ impl Consumers {
     /// it.
     pub(crate) fn park(&mut self, id: ConsumerId, waiting: u64) -> bool {
         let Some(consumer) = self.consumers.get_mut(&id) else { return waiting == 0 };
-        let was_woken = matches!(consumer.standing, Standing::Woken { .. });
-        let must_wait = self.line.share(waiting, consumer.rank, was_woken) == 0;
+        let was_woken = matches!(consumer.wait_state, WaitState::Woken { .. });
+        let must_wait = self.wait_queue.share(waiting, consumer.rank, was_woken) == 0;
         if must_wait {
-            self.line.join(consumer);
+            self.wait_queue.join(consumer);
         }
         must_wait
     }
@@ -137,18 +137,21 @@ impl Consumers {
     pub(crate) fn unpark(&mut self, id: ConsumerId) -> bool {
         self.consumers.get_mut(&id).is_some_and(|consumer| {
             consumer.is_stuck = true;
-            matches!(self.line.leave(consumer), Standing::Woken { .. })
+            matches!(self.wait_queue.leave(consumer), WaitState::Woken { .. })
         })
     }
 
     /// The total credit of the waiting and the woken consumers.
-    pub(crate) fn room(&self) -> u64 {
-        self.line.woken.iter().fold(self.line.room, |room, woken| room + woken.room)
+    pub(crate) fn credit(&self) -> u64 {
+        self.wait_queue
+            .woken
+            .iter()
+            .fold(self.wait_queue.credit, |credit, woken| credit + woken.credit)
     }
 
     /// Whether some of the `waiting` messages are left over for consumers that were not woken.
     pub(crate) fn leaves_over(&self, waiting: u64) -> bool {
-        waiting > self.line.woken.iter().map(|woken| woken.room).sum()
+        waiting > self.wait_queue.woken.iter().map(|woken| woken.credit).sum()
     }
 
     pub(crate) fn listen(&mut self, id: ConsumerId) {
@@ -160,7 +163,7 @@ impl Consumers {
     }
 
     /// Wakes all listeners, because any one of them may be too busy to respond.
-    pub(crate) fn ring(&mut self, wakes: &mut Wakes) {
+    pub(crate) fn notify_listeners(&mut self, wakes: &mut Wakes) {
         let listeners = std::mem::take(&mut self.listeners);
         let found = listeners.iter().filter_map(|id| self.consumers.get(id));
         for consumer in found {
@@ -176,27 +179,27 @@ impl Consumers {
         let mut left = count;
         let mut near = 0;
         let mut woken = 0;
-        let mut room = 0;
+        let mut credit = 0;
         while woken < left
-            && let Some(id) = self.line.first()
+            && let Some(id) = self.wait_queue.first()
             && let Some(consumer) = self.consumers.get_mut(&id)
         {
             if consumer.rank != near {
-                left = left.saturating_sub(room);
+                left = left.saturating_sub(credit);
                 near = consumer.rank;
                 woken = 0;
-                room = 0;
+                credit = 0;
                 if left == 0 {
                     return;
                 }
             }
-            if consumer.room() == 0 {
-                self.line.leave(consumer);
+            if consumer.credit() == 0 {
+                self.wait_queue.leave(consumer);
                 continue;
             }
-            self.line.wake(consumer);
+            self.wait_queue.wake(consumer);
             woken += 1;
-            room += consumer.room();
+            credit += consumer.credit();
             wakes.push(&consumer.signal);
         }
     }
@@ -283,12 +286,12 @@ impl Consumers {
             }
         }
         if ready > 0 {
-            self.line.put_last(consumer);
+            self.wait_queue.put_last(consumer);
             // The consumer has credit again, and may be the only one to take these messages.
-            match consumer.standing {
-                Standing::Away if consumer.is_stuck => wakes.push(&consumer.signal),
-                Standing::Away => self.line.join(consumer),
-                Standing::Waiting { .. } | Standing::Woken { .. } => {}
+            match consumer.wait_state {
+                WaitState::Away if consumer.is_stuck => wakes.push(&consumer.signal),
+                WaitState::Away => self.wait_queue.join(consumer),
+                WaitState::Waiting { .. } | WaitState::Woken { .. } => {}
             }
         }
         if let Some(deadline) = consumer.earliest_deadline(pending.in_flight()) {
@@ -333,7 +336,7 @@ pub(crate) struct Consumer {
     rdy: u64,
     in_flight: u64,
     /// The consumer's state in the channel's wait queue.
-    standing: Standing,
+    wait_state: WaitState,
     /// The consumer's time in the channel's `Deadlines`, or `MAX` if it has no entry there.
     noted_due: Moment,
     message_count: u64,
@@ -361,7 +364,7 @@ impl Consumer {
             is_stuck: false,
             rdy: 0,
             in_flight: 0,
-            standing: Standing::Away,
+            wait_state: WaitState::Away,
             noted_due: Moment::MAX,
             message_count: 0,
             finish_count: 0,
@@ -373,7 +376,7 @@ impl Consumer {
     }
 
     /// How many more messages the consumer may have in flight.
-    pub(crate) fn room(&self) -> u64 {
+    pub(crate) fn credit(&self) -> u64 {
         step();
         self.rdy.saturating_sub(self.in_flight)
     }
@@ -493,7 +496,7 @@ const LATE: Rank = Locality::Global as Rank + 1;
 
 /// The state of a consumer in the wait queue.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-enum Standing {
+enum WaitState {
     /// Not in the queue: its connection is busy, or it has no credit.
     #[default]
     Away,
@@ -502,12 +505,12 @@ enum Standing {
         /// Smaller for consumers that have waited longer.
         number: u64,
         /// Its credit when it entered this state.
-        room: u64,
+        credit: u64,
     },
     /// Woken, and has not pulled since.
     Woken {
         /// Its credit when it entered this state.
-        room: u64,
+        credit: u64,
     },
 }
 
@@ -515,12 +518,12 @@ enum Standing {
 ///
 /// Joining, leaving and waking cost the same for any length of the queue.
 #[derive(Debug, Default)]
-struct Line {
+struct WaitQueue {
     /// Nearest first, then longest waiting.
     waiting: BTreeMap<(Rank, u64), ConsumerId>,
     next_number: u64,
     /// The total credit of the waiting consumers.
-    room: u64,
+    credit: u64,
     /// Woken consumers by [`Rank`].
     woken: [Woken; LATE + 1],
     /// Consumers of rank [`LATE`].
@@ -532,40 +535,40 @@ struct Line {
 struct Woken {
     consumers: u64,
     /// Their total credit when they were woken.
-    room: u64,
+    credit: u64,
 }
 
-impl Line {
+impl WaitQueue {
     /// Puts `consumer` behind the waiting ones of its rank.
     fn join(&mut self, consumer: &mut Consumer) {
-        if matches!(consumer.standing, Standing::Waiting { .. }) {
+        if matches!(consumer.wait_state, WaitState::Waiting { .. }) {
             return;
         }
         self.leave(consumer);
         let number = consumer.ticket.unwrap_or(self.next_number);
-        let room = consumer.room().min(ROOM_MAX);
-        consumer.standing = Standing::Waiting { number, room };
+        let credit = consumer.credit().min(CREDIT_MAX);
+        consumer.wait_state = WaitState::Waiting { number, credit };
         self.waiting.insert((consumer.rank, number), consumer.id);
         self.next_number += 1;
-        self.room += room;
+        self.credit += credit;
     }
 
     /// Takes `consumer` out, waiting or woken. Returns its former state.
-    fn leave(&mut self, consumer: &mut Consumer) -> Standing {
-        let standing = std::mem::take(&mut consumer.standing);
-        match standing {
-            Standing::Away => {}
-            Standing::Waiting { number, room } => {
+    fn leave(&mut self, consumer: &mut Consumer) -> WaitState {
+        let wait_state = std::mem::take(&mut consumer.wait_state);
+        match wait_state {
+            WaitState::Away => {}
+            WaitState::Waiting { number, credit } => {
                 self.waiting.remove(&(consumer.rank, number));
-                self.room -= room;
+                self.credit -= credit;
             }
-            Standing::Woken { room } => {
+            WaitState::Woken { credit } => {
                 let woken = &mut self.woken[consumer.rank];
                 woken.consumers -= 1;
-                woken.room -= room;
+                woken.credit -= credit;
             }
         }
-        standing
+        wait_state
     }
 
     /// Puts `consumer` behind all others, so that they get the messages that it has let time out.
@@ -580,7 +583,7 @@ impl Line {
     }
 
     /// Takes out a consumer that is gone. Returns its former state.
-    fn remove(&mut self, consumer: &mut Consumer) -> Standing {
+    fn remove(&mut self, consumer: &mut Consumer) -> WaitState {
         if consumer.rank == LATE {
             self.late.retain(|id| *id != consumer.id);
         }
@@ -588,12 +591,12 @@ impl Line {
     }
 
     fn set_rank(&mut self, consumer: &mut Consumer, rank: Rank) {
-        let standing = self.leave(consumer);
+        let wait_state = self.leave(consumer);
         consumer.rank = rank;
-        match standing {
-            Standing::Away => {}
-            Standing::Waiting { .. } => self.join(consumer),
-            Standing::Woken { .. } => self.wake(consumer),
+        match wait_state {
+            WaitState::Away => {}
+            WaitState::Waiting { .. } => self.join(consumer),
+            WaitState::Woken { .. } => self.wake(consumer),
         }
     }
 
@@ -605,11 +608,11 @@ impl Line {
     /// Notes that `consumer` is woken.
     fn wake(&mut self, consumer: &mut Consumer) {
         self.leave(consumer);
-        let room = consumer.room().min(ROOM_MAX);
-        consumer.standing = Standing::Woken { room };
+        let credit = consumer.credit().min(CREDIT_MAX);
+        consumer.wait_state = WaitState::Woken { credit };
         let woken = &mut self.woken[consumer.rank];
         woken.consumers += 1;
-        woken.room += room;
+        woken.credit += credit;
     }
 
     /// How many of the `ready` messages a consumer of `rank` may take.
@@ -618,7 +621,7 @@ impl Line {
     /// same rank share the rest. What cannot be divided is for those that were woken, because they
     /// have waited longer.
     fn share(&self, ready: u64, rank: Rank, was_woken: bool) -> u64 {
-        let taken: u64 = self.woken[..rank].iter().map(|woken| woken.room).sum();
+        let taken: u64 = self.woken[..rank].iter().map(|woken| woken.credit).sum();
         let rest = ready.saturating_sub(taken);
         let takers = self.woken[rank].consumers + 1;
         if was_woken { rest.div_ceil(takers) } else { rest / takers }
@@ -626,7 +629,7 @@ impl Line {
 }
 
 /// The largest credit that is counted for one consumer, so that the sums cannot overflow.
-const ROOM_MAX: u64 = u32::MAX as u64;
+const CREDIT_MAX: u64 = u32::MAX as u64;
 
 /// Identifies a connection within its node. Never reused.
 #[derive(Clone, Copy, Debug, Eq)]

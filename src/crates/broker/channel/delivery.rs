@@ -70,10 +70,10 @@ impl Channel {
         let Some((mut taker, share)) = self.consumers.begin_pull(consumer, self.waiting()) else {
             return Ok(Pulled::default());
         };
-        let room = if self.is_paused { 0 } else { taker.room() };
+        let credit = if self.is_paused { 0 } else { taker.credit() };
         let mut filling = Filling {
             now,
-            left: room.min(share).min(limits.messages_max),
+            left: credit.min(share).min(limits.messages_max),
             bytes_left: limits.bytes_max,
             count: 0,
             fresh: 0,
@@ -89,7 +89,7 @@ impl Channel {
         };
         let count = filling.count;
         let fresh = filling.fresh;
-        let is_ready = !self.is_paused && taker.room() > 0;
+        let is_ready = !self.is_paused && taker.credit() > 0;
         let rank = self.consumers.end_pull(taker, count);
         result?;
         let left = self.waiting();
