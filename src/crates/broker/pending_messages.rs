@@ -71,8 +71,8 @@ impl PendingMessages {
         self.enter(&pending);
         self.updates.tried(&pending, due.wall());
         let (moment, log_id, seq) = key(&pending, due);
-        if let Some((twin, _)) = self.deferred.insert((moment, log_id, seq), (pending, due)) {
-            self.left(twin);
+        if let Some((duplicate, _)) = self.deferred.insert((moment, log_id, seq), (pending, due)) {
+            self.left(duplicate);
         }
         self.note(Slot::Deferred(moment, log_id, seq));
     }

@@ -23,7 +23,7 @@ use crate::{ConsumerId, Delivery, PullLimits, Pulled, Wakes};
 const SET_ASIDE_BYTES: usize = 1024;
 
 /// How long a message is deferred if another message with the same id is in flight.
-const TWIN_DELAY: Duration = Duration::from_secs(1);
+const DUPLICATE_ID_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a message is deferred if its record is damaged or its chapter is being handed over.
 const STALLED_DELAY: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ struct Filling<'a> {
     keeps_bodies: bool,
     /// Whether two messages may have the same id, because they come from two nodes or one is a
     /// compacted copy of the other.
-    has_twins: bool,
+    may_have_duplicate_ids: bool,
     /// For `in_order`: the id above which another log has an older message than the log being read.
     until_id: u64,
     key_check: &'a KeyCheck,
@@ -78,7 +78,7 @@ impl Channel {
             count: 0,
             fresh: 0,
             keeps_bodies,
-            has_twins: logs.has_others(),
+            may_have_duplicate_ids: logs.has_others(),
             until_id: u64::MAX,
             key_check,
             consumer: &mut taker,
@@ -111,8 +111,8 @@ impl Channel {
 
     /// Rule K6: an id is in flight once, since answers name a message by its id alone.
     #[cold]
-    fn defer_twin(&mut self, pending: PendingMessage, now: Now) {
-        self.defer(pending, now.after(TWIN_DELAY));
+    fn defer_duplicate_id(&mut self, pending: PendingMessage, now: Now) {
+        self.defer(pending, now.after(DUPLICATE_ID_DELAY));
     }
 
     /// Whether a message is still pending here, although another node delivers it or has finished
@@ -533,9 +533,9 @@ impl Filling<'_> {
         body: &[u8],
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
-        if self.has_twins && channel.is_in_flight(pending.id) {
+        if self.may_have_duplicate_ids && channel.is_in_flight(pending.id) {
             self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
-            return channel.defer_twin(pending, self.now);
+            return channel.defer_duplicate_id(pending, self.now);
         }
         channel.counters.deliveries[self.consumer.locality() as usize] += 1;
         if self.consumer.samples_out() {
