@@ -49,8 +49,9 @@ fn subscribe(topic: &mut Topic<MemoryDisk>, wanted: Wanted) -> Result<Arc<Woken>
 fn three_that_wait(rdy: u64) -> (Topic<MemoryDisk>, [Arc<Woken>; 3]) {
     let mut topic = topic_named("t", &MemoryDisk::default(), 100);
     channel(&mut topic, "c");
-    let places = [(FAR, Locality::Global), (SAME_REGION, Locality::Region), (NEAR, Locality::Zone)];
-    let signals = places.map(|(id, locality)| {
+    let consumers =
+        [(FAR, Locality::Global), (SAME_REGION, Locality::Region), (NEAR, Locality::Zone)];
+    let signals = consumers.map(|(id, locality)| {
         let signal = subscribe(&mut topic, Wanted::at(id, locality)).expect("subscribes");
         topic.set_ready("c", id, rdy);
         assert!(topic.park("c", id, NOW, &mut Wakes::default()), "nothing to take yet");

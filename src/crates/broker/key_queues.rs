@@ -57,7 +57,7 @@ struct KeyQueue {
 }
 
 impl KeyQueue {
-    fn place_of(&self, id: u64, log_id: LogId) -> usize {
+    fn index_of(&self, id: u64, log_id: LogId) -> usize {
         self.waiting.partition_point(|it| (it.id, it.log_id) < (id, log_id))
     }
 
@@ -194,7 +194,7 @@ impl KeyQueues {
         let queue = self.by_key.entry(key).or_default();
         match queue.waiting.back().is_none_or(|last| last.id < pending.id) {
             true => queue.waiting.push_back(pending),
-            false => queue.waiting.insert(queue.place_of(pending.id, pending.log_id), pending),
+            false => queue.waiting.insert(queue.index_of(pending.id, pending.log_id), pending),
         }
         if queue.gets_free(key) {
             self.free.push_back(key);
@@ -244,7 +244,7 @@ impl KeyQueues {
     pub(crate) fn take(&mut self, key: u32, id: u64, log_id: LogId) -> Option<PendingMessage> {
         self.get_mut(key, id, log_id)?;
         let pending =
-            self.change(key, |queue| queue.waiting.remove(queue.place_of(id, log_id)))??;
+            self.change(key, |queue| queue.waiting.remove(queue.index_of(id, log_id)))??;
         self.forget(&pending);
         Some(pending)
     }
@@ -284,8 +284,8 @@ impl KeyQueues {
         log_id: LogId,
     ) -> Option<&mut PendingMessage> {
         let queue = self.by_key.get_mut(&self.queue_of(key))?;
-        let place = queue.place_of(id, log_id);
-        queue.waiting.get_mut(place).filter(|it| (it.id, it.log_id) == (id, log_id))
+        let index = queue.index_of(id, log_id);
+        queue.waiting.get_mut(index).filter(|it| (it.id, it.log_id) == (id, log_id))
     }
 
     /// The keys that have queued messages. They are sorted, so that nothing depends on the hash.

@@ -13,7 +13,7 @@ pub(crate) use self::changes::{Changes, Slot};
 use crate::clock::{Due, Now};
 use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
 use crate::key_queues::KeyQueues;
-use crate::places::Places;
+use crate::places::PendingPositions;
 
 use crate::topic::replication::Updates;
 use crate::{ConsumerId, Unanswered};
@@ -43,7 +43,7 @@ pub(crate) struct PendingMessages {
     in_flight: InFlight,
     key_queues: Option<Box<KeyQueues>>,
     /// The records that are needed.
-    places: Places,
+    positions: PendingPositions,
     /// The attempts of some failing messages, by id.
     failing: BTreeMap<u64, u16>,
     pub(crate) changes: Changes,
@@ -78,8 +78,8 @@ impl PendingMessages {
     }
 
     /// The end of the delay of the message in `slot`, if it is deferred.
-    pub(crate) fn due_at(&self, place: Slot) -> Option<Due> {
-        let Slot::Deferred(moment, log_id, seq) = place else { return None };
+    pub(crate) fn due_at(&self, slot: Slot) -> Option<Due> {
+        let Slot::Deferred(moment, log_id, seq) = slot else { return None };
         self.deferred.get(&(moment, log_id, seq)).map(|(_, due)| *due)
     }
 
@@ -188,7 +188,7 @@ impl PendingMessages {
         for key_queues in self.key_queues.iter_mut() {
             **key_queues = KeyQueues::default();
         }
-        self.places.clear();
+        self.positions.clear();
         self.failing.clear();
         self.changes.write_all();
     }
@@ -228,8 +228,8 @@ impl PendingMessages {
     }
 
     /// The positions that are needed in the logs.
-    pub(crate) const fn places(&self) -> &Places {
-        &self.places
+    pub(crate) const fn places(&self) -> &PendingPositions {
+        &self.positions
     }
 
     /// Every message: in flight by id, ready in order, deferred by time.
@@ -248,32 +248,32 @@ impl PendingMessages {
     }
 
     /// Points the message in `slot` to its new record. It counts as finished at its old position.
-    pub(crate) fn move_record(&mut self, place: Slot, log_id: LogId, position: Position) {
-        if let Slot::Deferred(moment, old, seq) = place {
+    pub(crate) fn move_record(&mut self, slot: Slot, log_id: LogId, position: Position) {
+        if let Slot::Deferred(moment, old, seq) = slot {
             let Some((pending, due)) = self.deferred.remove(&(moment, old, seq)) else { return };
             let pending = self.left(pending);
             self.updates.finish_one(&pending);
             return self.add_deferred(PendingMessage { log_id, position, ..pending }, due);
         }
-        if let (Slot::Behind(key, id, old), Some(key_queues)) = (place, &mut self.key_queues) {
+        if let (Slot::Behind(key, id, old), Some(key_queues)) = (slot, &mut self.key_queues) {
             let Some(pending) = key_queues.take(key, id, old) else { return };
             let pending = self.left(pending);
             self.updates.finish_one(&pending);
             return self.add_behind(PendingMessage { log_id, position, ..pending });
         }
-        let Some(pending) = self.get_mut(place) else { return };
+        let Some(pending) = self.get_mut(slot) else { return };
         let moved = PendingMessage { log_id, position, is_saved: false, ..pending.clone() };
         let old = std::mem::replace(pending, moved.clone());
         let old = self.left(old);
         self.updates.finish_one(&old);
         self.enter(&moved);
         self.updates.tried(&moved, 0);
-        self.note(place);
+        self.note(slot);
     }
 
     /// The message in `slot`, if it is still there.
-    pub(crate) fn get_mut(&mut self, place: Slot) -> Option<&mut PendingMessage> {
-        match place {
+    pub(crate) fn get_mut(&mut self, slot: Slot) -> Option<&mut PendingMessage> {
+        match slot {
             Slot::InFlight(id) => self.in_flight.pending_mut(id),
             Slot::Ready(number) => self.ready.get_mut(number),
             Slot::Deferred(due, log_id, seq) => {
@@ -301,7 +301,7 @@ impl PendingMessages {
             key_queues.begin_turn(pending);
         }
         if pending.body.is_none() {
-            self.places.add(pending.log_id, pending.position);
+            self.positions.add(pending.log_id, pending.position);
         }
         if pending.attempts >= FAILING_ATTEMPTS_MIN && self.failing.len() < FAILING_MAX {
             self.failing.insert(pending.id, pending.attempts);
@@ -313,7 +313,7 @@ impl PendingMessages {
             key_queues.end_turn(pending.key);
         }
         if pending.body.is_none() {
-            self.places.remove(pending.log_id, pending.position);
+            self.positions.remove(pending.log_id, pending.position);
         }
         if !self.failing.is_empty() {
             self.failing.remove(&pending.id);
@@ -322,8 +322,8 @@ impl PendingMessages {
         pending
     }
 
-    fn note(&mut self, place: Slot) {
-        if self.changes.note(place) {
+    fn note(&mut self, slot: Slot) {
+        if self.changes.note(slot) {
             self.sweep_changes();
         }
     }
@@ -345,12 +345,12 @@ impl PendingMessages {
 
     /// Drops recorded slots without changes. There are many, since most messages finish soon.
     pub(crate) fn sweep_changes(&mut self) {
-        let mut places = self.changes.take_places();
-        places.retain(|&place| self.get_mut(place).is_some_and(|pending| !pending.is_saved));
-        if places.len() > self.len() / 2 {
+        let mut slots = self.changes.take_slots();
+        slots.retain(|&slot| self.get_mut(slot).is_some_and(|pending| !pending.is_saved));
+        if slots.len() > self.len() / 2 {
             self.changes.write_all();
         } else {
-            self.changes.put_places(places);
+            self.changes.put_slots(slots);
         }
     }
 }

@@ -227,10 +227,10 @@ impl Channel {
     pub(crate) fn point_to(
         &mut self,
         to: LogId,
-        places: &BTreeMap<Location, Position>,
+        positions: &BTreeMap<Location, Position>,
     ) -> Vec<u64> {
         let pending = self.pending.iter().filter(|(_, pending)| self.may_move(pending));
-        let moved = pending.filter_map(|(at, it)| Some((at, *places.get(&it.location())?)));
+        let moved = pending.filter_map(|(at, it)| Some((at, *positions.get(&it.location())?)));
         let moved = Vec::from_iter(moved);
         for &(slot, new) in moved.iter() {
             self.pending.move_record(slot, to, new);
@@ -315,10 +315,8 @@ impl Channel {
         keeps: impl Fn(&PendingMessage) -> bool,
         wakes: &mut Wakes,
     ) {
-        let all = self
-            .pending
-            .iter()
-            .map(|(place, pending)| (self.pending.due_at(place), pending.clone()));
+        let all =
+            self.pending.iter().map(|(slot, pending)| (self.pending.due_at(slot), pending.clone()));
         let all = Vec::from_iter(all);
         self.clear_pending(wakes);
         for (due, pending) in all {

@@ -228,10 +228,10 @@ impl Channel {
                 if order.unknown.is_empty() {
                     order.unknown = self.pending.unknown_turns();
                 }
-                let Some(place) = order.unknown.pop() else { break };
-                let Some(pending) = self.pending.get_mut(place).cloned() else { continue };
+                let Some(slot) = order.unknown.pop() else { break };
+                let Some(pending) = self.pending.get_mut(slot).cloned() else { continue };
                 let key = self.with_key(logs, key_check, pending)?.key;
-                self.pending.set_key(place, key);
+                self.pending.set_key(slot, key);
             } else if let Some(pending) = self.pending.take_behind(UNKNOWN_KEY, |_| true) {
                 self.is_dirty = true;
                 let read = self.with_key(logs, key_check, pending.clone());

@@ -109,7 +109,7 @@ impl Channel {
         };
         let pending = self.pending.iter().filter(|(_, pending)| !is_searched(pending));
         let pending =
-            pending.map(|(place, pending)| saved_message(self.pending.due_at(place), pending, now));
+            pending.map(|(slot, pending)| saved_message(self.pending.due_at(slot), pending, now));
         let inactive = self.inactive.values().flat_map(|inactive| inactive.pending.iter().copied());
         self.saved_with(pending.chain(inactive).collect())
     }
@@ -126,9 +126,9 @@ impl Channel {
 
     fn changes(&mut self, now: Now) -> ChannelEntry {
         let mut changed = Vec::new();
-        for place in self.pending.changes.take_places() {
-            let due = self.pending.due_at(place);
-            if let Some(pending) = self.pending.get_mut(place)
+        for slot in self.pending.changes.take_slots() {
+            let due = self.pending.due_at(slot);
+            if let Some(pending) = self.pending.get_mut(slot)
                 && !pending.is_saved
             {
                 changed.push(saved_message(due, pending, now));

@@ -19,7 +19,7 @@ pub(crate) enum Slot {
 }
 
 /// How many slots are recorded before the next sweep, beyond twice those that the last sweep kept.
-const STALE_PLACES_MAX: usize = 1_024;
+const STALE_SLOTS_MAX: usize = 1_024;
 
 /// Changes since the last checkpoint.
 ///
@@ -30,16 +30,16 @@ pub(crate) struct Changes {
     /// Whether changes are recorded. Otherwise the next checkpoint is a whole one.
     is_noting: bool,
     /// The slots of messages that were added or changed. Some have left since.
-    places: Vec<Slot>,
+    slots: Vec<Slot>,
     /// The logs and seqs of saved messages that left or changed.
     left: Vec<(LogId, u64)>,
-    /// Length of `places` that triggers a sweep.
+    /// Length of `slots` that triggers a sweep.
     sweep_at: usize,
 }
 
 impl Default for Changes {
     fn default() -> Self {
-        Self { is_noting: false, places: Vec::new(), left: Vec::new(), sweep_at: STALE_PLACES_MAX }
+        Self { is_noting: false, slots: Vec::new(), left: Vec::new(), sweep_at: STALE_SLOTS_MAX }
     }
 }
 
@@ -60,13 +60,13 @@ impl Changes {
         self.is_noting = true;
     }
 
-    /// Records a change at `place`. Returns `true` when a sweep is due.
-    pub(crate) fn note(&mut self, place: Slot) -> bool {
+    /// Records a change at `slot`. Returns `true` when a sweep is due.
+    pub(crate) fn note(&mut self, slot: Slot) -> bool {
         if !self.is_noting {
             return false;
         }
-        self.places.push(place);
-        self.places.len() >= self.sweep_at
+        self.slots.push(slot);
+        self.slots.len() >= self.sweep_at
     }
 
     /// Records that a message leaves its slot or changes, if the journal has it.
@@ -77,14 +77,14 @@ impl Changes {
     }
 
     /// Takes out the recorded slots.
-    pub(crate) fn take_places(&mut self) -> Vec<Slot> {
-        std::mem::take(&mut self.places)
+    pub(crate) fn take_slots(&mut self) -> Vec<Slot> {
+        std::mem::take(&mut self.slots)
     }
 
     /// Puts back the slots that still have changes.
-    pub(crate) fn put_places(&mut self, places: Vec<Slot>) {
-        self.sweep_at = 2 * places.len() + STALE_PLACES_MAX;
-        self.places = places;
+    pub(crate) fn put_slots(&mut self, slots: Vec<Slot>) {
+        self.sweep_at = 2 * slots.len() + STALE_SLOTS_MAX;
+        self.slots = slots;
     }
 
     /// Takes out the logs and seqs of messages that left or changed.

@@ -69,9 +69,9 @@ impl PendingMessages {
         }
         self.enter(&pending);
         self.updates.tried(&pending, 0);
-        let place = Slot::Behind(pending.key, pending.id, pending.log_id);
+        let slot = Slot::Behind(pending.key, pending.id, pending.log_id);
         self.key_queues.get_or_insert_default().push(pending);
-        self.note(place);
+        self.note(slot);
     }
 
     /// Whether a message that is due, or is given back, must wait in its key queue.
@@ -117,13 +117,13 @@ impl PendingMessages {
     /// The slots of the messages that have the turn of an unknown key.
     pub(crate) fn unknown_turns(&self) -> Vec<Slot> {
         let unknown = self.iter().filter(|(_, it)| it.key == UNKNOWN_KEY && it.turn == Turn::Has);
-        unknown.map(|(place, _)| place).collect()
+        unknown.map(|(slot, _)| slot).collect()
     }
 
     /// Sets the key of a message from [`unknown_turns`](Self::unknown_turns).
-    pub(crate) fn set_key(&mut self, place: Slot, key: u32) {
+    pub(crate) fn set_key(&mut self, slot: Slot, key: u32) {
         let is_unknown = |it: &&mut PendingMessage| it.key == UNKNOWN_KEY && it.turn == Turn::Has;
-        let Some(pending) = self.get_mut(place).filter(is_unknown) else { return };
+        let Some(pending) = self.get_mut(slot).filter(is_unknown) else { return };
         pending.key = key;
         let pending = pending.clone();
         if let Some(key_queues) = &mut self.key_queues {
