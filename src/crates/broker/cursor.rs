@@ -28,7 +28,7 @@ pub(crate) struct ChannelCursor {
     /// Deliveries at other nodes, of messages at or above `next`.
     pub(crate) prior_attempts: PriorAttempts,
     /// The channel has reported to the replicas that all records below this seq are finished.
-    pub(crate) told: u64,
+    pub(crate) reported_until: u64,
     /// Whether the channel has met damage in the log, and waits for its repair.
     pub(crate) waits_for_repair: bool,
     /// Whether deliveries from the chapter are stopped, because it is being handed over to another

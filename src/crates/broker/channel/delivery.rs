@@ -143,26 +143,26 @@ impl Channel {
     /// Skips a record that is finished at another node, or that is already pending as a deferred or
     /// compacted message. Returns `false` for all other records.
     #[inline] // for each delivery
-    fn passes(
+    fn skips(
         &mut self,
         log_id: LogId,
         cursor: &mut ChannelCursor,
         record: &Record<'_>,
         now: Now,
     ) -> bool {
-        let is_moved = |ids: &mut std::collections::BTreeSet<_>| {
+        let is_compacted = |ids: &mut std::collections::BTreeSet<_>| {
             // Outside a replay, a message of another node may have the id of a compacted one.
             let is_known = !log_id.is_chapter() || record.position < cursor.new_from;
             is_known && ids.remove(&(log_id.is_chapter(), record.id))
         };
         !cursor.elsewhere.is_empty() && cursor.elsewhere.contains(record.position.seq)
-            || !self.compacted_ids.is_empty() && is_moved(&mut self.compacted_ids)
-            || record.deliver_at != 0 && self.pass_deferred(log_id, cursor, record, now)
+            || !self.compacted_ids.is_empty() && is_compacted(&mut self.compacted_ids)
+            || record.deliver_at != 0 && self.skip_deferred(log_id, cursor, record, now)
     }
 
     /// Skips a deferred publish that was read from the log. Returns `false` if it must be delivered
     /// at once, because the channel was rewound and the delay is over.
-    fn pass_deferred(
+    fn skip_deferred(
         &mut self,
         log_id: LogId,
         cursor: &mut ChannelCursor,
@@ -290,17 +290,17 @@ impl Channel {
                 *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
                 cursor.next = record.next;
                 // Deferred messages stay in the channel.
-                if self.passes(id, cursor, &record, cut.now) {
+                if self.skips(id, cursor, &record, cut.now) {
                     return ControlFlow::Continue(());
                 }
                 // So do those that a consumer has had.
-                if let Some(tried) = cursor.prior_attempts.remove(&record.position.seq) {
+                if let Some(prior) = cursor.prior_attempts.remove(&record.position.seq) {
                     let pending = PendingMessage {
-                        attempts: tried.attempts,
+                        attempts: prior.attempts,
                         turn: Turn::Has,
                         ..PendingMessage::new(id, &record)
                     };
-                    self.defer(pending, cut.now.due(tried.due, record.timestamp));
+                    self.defer(pending, cut.now.due(prior.due, record.timestamp));
                 } else {
                     self.pending.updates.finish(id, record.position.seq, record.next.seq);
                     if is_replayed { cut.dropped.overflow += 1 } else { cut.count(&record) }
@@ -455,11 +455,11 @@ impl Filling<'_> {
     ) -> io::Result<()> {
         let until = cursor.take_jumps();
         let from = cursor.next;
-        let mut is_early = false;
+        let mut has_stopped_early = false;
         let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
             if channel.is_ordered() && cursor.next > from && !id.is_compacted() {
-                is_early = record.id > self.until_id || channel.reads_no_further();
-                if is_early {
+                has_stopped_early = record.id > self.until_id || channel.reads_no_further();
+                if has_stopped_early {
                     mutant!(DropsOnKeyQueueOverflow, cursor.next = record.next);
                     return ControlFlow::Break(());
                 }
@@ -470,7 +470,7 @@ impl Filling<'_> {
                 false => ControlFlow::Break(()),
             }
         })?;
-        if !is_early {
+        if !has_stopped_early {
             // This skips damaged records too, unless they are waiting for a repair.
             cursor.next = cursor.next.max(after);
         }
@@ -492,7 +492,7 @@ impl Filling<'_> {
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
         cursor.next = record.next;
-        if channel.passes(log_id, cursor, record, self.now) {
+        if channel.skips(log_id, cursor, record, self.now) {
             // Its bytes count, so that a pull ends even if it skips many records.
             self.bytes_left = self
                 .bytes_left
@@ -500,11 +500,11 @@ impl Filling<'_> {
             return;
         }
         let has_prior_attempts = !cursor.prior_attempts.is_empty();
-        let tried = has_prior_attempts.then(|| cursor.prior_attempts.remove(&record.position.seq));
-        let tried = tried.flatten().unwrap_or_default();
+        let prior = has_prior_attempts.then(|| cursor.prior_attempts.remove(&record.position.seq));
+        let prior = prior.flatten().unwrap_or_default();
         let body = self.keeps_bodies.then(|| record.body.into());
         let pending = PendingMessage {
-            attempts: tried.attempts,
+            attempts: prior.attempts,
             body,
             turn: Turn::Has,
             ..PendingMessage::new(log_id, record)
@@ -514,9 +514,9 @@ impl Filling<'_> {
             return channel
                 .pass(pending, record.deliver_at == 0 && record.position >= cursor.new_from);
         }
-        if tried.due > self.now.wall {
+        if prior.due > self.now.wall {
             self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);
-            return channel.defer(pending, self.now.due(tried.due, record.timestamp));
+            return channel.defer(pending, self.now.due(prior.due, record.timestamp));
         }
         if has_prior_attempts && channel.has_no_attempt_left(&pending) {
             // Its attempts were made at another node.

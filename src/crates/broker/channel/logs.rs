@@ -61,9 +61,9 @@ impl Channel {
         if cursor.elsewhere.contains(pending.position.seq) {
             return;
         }
-        if let Some(tried) = cursor.prior_attempts.remove(&pending.position.seq) {
-            pending.attempts = tried.attempts;
-            due = now.due(tried.due, pending.timestamp);
+        if let Some(prior) = cursor.prior_attempts.remove(&pending.position.seq) {
+            pending.attempts = prior.attempts;
+            due = now.due(prior.due, pending.timestamp);
             pending.turn = Turn::Has;
         }
         cursor.deferred_ahead += u64::from(pending.position.seq >= cursor.next.seq);
@@ -183,14 +183,15 @@ impl Channel {
         // nobody could read.
         let behind = self.cursors.iter().filter(|(log_id, it)| {
             log_id.is_chapter()
-                && it.told < it.end.seq
-                && it.told < self.floor(*log_id, it.next).seq
+                && it.reported_until < it.end.seq
+                && it.reported_until < self.floor(*log_id, it.next).seq
         });
         for log_id in Vec::from_iter(behind.map(|(log_id, _)| log_id)) {
             let pending = self.pending.places().floor(log_id);
             self.cursors.change(log_id, |cursor| {
-                cursor.told = pending.map_or(cursor.next, |pending| pending.min(cursor.next)).seq;
-                let passed = Ranges::below(cursor.told).without(&skipped(log_id));
+                cursor.reported_until =
+                    pending.map_or(cursor.next, |pending| pending.min(cursor.next)).seq;
+                let passed = Ranges::below(cursor.reported_until).without(&skipped(log_id));
                 finished.extend(passed.iter().map(|(from, until)| (log_id, from, until)));
             });
         }

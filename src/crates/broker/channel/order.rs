@@ -137,13 +137,13 @@ impl Channel {
         let may_read = self.cursors.first_readable().is_some() && !self.reads_no_further();
         let readable = self.cursors.depth() - self.cursors.stalled_depth();
         let unread = if may_read { readable.max(1) } else { 0 };
-        let has_chores = key_queues.is_busy(UNKNOWN_KEY) || self.unread_compacted().is_some();
+        let has_keys_to_read = key_queues.is_busy(UNKNOWN_KEY) || self.unread_compacted().is_some();
         match order.is_held_up || self.waits_for_chapter() {
             true => 0,
             false => {
                 unread
                     + (self.pending.ready_len() + key_queues.free_len()) as u64
-                    + u64::from(has_chores)
+                    + u64::from(has_keys_to_read)
             }
         }
     }

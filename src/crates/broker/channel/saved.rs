@@ -155,8 +155,8 @@ impl Channel {
         channel.is_dirty = state.is_none();
         let SavedChannel { is_paused, cursors, pending } = state.unwrap_or_default();
         channel.is_paused = is_paused;
-        let rest = |(id, cursor)| (id, InactiveCursor { cursor, pending: Vec::new() });
-        channel.inactive = cursors.into_iter().map(rest).collect();
+        let to_inactive = |(id, cursor)| (id, InactiveCursor { cursor, pending: Vec::new() });
+        channel.inactive = cursors.into_iter().map(to_inactive).collect();
         let mut of_own = channel.inactive.remove(&LogId::OWN).unwrap_or_default();
         channel.inactive.retain(|id, _| is_inactive(id));
         for pending in pending {
@@ -246,13 +246,13 @@ impl Channel {
             }
             // `elsewhere` counts the deferred publishes that are finished.
             cursor.deferred_ahead += u64::from(!finished.is_empty() && seq >= cursor.next.seq);
-            let tried = cursor.prior_attempts.remove(&seq).unwrap_or_default();
-            if tried
+            let prior = cursor.prior_attempts.remove(&seq).unwrap_or_default();
+            if prior
                 .is_after(Some(&Attempt { attempts: pending.attempts, due: pending.deliver_at }))
             {
                 // The end of a delay is not reported to other nodes.
-                let deliver_at = if tried.due > now.wall { tried.due } else { 0 };
-                pending.attempts = tried.attempts;
+                let deliver_at = if prior.due > now.wall { prior.due } else { 0 };
+                pending.attempts = prior.attempts;
                 pending.deliver_at = deliver_at;
             }
             self.take_in(&pending, now);
