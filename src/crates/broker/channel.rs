@@ -45,6 +45,20 @@ pub(crate) struct Counters {
     pub(crate) dropped: Dropped,
 }
 
+/// Identifies a compacted message, both at its old position and at its new one.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+struct CompactedId {
+    /// Whether the message is in a chapter.
+    is_replicated: bool,
+    id: u64,
+}
+
+impl CompactedId {
+    fn new(log_id: LogId, id: u64) -> Self {
+        Self { is_replicated: log_id.is_chapter(), id }
+    }
+}
+
 /// A reader of the topic's logs.
 ///
 /// Every released message is in exactly one state: ahead of a cursor (not yet delivered), in
@@ -57,7 +71,7 @@ pub struct Channel {
     /// The channel's saved state in chapters that the topic does not deliver yet.
     inactive: BTreeMap<LogId, InactiveCursor>,
     /// Compacted messages, which a replay may also meet at their old positions.
-    compacted_ids: BTreeSet<(bool, u64)>,
+    compacted_ids: BTreeSet<CompactedId>,
     /// Whether the last pull began with messages that had never been delivered.
     is_turn_of_new: bool,
     rules: Rules,

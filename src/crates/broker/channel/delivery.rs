@@ -8,7 +8,7 @@ use std::time::Duration;
 use grapevine_protocol::Moment;
 use grapevine_storage::{Disk, Log, LogId, Record};
 
-use super::Channel;
+use super::{Channel, CompactedId};
 use crate::clock::{ClockSteps, Now, Stamp};
 use crate::consumers::Consumer;
 use crate::cursor::ChannelCursor;
@@ -153,7 +153,7 @@ impl Channel {
         let is_compacted = |ids: &mut std::collections::BTreeSet<_>| {
             // Outside a replay, a message of another node may have the id of a compacted one.
             let is_known = !log_id.is_chapter() || record.position < cursor.new_from;
-            is_known && ids.remove(&(log_id.is_chapter(), record.id))
+            is_known && ids.remove(&CompactedId::new(log_id, record.id))
         };
         !cursor.elsewhere.is_empty() && cursor.elsewhere.contains(record.position.seq)
             || !self.compacted_ids.is_empty() && is_compacted(&mut self.compacted_ids)

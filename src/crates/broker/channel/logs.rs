@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use grapevine_storage::{Disk, Log, LogId, Position, PriorAttempts, Ranges, Record};
 
-use super::Channel;
+use super::{Channel, CompactedId};
 use crate::Wakes;
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
@@ -338,6 +338,6 @@ impl Channel {
     pub(crate) fn note_compacted_ids(&mut self) {
         let moved = self.pending.iter().filter(|(_, pending)| pending.log_id.is_compacted());
         self.compacted_ids =
-            moved.map(|(_, pending)| (pending.log_id.is_chapter(), pending.id)).collect();
+            moved.map(|(_, pending)| CompactedId::new(pending.log_id, pending.id)).collect();
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use grapevine_storage::{Attempt, ChannelEntry, Disk, Log, LogId, SavedChannel, SavedMessage};
 
-use super::Channel;
+use super::{Channel, CompactedId};
 use crate::clock::{Due, Now};
 use crate::cursor::ChannelCursor;
 use crate::in_flight::{PendingMessage, Turn};
@@ -259,7 +259,9 @@ impl Channel {
         }
         let from = saved.known_end.max(cursor.deferred_from);
         for publish in deferred.iter().filter(|publish| publish.pending.position.seq >= from.seq) {
-            if id.is_chapter() || !self.compacted_ids.contains(&(false, publish.pending.id)) {
+            if id.is_chapter()
+                || !self.compacted_ids.contains(&CompactedId::new(id, publish.pending.id))
+            {
                 self.defer_publish(&mut cursor, publish, now);
             }
         }
