@@ -160,12 +160,14 @@ fn taker_after(happen: fn(&mut Topic<MemoryDisk>, u64, &mut Wakes), after: Durat
 #[test]
 fn a_message_that_is_ready_again_goes_to_the_nearest_that_waits() {
     let requeued = taker_after(
-        |topic, id, wakes| topic.requeue("c", FAR, id, Duration::ZERO, NOW, wakes).expect("held"),
+        |topic, id, wakes| {
+            topic.requeue("c", FAR, id, Duration::ZERO, NOW, wakes).expect("in flight")
+        },
         Duration::ZERO,
     );
     let deferred = taker_after(
         |topic, id, wakes| {
-            topic.requeue("c", FAR, id, Duration::from_secs(1), NOW, wakes).expect("held");
+            topic.requeue("c", FAR, id, Duration::from_secs(1), NOW, wakes).expect("in flight");
         },
         Duration::from_secs(1),
     );

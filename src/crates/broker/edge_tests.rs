@@ -225,7 +225,7 @@ fn deferred_publishes_lost_to_damage_do_not_keep_others_waiting() {
 }
 
 #[test]
-fn deferred_publishes_lost_with_the_power_do_not_keep_others_waiting() {
+fn deferred_publishes_lost_in_a_power_failure_do_not_keep_others_waiting() {
     let disk = MemoryDisk::default();
     let mut topic = topic_named("t", &disk, 100);
     let ids = IdSource::new(1, 0);
@@ -247,7 +247,7 @@ fn deferred_publishes_lost_with_the_power_do_not_keep_others_waiting() {
 }
 
 #[test]
-fn a_message_moved_to_the_side_log_survives_a_power_loss_once_the_checkpoint_is_written() {
+fn a_compacted_message_survives_a_power_failure_once_the_checkpoint_is_written() {
     let disk = MemoryDisk::default();
     let compacted_disk = MemoryDisk::default();
     let mut topic = topic_with_a_late_message(&disk);
@@ -331,7 +331,7 @@ fn a_file_full_of_deferred_messages_does_not_keep_all_that_came_after_it() {
 }
 
 #[test]
-fn ids_of_messages_that_were_moved_are_known_although_the_log_is_lost() {
+fn ids_of_compacted_messages_are_known_although_the_log_is_lost() {
     let disk = MemoryDisk::default();
     let compacted_disk = MemoryDisk::default();
     let mut topic = topic_named("t", &disk, 100);
@@ -581,7 +581,7 @@ fn without_a_checkpoint_only_what_was_moved_keeps_its_files() {
 }
 
 #[test]
-fn a_channel_without_its_checkpoint_gets_moved_messages_too() {
+fn a_channel_without_its_checkpoint_gets_compacted_messages_too() {
     for is_removed in [false, true] {
         let disk = MemoryDisk::default();
         let compacted_disk = MemoryDisk::default();
@@ -647,7 +647,7 @@ fn a_message_is_for_the_consumer_that_was_woken_for_it() {
 }
 
 #[test]
-fn a_consumer_waits_in_line_from_its_timeout_on() {
+fn a_consumer_is_in_the_wait_queue_from_its_timeout_on() {
     let mut topic = topic_named("t", &MemoryDisk::default(), 100);
     let ids = IdSource::new(1, 0);
     let hangs = ConsumerId(2);
@@ -667,7 +667,7 @@ fn a_consumer_waits_in_line_from_its_timeout_on() {
 }
 
 #[test]
-fn a_pull_passes_only_so_many_deferred_messages() {
+fn a_pull_skips_only_so_many_deferred_messages() {
     let mut topic = topic_named("t", &MemoryDisk::default(), 100);
     let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");

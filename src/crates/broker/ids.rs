@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_do_not_go_back_after_a_restart_and_a_power_cut() {
+    fn ids_do_not_go_back_after_a_restart_and_a_power_failure() {
         let disk = grapevine_storage::MemoryDisk::default();
         let start = || {
             let ids = IdSource::new(1, IdSource::load_mark(&disk).unwrap().unwrap_or(0));
@@ -171,9 +171,9 @@ mod tests {
             ids
         };
         start();
-        let before_the_cut = start().reserve(1, EPOCH_UNIX_NS);
+        let before_the_failure = start().reserve(1, EPOCH_UNIX_NS);
         disk.crash(&mut |_| 0);
-        assert!(start().reserve(1, EPOCH_UNIX_NS + 1_000_000_000) > before_the_cut);
+        assert!(start().reserve(1, EPOCH_UNIX_NS + 1_000_000_000) > before_the_failure);
     }
 
     #[test]

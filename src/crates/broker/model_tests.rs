@@ -40,10 +40,10 @@ enum Step {
     EmptyChannel(u8),
     DeleteChannel(u8),
     Checkpoint,
-    Relocate { is_thorough: bool },
+    Compact { is_thorough: bool },
     Restart { is_clean: bool },
     Sync,
-    PowerLoss { keep: u8 },
+    PowerFailure { keep: u8 },
     Disk { is_failing: bool },
 }
 
@@ -66,10 +66,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => (0..3_u8).prop_map(Step::EmptyChannel),
         1 => (0..3_u8).prop_map(Step::DeleteChannel),
         2 => Just(Step::Checkpoint),
-        2 => any::<bool>().prop_map(|is_thorough| Step::Relocate { is_thorough }),
+        2 => any::<bool>().prop_map(|is_thorough| Step::Compact { is_thorough }),
         1 => any::<bool>().prop_map(|is_clean| Step::Restart { is_clean }),
         2 => Just(Step::Sync),
-        1 => any::<u8>().prop_map(|keep| Step::PowerLoss { keep }),
+        1 => any::<u8>().prop_map(|keep| Step::PowerFailure { keep }),
         1 => any::<bool>().prop_map(|is_failing| Step::Disk { is_failing }),
     ];
     proptest::collection::vec(step, 1..120)
@@ -87,11 +87,11 @@ fn small_steps() -> impl Strategy<Value = Vec<Step>> {
             .prop_map(|(channel, pick, delay_ms)| Step::Requeue { channel, pick, delay_ms }),
         1 => (1..700_u16).prop_map(|ms| Step::Pass { ms }),
         6 => Just(Step::Checkpoint),
-        1 => any::<bool>().prop_map(|is_thorough| Step::Relocate { is_thorough }),
+        1 => any::<bool>().prop_map(|is_thorough| Step::Compact { is_thorough }),
     ];
     let rare = prop_oneof![
         Just(Step::Restart { is_clean: false }),
-        any::<u8>().prop_map(|keep| Step::PowerLoss { keep }),
+        any::<u8>().prop_map(|keep| Step::PowerFailure { keep }),
         any::<bool>().prop_map(|is_failing| Step::Disk { is_failing }),
         Just(Step::EmptyTopic),
         (0..2_u8, 0..2_u8).prop_map(|(channel, consumer)| Step::Leave { channel, consumer }),
@@ -207,21 +207,21 @@ impl World {
     }
 
     /// How many more messages the ephemeral channel takes.
-    fn ephemeral_room(&self) -> usize {
+    fn ephemeral_capacity(&self) -> usize {
         let stats = self.topic().stats(self.now, &|name| name.is_ephemeral());
         let depth = stats.channels.first().map_or(0, |channel| channel.depth);
         MEM_QUEUE_SIZE.saturating_sub(depth) as usize
     }
 
-    /// `ephemeral_room`: the value before the topic released anything.
-    fn release(&mut self, mut ephemeral_room: usize) {
+    /// `ephemeral_capacity`: the value before the topic released anything.
+    fn release(&mut self, mut ephemeral_capacity: usize) {
         if self.is_paused || self.channels.is_empty() {
             return;
         }
         for (i, (number, not_before)) in self.unreleased.drain(..).enumerate() {
-            ephemeral_room += usize::from(not_before != 0 && i < ephemeral_room);
+            ephemeral_capacity += usize::from(not_before != 0 && i < ephemeral_capacity);
             for (&channel, owed) in &mut self.channels {
-                if channel != EPHEMERAL || i < ephemeral_room {
+                if channel != EPHEMERAL || i < ephemeral_capacity {
                     owed.waiting.insert(number, (0, not_before));
                 }
             }
@@ -301,9 +301,9 @@ fn run(steps: Vec<Step>) {
     // In the end everything owed arrives.
     world.fail(false);
     world.is_paused = false;
-    let room = world.ephemeral_room();
+    let capacity = world.ephemeral_capacity();
     world.topic().set_paused(false, world.now, &mut wakes);
-    world.release(room);
+    world.release(capacity);
     world.now.mono = world.now.mono + Duration::from_secs(3_600);
     world.now.wall += 3_600_000_000_000;
     world.topic().expire(world.now, &mut wakes);
@@ -353,21 +353,21 @@ fn step_once(
             for number in numbers.clone() {
                 batch.push(&number.to_be_bytes(), due);
             }
-            let room = world.ephemeral_room();
+            let capacity = world.ephemeral_capacity();
             let stored = world.topic().publish(&mut batch, &world.ids, now, wakes);
             assert_eq!(stored.is_err(), world.is_failing, "{stored:?}");
             world.published = numbers.end;
             if stored.is_ok() {
                 world.unreleased.extend(numbers.map(|number| (number, due)));
-                world.release(room);
+                world.release(capacity);
             } else {
                 // They may appear after a crash, if the disk could not cut them off.
                 world.never_synced.extend(numbers);
             }
         }
         Step::CreateChannel(channel) => {
-            let room = match world.channels.contains_key(&channel) {
-                true => world.ephemeral_room(),
+            let capacity = match world.channels.contains_key(&channel) {
+                true => world.ephemeral_capacity(),
                 false => MEM_QUEUE_SIZE as usize,
             };
             let name = channel_name(channel);
@@ -375,13 +375,13 @@ fn step_once(
                 world.topic.save_channel(&name, now, &Owner);
             }
             world.channels.entry(channel).or_default();
-            world.release(room);
+            world.release(capacity);
         }
         Step::Pull { channel, consumer, rdy } => {
             pull(world, deadlines, joined, wakes, channel, consumer, rdy)
         }
         Step::Finish { channel, pick } => answer(world, channel, pick, |world, by, id, number| {
-            world.topic().finish(&channel_name(channel), by, id, now).expect("held");
+            world.topic().finish(&channel_name(channel), by, id, now).expect("in flight");
             world.channels.get_mut(&channel).expect("there").in_flight.remove(&number);
         }),
         Step::Requeue { channel, pick, delay_ms } => {
@@ -391,9 +391,9 @@ fn step_once(
                 world
                     .topic()
                     .requeue(&channel_name(channel), by, id, delay, now, &mut wakes)
-                    .expect("held");
+                    .expect("in flight");
                 let owed = world.channels.get_mut(&channel).expect("there");
-                let (_, attempts) = owed.in_flight.remove(&number).expect("held");
+                let (_, attempts) = owed.in_flight.remove(&number).expect("in flight");
                 let due = now.wall + i64::from(delay_ms) * 1_000_000;
                 owed.waiting.insert(number, (attempts, if delay_ms == 0 { 0 } else { due }));
             });
@@ -401,7 +401,7 @@ fn step_once(
         Step::Touch { channel, pick } => {
             let mut touched = None;
             answer(world, channel, pick, |world, by, id, number| {
-                world.topic().touch(&channel_name(channel), by, id, now).expect("held");
+                world.topic().touch(&channel_name(channel), by, id, now).expect("in flight");
                 touched = Some(number);
             });
             if let Some(number) = touched {
@@ -437,10 +437,10 @@ fn step_once(
             world.expire_model(deadlines);
         }
         Step::Pause(is_paused) => {
-            let room = world.ephemeral_room();
+            let capacity = world.ephemeral_capacity();
             world.topic().set_paused(is_paused, now, wakes);
             world.is_paused = is_paused;
-            world.release(room);
+            world.release(capacity);
             world.save();
         }
         Step::EmptyTopic => {
@@ -464,7 +464,7 @@ fn step_once(
             joined.retain(|joined| joined.0 != channel);
         }
         Step::Checkpoint => world.save(),
-        Step::Relocate { is_thorough } => {
+        Step::Compact { is_thorough } => {
             world.topic.round(is_thorough, now, &Owner);
         }
         Step::Restart { is_clean } => restart(world, joined, is_clean),
@@ -473,7 +473,7 @@ fn step_once(
                 world.unsynced_from = world.published;
             }
         }
-        Step::PowerLoss { keep } => {
+        Step::PowerFailure { keep } => {
             world.doubtful.extend(world.unsynced_from..world.published);
             world.doubtful.append(&mut world.never_synced);
             world.is_depth_exact = false;
@@ -607,7 +607,7 @@ fn compare_depths(world: &mut World) {
 }
 
 #[test]
-fn a_refused_message_that_a_crash_brings_back_may_go_with_the_power() {
+fn a_refused_message_that_a_crash_brings_back_may_be_lost_in_a_power_failure() {
     run(vec![
         Step::Publish { count: 1, delay_ms: 0 },
         Step::Sync,
@@ -618,7 +618,7 @@ fn a_refused_message_that_a_crash_brings_back_may_go_with_the_power() {
         Step::CreateChannel(1),
         Step::Pull { channel: 1, consumer: 0, rdy: 2 },
         Step::CreateChannel(1),
-        Step::PowerLoss { keep: 4 },
+        Step::PowerFailure { keep: 4 },
     ]);
 }
 

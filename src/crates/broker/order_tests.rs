@@ -258,7 +258,7 @@ fn one_key_with_many_messages_takes_bounded_memory() {
 }
 
 #[test]
-fn bounds_count_and_expire_messages_behind_a_key() {
+fn limits_count_and_expire_messages_behind_a_key() {
     let mut bench =
         Bench::new(Rules { max_messages: Some(2), message_ttl: Some(9 * SECOND), ..IN_ORDER });
     bench.publish("a:1 a:2");
@@ -298,7 +298,7 @@ fn no_key_skips_a_message_or_has_two_in_flight() {
         let mut in_flight = Vec::<String>::new();
         let mut published = [0; 5];
         let mut finished = [0; 5];
-        let logs = |body: &str| {
+        let parse = |body: &str| {
             (usize::from(body.as_bytes()[0] - b'0'), body[2..].parse::<u32>().unwrap())
         };
         for step in 0..20_000 {
@@ -311,7 +311,7 @@ fn no_key_skips_a_message_or_has_two_in_flight() {
                     bench.pull()
                 }
                 0..80 if !in_flight.is_empty() => {
-                    let (key, number) = logs(&in_flight[at]);
+                    let (key, number) = parse(&in_flight[at]);
                     finished[key] = finished[key].max(number + 1);
                     bench.finish(&in_flight.remove(at))
                 }
@@ -329,9 +329,9 @@ fn no_key_skips_a_message_or_has_two_in_flight() {
                 }
             };
             for body in got.split_whitespace() {
-                let (key, number) = logs(body);
+                let (key, number) = parse(body);
                 assert!(number <= finished[key], "seed {seed}: {body} comes early");
-                assert!(in_flight.iter().all(|it| logs(it).0 != key), "seed {seed}: {body}");
+                assert!(in_flight.iter().all(|it| parse(it).0 != key), "seed {seed}: {body}");
                 in_flight.push(body.to_owned());
             }
             if step >= 400 && finished == published {

@@ -31,7 +31,7 @@ enum Kind {
     Restarts,
     /// Restarts and compaction. Consumers take all that is ready, since compaction changes the
     /// order.
-    Moves,
+    Compaction,
     /// Restarts, a limit, and a time to live.
     Limits,
     /// Retention and replays.
@@ -63,7 +63,7 @@ fn step(kind: Kind, rng: &mut SmallRng) -> Step {
     let channel = CHANNELS[rng.random_range(0..CHANNELS.len())];
     let delay_ms = if rng.random_bool(0.8) { 0 } else { rng.random_range(1..200_000) };
     let pick = rng.random_range(0..100);
-    let rdy = if kind == Kind::Moves { 100_000 } else { rng.random_range(1..20) };
+    let rdy = if kind == Kind::Compaction { 100_000 } else { rng.random_range(1..20) };
     match rng.random_range(0..100) {
         0..18 => Step::Publish { count: rng.random_range(1..12), delay_ms },
         18..24 => Step::Create(channel),
@@ -83,14 +83,14 @@ fn step(kind: Kind, rng: &mut SmallRng) -> Step {
         80..83 => Step::Restart,
         83..87 => Step::EndChapters,
         87..93 => Step::Forget,
-        _ if kind == Kind::Moves => Step::Round { is_thorough: rng.random_bool(0.5) },
+        _ if kind == Kind::Compaction => Step::Round { is_thorough: rng.random_bool(0.5) },
         _ => Step::Forget,
     }
 }
 
 fn policies(kind: Kind) -> Arc<Policies> {
     let rules = match kind {
-        Kind::Restarts | Kind::Moves => return Arc::default(),
+        Kind::Restarts | Kind::Compaction => return Arc::default(),
         Kind::Limits => Rules {
             max_messages: Some(25),
             overflow: Some(Overflow::DropOldest),
@@ -245,7 +245,7 @@ impl Twin {
     }
 
     /// Takes all that is left for these channels, under the policies of the history.
-    fn rest(&mut self, channels: &[&'static str]) -> Vec<BTreeSet<u64>> {
+    fn drain(&mut self, channels: &[&'static str]) -> Vec<BTreeSet<u64>> {
         for &channel in channels {
             self.take(Step::Create(channel));
             self.take(Step::Leave(channel));
@@ -268,17 +268,17 @@ impl Twin {
 fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
     let twin = |has_replicas| Twin::new(Node::new(has_replicas, &policies(kind)), NOW);
     let mut plain = twin(false);
-    let mut chapter = twin(true);
+    let mut replicated = twin(true);
     for &step in steps {
-        let [a, b] = [&mut plain, &mut chapter].map(|twin| {
+        let [a, b] = [&mut plain, &mut replicated].map(|twin| {
             let mut got = twin.take(step);
-            if kind == Kind::Moves {
+            if kind == Kind::Compaction {
                 got.sort_unstable();
             }
             (got, twin.stats())
         });
         if a != b {
-            return Some(format!("{step:?}\nwithout copies {a:?}\nwith copies    {b:?}"));
+            return Some(format!("{step:?}\nwithout replicas {a:?}\nwith replicas    {b:?}"));
         }
     }
     let mut channels = CHANNELS[..2].to_vec();
@@ -291,16 +291,18 @@ fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
         // unread. The consumers hand their messages back, as at a clean stop.
         for &channel in &channels {
             plain.take(Step::Leave(channel));
-            chapter.take(Step::Leave(channel));
+            replicated.take(Step::Leave(channel));
         }
     }
     let is_there = |name: &&str| plain.node.lock().has_channel(name);
-    let mut heir = Twin::new(chapter.node.heir(chapter.now), chapter.now);
+    let mut successor = Twin::new(replicated.node.successor(replicated.now), replicated.now);
     // A replay ends with a failover. Backlog goes to a channel that was deleted during the pause.
-    let has_more = heir.node.lock().channel_names().any(|name| !is_there(&&**name));
-    let [a, b, c] = [&mut plain, &mut chapter, &mut heir].map(|twin| twin.rest(&channels));
+    let has_more = successor.node.lock().channel_names().any(|name| !is_there(&&**name));
+    let [a, b, c] = [&mut plain, &mut replicated, &mut successor].map(|twin| twin.drain(&channels));
     let is_same = a == b && (a == c || kind == Kind::Replays || has_more);
-    (!is_same).then(|| format!("left without copies {a:?}\nwith copies {b:?}\nat the heir {c:?}"))
+    (!is_same).then(|| {
+        format!("left without replicas {a:?}\nwith replicas {b:?}\nat the successor {c:?}")
+    })
 }
 
 /// Fails with the shortest history that still shows a difference.
@@ -324,17 +326,17 @@ fn compare(kind: Kind) {
 }
 
 #[test]
-fn copies_change_nothing_that_clients_see() {
+fn replication_changes_nothing_that_clients_see() {
     compare(Kind::Restarts);
 }
 
 #[test]
-fn moves_change_nothing_but_the_order() {
-    compare(Kind::Moves);
+fn compaction_changes_nothing_but_the_order() {
+    compare(Kind::Compaction);
 }
 
 #[test]
-fn bounds_drop_the_same_messages() {
+fn limits_drop_the_same_messages() {
     compare(Kind::Limits);
 }
 
@@ -349,12 +351,12 @@ fn each_planted_bug_is_found() {
     use grapevine_gossip::mutant::{Mutant, Set, plant};
 
     let tests: [fn(); 6] = [
-        cases::all_durable_channels_get_a_part_whose_state_is_lost,
+        cases::all_durable_channels_get_a_chapter_whose_state_is_lost,
         cases::a_deletion_spares_records_that_this_node_never_had,
         cases::two_messages_with_one_id_come_one_after_the_other,
-        cases::a_moved_message_is_finished_only_when_it_has_its_copies,
-        copies_change_nothing_that_clients_see,
-        moves_change_nothing_but_the_order,
+        cases::a_compacted_message_is_finished_only_when_it_has_its_replicas,
+        replication_changes_nothing_that_clients_see,
+        compaction_changes_nothing_but_the_order,
     ];
     let is_missed = |&mutant: &Mutant| {
         tests.iter().all(|test| std::panic::catch_unwind(|| plant(Some(mutant), test)).is_ok())

@@ -113,17 +113,17 @@ fn changed(topic: &mut Topic<MemoryDisk>, now: Now) -> usize {
 
 #[test]
 fn a_checkpoint_names_as_many_messages_as_have_changed() {
-    const HELD: usize = 20_000;
+    const PENDING: usize = 20_000;
     let mut topic = waiting("c", 2, 100);
     let ids = IdSource::new(1, 0);
     let due = later(NOW, 2 * MINUTE).wall;
-    publish(&mut topic, &ids, &vec!["deferred"; HELD], due);
-    publish(&mut topic, &ids, &vec!["in flight"; HELD], 0);
+    publish(&mut topic, &ids, &vec!["deferred"; PENDING], due);
+    publish(&mut topic, &ids, &vec!["in flight"; PENDING], 0);
     let limits = PullLimits { messages_max: u64::MAX, bytes_max: usize::MAX };
     let by = ConsumerId(0);
-    topic.set_ready("c", by, HELD as u64);
+    topic.set_ready("c", by, PENDING as u64);
     let mut pending = Vec::new();
-    while pending.len() < HELD {
+    while pending.len() < PENDING {
         let deliver = &mut |message: crate::Delivery<'_>| pending.push(message.id);
         topic.pull("c", by, limits, NOW, &mut Wakes::default(), deliver).expect("reads");
     }
@@ -133,11 +133,11 @@ fn a_checkpoint_names_as_many_messages_as_have_changed() {
 
     // Finished and requeued out of order, and some new ones.
     for &id in pending.iter().step_by(1_000) {
-        topic.finish("c", by, id, NOW).expect("held");
+        topic.finish("c", by, id, NOW).expect("in flight");
     }
     assert_eq!(changed(&mut topic, NOW), 20);
     for &id in pending.iter().skip(7).step_by(1_000) {
-        topic.requeue("c", by, id, MINUTE, NOW, &mut Wakes::default()).expect("held");
+        topic.requeue("c", by, id, MINUTE, NOW, &mut Wakes::default()).expect("in flight");
     }
     publish(&mut topic, &ids, &["deferred"; 5], due);
     assert_eq!(changed(&mut topic, NOW), 20 + 20 + 5, "before, after, and new");
@@ -148,7 +148,7 @@ fn a_checkpoint_names_as_many_messages_as_have_changed() {
         let deliver = &mut |message: crate::Delivery<'_>| ids.push(message.id);
         topic.pull("c", by, limits, NOW, &mut Wakes::default(), deliver).expect("reads");
         for &id in ids.iter() {
-            topic.finish("c", by, id, NOW).expect("held");
+            topic.finish("c", by, id, NOW).expect("in flight");
         }
     }
     assert_eq!(changed(&mut topic, NOW), 0);

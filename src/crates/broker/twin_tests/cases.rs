@@ -16,17 +16,17 @@ fn with_messages(count: u64) -> Twin {
     after(&[Step::Create("c"), Step::Publish { count, delay_ms: 0 }])
 }
 
-fn heir_of(twin: &mut Twin) -> Twin {
-    Twin::new(twin.node.heir(twin.now), twin.now)
+fn successor_of(twin: &mut Twin) -> Twin {
+    Twin::new(twin.node.successor(twin.now), twin.now)
 }
 
 fn first_chapter(twin: &Twin) -> (ChapterName, node::Chapter) {
-    let replication = twin.node.replication.as_ref().expect("it has copies");
+    let replication = twin.node.replication.as_ref().expect("it is replicated");
     replication
         .chapters
         .first_key_value()
         .map(|(&name, chapter)| (name, chapter.clone()))
-        .expect("one part")
+        .expect("one chapter")
 }
 
 fn numbers(got: &[Got]) -> Vec<u64> {
@@ -36,7 +36,7 @@ fn numbers(got: &[Got]) -> Vec<u64> {
 /// Sends the records of the first chapter that `to` lacks.
 fn send(from: &Twin, to: &Twin) {
     let (name, _) = first_chapter(from);
-    let (id, _) = to.node.lock().chapter(name).expect("it has the part");
+    let (id, _) = to.node.lock().chapter(name).expect("it has the chapter");
     loop {
         let (end, mut bytes): (Position, _) = (to.node.lock().end_of(id), Vec::new());
         let mut core = from.node.lock();
@@ -51,29 +51,29 @@ fn send(from: &Twin, to: &Twin) {
 
 #[test]
 fn what_was_finished_elsewhere_does_not_come() {
-    let mut heir = heir_of(&mut with_messages(10));
-    assert_eq!(numbers(&heir.pull("c", 3)), [0, 1, 2]);
+    let mut successor = successor_of(&mut with_messages(10));
+    assert_eq!(numbers(&successor.pull("c", 3)), [0, 1, 2]);
     let done = [(ChannelName::new("c").expect("valid"), Ranges::from_iter([(2, 5), (8, 9)]))];
-    heir.node.lock().apply_remote_progress(
-        first_chapter(&heir).0,
+    successor.node.lock().apply_remote_progress(
+        first_chapter(&successor).0,
         &done.into(),
         NOW,
         &mut Wakes::default(),
     );
-    assert_eq!(heir.node.lock().stats(NOW, &|_| true).channels[0].depth, 4, "5, 6, 7 and 9");
-    heir.take(Step::Finish { channel: "c", pick: 1, count: 1 });
-    assert_eq!(heir.rest(&["c"]), [[0, 5, 6, 7, 9].into()]);
+    assert_eq!(successor.node.lock().stats(NOW, &|_| true).channels[0].depth, 4, "5, 6, 7 and 9");
+    successor.take(Step::Finish { channel: "c", pick: 1, count: 1 });
+    assert_eq!(successor.drain(&["c"]), [[0, 5, 6, 7, 9].into()]);
 }
 
 #[test]
-fn records_of_another_copy_come_like_published_ones() {
+fn records_of_another_replica_come_like_published_ones() {
     let mut writer = with_messages(1);
-    let mut heir = heir_of(&mut writer);
+    let mut successor = successor_of(&mut writer);
     writer.publish(2, 0);
     writer.publish(1, 5_000);
-    send(&writer, &heir);
-    assert_eq!(heir.pull("c", 100), writer.pull("c", 100));
-    assert_eq!(heir.node.lock().stats(NOW, &|_| true).channels[0].deferred_count, 1);
+    send(&writer, &successor);
+    assert_eq!(successor.pull("c", 100), writer.pull("c", 100));
+    assert_eq!(successor.node.lock().stats(NOW, &|_| true).channels[0].deferred_count, 1);
 }
 
 #[test]
@@ -83,29 +83,29 @@ fn another_node_goes_on_counting_and_waiting() {
     for delay_ms in [0, 30_000] {
         before.take(Step::Requeue { channel: "c", pick: 0, delay_ms });
     }
-    let mut heir = heir_of(&mut before);
-    let mut got = heir.pull("c", 100);
+    let mut successor = successor_of(&mut before);
+    let mut got = successor.pull("c", 100);
     got.sort_unstable();
-    assert_eq!(got, [(0, 2), (2, 1)], "a first delivery is not told");
-    heir.take(Step::Pass { ms: 31_000 });
-    assert_eq!(heir.pull("c", 100), [(1, 2)]);
+    assert_eq!(got, [(0, 2), (2, 1)], "a first delivery is not reported");
+    successor.take(Step::Pass { ms: 31_000 });
+    assert_eq!(successor.pull("c", 100), [(1, 2)]);
 }
 
 #[test]
-fn a_copy_that_lost_its_end_with_the_power_gets_it_from_another() {
+fn a_replica_that_lost_its_end_in_a_power_failure_gets_it_from_another() {
     let mut writer = with_messages(1);
-    let mut heir = heir_of(&mut writer);
-    heir.node.topic.sync_all(&Owner).expect("syncs");
-    let name = first_chapter(&heir).0;
-    let short = first_chapter(&heir).1.disk.snapshot();
+    let mut successor = successor_of(&mut writer);
+    successor.node.topic.sync_all(&Owner).expect("syncs");
+    let name = first_chapter(&successor).0;
+    let short = first_chapter(&successor).1.disk.snapshot();
     writer.publish(5, 0);
-    send(&writer, &heir);
-    for chapter in heir.node.replication.iter_mut().flat_map(|it| it.chapters.get_mut(&name)) {
+    send(&writer, &successor);
+    for chapter in successor.node.replication.iter_mut().flat_map(|it| it.chapters.get_mut(&name)) {
         chapter.disk = MemoryDisk::clone(&short);
     }
-    heir.take(Step::Restart);
-    send(&writer, &heir);
-    assert_eq!(numbers(&heir.pull("c", 100)), [0, 1, 2, 3, 4, 5]);
+    successor.take(Step::Restart);
+    send(&writer, &successor);
+    assert_eq!(numbers(&successor.pull("c", 100)), [0, 1, 2, 3, 4, 5]);
 }
 
 fn lose_states(twin: &mut Twin) {
@@ -115,29 +115,29 @@ fn lose_states(twin: &mut Twin) {
 }
 
 #[test]
-pub(super) fn all_durable_channels_get_a_part_whose_state_is_lost() {
+pub(super) fn all_durable_channels_get_a_chapter_whose_state_is_lost() {
     let mut writer = after(&[Step::Create("c"), Step::Create("d")]);
     writer.publish(3, 0);
     writer.pull("d", 2);
     writer.take(Step::Finish { channel: "d", pick: 0, count: 2 });
-    writer.node.tell_updates();
+    writer.node.report_updates();
     lose_states(&mut writer);
     writer.take(Step::Restart);
-    writer.node.tell_updates();
-    assert_eq!(first_chapter(&writer).1.known.channels.len(), 2, "the other nodes are told");
+    writer.node.report_updates();
+    assert_eq!(first_chapter(&writer).1.known.channels.len(), 2, "the other nodes learn the list");
     assert_eq!(numbers(&writer.pull("c", 100)), [0, 1, 2]);
     assert_eq!(numbers(&writer.pull("d", 100)), [2], "the journal knows what is finished");
 }
 
 #[test]
-fn a_part_whose_state_is_lost_waits_for_the_first_channel() {
+fn a_chapter_whose_state_is_lost_waits_for_the_first_channel() {
     let mut writer = with_messages(3);
-    writer.node.tell_updates();
+    writer.node.report_updates();
     lose_states(&mut writer);
-    let mut heir = heir_of(&mut writer);
-    heir.take(Step::Restart);
-    heir.take(Step::Create("c"));
-    assert_eq!(numbers(&heir.pull("c", 100)), [0, 1, 2]);
+    let mut successor = successor_of(&mut writer);
+    successor.take(Step::Restart);
+    successor.take(Step::Create("c"));
+    assert_eq!(numbers(&successor.pull("c", 100)), [0, 1, 2]);
 }
 
 #[test]
@@ -155,29 +155,34 @@ fn a_backlog_that_was_finished_elsewhere_does_not_wait_for_the_first_channel() {
 #[test]
 pub(super) fn a_deletion_spares_records_that_this_node_never_had() {
     let mut writer = with_messages(2);
-    let mut heir = heir_of(&mut writer);
-    heir.take(Step::Delete("c"));
+    let mut successor = successor_of(&mut writer);
+    successor.take(Step::Delete("c"));
     writer.publish(1, 0);
-    send(&writer, &heir);
-    assert_eq!(numbers(&heir.pull("c", 100)), [2]);
+    send(&writer, &successor);
+    assert_eq!(numbers(&successor.pull("c", 100)), [2]);
 }
 
 #[test]
 pub(super) fn two_messages_with_one_id_come_one_after_the_other() {
     let mut writer = with_messages(1);
-    let mut heir = heir_of(&mut writer);
+    let mut successor = successor_of(&mut writer);
     let (name, chapter) = first_chapter(&writer);
-    heir.node.add(ChapterName { writer: 7, ..name }, &chapter.disk.snapshot(), chapter.known, NOW);
+    successor.node.add(
+        ChapterName { writer: 7, ..name },
+        &chapter.disk.snapshot(),
+        chapter.known,
+        NOW,
+    );
     for _ in 0..2 {
-        assert_eq!(heir.pull("c", 100), [(0, 1)]);
-        heir.take(Step::Finish { channel: "c", pick: 0, count: 1 });
-        heir.take(Step::Pass { ms: 1_000 });
+        assert_eq!(successor.pull("c", 100), [(0, 1)]);
+        successor.take(Step::Finish { channel: "c", pick: 0, count: 1 });
+        successor.take(Step::Pass { ms: 1_000 });
     }
-    assert_eq!(heir.pull("c", 100), []);
+    assert_eq!(successor.pull("c", 100), []);
 }
 
 #[test]
-pub(super) fn a_moved_message_is_finished_only_when_it_has_its_copies() {
+pub(super) fn a_compacted_message_is_finished_only_when_it_has_its_replicas() {
     let mut twin = after(&[Step::Create("c"), Step::Publish { count: 1, delay_ms: 500_000 }]);
     for _ in 0..40 {
         twin.publish(1, 0);
@@ -190,6 +195,6 @@ pub(super) fn a_moved_message_is_finished_only_when_it_has_its_copies() {
         twin.take(Step::Round { is_thorough: true });
         twin.take(Step::Forget);
         assert_eq!(twin.node.lock().chapter(old).is_none(), is_replicated);
-        assert_eq!(heir_of(&mut twin).rest(&["c"]), [[0].into()]);
+        assert_eq!(successor_of(&mut twin).drain(&["c"]), [[0].into()]);
     }
 }

@@ -40,7 +40,7 @@ pub(super) struct FakeReplication {
     pub(super) chapters: BTreeMap<ChapterName, Chapter>,
     last: ChapterName,
     /// The disks of chapters that the other nodes have forgotten.
-    alone: BTreeMap<ChapterName, MemoryDisk>,
+    local_only: BTreeMap<ChapterName, MemoryDisk>,
 }
 
 impl ReplicationHandle<MemoryDisk> for FakeReplication {
@@ -124,10 +124,11 @@ impl Node {
     }
 
     /// Passes the topic's updates on to the replicas.
-    pub(super) fn tell_updates(&mut self) {
+    pub(super) fn report_updates(&mut self) {
         let Some(replication) = &mut self.replication else { return };
         for (name, updates) in self.topic.lock().updates() {
-            let chapter = replication.chapters.get_mut(&name).expect("news are about known parts");
+            let chapter =
+                replication.chapters.get_mut(&name).expect("updates are about known chapters");
             chapter.is_ended |= updates.ended.is_some();
             for (channel, done) in updates.finished {
                 chapter.known.channels.entry(channel).or_default().union(&done);
@@ -141,14 +142,16 @@ impl Node {
     /// Lets the replicas forget finished chapters and records, and closes the chapters that are no
     /// longer needed.
     pub(super) fn forget(&mut self, now: Now) {
-        self.tell_updates();
-        let Some(FakeReplication { chapters, alone, .. }) = &mut self.replication else { return };
+        self.report_updates();
+        let Some(FakeReplication { chapters, local_only, .. }) = &mut self.replication else {
+            return;
+        };
         chapters.retain(|&name, chapter| {
             let finished = chapter.known.channels.values().map(|done| done.first_missing(0)).min();
             let is_over = chapter.is_ended && finished.unwrap_or(0) >= chapter.end.seq;
             if is_over {
                 self.topic.lock().forget_chapter(name, &mut Wakes::default());
-                alone.insert(name, chapter.disk.clone());
+                local_only.insert(name, chapter.disk.clone());
             } else if !chapter.known.began_as_backlog {
                 self.topic.lock().free_chapter(name, finished.unwrap_or(0));
             }
@@ -158,7 +161,7 @@ impl Node {
         for (name, role) in unneeded {
             assert_eq!(role, Role::LocalOnly);
             self.topic.close_chapter(name, false, &mut Wakes::default(), &Owner).expect("closes");
-            alone.remove(&name);
+            local_only.remove(&name);
         }
     }
 
@@ -185,7 +188,7 @@ impl Node {
     /// Stops in order, and starts again.
     pub(super) fn restart(&mut self, now: Now) {
         self.lock().end_chapters();
-        self.tell_updates();
+        self.report_updates();
         assert!(self.topic.save_last(now, &Owner));
         let files = self.files.clone();
         let settings = settings(MEM_QUEUE_SIZE);
@@ -194,7 +197,7 @@ impl Node {
         self.lock().set_policies(&self.policies);
         let Some(mut replication) = self.replication.take() else { return };
         replication.last.epoch += 1;
-        for (&name, disk) in &replication.alone {
+        for (&name, disk) in &replication.local_only {
             self.add(name, disk, KnownChapter::default(), now);
         }
         for (&name, chapter) in &mut replication.chapters {
@@ -216,14 +219,14 @@ impl Node {
     }
 
     /// Returns another node that has nothing but the replicas, after a failover to it.
-    pub(super) fn heir(&mut self, now: Now) -> Self {
-        self.tell_updates();
-        let mut heir = Self::new(true, &self.policies);
+    pub(super) fn successor(&mut self, now: Now) -> Self {
+        self.report_updates();
+        let mut successor = Self::new(true, &self.policies);
         let mut replication = FakeReplication {
             last: ChapterName { epoch: 1_000, ..Default::default() },
             ..Default::default()
         };
-        heir.lock().set_paused(self.topic.lock().is_paused(), now, &mut Wakes::default());
+        successor.lock().set_paused(self.topic.lock().is_paused(), now, &mut Wakes::default());
         for (&name, chapter) in
             self.replication.iter().flat_map(|replication| &replication.chapters)
         {
@@ -231,12 +234,12 @@ impl Node {
                 chapter.shipped.clone().unwrap_or((chapter.disk.clone(), chapter.end));
             let disk = disk.snapshot();
             let known = chapter.known.clone();
-            heir.add(name, &disk, known.clone(), now);
+            successor.add(name, &disk, known.clone(), now);
             replication
                 .chapters
                 .insert(name, Chapter { disk, known, end, is_ended: true, shipped: None });
         }
-        heir.replication = Some(replication);
-        heir
+        successor.replication = Some(replication);
+        successor
     }
 }
