@@ -1,4 +1,4 @@
-//! Spares a start the reading of a topic's own backlog.
+//! Saves a start from reading the backlog in a topic's own log.
 //!
 //! A start searches the messages that no channel has yet for deferred publishes. This file names a
 //! range that has none. It is only a shortcut: without it the start reads the range.
@@ -29,7 +29,7 @@ pub fn write_backlog_mark<D: Disk>(disk: &D, range: &Range<Position>) -> io::Res
 /// Reads the range, right after `log` was opened. `None` if there is none that can be trusted.
 pub fn read_backlog_mark<D: Disk>(log: &Log<D>) -> Option<Range<Position>> {
     let bytes = log.disk().read(FILE).ok()??;
-    // While the segment after the range exists, no new record can get a place within it.
+    // While the segment after the range exists, no new record can get a position within it.
     let is_fixed = |range: &Range<Position>| {
         log.segments().iter().any(|it| it.first == range.end && it.first < it.end)
     };

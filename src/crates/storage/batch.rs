@@ -22,7 +22,7 @@ pub struct Batch {
     is_divisible: bool,
     is_exempt: bool,
     has_keys: bool,
-    /// The places that repeats had among all messages, ascending.
+    /// The indexes that repeats had among all messages, ascending.
     repeats: Vec<usize>,
     /// The publisher's ids of these.
     repeated_ids: Vec<u128>,
@@ -34,7 +34,7 @@ impl Batch {
         Self::default()
     }
 
-    /// An empty batch with room for `bytes` of encoded records (40 bytes and the body each).
+    /// An empty batch with capacity for `bytes` of encoded records (40 bytes and the body each).
     pub fn with_capacity(bytes: usize) -> Self {
         Self { buffer: Vec::with_capacity(bytes), ..Self::default() }
     }
@@ -154,7 +154,7 @@ impl Batch {
         self.rebuild(|_| Some(MessageKeys::default()));
     }
 
-    /// Takes out the new messages at these places, which are ascending.
+    /// Takes out the new messages at these indexes, which are ascending.
     pub fn drop_repeats(&mut self, repeats: Vec<usize>) {
         if !repeats.is_empty() {
             let is_repeat = |it: &BatchedMessage<'_>| repeats.binary_search(&it.index).is_ok();
@@ -165,12 +165,12 @@ impl Batch {
         self.repeats = repeats;
     }
 
-    /// The places that [`drop_repeats`](Self::drop_repeats) has got.
+    /// The indexes that were passed to [`drop_repeats`](Self::drop_repeats).
     pub fn repeats(&self) -> &[usize] {
         &self.repeats
     }
 
-    /// The publisher's ids of the messages at these places.
+    /// The publisher's ids of the messages at these indexes.
     pub fn repeated_ids(&self) -> &[u128] {
         &self.repeated_ids
     }
@@ -198,7 +198,7 @@ impl Batch {
         self.is_divisible = true;
     }
 
-    /// Notes that the messages only change their place in a queue, so that no bound refuses them.
+    /// Notes that the messages only move within a queue, so that no limit refuses them.
     pub fn make_exempt(&mut self) {
         self.is_exempt = true;
     }
@@ -208,7 +208,8 @@ impl Batch {
         self.is_exempt
     }
 
-    /// The beginnings that may be stored without the rest, shortest first: messages and bytes.
+    /// The prefixes of the batch that may be stored without the rest, shortest first. Each is given
+    /// as its number of messages and bytes.
     pub fn beginnings(&self) -> impl Iterator<Item = (usize, usize)> {
         let end = if self.is_divisible { self.len() } else { 0 };
         (1..end).scan(0, |at, len| {
@@ -272,7 +273,7 @@ impl Batch {
 /// A message of a [`Batch`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct BatchedMessage<'a> {
-    /// Its place in the batch, from 0.
+    /// Its index in the batch, from 0.
     pub index: usize,
     /// Bytes of the batch before it.
     pub offset: usize,

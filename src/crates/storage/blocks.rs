@@ -163,7 +163,7 @@ impl Blocks {
         self.blocks.len() - 1
     }
 
-    /// Makes room for one long record. The budget counts it but cannot refuse it.
+    /// Grows a block for one long record. The budget counts it but cannot refuse it.
     fn grow(&mut self, i: usize, bytes: usize) {
         let buffer = &mut self.blocks[i].run.buffer;
         let more = bytes.saturating_sub(buffer.len());

@@ -1,10 +1,11 @@
-//! The node-wide bound on what logs keep in memory.
+//! The node-wide limit on what logs keep in memory.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes that all logs of a node may together hold in tail chunks and read-ahead blocks.
 ///
-/// A log that gets no room uses small buffers instead: slower, never wrong.
+/// A log that gets no share of the budget uses small buffers instead, which is slower but still
+/// correct.
 #[derive(Debug)]
 pub struct CacheBudget {
     bytes_max: u64,
@@ -23,7 +24,7 @@ impl CacheBudget {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// The bound this budget was made with, in bytes.
+    /// The limit that this budget was made with, in bytes.
     pub const fn bytes_max(&self) -> u64 {
         self.bytes_max
     }

@@ -1,11 +1,11 @@
-//! The files of chapters: parts of topics with copies on other nodes.
+//! The files of chapters, which are the replicated logs of topics.
 //!
 //! ```text
 //! <data>/chapters/<topic>.topic/<node>-<epoch>-<number>/00000000000000000000.seg   its log
 //!                                                       chapter.state   its state
-//! ```
-//! Chapters are not in the topics' own folders, because most nodes with a copy do not have the
-//! topic. A deleted topic is remembered here until all nodes with copies know.
+//! ``` Chapters are not in the topics' own folders, because most nodes with a replica do not have
+//! the topic. A deleted topic is remembered here until all nodes with replicas know of the
+//! deletion.
 
 use std::fs;
 use std::io;

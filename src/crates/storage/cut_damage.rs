@@ -1,7 +1,7 @@
-//! Taking damaged parts out of segments, while no node uses them.
+//! Taking damaged ranges out of segments, while no node uses them.
 //!
 //! A file is cut where the damage begins. The good records behind it go to a file of their own,
-//! with their old numbers and places. So references to them stay valid, and no start searches the
+//! with their old seqs and offsets. So references to them stay valid, and no start searches the
 //! damage again.
 
 use std::io;
@@ -15,7 +15,7 @@ use crate::segment::{SEGMENT_HEADER_BYTES, Segment};
 /// Bytes copied at a time.
 const COPY_BYTES: u64 = 256 * 1024;
 
-/// Takes `damage` out of its segments. Returns how many parts were taken out.
+/// Takes `damage` out of its segments. Returns how many ranges were taken out.
 ///
 /// Segments without a readable header stay as they are.
 ///
@@ -104,7 +104,7 @@ mod tests {
         Log::open(disk, options).unwrap().0
     }
 
-    /// Bodies and places of all records, and the damage between them.
+    /// Bodies and positions of all records, and the damage between them.
     fn read<D: Disk>(disk: D) -> (Vec<(Position, Vec<u8>)>, Vec<Damage>) {
         let mut log = open(disk);
         let mut all = Vec::new();

@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 use crate::record::Position;
 use crate::run::Span;
 
-/// Most spans that are told apart. Beyond that, all damage in a segment counts as one span.
+/// The maximum number of spans that are told apart. Beyond that, all damage in a segment counts as
+/// one span.
 pub(crate) const DAMAGED_SPANS_MAX: usize = 10_000;
 
 /// Records that this node cannot read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct DamagedSpan {
-    /// Their place. At the end of a segment, its last seqs may belong to no record.
+    /// Where they are in the log. At the end of a segment, its last seqs may belong to no record.
     pub span: Span,
-    /// Whether readers go on behind them, because no node in reach can repair them.
+    /// Whether readers skip them, because no reachable node can repair them.
     pub is_skipped: bool,
 }
 

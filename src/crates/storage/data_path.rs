@@ -3,7 +3,7 @@
 //! ```text
 //! <data>/topics/<topic>.topic/00000000000000000000.seg   a segment of the topic's log
 //!                             journal, journal.old        see `journal`
-//!                             ~.side/                     the side log of the topic
+//!                             ~.side/                     the compacted log of the topic
 //! <data>/chapters/                                        see `chapter_dir`
 //! <data>/importing/                                       see `staging` and `format`
 //! <data>/reserve                                          see `reserve`
@@ -120,7 +120,7 @@ impl DataPath {
         &self.dir
     }
 
-    /// The bound on segment files that all topics share.
+    /// The limit on open segment files that all topics share.
     pub const fn open_files(&self) -> &Arc<OpenFiles> {
         &self.open_files
     }
@@ -288,7 +288,7 @@ fn topics_in(dir: &Path) -> io::Result<Vec<String>> {
 }
 
 pub(crate) const TOPICS_DIR: &str = "topics";
-/// The folder of the side log.
+/// The folder of the compacted log.
 const COMPACTED_DIR: &str = "~.side";
 /// Written and removed to see whether the directory can be written at all.
 const PROBE_FILE: &str = ".writable";

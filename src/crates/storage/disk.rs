@@ -43,13 +43,13 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Replaces a whole file atomically: a reader, or a restart, sees the old bytes or the new.
     ///
     /// The new bytes are synced before they replace an old file, because a file system may store
-    /// the rename first, and a power cut would then leave neither. `durable`: the new file, and
+    /// the rename first, and a power failure would then leave neither. `durable`: the new file, and
     /// its name, are on the device when this returns.
     fn replace(&self, name: &str, bytes: &[u8], durable: bool) -> io::Result<()>;
 
     /// Renames a file, and replaces any file of the new name. A restart sees one or the other. A
-    /// later sync of the new name makes the change durable. Sync `from` first, or a power cut may
-    /// leave an empty file.
+    /// later sync of the new name makes the change durable. Sync `from` first, or a power failure
+    /// may leave an empty file.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file. Succeeds if there is none.

@@ -18,7 +18,7 @@ use crate::waiting::Wait;
 /// A [`Disk`] in a directory, which the first write creates.
 ///
 /// Keeps at most two files open: the segment being appended to and the one last read. All
-/// directories of a node share a bound on open files.
+/// directories of a node share a limit on open files.
 #[derive(Clone, Debug)]
 pub struct DirDisk {
     shared: Arc<Shared>,
@@ -73,7 +73,7 @@ impl DirDisk {
         Self::sharing(dir, Arc::default())
     }
 
-    /// Uses the directory `dir`, whose files count towards the bound of `open_files`.
+    /// Uses the directory `dir`, whose files count towards the limit of `open_files`.
     pub fn sharing(dir: impl Into<PathBuf>, open_files: Arc<OpenFiles>) -> Self {
         let dir = dir.into();
         let shared = Shared {

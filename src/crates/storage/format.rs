@@ -25,7 +25,8 @@ const NOTE_START: &str = "{\"topics\":\"this is no import, leave it here: ";
 const NOTE_END: &str = "the data path has format 2, which only a newer Grapevine reads; start \
                         that one, or let it run grapevine check -write-format=1 PATH\"}";
 
-/// The note of format 1 for a data path with copies, which its first builds do not know.
+/// The note of format 1 for a data path with chapters, which the first builds of that format do not
+/// know.
 const COPIES_NOTE_END: &str = "the data path has messages with copies on other nodes (-replicas), \
                                which only a newer Grapevine knows; start that one with \
                                -replicas=1, and let consumers take them, then older ones can open \

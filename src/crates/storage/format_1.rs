@@ -36,7 +36,8 @@ const CHANGES_MAGIC: [u8; 4] = *b"gvcc";
 const CHANGES_HEADER_BYTES: usize = 24;
 const MESSAGE_BYTES: usize = 43;
 
-/// These files do not say how far they know the side log. They are synced with it.
+/// These files do not say up to where they cover the compacted log. They are synced together with
+/// it, so they cover all of it.
 const ALL_OF_COMPACTED: Position = Position { seq: u64::MAX, offset: u64::MAX };
 
 /// Whether a file belongs to format 1.
@@ -82,10 +83,10 @@ pub fn read<D: Disk>(disk: &D, files: &[String]) -> io::Result<Found> {
     Ok(found)
 }
 
-/// Writes the state of a topic, or of one part with copies. Call [`sync`] afterwards.
+/// Writes the state of a topic, or of one chapter. Call [`sync`] afterwards.
 ///
-/// Of the channels it writes the reading of `log_id` and its pending messages. For the own log
-/// these include the messages in the side log.
+/// For each channel it writes the cursor of `log_id` and the pending messages in that log. For the
+/// own log these include the messages in the compacted log.
 ///
 /// # Errors
 ///
@@ -124,7 +125,7 @@ pub fn sync<D: Disk>(disk: &D) -> io::Result<()> {
 ///
 /// The disk's error.
 pub fn remove<D: Disk>(disk: &D) -> io::Result<()> {
-    // Backwards, so that the mark of a channel goes before its state.
+    // Backwards, so that the `.known` file of a channel is removed before its state.
     let files = disk.list()?;
     for file in files.iter().rev().filter(|file| is_its_file(file)) {
         disk.remove(file)?;
@@ -132,7 +133,7 @@ pub fn remove<D: Disk>(disk: &D) -> io::Result<()> {
     Ok(())
 }
 
-/// The records of a part with copies that a channel has finished, by the files in its folder.
+/// The records of a chapter that a channel has finished, by the files in its folder.
 pub fn finished(state: &SavedChannel) -> Ranges {
     let Some(cursor) = state.cursors.get(&LogId::OWN) else { return Ranges::new() };
     let jumps = cursor.jumps.iter().map(|jump| (jump.at, jump.to.seq));

@@ -1,7 +1,7 @@
 //! The ids that a topic with the policy `once` has stored, in files `once.<number>`.
 //!
 //! ```text
-//! each line   length u32 | crc32c | has part | part | covered | wall | count u32 | ids
+//! each line   length u32 | crc32c | has chapter | chapter | covered | wall | count u32 | ids
 //! ```
 //! Files only grow, and go whole. So no write takes longer than its new ids. Builds without the
 //! policy ignore the files.
@@ -23,9 +23,9 @@ const FILES_PER_WINDOW: u32 = 4;
 /// Ids of one log.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct IdLine {
-    /// The part; `None`: the own log.
+    /// The chapter, or `None` for the topic's own log.
     pub chapter: Option<ChapterName>,
-    /// This line and earlier ones have all ids below this place.
+    /// This line and earlier ones have all ids below this position.
     pub covered: Position,
     /// When the last of these messages was published, wall clock, in nanoseconds since 1970.
     pub wall: i64,

@@ -38,7 +38,7 @@ const SLACK_BYTES: u64 = 256 * 1024;
 pub struct TopicFiles<D> {
     /// Disk of the own log.
     pub log: D,
-    /// Disk of the side log.
+    /// Disk of the compacted log.
     pub compacted: D,
     /// Disk of the journal. The same directory as `log`, with its own open files.
     pub journal: D,

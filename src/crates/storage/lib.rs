@@ -17,14 +17,14 @@
 //! | `recovery` | what opening a log finds and repairs |
 //! | `lost_header` | rebuilding the header of a segment file |
 //! | `holes`, `salvage` | [`Salvage`]: good records behind a hole in the log of a replica |
-//! | `log` | [`Log`]: append, read, release; `log/sync`: syncs; `log/spans`: copies |
+//! | `log` | [`Log`]: append, read, release; `log/sync`: syncs; `log/spans`: replication |
 //! | `log/repair`, `damaged_spans` | [`DamagedSpan`]: damage that another replica can repair |
 //! | `log/scrub` | [`Scrub`]: reading a log only to find damage |
 //! | `rewrite` | [`Rewrite`]: writing again what a failed sync may have lost |
 //! | `run` | records in memory, and reading them |
 //! | `ranges` | [`Ranges`]: sets of records that are finished |
 //! | `tail`, `blocks` | what is kept in memory: the recent tail, and read-ahead of older data |
-//! | `budget` | [`CacheBudget`]: the node-wide bound on both |
+//! | `budget` | [`CacheBudget`]: the node-wide limit on both |
 //! | `log_id` | [`LogId`], [`ChapterName`]: the logs of one topic |
 //! | `saved`, `codec` | [`Frame`], [`Found`]: the state of a topic and its channels |
 //! | `journal` | [`Journal`]: the file with that state |
@@ -33,8 +33,8 @@
 //! | `device` | [`sync_all`]: syncs of open files, also where macOS refuses its usual way |
 //! | `dry_disk` | [`DryDisk`]: reading without a change |
 //! | `cut_damage` | [`cut_damage()`]: taking damage out |
-//! | `open_files` | [`OpenFiles`]: the node-wide bound on open segment files |
-//! | `chapter_dir` | [`ChapterDir`]: the files of a copy that other nodes have too |
+//! | `open_files` | [`OpenFiles`]: the node-wide limit on open segment files |
+//! | `chapter_dir` | [`ChapterDir`]: the files of a replicated log |
 //! | `data_path` | [`DataPath`]: the lock, and the files of the data path |
 //! | `topic_folders` | the names of topics' folders, also where capitals make no difference |
 //! | `format` | the number of its format, and the note that keeps older builds out |

@@ -69,7 +69,7 @@ impl<T> Lock<T> {
 
     /// Has the next unlock call `waker`. Returns `false` if the lock is free already.
     ///
-    /// A lock keeps only the last waker, so callers must line up among themselves.
+    /// A lock keeps only the last waker, so callers must queue among themselves.
     pub fn wake_at_unlock(&self, waker: &Waker) -> bool {
         *self.waiter.waker.lock() = Some(waker.clone());
         self.waiter.is_waiting.store(true, Ordering::Relaxed);

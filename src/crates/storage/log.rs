@@ -28,7 +28,7 @@ pub use self::spans::Gap;
 pub(crate) use sync::Device;
 pub use sync::{Synced, Syncing};
 
-/// The messages of one topic, or those in its side log.
+/// The messages of one topic, or those in its compacted log.
 ///
 /// Owned by its topic, under the topic's lock. Methods may do file I/O unless they say otherwise.
 ///
@@ -135,7 +135,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Makes new records start at or past `known`, a position that a checkpoint shows as used. The
-    /// log's end may not have been written, or was lost with the power. No I/O.
+    /// log's end may not have been written, or was lost in a power failure. No I/O.
     pub fn advance_to(&mut self, known: Position) {
         if known.seq <= self.end.seq && known.offset <= self.end.offset {
             return;
@@ -445,7 +445,7 @@ impl<D: Disk> Log<D> {
                 if position.seq < segment.first.seq {
                     position = segment.first; // seqs may grow without bytes
                 } else if position.seq >= segment.end.seq {
-                    // A position from before a power loss, which `advance_to` was not given.
+                    // A position from before a power failure, which `advance_to` was not given.
                     position = self.first_for_seq(position.seq);
                     continue;
                 }
@@ -563,6 +563,6 @@ pub struct LogOptions {
     /// Bytes after which a new segment is started (`--max-bytes-per-file`). A batch is never split,
     /// so one that is larger gets a segment of its own.
     pub segment_bytes_max: u64,
-    /// The memory bound that all logs of the node share.
+    /// The memory limit that all logs of the node share.
     pub cache: Arc<CacheBudget>,
 }

@@ -1,26 +1,26 @@
-//! Numbers and names of a topic's parts. Each part is a log.
+//! The numbers and names of a topic's logs.
 
 use std::fmt;
 
-/// The number of a part within its topic, on one node.
+/// The number of a log within its topic, on one node.
 ///
-/// Channels read parts with even numbers in order. Those with odd numbers are side parts: they
-/// have moved messages, which channels hold one by one.
+/// Channels read the logs with even numbers in order. Those with odd numbers are compacted logs:
+/// they have the messages that compaction has moved, which channels track one by one as pending.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct LogId(pub(crate) u32);
 
 impl LogId {
     /// The topic's own log. No other node has it.
     pub const OWN: Self = Self(0);
-    /// The side log. No other node has it.
+    /// The compacted log. No other node has it.
     pub const COMPACTED: Self = Self(1);
 
-    /// Whether the part began with copies on other nodes.
+    /// Whether the log is a chapter, that is, it began with replicas on other nodes.
     pub const fn is_chapter(self) -> bool {
         self.0 > Self::COMPACTED.0
     }
 
-    /// Whether this is a side part.
+    /// Whether this is the compacted log or a compacted chapter.
     pub const fn is_compacted(self) -> bool {
         self.0 % 2 == 1
     }
@@ -32,25 +32,25 @@ impl LogId {
     }
 }
 
-/// The name of a part with copies within its topic. It is the same on all nodes. Names sort by age.
+/// The name of a chapter within its topic. It is the same on all nodes. Names sort by age.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct ChapterName {
     /// The writer's epoch.
     pub epoch: u64,
-    /// The node that wrote the part.
+    /// The node that wrote the chapter.
     pub writer: u64,
-    /// The number of the part within that epoch.
+    /// The number of the chapter within that epoch.
     pub number: u32,
 }
 
-/// The name of the part's folder.
+/// The name of the chapter's folder.
 impl fmt::Display for ChapterName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}-{}-{}", self.writer, self.epoch, self.number)
     }
 }
 
-/// The channel that stands for a topic's backlog in the state of a part with copies. It has
-/// finished the records that the topic has released or dropped. No real channel can have this name
-/// there, since ephemeral ones are not listed.
+/// The channel that stands for a topic's backlog in the state of a chapter. It has finished the
+/// records that the topic has released or dropped. No real channel can have this name there, since
+/// ephemeral ones are not listed.
 pub const BACKLOG: &str = "backlog#ephemeral";

@@ -12,7 +12,7 @@ use crate::disk::{Disk, SyncHandle};
 /// A [`Disk`] in memory that can lose power, be killed, run full and fail.
 ///
 /// Clones are the same disk. After a *process kill* everything appended is still there: just open
-/// it again. After a *power loss* ([`crash`](Self::crash)) what was never synced may be gone.
+/// it again. After a *power failure* ([`crash`](Self::crash)) what was never synced may be gone.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDisk {
     state: Arc<Mutex<DiskContent>>,
@@ -21,7 +21,7 @@ pub struct MemoryDisk {
 #[derive(Debug, Default)]
 struct DiskContent {
     files: BTreeMap<String, File>,
-    /// Bytes that may still be written before the disk is full; `None` = no bound.
+    /// Bytes that may still be written before the disk is full; `None` = no limit.
     room: Option<u64>,
     /// Every write fails with this while it is set.
     failure: Option<io::ErrorKind>,
@@ -46,7 +46,7 @@ struct File {
     lost: Vec<Range<usize>>,
     /// Whether the directory on the device has its name.
     is_named: bool,
-    /// The old content, which a power loss may restore after an unsynced replacement.
+    /// The old content, which a power failure may restore after an unsynced replacement.
     before: Option<Vec<u8>>,
 }
 
@@ -56,7 +56,7 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// Simulates a power loss. Each file, in name order, keeps `keep(unsynced)` of its unsynced
+    /// Simulates a power failure. Each file, in name order, keeps `keep(unsynced)` of its unsynced
     /// bytes. If that is 0, a file that was never synced is gone.
     ///
     /// An unsynced rename may be undone. It may also reach the device before the bytes of its file,
@@ -81,15 +81,15 @@ impl MemoryDisk {
     }
 
     /// While set, every second sync fails, beginning with the next. As on Linux, the error is
-    /// reported once. The pages then count as clean, and a power loss drops their data.
+    /// reported once. The pages then count as clean, and a power failure drops their data.
     pub fn set_bad_syncs(&self, are_bad: bool) {
         let mut state = self.state.lock();
         state.has_bad_syncs = are_bad;
         state.is_second = false;
     }
 
-    /// Lets only `room` more bytes be written. The write that exceeds this is cut short and fails
-    /// with [`io::ErrorKind::StorageFull`]. `None` lifts the bound.
+    /// Lets only `bytes` more bytes be written. The write that exceeds this is cut short and fails
+    /// with [`io::ErrorKind::StorageFull`]. `None` lifts the limit.
     pub fn set_free_space(&self, room: Option<u64>) {
         self.state.lock().room = room;
     }
@@ -175,7 +175,7 @@ impl File {
         }
     }
 
-    /// Applies a power loss to the unsynced bytes. Returns whether the file is still there.
+    /// Applies a power failure to the unsynced bytes. Returns whether the file is still there.
     fn crash_after_appends(&mut self, keep: &mut dyn FnMut(u64) -> u64) -> bool {
         let unsynced = (self.bytes.len() - self.synced) as u64;
         let kept = if unsynced == 0 { 0 } else { keep(unsynced).min(unsynced) };
@@ -199,7 +199,7 @@ impl File {
         self.is_named
     }
 
-    /// The least that a power loss leaves of the file.
+    /// The least that a power failure leaves of the file.
     fn on_device(&self) -> Vec<u8> {
         let mut bytes = self.bytes[..self.synced].to_vec();
         for lost in self.lost.iter() {
@@ -217,8 +217,8 @@ impl File {
         self.synced = len;
     }
 
-    /// Applies a power loss to the ranges in `lost`. Within the file, lost pages become zeros. At
-    /// its end, the length may be lost with them.
+    /// Applies a power failure to the ranges in `lost`. Within the file, lost pages become zeros.
+    /// At its end, the length may be lost with them.
     fn forget_lost(&mut self, keep: &mut dyn FnMut(u64) -> u64) {
         for lost in std::mem::take(&mut self.lost).into_iter().rev() {
             if lost.end == self.bytes.len() && keep(lost.len() as u64) == 0 {
@@ -339,7 +339,7 @@ impl Disk for MemoryDisk {
         }
         let moved = state.files.remove(from).ok_or(io::ErrorKind::NotFound)?;
         let old = state.files.remove(to);
-        // After lost power the file has one of its two names, never none.
+        // After a power failure the file has one of its two names, never none.
         let is_named = old.as_ref().map_or(moved.is_named, |old| old.is_named);
         let before = old.map(|old| old.before.clone().unwrap_or_else(|| old.on_device()));
         state.files.insert(to.to_owned(), File { is_named, before, ..moved });

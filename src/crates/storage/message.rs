@@ -1,4 +1,4 @@
-//! A message apart from its place in a log.
+//! A message apart from its position in a log.
 
 use std::borrow::Cow;
 
@@ -31,7 +31,7 @@ impl StoredMessage<'_> {
     /// The message as it is stored a second time, in a compacted log or a dead-letter topic.
     ///
     /// Its dedup id and its origin stay behind. They describe the publish that put it in its old
-    /// place, and a dedup id would make the new record a repeat of the old one.
+    /// log, and a dedup id would make the new record a repeat of the old one.
     pub fn moved(&self) -> StoredMessage<'_> {
         StoredMessage {
             body: Cow::Borrowed(&self.body),

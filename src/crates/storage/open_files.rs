@@ -1,4 +1,4 @@
-//! The bound on open segment files.
+//! The limit on open segment files.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -12,10 +12,10 @@ use rustix::io::Errno;
 use crate::disk::FileError;
 use crate::waiting::Wait;
 
-/// A bound on open segment files, shared by the directories of all topics.
+/// A limit on open segment files, shared by the directories of all topics.
 ///
 /// A directory keeps its files open between uses, because opening one costs more than a small
-/// write. Beyond the bound, files that were not used lately are closed. They open again on demand.
+/// write. Beyond the limit, files that were not used lately are closed. They open again on demand.
 #[derive(Debug)]
 pub struct OpenFiles {
     max: AtomicUsize,
@@ -75,7 +75,7 @@ impl OpenFiles {
         self.max.load(Ordering::Relaxed)
     }
 
-    /// Changes the bound, and closes what is beyond it.
+    /// Changes the limit, and closes what is beyond it.
     pub fn set_max(&self, max: usize) {
         let before = self.max.swap(max, Ordering::Relaxed);
         if max < before {
@@ -145,7 +145,7 @@ impl OpenFiles {
     fn close_until(&self, left: usize) {
         let mut closed = Vec::new();
         let mut ring = self.ring.lock();
-        // Each slot is skipped at most once, since that clears its mark.
+        // Each slot is skipped at most once, since that clears its `is_used`.
         while ring.open > left
             && let Some(slot) = ring.slots.pop_front()
         {
@@ -224,7 +224,7 @@ mod tests {
         for slot in slots[..3].iter() {
             open(&files, slot, "a");
         }
-        open(&files, &slots[3], "a"); // clears all marks
+        open(&files, &slots[3], "a"); // clears `is_used` of all slots
         assert!(slots[0].get("a").is_none());
         assert!(slots[1].get("a").is_some());
         open(&files, &slots[4], "a");

@@ -15,7 +15,7 @@ const SYNCS_MIN: u32 = 16;
 /// A preallocated file is a multiple of this many bytes long.
 const PAGE_BYTES: u64 = 4096;
 
-/// Most bytes that are preallocated at a time.
+/// The maximum number of bytes that are preallocated at a time.
 const STEP_BYTES_MAX: u64 = 256 * 1024;
 
 /// A step is at most this fraction of a segment.

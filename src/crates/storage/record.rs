@@ -19,7 +19,7 @@
 
 use crc32c::{crc32c, crc32c_append};
 
-/// A place in a topic's log, and so the place of the record that begins there.
+/// A position in a topic's log, which also identifies the record that begins there.
 ///
 /// Ordered by `seq`, then `offset`; within one log the two always agree.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Hash)]
@@ -52,8 +52,8 @@ pub struct Record<'a> {
     pub(crate) checksum: u32,
 }
 
-/// The place and the checksum of a record. The checksum covers its id and its time, so two logs
-/// that have the same record in one place have the same history up to there.
+/// The position and the checksum of a record. The checksum covers its id and its time, so two logs
+/// that have the same record at one position have the same history up to there.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Fingerprint {
     /// Where the record begins.
@@ -96,7 +96,7 @@ const HAS_ORIGIN: u32 = 1;
 const HAS_KEY: u32 = 2;
 const HAS_ID: u32 = 4;
 
-/// Most bytes of an origin.
+/// The maximum length of an origin, in bytes.
 pub const ORIGIN_BYTES_MAX: usize = 1_000;
 
 /// The fixed part of a record, decoded but not yet checked.
@@ -131,7 +131,7 @@ impl Header {
         self.flags <= HAS_ORIGIN | HAS_KEY | HAS_ID
     }
 
-    /// Splits the bytes after the header into the marks, the body and the origin.
+    /// Splits the bytes after the header into the keys, the body and the origin.
     #[inline]
     pub(crate) fn split<'a>(&self, content: &'a [u8]) -> (&'a [u8], &'a [u8], &'a [u8]) {
         if self.flags == 0 { (&[], content, &[]) } else { split_by(self.flags, content) }

@@ -249,7 +249,7 @@ pub(crate) struct ReadAll {
     ends_in_preallocation: bool,
     /// Damage between good records.
     damaged: Vec<Damage>,
-    /// The same as places: the first bad record, and the next good one.
+    /// The same damage as positions: the first bad record, and the next good one.
     pub(crate) skipped: Vec<Range<Position>>,
 }
 

@@ -55,7 +55,7 @@ struct Search<'a, D> {
     disk: &'a D,
     name: &'a str,
     segment: &'a Segment,
-    /// Bytes that may still be checksummed. Without a bound, bodies full of forged headers would
+    /// Bytes that may still be checksummed. Without a limit, bodies full of forged headers would
     /// make the search quadratic. Beyond it, the rest of the segment counts as damaged.
     checked_bytes_max: u64,
     scratch: Vec<u8>,

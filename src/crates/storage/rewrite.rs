@@ -10,7 +10,7 @@ use crate::segment::Segment;
 ///
 /// The log takes no records meanwhile, so this needs no lock. Bytes come from memory if they are
 /// still there, else from the old file. Unreadable bytes become zeros: the log skips them as
-/// damaged, and everything after them keeps its place.
+/// damaged, and everything after them keeps its position.
 #[derive(Debug)]
 pub struct Rewrite<D> {
     pub(crate) disk: D,

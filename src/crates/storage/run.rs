@@ -57,7 +57,7 @@ impl Run {
     }
 
     /// Appends the encoded records from `first` on to `bytes`, at most `bytes_max` but at least
-    /// one. Returns their place.
+    /// one. Returns their span.
     pub(crate) fn copy(&self, first: Position, bytes_max: usize, bytes: &mut Vec<u8>) -> Span {
         let all = self.bytes_from(first.offset);
         let mut end = first;
@@ -117,8 +117,8 @@ impl Run {
         (position, ControlFlow::Continue(()))
     }
 
-    /// Whether a record begins at `position`. A cursor from before a power loss may not match later
-    /// records. Then the walk starts at the front and goes by seq.
+    /// Whether a record begins at `position`. A cursor from before a power failure may not match
+    /// later records. Then the walk starts at the front and goes by seq.
     fn begins_at(&self, position: Position) -> bool {
         position == self.first
             || Header::decode(self.bytes_from(position.offset)).is_some_and(|header| {

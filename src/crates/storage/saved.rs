@@ -13,32 +13,32 @@ pub struct SavedTopic {
     pub is_paused: bool,
     /// Channels may read the own log up to here.
     pub high_watermark: Position,
-    /// The end of the side log.
+    /// The end of the compacted log.
     pub compacted_end: Position,
 }
 
-/// A part with copies, as the node that delivers it knows it.
+/// A chapter, as the node that delivers it knows it.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct SavedChapter {
     /// Its name.
     pub name: ChapterName,
-    /// Where the topic's backlog begins, if the part may have any.
+    /// Where the topic's backlog begins, if the chapter may have any.
     pub backlog_from: Option<Position>,
-    /// Whether the other nodes have forgotten the part.
+    /// Whether the other nodes have forgotten the chapter.
     pub is_local_only: bool,
     /// Channels that were deleted before the release, and the number of records at that time.
     pub deleted: BTreeMap<String, u64>,
 }
 
-/// How far a channel has read a part. Messages below `next` that it does not hold are finished.
+/// How far a channel has read a log. Messages below `next` that are not pending are finished.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct SavedCursor {
-    /// The first message never handed out.
+    /// The first message that has never been delivered.
     pub next: Position,
-    /// The channel holds the deferred publishes below this place. A log that is shorter after a
-    /// restart must continue from here, see `Log::advance_to`.
+    /// The channel has made the deferred publishes below this position pending. A log that is
+    /// shorter after a restart must continue from here, see `Log::advance_to`.
     pub known_end: Position,
-    /// Deferred publishes at or above `next`, which the channel holds or has finished.
+    /// Deferred publishes at or above `next`, which are pending or finished.
     pub deferred_ahead: u64,
     /// Ranges that the channel skips when `next` reaches them, ascending.
     pub jumps: Vec<Jump>,
@@ -53,10 +53,10 @@ pub struct Jump {
     pub to: Position,
 }
 
-/// An unfinished message that a channel has handed out or deferred.
+/// An unfinished message that a channel has delivered or deferred.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct SavedMessage {
-    /// The part that has its record.
+    /// The log that has its record.
     pub log_id: LogId,
     /// Its position there.
     pub position: Position,
@@ -75,9 +75,9 @@ pub struct SavedMessage {
 pub struct SavedChannel {
     /// Whether deliveries are stopped.
     pub is_paused: bool,
-    /// How far it has read each part.
+    /// How far it has read each log.
     pub cursors: BTreeMap<LogId, SavedCursor>,
-    /// The messages that it holds.
+    /// Its pending messages.
     pub pending: Vec<SavedMessage>,
 }
 
@@ -86,7 +86,7 @@ pub struct SavedChannel {
 pub struct ChannelEntry {
     /// Its state. With `left`, it has only the pending messages that are new or have changed.
     pub state: SavedChannel,
-    /// The parts and seqs of messages that are finished or have changed. `None`: `state` is whole.
+    /// The logs and seqs of messages that are finished or have changed. `None`: `state` is whole.
     pub left: Option<Vec<(LogId, u64)>>,
 }
 
@@ -95,7 +95,7 @@ pub struct ChannelEntry {
 pub struct Frame {
     /// The topic itself.
     pub topic: SavedTopic,
-    /// All parts with copies, if any of them has changed.
+    /// All chapters, if any of them has changed.
     pub chapters: Option<BTreeMap<LogId, SavedChapter>>,
     /// Channels that were deleted.
     pub deleted: Vec<String>,
@@ -105,7 +105,7 @@ pub struct Frame {
     pub channels: Vec<(String, ChannelEntry)>,
 }
 
-/// Encoded sizes: of a channel without readings and messages, and of each of these.
+/// Encoded sizes: of a channel without cursors and messages, and of each of these.
 const CHANNEL_BYTES: usize = 26;
 const CURSOR_BYTES: usize = 52;
 const JUMP_BYTES: usize = 24;
@@ -115,7 +115,7 @@ const CHAPTER_BYTES: usize = 50;
 const NAME_BYTES: usize = 2;
 
 impl ChannelEntry {
-    /// About its size in a frame, from the numbers of readings, jumps and pending messages.
+    /// About its size in a frame, from the numbers of cursors, jumps and pending messages.
     pub const fn bytes(cursors: usize, jumps: usize, pending: usize) -> u64 {
         let places = cursors * CURSOR_BYTES + jumps * JUMP_BYTES;
         (CHANNEL_BYTES + places + pending * MESSAGE_BYTES) as u64
@@ -176,7 +176,7 @@ impl Jump {
 }
 
 impl SavedMessage {
-    /// Writes all fields but the place.
+    /// Writes all fields but the log and the position.
     pub(crate) fn encode_fields(&self, out: &mut Encoder) {
         out.u64(self.id);
         out.u16(self.attempts);
@@ -272,7 +272,8 @@ impl Frame {
 pub struct FoundChannel {
     /// `None`: its state is lost, and it gets all that is left.
     pub state: Option<SavedChannel>,
-    /// The state knows the side log up to here. Later records may be messages of this channel.
+    /// The state covers the compacted log up to here. Later records may be messages of this
+    /// channel.
     pub compacted_end: Position,
 }
 
@@ -281,7 +282,7 @@ pub struct FoundChannel {
 pub struct Found {
     /// `None`: its state is lost, or was never written.
     pub topic: Option<SavedTopic>,
-    /// The parts with copies that this node delivered.
+    /// The chapters that this node delivered.
     pub chapters: BTreeMap<LogId, SavedChapter>,
     /// The channels.
     pub channels: BTreeMap<String, FoundChannel>,
@@ -319,8 +320,8 @@ pub struct Flaw {
     pub reason: String,
 }
 
-/// Most messages of a channel in one part whose tries other nodes get. The other messages lose
-/// their attempts or delay in a takeover.
+/// The maximum number of messages, per channel and chapter, whose attempts are reported to other
+/// nodes. Further messages lose their attempts and their delay in a failover.
 pub const PRIOR_ATTEMPTS_MAX: usize = 100_000;
 
 /// Smallest difference of two due times, in nanoseconds, that makes one of them later. A node
@@ -336,11 +337,11 @@ pub struct Attempt {
     pub due: i64,
 }
 
-/// Tries by the number of the record.
+/// Earlier deliveries, by the seq of the record.
 pub type PriorAttempts = BTreeMap<u64, Attempt>;
 
 impl Attempt {
-    /// Whether this try is newer than `other`.
+    /// Whether this attempt is newer than `other`.
     pub fn is_after(&self, other: Option<&Self>) -> bool {
         other.is_none_or(|other| {
             let is_longer = self.due > other.due.saturating_add(DUE_TOLERANCE);

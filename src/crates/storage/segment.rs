@@ -119,7 +119,7 @@ pub(crate) struct Walk {
 pub(crate) enum Stop {
     /// The segment ends here.
     End,
-    /// The bytes end inside a record of this length that the segment still has room for.
+    /// The bytes end inside a record of this length that the segment still has space for.
     Partial(u64),
     /// There is no valid record here.
     Damaged(&'static str),

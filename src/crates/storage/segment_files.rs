@@ -211,8 +211,9 @@ impl<D: Disk> SegmentFiles<D> {
 /// `-max-bytes-per-file` many segments begin between two syncs.
 const UNSYNCED_BYTES_AT_START: u64 = 256 << 20;
 
-/// Fewest segments in that sync.
+/// The minimum number of segments in that sync.
 const UNSYNCED_AT_START_MIN: usize = 3;
 
-/// Most segments in that sync. Each costs a system call, also if it is on the device already.
+/// The maximum number of segments in that sync. Each costs a system call, also if it is on the
+/// device already.
 const UNSYNCED_AT_START_MAX: usize = 1_024;

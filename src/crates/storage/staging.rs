@@ -1,4 +1,4 @@
-//! Importing topics: they are built in a separate directory and then moved to their places.
+//! Importing topics: they are built in a separate directory and then moved into `topics/`.
 //!
 //! ```text
 //! <data>/importing/topics/<topic>.topic/   laid out as <data>/topics/
@@ -91,11 +91,11 @@ impl Staging {
         Ok(())
     }
 
-    /// Moves `topic` to its place. Succeeds if it was moved already.
+    /// Moves `topic` into `topics/`. Succeeds if it was moved already.
     ///
     /// # Errors
     ///
-    /// The disk's error, or `AlreadyExists` if a topic that is not empty has the place. The caller
+    /// The disk's error, or `AlreadyExists` if a topic that is not empty has that name. The caller
     /// may retry.
     pub fn take_place(&self, topic: &str) -> io::Result<()> {
         let staged = self.topic_dir(topic);

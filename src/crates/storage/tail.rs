@@ -61,8 +61,8 @@ impl Tail {
         copied.collect()
     }
 
-    /// Adds the records of `span` if there is room. Chunks that end at or below `written_offset`
-    /// may be evicted for them.
+    /// Adds the records of `span` if the budget allows it. Chunks that end at or below
+    /// `written_offset` may be evicted for them.
     ///
     /// `must`: adds the records even beyond the budget.
     pub(crate) fn push(
@@ -107,14 +107,14 @@ impl Tail {
         }
     }
 
-    /// Evicts written chunks until the log is within its bound. Called after a flush.
+    /// Evicts written chunks until the log is within its limit. Called after a flush.
     pub(crate) fn trim(&mut self, written_offset: u64) {
         while self.taken > TAIL_BYTES_MAX && self.evict_written(written_offset) {
             self.drop_spare();
         }
     }
 
-    /// An empty buffer with room for `bytes`.
+    /// An empty buffer with capacity for `bytes`.
     fn buffer_for(&mut self, bytes: usize, written_offset: u64, must: bool) -> Option<Vec<u8>> {
         if bytes > CHUNK_BYTES_MAX && !must {
             return None;

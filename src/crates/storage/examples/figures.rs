@@ -1,6 +1,6 @@
 //! Measures the cost of appending and reading, in microseconds per message.
 //!
-//! `cargo run --release -p grapevine-storage --example stats [directory]`
+//! `cargo run --release -p grapevine-storage --example figures [directory]`
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a program")]
 

@@ -13,10 +13,10 @@ use crate::saved::{ChannelEntry, Flaw, Found, FoundChannel, Frame, SavedChannel,
 #[derive(Default)]
 struct Channel {
     state: Option<SavedChannel>,
-    /// The pending messages by place, from the first changes on.
+    /// The pending messages by log and seq, from the first changes on.
     pending: Option<BTreeMap<(LogId, u64), SavedMessage>>,
-    /// Set if a frame is lost since the channel was written whole: the end of the side log before
-    /// that frame. Later changes do not count, as they may build on the lost ones.
+    /// Set if a frame is lost since the channel was written whole: the end of the compacted log
+    /// before that frame. Later changes do not count, as they may build on the lost ones.
     stale_from: Option<Position>,
 }
 
@@ -25,7 +25,7 @@ struct Channel {
 struct Replay {
     found: Found,
     channels: BTreeMap<String, Channel>,
-    /// The greatest end of the side log before any damage.
+    /// The greatest end of the compacted log before any damage.
     compacted_end: Position,
 }
 
@@ -95,7 +95,7 @@ impl Replay {
     }
 
     fn lose_frame(&mut self) {
-        // The lost frame may have given the number of an old part to a new one.
+        // The lost frame may have given the number of an old chapter to a new one.
         self.found.chapters.clear();
         for channel in self.channels.values_mut() {
             channel.stale_from.get_or_insert(self.compacted_end);

@@ -49,7 +49,7 @@ impl<D: Disk> Log<D> {
         spans.takes_change().then(|| spans.iter().copied().collect())
     }
 
-    /// The damaged records that readers skip. They are not finished for that. No I/O.
+    /// The damaged records that readers skip. That does not make them finished. No I/O.
     pub fn skipped(&self) -> Ranges {
         let all = self.unrepaired.iter().flat_map(|spans| spans.iter());
         all.filter(|it| it.is_skipped).map(|it| (it.span.first.seq, it.span.end.seq)).collect()
@@ -63,7 +63,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Overwrites damage with the records of another replica. Good records stay as they are.
-    /// Returns the places that are whole again. The next sync makes that durable.
+    /// Returns the spans that are intact again. The next sync makes that durable.
     ///
     /// # Errors
     ///
@@ -92,7 +92,7 @@ impl<D: Disk> Log<D> {
             let file_offset = |position: Position| (position.offset - span.first.offset) as usize;
             match self.files.overwrite(first.offset, &bytes[file_offset(first)..file_offset(end)]) {
                 Ok(()) => {}
-                // The caller must hear of all records that readers have skipped, and may now read.
+                // The caller must learn of all records that readers have skipped, and may now read.
                 Err(_) if !repaired.is_empty() => break,
                 Err(error) => return Err(error),
             }

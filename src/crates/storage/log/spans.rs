@@ -53,7 +53,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Appends encoded records from `from` on to `bytes`: at most `bytes_max`, but at least one.
-    /// All lie in one segment, without a gap. Returns their place; `None` if there are none, or if
+    /// All lie in one segment, without a gap. Returns their span; `None` if there are none, or if
     /// they wait for their repair. Damage that readers skip is returned as a span without bytes.
     ///
     /// # Errors
@@ -83,7 +83,7 @@ impl<D: Disk> Log<D> {
         Ok(run.map(|run| run.copy(first, bytes_max, bytes)))
     }
 
-    /// As [`release`](Self::release), for a copy: frees the segments that end at or before the
+    /// As [`release`](Self::release), for a replica: frees the segments that end at or before the
     /// record `seq`.
     pub fn release_before(&mut self, seq: u64) -> Vec<String> {
         if seq >= self.end.seq {

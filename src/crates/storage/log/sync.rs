@@ -34,7 +34,8 @@ impl<D: Disk> Syncing<D> {
     /// Waits for the device.
     pub fn run(self) -> Synced {
         let result = self.handle.sync();
-        // The mark must not bring back the folder of a topic that was deleted meanwhile.
+        // Writing `DOUBT_MARK` must not bring back the folder of a topic that was deleted
+        // meanwhile.
         let is_doubt =
             |error: &io::Error| !lacks_handles(error) && error.kind() != io::ErrorKind::NotFound;
         if result.as_ref().is_err_and(is_doubt) {
@@ -159,7 +160,7 @@ impl<D: Disk> Log<D> {
         self.files.device.check().is_err()
     }
 
-    /// All records below this place are on the device.
+    /// All records below this position are on the device.
     pub const fn synced(&self) -> Position {
         self.files.device.through
     }

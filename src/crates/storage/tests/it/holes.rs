@@ -1,4 +1,4 @@
-//! What damage and lost power leave in the log of a replica, and that no good record is lost.
+//! What damage and power failures leave in the log of a replica, and that no good record is lost.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

@@ -540,7 +540,7 @@ fn a_single_record_is_found_where_it_is_and_nowhere_else() {
     assert!(!log.read_one(places[3], &mut |_| panic!("it was released")).unwrap());
 }
 
-/// A log whose 50,000 records are only in its file, and their places.
+/// A log whose 50,000 records are only in its file, and their positions.
 fn cold_log(disk: &MemoryDisk) -> (Log<MemoryDisk>, Vec<Position>) {
     let large = LogOptions { segment_bytes_max: 1 << 30, ..options(Mode::WriteThrough) };
     let (mut log, _) = Log::open(disk.clone(), large).expect("a memory disk works");

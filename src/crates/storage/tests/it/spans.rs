@@ -19,7 +19,7 @@ fn append(log: &mut Log<MemoryDisk>, from: u64, count: u64) {
     log.append(&mut batch, from, 1, 5).expect("appended");
 }
 
-/// Copies the records that `copy` lacks, in pieces of at most `bytes_max`.
+/// Copies the records that `replica` lacks, in pieces of at most `bytes_max`.
 fn ship(log: &mut Log<MemoryDisk>, copy: &mut Log<MemoryDisk>, bytes_max: usize) {
     let mut bytes = Vec::new();
     while let Some(span) = log.read_span(copy.end(), bytes_max, &mut bytes).expect("read") {
