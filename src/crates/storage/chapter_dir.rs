@@ -139,7 +139,7 @@ mod tests {
         assert_eq!(chapter.read_state().unwrap().as_deref(), Some(&b"state"[..]));
         let pair = |topic: &str, folder: &str| (topic.to_owned(), folder.to_owned());
         assert_eq!(data_path.chapters().unwrap(), [pair("..", "a-1-1"), pair("t", "b-1-2")]);
-        assert_eq!(data_path.topics().unwrap(), [""; 0], "a copy is no topic of this node");
+        assert_eq!(data_path.topics().unwrap(), [""; 0], "a replica is no topic of this node");
         for _ in 0..2 {
             chapter.remove_all().unwrap();
         }

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn good_records_stay_in_their_places_and_the_damage_is_gone() {
+    fn good_records_keep_their_positions_and_the_damage_is_gone() {
         let disk = MemoryDisk::default();
         let mut log = open(disk.clone());
         let mut batch = Batch::new();

@@ -134,7 +134,7 @@ impl DataPath {
     /// not report such errors.
     pub fn sync_file_system(&self) -> io::Result<()> {
         #[cfg(target_os = "linux")]
-        if tells_errors_of_syncfs() {
+        if syncfs_reports_errors() {
             return Ok(rustix::fs::syncfs(&self.lock.0)?);
         }
         Err(io::ErrorKind::Unsupported.into())
@@ -252,7 +252,7 @@ fn probe_case(dir: &Path) -> io::Result<Case> {
 
 /// Whether syncfs(2) reports failed writes. Before Linux 5.8 it succeeds all the same.
 #[cfg(target_os = "linux")]
-fn tells_errors_of_syncfs() -> bool {
+fn syncfs_reports_errors() -> bool {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
     matches!((numbers.next(), numbers.next()), (Some(Ok(a)), Some(Ok(b))) if (a, b) >= (5, 8))

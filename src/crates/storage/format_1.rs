@@ -219,10 +219,10 @@ fn apply_changes(state: &mut SavedChannel, whole: &[u8], bytes: &[u8]) -> Result
                 return Err(DecodeError::Checksum);
             }
             let input = &mut Decoder::new(content);
-            let places = (input.position()?, input.position()?, input.u64()?);
+            let fields = (input.position()?, input.position()?, input.u64()?);
             let gone = input.list(8, Decoder::u64)?;
             let new = decode_pending(input)?;
-            (cursor.next, cursor.known_end, cursor.deferred_ahead) = places;
+            (cursor.next, cursor.known_end, cursor.deferred_ahead) = fields;
             for id in &gone {
                 pending.remove(id);
             }

@@ -394,8 +394,8 @@ impl<D: Disk> Log<D> {
             .filter(|current| {
                 let is_first = current.first_offset == self.end.offset;
                 let bytes = end.offset - current.first_offset;
-                let has_room = is_first || bytes <= self.options.segment_bytes_max;
-                has_room && end.seq - current.index_base <= u64::from(u32::MAX)
+                let fits = is_first || bytes <= self.options.segment_bytes_max;
+                fits && end.seq - current.index_base <= u64::from(u32::MAX)
             })
             .unwrap_or(due)
     }

@@ -22,7 +22,7 @@ pub struct MemoryDisk {
 struct DiskContent {
     files: BTreeMap<String, File>,
     /// Bytes that may still be written before the disk is full; `None` = no limit.
-    room: Option<u64>,
+    free_space: Option<u64>,
     /// Every write fails with this while it is set.
     failure: Option<io::ErrorKind>,
     /// While set, syncs succeed but store nothing.
@@ -90,8 +90,8 @@ impl MemoryDisk {
 
     /// Lets only `bytes` more bytes be written. The write that exceeds this is cut short and fails
     /// with [`io::ErrorKind::StorageFull`]. `None` lifts the limit.
-    pub fn set_free_space(&self, room: Option<u64>) {
-        self.state.lock().room = room;
+    pub fn set_free_space(&self, bytes: Option<u64>) {
+        self.state.lock().free_space = bytes;
     }
 
     /// While set, every write fails with `kind`, leaving half of its bytes in the file.
@@ -136,9 +136,9 @@ impl DiskContent {
         if let Some(kind) = self.failure {
             return (wanted / 2, Some(kind.into()));
         }
-        let Some(room) = &mut self.room else { return (wanted, None) };
-        let granted = wanted.min(usize::try_from(*room).unwrap_or(usize::MAX));
-        *room -= granted as u64;
+        let Some(free_space) = &mut self.free_space else { return (wanted, None) };
+        let granted = wanted.min(usize::try_from(*free_space).unwrap_or(usize::MAX));
+        *free_space -= granted as u64;
         let full = (granted < wanted).then(|| io::ErrorKind::StorageFull.into());
         (granted, full)
     }
@@ -348,8 +348,10 @@ impl Disk for MemoryDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut state = self.state.lock();
-        if let (Some(file), Some(room)) = (state.files.remove(name), state.room.as_mut()) {
-            *room += file.bytes.len() as u64;
+        if let (Some(file), Some(free_space)) =
+            (state.files.remove(name), state.free_space.as_mut())
+        {
+            *free_space += file.bytes.len() as u64;
         }
         Ok(())
     }

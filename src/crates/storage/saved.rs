@@ -117,8 +117,8 @@ const NAME_BYTES: usize = 2;
 impl ChannelEntry {
     /// About its size in a frame, from the numbers of cursors, jumps and pending messages.
     pub const fn bytes(cursors: usize, jumps: usize, pending: usize) -> u64 {
-        let places = cursors * CURSOR_BYTES + jumps * JUMP_BYTES;
-        (CHANNEL_BYTES + places + pending * MESSAGE_BYTES) as u64
+        let cursor_bytes = cursors * CURSOR_BYTES + jumps * JUMP_BYTES;
+        (CHANNEL_BYTES + cursor_bytes + pending * MESSAGE_BYTES) as u64
     }
 
     fn encode(&self, out: &mut Encoder) {
@@ -355,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_later_try_is_one_more_delivery_or_a_longer_delay() {
+    fn a_later_attempt_is_one_more_delivery_or_a_longer_delay() {
         let a_try = |attempts, due| Attempt { attempts, due };
         let known = a_try(2, 10 * DUE_TOLERANCE);
         assert!(known.is_after(None));

@@ -130,11 +130,11 @@ pub(crate) fn walk(bytes: &[u8], from: Position, index_base: u64, end_offset: u6
     let mut walk = Walk { end: from, records: 0, highest_id: 0, last: None, stop: Stop::End };
     let mut rest = bytes;
     walk.stop = loop {
-        let room = end_offset.saturating_sub(walk.end.offset);
-        if room == 0 {
+        let bytes_left = end_offset.saturating_sub(walk.end.offset);
+        if bytes_left == 0 {
             break Stop::End;
         }
-        if room < HEADER_BYTES as u64 {
+        if bytes_left < HEADER_BYTES as u64 {
             break Stop::Damaged("truncated in a header");
         }
         let Some(header) = Header::decode(rest) else { break Stop::Partial(HEADER_BYTES as u64) };
@@ -144,7 +144,7 @@ pub(crate) fn walk(bytes: &[u8], from: Position, index_base: u64, end_offset: u6
             break Stop::Damaged("not the record expected here");
         }
         let record_bytes = header.record_bytes();
-        if record_bytes > room {
+        if record_bytes > bytes_left {
             break Stop::Damaged("longer than what is left of the segment");
         }
         let Some(record) = rest.get(..record_bytes as usize) else {

@@ -121,8 +121,8 @@ impl<D: Disk> SegmentFiles<D> {
     pub(crate) fn overwrite(&mut self, mut offset: u64, mut bytes: &[u8]) -> io::Result<()> {
         self.device.check()?;
         while let Some(segment) = self.at(offset).copied().filter(|_| !bytes.is_empty()) {
-            let room = usize::try_from(segment.end.offset - offset).unwrap_or(usize::MAX);
-            let (here, rest) = bytes.split_at(bytes.len().min(room));
+            let bytes_left = usize::try_from(segment.end.offset - offset).unwrap_or(usize::MAX);
+            let (here, rest) = bytes.split_at(bytes.len().min(bytes_left));
             self.restore_header(&segment)?;
             self.disk.overwrite(&segment.name(), segment.file_offset(offset), here)?;
             offset = segment.end.offset;

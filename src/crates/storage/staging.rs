@@ -99,16 +99,16 @@ impl Staging {
     /// may retry.
     pub fn take_place(&self, topic: &str) -> io::Result<()> {
         let staged = self.topic_dir(topic);
-        let place = self.data_path.topic_dir(topic);
+        let target = self.data_path.topic_dir(topic);
         if !staged.path().try_exists()? {
             return Ok(());
         }
-        if !place.is_empty()? {
+        if !target.is_empty()? {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        place.remove_all()?;
+        target.remove_all()?;
         create_dir(&self.data_path.dir().join(TOPICS_DIR))?;
-        fs::rename(staged.path(), place.path())
+        fs::rename(staged.path(), target.path())
     }
 
     /// Syncs the moves of [`take_place`](Self::take_place).

@@ -122,13 +122,13 @@ impl Channel {
             return;
         };
         let Some(state) = self.state.as_mut().filter(|_| self.stale_from.is_none()) else { return };
-        let by_place = |pending: SavedMessage| ((pending.log_id, pending.position.seq), pending);
+        let by_record = |pending: SavedMessage| ((pending.log_id, pending.position.seq), pending);
         let pending =
-            self.pending.get_or_insert_with(|| state.pending.drain(..).map(by_place).collect());
-        for place in &left {
-            pending.remove(place);
+            self.pending.get_or_insert_with(|| state.pending.drain(..).map(by_record).collect());
+        for record in &left {
+            pending.remove(record);
         }
-        pending.extend(new.pending.into_iter().map(by_place));
+        pending.extend(new.pending.into_iter().map(by_record));
         state.is_paused = new.is_paused;
         state.cursors = new.cursors;
     }

@@ -9,15 +9,17 @@ use super::*;
 use crate::saved::{ChannelEntry, Jump, SavedChannel, SavedChapter, SavedCursor, SavedMessage};
 use crate::{ChapterName, LogId, MemoryDisk, Position, SavedTopic};
 
-fn place(seq: u64) -> Position {
+fn position(seq: u64) -> Position {
     Position { seq, offset: 50 * seq }
 }
 
 /// A channel that has read up to `next`.
 fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
-    let jumps = vec![Jump { at: 90, to: place(95) }];
-    let cursor = SavedCursor { next: place(next), known_end: place(99), deferred_ahead: 1, jumps };
-    let message = |&id: &u64| SavedMessage { id, position: place(id), ..SavedMessage::default() };
+    let jumps = vec![Jump { at: 90, to: position(95) }];
+    let cursor =
+        SavedCursor { next: position(next), known_end: position(99), deferred_ahead: 1, jumps };
+    let message =
+        |&id: &u64| SavedMessage { id, position: position(id), ..SavedMessage::default() };
     let cursors = [(LogId::OWN, cursor)].into();
     let pending = pending.iter().map(message).collect();
     let left = left.map(|left| left.iter().map(|&seq| (LogId::OWN, seq)).collect());
@@ -25,8 +27,11 @@ fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
 }
 
 fn frame(number: u64, channel: &str, entry: ChannelEntry) -> Frame {
-    let topic =
-        SavedTopic { is_paused: false, high_watermark: place(99), compacted_end: place(number) };
+    let topic = SavedTopic {
+        is_paused: false,
+        high_watermark: position(99),
+        compacted_end: position(number),
+    };
     Frame { topic, channels: vec![(channel.to_owned(), entry)], ..Frame::default() }
 }
 
@@ -91,7 +96,7 @@ fn a_cut_anywhere_leaves_the_frames_before_it() {
 }
 
 #[test]
-fn a_flipped_byte_anywhere_is_told_and_finishes_no_message() {
+fn a_flipped_byte_anywhere_is_reported_and_finishes_no_message() {
     let (disk, lengths) = history();
     let sound = unfinished(&disk);
     for at in 0..lengths[4] as usize {

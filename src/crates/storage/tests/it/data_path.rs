@@ -24,7 +24,7 @@ fn append(log: &mut Log<DirDisk>, bodies: &[&[u8]]) -> Position {
     for body in bodies.iter() {
         batch.push(body, 0);
     }
-    log.append(&mut batch, 1, 1, 1).expect("there is room")
+    log.append(&mut batch, 1, 1, 1).expect("there is disk space")
 }
 
 fn mode_of(path: &Path) -> u32 {

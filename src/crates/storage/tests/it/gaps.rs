@@ -17,7 +17,7 @@ fn five_files(disk: &MemoryDisk) -> Position {
         for _ in 0..10 {
             batch.push(b"message", 0);
         }
-        log.append(&mut batch, i * 10, 1, 0).expect("there is room");
+        log.append(&mut batch, i * 10, 1, 0).expect("there is disk space");
         log.roll();
     }
     log.end()
@@ -56,7 +56,7 @@ fn a_file_that_is_gone_is_named_with_its_messages() {
 }
 
 #[test]
-fn a_file_emptied_by_a_power_loss_is_named() {
+fn a_file_emptied_by_a_power_failure_is_named() {
     let disk = MemoryDisk::new();
     let end = five_files(&disk);
     disk.damage(&name(40), Vec::clear);

@@ -65,12 +65,12 @@ fn lost(disk: &MemoryDisk) -> Vec<u64> {
 }
 
 #[test]
-fn a_copy_ends_before_its_first_hole_and_keeps_what_follows() {
+fn a_replica_ends_before_its_first_hole_and_keeps_what_follows() {
     let (disk, names) = written();
     disk.truncate(&names[1], disk.len(&names[1]).unwrap() / 2).unwrap();
     let all = records(&disk);
     assert!(!set_aside_behind_hole(&disk, |_, _| false).unwrap());
-    assert_eq!(records(&disk), all, "these records are finished, and no copy needs them");
+    assert_eq!(records(&disk), all, "these records are finished, and no replica needs them");
 
     assert!(set_aside_behind_hole(&disk, |_, _| true).unwrap());
     let left = records(&disk);
@@ -82,7 +82,7 @@ fn a_copy_ends_before_its_first_hole_and_keeps_what_follows() {
 }
 
 #[test]
-fn a_copy_without_its_beginning_begins_again() {
+fn a_replica_without_its_beginning_begins_again() {
     let (disk, names) = written();
     disk.remove(&names[0]).unwrap();
     let all = records(&disk);
@@ -120,16 +120,16 @@ fn one_wrong_bit_costs_one_record_at_most() {
 }
 
 #[test]
-fn a_full_disk_or_lost_power_loses_nothing_that_is_being_set_aside() {
+fn a_full_disk_or_a_power_failure_loses_nothing_that_is_being_set_aside() {
     let (whole, names) = written();
     whole.sync_handle(&Vec::from_iter(names.iter().map(String::as_str))).sync().unwrap();
     whole.damage(&names[2], |bytes| bytes[80 + 2 * 64 + 50] ^= 1);
-    for room in (0..700).step_by(50) {
+    for free_space in (0..700).step_by(50) {
         let disk = whole.snapshot();
-        disk.set_free_space(Some(room));
+        disk.set_free_space(Some(free_space));
         drop(set_aside_behind_hole(&disk, |_, _| true));
         disk.crash(&mut |_| 0);
-        assert_eq!(lost(&disk), [32], "room for {room} bytes");
+        assert_eq!(lost(&disk), [32], "{free_space} bytes free");
     }
 }
 
@@ -158,7 +158,7 @@ fn records_go_back_into_the_log_once_the_hole_is_filled() {
 }
 
 #[test]
-fn a_power_cut_may_empty_a_renamed_file_but_never_one_that_was_replaced() {
+fn a_power_failure_may_empty_a_renamed_file_but_never_one_that_was_replaced() {
     for keep in [0, 1, u64::MAX] {
         let disk = MemoryDisk::default();
         for name in ["renamed", "replaced"] {

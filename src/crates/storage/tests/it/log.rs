@@ -127,7 +127,7 @@ fn a_record_carries_what_it_was_appended_with() {
 }
 
 #[test]
-fn reading_stops_at_the_bound_and_when_told_and_goes_on_from_there() {
+fn reading_stops_at_the_limit_and_on_request_and_goes_on_from_there() {
     let (mut log, _) = open(&MemoryDisk::new());
     append(&mut log, 0..10).unwrap();
 
@@ -273,7 +273,7 @@ fn a_file_that_vanishes_costs_its_messages_and_nothing_else() {
 }
 
 #[test]
-fn a_new_segment_starts_before_the_bound_is_passed_and_a_large_batch_gets_its_own() {
+fn a_new_segment_starts_before_the_limit_is_passed_and_a_large_batch_gets_its_own() {
     let disk = MemoryDisk::new();
     let (mut log, _) = open(&disk);
     append(&mut log, 0..10).unwrap();
@@ -323,7 +323,7 @@ fn finished_segments_are_named_for_removal_once_and_a_drained_log_keeps_its_coun
 
 #[test]
 fn a_full_disk_refuses_the_whole_batch_keeps_the_rest_and_recovers_by_itself() {
-    for room in [0, 1, 50, 100, 130, 500] {
+    for free_space in [0, 1, 50, 100, 130, 500] {
         let disk = MemoryDisk::new();
         let (mut log, _) = open(&disk);
         append(&mut log, 0..5).unwrap();
@@ -332,7 +332,7 @@ fn a_full_disk_refuses_the_whole_batch_keeps_the_rest_and_recovers_by_itself() {
             if is_new_segment {
                 log.roll();
             }
-            disk.set_free_space(Some(room));
+            disk.set_free_space(Some(free_space));
             let error = append(&mut log, 5..25).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::StorageFull);
             assert_eq!(log.end(), end);
@@ -365,7 +365,7 @@ fn junk_that_could_not_be_cut_after_a_failed_write_is_never_read() {
 }
 
 #[test]
-fn what_was_synced_survives_a_power_loss_across_segments() {
+fn what_was_synced_survives_a_power_failure_across_segments() {
     for kept in [0, 1, 100, u64::MAX] {
         let disk = MemoryDisk::new();
         let (mut log, _) = open(&disk);
@@ -385,7 +385,7 @@ fn what_was_synced_survives_a_power_loss_across_segments() {
         assert_eq!(there, (0..there.len() as u64).collect::<Vec<_>>());
 
         log.advance_to(end);
-        assert_eq!(append(&mut log, 300..310).unwrap(), end, "remembered places are not reused");
+        assert_eq!(append(&mut log, 300..310).unwrap(), end, "remembered positions are not reused");
         assert_eq!(ids_from(&mut log, end), (300..310).collect::<Vec<_>>());
         let all = there.iter().copied().chain(300..310).collect::<Vec<_>>();
         assert_eq!(ids(&mut log), all);
@@ -394,7 +394,7 @@ fn what_was_synced_survives_a_power_loss_across_segments() {
 }
 
 #[test]
-fn written_behind_messages_reach_the_disk_only_beyond_the_bound_or_when_flushed() {
+fn written_behind_messages_reach_the_disk_only_beyond_the_limit_or_when_flushed() {
     let disk = MemoryDisk::new();
     let behind = options(Mode::WriteBehind { messages_max: 20 });
     let (mut log, _) = Log::open(disk.clone(), behind.clone()).unwrap();
@@ -522,9 +522,9 @@ fn a_single_record_is_found_where_it_is_and_nowhere_else() {
     for i in 0..40 {
         append(&mut log, i * 10..i * 10 + 10).unwrap();
     }
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     log.read(Position::default(), u64::MAX, &mut |record| {
-        places.push(record.position);
+        positions.push(record.position);
         ControlFlow::Continue(())
     })
     .unwrap();
@@ -532,12 +532,12 @@ fn a_single_record_is_found_where_it_is_and_nowhere_else() {
 
     for i in [399, 3, 200, 201, 0] {
         let mut found = 0;
-        assert!(log.read_one(places[i], &mut |record| found = record.id).unwrap());
+        assert!(log.read_one(positions[i], &mut |record| found = record.id).unwrap());
         assert_eq!(found, i as u64);
     }
     assert!(!log.read_one(log.end(), &mut |_| panic!("nothing is there")).unwrap());
-    remove(&disk, log.release(places[300]));
-    assert!(!log.read_one(places[3], &mut |_| panic!("it was released")).unwrap());
+    remove(&disk, log.release(positions[300]));
+    assert!(!log.read_one(positions[3], &mut |_| panic!("it was released")).unwrap());
 }
 
 /// A log whose 50,000 records are only in its file, and their positions.
@@ -545,22 +545,22 @@ fn cold_log(disk: &MemoryDisk) -> (Log<MemoryDisk>, Vec<Position>) {
     let large = LogOptions { segment_bytes_max: 1 << 30, ..options(Mode::WriteThrough) };
     let (mut log, _) = Log::open(disk.clone(), large).expect("a memory disk works");
     append(&mut log, 0..50_000).expect("a memory disk works");
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     log.read(Position::default(), u64::MAX, &mut |record| {
-        places.push(record.position);
+        positions.push(record.position);
         ControlFlow::Continue(())
     })
     .expect("a memory disk works");
     log.go_idle();
-    (log, places)
+    (log, positions)
 }
 
 #[test]
 fn single_records_in_a_row_come_in_large_reads() {
     let disk = MemoryDisk::new();
-    let (mut log, places) = cold_log(&disk);
+    let (mut log, positions) = cold_log(&disk);
     let before = disk.reads();
-    for at in places.iter() {
+    for at in positions.iter() {
         assert!(log.read_one(*at, &mut |_| ()).unwrap());
     }
     let reads = disk.reads() - before;
@@ -570,10 +570,10 @@ fn single_records_in_a_row_come_in_large_reads() {
 #[test]
 fn scattered_records_come_in_small_reads_and_leave_a_reader_its_block() {
     let disk = MemoryDisk::new();
-    let (mut log, places) = cold_log(&disk);
+    let (mut log, positions) = cold_log(&disk);
     let before = disk.bytes_read();
     let mut at = Position::default();
-    for behind in places[10_000..].chunks(2_000) {
+    for behind in positions[10_000..].chunks(2_000) {
         at = log.read(at, at.seq + 1, &mut |_| ControlFlow::Continue(())).unwrap();
         for at in behind.iter().step_by(100) {
             assert!(log.read_one(*at, &mut |_| ()).unwrap());
@@ -585,10 +585,10 @@ fn scattered_records_come_in_small_reads_and_leave_a_reader_its_block() {
 #[test]
 fn what_a_killed_process_had_not_synced_is_synced_by_the_next() {
     let disk = MemoryDisk::default();
-    append(&mut open(&disk).0, 0..9).expect("room"); // and the process is killed
+    append(&mut open(&disk).0, 0..9).expect("there is disk space"); // and the process is killed
     let (mut log, _) = open(&disk);
     log.roll();
-    append(&mut log, 9..12).expect("room");
+    append(&mut log, 9..12).expect("there is disk space");
     log.sync().expect("syncs");
     disk.crash(&mut |_| 0);
     assert_eq!(ids(&mut open(&disk).0), (0..12).collect::<Vec<_>>());

@@ -15,7 +15,7 @@ enum Step {
     },
     AppendToFullDisk {
         messages: usize,
-        room: u64,
+        free_space: u64,
     },
     Read {
         channel: usize,
@@ -43,7 +43,7 @@ fn step() -> impl Strategy<Value = Step> {
         8 => (1..20_usize, prop_oneof![0..300_usize, 3_000..9_000_usize])
             .prop_map(|(messages, body_bytes)| Step::Append { messages, body_bytes }),
         1 => (1..20_usize, 0..400_u64)
-            .prop_map(|(messages, room)| Step::AppendToFullDisk { messages, room }),
+            .prop_map(|(messages, free_space)| Step::AppendToFullDisk { messages, free_space }),
         8 => (0..CHANNELS, 1..60_u64)
             .prop_map(|(channel, messages)| Step::Read { channel, messages }),
         2 => (0..200_usize).prop_map(|back| Step::ReadOne { back }),
@@ -90,8 +90,8 @@ impl Model {
     fn apply(&mut self, step: &Step) {
         match *step {
             Step::Append { messages, body_bytes } => self.append(messages, body_bytes),
-            Step::AppendToFullDisk { messages, room } => {
-                self.disk.set_free_space(Some(room));
+            Step::AppendToFullDisk { messages, free_space } => {
+                self.disk.set_free_space(Some(free_space));
                 self.append(messages, 100);
                 self.disk.set_free_space(None);
             }
@@ -105,7 +105,7 @@ impl Model {
             }
             Step::Roll => self.log.roll(),
             Step::GoIdle => self.log.go_idle(),
-            Step::Flush => self.log.flush().expect("there is room"),
+            Step::Flush => self.log.flush().expect("there is disk space"),
             Step::Reopen { is_clean } => self.reopen(is_clean),
             Step::AdvancePast { seqs, bytes } => {
                 let end = self.log.end();
@@ -175,7 +175,7 @@ impl Model {
 
     fn reopen(&mut self, is_clean: bool) {
         if is_clean {
-            self.log.flush().expect("there is room");
+            self.log.flush().expect("there is disk space");
         }
         let end = self.log.end();
         let unwritten = self.log.unwritten_messages();
@@ -254,7 +254,7 @@ proptest! {
         let at = at.min(file.len());
         let end = (at + bytes.len()).min(file.len());
         file[at..end].copy_from_slice(&bytes[..end - at]);
-        disk.append(&name, 0, &file).expect("there is room");
+        disk.append(&name, 0, &file).expect("there is disk space");
 
         let (mut log, _) = Log::open(disk, model.options.clone()).expect("damage is passed over");
         let mut ids = Vec::new();
