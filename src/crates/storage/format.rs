@@ -27,7 +27,7 @@ const NOTE_END: &str = "the data path has format 2, which only a newer Grapevine
 
 /// The note of format 1 for a data path with chapters, which the first builds of that format do not
 /// know.
-const REPLICAS_NOTE_END: &str = "the data path has messages with copies on other nodes (-replicas), \
+const CHAPTER_NOTE_END: &str = "the data path has messages with copies on other nodes (-replicas), \
                                which only a newer Grapevine knows; start that one with \
                                -replicas=1, and let consumers take them, then older ones can open \
                                it\"}";
@@ -84,7 +84,7 @@ impl DataPath {
     pub fn mark_format_1(&self) -> io::Result<()> {
         remove_file(&self.dir().join(FILE))?;
         if !self.chapters()?.is_empty() {
-            return self.write_note(REPLICAS_NOTE_END);
+            return self.write_note(CHAPTER_NOTE_END);
         }
         let dir = self.dir().join(STAGING_DIR);
         remove_file(&dir.join(COMMIT_FILE))?;

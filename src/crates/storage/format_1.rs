@@ -6,8 +6,8 @@
 //! <channel>.changes   "gvcc", length and checksum of <channel>.channel; then changes to it
 //! <channel>.known     empty: shows that <channel>.channel was lost
 //! ```
-//! These builds keep the same files in the folder of each part with copies that they deliver. A
-//! start reads them, and removes them once the journal is on the device.
+//! These builds keep the same files in the folder of each chapter that they deliver. A start
+//! reads them, and removes them once the journal is on the device.
 
 use std::collections::BTreeMap;
 use std::io;
