@@ -273,7 +273,7 @@ impl Channel {
     }
 
     /// How many messages the waiting and the woken consumers can take.
-    pub(crate) fn waiting_room(&self) -> u64 {
+    pub(crate) fn waiting_credit(&self) -> u64 {
         if self.is_paused { 0 } else { self.consumers.credit() }
     }
 

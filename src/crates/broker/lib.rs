@@ -40,7 +40,7 @@ mod moves;
 #[cfg(test)]
 mod order_tests;
 mod pending_messages;
-mod places;
+mod pending_positions;
 mod policy;
 mod policy_change;
 mod replica_log;

@@ -13,7 +13,7 @@ pub(crate) use self::changes::{Changes, Slot};
 use crate::clock::{Due, Now};
 use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
 use crate::key_queues::KeyQueues;
-use crate::places::PendingPositions;
+use crate::pending_positions::PendingPositions;
 
 use crate::topic::replication::Updates;
 use crate::{ConsumerId, Unanswered};

@@ -91,7 +91,7 @@ impl Channel {
     }
 
     /// Reports to the replicas that the channel does not need these records.
-    pub(crate) fn needs_not(&mut self, log_id: LogId, from: u64, until: u64) {
+    pub(crate) fn report_finished(&mut self, log_id: LogId, from: u64, until: u64) {
         self.pending.updates.finish(log_id, from, until);
     }
 

@@ -270,7 +270,7 @@ impl Channel {
     }
 
     /// Makes the messages of the compacted log pending that the saved state does not have.
-    pub(crate) fn take_in_moved(&mut self, moved: &[SavedMessage], now: Now) {
+    pub(crate) fn take_in_compacted(&mut self, moved: &[SavedMessage], now: Now) {
         if moved.is_empty() {
             return;
         }

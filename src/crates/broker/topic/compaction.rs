@@ -386,7 +386,7 @@ impl<D: Disk> Topic<D> {
             let mut first = from.seq;
             pending.sort_unstable();
             for seq in pending.into_iter().chain([end.seq]) {
-                channel.needs_not(id, first, seq);
+                channel.report_finished(id, first, seq);
                 first = seq + 1;
             }
             channel.set_cursor(id, ChannelCursor::new(age, end));

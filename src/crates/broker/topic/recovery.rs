@@ -95,7 +95,7 @@ impl<D: Disk> Topic<D> {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(topic.only_in_compacted(found.compacted_end)?),
             };
-            channel.take_in_moved(in_compacted, now);
+            channel.take_in_compacted(in_compacted, now);
             topic.channels.insert(name, channel);
         }
         let due = topic.channels.values().map(|channel| channel.next_due());

@@ -41,7 +41,7 @@ impl<D: Disk> Topic<D> {
                 from = channel.cursors().get(id).map_or(from, |cursor| cursor.end.max(from));
                 deferred = &deferred[deferred.partition_point(|it| it.pending.position < from)..];
                 // With a queue of 0 only waiting consumers get messages, as in nsqd.
-                let capacity = self.settings.mem_queue_size.max(channel.waiting_room());
+                let capacity = self.settings.mem_queue_size.max(channel.waiting_credit());
                 let mut capacity = capacity.saturating_sub(channel.depth());
                 // Deferred messages do not count against the capacity.
                 for it in deferred.iter() {

@@ -205,7 +205,7 @@ impl<D: Disk> Topic<D> {
             for (&id, step) in &steps {
                 let age = self.logs.get(id).map(TopicLog::age).unwrap_or_default();
                 channel.go_to(id, ChannelCursor::new(age, step.end), step);
-                channel.needs_not(id, 0, if seek.drops { step.to.seq } else { 0 });
+                channel.report_finished(id, 0, if seek.drops { step.to.seq } else { 0 });
             }
             channel.keep_pending(|pending| seek.keeps(pending, steps.get(&pending.log_id)), wakes);
             channel.expire(now, wakes);
