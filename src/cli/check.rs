@@ -12,7 +12,7 @@ use grapevine_clock::Clock;
 use grapevine_protocol::TopicName;
 use grapevine_storage::{
     CacheBudget, Damage, DataPath, Disk, DryDisk, Flaw, Journal, Log, LogId, LogOptions, Mode,
-    Position, Recovery, TopicFiles, cut_damage,
+    Position, Recovery, SavedPosition, TopicFiles, cut_damage,
 };
 use parking_lot::Mutex;
 
@@ -170,7 +170,7 @@ fn of_topic<D: Disk>(name: &str, files: &TopicFiles<D>, repairs: bool) -> io::Re
 }
 
 /// Reads a whole log. Returns its damaged parts, in order.
-fn damage<D: Disk>(disk: &D, saved: &[Position]) -> io::Result<Vec<Damage>> {
+fn damage<D: Disk>(disk: &D, saved: &[SavedPosition]) -> io::Result<Vec<Damage>> {
     let (mut log, recovery) = Log::open_with_positions(DryDisk(disk.clone()), options(), saved)?;
     let mut all = recovery.damaged;
     let mut from = Position::default();

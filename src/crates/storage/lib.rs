@@ -117,7 +117,7 @@ pub use run::Span;
 pub use salvage::{Salvage, has_records, readable_records};
 pub use saved::{
     ChannelEntry, Flaw, Found, FoundChannel, Frame, Jump, SavedChannel, SavedChapter, SavedCursor,
-    SavedMessage, SavedTopic,
+    SavedMessage, SavedPosition, SavedTopic,
 };
 pub use segment::SegmentInfo;
 pub use staging::Staging;

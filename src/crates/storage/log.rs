@@ -14,6 +14,7 @@ use crate::recovery::{DAMAGE_REPORTS_MAX, Damage, Recovered, Recovery, recover};
 use crate::resync::resync;
 use crate::rewrite::EIO;
 use crate::run::Span;
+use crate::saved::SavedPosition;
 use crate::segment::{Segment, SegmentInfo};
 use crate::segment_files::SegmentFiles;
 use crate::tail::Tail;
@@ -99,7 +100,7 @@ impl<D: Disk> Log<D> {
     pub fn open_with_positions(
         disk: D,
         options: LogOptions,
-        saved: &[Position],
+        saved: &[SavedPosition],
     ) -> io::Result<(Self, Recovery)> {
         let recovered = match options.mode {
             Mode::MemoryOnly => Recovered::default(),

@@ -11,6 +11,7 @@ use crate::disk::Disk;
 use crate::record::{HEADER_BYTES, Position};
 use crate::recovery::end_of;
 use crate::salvage::visit_without_header;
+use crate::saved::SavedPosition;
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment, seq_in_name};
 
 /// A segment file, with its header if that is readable or rebuilt.
@@ -36,7 +37,7 @@ struct Records {
 pub(crate) fn rebuild_headers<D: Disk>(
     disk: &D,
     names: &[String],
-    saved: &[Position],
+    saved: &[SavedPosition],
 ) -> io::Result<BTreeMap<String, Segment>> {
     let mut files = Vec::new();
     for name in names {
@@ -75,10 +76,10 @@ impl<'a> File<'a> {
         disk: &D,
         previous: Option<&Self>,
         next: Option<&Self>,
-        saved: &[Position],
+        saved: &[SavedPosition],
     ) -> io::Result<Option<Segment>> {
         let Some(records) = self.records(disk)? else { return Ok(None) };
-        let Some(index_base) = self.index_base(&records, next, !saved.is_empty()) else {
+        let Some(index_base) = self.index_base(disk, &records, next, saved)? else {
             return Ok(None);
         };
         let end_seq = index_base.saturating_add(records.end.seq);
@@ -126,17 +127,52 @@ impl<'a> File<'a> {
         end_of(disk, &header).map(Some)
     }
 
-    /// The seq from which the indexes count. That is usually the file's first seq, and `may_assume`
-    /// allows it whenever the records do not contradict it.
-    fn index_base(&self, records: &Records, next: Option<&Self>, may_assume: bool) -> Option<u64> {
+    /// The seq from which the indexes count. That is usually the file's first seq. It is lower in a
+    /// file that `check -repair` has cut off, or whose first records were never written.
+    fn index_base<D: Disk>(
+        &self,
+        disk: &D,
+        records: &Records,
+        next: Option<&Self>,
+        saved: &[SavedPosition],
+    ) -> io::Result<Option<u64>> {
         if records.first.offset == 0 {
-            return self.seq.checked_sub(records.first.seq);
+            return Ok(self.seq.checked_sub(records.first.seq));
         }
-        let is_possible = records.first.seq <= records.first.offset / HEADER_BYTES as u64;
-        let end_seq = self.seq.saturating_add(records.end.seq);
+        let by_next = next.map(|next| next.seq.saturating_sub(records.end.seq));
         let is_whole = records.end.offset == self.payload_bytes;
-        let is_proven = self.seq == 0 || is_whole && next.is_some_and(|next| next.seq == end_seq);
-        (is_possible && (is_proven || may_assume)).then_some(self.seq)
+        let base = if self.seq == 0 || is_whole && by_next == Some(self.seq) {
+            self.seq
+        } else if saved.is_empty() {
+            return Ok(None);
+        } else if let Some(base) = self.index_base_by_ids(disk, saved)? {
+            base
+        } else {
+            // No channel has a good record of the file pending, so none can mistake another for it.
+            // The highest possible base may make a channel read records again, but not pass them.
+            by_next.map_or(self.seq, |by_next| by_next.min(self.seq))
+        };
+        // The damaged bytes at the beginning must have room for the records that are missing.
+        let missing = base.saturating_add(records.first.seq).checked_sub(self.seq);
+        let missing_max = records.first.offset / HEADER_BYTES as u64;
+        Ok(missing.is_some_and(|missing| missing <= missing_max).then_some(base))
+    }
+
+    /// The base that gives a pending message its saved seq. A compacted log may have an earlier
+    /// record with the same id, which would give a higher base.
+    fn index_base_by_ids<D: Disk>(
+        &self,
+        disk: &D,
+        saved: &[SavedPosition],
+    ) -> io::Result<Option<u64>> {
+        let seqs =
+            BTreeMap::from_iter(saved.iter().filter_map(|it| Some((it.id?, it.position.seq))));
+        let mut lowest = u64::MAX;
+        visit_without_header(disk, self.name, &mut |record| {
+            let base = seqs.get(&record.id).and_then(|seq| seq.checked_sub(record.position.seq));
+            lowest = lowest.min(base.unwrap_or(u64::MAX));
+        })?;
+        Ok((lowest <= self.seq).then_some(lowest))
     }
 
     /// The offset of the file, from the last saved position that is its beginning, or the
@@ -145,9 +181,10 @@ impl<'a> File<'a> {
         &self,
         disk: &D,
         index_base: u64,
-        saved: &[Position],
+        saved: &[SavedPosition],
     ) -> io::Result<Option<u64>> {
-        let offsets = BTreeMap::from_iter(saved.iter().map(|it| (it.seq, it.offset)));
+        let offsets =
+            BTreeMap::from_iter(saved.iter().map(|it| (it.position.seq, it.position.offset)));
         let mut found = offsets.get(&self.seq).copied();
         if !offsets.is_empty() {
             visit_without_header(disk, self.name, &mut |record| {

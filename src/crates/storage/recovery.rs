@@ -13,6 +13,7 @@ use crate::preallocation::is_preallocated;
 use crate::record::{Fingerprint, Position};
 use crate::resync::resync;
 use crate::rewrite::{COPY_SUFFIX, DOUBT_MARK};
+use crate::saved::SavedPosition;
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment, seq_in_name};
 
 /// Result of opening a log.
@@ -87,7 +88,7 @@ pub(crate) struct Recovered {
 
 /// Reads the headers of all segments and the whole last one. Cuts a torn tail. `saved`: see
 /// [`Log::open_with_positions`](crate::Log::open_with_positions).
-pub(crate) fn recover<D: Disk>(disk: &D, saved: &[Position]) -> io::Result<Recovered> {
+pub(crate) fn recover<D: Disk>(disk: &D, saved: &[SavedPosition]) -> io::Result<Recovered> {
     let mut recovered = Recovered::default();
     let (names, others): (Vec<String>, Vec<String>) =
         disk.list()?.into_iter().partition(|name| seq_in_name(name).is_some());
@@ -113,7 +114,7 @@ impl Recovered {
         disk: &D,
         names: &[String],
         i: usize,
-        saved: &[Position],
+        saved: &[SavedPosition],
     ) -> io::Result<()> {
         let name = names[i].as_str();
         let is_last = i + 1 == names.len();
@@ -166,7 +167,7 @@ impl Recovered {
         disk: &D,
         names: &[String],
         name: &str,
-        saved: &[Position],
+        saved: &[SavedPosition],
     ) -> io::Result<Option<Segment>> {
         let rebuilt = match &mut self.rebuilt {
             Some(rebuilt) => rebuilt,

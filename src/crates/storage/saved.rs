@@ -294,21 +294,33 @@ pub struct Found {
 
 impl Found {
     /// All positions that the saved state has in one log.
-    pub fn positions_in(&self, log_id: LogId) -> Vec<Position> {
+    pub fn positions_in(&self, log_id: LogId) -> Vec<SavedPosition> {
+        let without_id = |position| SavedPosition { position, id: None };
         let mut all = Vec::new();
         match self.topic {
-            Some(topic) if log_id == LogId::OWN => all.push(topic.high_watermark),
-            Some(topic) if log_id == LogId::COMPACTED => all.push(topic.compacted_end),
+            Some(topic) if log_id == LogId::OWN => all.push(without_id(topic.high_watermark)),
+            Some(topic) if log_id == LogId::COMPACTED => all.push(without_id(topic.compacted_end)),
             Some(_) | None => {}
         }
         for state in self.channels.values().filter_map(|channel| channel.state.as_ref()) {
             if let Some(cursor) = state.cursors.get(&log_id) {
-                all.extend([cursor.next, cursor.known_end]);
+                all.extend([cursor.next, cursor.known_end].map(without_id));
             }
-            all.extend(state.pending.iter().filter(|it| it.log_id == log_id).map(|it| it.position));
+            for pending in state.pending.iter().filter(|pending| pending.log_id == log_id) {
+                all.push(SavedPosition { position: pending.position, id: Some(pending.id) });
+            }
         }
         all
     }
+}
+
+/// A position in a log that a journal has.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct SavedPosition {
+    /// The position.
+    pub position: Position,
+    /// The id of the message there, if the journal has it as a pending message.
+    pub id: Option<u64>,
 }
 
 /// Something wrong with a file of saved state. No message is lost by it.

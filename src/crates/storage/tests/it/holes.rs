@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use grapevine_storage::{
     Batch, Disk as _, Log, LogOptions, MemoryDisk, MessageKeys, Mode, Position, Salvage,
-    SyncHandle as _, set_aside_behind_hole,
+    SavedPosition, SyncHandle as _, cut_damage, set_aside_behind_hole,
 };
 
 const RECORDS: u64 = 40;
@@ -219,7 +219,36 @@ fn a_header_is_not_rebuilt_once_other_records_have_taken_the_place_of_its_file()
     open(&disk).append(&mut batch, 100, 1, 0).unwrap();
 
     let options = open(&disk).options().clone();
-    let saved = [open(&disk).end()];
+    let saved = [SavedPosition { position: open(&disk).end(), id: None }];
     assert!(Log::open_with_positions(disk.clone(), options, &saved).unwrap().1.lacks_header);
     assert_eq!(records(&disk), Vec::from_iter((0..30).chain([100])));
+}
+
+#[test]
+fn a_file_that_a_repair_has_cut_off_gets_its_own_header_back() {
+    // The next file tells how the first cut file counts, and a pending message tells for the last.
+    for (file, pending_seq) in [(1, 0), (2, 38)] {
+        let (disk, names) = written();
+        disk.damage(&names[file], |bytes| bytes[80 + 64 + 50] ^= 1);
+        let mut log = open(&disk);
+        let mut saved = Vec::new();
+        log.read(Position::default(), u64::MAX, &mut |record| {
+            if record.position.seq == pending_seq {
+                saved.push(SavedPosition { position: record.position, id: Some(record.id) });
+            }
+            ControlFlow::Continue(())
+        })
+        .unwrap();
+        let options = log.options().clone();
+        let mut damage = log.take_damage();
+        damage.extend(Log::open(disk.clone(), options.clone()).unwrap().1.damaged);
+        assert_eq!(cut_damage(&disk, &damage[..1]).unwrap(), 1);
+        let rest = disk.list().unwrap().remove(file + 1);
+        let header = disk.read(&rest).unwrap().unwrap()[..80].to_vec();
+
+        disk.damage(&rest, |bytes| bytes[..250].fill(0));
+        Log::open_with_positions(disk.clone(), options, &saved).unwrap();
+
+        assert_eq!(disk.read(&rest).unwrap().unwrap()[..80], header, "file {file}");
+    }
 }
