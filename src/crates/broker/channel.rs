@@ -240,8 +240,8 @@ impl Channel {
         Ok(())
     }
 
-    /// TOUCH: the message gets `timeout` from now on, or else the consumer's own. Its deadline stays
-    /// within `timeout_max` of its delivery.
+    /// TOUCH: the message gets `timeout` from now on, or else the consumer's own. Its deadline
+    /// stays within `timeout_max` of its delivery.
     pub(crate) fn touch(
         &mut self,
         consumer: ConsumerId,

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, Disk, Found, Gap, Log, LogId, Position, Record, SavedChannel, SavedCursor, SavedMessage,
-    StoredMessage,
+    Batch, Disk, Found, FoundChannel, Gap, Log, LogId, Position, Record, SavedChannel, SavedCursor,
+    SavedMessage, StoredMessage,
 };
 
 use crate::Channel;
@@ -79,28 +79,39 @@ impl<D: Disk> Topic<D> {
             deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));
         own.high_watermark = high_watermark;
 
+        topic.recover_channels(found.channels, &deferred, now)?;
+        Ok(topic)
+    }
+
+    /// `deferred`: the released deferred publishes that the saved states may lack.
+    fn recover_channels(
+        &mut self,
+        channels: BTreeMap<String, FoundChannel>,
+        deferred: &[DeferredPublish],
+        now: Now,
+    ) -> io::Result<()> {
         let mut moved = BTreeMap::new();
-        for (name, found) in found.channels {
+        for (name, found) in channels {
             let Ok(name) = ChannelName::new(name) else { continue };
-            let is_inactive = |id: &LogId| topic.chapters.all_inactive().contains_key(id);
+            let is_inactive = |id: &LogId| self.chapters.all_inactive().contains_key(id);
             let mut channel = Channel::recover(
                 found.state,
-                &topic.logs,
+                &self.logs,
                 is_inactive,
-                &deferred,
-                &topic.settings,
+                deferred,
+                &self.settings,
                 now,
             );
             let in_compacted = match moved.entry(found.compacted_end) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(topic.only_in_compacted(found.compacted_end)?),
+                Entry::Vacant(new) => new.insert(self.only_in_compacted(found.compacted_end)?),
             };
             channel.take_in_compacted(in_compacted, now);
-            topic.channels.insert(name, channel);
+            self.channels.insert(name, channel);
         }
-        let due = topic.channels.values().map(|channel| channel.next_due());
-        topic.next_due = due.min().unwrap_or(Moment::MAX);
-        Ok(topic)
+        let due = self.channels.values().map(|channel| channel.next_due());
+        self.next_due = due.min().unwrap_or(Moment::MAX);
+        Ok(())
     }
 
     /// The highest id of any pending message. New ids must be above it, or a consumer could finish
