@@ -152,7 +152,7 @@ impl<'a> File<'a> {
             // The highest possible base may make a channel read records again, but not pass them.
             by_next.map_or(self.seq, |by_next| by_next.min(self.seq))
         };
-        // The damaged bytes at the beginning must have room for the records that are missing.
+        // Each missing record takes at least a header of the damaged bytes at the beginning.
         let missing = base.saturating_add(records.first.seq).checked_sub(self.seq);
         let missing_max = records.first.offset / HEADER_BYTES as u64;
         Ok(missing.is_some_and(|missing| missing <= missing_max).then_some(base))
