@@ -1,7 +1,11 @@
 //! The gateway: one address for the messages of all nodes, over TCP and over HTTP.
 
+mod address;
+mod stats;
+mod takes;
+
 use std::collections::BTreeSet;
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -48,6 +52,32 @@ fn cluster(count: usize, flags: &[&str]) -> Cluster {
     cluster
 }
 
+/// A port that accepts connections and never answers, as that of a frozen process.
+fn silent_port() -> (TcpListener, u16) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let port = listener.local_addr().expect("an address").port();
+    (listener, port)
+}
+
+/// Adds a node with the channel, which gossips but announces other ports than it listens on.
+fn add_node_at(cluster: &mut Cluster, tcp_port: u16, http_port: u16) {
+    let tcp = format!("-broadcast-tcp-port={tcp_port}");
+    let mut node = Nsqd::prepare(&[&tcp, &format!("-broadcast-http-port={http_port}")]);
+    node.set_seeds(vec![cluster.nodes[0].gossip()]);
+    node.launch();
+    node.create_channel("t", "c");
+    let count = cluster.nodes.len();
+    cluster.nodes.push(node);
+    let has_it = |node: &Nsqd| node.get("/lookup?topic=t").json()["producers"][count].is_object();
+    eventually(SOON, "all know the new node", || cluster.nodes.iter().all(has_it));
+}
+
+/// A standalone gateway in front of the cluster of `node`, and its HTTP address.
+fn standalone(node: &Nsqd) -> (Program, String) {
+    let (program, [_, http]) = program(&format!("-lookupd-http-address={}", node.http()));
+    (program, http)
+}
+
 fn taken(node: &Nsqd, query: &str) -> Vec<Value> {
     let answer = node.post(&format!("/message/take?topic=t&channel=c&{query}"), b"").json();
     answer["messages"].as_array().expect("a list").clone()
@@ -64,9 +94,13 @@ impl Drop for Program {
 
 /// Starts a gateway without a node. Returns its TCP and its HTTP address too.
 fn program(flag: &str) -> (Program, [String; 2]) {
+    program_with(&[flag])
+}
+
+fn program_with(flags: &[&str]) -> (Program, [String; 2]) {
     let [tcp, http] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
     let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
-    command.args(["gateway", flag, &format!("-gateway-tcp-address={tcp}")]);
+    command.arg("gateway").args(flags).arg(format!("-gateway-tcp-address={tcp}"));
     command.arg(format!("-gateway-http-address={http}")).stderr(Stdio::null());
     let program = Program(command.spawn().expect("it starts"));
     eventually(SOON, "the gateway listens", || crate::support::get(&http, "/ping").is_ok());

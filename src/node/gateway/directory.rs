@@ -4,20 +4,22 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use grapevine_client::{Found, Lookup, watch_lookup};
 use grapevine_config::Options;
 use grapevine_gossip::Producer;
-use grapevine_net::HttpClient;
+use grapevine_http::LookupSource as _;
 use grapevine_net::sockets::host_port;
 use grapevine_net::task::{self, Tasks};
-use grapevine_protocol::documents::{ChannelsDocument, NodesDocument, TopicsDocument};
-use grapevine_protocol::{ChannelName, TopicName, read_go_json};
+use grapevine_net::{Credentials, HttpClient};
+use grapevine_protocol::documents::{
+    ChannelsDocument, Member, MembersDocument, NodeProducer, NodesDocument, TopicsDocument,
+};
+use grapevine_protocol::{ChannelName, TopicName};
 use parking_lot::Mutex;
 use rand::seq::SliceRandom as _;
-use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, watch};
 
+use super::lookups::{IfLate, Lookups};
 use crate::node::registry::Registry;
 
 /// Stands for the gateway's own node in a list of addresses.
@@ -55,10 +57,20 @@ impl Peer {
     }
 }
 
+/// All that gossip or the lookups know of the nodes. With several lookups, a node is there once for
+/// each of them.
+#[derive(Debug, Default)]
+pub(crate) struct Listing {
+    /// The nodes that take messages, stock nsqds included.
+    pub(crate) nodes: Vec<NodeProducer>,
+    /// Only these tell of nodes that drain or are down.
+    pub(crate) members: Vec<Member>,
+}
+
 #[derive(Clone)]
 enum Source {
     Gossip(Arc<Registry>),
-    Lookups { lookups: Vec<Lookup>, named: Vec<String>, http: HttpClient },
+    Lookups { lookups: Lookups, named: Vec<String> },
 }
 
 type Watched = HashMap<TopicName, watch::Sender<Option<Vec<String>>>>;
@@ -86,7 +98,7 @@ impl Directory {
         http: HttpClient,
         options: Arc<Options>,
     ) -> Self {
-        let source = Source::Lookups { lookups, named, http };
+        let source = Source::Lookups { lookups: Lookups::new(lookups, http), named };
         Self { source, options, watched: Arc::default(), all: Arc::default() }
     }
 
@@ -147,7 +159,8 @@ impl Directory {
                 let pause = if is_coming { CHECK_INTERVAL / 200 } else { CHECK_INTERVAL };
                 let _ = tokio::time::timeout(pause, changed).await;
             },
-            Source::Lookups { lookups, named, .. } => {
+            Source::Lookups { lookups, named } => {
+                let lookups = lookups.all();
                 let options = Arc::new(super::program::lookup_options());
                 let (found, mut answers) = mpsc::channel(1);
                 let losses = watch::Sender::new(());
@@ -173,11 +186,11 @@ impl Directory {
         }
     }
 
-    /// The other nodes that have a topic according to gossip, the nearest first.
+    /// The other nodes that have a topic according to gossip, sorted by address.
     pub(crate) fn peers_of(&self, topic: &str) -> Vec<Peer> {
         let Source::Gossip(registry) = &self.source else { return Vec::new() };
         let found = registry.cluster().view().lookup(topic).unwrap_or_default();
-        self.nearest_first(self.others(found.producers))
+        self.others(found.producers)
     }
 
     /// The other nodes that take messages, the nearest first.
@@ -190,8 +203,9 @@ impl Directory {
             Source::Gossip(registry) => {
                 self.others(registry.cluster().view().nodes().into_iter().map(|it| it.producer))
             }
-            Source::Lookups { named, .. } => {
-                let answers = self.ask::<NodesDocument>("/nodes").await;
+            Source::Lookups { lookups, named } => {
+                let if_late = if all.is_empty() { IfLate::Wait } else { IfLate::GoOn };
+                let answers = lookups.ask::<NodesDocument>("/nodes", if_late).await;
                 if answers.is_empty() && !all.is_empty() {
                     return self.nearest_first(all); // the nodes may outlive their lookups
                 }
@@ -223,52 +237,75 @@ impl Directory {
         peers
     }
 
+    /// All nodes and members; `None` if no lookup answers. `credentials` are for the lookups.
+    pub(crate) async fn listing(
+        &self,
+        credentials: Option<Credentials>,
+        if_late: IfLate,
+    ) -> Option<Listing> {
+        let lookups = match &self.source {
+            Source::Gossip(registry) => {
+                let cluster = registry.cluster();
+                return Some(Listing {
+                    nodes: cluster.nodes(),
+                    members: cluster.members().members,
+                });
+            }
+            Source::Lookups { lookups, .. } => {
+                credentials.into_iter().fold(lookups.clone(), Lookups::with_credentials)
+            }
+        };
+        let (nodes, members) = tokio::join!(
+            lookups.ask::<NodesDocument>("/nodes", if_late),
+            lookups.ask::<MembersDocument>("/members", if_late)
+        );
+        (!nodes.is_empty()).then(|| Listing {
+            nodes: nodes.into_iter().flat_map(|it| it.producers).collect(),
+            members: members.into_iter().flat_map(|it| it.members).collect(),
+        })
+    }
+
+    /// Whether the nodes come from the flags alone, which have no HTTP addresses.
+    pub(crate) fn lacks_lookup(&self) -> bool {
+        matches!(&self.source, Source::Lookups { lookups, .. } if lookups.all().is_empty())
+    }
+
+    /// The TCP addresses of the nodes that the flags name.
+    pub(crate) fn named(&self) -> &[String] {
+        match &self.source {
+            Source::Gossip(_) => &[],
+            Source::Lookups { named, .. } => named,
+        }
+    }
+
     /// All topics, sorted.
     pub(crate) async fn topics(&self) -> Vec<String> {
-        if let Source::Gossip(registry) = &self.source {
-            return registry.cluster().view().topics();
-        }
-        let answers = self.ask::<TopicsDocument>("/topics").await;
+        let answers: Vec<TopicsDocument> = match &self.source {
+            Source::Gossip(registry) => return registry.cluster().view().topics(),
+            Source::Lookups { lookups, .. } => lookups.ask("/topics", IfLate::Wait).await,
+        };
         BTreeSet::from_iter(answers.into_iter().flat_map(|it| it.topics)).into_iter().collect()
     }
 
     /// The channels of a topic, sorted.
-    pub(crate) async fn channels(&self, topic: &str) -> Vec<String> {
-        if let Source::Gossip(registry) = &self.source {
-            return registry.cluster().view().channels(topic);
-        }
-        let path = format!("/channels?topic={}", escaped(topic));
-        let answers = self.ask::<ChannelsDocument>(&path).await;
+    pub(crate) async fn channels(&self, topic: &str, if_late: IfLate) -> Vec<String> {
+        let answers: Vec<ChannelsDocument> = match &self.source {
+            Source::Gossip(registry) => return registry.cluster().view().channels(topic),
+            Source::Lookups { lookups, .. } => {
+                lookups.ask(&format!("/channels?topic={}", escaped(topic)), if_late).await
+            }
+        };
         BTreeSet::from_iter(answers.into_iter().flat_map(|it| it.channels)).into_iter().collect()
     }
 
     /// Names a durable channel at the lookups, so that the first node of its topic makes it.
+    /// Without that, the node keeps its messages until a leg makes the channel.
     pub(super) async fn register(&self, topic: &TopicName, channel: &ChannelName) {
-        let Source::Lookups { lookups, http, .. } = &self.source else { return };
-        let path = format!("/channel/create?topic={}&channel={}", escaped(topic), escaped(channel));
-        let mut asking = Tasks::default();
-        for lookup in lookups.iter().filter(|_| !topic.is_ephemeral() && !channel.is_ephemeral()) {
-            let http = http.clone();
-            let url = format!("{}{path}", lookup.base());
-            // Without it, the first node keeps its messages until the leg makes the channel.
-            asking.spawn(async move { drop(http.post(&url, &[], Bytes::new()).await) });
+        let Source::Lookups { lookups, .. } = &self.source else { return };
+        if !topic.is_ephemeral() && !channel.is_ephemeral() {
+            let query = format!("topic={}&channel={}", escaped(topic), escaped(channel));
+            lookups.tell(&format!("/channel/create?{query}")).await;
         }
-        asking.join_all().await;
-    }
-
-    /// The documents of the lookups that answer.
-    async fn ask<T: DeserializeOwned + Default + Send + 'static>(&self, path: &str) -> Vec<T> {
-        let Source::Lookups { lookups, http, .. } = &self.source else { return Vec::new() };
-        let mut asking = Tasks::default();
-        for lookup in lookups {
-            let http = http.clone();
-            let url = format!("{}{path}", lookup.base());
-            asking.spawn(async move {
-                let answer = http.get(&url, &[]).await.ok().filter(|it| it.status == 200)?;
-                read_go_json::<T>(&answer.body).ok()
-            });
-        }
-        asking.join_all().await.into_iter().flatten().collect()
     }
 }
 

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use grapevine_broker::{ConsumerSettings, Delivery, Locality, PullLimits, SubscribeError};
+use grapevine_broker::{
+    ConsumerSettings, Delivery, Locality, MessageState, PeekLimits, PullLimits, SubscribeError,
+};
 use grapevine_net::task;
 use grapevine_protocol::{
     ChannelName, ClientSettings, ClientState, Moment, ServerSettings, TopicName,
@@ -200,44 +202,54 @@ impl HttpConsumer {
         self.needed_until.fetch_max((now + time.max(LINGER)).as_nanos(), Ordering::Relaxed);
     }
 
-    /// Takes messages for `timeout`, until `take` returns `false` or none is left.
+    /// Takes at most one message for `timeout`. Returns whether more may be waiting.
     ///
     /// # Errors
     ///
     /// The log cannot be read.
-    pub(crate) fn take(
+    pub(crate) fn take_one(
         &self,
         timeout: Duration,
-        mut take: impl FnMut(Receipt, Delivery<'_>) -> bool,
-    ) -> io::Result<()> {
+        mut take: impl FnMut(Receipt, Delivery<'_>),
+    ) -> io::Result<bool> {
         let channel = &self.channel;
         let by = self.client.id;
         let (node, _) = self.registry.replication.identity();
         let limits = PullLimits { messages_max: 1, bytes_max: 64 * 1024 };
-        let mut wants_more = true;
-        while wants_more {
-            let pulled = self.topic.with_at(self.registry.now(), |core, now, wakes| {
-                self.need_for(timeout, now.mono);
-                let mut deliveries = self.deliveries.lock();
-                deliveries.sweep(|id| core.attempts(channel, id).is_some());
-                let mut taken = None;
-                core.set_ready(channel, by, u64::MAX);
-                let pulled = core.pull(channel, by, limits, now, wakes, &mut |message| {
-                    let Delivery { id, attempts, .. } = message;
-                    let topic = self.topic.name().clone();
-                    let channel = channel.clone();
-                    taken = Some(id);
-                    let serial = deliveries.begin(id, now.mono, timeout);
-                    wants_more =
-                        take(Receipt { node, topic, channel, id, attempts, serial }, message);
-                });
-                core.set_ready(channel, by, 0);
-                taken.map(|id| core.touch_for(channel, by, id, Some(timeout), now));
-                pulled
-            })?;
-            wants_more &= pulled.has_more;
-        }
-        Ok(())
+        self.topic.with_at(self.registry.now(), |core, now, wakes| {
+            self.need_for(timeout, now.mono);
+            let mut deliveries = self.deliveries.lock();
+            deliveries.sweep(|id| core.attempts(channel, id).is_some());
+            let mut taken = None;
+            core.set_ready(channel, by, u64::MAX);
+            let pulled = core.pull(channel, by, limits, now, wakes, &mut |message| {
+                let Delivery { id, attempts, .. } = message;
+                let topic = self.topic.name().clone();
+                let channel = channel.clone();
+                taken = Some(id);
+                let serial = deliveries.begin(id, now.mono, timeout);
+                take(Receipt { node, topic, channel, id, attempts, serial }, message);
+            });
+            core.set_ready(channel, by, 0);
+            taken.map(|id| core.touch_for(channel, by, id, Some(timeout), now));
+            pulled.map(|pulled| pulled.has_more)
+        })
+    }
+
+    /// Shows the ids and bodies of the first `count` waiting messages, and takes none.
+    ///
+    /// # Errors
+    ///
+    /// The log cannot be read.
+    pub(crate) fn peek(&self, count: usize, show: impl Fn(u64, &[u8])) -> io::Result<()> {
+        let limits = PeekLimits { messages_max: count, body_bytes_max: 0 };
+        let wants = |id: u64, body: &[u8]| {
+            show(id, body);
+            true
+        };
+        self.topic.with_at(self.registry.now(), |core, now, _| {
+            core.peek_where(&self.channel, MessageState::Waiting, limits, &wants, now).map(drop)
+        })
     }
 
     /// Returns when a message waits, or the channel is gone. Takes nothing.

@@ -63,8 +63,8 @@ pub(crate) struct GatewayMetrics {
 }
 
 impl GatewayMetrics {
-    /// Notes that a node has refused a connection for a client.
-    pub(super) fn refused(&self, node: &str, cause: &str) {
+    /// Notes that a node has refused a connection or a take for a client.
+    pub(crate) fn refused(&self, node: &str, cause: &str) {
         let mut refusals = self.refusals.lock();
         refusals.retain(|_, at| at.elapsed() < REFUSAL_TIME);
         if !refusals.contains_key(node) {

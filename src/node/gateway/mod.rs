@@ -22,15 +22,19 @@
 //! Every node has a [`Gateway`], with or without its ports. `grapevine gateway` has one and no
 //! topics.
 
+pub(super) mod answer_times;
 mod deliveries;
 pub(super) mod directory;
 pub(super) mod http_consumer;
 mod in_flight_table;
 pub(super) mod legs;
+pub(super) mod lookups;
 pub(super) mod metrics;
 pub(super) mod program;
+mod reachability;
 pub(super) mod receipt;
 pub(super) mod relay;
+mod turns;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,9 +48,12 @@ use rustls::ClientConfig;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use self::answer_times::AnswerTimes;
 use self::directory::{Directory, OWN};
 use self::http_consumer::HttpConsumers;
 use self::metrics::GatewayMetrics;
+use self::reachability::Reachability;
+use self::turns::Turns;
 use super::listener::{self, Listener, Port};
 use super::registry::Registry;
 use super::settings::session_options;
@@ -60,6 +67,9 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// How long another node may take to answer IDENTIFY, or a request that does not wait.
 pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// How long a request that other nodes could serve waits for a node that is not known to be slow.
+pub(super) const NODE_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Time between two heartbeats of a leg, unless `-max-heartbeat-interval` is shorter.
 const LEG_HEARTBEAT: Duration = Duration::from_secs(60);
@@ -89,6 +99,9 @@ pub(crate) struct Gateway {
     tls: Arc<ClientConfig>,
     http: HttpClient,
     http_consumers: HttpConsumers,
+    turns: Turns,
+    answer_times: AnswerTimes,
+    reachability: Reachability,
     metrics: GatewayMetrics,
     stop: watch::Sender<bool>,
 }
@@ -132,6 +145,9 @@ impl Gateway {
             tls: Arc::clone(tls),
             http: HttpClient::new(limits, Some(Arc::clone(tls))).without_redirections(),
             http_consumers: HttpConsumers::default(),
+            turns: Turns::default(),
+            answer_times: AnswerTimes::new(NODE_PATIENCE),
+            reachability: Reachability::of("a node"),
             metrics: GatewayMetrics::default(),
             stop: watch::Sender::new(false),
         })
@@ -157,6 +173,24 @@ impl Gateway {
 
     pub(crate) const fn http_consumers(&self) -> &HttpConsumers {
         &self.http_consumers
+    }
+
+    pub(crate) const fn turns(&self) -> &Turns {
+        &self.turns
+    }
+
+    /// Of the other nodes, over HTTP.
+    pub(crate) const fn answer_times(&self) -> &AnswerTimes {
+        &self.answer_times
+    }
+
+    /// Of the other nodes.
+    pub(crate) const fn reachability(&self) -> &Reachability {
+        &self.reachability
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        *self.stop.borrow()
     }
 
     pub(crate) const fn metrics(&self) -> &GatewayMetrics {
@@ -248,10 +282,18 @@ impl Gateway {
             let (wire, terms) = dialer.connect(&address).await?;
             Ok(Connected { wire, terms, _handle: Some(handle) })
         };
-        tokio::time::timeout(ANSWER_TIME_MAX, connecting).await.unwrap_or_else(|_| {
-            let source = Arc::new(std::io::ErrorKind::TimedOut.into());
-            Err(ClientError::Io { address: node.into(), source })
-        })
+        let connected =
+            tokio::time::timeout(ANSWER_TIME_MAX, connecting).await.unwrap_or_else(|_| {
+                let source = Arc::new(std::io::ErrorKind::TimedOut.into());
+                Err(ClientError::Io { address: node.into(), source })
+            });
+        match &connected {
+            Err(error) if !relay::is_refusal(error) => {
+                self.reachability.failed(node, &error.cause());
+            }
+            Ok(_) | Err(_) => self.reachability.reached(node),
+        }
+        connected
     }
 
     /// Connects to the own node for `client`, in memory.

@@ -1,10 +1,13 @@
 //! `/health/report`: what this node knows about itself. `grapevine_admin::health` judges it.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_admin::health::{Down, Health, Queue, Report, Selection, SurveyedNode};
+use grapevine_admin::health::{
+    Down, Health, Kind, OwnTrouble, Queue, Report, Selection, SurveyedNode,
+};
 use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
 use grapevine_clock::wall_ns;
@@ -51,10 +54,13 @@ fn report(node: &Node, selection: &Selection) -> Report {
         queues.push(Queue { topic, channel, settings, ..Queue::default() });
     }
     let backlog = registry.backlog();
+    let mut troubles = registry.troubles(backlog.unfinished);
+    let unreached = node.gateway.reachability().troubles(Instant::now());
+    troubles.extend(unreached.into_iter().map(|text| OwnTrouble { kind: Kind::Link, text }));
     Report {
         node: registry.replication.identity().0.to_string(),
         start_time: node.started_at(),
-        troubles: registry.troubles(backlog.unfinished),
+        troubles,
         disk: registry.disk_space.disk(),
         backlog,
         down: down(registry, now.wall),

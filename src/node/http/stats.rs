@@ -21,7 +21,7 @@ use jiff::tz::TimeZone;
 
 use super::statistics::{latency_ns, memory};
 use super::status::WithDrain;
-use crate::node::{Client, Node, Topic};
+use crate::node::{Client, Node};
 
 /// `GET /stats`. Unknown names are no error; they match nothing.
 ///
@@ -32,16 +32,18 @@ pub(super) async fn stats(
     State(node): State<Arc<Node>>,
     query: Query,
 ) -> Result<Response, ApiError> {
-    let filter = Filter {
-        topic: query.first("topic").unwrap_or_default(),
-        channel: query.first("channel").unwrap_or_default(),
-        has_clients: is_wanted(&query, "include_clients"),
-    };
-    let topics = match filter.topic {
-        "" => node.registry.all_topics(),
-        name => Vec::from_iter(node.registry.existing_topic(name)),
-    };
-    let mut document = gather(&node, &filter, &topics).await;
+    let mut document = of_node(&node, &Filter::of(&query)).await;
+    document.memory = is_wanted(&query, "include_mem").then(memory).flatten();
+    select_topics(&mut document, &query);
+    if query.first("format") == Some("json") {
+        let draining = node.registry.drain.is_on();
+        return Ok(json(&WithDrain { document, draining }));
+    }
+    Ok(as_text(&document))
+}
+
+/// Applies `topics=a,b`.
+pub(super) fn select_topics(document: &mut StatsDocument, query: &Query) {
     if let Some(wanted) = query.first("topics") {
         let wanted: BTreeSet<&str> = wanted.split(',').collect();
         let mut topics = document.topics.take().unwrap_or_default();
@@ -49,19 +51,18 @@ pub(super) async fn stats(
         topics.retain(|topic| wanted.contains(topic.topic_name.as_str()));
         document.topics = Some(topics);
     }
-    document.memory = is_wanted(&query, "include_mem").then(memory).flatten();
-    if query.first("format") == Some("json") {
-        let draining = node.registry.drain.is_on();
-        return Ok(json(&WithDrain { document, draining }));
-    }
+}
+
+/// The answer without `format=json`.
+pub(super) fn as_text(document: &StatsDocument) -> Response {
     let now_ns = wall_ns();
-    let start_time = go_rfc3339(node.started_at(), &TimeZone::system());
+    let start_time = go_rfc3339(document.start_time, &TimeZone::system());
     let head = StatsTextHead {
         start_time: &start_time,
-        uptime_ns: now_ns.saturating_sub(node.started_at().saturating_mul(NS_PER_SECOND)),
+        uptime_ns: now_ns.saturating_sub(document.start_time.saturating_mul(NS_PER_SECOND)),
         now: now_ns / NS_PER_SECOND,
     };
-    Ok(text(stats_text(&document, &head)))
+    text(stats_text(document, &head))
 }
 
 const NS_PER_SECOND: i64 = 1_000_000_000;
@@ -74,10 +75,21 @@ fn go_rfc3339(seconds: i64, zone: &TimeZone) -> String {
 }
 
 /// Filter of a `/stats` request. An empty name matches all.
-struct Filter<'a> {
-    topic: &'a str,
-    channel: &'a str,
-    has_clients: bool,
+#[derive(Clone, Debug)]
+pub(super) struct Filter {
+    pub(super) topic: String,
+    pub(super) channel: String,
+    pub(super) has_clients: bool,
+}
+
+impl Filter {
+    pub(super) fn of(query: &Query) -> Self {
+        Self {
+            topic: query.first("topic").unwrap_or_default().to_owned(),
+            channel: query.first("channel").unwrap_or_default().to_owned(),
+            has_clients: is_wanted(query, "include_clients"),
+        }
+    }
 }
 
 /// `false` and `0` switch something off; every other value leaves it on.
@@ -85,8 +97,13 @@ fn is_wanted(query: &Query, key: &str) -> bool {
     !matches!(query.first(key), Some("false" | "0"))
 }
 
-async fn gather(node: &Node, filter: &Filter<'_>, topics: &[Arc<Topic>]) -> StatsDocument {
+/// The statistics of this node, without those of its memory.
+pub(super) async fn of_node(node: &Node, filter: &Filter) -> StatsDocument {
     let registry = &node.registry;
+    let topics = match filter.topic.as_str() {
+        "" => registry.all_topics(),
+        name => Vec::from_iter(registry.existing_topic(name)),
+    };
     let mut document = StatsDocument {
         version: VERSION.to_owned(),
         health: registry.health().text(),
@@ -98,9 +115,9 @@ async fn gather(node: &Node, filter: &Filter<'_>, topics: &[Arc<Topic>]) -> Stat
         return document;
     }
     let mut gathered: Vec<BrokerTopic> = Vec::new();
-    for topic in topics {
+    for topic in &topics {
         topic.unlocked().await;
-        let stats = topic.stats(&|name| filter.channel.is_empty() || filter.channel == &**name);
+        let stats = topic.stats(&|name| filter.channel.is_empty() || filter.channel == **name);
         if filter.channel.is_empty() || !stats.channels.is_empty() {
             gathered.push(stats);
         }
@@ -115,7 +132,7 @@ async fn gather(node: &Node, filter: &Filter<'_>, topics: &[Arc<Topic>]) -> Stat
         TopicStats { replication, ..clients.topic(topic, quantiles) }
     });
     document.topics = Some(shown.collect());
-    document.producers = clients.producers(filter.topic);
+    document.producers = clients.producers(&filter.topic);
     document
 }
 
@@ -127,7 +144,7 @@ struct Clients {
 }
 
 impl Clients {
-    fn of(node: &Node, filter: &Filter<'_>, topics: &[BrokerTopic]) -> Self {
+    fn of(node: &Node, filter: &Filter, topics: &[BrokerTopic]) -> Self {
         let by_id = filter
             .has_clients
             .then(|| node.clients().into_iter().map(|client| (client.id, client)).collect());

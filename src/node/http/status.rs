@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use grapevine_admin::health::Level;
+use grapevine_config::Options;
 use grapevine_http::{json, plain};
 use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::{InfoDocument, TroublesDocument};
@@ -61,22 +62,29 @@ pub(super) async fn ready_for_lookups(State(startup): State<Arc<Startup>>) -> Re
 
 /// Identity and limits of this node.
 pub(super) async fn info(State(node): State<Arc<Node>>) -> Response {
-    let options = &node.options;
     let info = InfoDocument {
-        version: VERSION.to_owned(),
-        broadcast_address: options.broadcast_address.clone(),
         hostname: node.hostname.clone(),
         http_port: node.http_port.map_or(NO_PORT, i32::from),
         tcp_port: node.tcp_port.map_or(NO_PORT, i32::from),
         start_time: node.started_at(),
+        ..info_of(&node.options)
+    };
+    json(&WithDrain { document: info, draining: node.registry.drain.is_on() })
+}
+
+/// The fields of `/info` that come from the options.
+pub(super) fn info_of(options: &Options) -> InfoDocument {
+    InfoDocument {
+        version: VERSION.to_owned(),
+        broadcast_address: options.broadcast_address.clone(),
         max_heartbeat_interval: nanos(options.max_heartbeat_interval),
         max_output_buffer_size: i64::try_from(options.max_output_buffer_size).unwrap_or(i64::MAX),
         max_output_buffer_timeout: nanos(options.max_output_buffer_timeout),
         max_deflate_level: options.max_deflate_level,
         topology_zone: options.topology_zone.clone(),
         topology_region: options.topology_region.clone(),
-    };
-    json(&WithDrain { document: info, draining: node.registry.drain.is_on() })
+        ..InfoDocument::default()
+    }
 }
 
 /// A document of nsqd, with `draining` as its last field.

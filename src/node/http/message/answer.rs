@@ -8,6 +8,7 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use grapevine_gossip::NodeId;
 use grapevine_http::{ApiError, Outcome, Query, read_body, v1_json_text};
+use grapevine_net::task::Tasks;
 use grapevine_protocol::documents::MemberState;
 use grapevine_protocol::{go_json, read_go_json};
 use http::StatusCode;
@@ -155,7 +156,7 @@ pub(super) async fn answer(
             },
             // Another node has the address today. Passing the receipt on could go in circles.
             Ok(_) if query.first("scope").is_some() => answered.refuse(text, &NODE_UNREACHABLE),
-            Ok(receipt) => far.entry(receipt.node).or_default().push(text),
+            Ok(receipt) => far.entry(receipt.node).or_default().push(text.to_owned()),
         }
     }
     let time = match verdict {
@@ -166,8 +167,7 @@ pub(super) async fn answer(
     let target = format!("{path}?scope=node{time}");
     let names_timeout = matches!(verdict, Verdict::Touch(Some(_)));
     answered.knows_timeout = names_timeout && query.first("scope").is_some();
-    for (id, texts) in far {
-        let mut passed = pass_on(&node, &caller, id, &target, &texts).await;
+    for Passed { texts, answer: mut passed } in pass_all_on(&node, &caller, &target, far).await {
         if names_timeout && passed.as_ref().is_ok_and(|it| it.done > 0 && !it.knows_timeout) {
             passed = Err(TIMEOUT_NOT_SUPPORTED);
         }
@@ -178,12 +178,38 @@ pub(super) async fn answer(
             }
             Err(error) => {
                 for text in texts {
-                    answered.refuse(text, &error);
+                    answered.refuse(&text, &error);
                 }
             }
         }
     }
     Ok(answered.into_response())
+}
+
+/// The receipts of one node, and its answer.
+struct Passed {
+    texts: Vec<String>,
+    answer: Result<Answered, ApiError>,
+}
+
+/// Asks the nodes side by side, so that messages do not time out behind a node that hangs.
+async fn pass_all_on(
+    node: &Arc<Node>,
+    caller: &Caller,
+    target: &str,
+    receipts: BTreeMap<NodeId, Vec<String>>,
+) -> Vec<Passed> {
+    let mut passing = Tasks::default();
+    for (id, texts) in receipts {
+        let node = Arc::clone(node);
+        let caller = caller.clone();
+        let target = target.to_owned();
+        passing.spawn(async move {
+            let answer = pass_on(&node, &caller, id, &target, &texts).await;
+            (id, Passed { texts, answer })
+        });
+    }
+    BTreeMap::from_iter(passing.join_all().await).into_values().collect()
 }
 
 /// Sends receipts to their node. The address comes from gossip, never from a receipt.
@@ -192,15 +218,18 @@ async fn pass_on(
     caller: &Caller,
     to: NodeId,
     target: &str,
-    receipts: &[&str],
+    receipts: &[String],
 ) -> Result<Answered, ApiError> {
     let members = node.registry.cluster().handle().members();
     let member =
         members.into_iter().find(|member| member.node == to && member.state != MemberState::Down);
     let record = member.and_then(|member| member.record).ok_or(NODE_UNREACHABLE)?;
-    let url = format!("http://{}{target}", Peer::of(&record.producer).http);
+    let address = Peer::of(&record.producer).http;
+    let url = format!("http://{address}{target}");
     let answer = caller.ask(node, &url, receipts.join("\n").into(), Duration::ZERO).await;
-    let answer = answer.ok_or(NODE_UNREACHABLE)?;
+    let answer = answer.inspect_err(|error| node.gateway.reachability().failed(&address, error));
+    let answer = answer.map_err(|_| NODE_UNREACHABLE)?;
+    node.gateway.reachability().reached(&address);
     read_go_json(&answer.body).map_err(|_| match answer.status {
         401 | 403 => FORBIDDEN,
         // That node may have lower limits for the times than this one.

@@ -12,7 +12,7 @@ use axum::extract::FromRequestParts;
 use bytes::Bytes;
 use grapevine_auth::http_auth::Visitor;
 use grapevine_http::{Api, ApiError, Query, Routes, SingleValued};
-use grapevine_net::{Answer, authorization};
+use grapevine_net::{Answer, HttpError, authorization};
 use grapevine_protocol::Verb;
 use http::StatusCode;
 use http::request::Parts;
@@ -32,6 +32,8 @@ const COUNT_MAX: usize = 100;
 
 /// The node that has the message does not answer.
 pub(super) const NODE_UNREACHABLE: ApiError = ApiError::unavailable("NODE_UNREACHABLE");
+
+pub(super) const TOO_MANY_WAITING: ApiError = ApiError::unavailable("TOO_MANY_WAITING");
 
 const FORBIDDEN: ApiError = ApiError { status: StatusCode::FORBIDDEN, code: "FORBIDDEN" };
 
@@ -65,12 +67,19 @@ impl Caller {
     }
 
     /// Sends a request of this caller to another node, which may `wait` before it answers.
-    async fn ask(&self, node: &Node, url: &str, body: Bytes, wait: Duration) -> Option<Answer> {
+    async fn ask(
+        &self,
+        node: &Node,
+        url: &str,
+        body: Bytes,
+        wait: Duration,
+    ) -> Result<Answer, HttpError> {
         let secret = self.0.as_ref().and_then(|visitor| visitor.secret.as_ref());
         let secret = secret.map(|secret| authorization(secret.as_bytes()));
         let header = secret.as_deref().map(|secret| ("authorization", secret));
         let answer = node.gateway.http().post(url, header.as_slice(), body);
-        tokio::time::timeout(wait + ANSWER_TIME_MAX, answer).await.ok()?.ok()
+        let limit = wait + ANSWER_TIME_MAX;
+        tokio::time::timeout(limit, answer).await.unwrap_or(Err(HttpError::Timeout(limit)))
     }
 }
 

@@ -1,89 +1,50 @@
 //! `POST /message/take`.
 //!
-//! The nodes are asked one after the other, so that no more is taken than is returned. A take that
-//! waits only listens for their ready notifications: a caller that hangs up has taken nothing.
+//! The nodes are asked one after the other, so that no more is taken than is returned, and each
+//! take begins at the next one. A take that waits only listens for their ready notifications: a
+//! caller that hangs up has taken nothing.
+
+mod batch;
+mod document;
+mod remote;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
-use data_encoding::BASE64;
-use grapevine_broker::{Delivery, SubscribeError};
+use axum::response::IntoResponse;
+use grapevine_broker::SubscribeError;
 use grapevine_http::{ApiError, Outcome, Presence, Query, discard, json};
 use grapevine_net::task::Tasks;
-use grapevine_protocol::{ChannelName, MessageId, TopicName, go_json, read_go_json};
+use grapevine_protocol::{ChannelName, TopicName};
 use http::StatusCode;
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
-use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep, timeout_at};
+use http::header::RETRY_AFTER;
+use tokio::time::{Instant, timeout, timeout_at};
 use tracing::error;
 
-use super::{COUNT_MAX, Caller, TAKE_PATH, time};
+use self::batch::{Batch, Wanted};
+use self::remote::{Ask, LateReplies, RemoteChannel};
+use super::{COUNT_MAX, Caller, TOO_MANY_WAITING, time};
 use crate::node::Node;
-use crate::node::gateway::WAIT_MAX;
-use crate::node::gateway::directory::{Peer, escaped};
+use crate::node::gateway::answer_times::Pace;
+use crate::node::gateway::directory::Peer;
 use crate::node::gateway::http_consumer::HttpConsumer;
-use crate::node::gateway::receipt::Receipt;
+use crate::node::gateway::{NODE_PATIENCE, WAIT_MAX};
 use crate::node::http::publish::EXITING;
 use crate::node::lookup::api::topic_and_channel;
-
-const TOO_MANY_WAITING: ApiError = ApiError::unavailable("TOO_MANY_WAITING");
 
 /// `-max-channel-consumers` leaves no place for the consumer `http`.
 const TOO_MANY_CONSUMERS: ApiError = ApiError::unavailable("TOO_MANY_CONSUMERS");
 
-/// Bytes of a message in the answer beside its body, at most.
-const FIELDS_BYTES_MAX: u64 = 512;
-
-/// How long a node without a ready notification is left alone, such as a stock nsqd or one that is
-/// down.
-const SILENT_NODE_PAUSE: Duration = Duration::from_secs(1);
-
 /// How long a node without the topic waits for gossip to bring the name of a new channel.
 const GOSSIP_TIME_MAX: Duration = Duration::from_millis(250);
 
-#[derive(Default, Deserialize, Serialize)]
-struct Taken {
-    messages: Vec<TakenMessage>,
-}
+/// The time that a node gets to answer, however little is left of `wait`.
+const PATIENCE_MIN: Duration = Duration::from_millis(100);
 
-#[derive(Deserialize, Serialize)]
-struct TakenMessage {
-    receipt: String,
-    id: String,
-    timestamp: i64,
-    attempts: u16,
-    encoding: String,
-    body: String,
-}
-
-impl TakenMessage {
-    fn new(receipt: &Receipt, message: Delivery<'_>, is_base64: bool) -> Self {
-        let Delivery { timestamp, attempts, id, body } = message;
-        let (encoding, body) = match str::from_utf8(body) {
-            Ok(text) if !is_base64 => ("utf-8".to_owned(), text.to_owned()),
-            Ok(_) | Err(_) => ("base64".to_owned(), BASE64.encode(body)),
-        };
-        let receipt = receipt.to_string();
-        let id = MessageId::from_u64(id).to_string();
-        Self { receipt, id, timestamp, attempts, encoding, body }
-    }
-
-    /// The answer to `format=raw`. The body is in base64.
-    fn into_raw(self) -> Response {
-        let headers = [
-            (CONTENT_TYPE.as_str(), "application/octet-stream".to_owned()),
-            ("x-nsq-receipt", self.receipt),
-            ("x-nsq-id", self.id),
-            ("x-nsq-attempts", self.attempts.to_string()),
-            ("x-nsq-timestamp", self.timestamp.to_string()),
-        ];
-        (headers, BASE64.decode(self.body.as_bytes()).unwrap_or_default()).into_response()
-    }
-}
+/// Until how long after its start a round without messages waits for late nodes.
+const ROUND_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A request, and what it has taken so far.
 struct Take {
@@ -91,12 +52,24 @@ struct Take {
     caller: Caller,
     topic: TopicName,
     channel: ChannelName,
-    count: usize,
-    timeout: Duration,
-    is_base64: bool,
-    /// Bytes that the answer may still have.
-    bytes_left: u64,
-    taken: Taken,
+    /// The end of `wait`; `None` for a take that does not wait.
+    until: Option<Instant>,
+    batch: Batch,
+}
+
+/// Where a take looks for messages.
+enum Source {
+    Own,
+    Other(Peer),
+}
+
+/// One pass over the nodes.
+struct Round {
+    /// Whether gossip does not know the channel yet.
+    is_new: bool,
+    /// For the next node. It is halved by each node that misses it, so that their sum is limited.
+    patience: Duration,
+    late: LateReplies,
 }
 
 pub(super) async fn take(
@@ -113,19 +86,28 @@ pub(super) async fn take(
         Some(_) => return Err(ApiError::bad_request("INVALID_ARG_FORMAT")),
     };
     let mut take = Take::new(Arc::clone(&node), caller, &query, is_raw)?;
-    let wait = time(&query, "wait", WAIT_MAX, "INVALID_ARG_WAIT")?.unwrap_or_default();
-    let until = Instant::now() + wait;
     match query.first("scope") {
-        None => take.take_anywhere(wait.is_zero()).await?,
+        None => {
+            take.take_anywhere().await?;
+            if let Some(until) = take.until.filter(|_| take.batch.is_empty()) {
+                let Some(_permit) = node.gateway.http_consumers().wait_permit() else {
+                    return Ok(([(RETRY_AFTER, "1")], TOO_MANY_WAITING).into_response());
+                };
+                take.wait(until, &client).await?;
+            }
+        }
         Some("node") => {
             if query.first("new").is_some() {
                 take.wait_for_channel().await;
             }
-            take.take_here(false).await?;
+            if let Some(http_consumer) = take.http_consumer(false).await? {
+                take.take_here(&http_consumer);
+            }
         }
         Some("bell") => {
             let http_consumer =
                 take.http_consumer(false).await?.ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
+            let until = take.until.unwrap_or_else(Instant::now);
             tokio::select! {
                 _ = timeout_at(until, http_consumer.notified()) => {}
                 () = client.gone() => {}
@@ -133,18 +115,13 @@ pub(super) async fn take(
         }
         Some(_) => return Err(ApiError::bad_request("INVALID_ARG_SCOPE")),
     }
-    if take.taken.messages.is_empty() && !wait.is_zero() && query.first("scope").is_none() {
-        let Some(_permit) = node.gateway.http_consumers().wait_permit() else {
-            return Ok(([(RETRY_AFTER, "1")], TOO_MANY_WAITING).into_response());
-        };
-        take.wait(until, &client).await?;
-    }
+    let mut taken = take.batch.into_taken();
     Ok(match is_raw {
-        true => match take.taken.messages.pop() {
+        true => match taken.messages.pop() {
             Some(message) => message.into_raw(),
             None => StatusCode::NO_CONTENT.into_response(),
         },
-        false => json(&take.taken),
+        false => json(&taken),
     })
 }
 
@@ -165,31 +142,17 @@ impl Take {
             Some("base64") => true,
             Some(_) => return Err(ApiError::bad_request("INVALID_ARG_ENCODING")),
         };
-        let bytes_left =
-            query.first("room").and_then(|bytes_left| bytes_left.parse().ok()).unwrap_or(u64::MAX);
-        Ok(Self {
+        let bytes_max = query.first("room").and_then(|it| it.parse().ok()).unwrap_or(u64::MAX);
+        let batch = Batch::new(Wanted {
             count: count.ok_or(ApiError::bad_request("INVALID_ARG_COUNT"))?,
             timeout: timeout.unwrap_or(options.msg_timeout.min(options.max_msg_timeout)),
-            bytes_left: bytes_left.min(options.max_body_size),
-            taken: Taken::default(),
-            node,
-            caller,
-            topic,
-            channel,
             is_base64,
-        })
-    }
-
-    /// Whether another message is wanted, and would fit however long it is.
-    fn wants_more(&self) -> bool {
-        let longest = (self.node.options.max_msg_size / 3 + 1).saturating_mul(4) + FIELDS_BYTES_MAX;
-        let taken = self.taken.messages.len();
-        taken == 0 || taken < self.count && self.bytes_left >= longest
-    }
-
-    fn add(&mut self, message: TakenMessage) {
-        self.bytes_left = self.bytes_left.saturating_sub(go_json(&message).len() as u64 + 1);
-        self.taken.messages.push(message);
+            bytes_max: bytes_max.min(options.max_body_size),
+            continues: query.first("continues").is_some(),
+        });
+        let wait = time(query, "wait", WAIT_MAX, "INVALID_ARG_WAIT")?;
+        let until = wait.filter(|wait| !wait.is_zero()).map(|wait| Instant::now() + wait);
+        Ok(Self { node, caller, topic, channel, until, batch })
     }
 
     /// This node's consumer. `None`: the node lacks the topic, and `creates` is not set.
@@ -207,17 +170,17 @@ impl Take {
         }
     }
 
-    async fn take_here(&mut self, creates: bool) -> Result<(), ApiError> {
-        let Some(http_consumer) = self.http_consumer(creates).await? else { return Ok(()) };
-        let taken = http_consumer.take(self.timeout, |receipt, message| {
-            self.add(TakenMessage::new(&receipt, message, self.is_base64));
-            self.wants_more()
-        });
-        if let Err(error) = taken {
+    /// Whether the topic at this node still waits for its disk after `patience`.
+    async fn is_stalled(&self, patience: Duration) -> bool {
+        let Some(topic) = self.node.registry.existing_topic(&self.topic) else { return false };
+        timeout(patience, topic.unlocked()).await.is_err()
+    }
+
+    fn take_here(&mut self, http_consumer: &HttpConsumer) {
+        if let Err(error) = self.batch.fill(http_consumer, self.node.options.max_msg_size) {
             let Self { topic, channel, .. } = self;
             error!(%topic, %channel, %error, "cannot read the topic log");
         }
-        Ok(())
     }
 
     fn is_channel_known(&self) -> bool {
@@ -232,46 +195,92 @@ impl Take {
         let Some(mut watch) = registry.cluster().handle().watch(&self.topic) else { return };
         let lacks = || registry.existing_topic(&self.topic).is_none() && !self.is_channel_known();
         let heard = async { while lacks() && watch.changed().await {} };
-        let _ = tokio::time::timeout(GOSSIP_TIME_MAX, heard).await;
+        let _ = timeout(GOSSIP_TIME_MAX, heard).await;
     }
 
-    /// `asks_all`: gossip may not know of a new topic yet, and this take has no second chance.
-    async fn take_anywhere(&mut self, asks_all: bool) -> Result<(), ApiError> {
-        let directory = self.node.gateway.directory().clone();
-        let mut peers = directory.peers_of(&self.topic);
-        let new = if self.is_channel_known() { "" } else { "&new=true" };
-        self.take_here(peers.is_empty()).await?;
-        if asks_all && self.wants_more() {
-            let mut others = directory.peers().await;
-            others.retain(|peer| !peers.contains(peer));
-            peers.append(&mut others);
-        }
-        for peer in peers {
-            if !self.wants_more() {
-                break;
+    /// Asks the nodes of the topic, beginning with the one whose turn it is.
+    async fn take_anywhere(&mut self) -> Result<(), ApiError> {
+        let gateway = Arc::clone(&self.node.gateway);
+        let late_until = self.within_wait(Instant::now() + ROUND_TIME_MAX);
+        let peers = gateway.directory().peers_of(&self.topic);
+        let is_new = !self.is_channel_known();
+        let mut round = Round { is_new, patience: NODE_PATIENCE, late: LateReplies::default() };
+        // The own consumer comes first in any case: it makes the channel here, and it may refuse.
+        let is_stalled = !peers.is_empty() && self.is_stalled(self.patience(&round)).await;
+        let own = if is_stalled { None } else { self.http_consumer(peers.is_empty()).await? };
+        let mut sources = Vec::from_iter(peers.iter().cloned().map(Source::Other));
+        sources.extend(own.as_ref().map(|_| Source::Own));
+        gateway.turns().rotate(&self.topic, &self.channel, &mut sources);
+        for source in sources {
+            match (source, &own) {
+                (Source::Other(peer), _) => self.take_at(peer, &mut round).await,
+                (Source::Own, Some(own)) if self.batch.wants_more() => {
+                    if !self.is_stalled(self.patience(&round)).await {
+                        self.take_here(own);
+                    }
+                }
+                (Source::Own, _) => {}
             }
-            let count = self.count - self.taken.messages.len();
-            let timeout = self.timeout.as_millis();
-            let bytes_left = self.bytes_left;
-            let encoding = if self.is_base64 { "base64" } else { "utf-8" };
-            let query =
-                format!("count={count}&timeout={timeout}ms&room={bytes_left}&encoding={encoding}");
-            let url = self.url(&peer, "node", &(query + new));
-            let answer = self.caller.ask(&self.node, &url, Bytes::new(), Duration::ZERO).await;
-            let taken = answer.and_then(|answer| read_go_json::<Taken>(&answer.body).ok());
-            for message in taken.unwrap_or_default().messages {
-                self.add(message);
+        }
+        // Gossip may not know of a new topic yet, and a take without `wait` has no second chance.
+        if self.until.is_none() && self.batch.wants_more() {
+            for peer in gateway.directory().peers().await {
+                if !peers.contains(&peer) {
+                    self.take_at(peer, &mut round).await;
+                }
+            }
+        }
+        while self.batch.is_empty()
+            && let Ok(Some(Ok(Some(reply)))) = timeout_at(late_until, round.late.join_next()).await
+        {
+            for message in reply.into_messages() {
+                self.batch.add(message);
             }
         }
         Ok(())
     }
 
-    fn url(&self, peer: &Peer, scope: &str, more: &str) -> String {
-        let host = &peer.http;
+    /// Asks another node, if more messages are wanted and there is time for it.
+    async fn take_at(&mut self, peer: Peer, round: &mut Round) {
+        if !self.batch.wants_more() {
+            return;
+        }
+        let remote = self.remote(peer);
+        let needed = match remote.pace() {
+            Pace::Quick => PATIENCE_MIN,
+            Pace::Slow(patience) => patience,
+            Pace::Overdue => return,
+        };
+        let now = Instant::now();
+        let is_due = |due| now + needed > due || self.until.is_some_and(|until| now >= until);
+        if self.batch.due().is_some_and(is_due) {
+            return;
+        }
+        let patience = self.patience(round).max(needed);
+        let ask = Ask { wanted: self.batch.rest(), is_new: round.is_new, patience };
+        let Some(messages) = remote.take(ask, &mut round.late).await else {
+            round.patience /= 2;
+            return;
+        };
+        for message in messages {
+            self.batch.add(message);
+        }
+    }
 
-        let topic = escaped(&self.topic);
-        let channel = escaped(&self.channel);
-        format!("http://{host}{TAKE_PATH}?topic={topic}&channel={channel}&scope={scope}&{more}")
+    /// How long to wait for the next node, unless it is known to be slow.
+    fn patience(&self, round: &Round) -> Duration {
+        let now = Instant::now();
+        let end = self.within_wait(now + round.patience);
+        let end = self.batch.due().map_or(end, |due| due.min(end));
+        end.saturating_duration_since(now).max(PATIENCE_MIN)
+    }
+
+    fn within_wait(&self, end: Instant) -> Instant {
+        self.until.map_or(end, |until| until.min(end))
+    }
+
+    fn remote(&self, peer: Peer) -> RemoteChannel {
+        RemoteChannel::new(&self.node, &self.caller, peer, &self.topic, &self.channel)
     }
 
     /// Waits for a message, until the time is over or the caller is gone.
@@ -279,7 +288,7 @@ impl Take {
         let queue = self.node.gateway.http_consumers().queue(&self.topic, &self.channel);
         let Some(_first) = unless_over(queue.lock(), until, client).await else { return Ok(()) };
         let mut listed = self.node.gateway.directory().watch(&self.topic);
-        while self.taken.messages.is_empty() {
+        while self.batch.is_empty() {
             listed.mark_unchanged();
             let mut ready_notifications = self.ready_notifications(until).await?;
             let notified = async {
@@ -292,7 +301,7 @@ impl Take {
                 break;
             }
             drop(ready_notifications);
-            self.take_anywhere(false).await?;
+            self.take_anywhere().await?;
         }
         Ok(())
     }
@@ -300,20 +309,16 @@ impl Take {
     /// A task for each node of the topic. It ends when that node may have a message.
     async fn ready_notifications(&self, until: Instant) -> Result<Tasks<()>, ApiError> {
         let mut ready_notifications = Tasks::default();
-        if let Some(http_consumer) = self.http_consumer(false).await? {
+        if self.is_stalled(PATIENCE_MIN).await
+            && let Some(topic) = self.node.registry.existing_topic(&self.topic)
+        {
+            ready_notifications.spawn(async move { topic.unlocked().await });
+        } else if let Some(http_consumer) = self.http_consumer(false).await? {
             ready_notifications.spawn(async move { http_consumer.notified().await });
         }
         let wait = until.saturating_duration_since(Instant::now());
         for peer in self.node.gateway.directory().peers_of(&self.topic) {
-            let url = self.url(&peer, "bell", &format!("wait={}ms", wait.as_millis().max(1)));
-            let node = Arc::clone(&self.node);
-            let caller = self.caller.clone();
-            ready_notifications.spawn(async move {
-                let answer = caller.ask(&node, &url, Bytes::new(), wait).await;
-                if answer.is_none_or(|answer| answer.status != 200) {
-                    sleep(SILENT_NODE_PAUSE).await;
-                }
-            });
+            ready_notifications.spawn(self.remote(peer).notified(wait));
         }
         Ok(ready_notifications)
     }

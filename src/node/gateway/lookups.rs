@@ -1,0 +1,123 @@
+//! The lookups of a standalone gateway. They are asked side by side, and one that hangs is left out
+//! until it answers again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use grapevine_client::Lookup;
+use grapevine_net::task::Tasks;
+use grapevine_net::{Answer, Credentials, HttpClient, HttpError};
+use grapevine_protocol::read_go_json;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, timeout};
+
+use super::answer_times::AnswerTimes;
+use super::reachability::Reachability;
+
+/// How long a request waits for a lookup that is not known to be slow.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+/// What a request does if no lookup answers in time.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum IfLate {
+    /// It goes on without an answer.
+    GoOn,
+    /// It waits for the first answer, up to `-http-client-request-timeout`.
+    Wait,
+}
+
+/// Clones share their state.
+#[derive(Clone)]
+pub(super) struct Lookups {
+    all: Arc<[Lookup]>,
+    http: HttpClient,
+    /// By lookup and route, because `/nodes` of a large cluster takes longer than `/channels`.
+    times: AnswerTimes,
+    reachability: Arc<Reachability>,
+}
+
+impl Lookups {
+    pub(super) fn new(all: Vec<Lookup>, http: HttpClient) -> Self {
+        let reachability = Arc::new(Reachability::of("a lookup"));
+        Self { all: all.into(), http, times: AnswerTimes::new(PATIENCE), reachability }
+    }
+
+    pub(super) fn all(&self) -> &[Lookup] {
+        &self.all
+    }
+
+    /// The same lookups, which get this secret if they ask for one.
+    pub(super) fn with_credentials(self, credentials: Credentials) -> Self {
+        Self { http: self.http.with_credentials(credentials), ..self }
+    }
+
+    /// The documents of the lookups that answer.
+    pub(super) async fn ask<T: DeserializeOwned>(&self, path: &str, if_late: IfLate) -> Vec<T> {
+        let mut asking = Tasks::default();
+        for lookup in self.all() {
+            asking.spawn(self.clone().get_in_time(lookup.base().to_owned(), path.to_owned()));
+        }
+        let mut answers = Vec::from_iter(asking.join_all().await.into_iter().flatten());
+        if answers.is_empty() && if_late == IfLate::Wait {
+            answers.extend(self.first_answer(path).await);
+        }
+        let answers = answers.iter().filter(|answer| answer.status == 200);
+        answers.filter_map(|answer| read_go_json(&answer.body).ok()).collect()
+    }
+
+    /// Sends a POST to all lookups. Once one has answered, late ones go on in the background.
+    pub(super) async fn tell(&self, path: &str) {
+        let mut telling = Tasks::default();
+        for lookup in self.all() {
+            let http = self.http.clone();
+            let url = format!("{}{path}", lookup.base());
+            telling.spawn(async move { http.post(&url, &[], Bytes::new()).await.is_ok() });
+        }
+        while let Some(Ok(false)) = telling.join_next().await {}
+        let _ = timeout(PATIENCE, async { while telling.join_next().await.is_some() {} }).await;
+        telling.detach_all();
+    }
+
+    async fn get_in_time(self, base: String, path: String) -> Option<Answer> {
+        let route = format!("{base}{}", path.split('?').next().unwrap_or_default());
+        let patience = self.times.patience(&route)?;
+        let began = Instant::now();
+        let Ok(answer) = timeout(patience, self.clone().get(base.clone(), path.clone())).await
+        else {
+            self.reachability.failed(&base, &HttpError::Timeout(patience));
+            self.times.clone().missed(&route, move || {
+                let answer = self.clone().get(base.clone(), path.clone());
+                async move { answer.await.is_some() }
+            });
+            return None;
+        };
+        if answer.is_some() {
+            self.times.answered(&route, began.elapsed());
+        }
+        answer
+    }
+
+    async fn first_answer(&self, path: &str) -> Option<Answer> {
+        let mut asking = Tasks::default();
+        for lookup in self.all() {
+            asking.spawn(self.clone().get(lookup.base().to_owned(), path.to_owned()));
+        }
+        loop {
+            if let Ok(Some(answer)) = asking.join_next().await? {
+                return Some(answer);
+            }
+        }
+    }
+
+    /// `None`: the lookup does not answer, or has a fault of its own, as during its start.
+    async fn get(self, base: String, path: String) -> Option<Answer> {
+        let cause = match self.http.get(&format!("{base}{path}"), &[]).await {
+            Ok(answer) if answer.status < 500 => return Some(answer),
+            Ok(answer) => format!("HTTP status {}", answer.status),
+            Err(error) => error.to_string(),
+        };
+        self.reachability.failed(&base, &cause);
+        None
+    }
+}

@@ -1,0 +1,231 @@
+//! Passes publishes on to another node, and `/message/*` too in a standalone gateway.
+
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use grapevine_http::{ApiError, Outcome, Presence, Query, read_body};
+use grapevine_net::{Answer, HttpError};
+use http::StatusCode;
+use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use http::request::Parts;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::{GatewayBackend, NEEDS_LOOKUP, PortState};
+use crate::node::gateway::answer_times::Pace;
+use crate::node::gateway::directory::Peer;
+use crate::node::gateway::relay::ATTEMPTS_MAX;
+use crate::node::gateway::{Gateway, NODE_PATIENCE, WAIT_MAX};
+use crate::node::http::message::{self, NODE_UNREACHABLE};
+use crate::node::http::publish::{self, BODY_TOO_BIG, DRAINING, EXITING, QUEUE_FULL};
+use crate::node::lookup::watch::go_duration;
+
+/// No node with `/message/*` is known, only stock ones.
+const NEEDS_GRAPEVINE: ApiError =
+    ApiError { status: StatusCode::NOT_IMPLEMENTED, code: "NEEDS_GRAPEVINE" };
+
+/// How long an answer may be late before its node is checked for whether it still runs.
+const CHECK_AFTER: Duration = Duration::from_millis(250);
+
+/// Time between two checks of a node at which a request waits.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How much longer a request waits for a node that seems to hang, if there is no other to try.
+const LAST_NODE_PATIENCE: Duration = Duration::from_millis(500);
+
+/// Lets the own node store a publish. Gives all that it does not take to another node.
+pub(super) async fn pass_on(
+    State(state): State<Arc<PortState>>,
+    client: Presence,
+    request: Request,
+) -> Response {
+    let GatewayBackend { gateway, node, .. } = &state.backend;
+    let (parts, mut body) = request.into_parts();
+    let options = gateway.options();
+    let bytes_max = options.max_body_size.max(options.max_msg_size);
+    let Ok(bytes) = read_body(&mut body, bytes_max.try_into().unwrap_or(usize::MAX)).await else {
+        return publish::answer(Err(BODY_TOO_BIG), body).await;
+    };
+    let mut refusal = NEEDS_LOOKUP;
+    if let Some(node) = node {
+        let query = parts.uri.query();
+        let body = &mut Body::from(bytes.clone());
+        let stored = match parts.uri.path() {
+            "/pub" => publish::store_one(node, query, body).await,
+            _ => publish::store_many(node, query, body).await,
+        };
+        match stored {
+            Ok(published) => return published.into_response(),
+            Err(error) if [DRAINING.code, EXITING.code].contains(&error.code) => refusal = error,
+            Err(error) if error.code == QUEUE_FULL.code && node.registry.disk_space.is_over() => {
+                refusal = error;
+            }
+            Err(error) => return error.into_response(),
+        }
+    }
+    let is_take = parts.uri.path() == message::TAKE_PATH;
+    tokio::select! {
+        answer = at_another_node(gateway, &parts, bytes, refusal) => answer.into_response(),
+        () = async { client.gone().await }, if is_take => EXITING.into_response(),
+    }
+}
+
+/// Tries nodes until one takes the request. A publish stops if its result is unknown, because
+/// another attempt could duplicate a message.
+async fn at_another_node(
+    gateway: &Gateway,
+    request: &Parts,
+    body: Bytes,
+    mut refusal: ApiError,
+) -> Outcome {
+    let is_publish = matches!(request.uri.path(), "/pub" | "/mpub");
+    let secret = request.headers.get(AUTHORIZATION).and_then(|secret| secret.to_str().ok());
+    let secret = secret.map(|secret| ("authorization", secret));
+    let mut target = request.uri.path_and_query().map_or("/", |it| it.as_str()).to_owned();
+    let wait = wait_of(request);
+    let until = Instant::now() + wait;
+    let mut peers = gateway.directory().peers().await;
+    peers.sort_by_cached_key(|peer| gateway.answer_times().pace(&peer.http) == Pace::Overdue);
+    // A stock nsqd or an older build would not refuse a parameter with two values.
+    if is_publish && let Some(key) = &routing_key(&publish::parse_query(request.uri.query())?) {
+        // `in_order` and `once` hold for each node by itself.
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        peers.sort_by_cached_key(|peer| hasher.hash_one((key, &peer.tcp)));
+    }
+    if peers.is_empty() && refusal.code == NEEDS_LOOKUP.code {
+        return Err(NODE_UNREACHABLE);
+    }
+    let mut peers = peers.iter().filter(|peer| !peer.http.is_empty());
+    for _ in 0..ATTEMPTS_MAX {
+        let Some(peer) = peers.next() else { break };
+        let url = format!("http://{}{target}", peer.http);
+        let mut asking = pin!(gateway.http().post(&url, secret.as_slice(), body.clone()));
+        let answer = tokio::select! {
+            biased;
+            answer = &mut asking => answer,
+            error = hangs(gateway, peer, until) => match peers.clone().next() {
+                _ if is_publish => asking.await,
+                None => timeout(LAST_NODE_PATIENCE, asking).await.unwrap_or(Err(error)),
+                Some(_) => Err(error),
+            },
+        };
+        match &answer {
+            Ok(_) => gateway.reachability().reached(&peer.http),
+            Err(error) => gateway.reachability().failed(&peer.http, error),
+        }
+        refusal = match answer {
+            Ok(answer) => match refusal_in(&answer) {
+                Some(refusal) => refusal,
+                None => return Ok(passed_back(answer)),
+            },
+            Err(HttpError::Connect { .. } | HttpError::ConnectTimeout { .. }) => NODE_UNREACHABLE,
+            Err(_) if is_publish => return Err(NODE_UNREACHABLE),
+            Err(_) => NODE_UNREACHABLE,
+        };
+        if !wait.is_zero() {
+            target = with_wait(&target, until.saturating_duration_since(Instant::now()));
+        }
+    }
+    Err(refusal)
+}
+
+/// Returns when a node has stopped answering. The time of a request cannot tell that, because a
+/// take waits `until` its end at a healthy node too.
+async fn hangs(gateway: &Gateway, peer: &Peer, until: Instant) -> HttpError {
+    let times = gateway.answer_times();
+    let mut due = Instant::now() + CHECK_AFTER;
+    loop {
+        sleep_until(due).await;
+        let http = gateway.http().clone();
+        let url = format!("http://{}/health/live", peer.http);
+        let probe = move || {
+            let http = http.clone();
+            let url = url.clone();
+            async move { http.get(&url, &[]).await.is_ok() }
+        };
+        let patience = times.patience(&peer.http).unwrap_or(NODE_PATIENCE);
+        let began = Instant::now();
+        match timeout(patience, probe()).await {
+            Ok(true) => times.answered(&peer.http, began.elapsed()),
+            // A node that stops refuses new connections, but answers the requests that it has.
+            Ok(false) => {}
+            Err(_) => {
+                times.missed(&peer.http, probe);
+                let error = HttpError::Timeout(patience);
+                gateway.reachability().failed(&peer.http, &error);
+                return error;
+            }
+        }
+        due = Instant::now() + CHECK_INTERVAL;
+        if began < until + CHECK_AFTER {
+            due = due.min(until + CHECK_AFTER);
+        }
+    }
+}
+
+/// Why a node has not carried a request out, if another node may.
+fn refusal_in(answer: &Answer) -> Option<ApiError> {
+    let says = |error: &ApiError| {
+        answer.status == error.status && answer.body == format!(r#"{{"message":"{}"}}"#, error.code)
+    };
+    let error = [DRAINING, EXITING, ApiError::NOT_FOUND].into_iter().find(says)?;
+    Some(if error.status == StatusCode::NOT_FOUND { NEEDS_GRAPEVINE } else { error })
+}
+
+fn passed_back(answer: Answer) -> Response {
+    let passed = answer.headers.iter().filter(|(name, _)| {
+        [CONTENT_TYPE, RETRY_AFTER].contains(name) || name.as_str().starts_with("x-nsq-")
+    });
+    let mut response = Response::new(Body::from(answer.body));
+    response.headers_mut().extend(passed.map(|(name, value)| (name.clone(), value.clone())));
+    *response.status_mut() = answer.status.try_into().unwrap_or(StatusCode::BAD_GATEWAY);
+    response
+}
+
+/// The `wait` of a take. It is zero for other requests, and for a value that a node refuses.
+fn wait_of(request: &Parts) -> Duration {
+    let query = request.uri.query().filter(|_| request.uri.path() == message::TAKE_PATH);
+    let wait = Query::parse(query).ok().and_then(|query| go_duration(query.first("wait")?));
+    wait.filter(|wait| *wait <= WAIT_MAX).unwrap_or_default()
+}
+
+/// The path and query of a take, with another `wait`.
+fn with_wait(target: &str, wait: Duration) -> String {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let is_wait = |pair| Query::parse(Some(pair)).is_ok_and(|it| it.first("wait").is_some());
+    let others = Vec::from_iter(query.split('&').filter(|pair| !is_wait(*pair))).join("&");
+    format!("{path}?{others}&wait={}ms", wait.as_millis().max(1))
+}
+
+/// The key of a publish, or else its id, however it is escaped. It only chooses a node, so values
+/// that are not UTF-8 may share one.
+fn routing_key(query: &Query) -> Option<String> {
+    let named = |name: &str| {
+        let value = query.first(name).filter(|value| !value.is_empty())?;
+        Some(format!("{name}={value}"))
+    };
+    named("key").or_else(|| named("id"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_chooses_its_node_however_it_is_escaped() {
+        let key_of = |query| routing_key(&Query::parse(Some(query)).unwrap());
+        assert_eq!(key_of("id=1&key=a%3ab+c"), key_of("key=a:b%20c&id=2"));
+        assert_eq!(key_of("key=&id=7").as_deref(), Some("id=7"));
+    }
+
+    #[test]
+    fn a_take_waits_at_the_next_node_for_the_rest_of_its_time() {
+        let target = with_wait("/take?topic=a%23&w%61it=9s&channel=wait", Duration::from_secs(2));
+        assert_eq!(target, "/take?topic=a%23&channel=wait&wait=2000ms");
+    }
+}

@@ -1,0 +1,177 @@
+//! The requests of a take to other nodes.
+//!
+//! A request that has missed its time stays open. The node may still take messages for it, and they
+//! would otherwise be in flight until their timeout, with nobody to finish them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use grapevine_net::task::{self, Tasks};
+use grapevine_net::{Answer, HttpError};
+use grapevine_protocol::{ChannelName, TopicName, read_go_json};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::batch::Wanted;
+use super::document::{Taken, TakenMessage};
+use crate::node::Node;
+use crate::node::gateway::WAIT_MAX;
+use crate::node::gateway::answer_times::Pace;
+use crate::node::gateway::directory::{Peer, escaped};
+use crate::node::http::message::{Caller, REQUEUE_PATH, TAKE_PATH};
+
+/// How long a node without a ready notification is left alone, such as a stock nsqd or one that is
+/// down.
+const SILENT_NODE_PAUSE: Duration = Duration::from_secs(1);
+
+/// A channel at another node, for one caller.
+#[derive(Clone)]
+pub(super) struct RemoteChannel {
+    node: Arc<Node>,
+    caller: Caller,
+    peer: Peer,
+    topic: TopicName,
+    channel: ChannelName,
+}
+
+/// Messages that another node has handed out. They are requeued there unless they are used.
+pub(super) struct Reply {
+    from: RemoteChannel,
+    messages: Vec<TakenMessage>,
+}
+
+/// The replies that have missed their time.
+pub(super) type LateReplies = Tasks<Option<Reply>>;
+
+/// One request for messages.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ask {
+    pub(super) wanted: Wanted,
+    /// Whether gossip does not know the channel yet.
+    pub(super) is_new: bool,
+    pub(super) patience: Duration,
+}
+
+impl RemoteChannel {
+    pub(super) fn new(
+        node: &Arc<Node>,
+        caller: &Caller,
+        peer: Peer,
+        topic: &TopicName,
+        channel: &ChannelName,
+    ) -> Self {
+        let node = Arc::clone(node);
+        Self { node, caller: caller.clone(), peer, topic: topic.clone(), channel: channel.clone() }
+    }
+
+    /// How the node has answered lately. One that is overdue is named as unreachable.
+    pub(super) fn pace(&self) -> Pace {
+        let pace = self.node.gateway.answer_times().pace(&self.pace_key());
+        if pace == Pace::Overdue {
+            self.node.gateway.reachability().failed(self.name(), &"it does not answer in time");
+        }
+        pace
+    }
+
+    /// Asks for messages. `None`: the node has missed its time, and its reply will be in `late`.
+    pub(super) async fn take(&self, ask: Ask, late: &mut LateReplies) -> Option<Vec<TakenMessage>> {
+        let (sender, mut receiver) = oneshot::channel();
+        let from = self.clone();
+        task::spawn(async move {
+            let messages = from.request(ask).await;
+            drop(sender.send(Reply { from, messages }));
+        });
+        if let Ok(reply) = timeout(ask.patience, &mut receiver).await {
+            return Some(reply.map(Reply::into_messages).unwrap_or_default());
+        }
+        late.spawn(async move { receiver.await.ok() });
+        let gateway = &self.node.gateway;
+        gateway.reachability().failed(self.name(), &HttpError::Timeout(ask.patience));
+        let probed = self.clone();
+        gateway.answer_times().missed(&self.pace_key(), move || {
+            let probed = probed.clone();
+            async move { probed.listen(Duration::ZERO).await.is_ok() }
+        });
+        None
+    }
+
+    /// Returns when the node may have a message, at the latest soon after `wait`.
+    pub(super) async fn notified(self, wait: Duration) {
+        if !self.listen(wait).await.is_ok_and(|answer| answer.status == 200) {
+            sleep(SILENT_NODE_PAUSE).await;
+        }
+    }
+
+    async fn listen(&self, wait: Duration) -> Result<Answer, HttpError> {
+        let url = self.url(&format!("scope=bell&wait={}ms", wait.as_millis().max(1)));
+        self.caller.ask(&self.node, &url, Bytes::new(), wait).await
+    }
+
+    async fn request(&self, ask: Ask) -> Vec<TakenMessage> {
+        let gateway = &self.node.gateway;
+        let Wanted { count, timeout, is_base64, bytes_max, continues } = ask.wanted;
+        let url = self.url(&format!(
+            "scope=node&count={count}&timeout={}ms&room={bytes_max}&encoding={}{}{}",
+            timeout.as_millis(),
+            if is_base64 { "base64" } else { "utf-8" },
+            if continues { "&continues=true" } else { "" },
+            if ask.is_new { "&new=true" } else { "" },
+        ));
+        let began = Instant::now();
+        let answer = match self.caller.ask(&self.node, &url, Bytes::new(), WAIT_MAX).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                gateway.reachability().failed(self.name(), &error);
+                return Vec::new();
+            }
+        };
+        gateway.reachability().reached(self.name());
+        if began.elapsed() <= ask.patience {
+            gateway.answer_times().answered(&self.pace_key(), began.elapsed());
+        }
+        let taken = read_go_json::<Taken>(&answer.body);
+        // A node that lacks the topic keeps nothing from the caller, even if it is a stock nsqd.
+        if taken.is_err() && gateway.directory().peers_of(&self.topic).contains(&self.peer) {
+            let cause = format!("it answers {TAKE_PATH} with HTTP status {}", answer.status);
+            gateway.metrics().refused(self.name(), &cause);
+        }
+        taken.unwrap_or_default().messages
+    }
+
+    /// With the topic, because a node may wait for the files of one topic and serve the others.
+    fn pace_key(&self) -> String {
+        format!("{} {}", self.name(), self.topic)
+    }
+
+    fn name(&self) -> &str {
+        if self.peer.http.is_empty() { &self.peer.tcp } else { &self.peer.http }
+    }
+
+    fn url(&self, query: &str) -> String {
+        let topic = escaped(&self.topic);
+        let channel = escaped(&self.channel);
+        format!("http://{}{TAKE_PATH}?topic={topic}&channel={channel}&{query}", self.peer.http)
+    }
+}
+
+impl Reply {
+    pub(super) fn into_messages(mut self) -> Vec<TakenMessage> {
+        std::mem::take(&mut self.messages)
+    }
+}
+
+impl Drop for Reply {
+    fn drop(&mut self) {
+        if self.messages.is_empty() {
+            return;
+        }
+        let receipts = Vec::from_iter(self.messages.iter().map(TakenMessage::receipt)).join("\n");
+        let RemoteChannel { node, caller, peer, .. } = self.from.clone();
+        task::spawn(async move {
+            let url = format!("http://{}{REQUEUE_PATH}?scope=node", peer.http);
+            // If this fails, the messages come back after their timeout.
+            drop(caller.ask(&node, &url, receipts.into(), Duration::ZERO).await);
+        });
+    }
+}

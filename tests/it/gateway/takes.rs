@@ -1,0 +1,155 @@
+//! Takes over HTTP serve all nodes, whatever one of them does.
+
+use std::time::Instant;
+
+use super::*;
+
+/// Far longer than a take with `wait=1s` needs, and shorter than the time limit of a request.
+const TAKE_TIME_MAX: Duration = Duration::from_secs(4);
+
+/// The messages of a take at `address`, which must be over within [`TAKE_TIME_MAX`].
+#[track_caller]
+fn taken_in_time(address: &str, query: &str) -> Vec<Value> {
+    let began = Instant::now();
+    let answer = post(address, &format!("/message/take?topic=t&channel=c&{query}"), b"");
+    let answer = answer.expect("an answer");
+    assert!(began.elapsed() < TAKE_TIME_MAX, "{query}: {:?}", began.elapsed());
+    answer.json()["messages"].as_array().unwrap_or_else(|| panic!("{}", answer.text())).clone()
+}
+
+#[test]
+fn nodes_with_a_backlog_take_turns_in_any_zone() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = cluster(2, &["-topology-zone=near"]);
+    let mut far = Nsqd::prepare(&["-topology-zone=far"]);
+    far.set_seeds(vec![cluster.nodes[0].gossip()]);
+    far.launch();
+    far.create_channel("t", "c");
+    cluster.nodes.push(far);
+    cluster.wait_for_lookup(SOON, "t", &[0], &[0, 1, 2]);
+    for (number, node) in cluster.nodes.iter().enumerate() {
+        node.post_ok("/mpub?topic=t", format!("{number}\n").repeat(20).as_bytes());
+    }
+    let body = |_| taken(&cluster.nodes[0], "wait=9s").remove(0)["body"].to_string();
+    assert_eq!(BTreeSet::from_iter((0..6).map(body)).len(), 3);
+}
+
+#[test]
+fn a_take_ends_in_time_while_nodes_hang_and_they_are_named() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = cluster(1, &[]);
+    let silent = [silent_port(), silent_port()];
+    for (_, port) in &silent {
+        add_node_at(&mut cluster, *port, *port);
+    }
+    let near = &cluster.nodes[0];
+    let (_program, outside) = standalone(near);
+    for address in [near.http(), outside] {
+        for _ in 0..3 {
+            near.post_ok("/pub?topic=t", b"x");
+            let message = taken_in_time(&address, "count=10&wait=1s&timeout=4s").remove(0);
+            let receipt = message["receipt"].as_str().unwrap();
+            assert_eq!(post(&address, "/message/finish", receipt.as_bytes()).unwrap().status, 200);
+        }
+        for query in ["wait=1s", "wait=0s"] {
+            assert!(taken_in_time(&address, query).is_empty());
+        }
+    }
+    for (_, port) in &silent {
+        assert_named(near, *port);
+    }
+}
+
+#[track_caller]
+fn assert_named(node: &Nsqd, port: u16) {
+    let names = |line: &str| line.contains("cannot reach") && line.contains(&format!(":{port}"));
+    eventually(SOON, "the log names the node", || node.log().lines().any(names));
+}
+
+#[test]
+fn a_node_whose_ports_are_closed_is_named_for_takes_and_for_legs() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = cluster(1, &[]);
+    let tcp_port = free_port();
+    let http_port = free_port();
+    add_node_at(&mut cluster, tcp_port, http_port);
+    let near = &cluster.nodes[0];
+    let _client = consumer(near, 1);
+    assert_named(near, tcp_port);
+    assert!(taken(near, "").is_empty());
+    assert_named(near, http_port);
+    let trouble = format!("cannot reach a node at 127.0.0.1:{tcp_port}");
+    let is_trouble = || near.get("/health/report").text().contains(&trouble);
+    eventually(SOON * 3, "a lasting failure is a trouble", is_trouble);
+}
+
+#[test]
+fn a_message_that_a_node_hands_out_too_late_comes_again_before_its_timeout() {
+    if is_reference() {
+        return;
+    }
+    let cluster = cluster(2, &["-gossip-profile=wan"]);
+    let near = &cluster.nodes[0];
+    let far = &cluster.nodes[1];
+    far.post_ok("/pub?topic=t", b"late");
+    far.freeze();
+    assert!(taken_in_time(&near.http(), "wait=200ms&timeout=10m").is_empty());
+    far.thaw();
+    assert_eq!(taken(near, "wait=15s").remove(0)["body"], "late");
+}
+
+#[test]
+fn a_take_serves_other_nodes_while_the_own_disk_hangs() {
+    if is_reference() {
+        return;
+    }
+    let disk = crate::support::Trouble::new("HANGS=\".seg\"");
+    let near = disk.node();
+    let mut far = Nsqd::prepare(&[]);
+    far.set_seeds(vec![near.gossip()]);
+    far.launch();
+    let cluster = Cluster { nodes: vec![near, far] };
+    for node in &cluster.nodes {
+        node.create_channel("t", "c");
+        node.post_ok("/pub?topic=t", b"x");
+    }
+    cluster.wait_for_lookup(SOON, "t", &[0], &[0, 1]);
+    let near = &cluster.nodes[0];
+    let mut publisher = near.client();
+    disk.begin();
+    publisher.command("PUB t", Some(b"x"));
+    eventually(SOON * 2, "the disk is slow", || near.log().contains("the disk is slow"));
+    assert_eq!(taken_in_time(&near.http(), "count=9&wait=2s").len(), 1);
+    assert!(taken_in_time(&near.http(), "wait=1s").is_empty());
+    disk.end();
+}
+
+#[test]
+fn a_batch_is_filled_by_the_real_sizes_of_the_messages_of_all_nodes() {
+    if is_reference() {
+        return;
+    }
+    let cluster = cluster(2, &["-max-msg-size=30000", "-max-body-size=30000"]);
+    let near = &cluster.nodes[0];
+    for node in &cluster.nodes {
+        node.post_ok("/mpub?topic=t", &b"x\n".repeat(50));
+    }
+    assert_eq!(taken(near, "count=100&wait=9s").len(), 100);
+
+    // Each `<` takes six bytes in the answer, so two of these fit, and three do not.
+    for node in cluster.nodes.iter().cycle().take(6) {
+        node.post_ok("/pub?topic=t", &[b'<'; 2_000]);
+    }
+    for _ in 0..3 {
+        let messages = taken(near, "count=100&wait=9s");
+        assert_eq!(Vec::from_iter(messages.iter().map(|it| &it["attempts"])), [1, 1]);
+    }
+    near.post_ok("/pub?topic=t", &[b'x'; 30_000]);
+    assert_eq!(taken(near, "count=100").len(), 1, "a message that never fits comes alone");
+}
