@@ -105,6 +105,26 @@ fn a_message_that_a_node_hands_out_too_late_comes_again_before_its_timeout() {
 }
 
 #[test]
+fn a_node_takes_nothing_for_a_gateway_that_has_given_up() {
+    if is_reference() {
+        return;
+    }
+    let cluster = cluster(1, &[]);
+    let node = &cluster.nodes[0];
+    node.post_ok("/pub?topic=t", b"x");
+    let (_program, outside) = standalone(node);
+    assert_eq!(post(&outside, "/pub?topic=t", b"y").unwrap().status, 200);
+    node.freeze();
+    let answer = post(&outside, "/message/take?topic=t&channel=c&wait=1s", b"").unwrap();
+    assert_eq!(answer.json()["message"], "NODE_UNREACHABLE");
+    // The gateway closes its connection in the background, and has done so by its next answer.
+    assert_eq!(crate::support::get(&outside, "/lookup?topic=t").unwrap().status, 200);
+    node.thaw();
+    let takes_none = || node.channel_stats("t", "c")["in_flight_count"] == 0;
+    for_a_while(Duration::from_millis(500), "no message is in flight", takes_none);
+}
+
+#[test]
 fn a_take_serves_other_nodes_while_the_own_disk_hangs() {
     if is_reference() {
         return;

@@ -103,7 +103,10 @@ async fn at_another_node(
     let mut peers = peers.iter().filter(|peer| !peer.http.is_empty());
     for _ in 0..ATTEMPTS_MAX {
         let Some(peer) = peers.next() else { break };
-        let url = format!("http://{}{target}", peer.http);
+        let mut url = format!("http://{}{target}", peer.http);
+        if request.uri.path() == message::TAKE_PATH && request.uri.query().is_some() {
+            url = format!("{url}&{}", message::sent_now());
+        }
         let mut asking = pin!(gateway.http().post(&url, secret.as_slice(), body.clone()));
         let answer = tokio::select! {
             biased;

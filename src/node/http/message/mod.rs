@@ -17,6 +17,7 @@ use grapevine_protocol::Verb;
 use http::StatusCode;
 use http::request::Parts;
 
+pub(super) use self::take::abandoned::sent_now;
 use crate::node::Node;
 use crate::node::gateway::ANSWER_TIME_MAX;
 use crate::node::lookup::watch::go_duration;

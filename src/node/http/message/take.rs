@@ -4,6 +4,7 @@
 //! take begins at the next one. A take that waits only listens for their ready notifications: a
 //! caller that hangs up has taken nothing.
 
+pub(super) mod abandoned;
 mod batch;
 mod document;
 mod remote;
@@ -23,6 +24,7 @@ use http::header::RETRY_AFTER;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::error;
 
+use self::abandoned::is_abandoned;
 use self::batch::{Batch, Wanted};
 use self::remote::{Ask, LateReplies, RemoteChannel};
 use super::{COUNT_MAX, Caller, TOO_MANY_WAITING, time};
@@ -59,7 +61,7 @@ struct Take {
 
 /// Where a take looks for messages.
 enum Source {
-    Own,
+    Own(Arc<HttpConsumer>),
     Other(Peer),
 }
 
@@ -88,6 +90,9 @@ pub(super) async fn take(
     let mut take = Take::new(Arc::clone(&node), caller, &query, is_raw)?;
     match query.first("scope") {
         None => {
+            if is_abandoned(&query, &client).await {
+                return Err(EXITING);
+            }
             take.take_anywhere().await?;
             if let Some(until) = take.until.filter(|_| take.batch.is_empty()) {
                 let Some(_permit) = node.gateway.http_consumers().wait_permit() else {
@@ -100,7 +105,9 @@ pub(super) async fn take(
             if query.first("new").is_some() {
                 take.wait_for_channel().await;
             }
-            if let Some(http_consumer) = take.http_consumer(false).await? {
+            if let Some(http_consumer) = take.http_consumer(false).await?
+                && !is_abandoned(&query, &client).await
+            {
                 take.take_here(&http_consumer);
             }
         }
@@ -209,17 +216,17 @@ impl Take {
         let is_stalled = !peers.is_empty() && self.is_stalled(self.patience(&round)).await;
         let own = if is_stalled { None } else { self.http_consumer(peers.is_empty()).await? };
         let mut sources = Vec::from_iter(peers.iter().cloned().map(Source::Other));
-        sources.extend(own.as_ref().map(|_| Source::Own));
+        sources.extend(own.map(Source::Own));
         gateway.turns().rotate(&self.topic, &self.channel, &mut sources);
         for source in sources {
-            match (source, &own) {
-                (Source::Other(peer), _) => self.take_at(peer, &mut round).await,
-                (Source::Own, Some(own)) if self.batch.wants_more() => {
-                    if !self.is_stalled(self.patience(&round)).await {
-                        self.take_here(own);
-                    }
-                }
-                (Source::Own, _) => {}
+            if !self.batch.wants_more() {
+                break;
+            }
+            match source {
+                Source::Other(peer) => self.take_at(peer, &mut round).await,
+                Source::Own(_)
+                    if !peers.is_empty() && self.is_stalled(self.patience(&round)).await => {}
+                Source::Own(http_consumer) => self.take_here(&http_consumer),
             }
         }
         // Gossip may not know of a new topic yet, and a take without `wait` has no second chance.

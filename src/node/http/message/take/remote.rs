@@ -1,7 +1,8 @@
 //! The requests of a take to other nodes.
 //!
-//! A request that has missed its time stays open. The node may still take messages for it, and they
-//! would otherwise be in flight until their timeout, with nobody to finish them.
+//! A request that has missed its time stays open for a few seconds. Its answer may be on the way,
+//! and those messages would otherwise be in flight until their timeout, with nobody to finish them.
+//! A node that hangs longer finds the connection closed, and takes nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +14,10 @@ use grapevine_protocol::{ChannelName, TopicName, read_go_json};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::abandoned::sent_now;
 use super::batch::Wanted;
 use super::document::{Taken, TakenMessage};
 use crate::node::Node;
-use crate::node::gateway::WAIT_MAX;
 use crate::node::gateway::answer_times::Pace;
 use crate::node::gateway::directory::{Peer, escaped};
 use crate::node::http::message::{Caller, REQUEUE_PATH, TAKE_PATH};
@@ -112,14 +113,15 @@ impl RemoteChannel {
         let gateway = &self.node.gateway;
         let Wanted { count, timeout, is_base64, bytes_max, continues } = ask.wanted;
         let url = self.url(&format!(
-            "scope=node&count={count}&timeout={}ms&room={bytes_max}&encoding={}{}{}",
+            "scope=node&{}&count={count}&timeout={}ms&room={bytes_max}&encoding={}{}{}",
+            sent_now(),
             timeout.as_millis(),
             if is_base64 { "base64" } else { "utf-8" },
             if continues { "&continues=true" } else { "" },
             if ask.is_new { "&new=true" } else { "" },
         ));
         let began = Instant::now();
-        let answer = match self.caller.ask(&self.node, &url, Bytes::new(), WAIT_MAX).await {
+        let answer = match self.caller.ask(&self.node, &url, Bytes::new(), Duration::ZERO).await {
             Ok(answer) => answer,
             Err(error) => {
                 gateway.reachability().failed(self.name(), &error);
