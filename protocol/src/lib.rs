@@ -17,6 +17,7 @@ mod message_id;
 mod moment;
 mod mpub;
 mod name;
+mod publish_failure;
 pub mod request;
 mod text_file;
 
@@ -37,6 +38,7 @@ pub use mpub::{Messages, parse_mpub, split_mpub_lines};
 pub use name::{
     ChannelName, InvalidName, NAME_BYTES_MAX, TopicName, is_ephemeral, is_valid_name, stable_hash,
 };
+pub use publish_failure::PublishFailure;
 pub use text_file::{NotUtf8, text_of_file};
 
 /// The version that all NSQ clients, tools and nsqadmin see.

@@ -62,6 +62,7 @@ mod publisher;
 mod replay;
 mod replication_state;
 mod storage;
+mod store_error;
 #[cfg(test)]
 mod tests;
 
@@ -70,8 +71,8 @@ pub(crate) use self::group_sync::{GroupSync, QuickSyncs};
 pub(crate) use self::keys::push_with_keys;
 pub(crate) use self::metrics::TopicMetrics;
 pub(crate) use self::owner::Owner;
-pub use self::publisher::StoreError;
 pub(crate) use self::replay::{SeekError, SeekRequest};
+pub use self::store_error::StoreError;
 
 /// Longest wait of the replication driver for a topic's lock, for work that can be done later.
 const DRIVER_PATIENCE: Duration = Duration::from_millis(10);

@@ -106,6 +106,7 @@ async fn name_limit(servers: &Servers, refusal: &mut Unanswered) {
             let count = count.map_or_else(|| "more".to_owned(), |count| count.to_string());
             format!("a message must be on {count} nodes (-min-replicas)")
         }
+        "MAY_BE_STORED" => "the disk has failed, and the message may be delivered".to_owned(),
         "QUEUE_FULL" => "max_messages or max_bytes of a policy, or -max-disk-bytes, is reached; \
                          `grapevine status` says which"
             .to_owned(),

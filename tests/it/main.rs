@@ -28,6 +28,7 @@ mod nsqadmin;
 mod order;
 mod partition;
 mod queues;
+mod relay;
 mod replicated_features;
 mod replication;
 mod restart;

@@ -1,21 +1,24 @@
 //! Passes a client's publishes to another node, while the gateway's own one takes none.
 //!
-//! A publish goes to a second node only if the first one has certainly not stored it.
+//! Publishes that have arrived together are sent together, and the relay counts the node's `OK`s. A
+//! node closes the connection at its first refusal, so no later publish passes a refused one. The
+//! rest goes to a second node only if the first one has certainly not stored it.
 
+use std::collections::VecDeque;
+use std::fmt::Display;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
-use grapevine_broker::PublishError;
+use bytes::{Buf as _, BytesMut};
 use grapevine_client::{ClientError as NodeError, Dialer};
-use grapevine_protocol::{ClientError, Verb};
+use grapevine_protocol::{ClientError, PublishFailure, Verb, frame};
 use tokio::time::timeout;
 
 use super::{Connected, Gateway};
-use crate::node::StoreError;
 
-/// How long a node may take to answer a publish.
+/// How long a node may take to answer the next publish.
 const PUBLISH_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The shortest time between two attempts at the own node.
@@ -24,19 +27,38 @@ const AWAY_TIME_MIN: Duration = Duration::from_secs(1);
 /// Most nodes that are tried for one publish.
 pub(crate) const ATTEMPTS_MAX: usize = 8;
 
-/// The node that takes the publishes of one connection.
+/// Size in bytes at which the waiting publishes are sent, even if more have arrived.
+const WAITING_BYTES_MAX: usize = 1 << 20;
+
+/// The node that takes the publishes of one connection, and the publishes that wait for it.
 pub(crate) struct Relay {
     gateway: Arc<Gateway>,
     to: Option<Connected>,
+    /// The commands without an answer, in the order of the client.
+    waiting: VecDeque<Waiting>,
+    /// Their bytes.
+    bytes: BytesMut,
     /// Why the last node has not taken a publish.
     refusal: String,
     since: Instant,
 }
 
+struct Waiting {
+    verb: Verb,
+    length: usize,
+}
+
 impl Relay {
     /// `refusal`: why the own node takes no publishes.
     pub(crate) fn new(gateway: &Arc<Gateway>, refusal: String) -> Box<Self> {
-        Box::new(Self { gateway: Arc::clone(gateway), to: None, refusal, since: Instant::now() })
+        Box::new(Self {
+            gateway: Arc::clone(gateway),
+            to: None,
+            waiting: VecDeque::new(),
+            bytes: BytesMut::new(),
+            refusal,
+            since: Instant::now(),
+        })
     }
 
     /// Whether the own node seems to take publishes again.
@@ -45,21 +67,53 @@ impl Relay {
         is_ready && self.since.elapsed() >= AWAY_TIME_MIN
     }
 
-    /// Sends the bytes of a command to a node, and waits for its `OK`.
+    /// Adds the bytes of a command to those that wait.
+    pub(crate) fn push(&mut self, verb: Verb, command: BytesMut) {
+        self.waiting.push_back(Waiting { verb, length: command.len() });
+        self.bytes.unsplit(command);
+    }
+
+    /// Whether the waiting publishes must be sent before another one is added.
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes.len() >= WAITING_BYTES_MAX
+    }
+
+    /// Whether no publish waits.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Sends the waiting publishes, and writes an `OK` to `output` for each that a node has stored.
+    /// Gives up when `closed` resolves. No publish waits afterwards.
     ///
     /// # Errors
     ///
-    /// No node takes the command, or its end is unclear.
-    pub(crate) async fn publish(
+    /// The answer to the first publish without an `OK`: no node takes it, or its end is unclear.
+    pub(crate) async fn flush(
         &mut self,
-        verb: Verb,
-        command: &[u8],
+        output: &mut BytesMut,
+        dialer: impl Fn(&Gateway) -> Dialer,
+        closed: impl Future<Output = ()>,
+    ) -> Result<(), ClientError> {
+        let result = tokio::select! {
+            result = self.try_nodes(output, dialer) => result,
+            () = closed => Err(self.unclear("exiting")),
+        };
+        // Quiet connections keep no buffers.
+        self.waiting = VecDeque::new();
+        self.bytes = BytesMut::new();
+        result
+    }
+
+    async fn try_nodes(
+        &mut self,
+        output: &mut BytesMut,
         dialer: impl Fn(&Gateway) -> Dialer,
     ) -> Result<(), ClientError> {
         if let Some(mut to) = self.to.take() {
             // A node that has closed the connection since the last publish gets nothing.
             let is_open = to.wire.poll_read(&mut Context::from_waker(Waker::noop())).is_pending();
-            if is_open && self.send(to, verb, command).await? {
+            if is_open && self.send(to, output).await? {
                 return Ok(());
             }
         }
@@ -74,50 +128,59 @@ impl Relay {
                 }
                 Err(_) => continue,
             };
-            if self.send(to, verb, command).await? {
+            if self.send(to, output).await? {
                 return Ok(());
             }
         }
-        Err(ClientError::publish_failed(verb, &self.refusal))
+        Err(self.failed(&self.refusal))
     }
 
-    /// Returns `false` if the node has stored nothing, and another one may.
+    /// Returns `false` if the node has not stored the publishes that still wait, and another one
+    /// may.
     async fn send(
         &mut self,
         mut to: Connected,
-        verb: Verb,
-        bytes: &[u8],
+        output: &mut BytesMut,
     ) -> Result<bool, ClientError> {
         let wire = &mut to.wire;
-        wire.commands().extend_from_slice(bytes);
-        let unclear = |cause: &dyn std::fmt::Display| {
-            ClientError::publish_failed(
-                verb,
-                format_args!("{cause}; the message may or may not be stored"),
-            )
-        };
-        let text = match timeout(PUBLISH_TIME_MAX, wire.answer()).await {
-            Ok(Ok(_)) => {
-                self.to = Some(to);
-                return Ok(true);
+        wire.commands().extend_from_slice(&self.bytes);
+        while let Some(&Waiting { length, .. }) = self.waiting.front() {
+            match timeout(PUBLISH_TIME_MAX, wire.answer()).await {
+                Ok(Ok(_)) => frame::response(output, frame::OK),
+                Ok(Err(NodeError::Refused { text, .. })) => {
+                    return self.note_refusal(&text).map(|()| false);
+                }
+                Ok(Err(error)) => return Err(self.unclear(error)),
+                Err(_) => return Err(self.unclear(format!("{} does not answer", wire.address()))),
             }
-            Ok(Err(NodeError::Refused { text, .. })) => text,
-            Ok(Err(error)) => return Err(unclear(&error)),
-            Err(_) => return Err(unclear(&format_args!("{} does not answer", wire.address()))),
-        };
-        let error = ClientError::parse(&text).ok_or_else(|| unclear(&text))?;
-        let start = ClientError::publish_failed(verb, "").to_string();
-        let reason = text.strip_prefix(&start).filter(|reason| !is_final(reason)).ok_or(error)?;
-        reason.clone_into(&mut self.refusal);
-        Ok(false)
+            self.waiting.pop_front();
+            self.bytes.advance(length);
+        }
+        self.to = Some(to);
+        Ok(true)
     }
-}
 
-/// Whether a node's reason is the answer: another node would evade a limit, or duplicate a message.
-pub(crate) fn is_final(reason: &str) -> bool {
-    reason.ends_with(" is full") && !reason.starts_with("-max-disk-bytes")
-        || reason == PublishError::TooFew.to_string()
-        || reason == StoreError::OlderMember.to_string()
+    /// Takes a node's error frame. Returns it, unless another node may get the publishes.
+    fn note_refusal(&mut self, text: &str) -> Result<(), ClientError> {
+        let error = ClientError::parse(text).ok_or_else(|| self.unclear(text))?;
+        match PublishFailure::of_frame(&error) {
+            PublishFailure::Unavailable => {
+                let start = self.failed("").to_string();
+                text.strip_prefix(&start).unwrap_or(text).clone_into(&mut self.refusal);
+                Ok(())
+            }
+            PublishFailure::Refused | PublishFailure::Unclear => Err(error),
+        }
+    }
+
+    /// The error for the first publish that waits.
+    fn failed(&self, reason: impl Display) -> ClientError {
+        ClientError::publish_failed(self.waiting.front().map_or(Verb::Pub, |it| it.verb), reason)
+    }
+
+    fn unclear(&self, cause: impl Display) -> ClientError {
+        self.failed(format_args!("{cause}{}", PublishFailure::MAY_BE_STORED))
+    }
 }
 
 /// Whether a node was reached and does not want the client. TLS reports that as invalid data.

@@ -34,6 +34,9 @@ pub(super) const DRAINING: ApiError = ApiError::unavailable("DRAINING");
 /// Not stored: a queue is full, or `-max-disk-bytes` is reached.
 pub(super) const QUEUE_FULL: ApiError = ApiError::unavailable("QUEUE_FULL");
 
+/// The disk has failed after the append, so no other node must get the publish.
+const MAY_BE_STORED: ApiError = ApiError::unavailable("MAY_BE_STORED");
+
 /// Fewer replicas than `-min-replicas`.
 const NOT_ENOUGH_REPLICAS: ApiError = ApiError::unavailable("NOT_ENOUGH_REPLICAS");
 
@@ -74,14 +77,25 @@ impl IntoResponse for Published {
 pub(super) async fn publish_one(State(node): State<Arc<Node>>, request: Request) -> Response {
     let (parts, mut body) = request.into_parts();
     let outcome = store_one(&node, parts.uri.query(), &mut body).await;
-    answer(outcome, body).await
+    answer_of_node(&node, outcome, body).await
 }
 
 /// `POST /mpub`: many messages, one a line or in the binary form of the `MPUB` command.
 pub(super) async fn publish_many(State(node): State<Arc<Node>>, request: Request) -> Response {
     let (parts, mut body) = request.into_parts();
     let outcome = store_many(&node, parts.uri.query(), &mut body).await;
-    answer(outcome, body).await
+    answer_of_node(&node, outcome, body).await
+}
+
+/// As [`answer`]. A full queue and the limit of the disk have one code, so `Retry-After` tells the
+/// sender that only this node is full.
+async fn answer_of_node(node: &Node, outcome: Result<Published, ApiError>, body: Body) -> Response {
+    let is_full = outcome.as_ref().is_err_and(|error| error.code == QUEUE_FULL.code);
+    let mut response = answer(outcome, body).await;
+    if is_full && node.registry.disk_space.is_over() {
+        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    }
+    response
 }
 
 pub(super) async fn store_one(
@@ -214,7 +228,7 @@ async fn topic(node: &Node, query: &Query) -> Result<Arc<Topic>, ApiError> {
     node.registry.topic(&name).await.map_err(|_| EXITING)
 }
 
-/// The answer to a publish that was not stored.
+/// The answer to a publish that gets no `OK`.
 fn refusal(error: &StoreError) -> ApiError {
     match error {
         StoreError::Draining => DRAINING,
@@ -222,8 +236,9 @@ fn refusal(error: &StoreError) -> ApiError {
         StoreError::Publish(PublishError::TooFew) | StoreError::TooFewReplicas => {
             NOT_ENOUGH_REPLICAS
         }
-        StoreError::Publish(PublishError::Full(_)) => QUEUE_FULL,
-        StoreError::Publish(_) => EXITING,
+        StoreError::Publish(PublishError::Full(_)) | StoreError::DiskLimit => QUEUE_FULL,
+        StoreError::Publish(PublishError::Exiting | PublishError::Disk(_)) => EXITING,
+        StoreError::NotSynced(_) => MAY_BE_STORED,
     }
 }
 

@@ -226,6 +226,7 @@ impl Session {
     /// Runs the complete commands of `input` and removes them from it.
     pub(crate) async fn commands(&mut self, input: &mut BytesMut) -> Done {
         self.begin_auth_turn();
+        self.end_needless_relay();
         let mut consumed = 0;
         let mut commands = 0;
         let progress = loop {
@@ -343,7 +344,7 @@ impl Session {
                 return self.execute_rarely(other).await;
             }
         };
-        if self.pending.is_some() {
+        if self.pending.is_some() || self.has_relayed_publishes() {
             self.store_batch().await?;
         }
         // The next pull applies it under the same lock.

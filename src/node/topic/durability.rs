@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{PublishError, Stored as Place};
+use grapevine_broker::Stored as Place;
 use grapevine_executor::Originals;
 use grapevine_net::task;
 use grapevine_replication::Chapter;
@@ -79,9 +79,9 @@ impl Stored {
                 return Ok(());
             }
             let group = waiters.as_ref().map_or(&topic.group_sync, |it| it.group_sync());
-            group.sync_through(topic, log_id, end).await.map_err(PublishError::Disk)
+            group.sync_through(topic, log_id, end).await.map_err(StoreError::NotSynced)
         };
-        let Some(waiters) = &waiters else { return Ok(syncing.await?) };
+        let Some(waiters) = &waiters else { return syncing.await };
         let (synced, replicas) = tokio::join!(syncing, waiters.replica_count(end));
         synced?;
         match topic.replication.count_publish(&topic.name, &topic.registry.replication, replicas) {
@@ -107,7 +107,7 @@ async fn wait_for_originals(
     let _permit = topic.registry.syncs.acquire().await;
     let topic = Arc::clone(topic);
     let synced = task::blocking(move || topic.core.sync(place.log_id, &topic.owner())).await;
-    Ok(synced.map_err(io::Error::other).flatten().map_err(PublishError::Disk)?)
+    synced.map_err(io::Error::other).flatten().map_err(StoreError::NotSynced)
 }
 
 /// Waits until the messages of a chapter that have one of `ids` are replicated or finished. Returns
@@ -126,7 +126,7 @@ async fn wait_for_replicas(
     }
     let mut checks = 0;
     while checks < ORIGINAL_CHECKS_MAX {
-        match registry.executor().originals(topic, place, ids).map_err(PublishError::Disk)? {
+        match registry.executor().originals(topic, place, ids).map_err(StoreError::NotSynced)? {
             Originals::Durable(place) => return Ok(place),
             Originals::Searching => tokio::task::yield_now().await,
             Originals::AwaitingDurability => {

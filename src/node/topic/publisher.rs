@@ -6,30 +6,12 @@ use grapevine_broker::{Now, PublishError, Wakes};
 use grapevine_executor::TopicReplication;
 use grapevine_storage::{Batch, LogId};
 
-use super::{Core, Stored, Topic, full};
+use super::{Core, StoreError, Stored, Topic, full};
 use crate::node::registry::Registry;
-use crate::node::upkeep::drain::REFUSAL;
 use crate::node::upkeep::health::Task;
 
 /// Appends to the chapters of a topic of this node.
 pub(super) type NodeReplication<'a> = TopicReplication<'a, Registry>;
-
-/// Why a batch was not stored.
-#[derive(Debug, thiserror::Error)]
-pub enum StoreError {
-    /// The node is draining.
-    #[error("{REFUSAL}")]
-    Draining,
-    /// The topic is closing or full, too few nodes are in reach, or the disk fails.
-    #[error(transparent)]
-    Publish(#[from] PublishError),
-    /// Too few nodes have stored a replica in time. The messages may still be delivered.
-    #[error("not enough replicas")]
-    TooFewReplicas,
-    /// A member could not read the keys and ids in its replica, and a policy needs them.
-    #[error("keys and ids need all nodes to be upgraded")]
-    OlderMember,
-}
 
 /// Where messages come from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -173,7 +155,7 @@ impl<'a> Publisher<'a> {
         let needs_disk = |core: &Core| core.needs_disk(batch) && !core.has_only_repeats(batch);
         if is_over && needs_disk(core) {
             core.count_rejected(batch.len() as u64);
-            return Err(PublishError::Full("-max-disk-bytes".to_owned()).into());
+            return Err(StoreError::DiskLimit);
         }
         if registry.reserve.is_given_up() && needs_disk(core) {
             return Err(PublishError::Disk(full()).into());

@@ -34,6 +34,14 @@ int fdatasync(int fd) {
 }
 #endif
 
+#ifdef SYNCS_FAIL
+int fdatasync(int fd) {
+    if (access(MARK, F_OK)) return 0;
+    errno = EIO;
+    return -1;
+}
+#endif
+
 #ifdef DISK_FULL
 ssize_t pwrite64(int fd, const void *from, size_t size, off_t at) {
     if (access(MARK, F_OK)) return syscall(SYS_pwrite64, fd, from, size, at);

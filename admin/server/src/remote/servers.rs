@@ -7,8 +7,9 @@ use bytes::Bytes;
 use grapevine_net::url::without_passwords;
 use grapevine_net::{Answer, Credentials, HttpClient, HttpError, Limits, tls};
 use grapevine_protocol::documents::{DROPPED_HEADER, REPEATS_HEADER, SeekDocument};
-use grapevine_protocol::read_go_json;
+use grapevine_protocol::{PublishFailure, read_go_json};
 use http::Method;
+use http::header::RETRY_AFTER;
 use rustls::ClientConfig;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -37,6 +38,27 @@ pub struct Unanswered {
 }
 
 impl Unanswered {
+    /// An answer whose status is not 200.
+    fn of_answer(address: &str, answer: &Answer) -> Self {
+        let reason = match read_go_json::<Refusal>(&answer.body) {
+            Ok(Refusal { message: Some(message) }) => message,
+            _ => format!("HTTP status {}: {}", answer.status, shown(&answer.body)),
+        };
+        Self { address: address.to_owned(), reason, status: Some(answer.status) }
+    }
+
+    /// A request without an answer.
+    fn of_error(address: &str, error: &HttpError) -> Self {
+        let reason = match error {
+            // Only this error repeats the address.
+            HttpError::Connect { source, .. } => {
+                source.to_string().split(" (os error").next().unwrap_or_default().to_owned()
+            }
+            _ => error.to_string(),
+        };
+        Self { address: address.to_owned(), reason, status: None }
+    }
+
     /// Whether the server's machine has answered, if only with a refusal.
     pub fn is_reached(&self) -> bool {
         self.status.is_some() || self.reason == "Connection refused"
@@ -174,7 +196,8 @@ impl Servers {
         Ok(SeekDocument { dropped: dropped.unwrap_or(counts.dropped), ..counts })
     }
 
-    /// Publishes a message at the first of `nodes` that takes it.
+    /// Publishes a message at the first of `nodes` that takes it. The next node is tried only if
+    /// the one before is unavailable, and has certainly not stored the message.
     ///
     /// # Errors
     ///
@@ -188,17 +211,29 @@ impl Servers {
         let path = format!("/pub?{query}");
         let mut refused = Vec::new();
         for node in nodes {
-            let error = match self.send(Method::POST, node, &path, body.clone()).await {
-                Ok(answer) => {
+            let (error, failure) = match self.request(&Method::POST, node, &path, &body).await {
+                Ok(answer) if answer.status == 200 => {
                     let is_repeat = answer.headers.contains_key(REPEATS_HEADER);
                     return Ok(Published { node: node.clone(), is_repeat });
                 }
-                Err(error) => error,
+                Ok(answer) => {
+                    let error = Unanswered::of_answer(node, &answer);
+                    let has_retry_after = answer.headers.contains_key(RETRY_AFTER);
+                    let failure =
+                        PublishFailure::of_http(answer.status, &error.reason, has_retry_after);
+                    (error, failure)
+                }
+                Err(error @ (HttpError::Connect { .. } | HttpError::ConnectTimeout { .. })) => {
+                    (Unanswered::of_error(node, &error), PublishFailure::Unavailable)
+                }
+                Err(error) => {
+                    let mut error = Unanswered::of_error(node, &error);
+                    error.reason += PublishFailure::MAY_BE_STORED;
+                    (error, PublishFailure::Unclear)
+                }
             };
-            // The other nodes would say the same.
-            let is_final = error.is_refusal();
             refused.push(error);
-            if is_final {
+            if failure != PublishFailure::Unavailable {
                 break;
             }
         }
@@ -213,27 +248,22 @@ impl Servers {
         path: &str,
         body: Bytes,
     ) -> Result<Answer, Unanswered> {
-        let unanswered =
-            |reason, status| Err(Unanswered { address: address.to_owned(), reason, status });
-        let to = self.own.as_ref().filter(|own| own.0 == address).map_or(address, |own| &own.1);
-        let answer = match self.ask(&method, &format!("http://{to}{path}"), &body).await {
-            Ok(answer) => answer,
-            // Only this error repeats the address.
-            Err(HttpError::Connect { source, .. }) => {
-                let reason = source.to_string();
-                let reason = reason.split(" (os error").next().unwrap_or_default();
-                return unanswered(reason.to_owned(), None);
-            }
-            Err(error) => return unanswered(error.to_string(), None),
-        };
-        if answer.status != 200 {
-            let reason = match read_go_json::<Refusal>(&answer.body) {
-                Ok(Refusal { message: Some(message) }) => message,
-                _ => format!("HTTP status {}: {}", answer.status, shown(&answer.body)),
-            };
-            return unanswered(reason, Some(answer.status));
+        match self.request(&method, address, path, &body).await {
+            Ok(answer) if answer.status == 200 => Ok(answer),
+            Ok(answer) => Err(Unanswered::of_answer(address, &answer)),
+            Err(error) => Err(Unanswered::of_error(address, &error)),
         }
-        Ok(answer)
+    }
+
+    async fn request(
+        &self,
+        method: &Method,
+        address: &str,
+        path: &str,
+        body: &Bytes,
+    ) -> Result<Answer, HttpError> {
+        let to = self.own.as_ref().filter(|own| own.0 == address).map_or(address, |own| &own.1);
+        self.ask(method, &format!("http://{to}{path}"), body).await
     }
 
     async fn ask(&self, method: &Method, url: &str, body: &Bytes) -> Result<Answer, HttpError> {

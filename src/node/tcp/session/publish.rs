@@ -6,8 +6,8 @@ use grapevine_broker::{KeyExtractor, Named, PublishError};
 use grapevine_protocol::{ClientError, Messages, TopicName, Verb, frame};
 
 use super::Session;
+use crate::node::StoreError;
 use crate::node::topic::{Topic, push_with_keys};
-use crate::node::upkeep::drain;
 
 /// Size in bytes at which a batch is stored, even if more messages could be added.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -117,7 +117,7 @@ impl Session {
         name: &str,
     ) -> Result<Arc<Topic>, ClientError> {
         let Some(registry) = self.port.registry.as_ref().filter(|it| !it.drain.is_on()) else {
-            return Err(self.refused(verb, drain::REFUSAL.to_owned(), self.command_at));
+            return Err(self.refused(verb, &StoreError::Draining, self.command_at));
         };
         if let Some(recent) = &self.recent
             && **recent.name() == *name
@@ -129,15 +129,17 @@ impl Session {
             TopicName::new(name).map_err(|error| ClientError::publish_failed(verb, error))?;
         registry.wait_for_policies().await;
         let topic = registry.topic(&name).await;
-        let topic =
-            topic.map_err(|error| self.refused(verb, error.to_string(), self.command_at))?;
+        let topic = topic.map_err(|error| self.refused(verb, &error.into(), self.command_at))?;
         self.recent = Some(Arc::clone(&topic));
         Ok(topic)
     }
 
     /// Checks permissions and creates the topic before the body of an MPUB is read, as in nsqd.
     pub(super) async fn mpub_started(&mut self, topic: &str) -> Result<(), ClientError> {
-        self.store_batch().await?;
+        // The relay sends an MPUB together with the publishes before it.
+        if self.relay.is_none() {
+            self.store_batch().await?;
+        }
         if !self.is_permitted(Verb::Mpub, topic) {
             Box::pin(self.permit(Verb::Mpub, topic, "")).await?;
         }
@@ -147,9 +149,12 @@ impl Session {
         Ok(())
     }
 
-    /// Stores the batch and acknowledges its commands.
+    /// Stores the batch, here or through the relay, and acknowledges its commands.
     pub(super) async fn store_batch(&mut self) -> Result<(), ClientError> {
         let Some(pending) = self.pending.take() else {
+            if self.has_relayed_publishes() {
+                return Box::pin(self.flush_relay()).await;
+            }
             return Ok(());
         };
         let sent = self.batch.len();
@@ -161,8 +166,7 @@ impl Session {
         // An ephemeral topic drops what does not fit, and still says OK.
         let refused = if name.is_ephemeral() { 0 } else { sent - self.batch.taken() };
         self.batch.clear();
-        let stored =
-            stored.map_err(|it| self.refused(pending.verb, it.to_string(), pending.from))?;
+        let stored = stored.map_err(|it| self.refused(pending.verb, &it, pending.from))?;
         self.client.count_published(name, (sent - refused) as u64);
         for _ in refused..pending.commands {
             frame::response(&mut self.output, frame::OK);
@@ -189,7 +193,7 @@ impl Session {
                 stored
                     .durable(&topic)
                     .await
-                    .map_err(|error| ClientError::publish_failed(verb, error))?;
+                    .map_err(|error| ClientError::publish_failed(verb, error.reason()))?;
             }
             Ok(())
         }

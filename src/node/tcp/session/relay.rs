@@ -4,26 +4,29 @@
 //! They run again, and go to another node.
 
 use bytes::BytesMut;
-use grapevine_protocol::{ClientError, Command, Verb, frame, request};
+use grapevine_protocol::{ClientError, Command, PublishFailure, Verb, request};
 
 use super::Session;
-use crate::node::gateway::relay::{Relay, is_final};
+use crate::node::StoreError;
+use crate::node::gateway::relay::Relay;
 use crate::node::gateway::{Gateway, Purpose};
 use crate::node::tcp::connection::closed;
 
 impl Session {
     /// The error for publishes that the own node has not stored. `from`: the place of their first
     /// command in the input.
-    pub(super) fn refused(&mut self, verb: Verb, reason: String, from: usize) -> ClientError {
-        let error = ClientError::publish_failed(verb, &reason);
-        if let Some(gateway) = self.port.gateway.as_ref().filter(|_| !is_final(&reason)) {
-            self.relay = Some(Relay::new(gateway, reason));
+    pub(super) fn refused(&mut self, verb: Verb, error: &StoreError, from: usize) -> ClientError {
+        if let Some(gateway) = &self.port.gateway
+            && error.failure() == PublishFailure::Unavailable
+        {
+            self.relay = Some(Relay::new(gateway, error.reason()));
             self.again_from = Some(from);
         }
-        error
+        ClientError::publish_failed(verb, error.reason())
     }
 
-    /// Runs a publish at another node.
+    /// Adds a publish to those for another node. They are sent and answered at the end of the turn
+    /// at the latest.
     pub(super) async fn pass_on(&mut self, command: Command<'_>) -> Result<(), ClientError> {
         let mut bytes = BytesMut::new();
         let (verb, topic) = match command {
@@ -48,16 +51,29 @@ impl Session {
         if !self.is_permitted(verb, topic) {
             self.permit(verb, topic, "").await?;
         }
-        let Some(mut relay) = self.relay.take() else { return Ok(()) };
+        let Some(relay) = &mut self.relay else { return Ok(()) };
+        relay.push(verb, bytes);
+        if relay.is_full() { self.flush_relay().await } else { Ok(()) }
+    }
+
+    /// Whether publishes wait for the relay to send them.
+    pub(super) fn has_relayed_publishes(&self) -> bool {
+        self.relay.as_ref().is_some_and(|relay| !relay.is_empty())
+    }
+
+    /// Sends the publishes that wait for another node, and answers them.
+    pub(super) async fn flush_relay(&mut self) -> Result<(), ClientError> {
+        let secret = self.secret().to_vec();
+        let Some(relay) = &mut self.relay else { return Ok(()) };
         let client = &self.client;
-        let secret = self.secret();
-        let dialer = |gateway: &Gateway| gateway.dialer(client, secret, Purpose::Publish);
-        tokio::select! {
-            published = relay.publish(verb, &bytes, dialer) => published?,
-            () = closed(client) => return Err(ClientError::publish_failed(verb, "exiting")),
-        }
-        self.relay = Some(relay).filter(|relay| !relay.is_needless());
-        self.respond(frame::OK);
-        Ok(())
+        let dialer = |gateway: &Gateway| gateway.dialer(client, &secret, Purpose::Publish);
+        self.has_responses = true;
+        relay.flush(&mut self.output, dialer, closed(client)).await
+    }
+
+    /// Lets the own node try the next publish, if it seems to take them again. Call this between
+    /// two turns, when no publish waits.
+    pub(super) fn end_needless_relay(&mut self) {
+        self.relay.take_if(|relay| relay.is_needless());
     }
 }

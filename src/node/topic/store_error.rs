@@ -1,0 +1,84 @@
+//! Why a publish gets no `OK`, and what that means for its sender.
+
+use std::io;
+
+use grapevine_broker::PublishError;
+use grapevine_protocol::PublishFailure;
+
+use crate::node::upkeep::drain::REFUSAL;
+
+/// Why a batch was not stored, or not as durably as an `OK` promises.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// The node is draining.
+    #[error("{REFUSAL}")]
+    Draining,
+    /// The node has reached `-max-disk-bytes`.
+    #[error("-max-disk-bytes is full")]
+    DiskLimit,
+    /// The topic is closing or full, too few nodes are in reach, or the disk fails.
+    #[error(transparent)]
+    Publish(#[from] PublishError),
+    /// The disk has failed after the append. The messages may still be delivered.
+    #[error(transparent)]
+    NotSynced(io::Error),
+    /// Too few nodes have stored a replica in time. The messages may still be delivered.
+    #[error("not enough replicas")]
+    TooFewReplicas,
+    /// A member could not read the keys and ids in its replica, and a policy needs them.
+    #[error("keys and ids need all nodes to be upgraded")]
+    OlderMember,
+}
+
+impl StoreError {
+    /// Whether the publish was stored, and whether another node may take it.
+    pub(crate) const fn failure(&self) -> PublishFailure {
+        match self {
+            Self::Draining
+            | Self::DiskLimit
+            | Self::Publish(PublishError::Exiting | PublishError::Disk(_)) => {
+                PublishFailure::Unavailable
+            }
+            Self::Publish(PublishError::Full(_) | PublishError::TooFew) | Self::OlderMember => {
+                PublishFailure::Refused
+            }
+            Self::NotSynced(_) | Self::TooFewReplicas => PublishFailure::Unclear,
+        }
+    }
+
+    /// The reason in an error frame. The words of the system do not say what was stored, so that
+    /// is added.
+    pub(crate) fn reason(&self) -> String {
+        let outcome = match self {
+            Self::Publish(PublishError::Disk(_)) => PublishFailure::NOT_STORED,
+            Self::NotSynced(_) => PublishFailure::MAY_BE_STORED,
+            _ => "",
+        };
+        format!("{self}{outcome}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_protocol::{ClientError, Verb};
+
+    use super::*;
+    use crate::node::topic::full;
+
+    #[test]
+    fn a_gateway_reads_each_error_frame_as_its_node_means_it() {
+        for error in [
+            StoreError::Draining,
+            StoreError::DiskLimit,
+            StoreError::OlderMember,
+            StoreError::TooFewReplicas,
+            StoreError::NotSynced(full()),
+            PublishError::Exiting.into(),
+            PublishError::Full("channel c".to_owned()).into(),
+            PublishError::Disk(io::Error::other("a write has failed")).into(),
+        ] {
+            let frame = ClientError::publish_failed(Verb::Mpub, error.reason());
+            assert_eq!(PublishFailure::of_frame(&frame), error.failure(), "{error:?}");
+        }
+    }
+}
