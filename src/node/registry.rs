@@ -13,6 +13,7 @@ use grapevine_clock::Clock;
 use grapevine_config::{Durability, ReplicasRule};
 use grapevine_net::task;
 use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::Subject;
 use grapevine_storage::{
     CacheBudget, DataPath, DirDisk, Lock, LockGuard, LogOptions, Mode, Reserve, TopicFiles,
 };
@@ -30,6 +31,7 @@ use super::upkeep::drain::Drain;
 use super::upkeep::handles::Handles;
 use super::upkeep::health::{Health, Task};
 use super::upkeep::neighbours::Neighbours;
+use super::upkeep::pauses::ClusterPauses;
 use super::upkeep::policies::PolicyStore;
 use super::upkeep::timer_task::TimerTask;
 use crate::startup::Startup;
@@ -89,6 +91,7 @@ pub struct Registry {
     pub(crate) is_fsync: bool,
     pub(crate) replication: Replication,
     pub(crate) policies: PolicyStore,
+    pub(crate) pauses: ClusterPauses,
     pub(crate) disk_space: DiskSpace,
     pub(crate) neighbours: Neighbours,
 }
@@ -127,6 +130,7 @@ impl Registry {
             health: Health::default(),
             drain: Drain::default(),
             policies: PolicyStore::default(),
+            pauses: ClusterPauses::default(),
             disk_space: DiskSpace::default(),
             neighbours: Neighbours::default(),
             replication: Replication::new(me, epoch, options.replication.clone()),
@@ -323,6 +327,9 @@ impl Registry {
         for channel in &channels {
             topic.channels().create(channel);
         }
+        if self.pauses.is_paused(&Subject::Topic(name.clone())) {
+            topic.set_paused(true);
+        }
         prepare(&topic);
         self.active.insert(&topic);
         self.topics.insert(name.clone(), Arc::clone(&topic));
@@ -390,7 +397,7 @@ impl Registry {
     }
 
     /// The same for one topic.
-    fn creating_one(&self, name: &str) -> LockGuard<'_, ()> {
+    pub(super) fn creating_one(&self, name: &str) -> LockGuard<'_, ()> {
         self.creation[creation_lock_of(name)].lock()
     }
 

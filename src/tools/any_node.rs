@@ -1,10 +1,13 @@
 //! The flags of the tools that start from any node of a cluster.
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
+use grapevine_admin::words::{listed, plain};
 use grapevine_admin_server::remote::secret::SecretFlag;
 use grapevine_admin_server::remote::servers::{Servers, Unanswered, escaped, joined};
+use grapevine_clock::wall_ns;
 use grapevine_config::is_host_port;
 use grapevine_protocol::documents::{
     LookupDocument, Member, MembersDocument, NodesDocument, Producer,
@@ -12,6 +15,7 @@ use grapevine_protocol::documents::{
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::command_line::positive;
+use crate::terminal;
 
 /// Where to ask, and how to answer.
 #[derive(clap::Parser, Clone, Debug)]
@@ -156,6 +160,23 @@ pub(super) fn in_one_line(refused: &[Unanswered]) -> String {
 pub(super) fn nodes_up(members: &[Member]) -> Vec<String> {
     let up = members.iter().filter(|it| !it.is_down() && it.producer.http_port > 0);
     up.map(Member::name).collect()
+}
+
+/// How long a member that has stopped cleanly is named, in nanoseconds: an hour.
+const LEFT_NAMED_NS: i64 = 3_600_000_000_000;
+
+/// Names the members that have stopped cleanly a short time ago. That is no failure, since they may
+/// have left for good.
+pub(super) fn name_those_that_left(view: &MembersDocument) {
+    let mut seen = BTreeSet::from_iter(view.members.iter().map(|member| &member.node));
+    let since = wall_ns().saturating_sub(LEFT_NAMED_NS);
+    let last_moves = view.moves.iter().filter(|it| seen.insert(&it.node));
+    let left = last_moves.filter(|it| it.what == "left" && it.at > since);
+    let addresses = Vec::from_iter(left.map(|it| plain(&it.gossip_address)));
+    if !addresses.is_empty() {
+        let addresses = listed(&addresses, 5);
+        terminal::err(&format!("Note: stopped, and not asked (gossip address): {addresses}\n"));
+    }
 }
 
 /// Time after which progress is shown.

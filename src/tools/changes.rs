@@ -3,15 +3,18 @@
 use std::io::IsTerminal;
 
 use clap::Parser;
+use grapevine_admin_server::remote::down::{FOLLOWS_LATER, LEFT_OUT};
 use grapevine_admin_server::remote::patience::Patience;
+use grapevine_admin_server::remote::pause::Pause;
 use grapevine_admin_server::remote::replay;
+use grapevine_admin_server::remote::servers::Servers;
 use grapevine_admin_server::remote::step::Step;
 use grapevine_admin_server::remote::survey::STATS;
 use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
-use grapevine_protocol::documents::{LookupDocument, SeekDocument, StatsDocument};
+use grapevine_protocol::documents::{LookupDocument, Producer, SeekDocument, StatsDocument};
 
-use super::any_node::in_one_line;
+use super::any_node::{in_one_line, nodes_up};
 use super::command_line::Started;
 use super::plan::{ChangeFlags, Wording};
 use super::queue::Queue;
@@ -45,6 +48,12 @@ impl Action {
             Self::Resume => "unpause",
             Self::Pause | Self::Empty | Self::Delete => self.command(),
         }
+    }
+
+    /// The request to each node.
+    fn path(self, queue: &Queue) -> String {
+        let name = if self == Self::Delete { "&name=true" } else { "" };
+        format!("/{}/{}?{}{name}", queue.kind(), self.route(), queue.query())
     }
 
     const fn wording(self) -> Wording {
@@ -109,28 +118,69 @@ pub(crate) fn delete(change_flags: ChangeFlags, words: &[String]) -> Started {
 fn change(action: Action, mut change_flags: ChangeFlags, words: &[String]) -> Started {
     let queue = Queue::named(words)?;
     change_flags.node.check()?;
-    let wording = action.wording();
-    let kind = if queue.channel.is_some() { "channel" } else { "topic" };
-    let query = queue.query();
-    let counts = |count| match wording {
-        Wording::Keeping(_) => SeekDocument { waiting: count, ..SeekDocument::default() },
-        _ => SeekDocument { dropped: count, ..SeekDocument::default() },
-    };
-    let mut path = format!("/{kind}/{}?{query}", action.route());
-    if action == Action::Delete {
-        path += "&name=true";
-    }
-    Ok(queue.run(action.command(), &change_flags.node, async {
+    let is_pause = matches!(action, Action::Pause | Action::Resume);
+    let consequence = if is_pause && !queue.is_ephemeral() { FOLLOWS_LATER } else { LEFT_OUT };
+    Ok(queue.run_saying(action.command(), &change_flags.node, consequence, async {
+        if is_pause {
+            return set_paused(action, &change_flags, &queue).await;
+        }
+        let path = action.path(&queue);
         if action == Action::Delete && delete_bare_name(&change_flags, &queue, &path).await? {
             return Ok(());
         }
         let (servers, nodes) = change_flags.node.nodes_of(&queue.topic).await?;
-        let stats = servers.get_all(&nodes, &format!("{STATS}&{query}"), Patience::Full).await;
-        match &Step::at_each(stats, &path, |stats| count(&queue, &stats, action).map(counts))[..] {
-            [] => Err(format!("no node has this {kind}")),
-            steps => change_flags.make(&servers, steps, wording).await,
+        match &steps(action, &queue, &servers, &nodes).await[..] {
+            [] => Err(format!("no node has this {}", queue.kind())),
+            steps => change_flags.make(&servers, steps, action.wording()).await,
         }
     }))
+}
+
+/// A step for each of `nodes` that has the queue, or does not answer.
+async fn steps(action: Action, queue: &Queue, servers: &Servers, nodes: &[String]) -> Vec<Step> {
+    let counts = |count| match action.wording() {
+        Wording::Keeping(_) => SeekDocument { waiting: count, ..SeekDocument::default() },
+        _ => SeekDocument { dropped: count, ..SeekDocument::default() },
+    };
+    let stats = servers.get_all(nodes, &format!("{STATS}&{}", queue.query()), Patience::Full).await;
+    Step::at_each(stats, &action.path(queue), |stats| count(queue, &stats, action).map(counts))
+}
+
+/// Pauses or resumes a queue in the cluster, and then at each node that has it.
+async fn set_paused(
+    action: Action,
+    change_flags: &ChangeFlags,
+    queue: &Queue,
+) -> Result<(), String> {
+    let node = &change_flags.node;
+    let servers = node.servers();
+    let found = node.ask::<LookupDocument>(&servers, &queue.lookup()).await;
+    let (asked, found) = found.map_err(|refused| in_one_line(&refused))?;
+    let nodes = Vec::from_iter(found.producers.iter().map(Producer::http_address));
+    let mut told = Ok(None);
+    if !change_flags.dry_run {
+        let members = node.members().await.map(|(_, members)| members).unwrap_or_default();
+        let others = if members.is_empty() { nodes.clone() } else { nodes_up(&members) };
+        let pause = Pause {
+            topic: &queue.topic,
+            channel: queue.channel.as_deref(),
+            is_paused: action == Action::Pause,
+        };
+        told = pause.tell_cluster(&servers, &[vec![asked], others].concat()).await;
+    }
+    let steps = steps(action, queue, &servers, &nodes).await;
+    if !steps.is_empty() {
+        change_flags.make(&servers, &steps, action.wording()).await?;
+    }
+    match told.map_err(|error| format!("later nodes will not follow: {error}"))? {
+        _ if !steps.is_empty() => Ok(()),
+        Some(node) => {
+            let done = if action == Action::Pause { "paused" } else { "resumed" };
+            change_flags.say(&format!("{node}: {done}: no running node has {queue}\n"));
+            change_flags.end(&[&node], &[])
+        }
+        None => Err(format!("no node has this {}", queue.kind())),
+    }
 }
 
 /// Deletes a queue that the cluster knows by name, but no running node has. Returns `false` for any

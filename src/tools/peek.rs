@@ -63,8 +63,7 @@ pub(crate) fn main(flags: PeekFlags, words: &[String]) -> Started {
     let id = single_value("id", id)?.unwrap_or_default();
     node.check()?;
     let filter = [("count", &*count), ("state", &state), ("contains", &contains), ("id", &id)];
-    let kind = if queue.channel.is_some() { "channel" } else { "topic" };
-    let path = format!("/{kind}/peek?{}&{}", queue.query(), query_of(&filter));
+    let path = format!("/{}/peek?{}&{}", queue.kind(), queue.query(), query_of(&filter));
     Ok(queue.run("peek", &node, async {
         let (servers, nodes) = node.nodes_of(&queue.topic).await?;
         let mut replies = servers.get_all(&nodes, &path, Patience::Full).await;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use grapevine_admin::words::{counted, listed, plain};
+use grapevine_admin_server::remote::down::down_nodes;
 use grapevine_admin_server::remote::patience::{Patience, split};
 use grapevine_admin_server::remote::policy_effects::{Depths, Effects, depths};
 use grapevine_admin_server::remote::servers::Servers;
@@ -73,6 +74,11 @@ pub(crate) fn main(mut change_flags: ChangeFlags, words: &[String]) -> Started {
             Verb::Set => nodes.replace(&change_flags, &old, read(Path::new(file))?).await?,
             Verb::Edit => edit(&nodes, &change_flags, &old).await?,
             Verb::Remove => nodes.replace(&change_flags, &old, String::new()).await?,
+        }
+        if !matches!(verb, Verb::Get) {
+            for node in down_nodes(&members, "and gets the policies when it is back") {
+                terminal::err(&format!("{node}\n"));
+            }
         }
         Ok(())
     }))

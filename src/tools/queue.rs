@@ -4,12 +4,13 @@ use std::fmt;
 use std::process::ExitCode;
 
 use grapevine_admin::words::{listed, plain};
-use grapevine_admin_server::remote::servers::{escaped, query_of};
+use grapevine_admin_server::remote::down::{LEFT_OUT, down_nodes};
+use grapevine_admin_server::remote::servers::{escaped, joined, query_of};
 use grapevine_config::did_you_mean;
-use grapevine_protocol::documents::{LookupDocument, TopicsDocument};
+use grapevine_protocol::documents::{LookupDocument, MembersDocument, TopicsDocument};
 use grapevine_protocol::{ChannelName, TopicName};
 
-use super::any_node::AnyNode;
+use super::any_node::{AnyNode, name_those_that_left};
 use super::command_line::run;
 
 /// Most channels that a hint lists.
@@ -46,6 +47,15 @@ impl Queue {
         }
     }
 
+    /// `topic` or `channel`, as in nsqd's routes.
+    pub(super) const fn kind(&self) -> &'static str {
+        if self.channel.is_some() { "channel" } else { "topic" }
+    }
+
+    pub(super) fn is_ephemeral(&self) -> bool {
+        self.topic.is_ephemeral() || self.channel.as_ref().is_some_and(ChannelName::is_ephemeral)
+    }
+
     pub(super) fn query(&self) -> String {
         query_of(&[
             ("topic", &self.topic),
@@ -59,19 +69,40 @@ impl Queue {
     }
 
     /// Runs the `work` of a command on this queue. If it fails and the cluster does not know the
-    /// queue, the error also names the nearest one.
+    /// queue, the error also names the nearest one. It also fails, after the work, if a node is
+    /// down.
     pub(super) fn run(
         &self,
         command: &str,
         node: &AnyNode,
         work: impl Future<Output = Result<(), String>>,
     ) -> ExitCode {
+        self.run_saying(command, node, LEFT_OUT, work)
+    }
+
+    /// The same. `consequence` says what the command means for a node that is down.
+    pub(super) fn run_saying(
+        &self,
+        command: &str,
+        node: &AnyNode,
+        consequence: &str,
+        work: impl Future<Output = Result<(), String>>,
+    ) -> ExitCode {
         run(command, async {
-            let Err(why) = work.await else { return Ok(()) };
-            Err(match self.absence(node).await {
-                Some(absence) => format!("{why}; {absence}"),
-                None => why,
-            })
+            // An nsqlookupd of NSQ knows no members.
+            let view = node.ask::<MembersDocument>(&node.servers(), "/members").await;
+            let view = view.map(|(_, view)| view).unwrap_or_default();
+            let mut errors = Vec::new();
+            if let Err(why) = work.await {
+                errors.push(why);
+                errors.extend(self.absence(node).await);
+            }
+            name_those_that_left(&view);
+            let down = down_nodes(&view.members, consequence);
+            if !down.is_empty() {
+                errors.push(joined(&down));
+            }
+            if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
         })
     }
 

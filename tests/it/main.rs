@@ -27,6 +27,7 @@ mod mistakes;
 mod nsqadmin;
 mod order;
 mod partition;
+mod pauses;
 mod queues;
 mod relay;
 mod replicated_features;

@@ -6,13 +6,15 @@ use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
 use grapevine_http::{ApiError, LookupSource};
 use grapevine_protocol::documents::SeekDocument;
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::{ChannelName, TopicName, is_ephemeral};
 use http::Method;
 use http::StatusCode;
 
 use super::failure::Failure;
 use super::upstreams::{GOSSIP, Upstreams};
+use crate::remote::down::{FOLLOWS_LATER, LEFT_OUT, down_nodes};
 use crate::remote::patience::{Patience, Replies};
+use crate::remote::pause::Pause;
 use crate::remote::replay;
 use crate::remote::servers::{Unanswered, escaped, query_of};
 use crate::remote::step::Step;
@@ -123,17 +125,40 @@ impl<'a> Change<'a> {
         format!("/{kind}/{action}?{names}{and}{}", self.more)
     }
 
-    /// Makes the change on every server that it concerns.
+    /// Makes the change on every server that it concerns. Nodes that are down count as failed.
     ///
     /// # Errors
     ///
     /// No server has made it.
     pub(super) async fn make(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let Some(consequence) = self.consequence_for_down_nodes() else {
+            return self.make_at_running(upstreams).await;
+        };
+        let members = upstreams.members(Patience::Page).await;
+        let mut report = self.make_at_running(upstreams).await?;
+        report.failed.extend(down_nodes(&members, consequence));
+        Ok(report)
+    }
+
+    /// What the change means for a node that is down; `None` if it needs no such node.
+    fn consequence_for_down_nodes(&self) -> Option<&'static str> {
+        let is_durable = !is_ephemeral(self.topic) && !self.channel.is_some_and(is_ephemeral);
+        match self.action {
+            Action::Pause | Action::Unpause if is_durable => Some(FOLLOWS_LATER),
+            Action::Create if self.channel.is_some() => Some(LEFT_OUT),
+            Action::Pause | Action::Unpause | Action::Empty | Action::Delete => Some(LEFT_OUT),
+            Action::Seek | Action::Return | Action::Drop => Some(LEFT_OUT),
+            _ => None,
+        }
+    }
+
+    async fn make_at_running(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         match self.action {
             Action::Create => self.create(upstreams).await,
             Action::Delete => self.delete(upstreams).await,
             Action::Seek => self.seek(upstreams, false).await,
-            Action::Pause | Action::Unpause | Action::Empty => self.act(upstreams).await,
+            Action::Pause | Action::Unpause => self.set_paused(upstreams).await,
+            Action::Empty => self.act(upstreams).await,
             Action::Return | Action::Drop => self.take_letters(upstreams).await,
             Action::Make => self.make_letter(upstreams).await,
             Action::Tombstone => self.tombstone(upstreams).await,
@@ -167,9 +192,17 @@ impl<'a> Change<'a> {
     async fn delete(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         let mut report = Report::default();
         // The nodes come first, because the lookups forget which nodes have the topic.
-        let nodes = self.nodes(upstreams, &mut report).await?;
+        let mut nodes = self.nodes(upstreams, &mut report).await?;
         report.add(self.tell_lookups(upstreams).await, GONE);
-        report.add(upstreams.post(&nodes, &self.path("delete")).await, GONE);
+        let mut path = self.path("delete");
+        if !upstreams.has_only_nodes() {
+            // The cluster's pause ends with the name, and some node must hear of that.
+            path += "&name=true";
+            if nodes.is_empty() {
+                nodes.extend(self.any_nodes(upstreams).await.into_iter().flatten().next());
+            }
+        }
+        report.add(upstreams.post(&nodes, &path).await, GONE);
         report.or_failure("nsqd", self.not_found())
     }
 
@@ -189,6 +222,28 @@ impl<'a> Change<'a> {
             report.lacking = report.failed.extract_if(.., lacks).collect();
         }
         report.or_failure("nsqd", self.not_found())
+    }
+
+    /// Tells the cluster, and then each node of the topic. An admin for some named nodes changes
+    /// only these.
+    async fn set_paused(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        if upstreams.has_only_nodes() {
+            return self.act(upstreams).await;
+        }
+        let is_paused = self.action == Action::Pause;
+        let pause = Pause { topic: self.topic, channel: self.channel, is_paused };
+        let told = pause.tell_cluster(&upstreams.servers, &self.any_nodes(upstreams).await?).await;
+        match (self.act(upstreams).await, told) {
+            (Ok(mut report), Err(error)) if report.failed.is_empty() => {
+                report.failed.push(error);
+                Ok(report)
+            }
+            // No running node has the queue.
+            (Err(failure), Ok(Some(node))) if failure.refusal().is_some() => {
+                Ok(Report { done: vec![node], ..Report::default() })
+            }
+            (report, _) => report,
+        }
     }
 
     async fn take_letters(&self, upstreams: &Upstreams) -> Result<Report, Failure> {

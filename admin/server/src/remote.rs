@@ -1,6 +1,8 @@
 //! Requests to nodes and lookups, which the web admin shares with the command-line tools.
 
+pub mod down;
 pub mod patience;
+pub mod pause;
 pub mod policy_effects;
 pub mod replay;
 pub mod secret;

@@ -125,7 +125,7 @@ impl Upstreams {
     }
 
     /// The members that the lookups see. NSQ's own lookups have none.
-    async fn members(&self, patience: Patience) -> Vec<Member> {
+    pub(super) async fn members(&self, patience: Patience) -> Vec<Member> {
         if let Some(gossip) = &self.gossip {
             return gossip.members().members;
         }

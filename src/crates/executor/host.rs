@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_broker::{FileOptions, IdSource, Now, StoredTopic, Topic, TopicOwner, Wakes};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, ReplicaTarget, Replicator};
+use grapevine_replication::{Chapter, ReplicaTarget, Replicator, Subject};
 use grapevine_storage::{Disk, LockGuard, LogOptions};
 
 use crate::{ExecutorState, Waiters};
@@ -95,6 +95,11 @@ pub trait Host {
 
     /// Whether a replica of this topic retains finished messages, for replays after a failover.
     fn keeps_history(&self, topic: &TopicName) -> bool;
+
+    /// Whether a topic or channel must begin paused, whatever the replicator's settings say.
+    fn is_paused_in_cluster(&self, _queue: &Subject) -> bool {
+        false
+    }
 
     /// All chapters that have a folder.
     fn chapters(&self) -> io::Result<Vec<Chapter>>;

@@ -41,7 +41,8 @@ impl UnsavedSettings {
 impl<H: Host> Executor<'_, H> {
     /// Whether the latest setting in the cluster pauses a topic or channel.
     pub(crate) fn is_paused(self, subject: &Subject) -> bool {
-        self.host().replicator().settings().is_paused(subject)
+        self.host().is_paused_in_cluster(subject)
+            || self.host().replicator().settings().is_paused(subject)
     }
 
     /// Tells all nodes of a pause, of its end, or of a deletion.
@@ -74,6 +75,30 @@ impl<H: Host> Executor<'_, H> {
         replicator.factor_setting(topic) == Some(factor_setting)
     }
 
+    /// All replication factors, as their file has them.
+    pub fn factors_text(self) -> String {
+        let replicator = self.host().replicator();
+        String::from_iter(replicator.factor_settings().map(|(topic, factor_setting)| {
+            let FactorSetting { at, node, factor } = factor_setting;
+            format!("{topic} {at} {node} {factor}\n")
+        }))
+    }
+
+    /// Takes the newer replication factors of a [`factors_text`](Self::factors_text).
+    pub fn merge_factors(self, text: &str) {
+        for line in text.lines() {
+            match parse_factor(line) {
+                Some((topic, factor_setting)) => {
+                    self.submit(Input::FactorSetting { topic: &topic, factor_setting })
+                }
+                None => warn!(
+                    file = FACTORS_FILE,
+                    line, "invalid replication factor of a topic; line skipped"
+                ),
+            }
+        }
+    }
+
     /// Writes the files that lack new settings or replication factors.
     pub fn save_settings(self) {
         let host = self.host();
@@ -90,14 +115,7 @@ impl<H: Host> Executor<'_, H> {
             }
         }
         if unsaved.has_factors.swap(false, Ordering::Relaxed) {
-            let text = String::from_iter(host.replicator().factor_settings().map(
-                |(topic, factor_setting)| {
-                    format!(
-                        "{topic} {} {} {}\n",
-                        factor_setting.at, factor_setting.node, factor_setting.factor
-                    )
-                },
-            ));
+            let text = self.factors_text();
             if let Err(error) = host.replace_file(FACTORS_FILE, text.as_bytes(), host.is_fsync()) {
                 unsaved.note_factor();
                 error!(%error, "cannot save the replication factors of topics; trying again");
@@ -112,17 +130,7 @@ impl<H: Host> Executor<'_, H> {
     /// A file cannot be read.
     pub fn load_settings(self) -> io::Result<()> {
         let read = |file| self.host().read_file(file).map(Option::unwrap_or_default);
-        for line in String::from_utf8_lossy(&read(FACTORS_FILE)?).lines() {
-            match parse_factor(line) {
-                Some((topic, factor_setting)) => {
-                    self.submit(Input::FactorSetting { topic: &topic, factor_setting })
-                }
-                None => warn!(
-                    file = FACTORS_FILE,
-                    line, "invalid replication factor of a topic; line skipped"
-                ),
-            }
-        }
+        self.merge_factors(&String::from_utf8_lossy(&read(FACTORS_FILE)?));
         for line in String::from_utf8_lossy(&read(SETTINGS_FILE)?).lines() {
             match parse(line) {
                 Some((subject, setting)) => self.submit(Input::Setting(&subject, setting)),

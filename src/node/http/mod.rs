@@ -10,6 +10,7 @@ pub(super) mod gateway;
 mod lookup;
 mod message;
 mod metrics;
+mod pauses;
 mod peek;
 mod policy;
 mod publish;
@@ -149,6 +150,8 @@ fn own_routes() -> Routes<Arc<Node>> {
         .probe("/health/troubles", status::troubles)
         .probe("/health/report", report::show)
         .post("/members/forget", replicas::forget_member)
+        .post("/cluster/pause", pauses::pause)
+        .post("/cluster/unpause", pauses::unpause)
         .get("/topic/replicas", replicas::of_topic)
         .post("/topic/replicas", replicas::set_factor)
         .get("/topic/peek", peek::of_topic)

@@ -13,6 +13,7 @@ use grapevine_http::{ApiError, Outcome, Query, empty};
 use grapevine_net::task;
 use grapevine_protocol::documents::DROPPED_HEADER;
 use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::Subject;
 use tracing::info;
 
 use super::replay::{drops, refusal};
@@ -20,7 +21,7 @@ use crate::node::lookup::api::topic_and_channel;
 use crate::node::topic::SeekRequest;
 use crate::node::{Node, Topic};
 
-const TOPIC_NOT_FOUND: ApiError = ApiError::not_found("TOPIC_NOT_FOUND");
+pub(super) const TOPIC_NOT_FOUND: ApiError = ApiError::not_found("TOPIC_NOT_FOUND");
 pub(super) const CHANNEL_NOT_FOUND: ApiError = ApiError::not_found("CHANNEL_NOT_FOUND");
 
 pub(super) async fn create_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
@@ -33,10 +34,15 @@ pub(super) async fn create_topic(State(node): State<Arc<Node>>, query: Query) ->
 
 pub(super) async fn delete_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let name = query.require("topic", "MISSING_ARG_TOPIC")?;
-    if delete_name(&node, &query, name, None)? && node.registry.existing_topic(name).is_none() {
+    let queue = Subject::Topic(TopicName::new(name).map_err(|_| TOPIC_NOT_FOUND)?);
+    delete(&node, &query, &queue, || delete_topic_here(&node, &query, name)).await
+}
+
+fn delete_topic_here(node: &Node, query: &Query, name: &str) -> Outcome {
+    if delete_name(node, query, name, None)? && node.registry.existing_topic(name).is_none() {
         return Ok(empty());
     }
-    let stats = existing_topic(&node, name)?.stats(&|_| true);
+    let stats = existing_topic(node, name)?.stats(&|_| true);
     let messages = stats.depth + stats.channels.iter().map(|it| it.unfinished()).sum::<u64>();
     if node.registry.delete_topic(name) {
         Ok(dropped(name, None, messages))
@@ -54,11 +60,17 @@ pub(super) async fn empty_topic(State(node): State<Arc<Node>>, query: Query) -> 
 }
 
 pub(super) async fn pause_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    set_topic_paused(&node, &query, true)
+    let name = query.require("topic", "MISSING_ARG_TOPIC")?;
+    existing_topic(&node, name)?.set_paused(true);
+    Ok(empty())
 }
 
 pub(super) async fn unpause_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    set_topic_paused(&node, &query, false)
+    let name = query.require("topic", "MISSING_ARG_TOPIC")?;
+    let topic = existing_topic(&node, name)?;
+    node.registry.release_pause(Subject::Topic(topic.name().clone())).await;
+    topic.set_paused(false);
+    Ok(empty())
 }
 
 /// `from` is an extension: the place where a new channel begins.
@@ -77,12 +89,32 @@ pub(super) async fn create_channel(State(node): State<Arc<Node>>, query: Query) 
 
 pub(super) async fn delete_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let (topic, channel) = topic_and_channel(&query)?;
-    let is_here =
-        node.registry.existing_topic(&topic).is_some_and(|it| it.channels().contains(&channel));
-    if delete_name(&node, &query, &topic, Some(&channel))? && !is_here {
-        return Ok(empty());
+    let queue = Subject::Channel(topic.clone(), channel.clone());
+    let delete_here = || {
+        let is_here =
+            node.registry.existing_topic(&topic).is_some_and(|it| it.channels().contains(&channel));
+        if delete_name(&node, &query, &topic, Some(&channel))? && !is_here {
+            return Ok(empty());
+        }
+        drop_messages(&node, &query, |topic, channel| topic.channels().delete(channel))
+    };
+    delete(&node, &query, &queue, delete_here).await
+}
+
+/// Deletes a queue. The cluster's pauses end with its name, so that a new one does not begin paused.
+async fn delete(
+    node: &Node,
+    query: &Query,
+    queue: &Subject,
+    delete_here: impl FnOnce() -> Outcome,
+) -> Outcome {
+    if query.first("name") == Some("true") {
+        // This comes first, because the queue's consumers may create it again at once.
+        node.registry.release_pauses_within(queue).await;
     }
-    drop_messages(&node, &query, |topic, channel| topic.channels().delete(channel))
+    let deleted = delete_here()?;
+    node.registry.release_pauses_with_name(queue).await;
+    Ok(deleted)
 }
 
 /// With `name=true`, deletes the name that the cluster keeps of a topic or channel. Returns whether
@@ -109,6 +141,10 @@ pub(super) async fn pause_channel(State(node): State<Arc<Node>>, query: Query) -
 }
 
 pub(super) async fn unpause_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
+    let (topic, channel) = topic_of_channel(&node, &query)?;
+    if topic.channels().contains(&channel) {
+        node.registry.release_pause(Subject::Channel(topic.name().clone(), channel)).await;
+    }
     on_channel(&node, &query, |topic, channel| topic.channels().set_paused(channel, false))
 }
 
@@ -124,12 +160,6 @@ pub(super) fn topic_name(query: &Query) -> Result<TopicName, ApiError> {
 
 fn existing_topic(node: &Node, name: &str) -> Result<Arc<Topic>, ApiError> {
     node.registry.existing_topic(name).ok_or(TOPIC_NOT_FOUND)
-}
-
-fn set_topic_paused(node: &Node, query: &Query, is_paused: bool) -> Outcome {
-    let name = query.require("topic", "MISSING_ARG_TOPIC")?;
-    existing_topic(node, name)?.set_paused(is_paused);
-    Ok(empty())
 }
 
 pub(super) fn topic_of_channel(

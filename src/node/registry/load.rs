@@ -44,7 +44,7 @@ impl Registry {
         match failed.into_inner() {
             Some(error) => Err(error),
             None if self.startup.is_cancelled() => Err(io::ErrorKind::Interrupted.into()),
-            None => Ok(highest_id.into_inner()),
+            None => self.load_pauses().map(|()| highest_id.into_inner()),
         }
     }
 

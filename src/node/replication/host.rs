@@ -8,7 +8,7 @@ use std::sync::Arc;
 use grapevine_broker::{FileOptions, IdSource, Now, TopicOwner, Wakes};
 use grapevine_executor::{ExecutorState, Host};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, ReplicaTarget, Replicator};
+use grapevine_replication::{Chapter, ReplicaTarget, Replicator, Subject};
 use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions};
 use parking_lot::MutexGuard;
 use tracing::warn;
@@ -70,6 +70,10 @@ impl Host for Registry {
 
     fn keeps_history(&self, topic: &TopicName) -> bool {
         self.policies.policies().rules(topic, None).retention.is_some() && !self.disk_space.is_low()
+    }
+
+    fn is_paused_in_cluster(&self, queue: &Subject) -> bool {
+        self.pauses.is_paused(queue)
     }
 
     fn chapters(&self) -> io::Result<Vec<Chapter>> {

@@ -234,6 +234,14 @@ impl Registry {
         self.executor().set_factor(topic, replicas)
     }
 
+    /// Takes the replication factors of another node that are newer.
+    pub(crate) fn merge_replication_factors(&self, text: &str) {
+        if !text.is_empty() {
+            self.executor().merge_factors(text);
+            self.activate_replication();
+        }
+    }
+
     /// Whether a node that leaves has a reason to wait: another node may take messages that only
     /// nodes which leave have. A node that is down, and has not said goodbye, may come back.
     pub(crate) fn is_handing_over(&self) -> bool {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use grapevine_broker::{ConsumerId, ConsumerSettings, SubscribeError, Unsubscribed};
 use grapevine_net::task;
 use grapevine_protocol::{ChannelName, Moment};
+use grapevine_replication::Subject;
 use tracing::info;
 
 use super::{Topic, close_all};
@@ -76,10 +77,20 @@ impl<'a> Channels<'a> {
         self.topic.unlocked().await;
     }
 
-    /// Creates channels together, so that each gets the topic's backlog.
+    /// Creates channels together, so that each gets the topic's backlog. Those that the cluster has
+    /// paused begin paused.
     fn create_all(self, channels: &[ChannelName]) {
-        let created =
-            self.topic.change(|core, now, wakes| core.create_channels(channels, now, wakes));
+        let topic = self.topic;
+        let created = topic.change(|core, now, wakes| {
+            let created = core.create_channels(channels, now, wakes);
+            for channel in &created {
+                let queue = Subject::Channel(topic.name.clone(), channel.clone());
+                if topic.registry.pauses.is_paused(&queue) {
+                    core.set_channel_paused(channel, true, wakes);
+                }
+            }
+            created
+        });
         self.announce_created(&created);
     }
 

@@ -1,4 +1,4 @@
-//! Work that no request asks for: timers, checkpoints, disk space, health, policies.
+//! Work that no request asks for: timers, checkpoints, disk space, health, policies, pauses.
 
 pub(super) mod active;
 pub(super) mod alone;
@@ -11,6 +11,7 @@ mod exchange;
 pub(super) mod handles;
 pub(super) mod health;
 pub(super) mod neighbours;
+pub(super) mod pauses;
 pub(super) mod policies;
 pub(super) mod statsd;
 pub(super) mod timer_task;

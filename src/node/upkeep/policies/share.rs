@@ -1,9 +1,15 @@
-//! Exchanges policies with other nodes.
+//! Exchanges policies, pauses and replication factors with other nodes.
 //!
-//! Every few seconds a node and a random member send each other their policies, and both keep the
-//! newer ones. After a change a node also calls some members at once. So a change reaches all nodes
-//! after a few rounds, even nodes that were away. A node that starts asks at once.
+//! Every few seconds a node and a random member compare these settings, and both keep the newer
+//! ones. After a change a node also calls some members at once. So a change reaches all nodes after
+//! a few rounds, even nodes that were away. A node that starts asks at once.
+//!
+//! ```text
+//! both nodes   policies | digest of the rest | if the digests differ: pauses | factors | done
+//! ```
+//! Older builds close the stream after the policies.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,19 +20,30 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::side::POLICIES;
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::documents::MemberState;
+use grapevine_protocol::stable_hash;
 use rand::seq::IteratorRandom as _;
+use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, timeout};
 use tracing::{debug, warn};
 
 use super::Document;
 use crate::node::registry::Registry;
-use crate::node::upkeep::exchange::{accept, call};
+use crate::node::upkeep::exchange::{Exchange, TIME_MAX};
 
 /// Time between two exchanges that a node begins.
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Number of members that are told of a change at once.
 const NOTIFIED_MAX: usize = 8;
+
+/// Most members that are told of a pause before its request is answered. They tell the others.
+const AWAITED_MAX: usize = 32;
+
+/// Time between two searches for members that have come back, in a cluster that has had a pause.
+const ARRIVALS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Longest text of pauses or of replication factors. 10,000 lines of either are shorter.
+const TEXT_BYTES_MAX: usize = 4 << 20;
 
 /// How long publishes and new topics wait for the first exchange, since a member may hang.
 const FIRST_EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -36,8 +53,9 @@ const FIRST_EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 const FIRST_SYNC_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl Registry {
-    /// Holds a publish right after a start, until the node has the policies of the cluster. They
-    /// may have changed while it was down, also for the topics that it has.
+    /// Holds a publish or a subscription right after a start, until the node has the policies and
+    /// pauses of the cluster. They may have changed while it was down, also for the topics that it
+    /// has.
     #[inline] // for each publish over HTTP
     pub(crate) async fn wait_for_policies(self: &Arc<Self>) {
         if self.policies.wait_after_start.initialized() {
@@ -72,9 +90,28 @@ impl Registry {
         };
         self.policies.first_exchange.get_or_init(exchange).await;
     }
+
+    /// Tells the other nodes of a change, and waits a moment for them to apply it. So the next
+    /// request finds it at any node.
+    pub(in crate::node) async fn share_with_all(self: &Arc<Self>) {
+        let calls = Vec::from_iter(
+            some_members(self, AWAITED_MAX)
+                .into_iter()
+                .map(|address| task::spawn(exchange_with(Arc::clone(self), address))),
+        );
+        let all = async {
+            for call in calls {
+                let _ = call.await; // the regular exchanges make up for one that has failed
+            }
+        };
+        if timeout(FIRST_EXCHANGE_TIME_MAX, all).await.is_err() {
+            debug!("not all members have taken a change in time");
+        }
+        self.policies.changed.notify_one();
+    }
 }
 
-/// Exchanges policies, for ever.
+/// Exchanges the settings, for ever.
 pub(in crate::node) async fn run(registry: Arc<Registry>) {
     let first_exchange = async {
         // The wait counts from the start, and not from the first publish.
@@ -89,30 +126,98 @@ async fn exchange_regularly(registry: &Arc<Registry>) {
     let mut streams = registry.cluster.handle().take_streams(POLICIES);
     let mut rounds = tokio::time::interval(EXCHANGE_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut searches = tokio::time::interval(ARRIVALS_INTERVAL);
+    searches.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut arrivals = Arrivals::default();
     loop {
-        let calls = tokio::select! {
+        let addresses = tokio::select! {
             Some(stream) = streams.recv() => {
-                let registry = Arc::clone(registry);
-                task::spawn(async move {
-                    let own = |node| frame_for(&registry, node);
-                    let theirs = accept(registry.cluster.handle(), POLICIES, stream, own).await;
-                    adopt(registry, theirs).await;
-                });
+                task::spawn(answer(Arc::clone(registry), stream));
                 continue;
             }
-            _ = rounds.tick() => 1,
-            () = registry.policies.changed.notified() => NOTIFIED_MAX,
+            _ = rounds.tick() => {
+                if registry.pauses.is_unsaved() {
+                    let registry = Arc::clone(registry);
+                    let _ = task::blocking(move || registry.save_pauses()).await;
+                }
+                some_members(registry, 1)
+            }
+            () = registry.policies.changed.notified() => some_members(registry, NOTIFIED_MAX),
+            _ = searches.tick(), if !registry.pauses.is_empty() => arrivals.find(registry),
         };
-        for address in some_members(registry, calls) {
+        for address in addresses {
             task::spawn(exchange_with(Arc::clone(registry), address));
         }
     }
 }
 
+/// Finds the nodes that have just come within reach. One without seeds, or one that was in a
+/// network partition, does not ask for the pauses by itself.
+#[derive(Default)]
+struct Arrivals {
+    /// The nodes that were alive at the last search, each with its epoch.
+    known: BTreeSet<(NodeId, u64)>,
+}
+
+impl Arrivals {
+    /// The addresses to call. In a large cluster only a few nodes call each arrival.
+    fn find(&mut self, registry: &Registry) -> Vec<SocketAddr> {
+        let handle = registry.cluster().handle();
+        let me = handle.identity().0;
+        let mut nodes = handle.members();
+        nodes.retain(|member| {
+            let is_nsqd = member.record.as_ref().is_some_and(|it| it.producer.tcp_port != 0);
+            is_nsqd && member.node != me && member.state == MemberState::Alive
+        });
+        let alive = nodes.iter().map(|member| (member.node, member.epoch)).collect();
+        let known = std::mem::replace(&mut self.known, alive);
+        let chosen = nodes.iter().sample(&mut rand::rng(), NOTIFIED_MAX).into_iter();
+        let arrived = chosen.filter(|member| !known.contains(&(member.node, member.epoch)));
+        arrived.map(|member| member.address).collect()
+    }
+}
+
 async fn exchange_with(registry: Arc<Registry>, address: SocketAddr) {
-    let own = |node| frame_for(&registry, node);
-    let theirs = call(registry.cluster.handle(), POLICIES, address, own).await;
-    adopt(registry, theirs).await;
+    exchange(&registry, Exchange::open(registry.cluster.handle(), POLICIES, address)).await;
+}
+
+async fn answer(registry: Arc<Registry>, stream: TcpStream) {
+    exchange(&registry, Exchange::answer(registry.cluster.handle(), POLICIES, stream)).await;
+}
+
+async fn exchange(registry: &Arc<Registry>, opening: impl Future<Output = io::Result<Exchange>>) {
+    let exchanged = timeout(TIME_MAX, async {
+        let mut stream = opening.await?;
+        let theirs = stream.swap(&frame_for(registry, stream.node())).await?;
+        adopt(Arc::clone(registry), &theirs).await;
+        exchange_the_rest(registry, &mut stream).await
+    });
+    if let Err(error) = exchanged.await.unwrap_or_else(|late| Err(late.into())) {
+        debug!(%error, "cannot exchange all settings");
+    }
+}
+
+/// Exchanges pauses and replication factors, if the nodes differ in them.
+async fn exchange_the_rest(registry: &Arc<Registry>, stream: &mut Exchange) -> io::Result<()> {
+    let pauses = registry.pauses.text();
+    let factors = registry.executor().factors_text();
+    let digest =
+        [&pauses, &factors].map(|text| stable_hash(text.as_bytes()).to_be_bytes()).concat();
+    if stream.swap(&digest).await? == digest {
+        return Ok(());
+    }
+    let pauses = stream.swap_text(&pauses, TEXT_BYTES_MAX).await?;
+    let factors = stream.swap_text(&factors, TEXT_BYTES_MAX).await?;
+    let registry = Arc::clone(registry);
+    let merged = task::blocking(move || {
+        registry.merge_replication_factors(&factors);
+        if registry.merge_pauses(&pauses) {
+            registry.policies.changed.notify_one();
+        }
+    });
+    merged.await.map_err(io::Error::other)?;
+    // The other node may be waiting for this one to apply a pause.
+    stream.swap(&[]).await.map(drop)
 }
 
 /// The policies as `node` can read them. A node whose version is not known yet may be an older one,
@@ -138,12 +243,9 @@ fn some_members(registry: &Registry, count: usize) -> Vec<SocketAddr> {
 }
 
 /// Puts the policies of another node in force if they are newer.
-async fn adopt(registry: Arc<Registry>, exchanged: io::Result<(NodeId, Vec<u8>)>) {
-    let theirs = match exchanged.map(|(_, frame)| Document::decode(&frame)) {
-        Ok(Some(theirs)) if theirs.replaces(&registry.policies.document()) => theirs,
-        Ok(_) => return,
-        Err(error) => return debug!(%error, "cannot exchange policies"),
-    };
+async fn adopt(registry: Arc<Registry>, frame: &[u8]) {
+    let known = registry.policies.document();
+    let Some(theirs) = Document::decode(frame).filter(|it| it.replaces(&known)) else { return };
     let taken = task::blocking(move || registry.adopt_policies(theirs));
     if let Ok(Err(error)) = taken.await {
         warn!(%error, "another node has policies that this build cannot read");

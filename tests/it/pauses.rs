@@ -1,0 +1,219 @@
+//! Pauses of the whole cluster, and commands while a node is away.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, request};
+
+const SOON: Duration = Duration::from_secs(30);
+
+/// A cluster in which the first `hosts` nodes have `t/c`.
+fn cluster(count: usize, hosts: usize, flags: &[&str]) -> Cluster {
+    let cluster = Cluster::with(count, flags);
+    for node in &cluster.nodes[..hosts] {
+        node.create_channel("t", "c");
+    }
+    cluster.wait_until_agreed(SOON);
+    cluster
+}
+
+fn is_paused(node: &Nsqd) -> bool {
+    node.channel_stats("t", "c")["paused"] == true
+}
+
+/// Whether `t/c` begins paused at a node that gets it now.
+fn begins_paused(node: &Nsqd) -> bool {
+    node.create_channel("t", "c");
+    is_paused(node)
+}
+
+fn topic_stats(node: &Nsqd) -> Value {
+    node.get("/stats?format=json&topic=t").json()["topics"][0].clone()
+}
+
+/// Kills a node, and waits until the first other one knows that.
+fn kill(cluster: &mut Cluster, index: usize) {
+    cluster.nodes[index].kill();
+    let other = &cluster.nodes[usize::from(index == 0)];
+    eventually(SOON, "the node is down", || other.get("/members").text().contains("\"down\""));
+}
+
+fn admin(node: &Nsqd, method: &str, body: &str) -> String {
+    let answer = request(&node.http(), method, "/admin/api/topics/t/c", &[], body.as_bytes());
+    let answer = answer.expect("an answer");
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    answer.text()
+}
+
+#[test]
+fn a_node_that_gets_the_topic_or_joins_during_a_pause_begins_paused() {
+    if is_reference() {
+        return;
+    }
+    let cluster = cluster(2, 1, &[]);
+    assert_says(&cluster.nodes[0], "pause t/c", 0, "paused");
+    assert_says(&cluster.nodes[0], "pause t", 0, "paused");
+    let joined = Nsqd::start(&[&format!("-gossip-seed-address={}", cluster.nodes[1].gossip())]);
+    for node in [&cluster.nodes[1], &joined] {
+        node.post_ok("/pub?topic=t", b"x");
+        assert!(is_paused(node) && topic_stats(node)["paused"] == true);
+    }
+    assert_says(&cluster.nodes[1], "resume t/c", 0, "resumed");
+    eventually(SOON, "the channel is resumed", || !is_paused(&joined));
+    assert_eq!(topic_stats(&joined)["paused"], true);
+}
+
+#[test]
+fn a_node_that_comes_back_follows_the_pause_and_the_resume_that_it_has_missed() {
+    if is_reference() {
+        return;
+    }
+    // Node 0 has no seeds, so the other one must find it.
+    for away in [1, 0] {
+        let mut cluster = cluster(2, 2, &[]);
+        for (command, is_to_pause) in [("pause t/c", true), ("resume t/c", false)] {
+            kill(&mut cluster, away);
+            let name = cluster.nodes[away].http();
+            assert_says(&cluster.nodes[1 - away], command, 1, &format!("{name}: the node is down"));
+            cluster.nodes[away].launch();
+            eventually(SOON, command, || is_paused(&cluster.nodes[away]) == is_to_pause);
+            cluster.wait_until_known(SOON, &[0, 1]);
+        }
+    }
+}
+
+#[test]
+fn a_pause_outlives_a_restart_of_all_nodes_and_reaches_a_queue_without_a_running_node() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = cluster(2, 1, &[]);
+    assert!(cluster.nodes[0].terminate().success());
+    cluster.wait_until_known(SOON, &[1]);
+    assert_says(&cluster.nodes[1], "pause t/c", 0, "no running node has t/c");
+    assert_says(&cluster.nodes[1], "pause t/c", 0, &cluster.nodes[0].gossip());
+    cluster.nodes[1].kill();
+    cluster.nodes[0].launch();
+    cluster.nodes[1].launch();
+    assert!(begins_paused(&cluster.nodes[1]));
+    eventually(SOON, "the first node follows", || is_paused(&cluster.nodes[0]));
+}
+
+#[test]
+fn the_routes_of_nsqd_change_one_node() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = cluster(4, 2, &[]);
+    cluster.nodes[0].post_ok("/channel/pause?topic=t&channel=c", b"");
+    assert!(!is_paused(&cluster.nodes[1]) && !begins_paused(&cluster.nodes[2]));
+    assert!(!cluster.nodes[0].data_path().join("cluster-pauses").exists());
+
+    cluster.nodes[3].post_ok("/cluster/pause?topic=t&channel=c", b"");
+    eventually(SOON, "all are paused", || cluster.nodes[..3].iter().all(is_paused));
+    cluster.nodes[1].post_ok("/channel/unpause?topic=t&channel=c", b"");
+    cluster.nodes[1].restart();
+    assert!(is_paused(&cluster.nodes[0]) && !is_paused(&cluster.nodes[1]));
+    assert!(!begins_paused(&cluster.nodes[3]), "NSQ's tools resume each node by itself");
+}
+
+#[test]
+fn a_pause_ends_with_the_name_of_its_queue() {
+    if is_reference() {
+        return;
+    }
+    let cluster = cluster(2, 2, &[]);
+    let [first, second] = &cluster.nodes[..] else { unreachable!() };
+    assert_says(first, "pause t/c", 0, "paused");
+    second.post_ok("/topic/delete?topic=t", b"");
+    assert!(begins_paused(second), "the first node still had the channel");
+    for deletion in ["delete t/c", "delete t"] {
+        cluster.wait_until_agreed(SOON);
+        assert_says(first, "pause t/c", 0, "paused");
+        assert_says(first, deletion, 0, "deleted");
+        assert!(!begins_paused(first) && !begins_paused(second), "{deletion}");
+    }
+    cluster.wait_until_agreed(SOON);
+    assert_says(first, "pause t/c", 0, "paused");
+    for node in [first, second] {
+        node.post_ok("/channel/delete?topic=t&channel=c", b"");
+    }
+    let file = first.data_path().join("cluster-pauses");
+    eventually(SOON, "the pause ends", || {
+        std::fs::read_to_string(&file).unwrap().contains("released")
+    });
+    assert!(!begins_paused(first));
+}
+
+#[test]
+fn a_failover_follows_the_pause_of_the_cluster() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = cluster(2, 1, &["-replicas=2", "-min-replicas=2"]);
+    eventually(SOON, "a replica", || cluster.nodes[0].post("/pub?topic=t", b"x").status == 200);
+    assert_says(&cluster.nodes[0], "pause t", 0, "paused");
+    assert_says(&cluster.nodes[0], "pause t/c", 0, "paused");
+    cluster.nodes[0].kill();
+    let heir = &cluster.nodes[1];
+    eventually(SOON, "the failover", || {
+        topic_stats(heir)["channels"][0]["depth"].as_u64() > Some(0)
+    });
+    assert!(is_paused(heir) && topic_stats(heir)["paused"] == true);
+}
+
+#[test]
+fn an_ephemeral_or_unknown_queue_has_no_pause_in_the_cluster() {
+    if is_reference() {
+        return;
+    }
+    let node = Nsqd::start(&[]);
+    let _consumer = node.consumer("t", "c#ephemeral", 0);
+    assert_says(&node, "pause t/c#ephemeral", 0, "paused");
+    for (query, code) in [
+        ("topic=t&channel=c%23ephemeral", "EPHEMERAL_HAS_NO_CLUSTER_PAUSE"),
+        ("topic=t&channel=", "INVALID_ARG_CHANNEL"),
+        ("topic=t&channel=d", "CHANNEL_NOT_FOUND"),
+        ("topic=u", "TOPIC_NOT_FOUND"),
+    ] {
+        assert_eq!(node.post(&format!("/cluster/pause?{query}"), b"").json()["message"], code);
+    }
+    assert!(!node.data_path().join("cluster-pauses").exists());
+}
+
+#[test]
+fn commands_and_the_admin_name_a_node_that_is_down() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = cluster(3, 2, &[]);
+    kill(&mut cluster, 1);
+    let node = &cluster.nodes[0];
+    let down = format!("{}: the node is down", cluster.nodes[1].http());
+    for command in ["peek t/c", "dead list t/c", "seek t/c newest", "empty t/c"] {
+        assert_says(node, command, 1, &down);
+    }
+    assert!(admin(node, "POST", r#"{"action":"pause"}"#).contains(&down));
+    assert!(begins_paused(&cluster.nodes[2]));
+    assert!(admin(node, "DELETE", "").contains(&down));
+    assert!(!begins_paused(node));
+    assert_says(node, "delete t", 1, &down);
+}
+
+#[test]
+fn a_node_that_joins_has_the_replication_factors_before_its_first_topic() {
+    if is_reference() {
+        return;
+    }
+    let first = Nsqd::start(&[]);
+    // Their text is longer than a frame.
+    let topics = Vec::from_iter((0..400).map(|number| format!("{number:060}")));
+    for topic in &topics {
+        first.post_ok(&format!("/topic/replicas?topic={topic}&n=2"), b"");
+    }
+    let joined = Nsqd::start(&[&format!("-gossip-seed-address={}", first.gossip())]);
+    joined.post_ok(&format!("/topic/create?topic={}", topics[399]), b"");
+    let factor = joined.get(&format!("/topic/replicas?topic={}", topics[399])).json();
+    assert_eq!(factor["replicas"], 2, "{factor}");
+}
