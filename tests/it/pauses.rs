@@ -36,7 +36,8 @@ fn topic_stats(node: &Nsqd) -> Value {
 fn kill(cluster: &mut Cluster, index: usize) {
     cluster.nodes[index].kill();
     let other = &cluster.nodes[usize::from(index == 0)];
-    eventually(SOON, "the node is down", || other.get("/members").text().contains("\"down\""));
+    let is_down = || other.get("/members").text().contains(r#""state":"down""#);
+    eventually(SOON, "the node is down", is_down);
 }
 
 fn admin(node: &Nsqd, method: &str, body: &str) -> String {
@@ -77,7 +78,11 @@ fn a_node_that_comes_back_follows_the_pause_and_the_resume_that_it_has_missed() 
             let name = cluster.nodes[away].http();
             assert_says(&cluster.nodes[1 - away], command, 1, &format!("{name}: the node is down"));
             cluster.nodes[away].launch();
-            eventually(SOON, command, || is_paused(&cluster.nodes[away]) == is_to_pause);
+            if away == 0 {
+                cluster.wait_until_known(SOON, &[0, 1]);
+            }
+            let _consumer = cluster.nodes[away].consumer("t", "c", 1);
+            assert_eq!(is_paused(&cluster.nodes[away]), is_to_pause, "before the first consumer");
             cluster.wait_until_known(SOON, &[0, 1]);
         }
     }

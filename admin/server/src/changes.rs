@@ -135,9 +135,17 @@ impl<'a> Change<'a> {
             return self.make_at_running(upstreams).await;
         };
         let members = upstreams.members(Patience::Page).await;
-        let mut report = self.make_at_running(upstreams).await?;
-        report.failed.extend(down_nodes(&members, consequence));
-        Ok(report)
+        let down = down_nodes(&members, consequence);
+        match self.make_at_running(upstreams).await {
+            Ok(report) => Ok(Report { failed: [report.failed, down].concat(), ..report }),
+            // A node that is down may have what the running ones lack.
+            Err(Failure::Refused(error))
+                if error.status == StatusCode::NOT_FOUND && !down.is_empty() =>
+            {
+                Err(Failure::Upstream { kind: "nsqd", errors: down })
+            }
+            Err(failure) => Err(failure),
+        }
     }
 
     /// What the change means for a node that is down; `None` if it needs no such node.

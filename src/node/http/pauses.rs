@@ -37,7 +37,7 @@ async fn set_paused(node: &Node, query: &Query, is_paused: bool) -> Outcome {
     }
     let registry = &node.registry;
     // A request must win against those that were made while this node was down.
-    registry.wait_for_policies().await;
+    registry.wait_for_pauses().await;
     // A pause can always be ended, even if its name has got lost.
     if !registry.is_named(&queue) && !registry.pauses.is_paused(&queue) {
         return Err(not_found);

@@ -101,7 +101,7 @@ pub(super) async fn delete_channel(State(node): State<Arc<Node>>, query: Query) 
     delete(&node, &query, &queue, delete_here).await
 }
 
-/// Deletes a queue. The cluster's pauses end with its name, so that a new one does not begin paused.
+/// Deletes a queue. The cluster's pauses end with its name, so that a new one begins unpaused.
 async fn delete(
     node: &Node,
     query: &Query,

@@ -57,8 +57,7 @@ impl Session {
             return Ok(());
         }
         let registry = self.port.registry.clone().ok_or(ClientError::sub_failed("exiting"))?;
-        // The channel may have been paused while this node was down.
-        registry.wait_for_policies().await;
+        Box::pin(registry.wait_for_pauses()).await;
         let mut result = Err(SubscribeError::Exiting);
         for _ in 0..SUBSCRIBE_ATTEMPTS_MAX {
             let found = registry.topic(&topic).await.map_err(ClientError::sub_failed)?;

@@ -53,9 +53,8 @@ const FIRST_EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 const FIRST_SYNC_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl Registry {
-    /// Holds a publish or a subscription right after a start, until the node has the policies and
-    /// pauses of the cluster. They may have changed while it was down, also for the topics that it
-    /// has.
+    /// Holds a publish right after a start, until the node has the policies of the cluster. They
+    /// may have changed while it was down, also for the topics that it has.
     #[inline] // for each publish over HTTP
     pub(crate) async fn wait_for_policies(self: &Arc<Self>) {
         if self.policies.wait_after_start.initialized() {
@@ -71,11 +70,16 @@ impl Registry {
 
     /// Asks the other nodes for their policies, once. Call it when the cluster has answered, before
     /// a topic is created. A node that has just joined would otherwise store its first messages
-    /// without the keys and ids that the policies of the cluster ask for.
+    /// without the keys and ids that the policies of the cluster ask for. A node that is alone
+    /// asks at a later call, when it has members.
     pub(crate) async fn first_exchange_of_policies(self: &Arc<Self>) {
         let exchange = async || {
+            let members = some_members(self, NOTIFIED_MAX);
+            if members.is_empty() {
+                return Err(());
+            }
             let mut calls = Tasks::default();
-            for address in some_members(self, NOTIFIED_MAX) {
+            for address in members {
                 calls.spawn(exchange_with(Arc::clone(self), address));
             }
             let all = async {
@@ -87,8 +91,16 @@ impl Registry {
             if timeout(FIRST_EXCHANGE_TIME_MAX, all).await.is_err() {
                 debug!("not all members have sent their policies in time");
             }
+            Ok(())
         };
-        self.policies.first_exchange.get_or_init(exchange).await;
+        let _ = self.policies.first_exchange.get_or_try_init(exchange).await;
+    }
+
+    /// Holds a subscription until the node has the pauses of the cluster, which may have changed
+    /// while it was down. A node without seeds can ask only when the others have found it.
+    pub(crate) async fn wait_for_pauses(self: &Arc<Self>) {
+        self.wait_for_policies().await;
+        self.first_exchange_of_policies().await;
     }
 
     /// Tells the other nodes of a change, and waits a moment for them to apply it. So the next
