@@ -348,6 +348,44 @@ fn a_replica_stays_while_only_it_knows_what_is_finished() {
 }
 
 #[test]
+fn an_unfinished_replica_stays_when_its_primary_has_none() {
+    let rule_holds = || {
+        let mut pair = Pair::with_records(3);
+        pair.writer.send(REPLICA, &pair.chapter, Payload::NoReplica);
+        pair.append(3);
+        !std::iter::from_fn(|| pair.replica.poll()).any(|it| matches!(it, Output::Remove(_)))
+    };
+    check(rule_holds, Mutant::DropsReplicaPrimaryLacks);
+}
+
+#[test]
+fn an_outdated_primary_cannot_have_a_replica_dropped() {
+    let rule_holds = || {
+        let mut pair = Pair::with_records(3);
+        let term = Term { number: 1, primary: NodeId(3), epoch: 1 };
+        let newer = ChapterState { term, ..ChapterState::default() };
+        pair.replica.apply_updates(NOW, &pair.chapter, &newer, None);
+        pair.writer.send_status(NOW, REPLICA, &pair.chapter, StatusKind::Drop);
+        pair.append(3);
+        !std::iter::from_fn(|| pair.replica.poll()).any(|it| matches!(it, Output::Remove(_)))
+    };
+    check(rule_holds, Mutant::ObeysAnyDropRequest);
+}
+
+#[test]
+fn a_chapter_is_not_handed_over_to_an_incomplete_replica() {
+    let rule_holds = || {
+        let mut pair = Pair::with_records(3);
+        pair.append(5); // the in-sync replica does not write these
+        pair.writer.handle(NOW, Input::Ended { chapter: &pair.chapter, end: cursor(5) });
+        pair.writer.handle(NOW, Input::Leaving(crate::Leaving::Stops));
+        pair.writer.handle(NOW, Input::Wake);
+        !std::iter::from_fn(|| pair.writer.poll()).any(|it| matches!(it, Output::Suspend(_)))
+    };
+    check(rule_holds, Mutant::CountsIncompleteReplicas);
+}
+
+#[test]
 fn records_are_left_out_only_after_the_state_shows_them_as_finished() {
     let rule_holds = || {
         let mut pair = Pair::with_records(3);

@@ -84,8 +84,7 @@ fn the_runs_have_enough_of_everything() {
 fn each_planted_bug_breaks_its_rule() {
     use grapevine_gossip::mutant::Set;
 
-    // A normal test may miss the bugs in `rare`. `case_tests` finds C09, C11 and C20. C07 and C08
-    // break no rule while the others hold.
+    // Random runs seldom or never find the bugs in `rare`. Each has a test in `case_tests`.
     let runs = number("GRAPEVINE_COPIES_RUNS").unwrap_or(RUNS);
     let mut missed = Vec::new();
     let one = variable("GRAPEVINE_COPIES_BUG");
@@ -97,7 +96,7 @@ fn each_planted_bug_breaks_its_rule() {
             missed.push(mutant.id());
         }
     }
-    let rare = ["C07", "C08", "C09", "C11", "C13", "C16", "C17", "C20"];
+    let rare = ["C07", "C08", "C09", "C11", "C14", "C20"];
     missed.retain(|id| !rare.contains(id));
     assert_eq!(missed, [""; 0]);
 }
