@@ -262,6 +262,8 @@ mutants! {
         "the state of a chapter is replaced by a file that is not synced",
     C29 TruncatesAtHole Damage
         "a start cuts off the good records behind a hole",
+    C30 PublishesDuringHandover Handovers
+        "a node that stops accepts publishes while it hands older messages over",
 
     K01 PauseKeepsLogOpen Parts
         "a pause does not end the open chapter",

@@ -5,9 +5,10 @@
 //! 1. With `-drain-on-stop`, it waits for consumers, and until the nodes that stay have all
 //!    replicated messages.
 //! 2. It lets the gateway's clients answer the messages that they have.
-//! 3. It hands its chapters over, after consumers have answered or 0.5 s have passed.
-//! 4. It stops accepting, refuses publishes and closes its clients, which give their messages back.
-//!    Meanwhile it leaves the cluster.
+//! 3. It refuses publishes with replicas. It hands its chapters over, after consumers have answered
+//!    or 0.5 s have passed.
+//! 4. It stops accepting, refuses all publishes and closes its clients, which give their messages
+//!    back. Meanwhile it leaves the cluster.
 //! 5. It writes logs and checkpoints, and exits with 0.
 
 use std::time::Duration;

@@ -91,6 +91,8 @@ pub(crate) struct Host {
     pub(crate) leaving: Leaving,
     /// Whether its process is about to end, and not only drains.
     pub(crate) is_stopping: bool,
+    /// The messages that it has stored since the handover of its stop began.
+    pub(crate) stored_in_stop: Vec<u64>,
     /// Whether its disk has ever lost anything.
     pub(crate) has_lost_data: bool,
     /// Until then (ns of the run), messages of a chapter that has changed hands may block keys.

@@ -24,8 +24,10 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Begins to hand all chapters over, because the node stops.
+    /// Begins to hand all chapters over, because the node stops. Topics with replicas refuse
+    /// publishes from now on: a new message would overtake those that were handed over.
     pub fn begin_stop(self) {
+        self.state().begin_stop();
         for topic in self.places().topics() {
             // The next primary must not deliver again what was finished a moment ago.
             self.end_chapters(&topic);

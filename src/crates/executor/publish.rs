@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use grapevine_broker::{NewChapter, Now, PublishError, ReplicationHandle, Stored, Topic, Wakes};
+use grapevine_gossip::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, TooFew};
 use grapevine_storage::{Batch, ChapterName, Log, Position};
@@ -49,6 +50,10 @@ impl<H: Host> TopicReplication<'_, H> {
         batch: &mut Batch,
         wakes: &mut Wakes,
     ) -> Result<Stored, PublishError> {
+        // Checked under the topic's lock, so the stop ends any chapter that gets this batch.
+        if self.executor.state().is_stopping() && !mutant!(PublishesDuringHandover) {
+            return Err(PublishError::Exiting);
+        }
         // The open chapter may have failed over. Messages added to it would go to the new primary.
         if self.topic.flags().note_stalls(self.executor.state().stalls(self.now.mono)) {
             core.end_chapters();

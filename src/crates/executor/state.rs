@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
@@ -31,6 +32,8 @@ pub struct ExecutorState<T: HostedTopic> {
     scrubber: Scrubber,
     /// When this process last ran, and how often it has stood still.
     awake: Mutex<(Option<Moment>, u64)>,
+    /// Whether the handover of a stop has begun.
+    is_stopping: AtomicBool,
 }
 
 impl<T: HostedTopic> ExecutorState<T> {
@@ -45,6 +48,7 @@ impl<T: HostedTopic> ExecutorState<T> {
             unsaved_settings: UnsavedSettings::default(),
             scrubber: Scrubber::default(),
             awake: Mutex::default(),
+            is_stopping: AtomicBool::new(false),
         }
     }
 
@@ -70,6 +74,14 @@ impl<T: HostedTopic> ExecutorState<T> {
 
     pub(crate) const fn scrubber(&self) -> &Scrubber {
         &self.scrubber
+    }
+
+    pub(crate) fn begin_stop(&self) {
+        self.is_stopping.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Acquire)
     }
 
     /// Notes that a topic waits for chapters.

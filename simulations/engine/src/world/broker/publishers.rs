@@ -27,7 +27,7 @@ impl World<'_> {
         let Home { node: index, topic } = home;
         let Messages { batch, numbers, ids } = messages;
         let now = self.broker_now(index);
-        let is_refused = b.hosts[index].leaving != Leaving::No;
+        let is_refused = is_draining(b, index);
         let published = self.on_topic(b, index, topic, |machine, topic| {
             let mut handle = Executor::new(machine).replication_handle(topic, now);
             let stored =
@@ -54,6 +54,9 @@ impl World<'_> {
                 let has_jumps = b.hosts[index].has_jumps;
                 b.replica_ledger.stored_once(home, number, id, now.wall, has_jumps)?;
             }
+        }
+        if b.hosts[index].leaving == Leaving::Stops {
+            b.hosts[index].stored_in_stop.extend(&stored);
         }
         let Some(process) = &b.hosts[index].process else { return Ok(()) };
         if let Some(chapter) = chapter {
@@ -136,6 +139,15 @@ impl World<'_> {
                 }
             });
         });
+    }
+}
+
+/// Whether a node refuses publishes before it asks the executor; see `src/node/topic/publisher.rs`.
+fn is_draining(b: &Brokers, index: usize) -> bool {
+    match b.hosts[index].leaving {
+        Leaving::No => false,
+        Leaving::Drains => true,
+        Leaving::Stops => !b.plan.drain_on_stop.is_zero(),
     }
 }
 

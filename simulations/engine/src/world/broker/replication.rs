@@ -59,6 +59,7 @@ impl World<'_> {
         let node = &self.nodes[index];
         host.leaving = Leaving::No;
         host.is_stopping = false;
+        host.stored_in_stop.clear();
         host.io_batch.clear();
         host.answers.clear();
         host.answers_received.clear();

@@ -95,7 +95,9 @@ impl World<'_> {
             let Some(replicator) = process.replicator() else { return false };
             let is_here =
                 replicator.replica_count(chapter, 0).is_some() && !replicator.is_finished(chapter);
-            let is_own = writer == index && host.leaving == Leaving::No && !host.has_lost_data;
+            let is_publishing =
+                host.leaving == Leaving::No || host.stored_in_stop.contains(&number);
+            let is_own = writer == index && is_publishing && !host.has_lost_data;
             is_here && (is_own || b.is_planned && replicator.is_expected(chapter))
         })
     }
