@@ -343,6 +343,7 @@ fn start_upkeep(
     tasks.spawn(policies::run(Arc::clone(registry)));
     tasks.spawn(neighbours::run(Arc::clone(registry)));
     tasks.spawn(alone::run(Arc::clone(registry)));
+    tasks.spawn(super::upkeep::export::run(Arc::clone(registry)));
     let streams = registry.cluster.handle().take_streams(grapevine_gossip::side::REPLICATION);
     tasks.spawn(replication::run(Arc::clone(registry), streams));
     tasks.spawn(replication::scrub(Arc::clone(registry)));

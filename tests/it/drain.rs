@@ -60,6 +60,9 @@ fn a_draining_node_refuses_publishes_and_is_found_by_consumers_but_not_by_publis
     drains.create_channel("t", "c");
     drains.client().publish("t", b"before");
     cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1], &[1]);
+    // A message that a consumer has stays at its node.
+    let mut consumer = drains.consumer("t", "c", 1);
+    let (id, ..) = consumer.message();
 
     let state = drains.post("/drain", b"").json();
     let left = json!([{ "topic": "t", "channel": "c", "messages": 1 }]);
@@ -70,7 +73,10 @@ fn a_draining_node_refuses_publishes_and_is_found_by_consumers_but_not_by_publis
         listed(stays) == one && listed(drains) == one
     });
     cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1], &[1]);
-    assert_eq!(drains.consumer("t", "c", 1).take(), "before", "consumers are served");
+    consumer.command(&format!("FIN {id}"), None);
+    eventually(SPREAD_MAX, "consumers are served", || {
+        drains.get("/drain").json()["unfinished"] == 0
+    });
     assert_eq!(drains.get("/ping").text(), "OK", "it is well");
 
     assert_eq!(undrain(drains)["draining"], false);

@@ -12,6 +12,7 @@ mod delivery;
 mod demo;
 mod differences;
 mod drain;
+mod drain_backlog;
 mod flags;
 mod formats;
 mod forwarders;

@@ -42,7 +42,7 @@ actions! {
     Tombstone "tombstone" "Remove from a node:" "Deleted on that node.";
     Publish "publish" "Publish to" "Published.";
     Replicas "copies" "Set the replication factor of" "New messages get this number of replicas.";
-    Drain "drain" "Drain" "The node refuses publishes while consumers empty it.";
+    Drain "drain" "Drain" "The node refuses publishes while consumers and other nodes empty it.";
     Undrain "undrain" "End the drain of" "The node accepts messages again.";
     Forget "forget" "Forget" "The node is forgotten.";
     Policy "policy" "Save the policies" "Saved. All nodes have the policies within seconds.";

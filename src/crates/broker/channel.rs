@@ -81,6 +81,8 @@ pub struct Channel {
     exhausted: BTreeSet<u64>,
     consumers: Consumers,
     is_paused: bool,
+    /// Whether the deliveries are suspended for an export. Unlike a pause, this is not saved.
+    is_suspended: bool,
     /// Changed since the last checkpoint.
     is_dirty: bool,
     /// Whether the channel has received messages since the last checkpoint.
@@ -105,6 +107,7 @@ impl Channel {
             exhausted: BTreeSet::new(),
             consumers: Consumers::default(),
             is_paused: false,
+            is_suspended: false,
             is_dirty: true,
             has_grown: false,
             next_due: Moment::MAX,
@@ -143,6 +146,19 @@ impl Channel {
         for signal in self.consumers.signals() {
             wakes.push(signal);
         }
+    }
+
+    /// Suspends or resumes deliveries for an export, with the same effect on consumers as a pause.
+    pub(crate) fn set_suspended(&mut self, is_suspended: bool, wakes: &mut Wakes) {
+        self.is_suspended = is_suspended;
+        for signal in self.consumers.signals() {
+            wakes.push(signal);
+        }
+    }
+
+    /// Whether consumers get no messages now.
+    const fn is_stopped(&self) -> bool {
+        self.is_paused || self.is_suspended
     }
 
     /// Whether consumers have messages, or can get some before `end`.
@@ -274,7 +290,7 @@ impl Channel {
 
     /// How many messages the waiting and the woken consumers can take.
     pub(crate) fn waiting_credit(&self) -> u64 {
-        if self.is_paused { 0 } else { self.consumers.credit() }
+        if self.is_stopped() { 0 } else { self.consumers.credit() }
     }
 
     /// See [`Consumers::park`].
@@ -292,7 +308,7 @@ impl Channel {
     /// Wakes waiting consumers for `count` new messages, unless the channel is paused.
     #[inline] // for each publish
     pub(crate) fn wake_for(&mut self, count: u64, wakes: &mut Wakes) {
-        if !self.is_paused {
+        if !self.is_stopped() {
             self.consumers.wake_for(count, wakes);
             if self.consumers.has_listeners() && self.consumers.leaves_over(self.waiting()) {
                 self.consumers.notify_listeners(wakes);
@@ -302,7 +318,7 @@ impl Channel {
 
     /// See [`Topic::listen`](crate::Topic::listen).
     pub(crate) fn listen(&mut self, consumer: ConsumerId) -> bool {
-        let has_message = !self.is_paused && self.consumers.leaves_over(self.waiting());
+        let has_message = !self.is_stopped() && self.consumers.leaves_over(self.waiting());
         if !has_message {
             self.consumers.listen(consumer);
         }

@@ -27,6 +27,9 @@ mod dedup;
 mod device;
 #[cfg(test)]
 mod edge_tests;
+mod export;
+#[cfg(test)]
+mod export_tests;
 mod ids;
 mod in_flight;
 mod key_check;
@@ -60,6 +63,7 @@ pub use clock::{ClockStep, ClockSteps, Now, Stamp};
 pub use consumers::{ConsumerId, ConsumerSettings, Locality, Signal};
 pub use dedup::DedupStats;
 pub use device::Waited;
+pub use export::Export;
 pub use ids::{IDS_FILE, IdSource};
 pub use in_flight::Unanswered;
 pub use key_extractor::{Fields, KeyExtractor, Named, Pointer};

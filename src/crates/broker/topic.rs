@@ -6,6 +6,7 @@ pub(crate) mod compaction;
 pub(crate) mod dead_letters;
 mod dedup;
 pub(crate) mod deliver;
+mod export;
 pub(crate) mod failover;
 mod files;
 pub(crate) mod gauge;
@@ -126,6 +127,8 @@ pub struct Topic<D: Disk> {
     freed: Vec<ChannelName>,
     is_paused: bool,
     is_exiting: bool,
+    /// Since when the deliveries to durable channels are suspended for an export.
+    suspended_at: Option<Moment>,
     /// Up to this size, each checkpoint writes a channel's whole state and not just its changes.
     whole_bytes_max: u64,
     /// Whether segments are kept even when all their messages are finished.
@@ -155,6 +158,7 @@ impl<D: Disk> Topic<D> {
             freed: Vec::new(),
             is_paused: false,
             is_exiting: false,
+            suspended_at: None,
             whole_bytes_max: WHOLE_BYTES_MAX,
             keeps_finished: false,
             is_disk_full: false,

@@ -34,6 +34,7 @@ impl<H: Host> Executor<'_, H> {
     /// Finds the chapters to attach, and those of `topics` to detach. Ends the wait for chapters
     /// that this node is not going to deliver, and requests those that it must deliver.
     pub fn background_jobs(self, topics: &[Arc<H::Topic>]) -> Vec<BackgroundJob> {
+        self.review_awaited_exports();
         let mut jobs = Vec::new();
         for topic in self.state().take_expecting() {
             self.review_expected(&topic, &mut jobs);

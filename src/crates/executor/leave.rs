@@ -6,7 +6,7 @@ use std::time::Duration;
 use grapevine_gossip::mutant;
 use grapevine_replication::{Input, Leaving, RemoteReplica, Role};
 
-use crate::{Executor, Host};
+use crate::{Executor, Host, HostedTopic as _};
 
 /// Longest time that a stop takes for its handover. That needs the answers of consumers, and a few
 /// syncs of small files if other nodes have all replicas.
@@ -16,10 +16,25 @@ impl<H: Host> Executor<'_, H> {
     /// Begins or ends a drain. End it before publishers are let in again: their messages must wait
     /// for those that were handed over.
     pub fn set_draining(self, is_draining: bool) {
-        self.submit(Input::Leaving(if is_draining { Leaving::Drains } else { Leaving::No }));
-        if !is_draining && !mutant!(ReclaimsOnlyOnStart) {
-            for topic in self.host().topics().iter() {
+        let topics = self.host().topics();
+        if is_draining {
+            for topic in &topics {
+                match self.host().try_lock(topic) {
+                    Some(core) => self.note_unexported(topic, &core),
+                    // A disk that hangs must not hold the drain up. A later round looks again.
+                    None => self.host().replicator().set_awaits_export(topic.name(), true),
+                }
+            }
+            return self.submit(Input::Leaving(Leaving::Drains));
+        }
+        self.submit(Input::Leaving(Leaving::No));
+        for topic in &topics {
+            if !mutant!(ReclaimsOnlyOnStart) {
                 self.fail_back(topic);
+            }
+            self.host().replicator().set_awaits_export(topic.name(), false);
+            if topic.stored().lock().is_exporting() {
+                self.end_exports(topic);
             }
         }
     }

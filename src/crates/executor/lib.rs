@@ -22,7 +22,7 @@
 //! | `publish`, `acknowledged`, `repeats` | publishing, and when a publisher gets its answer |
 //! | `repair`, `scrub`, `salvage` | damage: repairing it, finding it, and going on without it |
 //! | `settings` | pauses, deletions and replication factors, which all nodes know |
-//! | `leave` | stops and drains |
+//! | `leave`, `export` | stops and drains, and making chapters of unreplicated messages |
 //!
 //! [`Replicator`]: grapevine_replication::Replicator
 
@@ -30,6 +30,7 @@ mod acknowledged;
 mod background;
 mod delivery;
 mod executor;
+mod export;
 mod host;
 mod leave;
 mod load;
@@ -47,6 +48,7 @@ mod topics;
 pub use acknowledged::{Acknowledged, Waiters};
 pub use background::{BackgroundJob, MEMBERS_PERIOD, UPDATES_PERIOD};
 pub use executor::Executor;
+pub use export::ExportStep;
 pub use host::{Host, HostedTopic, TopicFlags};
 pub use leave::HAND_OVER_MAX;
 pub use load::ALIVE_PERIOD;

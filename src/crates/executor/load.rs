@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use grapevine_broker::{KnownChapter, ReplicaLog};
 use grapevine_gossip::mutant;
-use grapevine_replication::{Chapter, ChapterState, Input};
+use grapevine_replication::{Chapter, ChapterState, Input, Leaving};
 use grapevine_storage::{Disk as _, Salvage, format_1, has_records, read_chapter_state};
 use tracing::{debug, error, warn};
 
@@ -36,7 +36,7 @@ impl<H: Host> Executor<'_, H> {
         Ok(place)
     }
 
-    fn open_replica(self, chapter: &Chapter) -> io::Result<Arc<ReplicaLog<DiskOf<H>>>> {
+    pub(crate) fn open_replica(self, chapter: &Chapter) -> io::Result<Arc<ReplicaLog<DiskOf<H>>>> {
         let host = self.host();
         ReplicaLog::open(host.chapter_disk(chapter)?, host.replica_options()).map(Arc::new)
     }
@@ -61,7 +61,11 @@ impl<H: Host> Executor<'_, H> {
             has_chapters |=
                 self.load_chapter(chapter, is_stale).map_err(|it| in_chapter(chapter, it))?;
         }
+        let is_draining = host.replicator().leaving() == Leaving::Drains;
         for topic in host.topics() {
+            if is_draining {
+                self.note_unexported(&topic, &topic.stored().lock());
+            }
             self.fail_back(&topic);
             if !topic.stored().lock().inactive_chapters().is_empty() {
                 self.state().note_expecting(&topic);

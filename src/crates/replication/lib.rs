@@ -39,6 +39,7 @@
 //! | `primary` | which nodes have replicas of it, and when it is forgotten |
 //! | `handover` | making another node the primary, once consumers have answered |
 //! | `leave` | what a node that leaves must still hand over |
+//! | `export` | the chapters that a draining node makes of its unreplicated messages |
 //! | `colocate` | keeping the chapters of an ordered topic on the same nodes |
 //! | `repair` | a lost list of channels, and when a salvage job runs |
 //! | `damage` | fetching damaged records from other replicas |

@@ -11,6 +11,7 @@ pub(crate) mod damage;
 #[cfg(test)]
 mod disk_tests;
 pub(crate) mod diverge;
+pub(crate) mod export;
 pub(crate) mod failover;
 pub(crate) mod handover;
 pub(crate) mod idle;
@@ -83,6 +84,8 @@ pub struct Replicator {
     factor_settings: BTreeMap<TopicName, FactorSetting>,
     /// The topics with `in_order`.
     ordered_topics: BTreeSet<TopicName>,
+    /// Those of them whose unreplicated messages a drain has yet to export.
+    awaiting_export: BTreeSet<TopicName>,
     /// Chapters with changes that other nodes may not know yet.
     unsent_updates: BTreeSet<Chapter>,
     /// Replicas that are being given another name. They take part in nothing else.
@@ -126,6 +129,7 @@ impl Replicator {
             settings: Settings::default(),
             factor_settings: BTreeMap::new(),
             ordered_topics: BTreeSet::new(),
+            awaiting_export: BTreeSet::new(),
             unsent_updates: BTreeSet::new(),
             diverged: BTreeMap::new(),
             leaving: Leaving::No,

@@ -279,7 +279,7 @@ impl Registry {
     }
 
     /// Takes part in replication from now on. Tells the core what it has missed.
-    pub(super) fn activate_replication(&self) {
+    pub(crate) fn activate_replication(&self) {
         if self.replication.is_active.swap(true, Ordering::AcqRel) {
             return;
         }

@@ -1,4 +1,4 @@
-//! Drains a node: it refuses publishes while consumers empty it.
+//! Drains a node: it refuses publishes while consumers and other nodes take its messages.
 //!
 //! A drain lasts until an operator ends it. On request, the node exits when it is empty. A drain
 //! survives restarts: a supervisor that restarts a crashed node must not end it. The drain of
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use grapevine_executor::HostedTopic as _;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{DataPath, Lock};
 use serde::Serialize;
@@ -44,12 +45,19 @@ pub(crate) struct Drain {
     /// Held while the drain begins or ends, so that the file matches the state.
     changing: Lock<()>,
     changed: Notify,
+    /// Wakes the task that exports messages.
+    has_begun: Notify,
 }
 
 impl Drain {
     /// Whether publishes are refused.
     pub(crate) fn is_on(&self) -> bool {
         self.is_on.load(Ordering::Acquire)
+    }
+
+    /// Returns after a drain has begun. It may have ended again.
+    pub(crate) async fn begun(&self) {
+        self.has_begun.notified().await;
     }
 
     /// Whether the node ends when it is empty.
@@ -110,13 +118,17 @@ impl Registry {
     pub(crate) fn unfinished(&self) -> Vec<Unfinished> {
         let mut unfinished = Vec::new();
         for topic in self.all_topics() {
-            let stats = topic.stats(&|_| true);
+            // Under one lock, or messages on their way into a chapter could be missed.
+            let mut core = topic.stored().lock();
+            let stats = core.stats(topic.now(), &|_| true);
+            let unattached = self.executor().unattached_messages(&topic, &core);
+            drop(core);
             let left = |channel: Option<&ChannelName>, messages| Unfinished {
                 topic: stats.name.to_string(),
                 channel: channel.map(ToString::to_string),
                 messages,
             };
-            unfinished.push(left(None, stats.depth));
+            unfinished.push(left(None, stats.depth + unattached));
             for channel in &stats.channels {
                 unfinished.push(left(Some(&channel.name), channel.unfinished()));
             }
@@ -138,6 +150,9 @@ impl Registry {
         self.drain.exits_when_empty.store(exits_when_empty, Ordering::Release);
         self.cluster().handle().write(|own| own.set_draining(is_on));
         self.drain.changed.notify_one();
+        if is_on {
+            self.drain.has_begun.notify_one();
+        }
     }
 
     /// Saves the state of the drain. Errors are only logged: a failing disk is a reason to drain.
@@ -168,14 +183,16 @@ pub(crate) async fn emptied(registry: Arc<Registry>) {
 }
 
 /// Before the node stops, waits until consumers have taken the remaining messages, and until nodes
-/// that stay have those with replicas. Takes `time_max` at most. Messages without
-/// consumers, and those that are due later, are not waited for unless they have replicas.
+/// that stay have the others. Takes `time_max` at most. If no node stays, messages without
+/// consumers and those that are due later are not waited for.
 pub(crate) async fn before_stop(registry: &Registry, time_max: Duration) {
     registry.set_drain(true, false);
     info!(?time_max, "draining before shutdown; another signal stops the node at once");
     let end = registry.clock.moment() + time_max;
     let is_left = || {
-        registry.is_handing_over()
+        // In this order, because an export turns the first kind of messages into the second.
+        registry.has_messages_to_export()
+            || registry.is_handing_over()
             || registry.all_topics().iter().any(|topic| topic.channels().has_work_until(end))
     };
     let drained = async {

@@ -8,6 +8,7 @@ pub(super) mod dead_letters;
 pub(super) mod disk_space;
 pub(super) mod drain;
 mod exchange;
+pub(super) mod export;
 pub(super) mod handles;
 pub(super) mod health;
 pub(super) mod neighbours;

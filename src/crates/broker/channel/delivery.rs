@@ -70,7 +70,7 @@ impl Channel {
         let Some((mut taker, share)) = self.consumers.begin_pull(consumer, self.waiting()) else {
             return Ok(Pulled::default());
         };
-        let credit = if self.is_paused { 0 } else { taker.credit() };
+        let credit = if self.is_stopped() { 0 } else { taker.credit() };
         let mut filling = Filling {
             now,
             left: credit.min(share).min(limits.messages_max),
@@ -89,7 +89,7 @@ impl Channel {
         };
         let count = filling.count;
         let fresh = filling.fresh;
-        let is_ready = !self.is_paused && taker.credit() > 0;
+        let is_ready = !self.is_stopped() && taker.credit() > 0;
         let rank = self.consumers.end_pull(taker, count);
         result?;
         let left = self.waiting();

@@ -224,6 +224,30 @@ impl Channel {
         self.pending.iter().filter(|(_, it)| self.may_move(it)).map(|(_, it)| it.location())
     }
 
+    /// The number of unfinished messages in the own log and the compacted log.
+    pub(crate) fn unreplicated(&self) -> u64 {
+        let unread = self.cursors.get(LogId::OWN).map_or(0, ChannelCursor::depth);
+        let pending = self.pending.places();
+        unread + pending.len(LogId::OWN) + pending.len(LogId::COMPACTED)
+    }
+
+    /// The pending messages of those two logs, except for the ones in flight.
+    pub(crate) fn waiting_unreplicated(&self) -> impl Iterator<Item = &PendingMessage> {
+        let waiting = self.pending.iter().filter(|(slot, _)| !slot.is_in_flight());
+        waiting.map(|(_, pending)| pending).filter(|pending| !pending.log_id.is_chapter())
+    }
+
+    /// Moves the cursor of the own log to `to`, because a chapter has the messages before it.
+    /// `deferred` of them were deferred publishes.
+    pub(crate) fn pass_exported(&mut self, to: Position, deferred: u64) {
+        self.cursors.change(LogId::OWN, |cursor| {
+            cursor.next = to;
+            cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(deferred);
+            cursor.take_jumps();
+        });
+        self.is_dirty = true;
+    }
+
     /// Points compacted messages to their new positions in the log `to`. Returns their new seqs.
     pub(crate) fn point_to(
         &mut self,

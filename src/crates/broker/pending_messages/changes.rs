@@ -18,6 +18,12 @@ pub(crate) enum Slot {
     Behind(u32, u64, LogId),
 }
 
+impl Slot {
+    pub(crate) const fn is_in_flight(self) -> bool {
+        matches!(self, Self::InFlight(_))
+    }
+}
+
 /// How many slots are recorded before the next sweep, beyond twice those that the last sweep kept.
 const STALE_SLOTS_MAX: usize = 1_024;
 

@@ -54,6 +54,9 @@ impl<D: Disk> Topic<D> {
         let mut created = Channel::new(self.logs.own.high_watermark, &self.settings, now);
         let rules = self.limits.apply_to_channel(&self.name, name);
         created.set_rules(rules, &self.settings, self.chapters.is_any_awaited());
+        if self.is_exporting() && !name.is_ephemeral() {
+            created.set_suspended(true, &mut Wakes::default());
+        }
         self.channels.insert(name.clone(), created);
         self.unsaved.topic_changed();
         if !name.is_ephemeral() {

@@ -103,6 +103,7 @@ impl Replicator {
         let mut later =
             self.written_by(&chapter.topic, chapter.writer).skip_while(|(it, _)| *it <= chapter);
         self.leaving == Leaving::No
+            || self.awaits_export(chapter)
             || later.any(|(_, it)| it.role != Role::Secondary && !it.is_finished())
     }
 
@@ -256,7 +257,8 @@ impl Replicator {
             // Earlier chapters that are on their way back must go together with this one.
             Leaving::Drains
                 if self.is_fully_replicated(chapter, replica)
-                    && !self.awaits_earlier_failback(chapter) =>
+                    && !self.awaits_earlier_failback(chapter)
+                    && !self.awaits_export(chapter) =>
             {
                 replica.in_sync.clone()
             }

@@ -1,0 +1,353 @@
+//! Random histories of a topic whose messages are exported, and then go to a second topic that
+//! stands for another node. Each channel must end with exactly what it had not finished.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_storage::{
+    Batch, CacheBudget, ChapterName, Log, LogOptions, MemoryDisk, Mode, TopicFiles,
+};
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use crate::*;
+
+const BY: ConsumerId = ConsumerId(1);
+const CHANNELS: [&str; 2] = ["a", "b"];
+const KEYS: u64 = 4;
+const DELAY: Duration = Duration::from_secs(20);
+
+struct Quiet;
+
+impl Signal for Quiet {
+    fn wake(&self) {}
+    fn close(&self) {}
+}
+
+impl TopicOwner for Quiet {
+    fn tell(&self, _: Notice<'_>) {}
+}
+
+fn log_options() -> LogOptions {
+    let cache = Arc::new(CacheBudget::new(1 << 20));
+    LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 400, cache }
+}
+
+/// A topic whose channel `a` may have `in_order`. Each channel has one consumer.
+fn topic(is_ordered: bool, now: Now) -> StoredTopic<MemoryDisk> {
+    let options = FileOptions { log: log_options(), compacted: log_options(), is_fsync: false };
+    let settings = Arc::new(Settings {
+        mem_queue_size: 100,
+        msg_timeout_max: Duration::MAX,
+        channel_consumers_max: 0,
+        latency_window: None,
+        clock_steps: ClockSteps::default(),
+        order: OrderLimits::default(),
+    });
+    let log = MemoryDisk::default();
+    let files = TopicFiles { log: log.clone(), compacted: MemoryDisk::default(), journal: log };
+    let topic =
+        StoredTopic::create(TopicName::new("t").unwrap(), files, options, settings).unwrap();
+    let mut core = topic.lock();
+    core.set_policies(&Arc::new(Policies::new(vec![Policy {
+        topic: Pattern::new("*").unwrap(),
+        channel: Pattern::new("a").into_iter().next(),
+        rules: Rules { in_order: Some(is_ordered), ..Rules::default() },
+        fields: Fields::default(),
+    }])));
+    for channel in CHANNELS {
+        core.create_channel(&ChannelName::new(channel).unwrap(), now, &mut Wakes::default());
+        let consumer = ConsumerSettings {
+            id: BY,
+            signal: Arc::new(Quiet),
+            msg_timeout: Duration::from_secs(1 << 20),
+            sample_rate: 0,
+            locality: Locality::Global,
+            seed: 1,
+        };
+        core.subscribe(channel, consumer).unwrap();
+        core.set_ready(channel, BY, 1000);
+    }
+    drop(core);
+    topic
+}
+
+/// What a channel owes for one message.
+#[derive(Clone, Copy, Debug)]
+struct Owed {
+    attempts: u16,
+    not_before: i64,
+    /// A deferred publish has no place in the order of its key.
+    is_deferred: bool,
+}
+
+/// A chapter that an export has written.
+struct Written {
+    name: ChapterName,
+    disk: MemoryDisk,
+    known: KnownChapter,
+}
+
+struct History {
+    rng: SmallRng,
+    now: Now,
+    is_ordered: bool,
+    topic: StoredTopic<MemoryDisk>,
+    ids: IdSource,
+    published: u64,
+    /// By channel and the number of the message.
+    owed: BTreeMap<(&'static str, u64), Owed>,
+    /// The id of each message that a consumer has.
+    in_flight: BTreeMap<(&'static str, u64), u64>,
+    /// The messages that the paused topic holds back.
+    backlog: BTreeSet<u64>,
+    chapters: Vec<Written>,
+}
+
+impl History {
+    fn new(seed: u64) -> Self {
+        let now = Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 };
+        let is_ordered = seed.is_multiple_of(2);
+        Self {
+            rng: SmallRng::seed_from_u64(seed),
+            now,
+            is_ordered,
+            topic: topic(is_ordered, now),
+            ids: IdSource::new(1, 0),
+            published: 0,
+            owed: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            backlog: BTreeSet::new(),
+            chapters: Vec::new(),
+        }
+    }
+
+    fn pass(&mut self, time: Duration) {
+        self.now = Now { mono: self.now.mono + time, wall: self.now.wall + time.as_nanos() as i64 };
+        self.topic.lock().expire(self.now, &mut Wakes::default());
+        self.topic.touch();
+        self.topic.round(false, self.now, &Quiet);
+    }
+
+    fn publish(&mut self) {
+        let number = self.published;
+        self.published += 1;
+        let is_deferred = self.rng.random_ratio(1, 8);
+        let not_before = if is_deferred { self.now.wall + DELAY.as_nanos() as i64 } else { 0 };
+        let body = number.to_string();
+        let key = [b'a' + (number % KEYS) as u8];
+        let keys = KeyExtractor::default()
+            .extract(body.as_bytes(), Named { key: &key, ..Named::default() });
+        let mut batch = Batch::new();
+        batch.push_with_keys(body.as_bytes(), not_before, keys);
+        let mut core = self.topic.lock();
+        core.publish(&mut batch, &self.ids, self.now, &mut Wakes::default()).unwrap();
+        if core.is_paused() {
+            self.backlog.insert(number);
+        }
+        for channel in CHANNELS {
+            self.owed.insert((channel, number), Owed { attempts: 0, not_before, is_deferred });
+        }
+    }
+
+    /// Takes messages of a channel, and checks each. Returns whether there may be more.
+    fn pull(&mut self, channel: &'static str) -> bool {
+        let mut got = Vec::new();
+        let mut deliver = |it: Delivery<'_>| {
+            got.push((
+                str::from_utf8(it.body).unwrap().parse::<u64>().unwrap(),
+                it.id,
+                it.attempts,
+            ));
+        };
+        let limits = PullLimits { messages_max: 3, bytes_max: 1000 };
+        let mut core = self.topic.lock();
+        let pulled = core.pull(channel, BY, limits, self.now, &mut Wakes::default(), &mut deliver);
+        assert!(got.is_empty() || !core.is_exporting(), "deliveries are suspended");
+        for &(number, id, attempts) in &got {
+            let owed = self.owed.get_mut(&(channel, number));
+            let owed = owed.unwrap_or_else(|| panic!("{channel} had finished {number}"));
+            owed.attempts += 1;
+            let owed = *owed;
+            assert_eq!(attempts, owed.attempts, "attempts of {number} in {channel}");
+            assert!(owed.not_before <= self.now.wall, "{number} is early in {channel}");
+            assert!(self.in_flight.insert((channel, number), id).is_none(), "{number} is doubled");
+            if self.is_ordered && channel == "a" && !owed.is_deferred {
+                let mut older = self.owed.range((channel, 0)..(channel, number));
+                let passed =
+                    older.find(|((_, it), owed)| it % KEYS == number % KEYS && !owed.is_deferred);
+                assert!(passed.is_none(), "{number} has passed {passed:?}");
+            }
+        }
+        pulled.unwrap().has_more || !got.is_empty()
+    }
+
+    /// Answers one message. It is finished, unless `may_requeue` and chance say otherwise.
+    fn answer(&mut self, may_requeue: bool) {
+        let chosen = self.rng.random_range(0..self.in_flight.len().max(1));
+        let Some((&(channel, number), &id)) = self.in_flight.iter().nth(chosen) else { return };
+        self.in_flight.remove(&(channel, number));
+        let mut core = self.topic.lock();
+        if may_requeue && self.rng.random_ratio(1, 3) {
+            let delay = if self.rng.random() { DELAY } else { Duration::ZERO };
+            core.requeue(channel, BY, id, delay, self.now, &mut Wakes::default()).unwrap();
+            let owed = self.owed.get_mut(&(channel, number)).unwrap();
+            owed.not_before = self.now.wall + delay.as_nanos() as i64;
+        } else {
+            core.finish(channel, BY, id, self.now).unwrap();
+            self.owed.remove(&(channel, number));
+        }
+    }
+
+    fn set_paused(&mut self, is_paused: bool) {
+        self.topic.lock().set_paused(is_paused, self.now, &mut Wakes::default());
+        if !is_paused {
+            self.backlog.clear();
+        }
+    }
+
+    /// One thing that consumers or the clock do.
+    fn consume(&mut self) {
+        match self.rng.random_range(0..10) {
+            0..=2 => drop(self.pull("a")),
+            3 => drop(self.pull("b")),
+            4..=8 => self.answer(true),
+            _ => self.pass(Duration::from_secs(1)),
+        }
+    }
+
+    fn live(&mut self, steps: usize) {
+        for _ in 0..steps {
+            match self.rng.random_range(0..100) {
+                0..=39 => self.publish(),
+                40 => {
+                    let is_paused = self.rng.random();
+                    self.set_paused(is_paused);
+                }
+                _ => self.consume(),
+            }
+        }
+    }
+
+    /// Exports one chapter while consumers go on. Returns whether there was anything to export.
+    fn export(&mut self) -> bool {
+        self.topic.lock().set_exporting(true, self.now, &mut Wakes::default());
+        let Some(mut export) = self.topic.lock().plan_export(700) else { return false };
+        let disk = MemoryDisk::default();
+        let (mut log, _) = Log::open(disk.clone(), log_options()).unwrap();
+        let mut has_more = true;
+        while has_more {
+            let mut batch = Batch::new();
+            has_more = self.topic.lock().read_export(&mut export, &mut batch).unwrap();
+            log.append(&mut batch, 0, 0, 0).unwrap();
+            self.consume();
+        }
+        assert!(export.has_advanced());
+        let mut core = self.topic.lock();
+        let known = core.exported_chapter(&export).unwrap();
+        let name = ChapterName { epoch: 1, writer: 1, number: self.chapters.len() as u32 };
+        core.end_export(&export, (!export.is_empty()).then_some(name));
+        if !export.is_empty() {
+            self.chapters.push(Written { name, disk, known });
+        }
+        true
+    }
+
+    fn add_chapters(&self) {
+        for Written { name, disk, known } in &self.chapters {
+            let (log, _) = Log::open(disk.clone(), log_options()).unwrap();
+            self.topic
+                .add_chapter(*name, log, known.clone(), self.now, &mut Wakes::default())
+                .unwrap();
+        }
+    }
+
+    /// Checks that the statistics show all that is owed, and that consumers get exactly that.
+    fn finish_all(&mut self) {
+        let stats = self.topic.lock().stats(self.now, &|_| true);
+        assert_eq!(stats.depth, self.backlog.len() as u64, "the backlog");
+        for channel in &stats.channels {
+            let owed = self.owed.keys().filter(|(name, _)| **name == *channel.name).count();
+            assert_eq!(channel.unfinished() + stats.depth, owed as u64, "in {}", channel.name);
+        }
+        self.set_paused(false);
+        for _ in 0..=DELAY.as_secs() + 1 {
+            while self.pull("a") | self.pull("b") || !self.in_flight.is_empty() {
+                self.answer(false);
+            }
+            self.pass(Duration::from_secs(1));
+        }
+        assert!(self.owed.is_empty(), "never delivered: {:?}", self.owed);
+    }
+}
+
+/// Runs `history` with each seed, and names the one that fails.
+fn with_seeds(history: fn(&mut History)) {
+    for seed in 0..200 {
+        let run = || history(&mut History::new(seed));
+        assert!(std::panic::catch_unwind(run).is_ok(), "seed {seed}");
+    }
+}
+
+#[test]
+fn another_node_goes_on_where_each_channel_was() {
+    with_seeds(|history| {
+        history.live(600);
+        while history.export() || !history.in_flight.is_empty() {
+            history.answer(true);
+        }
+        assert_eq!(history.topic.lock().unexported(), 0);
+        let is_paused = history.topic.lock().is_paused();
+        history.topic = topic(history.is_ordered, history.now);
+        history.set_paused(is_paused);
+        history.add_chapters();
+        history.finish_all();
+    });
+}
+
+#[test]
+fn a_drain_that_ends_half_way_loses_and_reorders_nothing() {
+    with_seeds(|history| {
+        history.live(600);
+        let chapters = history.rng.random_range(1..5);
+        while history.chapters.len() < chapters
+            && (history.export() || !history.in_flight.is_empty())
+        {
+            history.answer(true);
+        }
+        history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
+        history.consume();
+        history.add_chapters();
+        history.live(100);
+        history.finish_all();
+    });
+}
+
+#[test]
+fn an_export_is_void_if_deliveries_have_resumed_meanwhile() {
+    let mut history = History::new(1);
+    history.publish();
+    let mut wakes = Wakes::default();
+    history.topic.lock().set_exporting(true, history.now, &mut wakes);
+    let export = history.topic.lock().plan_export(700).unwrap();
+    history.topic.lock().set_exporting(false, history.now, &mut wakes);
+    history.pass(Duration::from_secs(1));
+    history.topic.lock().set_exporting(true, history.now, &mut wakes);
+    assert!(history.topic.lock().exported_chapter(&export).is_none());
+}
+
+#[test]
+fn a_channel_that_is_emptied_before_it_gets_its_chapter_stays_empty() {
+    let mut history = History::new(1);
+    for _ in 0..10 {
+        history.publish();
+    }
+    while history.export() {}
+    history.topic.lock().empty_channel("b", &mut Wakes::default());
+    history.owed.retain(|(channel, _), _| *channel == "a");
+    history.add_chapters();
+    history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
+    history.finish_all();
+}

@@ -1,0 +1,74 @@
+//! Takes the chapters into which a draining node has copied its unreplicated messages.
+//!
+//! Such a chapter is complete before the replicator hears of it, and is then handed over like any
+//! other. The chapters of a topic with `in_order` wait for the last of them, so that all go to one
+//! node together.
+
+use std::collections::BTreeMap;
+
+use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_storage::{Position, PriorAttempts};
+
+use super::Replicator;
+use super::replica::{Replica, Role};
+use super::state_file::StateFile;
+use crate::chapter::{Chapter, ChapterState, Term};
+
+impl Replicator {
+    /// Names a chapter for exported messages of `topic`. Also returns its state, without channels.
+    pub fn name_export(&mut self, topic: &TopicName, factor: u8) -> (Chapter, ChapterState) {
+        let state = ChapterState {
+            replica_nodes: [self.me].into(),
+            term: Term { number: 0, primary: self.me, epoch: self.epoch },
+            factor,
+            ..ChapterState::default()
+        };
+        (self.next_chapter(topic), state)
+    }
+
+    /// Becomes the primary of that chapter. Its records up to `end` and its `state` are synced.
+    pub fn add_exported(
+        &mut self,
+        now: Moment,
+        chapter: &Chapter,
+        state: ChapterState,
+        end: Position,
+        prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
+    ) {
+        let mut replica = Replica::new(state, end, now);
+        replica.state_file = StateFile::found(replica.version);
+        replica.role = Role::Primary;
+        replica.sent_end = Some(0);
+        replica.prior_attempts = prior_attempts;
+        self.replicas.insert(chapter.clone(), replica);
+        self.active.insert(chapter);
+        self.sync_if_finished(chapter);
+        self.reconcile(now, chapter);
+    }
+
+    /// Notes whether a topic with `in_order` has messages that are not exported yet. As long as it
+    /// has, a drain hands over none of the chapters that this node wrote for it.
+    pub fn set_awaits_export(&mut self, topic: &TopicName, awaits_export: bool) {
+        if awaits_export {
+            self.awaiting_export.insert(topic.clone());
+        } else {
+            self.awaiting_export.remove(topic);
+        }
+    }
+
+    /// The topics for which that is so.
+    pub fn topics_awaiting_export(&self) -> Vec<TopicName> {
+        self.awaiting_export.iter().cloned().collect()
+    }
+
+    /// Whether a chapter must stay with this node until the rest of its topic is exported.
+    pub(super) fn awaits_export(&self, chapter: &Chapter) -> bool {
+        chapter.writer == self.me && self.awaiting_export.contains(&chapter.topic)
+    }
+
+    /// The number of unfinished messages of a chapter whose primary is this node.
+    pub fn unfinished_as_primary(&self, chapter: &Chapter) -> u64 {
+        let replica = self.replicas.get(chapter).filter(|replica| replica.role == Role::Primary);
+        replica.map_or(0, |replica| replica.state.count_needed(0, replica.end.seq))
+    }
+}
