@@ -264,6 +264,8 @@ mutants! {
         "a start cuts off the good records behind a hole",
     C30 PublishesDuringHandover Handovers
         "a node that stops accepts publishes while it hands older messages over",
+    C31 HandsOverBeforeExportEnds Handovers
+        "the chapters of an ordered topic are handed over before the rest is exported",
 
     K01 PauseKeepsLogOpen Parts
         "a pause does not end the open chapter",
@@ -289,6 +291,8 @@ mutants! {
         "after a failover, a newer chapter does not wait for older ones",
     K12 ReclaimsOnlyOnStart Handovers
         "a writer takes its ordered chapters back only at a start",
+    K13 ExportPassesInFlight Handovers
+        "an export of an ordered topic does not wait for the messages that consumers hold",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

@@ -172,9 +172,9 @@ impl Brokers {
         }))
     }
 
-    /// Whether messages have replicas on other nodes.
+    /// Whether the nodes run replication.
     pub(crate) const fn is_replicated(&self) -> bool {
-        self.plan.replicas > 1
+        self.plan.is_replicated()
     }
 
     /// Whether brokers take keys and ids from the bodies. Otherwise publishers name them.

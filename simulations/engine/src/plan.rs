@@ -100,9 +100,9 @@ impl Plan {
         }
     }
 
-    /// Whether messages have replicas on other nodes.
+    /// Whether the nodes run replication.
     pub(crate) fn is_replicated(&self) -> bool {
-        self.broker.as_ref().is_some_and(|broker| broker.replicas > 1)
+        self.broker.as_ref().is_some_and(BrokerPlan::is_replicated)
     }
 
     /// Whether two processes may use copies of the same disk.
@@ -252,11 +252,19 @@ pub struct BrokerPlan {
     /// Requests of operators per second: pauses, deletions, drains and the like.
     #[serde(default, skip_serializing_if = "is_default")]
     pub operations: f64,
+    /// Whether draining nodes hand their messages over even if these have no replicas.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hands_over: bool,
 }
 
 impl BrokerPlan {
     /// `repair_after` of plans and scenarios from before it could be set.
     pub const FIRST_REPAIR_AFTER: Duration = Duration::from_secs(8);
+
+    /// Whether the nodes run replication, so that any node may deliver a message.
+    pub(crate) const fn is_replicated(&self) -> bool {
+        self.replicas > 1 || self.hands_over
+    }
 
     /// Time after the healing by which consumers must have got all messages.
     pub fn settle_time(&self) -> Duration {
@@ -266,7 +274,7 @@ impl BrokerPlan {
         const REPAIR_MIN: Duration = Duration::from_secs(40);
         const REPAIR_WORK: Duration = Duration::from_secs(20);
         let repair = REPAIR_MIN.max(self.takeover_after + self.repair_after + REPAIR_WORK);
-        let repair = if self.replicas > 1 { repair } else { Duration::ZERO };
+        let repair = if self.is_replicated() { repair } else { Duration::ZERO };
         CATCH_UP + self.defer_max + 4 * self.msg_timeout + repair
     }
 }

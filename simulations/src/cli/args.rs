@@ -319,7 +319,7 @@ pub enum SetName {
     Order,
     /// Bugs that show on bad disks, for bad-disks and the scenario files 42 and 43
     Damage,
-    /// Bugs of failovers and handovers, for the scenario handovers
+    /// Bugs of failovers and handovers, for the scenario handovers and the scenario file 44
     Handovers,
     /// All bugs that need no brokers
     All,

@@ -192,12 +192,15 @@ const PROOFS: &[(u32, &str, Proof)] = &[
     (43, "both disks rot, and both nodes lose power", |s| {
         s.began("disk") == 2 && s.had("life crashed") == 2 && s.broker_metric("acknowledged") > 50
     }),
+    (44, "three nodes leave while messages are published", |s| {
+        s.began("leave") == 3 && s.broker_metric("acknowledged") > 100
+    }),
 ];
 
 #[test]
 fn the_cases_are_numbered_and_each_says_what_it_is() {
     let files = files();
-    assert_eq!(files.len(), 43);
+    assert_eq!(files.len(), 44);
     for (index, (name, text)) in files.iter().enumerate() {
         assert!(name.starts_with(&format!("{:02}-", index + 1)), "{name}");
         let scenario = Scenario::parse(text, name).unwrap_or_else(|error| panic!("{error}"));

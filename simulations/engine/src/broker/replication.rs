@@ -49,6 +49,23 @@ struct Message {
     finished: BTreeSet<u32>,
 }
 
+impl Message {
+    /// Whether it was published without replicas. Its place is then [`own_logs`] for good.
+    fn is_unreplicated(&self) -> bool {
+        is_own_logs(&self.places[0].0)
+    }
+}
+
+/// Stands for the own logs of a topic on all nodes, and for the chapters that drains make of them.
+/// No real chapter has the number 0.
+pub(crate) fn own_logs(topic: u32) -> Chapter {
+    Chapter { topic: names::topic(topic), writer: grapevine_gossip::NodeId(0), epoch: 0, number: 0 }
+}
+
+pub(crate) const fn is_own_logs(chapter: &Chapter) -> bool {
+    chapter.number == 0
+}
+
 /// The messages of all brokers with replicas.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaLedger {
@@ -128,7 +145,9 @@ impl ReplicaLedger {
 
     /// Notes that a node becomes the primary of a chapter, or stops being it.
     pub(crate) fn primary_changed(&mut self, node: usize, chapter: &Chapter, is_planned: bool) {
-        let is_there = |message: &Message| message.places.iter().any(|(of, _)| of == chapter);
+        let is_there = |message: &Message| {
+            message.is_unreplicated() || message.places.iter().any(|(of, _)| of == chapter)
+        };
         self.deliveries.forget(node, |number| self.messages.get(&number).is_none_or(is_there));
         if !is_planned {
             self.order.forget_in_flight(|flight| flight.is_at(node));
@@ -228,6 +247,38 @@ impl ReplicaLedger {
         for (_, message) in all.filter(|(_, message)| message.channels.contains(&channel)) {
             message.got.insert(channel);
             message.finished.insert(channel);
+        }
+        // An unreplicated message that is not here may have been dropped, or be at another node.
+        for (number, message) in &mut self.messages {
+            if message.is_unreplicated() && !left.contains(number) {
+                message.channels.remove(&channel);
+            }
+        }
+    }
+
+    /// The same for the backlog of a topic. A message that no consumer has had, and that is not in
+    /// the backlog, may have been dropped from it.
+    pub(crate) fn backlog_dropped(
+        &mut self,
+        at: Home,
+        left: &BTreeSet<u64>,
+        chapters: &BTreeMap<Chapter, u64>,
+    ) {
+        for (number, message) in &mut self.messages {
+            let is_here = message.is_unreplicated() && message.home.topic == at.topic
+                || message.places.iter().any(|(chapter, _)| chapters.contains_key(chapter));
+            if is_here && message.got.is_empty() && !left.contains(number) {
+                message.channels.clear();
+            }
+        }
+    }
+
+    /// Notes that the unreplicated messages that a node has stored may be gone.
+    pub(crate) fn may_lose_unreplicated(&mut self, node: usize) {
+        let of_node = self.messages.values_mut().filter(|message| message.home.node == node);
+        for message in of_node.filter(|message| message.is_unreplicated()) {
+            message.lost = message.lost.max(message.promised).max(1);
+            message.was_unreadable = true;
         }
     }
 

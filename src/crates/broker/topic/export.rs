@@ -49,6 +49,7 @@ impl<D: Disk> Topic<D> {
         let suspended_at = self.suspended_at.filter(|_| !self.is_exiting)?;
         // A message that comes back from a consumer is older than all others of its key.
         let is_answered = |channel: &Channel| {
+            mutant!(ExportPassesInFlight, return true);
             !channel.has_in_flight(LogId::OWN) && !channel.has_in_flight(LogId::COMPACTED)
         };
         if !self.durable_channels().filter(|it| it.is_ordered()).all(is_answered) {

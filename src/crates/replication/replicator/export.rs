@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use grapevine_gossip::mutant;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Position, PriorAttempts};
 
@@ -63,7 +64,9 @@ impl Replicator {
 
     /// Whether a chapter must stay with this node until the rest of its topic is exported.
     pub(super) fn awaits_export(&self, chapter: &Chapter) -> bool {
-        chapter.writer == self.me && self.awaiting_export.contains(&chapter.topic)
+        chapter.writer == self.me
+            && self.awaiting_export.contains(&chapter.topic)
+            && !mutant!(HandsOverBeforeExportEnds)
     }
 
     /// The number of unfinished messages of a chapter whose primary is this node.

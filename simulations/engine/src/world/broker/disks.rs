@@ -23,6 +23,7 @@ impl Brokers {
     /// `before`.
     pub(super) fn disk_changed(&mut self, index: usize, before: &Readable, after: &Readable) {
         self.hosts[index].has_lost_data = true;
+        self.replica_ledger.may_lose_unreplicated(index);
         let stores = Vec::from_iter(self.hosts.iter().map(|host| &host.store));
         self.replica_ledger.disk_changed(before, after, &stores);
         self.replica_ledger.may_forget_ids(index, None);

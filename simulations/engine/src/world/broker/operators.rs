@@ -9,6 +9,7 @@ use grapevine_replication::{Leaving, Role, Subject};
 use super::{BrokerEvent, Result};
 use crate::broker::ledger::Survival;
 use crate::broker::process::{Machine, NoLog};
+use crate::broker::replication::own_logs;
 use crate::broker::{Brokers, Home, OPERATION, names};
 use crate::world::World;
 
@@ -123,6 +124,7 @@ impl World<'_> {
         let mut chapters = Vec::from_iter(process.primary_chapters(topic).into_keys());
         chapters.extend(process.awaited_chapters(topic));
         chapters.extend(process.forgotten_chapters(topic));
+        chapters.push(own_logs(topic));
         process.forget_dropped(topic, |it| it == Some(channel));
         self.disconnect(b, index, |conn| (conn.topic, conn.channel) == (topic, channel));
         self.on_topic(b, index, topic, |machine, topic| {
@@ -153,6 +155,7 @@ impl World<'_> {
         });
         let Some(mut chapters) = chapters else { return };
         chapters.extend(forgotten.into_iter().flatten());
+        chapters.push(own_logs(topic));
         let host = &mut b.hosts[index];
         for process in host.process.iter_mut() {
             process.remove_topic(topic);

@@ -22,7 +22,9 @@ impl World<'_> {
                 (Some(primary_chapters), Some(channel)) => {
                     b.replica_ledger.dropped(channel, &dropped.left, primary_chapters)
                 }
-                (Some(_), None) => {}
+                (Some(primary_chapters), None) => {
+                    b.replica_ledger.backlog_dropped(home, &dropped.left, primary_chapters)
+                }
                 (None, _) => b.ledger.dropped(home, &dropped, &b.rules, now)?,
             }
         }

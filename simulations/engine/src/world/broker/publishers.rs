@@ -1,14 +1,17 @@
 //! Publishes with replicas, and their answers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_executor::{Executor, Host as _, Originals};
-use grapevine_replication::Leaving;
+use grapevine_broker::Stored;
+use grapevine_executor::{Executor, Host as _, HostedTopic, Originals};
+use grapevine_replication::{Chapter, Leaving};
+use grapevine_storage::{Batch, LogId};
 
 use super::{Messages, Result};
-use crate::broker::process::NoLog;
+use crate::broker::process::{Machine, NoLog, SimulatedTopic};
 use crate::broker::publishers::Publish;
-use crate::broker::replication::Timestamp;
+use crate::broker::replication::{Timestamp, own_logs};
 use crate::broker::{Brokers, Home, names};
 use crate::world::{World, nanos};
 
@@ -29,15 +32,9 @@ impl World<'_> {
         let now = self.broker_now(index);
         let is_refused = is_draining(b, index);
         let published = self.on_topic(b, index, topic, |machine, topic| {
-            let mut handle = Executor::new(machine).replication_handle(topic, now);
-            let stored =
-                topic.with(|core, wakes| (!is_refused).then(|| handle.publish(core, batch, wakes)));
-            let stored = stored?.ok()?;
-            topic.appended(batch.len() as u64);
-            let is_synced = !machine.is_fsync() || topic.sync(stored.log_id, &NoLog).is_ok();
-            Some((stored, handle.chapter().cloned(), handle.waiters(), is_synced))
+            if is_refused { None } else { store(machine, topic, batch) }
         });
-        let Some((at, chapter, waiters, is_synced)) = published.flatten() else {
+        let Some(Published { at, chapter, waiters, is_synced }) = published.flatten() else {
             b.counters.refused += numbers.len() as u64;
             self.record_broker(index, "refused", numbers[0]);
             return self.run_replicator(b, index);
@@ -68,6 +65,9 @@ impl World<'_> {
             }
             b.replica_ledger.stored(&stored, home, &chapter, first, &channels, due);
             self.record_broker(index, "publish", numbers[0]);
+        }
+        if !b.is_written() && b.plan.hands_over {
+            b.replica_ledger.may_lose_unreplicated(index);
         }
         b.counters.repeats += repeats.len() as u64;
         let originals = process.topic(topic).filter(|_| !repeats.is_empty());
@@ -115,7 +115,8 @@ impl World<'_> {
             }
             b.counters.acknowledged += count as u64;
             // An operator may lower the replication factor to 2 later.
-            let replicas = if b.plan.operations > 0.0 { 2 } else { b.plan.replicas };
+            let replicas =
+                if b.plan.operations > 0.0 { b.plan.replicas.min(2) } else { b.plan.replicas };
             b.replica_ledger.acknowledged(&publish.stored, replica_count, replicas);
             let home = Home { node: index, topic: publish.topic };
             for id in publish.repeats {
@@ -140,6 +141,37 @@ impl World<'_> {
             });
         });
     }
+}
+
+/// Where a broker has stored a batch.
+struct Published {
+    at: Stored,
+    /// `None` if the batch had only repeats.
+    chapter: Option<Chapter>,
+    waiters: Option<Arc<<SimulatedTopic as HostedTopic>::Waiters>>,
+    is_synced: bool,
+}
+
+/// Stores a batch in a chapter, or in the own log if the topic has one replica. Returns `None` if
+/// it is refused.
+fn store(
+    machine: &Machine<'_>,
+    topic: &Arc<SimulatedTopic>,
+    batch: &mut Batch,
+) -> Option<Published> {
+    let now = machine.now();
+    let mut handle = Executor::new(machine).replication_handle(topic, now);
+    let (at, chapter) = if machine.replica_target(topic.name()).factor > 1 {
+        let at = topic.with(|core, wakes| handle.publish(core, batch, wakes)).ok()?;
+        (at, handle.chapter().cloned())
+    } else {
+        let end = topic.with(|core, wakes| core.publish(batch, machine.ids(), now, wakes)).ok()?;
+        let chapter = (!batch.is_empty()).then(|| own_logs(topic.number()));
+        (Stored { log_id: LogId::OWN, name: None, end }, chapter)
+    };
+    topic.appended(batch.len() as u64);
+    let is_synced = !machine.is_fsync() || topic.sync(at.log_id, &NoLog).is_ok();
+    Some(Published { at, chapter, waiters: handle.waiters(), is_synced })
 }
 
 /// Whether a node refuses publishes before it asks the executor; see `src/node/topic/publisher.rs`.

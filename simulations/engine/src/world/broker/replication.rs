@@ -17,6 +17,9 @@ use crate::broker::{Brokers, names};
 use crate::oracle::violation;
 use crate::world::{World, nanos};
 
+/// Time that the export of one chapter takes, as if it were a large one.
+const EXPORT_PERIOD: Duration = Duration::from_secs(1);
+
 impl World<'_> {
     /// Runs `work` on the process of a node. `None`: there is none, or it has no replicas.
     pub(super) fn on_machine<R>(
@@ -101,11 +104,16 @@ impl World<'_> {
         };
         // As at a real node, no output is under way during background jobs.
         let has_io_batch = !b.hosts[index].io_batch.is_empty();
+        let exports = b.plan.hands_over && b.hosts[index].leaving == Leaving::Drains;
         self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
             machine.executor_state().stalls(machine.now().mono);
             for topic in machine.topics() {
                 executor.pass_on_updates(&topic, &mut topic.lock());
+                if exports && is_due(EXPORT_PERIOD) {
+                    // Other rules find messages that a failed export has lost.
+                    drop(executor.export(&topic));
+                }
             }
             if is_due(ALIVE_PERIOD) {
                 executor.note_alive();

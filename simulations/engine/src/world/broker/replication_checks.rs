@@ -78,6 +78,10 @@ impl World<'_> {
         let Some(process) = &host.process else { return Ok(()) };
         let primary_chapters = process.primary_chapters(topic);
         b.replica_ledger.passes_none(index, channel, number, |(chapter, seq), writer| {
+            if replication::is_own_logs(chapter) {
+                // Whichever node has the older message, no fault has kept this one from it.
+                return b.is_planned && b.plan.operations == 0.0;
+            }
             // Until the two histories of a restored writer are told apart, what is finished in one
             // counts for the other.
             if b.reused_ids.contains(&chapter.writer) {
@@ -114,7 +118,10 @@ impl World<'_> {
         let host = &b.hosts[index];
         let reports =
             process.replicator().map(|replicator| replicator.report()).unwrap_or_default();
-        let is_held_back = process.topic(topic).is_none_or(|topic| topic.lock().is_paused());
+        let is_held_back = process.topic(topic).is_none_or(|topic| {
+            let core = topic.lock();
+            core.is_paused() || core.is_exporting()
+        });
         let is_held_up = !process.awaited_chapters(topic).is_empty()
             || !host.io_batch.is_empty()
             || reports.iter().any(|report| report.is_suspended || report.damaged > 0)

@@ -98,6 +98,20 @@ impl World<'_> {
         if !is_calm || others.count() < b.plan.replicas || b.plan.operations > 0.0 {
             return Ok(());
         }
+        let now = self.broker_now(index);
+        let topics = self.on_machine(b, index, |it| it.topics()).unwrap_or_default();
+        for topic in topics.iter().filter(|_| b.plan.hands_over) {
+            let mut core = topic.lock();
+            let channels = core.stats(now, &|_| true).channels;
+            let waits = core.is_exporting() || channels.iter().any(|it| it.in_flight_count > 0);
+            match core.unexported() {
+                0 => {}
+                _ if waits => return Ok(()),
+                left => {
+                    return Err(violation("R9", "drained", index, format!("unexported={left}")));
+                }
+            }
+        }
         let reports = self.on_machine(b, index, |it| it.replicator().report()).unwrap_or_default();
         let is_left =
             |it: &&Report| it.role == Role::Primary && it.finished < it.records && !it.is_suspended;
