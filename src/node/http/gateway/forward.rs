@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use grapevine_http::{ApiError, Outcome, Presence, Query, read_body};
 use grapevine_net::{Answer, HttpError};
+use grapevine_protocol::PublishFailure;
 use http::StatusCode;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
@@ -61,9 +62,8 @@ pub(super) async fn pass_on(
         };
         match stored {
             Ok(published) => return published.into_response(),
-            Err(error) if [DRAINING.code, EXITING.code].contains(&error.code) => refusal = error,
-            Err(error) if error.code == QUEUE_FULL.code && node.registry.disk_space.is_over() => {
-                refusal = error;
+            Err(error) if is_unavailable(&error, node.registry.disk_space.is_over()) => {
+                refusal = error
             }
             Err(error) => return error.into_response(),
         }
@@ -176,8 +176,20 @@ fn refusal_in(answer: &Answer) -> Option<ApiError> {
     let says = |error: &ApiError| {
         answer.status == error.status && answer.body == format!(r#"{{"message":"{}"}}"#, error.code)
     };
-    let error = [DRAINING, EXITING, ApiError::NOT_FOUND].into_iter().find(says)?;
-    Some(if error.status == StatusCode::NOT_FOUND { NEEDS_GRAPEVINE } else { error })
+    if says(&ApiError::NOT_FOUND) {
+        return Some(NEEDS_GRAPEVINE);
+    }
+    let has_retry_after = answer.headers.iter().any(|(name, _)| *name == RETRY_AFTER);
+    let error = [DRAINING, EXITING, QUEUE_FULL].into_iter().find(says);
+    error.filter(|error| is_unavailable(error, has_retry_after))
+}
+
+/// Whether another node may take a request that has got `error`. `is_disk_full` tells the limit of
+/// one node's disk from that of a queue.
+fn is_unavailable(error: &ApiError, is_disk_full: bool) -> bool {
+    let is_temporary = is_disk_full && error.code == QUEUE_FULL.code;
+    PublishFailure::of_http(error.status.as_u16(), error.code, is_temporary)
+        == PublishFailure::Unavailable
 }
 
 fn passed_back(answer: Answer) -> Response {
