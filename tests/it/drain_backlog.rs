@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::{Cluster, Nsqd, eventually, is_reference, request};
+use crate::support::{Cluster, Nsqd, eventually, is_reference, set_policy};
 
 /// Longest time until a draining node has handed a few messages over.
 const DRAIN_MAX: Duration = Duration::from_secs(30);
@@ -23,11 +23,6 @@ fn wait_for_depth(node: &Nsqd, channel: &str, depth: u64) {
         let channels = topic_stats(node, "t")["channels"].as_array().cloned().unwrap_or_default();
         channels.iter().any(|it| it["channel_name"] == channel && it["depth"] == depth)
     });
-}
-
-fn set_policy(node: &Nsqd, text: &str) {
-    let changed = request(&node.http(), "PUT", "/config/policy", &[], text.as_bytes());
-    assert_eq!(changed.expect("an answer").status, 200);
 }
 
 #[test]
@@ -75,7 +70,7 @@ fn an_ordered_topic_moves_after_its_consumer_has_answered_and_keeps_its_order() 
     }
     let cluster = Cluster::of(2);
     let [leaves, stays] = &cluster.nodes[..] else { panic!("two nodes") };
-    set_policy(leaves, "[[policy]]\ntopic = \"t\"\nchannel = \"c\"\nin_order = true\n");
+    set_policy(leaves, "channel = 'c'\nin_order = true");
     leaves.create_channel("t", "c");
     leaves.post_ok("/mpub?topic=t", b"1\n2\n3\n4");
     let mut consumer = leaves.consumer("t", "c", 1);
@@ -129,13 +124,28 @@ fn a_stop_with_a_drain_hands_over_and_the_next_start_delivers_nothing_again() {
 }
 
 #[test]
+fn a_paused_channel_is_paused_at_the_node_that_gets_its_messages() {
+    if is_reference() {
+        return;
+    }
+    let cluster = Cluster::of(2);
+    let [leaves, stays] = &cluster.nodes[..] else { panic!("two nodes") };
+    leaves.create_channel("t", "c");
+    leaves.post_ok("/channel/pause?topic=t&channel=c", b"");
+    leaves.post_ok("/pub?topic=t", b"waits");
+    leaves.post_ok("/drain", b"");
+    wait_for_depth(stays, "c", 1);
+    assert_eq!(stays.channel_stats("t", "c")["paused"], true);
+}
+
+#[test]
 fn dead_letters_move_with_their_origin() {
     if is_reference() {
         return;
     }
     let cluster = Cluster::of(2);
     let [leaves, stays] = &cluster.nodes[..] else { panic!("two nodes") };
-    set_policy(leaves, "[[policy]]\ntopic = \"t\"\nchannel = \"c\"\nmax_attempts = 1\n");
+    set_policy(leaves, "channel = 'c'\nmax_attempts = 1");
     leaves.create_channel("t", "c");
     leaves.post_ok("/pub?topic=t", b"poison");
     let mut consumer = leaves.consumer("t", "c", 1);

@@ -11,8 +11,8 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{Export, KnownChapter, ReplicaLog, Topic};
-use grapevine_replication::{Chapter, ChapterState, Leaving};
+use grapevine_broker::{Export, KnownChapter, Now, ReplicaLog, Topic};
+use grapevine_replication::{Chapter, ChapterState, Leaving, Subject};
 use grapevine_storage::Batch;
 
 use crate::host::DiskOf;
@@ -55,7 +55,11 @@ impl<H: Host> Executor<'_, H> {
             if self.state().is_stopping() {
                 return None;
             }
-            core.set_exporting(core.unexported() > 0 && self.may_export(), now, wakes);
+            let is_exporting = core.unexported() > 0 && self.may_export();
+            if is_exporting && !core.is_exporting() {
+                self.share_pauses(topic, core, now);
+            }
+            core.set_exporting(is_exporting, now, wakes);
             self.note_unexported(topic, core);
             core.plan_export(CHAPTER_BYTES_MAX)
         });
@@ -79,6 +83,20 @@ impl<H: Host> Executor<'_, H> {
         replicator.leaving() == Leaving::Drains
             && replicator.all_speak_version_3()
             && !replicator.available_nodes(now).is_empty()
+    }
+
+    /// Tells the cluster of the pauses of a topic, whose lock is `core`. Without replicas no other
+    /// node has heard of them, and the queues that it creates for the messages must begin paused.
+    fn share_pauses(self, topic: &H::Topic, core: &mut Topic<DiskOf<H>>, now: Now) {
+        let name = topic.name();
+        let stats = core.stats(now, &|channel| !channel.is_ephemeral());
+        let channels = stats.channels.into_iter().filter(|channel| channel.is_paused);
+        let paused = channels.map(|channel| Subject::Channel(name.clone(), channel.name));
+        for subject in paused.chain(stats.is_paused.then(|| Subject::Topic(name.clone()))) {
+            if !self.is_paused(&subject) {
+                self.change_setting(&subject, true);
+            }
+        }
     }
 
     /// Resumes the deliveries of a topic.
