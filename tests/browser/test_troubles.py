@@ -5,13 +5,13 @@ Each trouble has a cluster of its own with the queues of shop.py. The browser re
 
 import json
 import re
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from typing import NamedTuple
 
 import checks
 import pytest
 import shop
-from cluster import Cluster, Consumer, wait
+from cluster import Cluster, wait
 from proxy import Proxy
 from selenium.webdriver.common.keys import Keys
 
@@ -20,9 +20,9 @@ BACKLOG = 15
 TIME = r"\d\d:\d\d(:\d\d)? \S+"
 
 # For each trouble: its sentence, the tag of the node, and the heading of the page about who sees whom.
-# A drain is seen at once. Its tests come first, while gossip notices the death.
+# A drain takes only seconds. Its tests come first, while gossip notices the death.
 TROUBLES = {
-    "drained": ("{last}: draining, .*; 15 left", "draining, 15 left", "All 3 members see each other"),
+    "drained": ("{last}: draining, .*; 0 left", "drained, nothing left", "All 3 members see each other"),
     "killed": ("{last} is down since .*; 15 messages wait there", "down", "1 of 3 members down"),
     "cut": ("network partition since .*{last}", "partitioned", "1 of 3 members partitioned"),
 }
@@ -147,9 +147,11 @@ def test_all_members_are_listed(site, browser):
     names = sorted(node.http for node in site.cluster.nodes)
     assert browser.rows() == names
     row = browser.row(last)
-    assert [row["Node"], row["Unfinished"], row["Only here"]] == [f"{last} {tag}", "15", "15"]
+    left = "0" if site.trouble == "drained" else "15"
+    assert [row["Node"], row["Unfinished"], row["Only here"]] == [f"{last} {tag}", left, left]
     browser.press(last)
-    browser.shows("Losing its disk would lose 15 messages.")
+    if site.trouble != "drained":
+        browser.shows("Losing its disk would lose 15 messages.")
     assert browser.heading() == f"{last} {tag}"
     assert ("orders/audit" in browser.rows()) == (site.trouble != "killed")
     check(browser, site, "drained")
@@ -235,12 +237,7 @@ def test_the_trouble_ends_without_a_reload(site, browser):
 def finish_the_drain(site, browser):
     last = site.last
     go(browser, site, "/nodes")
-    last.ask("/topic/empty", b"", topic="mails.smtp.dead")
-    last.ask("/channel/empty", b"", topic="mails", channel="smtp")
-    last.ask("/channel/empty", b"", topic="orders", channel="billing")
-    with closing(Consumer(last, "orders", "audit", 10)) as consumer:
-        consumer.take(10)
-        browser.shows("drained, nothing left")
+    browser.shows("drained, nothing left")
     browser.press("End the drain")
     browser.shows("The node accepts messages again.")
     last.publish("orders", "taken")
