@@ -20,9 +20,10 @@ BACKLOG = 15
 TIME = r"\d\d:\d\d(:\d\d)? \S+"
 
 # For each trouble: its sentence, the tag of the node, and the heading of the page about who sees whom.
-# A drain takes only seconds. Its tests come first, while gossip notices the death.
+# A drain hands all over within seconds, except the message that a consumer holds. Its tests come first, while gossip
+# notices the death.
 TROUBLES = {
-    "drained": ("{last}: draining, .*; 0 left", "drained, nothing left", "All 3 members see each other"),
+    "drained": ("{last}: draining, .*; 1 left", "draining, 1 left", "All 3 members see each other"),
     "killed": ("{last} is down since .*; 15 messages wait there", "down", "1 of 3 members down"),
     "cut": ("network partition since .*{last}", "partitioned", "1 of 3 members partitioned"),
 }
@@ -46,6 +47,10 @@ class Site(NamedTuple):
         """Whether one of the lines is the sentence of its trouble."""
         sentence = TROUBLES[self.trouble][0].format(last=re.escape(self.last.http))
         return any(re.match(sentence, line) for line in lines)
+
+    def queues(self):
+        """The queues in the reports of all nodes in reach."""
+        return [queue for node in self.reached for queue in json.loads(node.ask("/health/report"))["queues"]]
 
     def health(self):
         return json.loads(self.cluster.nodes[0].ask("/admin/api/health"))
@@ -124,6 +129,9 @@ def test_the_worst_channel_and_the_slowest_consumer_come_first(site, browser):
     go(browser, site, "/channels", "killed")
     worst, *_, best = browser.rows()
     assert (worst, best) == ("orders/audit", "alerts/pager")
+    # Messages that a drain has moved show in the rates for ten seconds.
+    wait(lambda: not any(queue.get("growth") for queue in site.queues()), "the rates are steady")
+    browser.wait(lambda: browser.row("orders/audit")["Empty in"] == "never", "shows the steady rates")
     audit = browser.row("orders/audit")
     assert [audit[name] for name in ("Channel", "Waiting", "Out per second", "Empty in")] == [
         "orders/audit no consumer", str(10 * count), "0", "never"]
@@ -147,11 +155,10 @@ def test_all_members_are_listed(site, browser):
     names = sorted(node.http for node in site.cluster.nodes)
     assert browser.rows() == names
     row = browser.row(last)
-    left = "0" if site.trouble == "drained" else "15"
+    left = "1" if site.trouble == "drained" else "15"
     assert [row["Node"], row["Unfinished"], row["Only here"]] == [f"{last} {tag}", left, left]
     browser.press(last)
-    if site.trouble != "drained":
-        browser.shows("Losing its disk would lose 15 messages.")
+    browser.shows(f"Losing its disk would lose {left} message")
     assert browser.heading() == f"{last} {tag}"
     assert ("orders/audit" in browser.rows()) == (site.trouble != "killed")
     check(browser, site, "drained")
@@ -210,7 +217,8 @@ def test_policies_and_copies_are_edited(site, browser):
 
 
 def test_replay_counts_first(site, browser):
-    again = 7 * len(site.reached)
+    # A drained node still has the history of the ten messages that it has handed over.
+    again = 7 * len(site.reached) + (10 if site.trouble == "drained" else 0)
     go(browser, site, "/topics/orders/billing")
     browser.press("Replay…")
     browser.fill("Replay from", "1d", Keys.ENTER)
@@ -218,14 +226,14 @@ def test_replay_counts_first(site, browser):
     check(browser, site, "drained")
     browser.press("Replay")
     browser.shows(f"To be redelivered: {again}. Dropped: 0.")
-    assert (f"This leaves out {site.last.http}" in browser.text()) == (site.trouble != "drained")
+    assert ("the node is down, and was left out" in browser.text()) == (site.trouble != "drained")
 
 
 def test_the_login_counts_on_another_node(site, browser):
     site.proxy.node = site.cluster.nodes[1]
     browser.open(site.proxy, "/topics/mails")
     browser.press("Pause")
-    browser.shows("Paused on every node.")
+    browser.shows("Paused on every node." if site.trouble == "drained" else "follows the cluster's pauses when it is back")
     assert all(node.topics()["mails"]["paused"] for node in site.reached)
     site.proxy.node = site.cluster.nodes[0]
 
@@ -237,6 +245,7 @@ def test_the_trouble_ends_without_a_reload(site, browser):
 def finish_the_drain(site, browser):
     last = site.last
     go(browser, site, "/nodes")
+    last.ask("/channel/empty", b"", topic="orders", channel="billing")
     browser.shows("drained, nothing left")
     browser.press("End the drain")
     browser.shows("The node accepts messages again.")
