@@ -4,7 +4,7 @@ use bytes::Bytes;
 use grapevine_admin::pages::Action;
 use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
-use grapevine_http::{ApiError, LookupSource};
+use grapevine_http::{ApiError, LookupSource, Query};
 use grapevine_protocol::documents::SeekDocument;
 use grapevine_protocol::{ChannelName, TopicName, is_ephemeral};
 use http::Method;
@@ -155,9 +155,16 @@ impl<'a> Change<'a> {
             Action::Pause | Action::Unpause if is_durable => Some(FOLLOWS_LATER),
             Action::Create if self.channel.is_some() => Some(LEFT_OUT),
             Action::Pause | Action::Unpause | Action::Empty | Action::Delete => Some(LEFT_OUT),
+            // The selected letters were listed by nodes that answer.
+            Action::Return | Action::Drop if self.selects_letters() => None,
             Action::Seek | Action::Return | Action::Drop => Some(LEFT_OUT),
             _ => None,
         }
+    }
+
+    fn selects_letters(&self) -> bool {
+        Query::parse(Some(self.more))
+            .is_ok_and(|it| it.first("id").is_some_and(|id| !id.is_empty()))
     }
 
     async fn make_at_running(&self, upstreams: &Upstreams) -> Result<Report, Failure> {

@@ -91,7 +91,10 @@ impl<'a> Form<'a> {
         let what = format!("{} {names}", action.title());
         let back = format!("{}{back}", visit.base);
         let frame = visit.frame(&[]).await;
-        Ok(html(StatusCode::OK, pages::outcome(&frame, &what, &report.done, &failed, &back, again)))
+        let notice = action.partial_notice(&report.counts);
+        let page =
+            pages::outcome(&frame, &what, &report.done, notice.as_deref(), &failed, &back, again);
+        Ok(html(StatusCode::OK, page))
     }
 
     /// Returns or drops the dead letters that the form selects.

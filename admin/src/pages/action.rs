@@ -67,6 +67,15 @@ impl Action {
         )
     }
 
+    /// What it has done on the servers that took part, if it counts messages.
+    pub fn partial_notice(self, counts: &SeekDocument) -> Option<String> {
+        match self {
+            Self::Return | Self::Drop => Some(self.notice(counts)),
+            Self::Seek => Some(replayed(counts)),
+            _ => None,
+        }
+    }
+
     /// What it has done, with the `counts` of messages.
     pub(super) fn notice(self, counts: &SeekDocument) -> String {
         let notice = self.texts()[2];
@@ -74,14 +83,19 @@ impl Action {
             Self::Return | Self::Drop => {
                 format!("{notice} {}.", counted(counts.again + counts.dropped, "dead letter"))
             }
-            Self::Seek => format!(
-                "{notice} To be redelivered: {}. Dropped: {}. Waiting: {}.",
-                count(counts.again),
-                count(counts.dropped),
-                count(counts.waiting)
-            ),
+            Self::Seek => format!("{notice} {}", replayed(counts)),
             _ if counts.dropped > 0 => format!("{notice} Messages: {counts}."),
             _ => notice.to_owned(),
         }
     }
+}
+
+/// What a replay has done to messages.
+fn replayed(counts: &SeekDocument) -> String {
+    format!(
+        "To be redelivered: {}. Dropped: {}. Waiting: {}.",
+        count(counts.again),
+        count(counts.dropped),
+        count(counts.waiting)
+    )
 }

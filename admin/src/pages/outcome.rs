@@ -8,11 +8,13 @@ use super::numbers::{table, text};
 use crate::words::counted;
 
 /// The page after an action that failed on some servers: `done`, and `failed` with reasons.
-/// `again`: the fields of the form, if it can be sent twice without harm.
+/// `notice`: what the first have done. `again`: the fields of the form, if it can be sent twice
+/// without harm.
 pub fn outcome(
     frame: &Frame,
     what: &str,
     done: &[String],
+    notice: Option<&str>,
     failed: &[(String, String)],
     back: &str,
     again: Option<&[(String, String)]>,
@@ -27,6 +29,7 @@ pub fn outcome(
         }
         section {
             h2 { "Done by " (counted(done.len(), "server")) }
+            @if let Some(notice) = notice { p { (notice) } }
             ul class="plain" { @for server in done { li { (server) } } }
         }
         div class="actions" {
@@ -85,7 +88,7 @@ mod tests {
         let done = ["a:1".to_owned()];
         let fields = [("action".to_owned(), "pause".to_owned())];
         let page =
-            outcome(&Frame::default(), "Pause t", &done, &failed, "/topics/t", Some(&fields));
+            outcome(&Frame::default(), "Pause t", &done, None, &failed, "/topics/t", Some(&fields));
         assert!(page.contains("Not done by 1 server") && page.contains("no answer within 5s"));
         assert!(page.contains("<li>a:1</li>") && page.contains("href=\"/topics/t\""));
         assert!(page.contains("value=\"pause\"") && page.contains("Try again"));
