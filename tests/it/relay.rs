@@ -50,7 +50,7 @@ impl Played {
             stream.is_some()
         });
         let (stream, _) = stream.expect("a connection");
-        stream.set_read_timeout(Some(SOON)).unwrap();
+        stream.set_read_timeout(Some(SOON)).expect("the socket works");
         let mut played = Self(BufReader::new(stream));
         played.body();
         played.answer(0, "OK");
@@ -59,30 +59,31 @@ impl Played {
 
     /// Reads a command, and returns its body.
     fn body(&mut self) -> Vec<u8> {
-        self.0.read_until(b'\n', &mut Vec::new()).unwrap();
+        self.0.read_until(b'\n', &mut Vec::new()).expect("the socket works");
         let mut length = [0; 4];
-        self.0.read_exact(&mut length).unwrap();
+        self.0.read_exact(&mut length).expect("the socket works");
         let mut body = vec![0; u32::from_be_bytes(length) as usize];
-        self.0.read_exact(&mut body).unwrap();
+        self.0.read_exact(&mut body).expect("the socket works");
         body
     }
 
     fn answer(&mut self, kind: u32, text: &str) {
-        let length = u32::try_from(text.len() + 4).unwrap();
+        let length = u32::try_from(text.len() + 4).expect("a short text");
         let frame = [&length.to_be_bytes(), &kind.to_be_bytes(), text.as_bytes()].concat();
-        self.0.get_mut().write_all(&frame).unwrap();
+        self.0.get_mut().write_all(&frame).expect("the socket works");
     }
 }
 
 /// Sends a PUB, an MPUB and a DPUB at once through a gateway with two nodes. The first node reads
 /// all three before it stores one and answers the second with `error`.
 fn refuse_the_second(error: &str) -> (Gateway, RawClient, [TcpListener; 2]) {
-    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("the socket works"));
     for listener in &listeners {
-        listener.set_nonblocking(true).unwrap();
+        listener.set_nonblocking(true).expect("the socket works");
     }
-    let gateway =
-        Gateway::before(&listeners.each_ref().map(|it| it.local_addr().unwrap().to_string()));
+    let gateway = Gateway::before(
+        &listeners.each_ref().map(|it| it.local_addr().expect("the socket works").to_string()),
+    );
     let mut client = RawClient::v2(&gateway.address);
     let many = mpub_body(&["b"]);
     let commands = [
