@@ -143,6 +143,11 @@ impl ReplicaLedger {
         self.messages.get(&number).is_none_or(|message| message.places.len() > 1)
     }
 
+    /// Whether a crash during an export may have left a message in two places at once.
+    pub(crate) fn may_be_exported(&self, number: u64) -> bool {
+        self.messages.get(&number).is_some_and(Message::is_unreplicated)
+    }
+
     /// Notes that a node becomes the primary of a chapter, or stops being it.
     pub(crate) fn primary_changed(&mut self, node: usize, chapter: &Chapter, is_planned: bool) {
         let is_there = |message: &Message| {

@@ -27,7 +27,9 @@ impl World<'_> {
         let Subscription { node: index, channel, .. } = subscription;
         let now = self.broker_now(index);
         let is_calm = self.quiet_since == 0 && b.plan.operations == 0.0;
-        if is_calm || !b.replica_ledger.was_compacted(message.number) {
+        let may_be_doubled = b.replica_ledger.was_compacted(message.number)
+            || !b.is_planned && b.replica_ledger.may_be_exported(message.number);
+        if is_calm || !may_be_doubled {
             b.replica_ledger.deliveries.delivered(
                 subscription,
                 message,
