@@ -261,8 +261,8 @@ impl ReplicaLedger {
         }
     }
 
-    /// The same for the backlog of a topic. A message that no consumer has had, and that is not in
-    /// the backlog, may have been dropped from it.
+    /// The same for the backlog of a topic. A message that is not in the backlog may have been
+    /// dropped from it, so no channel is owed it any more.
     pub(crate) fn backlog_dropped(
         &mut self,
         at: Home,
@@ -272,8 +272,8 @@ impl ReplicaLedger {
         for (number, message) in &mut self.messages {
             let is_here = message.is_unreplicated() && message.home.topic == at.topic
                 || message.places.iter().any(|(chapter, _)| chapters.contains_key(chapter));
-            if is_here && message.got.is_empty() && !left.contains(number) {
-                message.channels.clear();
+            if is_here && !left.contains(number) {
+                message.channels.retain(|channel| message.got.contains(channel));
             }
         }
     }
