@@ -265,6 +265,29 @@ fn a_stale_replica_is_delivered_only_if_an_operator_says_so() {
 }
 
 #[test]
+fn a_writer_does_not_deliver_what_it_has_handed_over_without_replicas_before_its_restart() {
+    for (factor, is_delivered) in [(1, false), (2, true)] {
+        let mut core = Replicator::new(WRITER, 2, Config::default());
+        let topic = TopicName::new("t").unwrap();
+        let chapter = Chapter { topic, writer: WRITER, epoch: 1, number: 1 };
+        let term = Term { number: 1, primary: REPLICA, epoch: 1 };
+        let mut state = ChapterState { factor, term, ..ChapterState::default() };
+        state.channels.insert(ChannelName::new("c").unwrap(), Ranges::new());
+        core.handle(NOW, Input::Found { chapter, state, end: cursor(3), is_stale: false });
+        core.handle(NOW, Input::Members(Vec::new()));
+        let delivers = |core: &mut Replicator, second: u64| {
+            core.handle(NOW + Duration::from_secs(second), Input::Wake);
+            std::iter::from_fn(|| core.poll()).any(|it| matches!(it, Output::StartDelivery { .. }))
+        };
+        assert_eq!((0..100).any(|second| delivers(&mut core, second)), is_delivered);
+        if !is_delivered {
+            core.handle(NOW + Duration::from_secs(100), Input::Dead(REPLICA));
+            assert!(delivers(&mut core, 101), "an operator says that the primary is gone for good");
+        }
+    }
+}
+
+#[test]
 fn the_next_primary_knows_the_attempts_of_messages() {
     let mut pair = Pair::with_records(3);
     let channel = ChannelName::new("c").unwrap();

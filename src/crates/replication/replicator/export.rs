@@ -69,6 +69,32 @@ impl Replicator {
             && !mutant!(HandsOverBeforeExportEnds)
     }
 
+    /// Whether a replica is what an earlier process of this node has left of a chapter without
+    /// replicas, after handing it over. Only the new primary knows what was finished since, so this
+    /// node must not take over without having heard from it.
+    pub(super) fn is_leftover(&self, chapter: &Chapter, replica: &Replica) -> bool {
+        let term = replica.state.term;
+        chapter.writer == self.me
+            && chapter.epoch != self.epoch
+            && term.primary != self.me
+            && replica.vacant_term != Some(term)
+            && replica.remote_end == 0
+            && self.factor_of(chapter, replica) == 1
+    }
+
+    /// If `chapter` has no replicas and comes from another node: the bytes of all such chapters
+    /// that this node has received and does not deliver yet.
+    pub fn incoming_bytes(&self, chapter: &Chapter) -> Option<u64> {
+        let is_incoming = |chapter: &Chapter, replica: &Replica| {
+            chapter.writer != self.me
+                && !replica.is_delivering
+                && self.factor_of(chapter, replica) == 1
+        };
+        self.replicas.get(chapter).filter(|replica| is_incoming(chapter, replica))?;
+        let all = self.replicas.iter().filter(|(chapter, replica)| is_incoming(chapter, replica));
+        Some(all.filter(|(_, it)| !it.is_finished()).map(|(_, it)| it.end.offset).sum())
+    }
+
     /// The number of unfinished messages of a chapter whose primary is this node.
     pub fn unfinished_as_primary(&self, chapter: &Chapter) -> u64 {
         let replica = self.replicas.get(chapter).filter(|replica| replica.role == Role::Primary);

@@ -87,7 +87,8 @@ impl Replicator {
             return self.ask(now, chapter, &others);
         }
         if self.request_failback(now, chapter) {
-            return self.begin_term(now, chapter);
+            self.take_over(now, chapter);
+            return;
         }
         let Some(replica) = self.replicas.get(chapter) else { return };
         let term = replica.state.term;
@@ -122,9 +123,20 @@ impl Replicator {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let since = *replica.gone_since.get_or_insert(now);
         if now.since(since) >= timeout {
-            self.metrics.failovers += u64::from(term.primary != self.me);
-            self.begin_term(now, chapter);
+            let has_taken_over = self.take_over(now, chapter);
+            self.metrics.failovers += u64::from(has_taken_over && term.primary != self.me);
         }
+    }
+
+    /// Begins a term for a chapter without a primary, unless this node's replica may be long
+    /// outdated. Returns whether it did.
+    fn take_over(&mut self, now: Moment, chapter: &Chapter) -> bool {
+        if self.replicas.get(chapter).is_some_and(|replica| self.is_leftover(chapter, replica)) {
+            self.replicas.entry(chapter.clone()).and_modify(|replica| replica.is_stale = true);
+            return false;
+        }
+        self.begin_term(now, chapter);
+        true
     }
 
     /// Begins a term with this node as the primary, and asks all known nodes about the chapter.

@@ -82,7 +82,9 @@ impl World<'_> {
         b.replica_ledger.passes_none(index, channel, number, |(chapter, seq), writer| {
             if replication::is_own_logs(chapter) {
                 // Whichever node has the older message, no fault has kept this one from it.
-                return b.is_planned && b.plan.operations == 0.0;
+                // A writer goes on without chapters that it has handed to a node that is away.
+                let lacks_chapters = process.replicator().is_some_and(|it| it.has_stale_replicas());
+                return b.is_planned && b.plan.operations == 0.0 && !lacks_chapters;
             }
             // Until the two histories of a restored writer are told apart, what is finished in one
             // counts for the other.
