@@ -139,6 +139,30 @@ fn a_paused_channel_is_paused_at_the_node_that_gets_its_messages() {
 }
 
 #[test]
+fn a_node_takes_no_backlog_beyond_the_limit_of_its_disk() {
+    if is_reference() {
+        return;
+    }
+    let leaves = Nsqd::start(&[]);
+    let seed = format!("-gossip-seed-address={}", leaves.gossip());
+    let cluster = Cluster { nodes: vec![leaves, Nsqd::start(&["-max-disk-bytes=1000000", &seed])] };
+    cluster.wait_until_known(DRAIN_MAX, &[0, 1]);
+    let [leaves, small] = &cluster.nodes[..] else { panic!("two nodes") };
+    leaves.create_channel("t", "c");
+    for _ in 0..30 {
+        leaves.post_ok("/pub?topic=t", &[b'x'; 100_000]);
+    }
+    leaves.post_ok("/drain", b"");
+    eventually(DRAIN_MAX, "the small node has got some", || {
+        small.get("/replicas").json()["chapters"][0]["messages"].as_u64() > Some(0)
+    });
+    let large = Nsqd::start(&[&seed]);
+    wait_for_depth(&large, "c", 30);
+    assert_eq!(small.get("/health/ready").status, 200);
+    small.post_ok("/pub?topic=other", b"fits");
+}
+
+#[test]
 fn dead_letters_move_with_their_origin() {
     if is_reference() {
         return;

@@ -126,6 +126,13 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
+    /// Whether this node must refuse more records of a chapter that a draining node has exported.
+    /// Unlike a replica, such a chapter is going to count against this node's limit.
+    pub(crate) fn is_beyond_limit(self, chapter: &Chapter) -> bool {
+        let Some(spare) = self.host().bytes_to_spare() else { return false };
+        self.host().replicator().incoming_bytes(chapter).is_some_and(|incoming| incoming >= spare)
+    }
+
     /// The unfinished messages of the chapters that a topic, whose lock is `core`, is about to get.
     /// Its statistics lack them.
     pub fn unattached_messages(self, topic: &H::Topic, core: &Topic<DiskOf<H>>) -> u64 {

@@ -128,6 +128,11 @@ pub trait Host {
     /// Fails while the disk is too full for the records of other nodes.
     fn check_disk_space(&self) -> io::Result<()>;
 
+    /// How many more bytes of messages the node takes from draining nodes; `None`: any number.
+    fn bytes_to_spare(&self) -> Option<u64> {
+        None
+    }
+
     /// Reports the result of a write to a replica of `topic`, for the node's health.
     fn report_write(&self, topic: &TopicName, error: Option<&io::Error>);
 

@@ -120,6 +120,16 @@ impl<H: Host> Executor<'_, H> {
     /// Carries out writes to one replica. With `-durability=fsync` one sync follows them all.
     fn write_all(self, writes: &[Output]) {
         let Some(chapter) = writes.first().and_then(Output::chapter) else { return };
+        if self.is_beyond_limit(chapter) {
+            // The sender looks for another node. Nothing is wrong with this one.
+            for output in writes {
+                if let Output::Write { from, .. } = *output {
+                    let end = Position::default();
+                    self.answer(Input::Written { chapter, from, end, is_written: false });
+                }
+            }
+            return;
+        }
         let written = Vec::from_iter(writes.iter().filter_map(|output| {
             let Output::Write { from, after, span, bytes, .. } = output else { return None };
             Some((*from, self.write(chapter, *after, *span, bytes)))

@@ -121,6 +121,10 @@ impl Host for Registry {
         if self.reserve.is_given_up() { Err(full()) } else { Ok(()) }
     }
 
+    fn bytes_to_spare(&self) -> Option<u64> {
+        self.disk_space.bytes_to_spare()
+    }
+
     fn report_write(&self, topic: &TopicName, error: Option<&io::Error>) {
         self.health.tried(Task::Replica, Some(topic), error);
     }

@@ -58,6 +58,12 @@ impl DiskSpace {
         (bytes_max > 0).then(|| (bytes_max, self.used.load(Ordering::Relaxed)))
     }
 
+    /// How many more bytes fit below the limit without an alarm. `None` without a limit.
+    pub(crate) fn bytes_to_spare(&self) -> Option<u64> {
+        let (bytes_max, used) = self.limit_and_used()?;
+        Some((bytes_max - bytes_max / LOW_SHARE).saturating_sub(used))
+    }
+
     /// Size and free bytes of the data path's file system at the last measurement.
     pub(crate) fn size_and_free(&self) -> Option<Disk> {
         *self.disk.lock()
