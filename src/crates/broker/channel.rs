@@ -150,7 +150,9 @@ impl Channel {
 
     /// Suspends or resumes deliveries for an export, with the same effect on consumers as a pause.
     pub(crate) fn set_suspended(&mut self, is_suspended: bool, wakes: &mut Wakes) {
-        self.is_suspended = is_suspended;
+        if std::mem::replace(&mut self.is_suspended, is_suspended) == is_suspended {
+            return;
+        }
         for signal in self.consumers.signals() {
             wakes.push(signal);
         }

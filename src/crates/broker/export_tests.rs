@@ -165,7 +165,8 @@ impl History {
         let limits = PullLimits { messages_max: 3, bytes_max: 1000 };
         let mut core = self.topic.lock();
         let pulled = core.pull(channel, BY, limits, self.now, &mut Wakes::default(), &mut deliver);
-        assert!(got.is_empty() || !core.is_exporting(), "deliveries are suspended");
+        let may_go_on = !core.is_exporting() || self.is_ordered && channel == "b";
+        assert!(got.is_empty() || may_go_on, "deliveries are suspended");
         for &(number, id, attempts) in &got {
             let owed = self.owed.get_mut(&(channel, number));
             let owed = owed.unwrap_or_else(|| panic!("{channel} had finished {number}"));
@@ -323,6 +324,18 @@ fn a_drain_that_ends_half_way_loses_and_reorders_nothing() {
         history.live(100);
         history.finish_all();
     });
+}
+
+#[test]
+fn a_consumer_of_an_ordered_channel_does_not_hold_up_other_channels() {
+    let mut history = History::new(0);
+    for _ in 0..10 {
+        history.publish();
+    }
+    history.pull("a");
+    assert!(!history.export(), "the export waits for the answers");
+    history.pull("b");
+    assert!(history.in_flight.keys().any(|(channel, _)| *channel == "b"));
 }
 
 #[test]

@@ -191,7 +191,7 @@ pub(crate) async fn before_stop(registry: &Registry, time_max: Duration) {
     let end = registry.clock.moment() + time_max;
     let is_left = || {
         // In this order, because an export turns the first kind of messages into the second.
-        registry.has_messages_to_export()
+        registry.messages_to_export() > 0
             || registry.is_handing_over()
             || registry.all_topics().iter().any(|topic| topic.channels().has_work_until(end))
     };
@@ -205,6 +205,10 @@ pub(crate) async fn before_stop(registry: &Registry, time_max: Duration) {
     };
     // Either way the node stops.
     let _ = tokio::time::timeout(time_max, drained).await;
+    let messages = registry.messages_to_export();
+    if messages > 0 {
+        warn!(messages, "messages could not be handed over to a remaining node; keep this disk");
+    }
     let left: u64 = registry.unfinished().iter().map(|left| left.messages).sum();
     info!(left, "drained before shutdown");
 }

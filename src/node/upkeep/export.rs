@@ -132,10 +132,12 @@ impl Registry {
         })
     }
 
-    /// Whether there are unreplicated messages that a drain is going to hand over.
-    pub(crate) fn has_messages_to_export(&self) -> bool {
-        self.has_staying_member()
-            && !self.replication.has_older_member()
-            && self.all_topics().iter().any(|topic| topic.stored().lock().unexported() > 0)
+    /// The number of unreplicated messages that a drain has yet to export. It is 0 if no node could
+    /// take them.
+    pub(crate) fn messages_to_export(&self) -> u64 {
+        if !self.has_staying_member() || self.replication.has_older_member() {
+            return 0;
+        }
+        self.all_topics().iter().map(|topic| topic.stored().lock().unexported()).sum()
     }
 }

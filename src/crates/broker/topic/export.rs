@@ -33,26 +33,30 @@ impl<D: Disk> Topic<D> {
 
     /// Suspends the deliveries to durable channels, or resumes them. While they are suspended, no
     /// message passes an older one that is being exported.
+    ///
+    /// Channels without `in_order` go on while the export waits for the consumers of those with it.
+    /// So call this again before each [plan](Self::plan_export).
     pub fn set_exporting(&mut self, is_exporting: bool, now: Now, wakes: &mut Wakes) {
-        if self.is_exporting() == is_exporting {
-            return;
-        }
-        self.suspended_at = is_exporting.then_some(now.mono);
+        self.suspended_at = is_exporting.then(|| self.suspended_at.unwrap_or(now.mono));
+        let waits = is_exporting && self.export_waits_for_answers();
         for (_, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
-            channel.set_suspended(is_exporting, wakes);
+            channel.set_suspended(is_exporting && (channel.is_ordered() || !waits), wakes);
         }
+    }
+
+    /// Whether a consumer of a channel with `in_order` holds an unreplicated message. If that comes
+    /// back, it is older than all others of its key.
+    fn export_waits_for_answers(&self) -> bool {
+        mutant!(ExportPassesInFlight, return false);
+        let mut ordered = self.durable_channels().filter(|channel| channel.is_ordered());
+        ordered.any(|it| it.has_in_flight(LogId::OWN) || it.has_in_flight(LogId::COMPACTED))
     }
 
     /// Plans the next chapter. One with unread messages ends after `bytes_max`. Returns `None` if
     /// the deliveries are not suspended, if nothing is left, or if consumers must answer first.
     pub fn plan_export(&self, bytes_max: u64) -> Option<Export> {
         let suspended_at = self.suspended_at.filter(|_| !self.is_exiting)?;
-        // A message that comes back from a consumer is older than all others of its key.
-        let is_answered = |channel: &Channel| {
-            mutant!(ExportPassesInFlight, return true);
-            !channel.has_in_flight(LogId::OWN) && !channel.has_in_flight(LogId::COMPACTED)
-        };
-        if !self.durable_channels().filter(|it| it.is_ordered()).all(is_answered) {
+        if self.export_waits_for_answers() {
             return None;
         }
         let own = &self.logs.own;
