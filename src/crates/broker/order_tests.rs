@@ -577,3 +577,15 @@ fn ids_that_never_repeat_take_bounded_memory() {
     bench.crash();
     assert_eq!([bench.publish("900"), bench.publish("800")], [1, 0]);
 }
+
+#[test]
+fn a_message_whose_key_has_become_free_is_sent_at_once() {
+    let mut bench = Bench::new(IN_ORDER);
+    bench.publish("a:1 a:2");
+    assert_eq!(bench.pull(), "a:1");
+    let mut core = bench.topic.lock();
+    core.finish("c", BY, bench.got["a:1"], bench.now).unwrap();
+    let limits = PullLimits { messages_max: 3, bytes_max: 200 };
+    let pulled = core.pull("c", BY, limits, bench.now, &mut Wakes::default(), &mut |_| {}).unwrap();
+    assert_eq!((pulled.count, pulled.fresh), (1, 1));
+}

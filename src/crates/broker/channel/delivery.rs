@@ -367,10 +367,13 @@ impl Filling<'_> {
         let cut = Cut::by_age(channel.rules, self.now, steps);
         let all = self.left;
         self.fill_requeued(channel, logs, (all + u64::from(!channel.is_turn_of_new)) / 2, deliver)?;
+        let before = self.count;
         while self.wants_more() && !channel.lacks_older_messages() && channel.give_turn(&cut) {
             channel.is_dirty = true;
             self.redeliver(channel, logs, deliver)?;
         }
+        // The next message of a key waits for this one, so it must not wait in an output buffer.
+        self.fresh += self.count - before;
         while self.wants_more()
             && !channel.cursors.wait_for_repair()
             && !channel.reads_no_further()
