@@ -258,6 +258,25 @@ impl Channel {
         Ok(())
     }
 
+    /// See [`Topic::requeue_unseen`](crate::Topic::requeue_unseen).
+    pub(crate) fn requeue_unseen(
+        &mut self,
+        consumer: ConsumerId,
+        id: u64,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Result<(), Unanswered> {
+        let mut pending = self.pending.take(id, consumer)?;
+        pending.attempts = pending.attempts.wrapping_sub(1);
+        // As a deferred message it keeps its key's turn, and the journal gets its new attempts.
+        self.defer(pending, now.after(Duration::ZERO));
+        self.consumers.requeued(consumer, self.pending.in_flight());
+        self.counters.requeues += 1;
+        self.is_dirty = true;
+        self.expire(now, wakes);
+        Ok(())
+    }
+
     /// TOUCH: the message gets `timeout` from now on, or else the consumer's own. Its deadline
     /// stays within `timeout_max` of its delivery.
     pub(crate) fn touch(

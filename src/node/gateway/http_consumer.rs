@@ -42,6 +42,8 @@ type Names = (TopicName, ChannelName);
 pub(crate) enum Verdict {
     Finish,
     Requeue(Duration),
+    /// Requeues a message that came too late for its take, without counting the attempt.
+    Unseen,
     /// Begins the timeout anew. `None`: with the length that it had.
     Touch(Option<Duration>),
 }
@@ -295,6 +297,10 @@ impl HttpConsumer {
                 Verdict::Requeue(delay) => {
                     deliveries.end(id);
                     core.requeue(channel, by, id, delay, now, wakes)
+                }
+                Verdict::Unseen => {
+                    deliveries.end(id);
+                    core.requeue_unseen(channel, by, id, now, wakes)
                 }
                 Verdict::Touch(named) => {
                     if let Some(timeout) = named {

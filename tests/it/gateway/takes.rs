@@ -101,7 +101,35 @@ fn a_message_that_a_node_hands_out_too_late_comes_again_before_its_timeout() {
     far.freeze();
     assert!(taken_in_time(&near.http(), "wait=200ms&timeout=10m").is_empty());
     far.thaw();
-    assert_eq!(taken(near, "wait=15s").remove(0)["body"], "late");
+    let message = taken(near, "wait=15s").remove(0);
+    assert_eq!((&message["body"], &message["attempts"]), (&json!("late"), &json!(1)));
+}
+
+#[test]
+fn a_message_that_no_consumer_has_seen_keeps_its_attempt_and_its_place() {
+    if is_reference() {
+        return;
+    }
+    for rule in ["in_order = false", "in_order = true"] {
+        let mut node = Nsqd::start(&[]);
+        set_policy(&node, &format!("channel = 'c'\nmax_attempts = 1\n{rule}"));
+        node.create_channel("t", "c");
+        node.post_ok("/pub?topic=t", b"first");
+        for round in 0..4 {
+            let message = taken(&node, "wait=5s").remove(0);
+            assert_eq!((&message["body"], &message["attempts"]), (&json!("first"), &json!(1)));
+            if round == 0 && rule.ends_with("true") {
+                node.post_ok("/pub?topic=t", b"second");
+            }
+            let receipt = message["receipt"].as_str().unwrap().as_bytes();
+            let path = "/message/requeue?scope=node&unseen=true";
+            assert_eq!(node.post(path, receipt).json()["done"], 1);
+            assert_eq!(node.post(path, receipt).json()["message"], "NOT_IN_FLIGHT");
+            if round == 2 {
+                node.restart();
+            }
+        }
+    }
 }
 
 #[test]

@@ -124,6 +124,26 @@ impl<D: Disk> Topic<D> {
         result
     }
 
+    /// Makes a message ready again that never reached a consumer. Its delivery is not an attempt.
+    ///
+    /// # Errors
+    ///
+    /// [`Unanswered`]; nothing changed.
+    pub fn requeue_unseen(
+        &mut self,
+        channel: &str,
+        consumer: ConsumerId,
+        id: u64,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Result<(), Unanswered> {
+        let channel = self.channel(channel)?;
+        let result = channel.requeue_unseen(consumer, id, now, wakes);
+        let due = channel.next_due();
+        self.next_due = self.next_due.min(due);
+        result
+    }
+
     /// TOUCH: the message's timeout starts again, up to `--max-msg-timeout` after its delivery.
     ///
     /// # Errors

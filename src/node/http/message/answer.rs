@@ -94,8 +94,10 @@ fn verdict(node: &Node, path: &str, query: &Query) -> Result<Verdict, ApiError> 
     // Older builds pass each answer on with a delay of 0.
     let delay = delay.unwrap_or_default();
     let timeout = time(query, "timeout", node.options.max_msg_timeout, INVALID_TIMEOUT.code)?;
+    let is_unseen = query.first("scope").is_some() && query.first("unseen") == Some("true");
     let verdict = match path {
         FINISH_PATH => Verdict::Finish,
+        REQUEUE_PATH if is_unseen => Verdict::Unseen,
         REQUEUE_PATH => Verdict::Requeue(delay),
         _ => Verdict::Touch(timeout),
     };
@@ -162,7 +164,7 @@ pub(super) async fn answer(
     let time = match verdict {
         Verdict::Requeue(delay) => format!("&delay={}ms", delay.as_millis()),
         Verdict::Touch(Some(timeout)) => format!("&timeout={}ms", timeout.as_millis()),
-        Verdict::Finish | Verdict::Touch(None) => String::new(),
+        Verdict::Finish | Verdict::Unseen | Verdict::Touch(None) => String::new(),
     };
     let target = format!("{path}?scope=node{time}");
     let names_timeout = matches!(verdict, Verdict::Touch(Some(_)));

@@ -171,7 +171,8 @@ impl Drop for Reply {
         let receipts = Vec::from_iter(self.messages.iter().map(TakenMessage::receipt)).join("\n");
         let RemoteChannel { node, caller, peer, .. } = self.from.clone();
         task::spawn(async move {
-            let url = format!("http://{}{REQUEUE_PATH}?scope=node", peer.http);
+            // Older builds ignore `unseen`, and count an attempt.
+            let url = format!("http://{}{REQUEUE_PATH}?scope=node&unseen=true", peer.http);
             // If this fails, the messages come back after their timeout.
             drop(caller.ask(&node, &url, receipts.into(), Duration::ZERO).await);
         });
