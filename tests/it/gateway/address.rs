@@ -108,4 +108,26 @@ fn a_gateway_is_ready_on_a_full_node_and_on_a_draining_one_only_if_it_is_the_las
     assert_eq!(readiness(&outside), 503);
     cluster.nodes[1].post_ok("/drain", b"");
     eventually(SOON, "consumers can get in", || readiness(&outside) == 200);
+    let (_program, alone) = standalone(near);
+    assert_eq!(post(&alone, "/pub?topic=t", b"x").unwrap().json()["message"], "DRAINING");
+}
+
+#[test]
+fn a_publish_leaves_another_node_that_is_at_the_limit_of_its_disk() {
+    if is_reference() {
+        return;
+    }
+    let other = Nsqd::start(&[]);
+    let seed = format!("-gossip-seed-address={}", other.gossip());
+    let cluster = Cluster { nodes: vec![other, Nsqd::start(&["-max-disk-bytes=100000", &seed])] };
+    cluster.wait_until_known(SOON, &[0, 1]);
+    eventually(SOON, "the limit is reached", || {
+        cluster.nodes[1].post("/pub?topic=t", &[b'x'; 50_000]).status == 503
+    });
+    let (_program, outside) = standalone(&cluster.nodes[0]);
+    // Each publish begins at a random node.
+    for _ in 0..30 {
+        let answer = post(&outside, "/pub?topic=t", b"x").unwrap();
+        assert_eq!(answer.status, 200, "{}", answer.text());
+    }
 }

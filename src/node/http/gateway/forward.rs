@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::{GatewayBackend, NEEDS_LOOKUP, PortState};
 use crate::node::gateway::answer_times::Pace;
 use crate::node::gateway::directory::Peer;
+use crate::node::gateway::lookups::IfLate;
 use crate::node::gateway::relay::ATTEMPTS_MAX;
 use crate::node::gateway::{Gateway, NODE_PATIENCE, WAIT_MAX};
 use crate::node::http::message::{self, NODE_UNREACHABLE};
@@ -98,7 +99,11 @@ async fn at_another_node(
         peers.sort_by_cached_key(|peer| hasher.hash_one((key, &peer.tcp)));
     }
     if peers.is_empty() && refusal.code == NEEDS_LOOKUP.code {
-        return Err(NODE_UNREACHABLE);
+        return Err(if is_publish && any_drains(gateway).await {
+            DRAINING
+        } else {
+            NODE_UNREACHABLE
+        });
     }
     let mut peers = peers.iter().filter(|peer| !peer.http.is_empty());
     for _ in 0..ATTEMPTS_MAX {
@@ -135,6 +140,12 @@ async fn at_another_node(
         }
     }
     Err(refusal)
+}
+
+/// Whether a running node drains. Lookups do not list it among the nodes that take messages.
+async fn any_drains(gateway: &Gateway) -> bool {
+    let listing = gateway.directory().listing(None, IfLate::GoOn).await.unwrap_or_default();
+    listing.members.iter().any(|member| member.draining && !member.is_down())
 }
 
 /// Returns when a node has stopped answering. The time of a request cannot tell that, because a
