@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use clap::Parser;
 use grapevine_admin_server::remote::down::{FOLLOWS_LATER, LEFT_OUT};
 use grapevine_admin_server::remote::patience::Patience;
-use grapevine_admin_server::remote::pause::Pause;
+use grapevine_admin_server::remote::pause::{CONFIRMS_RESUME, Pause};
 use grapevine_admin_server::remote::replay;
 use grapevine_admin_server::remote::servers::Servers;
 use grapevine_admin_server::remote::step::Step;
@@ -168,7 +168,12 @@ async fn set_paused(
         };
         told = pause.tell_cluster(&servers, &[vec![asked], others].concat()).await;
     }
-    let steps = steps(action, queue, &servers, &nodes).await;
+    let mut steps = steps(action, queue, &servers, &nodes).await;
+    if action == Action::Resume && matches!(told, Ok(Some(_))) {
+        for step in &mut steps {
+            step.path = format!("{}&{CONFIRMS_RESUME}", step.path);
+        }
+    }
     if !steps.is_empty() {
         change_flags.make(&servers, &steps, action.wording()).await?;
     }

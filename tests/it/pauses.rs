@@ -1,6 +1,6 @@
 //! Pauses of the whole cluster, and commands while a node is away.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -221,4 +221,101 @@ fn a_node_that_joins_has_the_replication_factors_before_its_first_topic() {
     joined.post_ok(&format!("/topic/create?topic={}", topics[399]), b"");
     let factor = joined.get(&format!("/topic/replicas?topic={}", topics[399])).json();
     assert_eq!(factor["replicas"], 2, "{factor}");
+}
+
+#[test]
+fn a_take_gets_nothing_from_a_starting_node_before_it_has_the_pauses() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = cluster(2, 2, &[]);
+    cluster.nodes[1].post_ok("/pub?topic=t", b"x");
+    assert!(cluster.nodes[1].terminate().success());
+    cluster.nodes[0].post_ok("/cluster/pause?topic=t&channel=c", b"");
+    cluster.nodes[0].freeze();
+    let began = Instant::now();
+    cluster.nodes[1].launch();
+    let assert_takes_nothing = |query: &str| {
+        let answer =
+            cluster.nodes[1].post(&format!("/message/take?topic=t&channel=c&{query}"), b"");
+        // A node delivers if no other one has answered within a second.
+        let has_given_up = began.elapsed() >= Duration::from_secs(1);
+        assert!(answer.json()["messages"][0].is_null() || has_given_up, "{query}");
+    };
+    assert_takes_nothing("scope=node&wait=20ms");
+    assert_takes_nothing("wait=20ms");
+    cluster.nodes[0].thaw();
+    assert_takes_nothing("count=1");
+}
+
+#[test]
+fn a_pause_from_an_earlier_drain_does_not_come_back_with_the_next_one() {
+    if is_reference() {
+        return;
+    }
+    for (at, ending) in [
+        (0, "/channel/unpause?topic=t&channel=c"),
+        (0, "/channel/delete?topic=t&channel=c"),
+        (0, "/topic/delete?topic=t"),
+        (1, "/cluster/unpause?topic=t&channel=c"),
+    ] {
+        let mut cluster = cluster(2, 1, &[]);
+        for node in &mut cluster.nodes {
+            let file = node.data_path().join("pauses-and-deletions");
+            std::fs::write(file, "t c 17 00000000000000a1 true\n").unwrap();
+            node.restart();
+        }
+        cluster.wait_until_agreed(SOON);
+        cluster.nodes[at].post_ok(ending, b"");
+        cluster.nodes[0].restart();
+        cluster.wait_until_known(SOON, &[0, 1]);
+        let [leaves, stays] = &cluster.nodes[..] else { unreachable!() };
+        leaves.create_channel("t", "c");
+        leaves.post_ok("/pub?topic=t", b"x");
+        leaves.post_ok("/drain", b"");
+        eventually(SOON, "the message moves", || topic_stats(stays)["channels"][0]["depth"] == 1);
+        assert!(!is_paused(stays), "{ending}");
+    }
+}
+
+#[test]
+fn a_slow_resume_does_not_end_a_later_pause() {
+    if is_reference() {
+        return;
+    }
+    let cluster = cluster(2, 1, &[]);
+    let node = &cluster.nodes[0];
+    let confirm = || node.post("/channel/unpause?topic=t&channel=c&cluster=true", b"");
+    node.post_ok("/cluster/unpause?topic=t&channel=c", b"");
+    assert_eq!(confirm().status, 200);
+    node.post_ok("/cluster/pause?topic=t&channel=c", b"");
+    assert_eq!(confirm().json()["message"], "PAUSED_IN_CLUSTER");
+    assert!(is_paused(node) && begins_paused(&cluster.nodes[1]));
+    admin(node, "POST", r#"{"action":"unpause"}"#);
+    assert!(!cluster.nodes.iter().any(is_paused));
+}
+
+#[test]
+fn an_old_resume_ends_only_the_pause_of_the_cluster_once_nodes_were_paused_one_by_one() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = cluster(3, 3, &[]);
+    let [first, upgraded, away] = &mut cluster.nodes[..] else { unreachable!() };
+    let file = |node: &Nsqd| node.data_path().join("cluster-pauses");
+    first.post_ok("/cluster/pause?topic=t&channel=c", b"");
+    eventually(SOON, "the pause arrives", || is_paused(away) && is_paused(upgraded));
+    assert!(away.terminate().success());
+    first.post_ok("/cluster/unpause?topic=t&channel=c", b"");
+    eventually(SOON, "the resume arrives", || !is_paused(upgraded));
+    for node in [&*first, &*upgraded] {
+        node.post_ok("/channel/pause?topic=t&channel=c", b"");
+    }
+    // An older build has no such file.
+    assert!(upgraded.terminate().success());
+    std::fs::remove_file(file(upgraded)).unwrap();
+    upgraded.launch();
+    away.launch();
+    eventually(SOON, "both have learned", || file(upgraded).exists() && !is_paused(away));
+    assert!(is_paused(first) && is_paused(upgraded));
 }

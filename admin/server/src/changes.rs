@@ -14,7 +14,7 @@ use super::failure::Failure;
 use super::upstreams::{GOSSIP, Upstreams};
 use crate::remote::down::{FOLLOWS_LATER, LEFT_OUT, down_nodes};
 use crate::remote::patience::{Patience, Replies};
-use crate::remote::pause::Pause;
+use crate::remote::pause::{CONFIRMS_RESUME, Pause};
 use crate::remote::replay;
 use crate::remote::servers::{Unanswered, escaped, query_of};
 use crate::remote::step::Step;
@@ -248,7 +248,9 @@ impl<'a> Change<'a> {
         let is_paused = self.action == Action::Pause;
         let pause = Pause { topic: self.topic, channel: self.channel, is_paused };
         let told = pause.tell_cluster(&upstreams.servers, &self.any_nodes(upstreams).await?).await;
-        match (self.act(upstreams).await, told) {
+        let more = if !is_paused && matches!(told, Ok(Some(_))) { CONFIRMS_RESUME } else { "" };
+        let at_each_node = Self { more, ..*self };
+        match (at_each_node.act(upstreams).await, told) {
             (Ok(mut report), Err(error)) if report.failed.is_empty() => {
                 report.failed.push(error);
                 Ok(report)

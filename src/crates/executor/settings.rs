@@ -45,6 +45,24 @@ impl<H: Host> Executor<'_, H> {
             || self.host().replicator().settings().is_paused(subject)
     }
 
+    /// Whether a setting pauses a topic or channel. For a deletion: the topic or any channel of it.
+    pub fn has_pause_setting(self, subject: &Subject) -> bool {
+        let replicator = self.host().replicator();
+        let settings = replicator.settings();
+        match subject {
+            Subject::Deletion(topic) => {
+                settings.iter().any(|(of, _)| of.topic() == topic && settings.is_paused(of))
+            }
+            Subject::Topic(_) | Subject::Channel(..) => settings.is_paused(subject),
+        }
+    }
+
+    /// Writes the settings without waiting for the replicator to report their change.
+    pub fn save_settings_now(self) {
+        self.state().unsaved_settings().note_setting();
+        self.save_settings();
+    }
+
     /// Tells all nodes of a pause, of its end, or of a deletion.
     pub fn change_setting(self, subject: &Subject, is_paused: bool) {
         let now = self.host().now();

@@ -14,6 +14,7 @@ use grapevine_net::task;
 use grapevine_protocol::documents::DROPPED_HEADER;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::Subject;
+use http::StatusCode;
 use tracing::info;
 
 use super::replay::{drops, refusal};
@@ -23,6 +24,9 @@ use crate::node::{Node, Topic};
 
 pub(super) const TOPIC_NOT_FOUND: ApiError = ApiError::not_found("TOPIC_NOT_FOUND");
 pub(super) const CHANNEL_NOT_FOUND: ApiError = ApiError::not_found("CHANNEL_NOT_FOUND");
+
+const PAUSED_IN_CLUSTER: ApiError =
+    ApiError { status: StatusCode::CONFLICT, code: "PAUSED_IN_CLUSTER" };
 
 pub(super) async fn create_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let name = topic_name(&query)?;
@@ -42,9 +46,11 @@ fn delete_topic_here(node: &Node, query: &Query, name: &str) -> Outcome {
     if delete_name(node, query, name, None)? && node.registry.existing_topic(name).is_none() {
         return Ok(empty());
     }
-    let stats = existing_topic(node, name)?.stats(&|_| true);
+    let topic = existing_topic(node, name)?;
+    let stats = topic.stats(&|_| true);
     let messages = stats.depth + stats.channels.iter().map(|it| it.unfinished()).sum::<u64>();
     if node.registry.delete_topic(name) {
+        node.registry.end_inactive_pauses(&Subject::Deletion(topic.name().clone()));
         Ok(dropped(name, None, messages))
     } else {
         Err(TOPIC_NOT_FOUND)
@@ -61,14 +67,16 @@ pub(super) async fn empty_topic(State(node): State<Arc<Node>>, query: Query) -> 
 
 pub(super) async fn pause_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let name = query.require("topic", "MISSING_ARG_TOPIC")?;
-    existing_topic(&node, name)?.set_paused(true);
+    let topic = existing_topic(&node, name)?;
+    topic.set_paused(true);
+    node.registry.supersede_resume(Subject::Topic(topic.name().clone())).await;
     Ok(empty())
 }
 
 pub(super) async fn unpause_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let name = query.require("topic", "MISSING_ARG_TOPIC")?;
     let topic = existing_topic(&node, name)?;
-    node.registry.release_pause(Subject::Topic(topic.name().clone())).await;
+    prepare_unpause(&node, &query, Subject::Topic(topic.name().clone())).await?;
     topic.set_paused(false);
     Ok(empty())
 }
@@ -137,15 +145,34 @@ pub(super) async fn empty_channel(State(node): State<Arc<Node>>, query: Query) -
 }
 
 pub(super) async fn pause_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    on_channel(&node, &query, |topic, channel| topic.channels().set_paused(channel, true))
+    let paused =
+        on_channel(&node, &query, |topic, channel| topic.channels().set_paused(channel, true))?;
+    let (topic, channel) = topic_and_channel(&query)?;
+    node.registry.supersede_resume(Subject::Channel(topic, channel)).await;
+    Ok(paused)
 }
 
 pub(super) async fn unpause_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let (topic, channel) = topic_of_channel(&node, &query)?;
     if topic.channels().contains(&channel) {
-        node.registry.release_pause(Subject::Channel(topic.name().clone(), channel)).await;
+        prepare_unpause(&node, &query, Subject::Channel(topic.name().clone(), channel)).await?;
     }
     on_channel(&node, &query, |topic, channel| topic.channels().set_paused(channel, false))
+}
+
+/// Releases the cluster's pause before this node resumes a queue. A request with `cluster=true`
+/// only confirms a resume of the cluster, so it gives way to a pause that has followed.
+async fn prepare_unpause(node: &Node, query: &Query, queue: Subject) -> Result<(), ApiError> {
+    let registry = &node.registry;
+    if query.first("cluster") != Some("true") {
+        registry.release_pause(queue).await;
+        return Ok(());
+    }
+    if registry.pauses.is_paused(&queue) {
+        // The resume may not have reached this node yet.
+        registry.share_with_all().await;
+    }
+    if registry.pauses.is_paused(&queue) { Err(PAUSED_IN_CLUSTER) } else { Ok(()) }
 }
 
 /// The `topic` parameter, checked as in publishes and in requests for topics.

@@ -22,8 +22,10 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::documents::MemberState;
 use grapevine_protocol::{Moment, TopicName, is_ephemeral};
 use grapevine_replication::{
-    Config, DamageSummary, Input, Metrics, ReplicaTarget, Replicator, Report, Subject, Summary,
+    Config, DamageSummary, Input, Metrics, ReplicaTarget, Replicator, Report, Setting, Subject,
+    Summary,
 };
+use grapevine_storage::Lock;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -60,6 +62,8 @@ pub(crate) struct Replication {
     /// Whether there is anything to do: replicas are wanted, or are here, or another node may send
     /// some.
     is_active: AtomicBool,
+    /// Held while a request saves the settings, so that an older text never comes last.
+    saving: Lock<()>,
     outcomes: OutcomeCounters,
 }
 
@@ -104,6 +108,7 @@ impl Replication {
             topics_with_updates: Mutex::default(),
             has_work: Notify::new(),
             is_active: AtomicBool::new(is_on),
+            saving: Lock::new(()),
             outcomes: OutcomeCounters::default(),
         }
     }
@@ -224,7 +229,33 @@ impl Registry {
     pub(crate) fn change_setting(&self, subject: &Subject, is_paused: bool) {
         if self.replication.is_active() {
             self.executor().change_setting(subject, is_paused);
+        } else if !is_paused {
+            self.end_inactive_pauses(subject);
         }
+    }
+
+    /// Notes a resume or a deletion while replication is inactive, if it ends a pause from an
+    /// earlier drain or from earlier replicas. That pause would come back with the next drain.
+    pub(crate) fn end_inactive_pauses(&self, subject: &Subject) {
+        if !self.replication.is_active() && self.executor().has_pause_setting(subject) {
+            self.executor().change_setting(subject, false);
+            self.save_inactive_settings();
+        }
+    }
+
+    /// Lets a resume of the whole cluster win against older settings, also those that come later.
+    pub(crate) fn adopt_resume(&self, queue: &Subject, resume: Setting) {
+        let was_paused = self.executor().has_pause_setting(queue);
+        self.replication.submit(self.clock.moment(), Input::Setting(queue, resume));
+        if was_paused && !self.replication.is_active() {
+            self.save_inactive_settings();
+        }
+    }
+
+    /// The driver saves the settings only while replication is active.
+    fn save_inactive_settings(&self) {
+        let _saving = self.replication.saving.lock();
+        self.executor().save_settings_now();
     }
 
     /// Sets the replication factor of a topic, at every node; 0: as policies and flags say. Returns

@@ -3,6 +3,7 @@
 //! They travel with the policies. A node applies each pause and resume once, when it learns of it.
 //! So nsqd's own routes still change one node, until the next request to the cluster.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -88,6 +89,9 @@ impl Registry {
     pub(in crate::node) fn load_pauses(&self) -> io::Result<()> {
         let bytes = self.data_path().read_file(PAUSES_FILE)?.unwrap_or_default();
         let mut queues = self.pauses.table.lock().merge(&String::from_utf8_lossy(&bytes));
+        for queue in &queues {
+            self.share_resume(queue);
+        }
         // The queue may have been paused at this node alone since a resume.
         queues.retain(|queue| self.pauses.is_paused(queue));
         for queue in &queues {
@@ -121,7 +125,8 @@ impl Registry {
         }
         // Failovers follow the last pause of any node, and no running node may have the queue.
         self.change_setting(queue, is_paused);
-        self.apply_pause(queue);
+        self.share_resume(queue);
+        self.set_queue_paused(queue, is_paused);
         self.write_pauses();
         true
     }
@@ -129,13 +134,23 @@ impl Registry {
     /// Takes the newer pauses of another node. Returns whether there were any.
     pub(super) fn merge_pauses(&self, text: &str) -> bool {
         let _changing = self.pauses.changing.lock();
+        let paused_before = BTreeSet::from_iter(self.pauses.table.lock().paused());
         let changed = self.pauses.table.lock().merge(text);
         if changed.is_empty() {
             return false;
         }
         // The queues come first. After a crash in between, the node learns of the change again.
         for queue in &changed {
-            self.apply_pause(queue);
+            self.share_resume(queue);
+            let state = self.pauses.table.lock().state(queue);
+            match state {
+                Some(State::Paused) => self.set_queue_paused(queue, true),
+                Some(State::Resumed) => self.set_queue_paused(queue, false),
+                Some(State::Superseded) if paused_before.contains(queue) => {
+                    self.set_queue_paused(queue, false);
+                }
+                Some(State::Released | State::Superseded) | None => {}
+            }
         }
         self.write_pauses();
         true
@@ -146,6 +161,14 @@ impl Registry {
     pub(crate) async fn release_pause(self: &Arc<Self>, queue: Subject) {
         if self.pauses.is_paused(&queue) {
             self.release_all(vec![queue]).await;
+        }
+    }
+
+    /// Notes that a queue is paused at this node alone. Tools of NSQ pause each node in this way,
+    /// and a node that learns of an earlier resume only now, after its upgrade, must stay paused.
+    pub(crate) async fn supersede_resume(self: &Arc<Self>, queue: Subject) {
+        if self.pauses.table.lock().state(&queue) == Some(State::Resumed) {
+            self.change_all(vec![queue], Table::supersede).await;
         }
     }
 
@@ -188,28 +211,32 @@ impl Registry {
     }
 
     async fn release_all(self: &Arc<Self>, queues: Vec<Subject>) {
+        self.change_all(queues, Table::release).await;
+    }
+
+    /// Changes the entries of queues, saves them, and tells the other nodes.
+    async fn change_all(self: &Arc<Self>, queues: Vec<Subject>, change: fn(&mut Table, &Subject)) {
         if queues.is_empty() {
             return;
         }
         let registry = Arc::clone(self);
-        let released = task::blocking(move || {
+        let changed = task::blocking(move || {
             let _changing = registry.pauses.changing.lock();
             for queue in &queues {
-                registry.pauses.table.lock().release(queue);
+                change(&mut registry.pauses.table.lock(), queue);
             }
             registry.write_pauses();
         });
-        if released.await.is_ok() {
+        if changed.await.is_ok() {
             self.share_with_all().await;
         }
     }
 
-    fn apply_pause(&self, queue: &Subject) {
-        let state = self.pauses.table.lock().state(queue);
-        match state {
-            Some(State::Paused) => self.set_queue_paused(queue, true),
-            Some(State::Resumed) => self.set_queue_paused(queue, false),
-            Some(State::Released) | None => {}
+    /// Tells the replicator of the cluster's resume of a queue, for failovers and drains.
+    fn share_resume(&self, queue: &Subject) {
+        let resume = self.pauses.table.lock().resume(queue);
+        if let Some(resume) = resume {
+            self.adopt_resume(queue, resume);
         }
     }
 

@@ -7,6 +7,10 @@ use grapevine_protocol::is_ephemeral;
 
 use super::servers::{Servers, Unanswered, query_of};
 
+/// The parameter for nsqd's route after the cluster has taken a resume. Without it, a slow request
+/// would end a pause that has followed.
+pub const CONFIRMS_RESUME: &str = "cluster=true";
+
 /// A pause of a topic or a channel, or its end.
 #[derive(Clone, Copy, Debug)]
 pub struct Pause<'a> {

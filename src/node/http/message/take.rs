@@ -17,7 +17,7 @@ use axum::extract::State;
 use axum::response::IntoResponse;
 use grapevine_broker::SubscribeError;
 use grapevine_http::{ApiError, Outcome, Presence, Query, discard, json};
-use grapevine_net::task::Tasks;
+use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::{ChannelName, TopicName};
 use http::StatusCode;
 use http::header::RETRY_AFTER;
@@ -106,6 +106,7 @@ pub(super) async fn take(
                 take.wait_for_channel().await;
             }
             if let Some(http_consumer) = take.http_consumer(false).await?
+                && take.knows_pauses().await
                 && !is_abandoned(&query, &client).await
             {
                 take.take_here(&http_consumer);
@@ -183,6 +184,23 @@ impl Take {
         timeout(patience, topic.unlocked()).await.is_err()
     }
 
+    /// Waits until a node that is starting has the cluster's pauses. `false`: the answer is due
+    /// before that.
+    async fn knows_pauses(&self) -> bool {
+        let registry = Arc::clone(&self.node.registry);
+        let mut waiting = Box::pin(async move { registry.wait_for_pauses().await });
+        let Some(due) = self.until.into_iter().chain(self.batch.due()).min() else {
+            waiting.await;
+            return true;
+        };
+        let is_in_time = timeout_at(due, &mut waiting).await.is_ok();
+        if !is_in_time {
+            // The exchange goes on, or short takes would begin it again and again.
+            task::spawn(waiting);
+        }
+        is_in_time
+    }
+
     fn take_here(&mut self, http_consumer: &HttpConsumer) {
         if let Err(error) = self.batch.fill(http_consumer, self.node.options.max_msg_size) {
             let Self { topic, channel, .. } = self;
@@ -224,6 +242,7 @@ impl Take {
             }
             match source {
                 Source::Other(peer) => self.take_at(peer, &mut round).await,
+                Source::Own(_) if !self.knows_pauses().await => {}
                 Source::Own(_)
                     if !peers.is_empty() && self.is_stalled(self.patience(&round)).await => {}
                 Source::Own(http_consumer) => self.take_here(&http_consumer),

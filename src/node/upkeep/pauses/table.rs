@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
-use grapevine_replication::Subject;
+use grapevine_replication::{Setting, Subject};
 
 /// Most queues in the table. Pauses that have ended are forgotten first, the oldest of them first.
 pub(super) const QUEUES_MAX: usize = 10_000;
@@ -18,22 +18,27 @@ pub(super) enum State {
     Released,
     /// Every node resumes the queue.
     Resumed,
+    /// The queue was resumed, and then paused at one node. Only a node that still has the cluster's
+    /// pause resumes it, because any other may have been paused after the resume too.
+    Superseded,
 }
 
 impl State {
-    const ALL: [Self; 3] = [Self::Paused, Self::Released, Self::Resumed];
+    const ALL: [Self; 4] = [Self::Paused, Self::Released, Self::Resumed, Self::Superseded];
 
     const fn name(self) -> &'static str {
         match self {
             Self::Paused => "paused",
             Self::Released => "released",
             Self::Resumed => "resumed",
+            Self::Superseded => "superseded",
         }
     }
 }
 
 /// Of two entries for one queue, the greater one wins. A release keeps the time and the node of its
-/// pause, so it wins against that pause and against no later request.
+/// pause, so it wins against that pause and against no later request. The same goes for a
+/// superseded resume.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 struct Entry {
     /// Unix time of the request in milliseconds, but above that of the entry before.
@@ -88,6 +93,20 @@ impl Table {
         if let Some(entry) = self.entries.get_mut(queue).filter(|it| it.state == State::Paused) {
             entry.state = State::Released;
         }
+    }
+
+    /// Notes that a queue was paused at one node, if the last request has resumed it.
+    pub(super) fn supersede(&mut self, queue: &Subject) {
+        if let Some(entry) = self.entries.get_mut(queue).filter(|it| it.state == State::Resumed) {
+            entry.state = State::Superseded;
+        }
+    }
+
+    /// The last request for a queue as a setting of the replicator, if it was a resume.
+    pub(super) fn resume(&self, queue: &Subject) -> Option<Setting> {
+        let Entry { at, node, state } = *self.entries.get(queue)?;
+        let is_resume = matches!(state, State::Resumed | State::Superseded);
+        is_resume.then_some(Setting { at, node, is_paused: false })
     }
 
     /// The table for the disk and for other nodes, with a line for each queue: topic, subject,
