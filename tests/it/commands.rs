@@ -180,7 +180,8 @@ fn dead_letters_outlast_nsq_tail_and_keep_their_ids_also_with_replicas() {
 #[test]
 fn another_node_passes_on_the_timeout_of_a_touch() {
     let cluster = two_with(b"1");
-    let taken = cluster.nodes[0].post("/message/take?topic=t&channel=c&timeout=1m", b"").json();
+    let take = "/message/take?topic=t&channel=c&timeout=1m&scope=node";
+    let taken = cluster.nodes[0].post(take, b"").json();
     let receipt = taken["messages"][0]["receipt"].as_str().expect("a receipt");
     let due = || {
         let shown = cluster.nodes[0].get("/channel/peek?topic=t&channel=c").json();
