@@ -62,10 +62,10 @@ impl Reachability {
     /// A sentence for each address that has been failing for a while.
     pub(crate) fn troubles(&self, now: Instant) -> Vec<String> {
         let all = self.failures.lock();
-        let lasting = all.iter().filter(|(_, it)| {
+        let failing = all.iter().filter(|(_, it)| {
             now - it.last < MEMORY && it.since.is_some_and(|since| it.last - since >= TROUBLE_AFTER)
         });
-        let sentences = lasting.map(|(address, Failures { cause, .. })| {
+        let sentences = failing.map(|(address, Failures { cause, .. })| {
             format!("its gateway cannot reach {} at {address} ({cause})", self.subject)
         });
         sentences.take(TROUBLES_MAX).collect()

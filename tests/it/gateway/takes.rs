@@ -86,7 +86,7 @@ fn a_node_whose_ports_are_closed_is_named_for_takes_and_for_legs() {
     assert_named(near, http_port);
     let trouble = format!("cannot reach a node at 127.0.0.1:{tcp_port}");
     let is_trouble = || near.get("/health/report").text().contains(&trouble);
-    eventually(SOON * 3, "a lasting failure is a trouble", is_trouble);
+    eventually(SOON * 3, "a long failure is a trouble", is_trouble);
 }
 
 #[test]
