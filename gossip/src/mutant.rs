@@ -63,6 +63,8 @@ pub enum Set {
     Damage,
     /// Bugs of failovers and handovers, found by the scenario `handovers`.
     Handovers,
+    /// Bugs of homes, found by the scenario `homes`.
+    Homes,
     /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,
     /// Every run must find this bug, or the search itself is broken.
@@ -293,6 +295,33 @@ mutants! {
         "a writer takes its ordered chapters back only at a start",
     K13 ExportPassesInFlight Handovers
         "an export of an ordered topic does not wait for the messages that consumers hold",
+
+    H01 HomeWorksWithoutAnswers Homes
+        "a new home works before the other nodes have answered",
+    H02 HomeKeepsOwnMessageIds Homes
+        "a new home does not raise its message ids",
+    H03 AnswersWithInFlight Homes
+        "a node hands over to the home while its consumers hold messages",
+    H04 KeepsDedupIds Homes
+        "the dedup ids of finished messages are not handed over to the home",
+    H05 ReplicaIgnoresDedupIds Homes
+        "a replica does not note the dedup ids of its records",
+    H06 SendsDedupIdsFirst Homes
+        "dedup ids are handed over before their messages",
+    H07 ForwardsSeveralBatches Homes
+        "a connection has several batches under way to the home",
+    H08 SendsUnclearBatchAgain Homes
+        "a batch whose answer was lost is sent again",
+    H09 CountsOldAnswer Homes
+        "an answer to an earlier claim counts",
+    H10 AcksWithoutNewHome Homes
+        "an earlier home acknowledges messages that the new home lacks",
+    H11 AwaitsOnlyOwnMembers Homes
+        "a home waits only for the members that it knows itself",
+    H12 SplitsBatch Homes
+        "the messages of one batch go to different chapters",
+    H13 IgnoresReturningNode Homes
+        "a home does not wait for a node that comes back",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

@@ -258,7 +258,7 @@ impl Registry {
         match &created {
             Ok(_) => self.health.succeeded(Task::Create, Some(name)),
             Err(PublishError::Disk(error)) => self.health.failed(Task::Create, Some(name), error),
-            Err(PublishError::Exiting | PublishError::Full(_) | PublishError::TooFew) => {}
+            Err(_) => {}
         }
         created
     }

@@ -106,6 +106,15 @@ impl Policies {
         self.0.iter().any(|policy| policy.rules.replicas > Some(1))
     }
 
+    /// Whether one node must store and deliver all messages of a topic: it has `once`, or a channel
+    /// of any name may have `in_order`.
+    pub fn needs_home(&self, topic: &str) -> bool {
+        let orders = |it: &Policy| it.rules.in_order == Some(true) && it.topic.fits(topic);
+        !is_ephemeral(topic)
+            && !topic.ends_with(DEAD_SUFFIX)
+            && (self.rules_by_name(topic, None).once.is_some() || self.0.iter().any(orders))
+    }
+
     /// The replication factor of a topic. General policies count for dead letters too.
     pub fn replicas(&self, topic: &str) -> Option<u8> {
         self.0.iter().filter(|it| it.topic.fits(topic)).find_map(|policy| policy.rules.replicas)

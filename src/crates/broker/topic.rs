@@ -93,6 +93,10 @@ pub enum PublishError {
     /// Too few nodes are reachable to replicate the messages.
     #[error("not enough replicas")]
     TooFew,
+    /// Another node is the topic's home, or this one does not work as the home yet. The batch is
+    /// unchanged.
+    #[error("this node is not the topic's home")]
+    NotHome,
     /// The log could not be written. `Display` gives the operating system's message.
     #[error("{0}")]
     Disk(#[from] std::io::Error),

@@ -52,6 +52,7 @@
 mod chapter;
 mod events;
 mod frame;
+mod home_role;
 mod replicator;
 mod salvage;
 
@@ -65,5 +66,6 @@ pub use self::replicator::settings::{SETTINGS_MAX, Setting, Settings, Subject};
 pub use chapter::{Chapter, ChapterState, Term};
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapter};
+pub use home_role::{HomeRole, Route};
 pub use replicator::Replicator;
 pub use salvage::{SalvageFiles, SalvageJob, SalvageRest, Salvaged};

@@ -233,9 +233,8 @@ fn refusal(error: &StoreError) -> ApiError {
     match error {
         StoreError::Draining => DRAINING,
         StoreError::OlderMember => NODES_NEED_UPGRADE,
-        StoreError::Publish(PublishError::TooFew) | StoreError::TooFewReplicas => {
-            NOT_ENOUGH_REPLICAS
-        }
+        StoreError::Publish(PublishError::TooFew | PublishError::NotHome)
+        | StoreError::TooFewReplicas => NOT_ENOUGH_REPLICAS,
         StoreError::Publish(PublishError::Full(_)) | StoreError::DiskLimit => QUEUE_FULL,
         StoreError::Publish(PublishError::Exiting | PublishError::Disk(_)) => EXITING,
         StoreError::NotSynced(_) => MAY_BE_STORED,

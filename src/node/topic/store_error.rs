@@ -39,9 +39,8 @@ impl StoreError {
             | Self::Publish(PublishError::Exiting | PublishError::Disk(_)) => {
                 PublishFailure::Unavailable
             }
-            Self::Publish(PublishError::Full(_) | PublishError::TooFew) | Self::OlderMember => {
-                PublishFailure::Refused
-            }
+            Self::Publish(PublishError::Full(_) | PublishError::TooFew | PublishError::NotHome)
+            | Self::OlderMember => PublishFailure::Refused,
             Self::NotSynced(_) | Self::TooFewReplicas => PublishFailure::Unclear,
         }
     }
