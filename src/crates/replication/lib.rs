@@ -22,6 +22,7 @@
 //! |---|---|
 //! | `chapter` | [`Chapter`], [`Term`], [`ChapterState`] and how states are joined |
 //! | `events` | the inputs, outputs and configuration of the replicator |
+//! | `forward` | [`Forward`], the way of a publisher's batch to the home of its topic |
 //! | `frame` | the frames between nodes, and the state file |
 //! | `replicator` | [`Replicator`] |
 //! | `salvage` | [`SalvageJob`], for the records behind a hole in a log |
@@ -51,6 +52,7 @@
 
 mod chapter;
 mod events;
+mod forward;
 mod frame;
 mod home_role;
 mod replicator;
@@ -65,6 +67,7 @@ pub use self::replicator::settings::{FACTOR_SETTINGS_MAX, FactorSetting, REPLICA
 pub use self::replicator::settings::{SETTINGS_MAX, Setting, Settings, Subject};
 pub use chapter::{Chapter, ChapterState, Term};
 pub use events::{Config, Input, Leaving, Member, Output};
+pub use forward::{Arrival, FORWARD_WAIT_MAX, Forward, ForwardAnswer, ForwardStep, Peers};
 pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapter};
 pub use home_role::{HomeRole, Route};
 pub use replicator::Replicator;
