@@ -131,8 +131,11 @@ impl Nodes {
         let answers = self.servers.get_all::<PolicyDocument>(&self.names, DOCUMENT, Patience::Full);
         let (found, refused) = split(answers.await);
         // An older node has the same version in another spelling, which is not the user's own.
-        let rank = |it: &PolicyDocument| (it.version, in_older_spelling(&it.text) != it.text);
-        found.into_iter().max_by_key(|(_, it)| rank(it)).ok_or_else(|| match refused.is_empty() {
+        // It would also refuse new policies with `scope`.
+        let rank = |(node, it): &(String, PolicyDocument)| {
+            (it.version, in_older_spelling(&it.text) != it.text, !self.older.contains(node))
+        };
+        found.into_iter().max_by_key(rank).ok_or_else(|| match refused.is_empty() {
             true => "no node is up".to_owned(),
             false => in_one_line(&refused),
         })

@@ -82,7 +82,7 @@ fn editor(frame: &Frame, newest: &PolicyDocument, draft: Option<Draft<'_>>) -> M
             p class="small" {
                 code { "topic" } " and " code { "channel" } " are patterns with *. Settings: "
                 code { "max_messages, max_bytes, overflow, message_ttl, retention, replicas, \
-                        max_attempts, in_order, key, once, id" }
+                        max_attempts, in_order, key, once, id, scope" }
                 ". " code { "overflow" } " is \"reject\" or \"drop_oldest\". The second drops \
                 waiting messages at once, and so does " code { "message_ttl" } "."
             }

@@ -68,7 +68,7 @@ pub use ids::{IDS_FILE, IdSource};
 pub use in_flight::Unanswered;
 pub use key_extractor::{Fields, KeyExtractor, Named, Pointer};
 pub use limits::Dropped;
-pub use policy::{Overflow, Pattern, Policies, Policy, Rules};
+pub use policy::{Overflow, Pattern, Policies, Policy, Rules, Scope};
 pub use policy_change::{DropCause, QueueChange, QueueName, example_queues};
 pub use replica_log::ReplicaLog;
 pub use stored::{EXPIRY_ROUNDS, FileOptions, QUIET_ROUNDS_MAX, StoredTopic};

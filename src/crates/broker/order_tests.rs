@@ -25,6 +25,7 @@ const IN_ORDER: Rules = Rules {
     replicas: None,
     once: None,
     in_order: Some(true),
+    scope: None,
 };
 
 struct Quiet;

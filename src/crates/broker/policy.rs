@@ -20,6 +20,16 @@ pub enum Overflow {
     DropOldest,
 }
 
+/// Where `in_order` and `once` hold.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Scope {
+    /// In the whole cluster: the topic has a home.
+    #[default]
+    Cluster,
+    /// At each node by itself.
+    Node,
+}
+
 /// The settings of a policy or a queue. `None`: not set.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Rules {
@@ -41,6 +51,8 @@ pub struct Rules {
     pub in_order: Option<bool>,
     /// Time within which a repeated publish is not stored; only for topics.
     pub once: Option<Duration>,
+    /// Where `in_order` and `once` hold; only for topics.
+    pub scope: Option<Scope>,
 }
 
 impl Rules {
@@ -56,6 +68,7 @@ impl Rules {
             replicas: self.replicas.or(other.replicas),
             in_order: self.in_order.or(other.in_order),
             once: self.once.or(other.once),
+            scope: self.scope.or(other.scope),
         }
     }
 
@@ -107,12 +120,29 @@ impl Policies {
     }
 
     /// Whether one node must store and deliver all messages of a topic: it has `once`, or a channel
-    /// of any name may have `in_order`.
+    /// of any name may have `in_order`, and its scope is the cluster.
     pub fn needs_home(&self, topic: &str) -> bool {
-        let orders = |it: &Policy| it.rules.in_order == Some(true) && it.topic.fits(topic);
-        !is_ephemeral(topic)
-            && !topic.ends_with(DEAD_SUFFIX)
-            && (self.rules_by_name(topic, None).once.is_some() || self.0.iter().any(orders))
+        if is_ephemeral(topic) || topic.ends_with(DEAD_SUFFIX) {
+            return false;
+        }
+        let rules = self.rules_by_name(topic, None);
+        rules.scope != Some(Scope::Node) && (rules.once.is_some() || self.may_order(topic))
+    }
+
+    /// Whether a channel of any name may have `in_order` in this topic.
+    fn may_order(&self, topic: &str) -> bool {
+        // Only a `*` matches a `*`, so a pattern that fits the text of another one covers it.
+        let mut exceptions: Vec<&Pattern> = Vec::new();
+        for policy in self.0.iter().filter(|policy| policy.topic.fits(topic)) {
+            let Some(in_order) = policy.rules.in_order else { continue };
+            let Some(channel) = &policy.channel else { return in_order };
+            if !in_order {
+                exceptions.push(channel);
+            } else if !exceptions.iter().any(|exception| exception.fits(channel.as_str())) {
+                return true;
+            }
+        }
+        false
     }
 
     /// The replication factor of a topic. General policies count for dead letters too.
@@ -267,6 +297,28 @@ mod tests {
             Policies::default().rules(&TopicName::new("t").unwrap(), None),
             Rules::default()
         );
+    }
+
+    #[test]
+    fn a_topic_needs_a_home_for_once_or_in_order_unless_its_scope_is_the_node() {
+        let once = Rules { once: Some(Duration::from_secs(60)), ..Rules::default() };
+        let in_order = |it| Rules { in_order: Some(it), ..Rules::default() };
+        let scope = |it| Rules { scope: Some(it), ..Rules::default() };
+        let policies = Policies::new(vec![
+            policy("local.shared", None, scope(Scope::Cluster)),
+            policy("local.*", None, scope(Scope::Node)),
+            policy("*.unordered", Some("*"), in_order(false)),
+            policy("*.partly", Some("audit"), in_order(false)),
+            policy("*.*", Some("a*"), in_order(true)),
+            policy("*once*", None, once),
+        ]);
+        for topic in ["once", "a.b", "a.partly", "local.shared", "once.unordered"] {
+            assert!(policies.needs_home(topic), "{topic}");
+        }
+        let without = ["plain", "local.a", "local.once", "a.unordered", "once#ephemeral", "a.dead"];
+        for topic in without {
+            assert!(!policies.needs_home(topic), "{topic}");
+        }
     }
 
     /// Whether `name` matches `pattern`, by trying everything.

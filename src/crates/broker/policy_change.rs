@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::policy::{Overflow, Policies, Policy, Rules};
+use crate::policy::{Overflow, Policies, Policy, Rules, Scope};
 use crate::{Fields, Pattern};
 
 /// The maximum number of patterns with a `*` whose overlaps are examined, since there is one for
@@ -56,12 +56,15 @@ pub enum DropCause {
 pub struct QueueChange {
     old: Policy,
     new: Policy,
+    /// Whether the queue's topic had a home before the change.
+    had_home: bool,
 }
 
 impl QueueChange {
     /// Compares the settings of a queue. `None`: they stay the same.
     pub fn of(queue: &QueueName, old: &Policies, new: &Policies) -> Option<Self> {
-        let change = Self { old: in_force(old, queue), new: in_force(new, queue) };
+        let had_home = old.needs_home(queue.topic());
+        let change = Self { old: in_force(old, queue), new: in_force(new, queue), had_home };
         (change.old != change.new).then_some(change)
     }
 
@@ -79,17 +82,11 @@ impl QueueChange {
     pub fn drop_causes(&self) -> Vec<DropCause> {
         let old = &self.old.rules;
         let new = &self.new.rules;
-        let dropping = |rules: &Rules| match rules.overflow {
-            Some(Overflow::DropOldest) => *rules,
-            Some(Overflow::Reject) | None => Rules::default(),
-        };
         let mut causes = Vec::new();
         if is_tighter(old.message_ttl, new.message_ttl) {
             causes.push(DropCause::MessageTtl);
         }
-        if is_tighter(dropping(old).max_messages, dropping(new).max_messages)
-            || is_tighter(dropping(old).max_bytes, dropping(new).max_bytes)
-        {
+        if drops_more(old, new) {
             causes.push(DropCause::DropOldest);
         }
         if new.retention < old.retention {
@@ -114,10 +111,22 @@ impl QueueChange {
             || new.replicas < old.replicas
             || new.in_order < old.in_order
             || new.once < old.once
+            || self.had_home && new.scope == Some(Scope::Node)
+            || old.scope == Some(Scope::Node) && new.scope != old.scope
             || is_replaced(&old.overflow, &new.overflow)
             || is_replaced(&self.old.fields.key, &self.new.fields.key)
             || is_replaced(&self.old.fields.id, &self.new.fields.id)
     }
+}
+
+/// Whether `drop_oldest` has a new or lower limit.
+pub(crate) fn drops_more(old: &Rules, new: &Rules) -> bool {
+    let dropping = |rules: &Rules| match rules.overflow {
+        Some(Overflow::DropOldest) => *rules,
+        Some(Overflow::Reject) | None => Rules::default(),
+    };
+    is_tighter(dropping(old).max_messages, dropping(new).max_messages)
+        || is_tighter(dropping(old).max_bytes, dropping(new).max_bytes)
 }
 
 /// Whether a limit is new or lower.
@@ -130,7 +139,7 @@ fn in_force(policies: &Policies, queue: &QueueName) -> Policy {
     let mut rules = policies.rules_by_name(queue.topic(), queue.channel());
     let mut fields = Fields::default();
     if queue.channel.is_some() {
-        rules = Rules { retention: None, replicas: None, once: None, ..rules };
+        rules = Rules { retention: None, replicas: None, once: None, scope: None, ..rules };
     } else {
         rules.replicas = policies.replicas(queue.topic());
         fields = policies.fields(queue.topic());
@@ -269,6 +278,20 @@ mod tests {
         assert_eq!(causes(&[&general], &[&retention("t", 1), &general]), [DropCause::Retention]);
         assert_eq!(causes(&[&general], &[]), [DropCause::Retention]);
         assert_eq!(causes(&[&general], &[&retention("t", 999), &general]), []);
+    }
+
+    #[test]
+    fn a_scope_weakens_a_topic_that_loses_its_home_or_its_independence() {
+        let once = Rules { once: Some(Duration::from_secs(60)), ..Rules::default() };
+        let local = Rules { scope: Some(Scope::Node), ..once };
+        let shared = Rules { scope: Some(Scope::Cluster), ..once };
+        let weakens = |old, new| {
+            let [old, new] = [old, new].map(|rules| Policies::new(vec![policy("t", rules)]));
+            QueueChange::of(&QueueName::new("t", None), &old, &new).unwrap().weakens()
+        };
+        assert!(weakens(once, local) && weakens(local, once) && weakens(local, shared));
+        assert!(!weakens(Rules::default(), local));
+        assert!(!weakens(once, shared) && !weakens(shared, once));
     }
 
     proptest! {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use grapevine_broker::{Fields, Overflow, Pattern, Pointer, Policies, Policy, Rules};
+use grapevine_broker::{Fields, Overflow, Pattern, Pointer, Policies, Policy, Rules, Scope};
 use grapevine_protocol::go_duration;
 use grapevine_replication::REPLICAS_MAX;
 use serde::de::{Deserialize, Deserializer, Error, Unexpected, Visitor};
@@ -40,6 +40,7 @@ struct Entry {
     key: Option<Field>,
     once: Option<Time>,
     id: Option<Field>,
+    scope: Option<ScopeName>,
 }
 
 struct Field(Pointer);
@@ -119,6 +120,13 @@ enum Beyond {
     DropOldest,
 }
 
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum ScopeName {
+    Cluster,
+    Node,
+}
+
 /// Parses the text of all policies, which may be empty.
 ///
 /// # Errors
@@ -171,6 +179,10 @@ pub fn settings_of(Policy { rules, fields, .. }: &Policy) -> Vec<(&'static str, 
         Overflow::Reject => "reject".to_owned(),
         Overflow::DropOldest => "drop_oldest".to_owned(),
     };
+    let scope = |scope| match scope {
+        Scope::Cluster => "cluster".to_owned(),
+        Scope::Node => "node".to_owned(),
+    };
     let all = [
         ("max_messages", rules.max_messages.map(|it| it.to_string())),
         ("max_bytes", rules.max_bytes.map(|it| it.to_string())),
@@ -183,6 +195,7 @@ pub fn settings_of(Policy { rules, fields, .. }: &Policy) -> Vec<(&'static str, 
         ("key", fields.key.as_ref().map(|it| it.text().to_owned())),
         ("once", rules.once.map(time)),
         ("id", fields.id.as_ref().map(|it| it.text().to_owned())),
+        ("scope", rules.scope.map(scope)),
     ];
     all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
@@ -211,6 +224,9 @@ fn policy(entry: Entry) -> Result<Policy, &'static str> {
     {
         return Err("key, once and id are for topics; put them into a policy without channel");
     }
+    if entry.channel.is_some() && entry.scope.is_some() {
+        return Err("scope is for topics; put it into a policy without channel");
+    }
     let fields = Fields { key: entry.key.map(|it| it.0), id: entry.id.map(|it| it.0) };
     let rules = Rules {
         in_order: entry.in_order,
@@ -225,6 +241,10 @@ fn policy(entry: Entry) -> Result<Policy, &'static str> {
         retention: entry.retention.map(|time| time.0),
         max_attempts: entry.max_attempts,
         replicas: entry.replicas,
+        scope: entry.scope.map(|name| match name {
+            ScopeName::Cluster => Scope::Cluster,
+            ScopeName::Node => Scope::Node,
+        }),
     };
     if rules == Rules::default() && fields == Fields::default() {
         return Err("it sets nothing");
@@ -271,6 +291,8 @@ mod tests {
             ("[[policy]]\ntopic = \"*\"\nmax_attempts = 3", "add channel = \"*\""),
             ("[[policy]]\ntopic = \"*\"\nchannel = \"*\"\nretention = \"1h\"", "take out channel"),
             ("[[policy]]\ntopic = \"*\"\nchannel = \"*\"\nmax_attempts = 0", "at least 1"),
+            ("[[policy]]\ntopic = '*'\nscope = 'zone'", "scope must be cluster or node"),
+            ("[[policy]]\ntopic = '*'\nchannel = '*'\nscope = 'node'", "scope is for topics"),
         ] {
             let error = parse_policies(text).unwrap_err();
             assert!(error.contains(reason) && !error.contains('\n'), "{text}: {error}");

@@ -3,11 +3,15 @@
 //! Nodes exchange policies as the text that the user wrote, and a node that cannot read the text
 //! keeps its previous policies. So such a text is refused while an older node is a member. If one
 //! joins later, it is sent the same policies in the spelling that it reads.
+//!
+//! Those nodes do not know `scope` either. It is not refused, since `scope = "node"` must be in
+//! force before the last node is upgraded. They get the policies without it, and lose nothing by
+//! that: no topic has a home while one of them is a member.
 
 use std::ops::Range;
 
 use grapevine_protocol::{go_duration, parse_duration, parse_go_duration};
-use toml::{Spanned, Value};
+use toml::{Spanned, Table, Value};
 
 use super::{line, values};
 
@@ -57,13 +61,29 @@ pub fn check_readable_by(text: &str, older: &[String]) -> Result<(), String> {
     ))
 }
 
-/// The same policies without days and sizes.
+/// The same policies without days, sizes and `scope`.
 pub fn in_older_spelling(text: &str) -> String {
     let mut older = text.to_owned();
     for replacement in replacements(text).into_iter().rev() {
         older.replace_range(replacement.place, &replacement.text);
     }
-    older
+    without_scope(&older).unwrap_or(older)
+}
+
+/// Writes the policies anew without `scope`, and without those that have no other setting. Returns
+/// `None` if none has it.
+fn without_scope(text: &str) -> Option<String> {
+    let mut document: Table = toml::from_str(text).ok()?;
+    let policies = document.get_mut("policy")?.as_array_mut()?;
+    if policies.iter().all(|policy| policy.get("scope").is_none()) {
+        return None;
+    }
+    policies.retain_mut(|policy| {
+        let Some(policy) = policy.as_table_mut() else { return true };
+        policy.remove("scope");
+        policy.keys().any(|key| key != "topic")
+    });
+    toml::to_string(&document).ok()
 }
 
 /// What must be replaced in a valid text, in the order of the text.
@@ -105,6 +125,23 @@ mod tests {
         assert_eq!(in_older_spelling(NEW), OLD);
         assert_eq!(in_older_spelling(OLD), OLD);
         assert_eq!(parse_policies(NEW).unwrap(), parse_policies(OLD).unwrap());
+    }
+
+    #[test]
+    fn an_older_node_gets_all_settings_but_scope() {
+        let kept = "[[policy]]\ntopic = 'b'\nonce = '24h'";
+        for (text, expected) in [
+            ("[[policy]]\ntopic = 'a'\nscope = 'node'", ""),
+            ("[[policy]]\ntopic = 'b'\nscope = 'node' # why\nonce = '1d'", kept),
+            ("policy = [{scope = 'node', topic = 'a'}, {topic = 'b', once = '24h'}]", kept),
+        ] {
+            let older = in_older_spelling(text);
+            assert!(!older.contains("scope"), "{older}");
+            assert_eq!(parse_policies(&older), parse_policies(expected));
+            assert_eq!(in_older_spelling(&older), older);
+        }
+        let only_scope = "[[policy]]\ntopic = 'a'\nscope = 'node'";
+        assert_eq!(check_readable_by(only_scope, &["n2:4151".to_owned()]), Ok(()));
     }
 
     #[test]

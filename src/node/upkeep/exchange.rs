@@ -64,7 +64,7 @@ impl Exchange {
     }
 
     /// The other node.
-    pub(super) const fn node(&self) -> NodeId {
+    const fn node(&self) -> NodeId {
         self.side.node
     }
 

@@ -5,9 +5,10 @@
 //! a few rounds, even nodes that were away. A node that starts asks at once.
 //!
 //! ```text
-//! both nodes   policies | digest of the rest | if the digests differ: pauses | factors | done
+//! both nodes   policies | digest | if the digests differ: pauses | factors | policies | done
 //! ```
-//! Older builds close the stream after the policies.
+//! Older builds close the stream after the first policies, which are therefore in their spelling.
+//! That lacks `scope`, so a node uses them only if it does not get the second ones.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,7 +16,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_config::reads_all_spellings;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::side::POLICIES;
 use grapevine_net::task::{self, Tasks};
@@ -200,26 +200,30 @@ async fn answer(registry: Arc<Registry>, stream: TcpStream) {
 async fn exchange(registry: &Arc<Registry>, opening: impl Future<Output = io::Result<Exchange>>) {
     let exchanged = timeout(TIME_MAX, async {
         let mut stream = opening.await?;
-        let theirs = stream.swap(&frame_for(registry, stream.node())).await?;
+        let older = registry.policies.document().for_older_nodes();
+        let theirs = stream.swap(&older.encode()).await?;
+        let rest = exchange_the_rest(registry, &mut stream).await;
         adopt(Arc::clone(registry), &theirs).await;
-        exchange_the_rest(registry, &mut stream).await
+        rest
     });
     if let Err(error) = exchanged.await.unwrap_or_else(|late| Err(late.into())) {
         debug!(%error, "cannot exchange all settings");
     }
 }
 
-/// Exchanges pauses and replication factors, if the nodes differ in them.
+/// Exchanges the settings as this build has them, if the nodes differ in any.
 async fn exchange_the_rest(registry: &Arc<Registry>, stream: &mut Exchange) -> io::Result<()> {
     let pauses = registry.pauses.text();
     let factors = registry.executor().factors_text();
-    let digest =
-        [&pauses, &factors].map(|text| stable_hash(text.as_bytes()).to_be_bytes()).concat();
+    let policies = registry.policies.document().encode();
+    let settings = [pauses.as_bytes(), factors.as_bytes(), &policies];
+    let digest = settings.map(|bytes| stable_hash(bytes).to_be_bytes()).concat();
     if stream.swap(&digest).await? == digest {
         return Ok(());
     }
     let pauses = stream.swap_text(&pauses, TEXT_BYTES_MAX).await?;
     let factors = stream.swap_text(&factors, TEXT_BYTES_MAX).await?;
+    adopt(Arc::clone(registry), &stream.swap(&policies).await?).await;
     let registry = Arc::clone(registry);
     let merged = task::blocking(move || {
         registry.merge_replication_factors(&factors);
@@ -230,18 +234,6 @@ async fn exchange_the_rest(registry: &Arc<Registry>, stream: &mut Exchange) -> i
     merged.await.map_err(io::Error::other)?;
     // The other node may be waiting for this one to apply a pause.
     stream.swap(&[]).await.map(drop)
-}
-
-/// The policies as `node` can read them. A node whose version is not known yet may be an older one,
-/// and must not take its first messages without policies.
-fn frame_for(registry: &Registry, node: NodeId) -> Vec<u8> {
-    let members = registry.cluster().handle().members();
-    let record = members.iter().find(|it| it.node == node).and_then(|it| it.record.as_ref());
-    let document = registry.policies.document();
-    match record {
-        Some(record) if reads_all_spellings(&record.producer.version) => document.encode(),
-        _ => document.for_older_nodes().encode(),
-    }
 }
 
 /// Addresses of random members that are alive.
