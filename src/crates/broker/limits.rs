@@ -41,6 +41,11 @@ pub(crate) struct Limits {
     rules: Rules,
     /// Whether any of the topic's queues has limits.
     are_used: bool,
+    /// Whether the policies give the topic a home.
+    needs_home: bool,
+    /// Whether a change of the policies has lowered a limit that drops, and messages beyond it may
+    /// be left.
+    is_lowered: bool,
     rejected: u64,
     /// The size of the last publish, if it was refused.
     refused: Option<Waiting>,
@@ -65,6 +70,16 @@ impl Limits {
     pub(crate) fn apply_to_topic(&mut self, topic: &TopicName) {
         self.rules = self.policies.rules(topic, None);
         self.are_used = self.rules.has_limits();
+        self.needs_home = self.policies.needs_home(topic);
+    }
+
+    /// Whether a backlog from other nodes may keep a queue above its limit.
+    pub(crate) const fn spares_gathered(&self) -> bool {
+        self.needs_home && !self.is_lowered
+    }
+
+    pub(crate) const fn set_lowered(&mut self, is_lowered: bool) {
+        self.is_lowered = is_lowered;
     }
 
     /// Returns the rules of a channel, and notes whether they have limits.

@@ -9,6 +9,7 @@ pub(crate) mod deliver;
 mod export;
 pub(crate) mod failover;
 mod files;
+mod gathered;
 pub(crate) mod gauge;
 pub(crate) mod handover;
 pub(crate) mod limits;
@@ -247,7 +248,7 @@ impl<D: Disk> Topic<D> {
         self.message_bytes += bytes;
         self.release(id, now, wakes);
         if self.limits.are_used() {
-            drop(self.drop_excess(now)); // the next pull reports an error
+            drop(self.drop_after(Some(batch), now)); // the next pull reports an error
         }
         if is_ephemeral {
             self.free_memory();

@@ -17,7 +17,7 @@ use crate::key_check::KeyCheck;
 use crate::limits::{Cut, Head};
 use crate::topic::dead_letters::{DEAD_LETTERS_MAX, NO_CONSUMER};
 use crate::topic_log::TopicLogs;
-use crate::{ConsumerId, Delivery, PullLimits, Pulled, Wakes};
+use crate::{ConsumerId, Delivery, PullLimits, Pulled, Rules, Wakes};
 
 /// The bytes that a message counts towards the limit of a pull if it is set aside or stalled.
 const SET_ASIDE_BYTES: usize = 1024;
@@ -234,9 +234,10 @@ impl Channel {
         }
     }
 
-    /// Drops unread messages that are beyond the channel's limits, or too old.
+    /// Drops unread messages that are beyond the limits of `rules`, or too old.
     pub(crate) fn drop_excess<D: Disk>(
         &mut self,
+        rules: Rules,
         logs: &mut TopicLogs<D>,
         now: Now,
         steps: &ClockSteps,
@@ -248,12 +249,41 @@ impl Channel {
             let Some(log) = logs.get_mut(id) else { continue };
             let Some(mut cursor) = self.cursors.take(id) else { continue };
             newer = newer.without(cursor.unread());
-            let cut = Cut::new(self.rules, cursor.unread(), newer, cursor.end, now, steps);
+            let cut = Cut::new(rules, cursor.unread(), newer, cursor.end, now, steps);
             let dropped = self.drop_from(id, &mut log.records, &mut cursor, cut, bytes_left);
             let keeps_some = cursor.has_unread();
             self.cursors.put(id, cursor);
             dropped?;
-            if keeps_some && self.rules.message_ttl.is_none() {
+            if keeps_some && rules.message_ttl.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// As [`drop_excess`](Self::drop_excess), for logs whose messages interleave: it goes by their
+    /// ids. It does nothing while the channel is within the limits.
+    pub(crate) fn drop_merged<D: Disk>(
+        &mut self,
+        rules: Rules,
+        logs: &mut TopicLogs<D>,
+        now: Now,
+        steps: &ClockSteps,
+        bytes_left: &mut usize,
+    ) -> io::Result<()> {
+        while self.limited().overflows(&rules)
+            && let Some((id, until_id)) = self.oldest_unread(logs)
+            && let Some(log) = logs.get_mut(id)
+            && let Some(mut cursor) = self.cursors.take(id)
+        {
+            let from = cursor.next;
+            let cut = Cut::new(rules, cursor.unread(), self.limited(), cursor.end, now, steps);
+            let cut = cut.until(until_id);
+            let dropped = self.drop_from(id, &mut log.records, &mut cursor, cut, bytes_left);
+            let has_moved = cursor.next != from;
+            self.cursors.put(id, cursor);
+            dropped?;
+            if !has_moved {
                 break;
             }
         }

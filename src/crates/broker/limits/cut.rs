@@ -19,6 +19,8 @@ pub(crate) struct Cut<'a> {
     excess: u64,
     /// Messages below this offset exceed the queue's limit in bytes.
     below: u64,
+    /// Messages above this id stay for now, because another log has older ones.
+    until_id: u64,
     /// Messages published before this time are too old.
     expired_before: i64,
     pub(crate) now: Now,
@@ -44,6 +46,7 @@ impl<'a> Cut<'a> {
         Self {
             excess: messages_max.map_or(0, |max| waiting.and(newer).messages().saturating_sub(max)),
             below: bytes_max.map_or(0, |max| (end.offset + newer.bytes()).saturating_sub(max)),
+            until_id: u64::MAX,
             expired_before: ttl.map_or(i64::MIN, |ttl| now.wall.saturating_sub(ttl)),
             now,
             steps,
@@ -61,6 +64,12 @@ impl<'a> Cut<'a> {
             now,
             steps,
         )
+    }
+
+    /// Spares the messages above an id, unless they are too old.
+    pub(crate) const fn until(mut self, id: u64) -> Self {
+        self.until_id = id;
+        self
     }
 
     /// Whether a queue that begins at `next` has more messages or bytes than its maximum.
@@ -81,7 +90,8 @@ impl<'a> Cut<'a> {
 
     pub(crate) fn is_due(&self, record: &Record<'_>) -> bool {
         mutant!(DropsAllWhenFull, return true);
-        self.excess > 0 || record.position.offset < self.below || self.is_expired(Stamp::of(record))
+        self.is_too_long(record.position) && record.id <= self.until_id
+            || self.is_expired(Stamp::of(record))
     }
 
     pub(crate) fn count(&mut self, record: &Record<'_>) {

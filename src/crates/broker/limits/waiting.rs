@@ -2,7 +2,7 @@
 
 use grapevine_storage::Position;
 
-use crate::Rules;
+use crate::{Overflow, Rules};
 
 /// Messages that wait in a queue, and their bytes in the log.
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,6 +43,22 @@ impl Waiting {
     /// Whether a queue of this size refuses a publish of the size `new`.
     pub(crate) fn refuses(self, new: Self, rules: &Rules) -> bool {
         rules.rejects() && self.and(new).exceeds(rules)
+    }
+
+    /// Raises the limits of `rules` to what a queue of this size had before it got `new`.
+    pub(crate) fn raise_limits(self, new: Self, rules: &Rules) -> Rules {
+        let messages = self.messages.saturating_sub(new.messages);
+        let bytes = self.bytes.saturating_sub(new.bytes);
+        Rules {
+            max_messages: rules.max_messages.map(|max| max.max(messages)),
+            max_bytes: rules.max_bytes.map(|max| max.max(bytes)),
+            ..*rules
+        }
+    }
+
+    /// Whether a queue of this size must drop its oldest messages.
+    pub(crate) fn overflows(self, rules: &Rules) -> bool {
+        rules.overflow == Some(Overflow::DropOldest) && self.exceeds(rules)
     }
 
     fn exceeds(self, rules: &Rules) -> bool {

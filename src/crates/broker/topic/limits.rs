@@ -3,14 +3,16 @@
 //! A queue is a channel or the backlog of a topic. Limits count and drop only messages that no
 //! consumer has had and no channel has deferred. Replayed messages do not count either. A replay
 //! ends early if new messages fill the queue, because the oldest messages are dropped first.
+//! `gathered` has the exception for a backlog that a home has received.
 
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Batch, Disk, Record};
+use grapevine_storage::{Batch, Disk, LogId, Record};
 
+use super::gathered::{has_gathered, size_in_channel};
 use crate::clock::Stamp;
 use crate::limits::{Cut, Dropped, Head, Waiting};
 use crate::policy::Policies;
@@ -35,6 +37,7 @@ pub struct LimitStats {
 impl<D: Disk> Topic<D> {
     /// Sets the policies of the topic and its channels.
     pub fn set_policies(&mut self, policies: &Arc<Policies>) {
+        self.note_lower_limits(policies);
         self.limits.set_policies(policies);
         self.apply_policies();
     }
@@ -127,55 +130,99 @@ impl<D: Disk> Topic<D> {
     ///
     /// When the log cannot be read.
     pub fn drop_excess(&mut self, now: Now) -> io::Result<bool> {
+        self.drop_after(None, now)
+    }
+
+    /// As [`drop_excess`](Self::drop_excess). `published` has just been stored.
+    pub(super) fn drop_after(&mut self, published: Option<&Batch>, now: Now) -> io::Result<bool> {
         let mut bytes_left = DROPPED_BYTES_MAX;
         if !self.limits.are_used() || self.is_exiting {
             return Ok(false);
         }
+        let mut released = published;
         if self.is_held_back() {
-            self.drop_unreleased(now, &mut bytes_left)?;
+            self.drop_unreleased(released.take(), now, &mut bytes_left)?;
         }
+        let steps = &self.settings.clock_steps;
         for channel in self.channels.values_mut().filter(|channel| channel.rules().has_limits()) {
             mutant!(DeliversExpired, break);
-            channel.drop_excess(
-                &mut self.logs,
-                now,
-                &self.settings.clock_steps,
-                &mut bytes_left,
-            )?;
+            let mut rules = *channel.rules();
+            if self.limits.spares_gathered() && has_gathered(channel, &self.logs, &self.chapters) {
+                let raised = channel.limited().raise_limits(size_in_channel(released), &rules);
+                channel.drop_merged(raised, &mut self.logs, now, steps, &mut bytes_left)?;
+                rules.overflow = None;
+            }
+            channel.drop_excess(rules, &mut self.logs, now, steps, &mut bytes_left)?;
             self.next_due = self.next_due.min(channel.next_due());
+        }
+        if bytes_left > 0 {
+            self.limits.set_lowered(false);
         }
         Ok(bytes_left == 0)
     }
 
     /// Drops messages from the topic's backlog that are too old or exceed its limits.
-    fn drop_unreleased(&mut self, now: Now, bytes_left: &mut usize) -> io::Result<()> {
+    fn drop_unreleased(
+        &mut self,
+        published: Option<&Batch>,
+        now: Now,
+        bytes_left: &mut usize,
+    ) -> io::Result<()> {
+        let mut rules = *self.limits.rules();
+        let settings = Arc::clone(&self.settings);
+        if self.limits.spares_gathered() && self.has_gathered_backlog() {
+            let new = published.map(|batch| Waiting::of(batch.len(), batch.bytes()));
+            let raised = self.backlog().raise_limits(new.unwrap_or_default(), &rules);
+            while self.backlog().overflows(&raised)
+                && let Some((id, until_id)) = self.oldest_backlog()
+                && let Some(log) = self.logs.get(id)
+            {
+                let others = self.backlog().without(log.waiting());
+                let end = log.records.end();
+                let cut = Cut::new(raised, log.waiting(), others, end, now, &settings.clock_steps);
+                if !self.drop_unreleased_from(id, cut.until(until_id), bytes_left)? {
+                    break;
+                }
+            }
+            rules.overflow = None;
+        }
         let mut newer = self.backlog();
         for id in self.logs.with_backlog() {
-            let Some(log) = self.logs.get_mut(id) else { continue };
-            let from = log.high_watermark;
+            let Some(log) = self.logs.get(id) else { continue };
+            newer = newer.without(log.waiting());
             let end = log.records.end();
-            let waiting = log.waiting();
-            newer = newer.without(waiting);
-            let rules = *self.limits.rules();
-            let mut cut = Cut::new(rules, waiting, newer, end, now, &self.settings.clock_steps);
-            if !cut.is_too_long(from) && !cut.may_expire(from, log.oldest) {
-                continue;
-            }
-            let mut to = from;
-            log.records.read_gapless(from, end.seq, &mut |record: Record<'_>| {
-                cut.pass_lost(to, record.position);
-                if *bytes_left == 0 || !cut.takes(&record) {
-                    log.oldest = Some(Head { seq: to.seq, stamp: Stamp::of(&record) });
-                    return ControlFlow::Break(());
-                }
-                *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
-                to = record.next;
-                ControlFlow::Continue(())
-            })?;
-            self.limits.count_dropped(cut.dropped);
-            self.drop_backlog(id, to);
+            let cut = Cut::new(rules, log.waiting(), newer, end, now, &settings.clock_steps);
+            self.drop_unreleased_from(id, cut, bytes_left)?;
         }
         Ok(())
+    }
+
+    /// Drops the backlog of one log that `cut` selects. Returns whether there was any.
+    fn drop_unreleased_from(
+        &mut self,
+        id: LogId,
+        mut cut: Cut<'_>,
+        bytes_left: &mut usize,
+    ) -> io::Result<bool> {
+        let Some(log) = self.logs.get_mut(id) else { return Ok(false) };
+        let from = log.high_watermark;
+        if !cut.is_too_long(from) && !cut.may_expire(from, log.oldest) {
+            return Ok(false);
+        }
+        let mut to = from;
+        log.records.read_gapless(from, log.records.end().seq, &mut |record: Record<'_>| {
+            cut.pass_lost(to, record.position);
+            if *bytes_left == 0 || !cut.takes(&record) {
+                log.oldest = Some(Head { seq: to.seq, stamp: Stamp::of(&record) });
+                return ControlFlow::Break(());
+            }
+            *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
+            to = record.next;
+            ControlFlow::Continue(())
+        })?;
+        self.limits.count_dropped(cut.dropped);
+        self.drop_backlog(id, to);
+        Ok(to != from)
     }
 
     /// Counters of the messages that policies have refused, dropped or made dead letters.
