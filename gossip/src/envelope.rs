@@ -27,16 +27,20 @@ pub use keyring::{KEY_BYTES, KEYS_MAX, Key, Keyring, KeyringError};
 
 /// Version of the wire format, envelope and body.
 ///
-/// Gossip has the same bytes in versions 2 and 3. The number in a node's record tells the others
+/// Gossip has the same bytes in versions 2 to 4. The number in a node's record tells the others
 /// which frames of replication it knows.
-pub const WIRE_VERSION: u8 = 3;
+pub const WIRE_VERSION: u8 = 4;
 
 /// The oldest version that newer nodes can speak. Version 1 is not compatible.
 const FIRST_SHARED_VERSION: u8 = 2;
 
-/// Returns the oldest version that a node speaks besides `newest`: the previous one, if compatible.
-pub fn oldest_spoken(newest: u8) -> u8 {
-    newest.saturating_sub(1).max(FIRST_SHARED_VERSION)
+/// The newest version that has the bytes of that one.
+const LAST_SAME_VERSION: u8 = 4;
+
+/// Returns the oldest version that a node speaks besides `newest`: the first one with the same
+/// bytes, or else the previous one.
+pub const fn oldest_spoken(newest: u8) -> u8 {
+    if newest <= LAST_SAME_VERSION { FIRST_SHARED_VERSION } else { newest - 1 }
 }
 
 /// Bytes before the body.

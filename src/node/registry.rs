@@ -331,6 +331,7 @@ impl Registry {
             topic.set_paused(true);
         }
         prepare(&topic);
+        self.executor().topic_created(&topic);
         self.active.insert(&topic);
         self.topics.insert(name.clone(), Arc::clone(&topic));
         drop(creation);
@@ -392,12 +393,12 @@ impl Registry {
     }
 
     /// Locks the creation and deletion of topics.
-    pub(super) fn creating(&self) -> Vec<LockGuard<'_, ()>> {
+    pub(crate) fn creating(&self) -> Vec<LockGuard<'_, ()>> {
         self.creation.iter().map(Lock::lock).collect()
     }
 
     /// The same for one topic.
-    pub(super) fn creating_one(&self, name: &str) -> LockGuard<'_, ()> {
+    pub(crate) fn creating_one(&self, name: &str) -> LockGuard<'_, ()> {
         self.creation[creation_lock_of(name)].lock()
     }
 

@@ -216,7 +216,7 @@ async fn end(node: &Node, stopping: &mut Stopping) -> (&'static str, Deadline) {
     let drained = async {
         match signal {
             Some(_) => super::stop::drain(node, deadline).await,
-            None => node.gateway.stop(deadline.of_answers()).await,
+            None => super::stop::let_go(node, deadline).await,
         }
     };
     tokio::select! {
@@ -241,6 +241,7 @@ async fn load(
         loading.executor().load_settings().map_err(StartError::Load)?;
         let highest_id = loading.load().map_err(StartError::Load)?;
         loading.load_chapters().map_err(StartError::Load)?;
+        loading.start_homes();
         Ok(highest_id)
     });
     let mut loaded = std::pin::pin!(loaded);
@@ -346,6 +347,8 @@ fn start_upkeep(
     tasks.spawn(super::upkeep::export::run(Arc::clone(registry)));
     let streams = registry.cluster.handle().take_streams(grapevine_gossip::side::REPLICATION);
     tasks.spawn(replication::run(Arc::clone(registry), streams));
+    tasks.spawn(super::upkeep::export::gather(Arc::clone(registry)));
+    tasks.spawn(replication::renew_lease(Arc::clone(registry)));
     tasks.spawn(replication::scrub(Arc::clone(registry)));
     if !registry.is_fsync {
         tasks.spawn(checkpointer::run_syncs(Arc::clone(registry), sync_timeout));

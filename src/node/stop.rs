@@ -4,7 +4,7 @@
 //!
 //! 1. With `-drain-on-stop`, it waits for consumers, and until the nodes that stay have all
 //!    replicated messages.
-//! 2. It lets the gateway's clients answer the messages that they have.
+//! 2. It lets the gateway's clients answer the messages that they have, and moves its homes.
 //! 3. It refuses publishes with replicas. It hands its chapters over, after consumers have answered
 //!    or 0.5 s have passed.
 //! 4. It stops accepting, refuses all publishes and closes its clients, which give their messages
@@ -45,6 +45,11 @@ impl Deadline {
         self.began + self.drain_on_stop.max(ANSWER_TIME_MIN)
     }
 
+    /// Until when homes may move. They begin with the answers, and need a moment after them.
+    fn of_homes(self) -> Instant {
+        self.of_answers() + CLOSE_TIME_MAX / 2
+    }
+
     /// The end of all waits. The handover and the closing of clients share the time after the
     /// answers.
     pub(super) fn end(self) -> Instant {
@@ -52,10 +57,16 @@ impl Deadline {
     }
 }
 
+/// Stops the gateway, and moves this node's homes. Both wait for the answers of consumers.
+pub(super) async fn let_go(node: &Node, deadline: Deadline) {
+    let homes = super::replication::leave_homes(&node.registry, deadline.of_homes());
+    tokio::join!(node.gateway.stop(deadline.of_answers()), homes);
+}
+
 /// Waits for consumers and for replicas, as `-drain-on-stop` allows, and stops the gateway.
 pub(super) async fn drain(node: &Node, deadline: Deadline) {
     if deadline.drain_on_stop.is_zero() {
-        return node.gateway.stop(deadline.of_answers()).await;
+        return let_go(node, deadline).await;
     }
     let (is_drained, drained) = tokio::sync::oneshot::channel();
     let of_node = async {
@@ -65,7 +76,7 @@ pub(super) async fn drain(node: &Node, deadline: Deadline) {
     // The gateway stops last, because its clients may be the only consumers.
     let of_gateway = async {
         let _ = tokio::time::timeout_at(deadline.of_deliveries(), drained).await;
-        node.gateway.stop(deadline.of_answers()).await;
+        let_go(node, deadline).await;
     };
     tokio::join!(of_node, of_gateway);
 }

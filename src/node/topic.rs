@@ -54,6 +54,7 @@ mod durability;
 mod gauges;
 mod group_commit;
 mod group_sync;
+mod home;
 mod keys;
 mod lock_queue;
 mod metrics;
@@ -363,6 +364,7 @@ impl Topic {
     /// Deletes the messages that the channels have not received yet.
     pub fn empty(self: &Arc<Self>) {
         self.change(|core, _, _| core.empty());
+        self.registry.executor().topic_emptied(&self.name);
         self.storage().save();
     }
 

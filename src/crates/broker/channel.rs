@@ -309,6 +309,18 @@ impl Channel {
         }
     }
 
+    /// See [`Topic::recall_in_flight`](crate::Topic::recall_in_flight).
+    pub(crate) fn recall_in_flight(&mut self, wakes: &mut Wakes) {
+        let entries = self.pending.in_flight().sorted().into_iter();
+        for (id, by) in Vec::from_iter(entries.map(|entry| (entry.pending.id, entry.consumer))) {
+            if self.pending.give_back(id, by).is_ok() {
+                self.consumers.withdrawn(by, self.pending.in_flight(), wakes);
+                self.counters.timeouts += 1;
+                self.is_dirty = true;
+            }
+        }
+    }
+
     /// How many messages the waiting and the woken consumers can take.
     pub(crate) fn waiting_credit(&self) -> u64 {
         if self.is_stopped() { 0 } else { self.consumers.credit() }

@@ -9,6 +9,7 @@
 
 mod files;
 mod originals;
+mod transfer;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -20,6 +21,7 @@ use rustc_hash::FxHashSet;
 
 use self::files::UnsavedIds;
 use self::originals::Index;
+pub use self::transfer::{IdSet, RecordIds};
 
 use crate::{KeyExtractor, Now};
 
@@ -71,6 +73,14 @@ struct Set {
     ids: FxHashSet<u128>,
     /// Whether it has ids from files or replicas, which an earlier build may have written.
     is_recalled: bool,
+    /// Whether it has ids of other nodes that are not in the files.
+    has_foreign_ids: bool,
+}
+
+impl Set {
+    const fn new(at: i64, ids: FxHashSet<u128>) -> Self {
+        Self { first_at: at, last_at: at, ids, is_recalled: false, has_foreign_ids: false }
+    }
 }
 
 /// What the policies `key` and `once` have done, since the start of the process.
@@ -176,20 +186,31 @@ impl Dedup {
             set.ids.insert(id);
             return;
         }
+        self.drop_excess();
+        self.sets.push_back(Set::new(at, FxHashSet::from_iter([id])));
+    }
+
+    /// Forgets the oldest sets, as long as the others have enough ids.
+    fn drop_excess(&mut self) {
         while self.sets.iter().skip(1).map(|set| set.ids.len()).sum::<usize>() >= self.ids_max {
             self.sets.pop_front();
             self.is_cut = true;
         }
-        let ids = FxHashSet::from_iter([id]);
-        self.sets.push_back(Set { first_at: at, last_at: at, ids, is_recalled: false });
     }
 
-    /// Remembers an id that was published at this wall time, unless that is too long ago.
-    fn remember_from(&mut self, id: u128, wall: i64, now: Now) {
+    /// Remembers an id that was published at this wall time, unless that is too long ago, or another
+    /// log, file or node has brought it already. Returns whether it did.
+    fn recall_id(&mut self, id: u128, wall: i64, now: Now) -> bool {
         let age = now.wall.saturating_sub(wall).max(0);
-        if age < self.window {
-            self.remember(id, mono(now) - age);
+        // An id in a much older set belongs to an earlier message, and expires too early.
+        let at = mono(now).saturating_sub(age);
+        let is_recent = |set: &Set| at.saturating_sub(set.last_at) < self.window / SETS_PER_WINDOW;
+        let is_known = self.sets.iter().any(|set| is_recent(set) && set.ids.contains(&id));
+        let is_new = !is_known && age < self.window;
+        if is_new {
+            self.remember(id, at);
         }
+        is_new
     }
 
     /// Notes that any set may now contain ids that this process did not compute.
@@ -205,7 +226,8 @@ impl Dedup {
         for message in batch.messages() {
             if let Some(id) = message.keys.id {
                 let seq = first_seq + message.index as u64;
-                self.note(source, RecordId { seq, wall: now.wall, id }, now);
+                self.remember(id, mono(now));
+                self.note(source, RecordId { seq, wall: now.wall, id });
             }
         }
     }
@@ -226,15 +248,15 @@ impl Dedup {
     /// Remembers ids that are in a log but not in the id files.
     fn recall(&mut self, source: Source, records: VecDeque<RecordId>, now: Now) {
         for record in records {
-            self.note(source, record, now);
+            self.recall_id(record.id, record.wall, now);
+            self.note(source, record);
         }
         self.mark_recalled();
     }
 
-    /// Remembers the id of a record, and queues it for the id files.
+    /// Notes where the record of an id is, and queues the id for the id files.
     #[inline] // for each publish with an id
-    fn note(&mut self, source: Source, record: RecordId, now: Now) {
-        self.remember_from(record.id, record.wall, now);
+    fn note(&mut self, source: Source, record: RecordId) {
         self.ends.insert(source, record.seq + 1);
         if let Some(files) = &mut self.files {
             files.add(source, record, self.ids_max);

@@ -145,6 +145,11 @@ impl Policies {
         false
     }
 
+    /// Whether any topic can need a home.
+    pub fn has_homes(&self) -> bool {
+        self.0.iter().any(|it| it.rules.once.is_some() || it.rules.in_order == Some(true))
+    }
+
     /// The replication factor of a topic. General policies count for dead letters too.
     pub fn replicas(&self, topic: &str) -> Option<u8> {
         self.0.iter().filter(|it| it.topic.fits(topic)).find_map(|policy| policy.rules.replicas)

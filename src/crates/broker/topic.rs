@@ -12,6 +12,7 @@ mod files;
 mod gathered;
 pub(crate) mod gauge;
 pub(crate) mod handover;
+mod home;
 pub(crate) mod limits;
 pub(crate) mod order;
 pub(crate) mod peek;
@@ -43,7 +44,7 @@ use crate::moves::Moves;
 use crate::topic::checkpoint::WHOLE_BYTES_MAX;
 use crate::topic_log::{DeferredPublish, TopicLogs};
 use crate::unsaved::UnsavedChanges;
-use crate::{Channel, IdSource, OrderLimits, Signal};
+use crate::{Channel, Gate, IdSource, OrderLimits, Signal};
 
 /// Settings shared by all topics of a node.
 #[derive(Clone, Debug)]
@@ -130,6 +131,7 @@ pub struct Topic<D: Disk> {
     dedup: Option<Box<Dedup>>,
     /// Channels with `in_order` in which a key may have become free.
     freed: Vec<ChannelName>,
+    gate: Gate,
     is_paused: bool,
     is_exiting: bool,
     /// Since when the deliveries to durable channels are suspended for an export.
@@ -161,6 +163,7 @@ impl<D: Disk> Topic<D> {
             keys: KeyPolicy::default(),
             dedup: None,
             freed: Vec::new(),
+            gate: Gate::Open,
             is_paused: false,
             is_exiting: false,
             suspended_at: None,
@@ -205,6 +208,9 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn accept(&mut self, batch: &mut Batch, now: Now) -> Result<(), PublishError> {
         if self.is_exiting {
             return Err(PublishError::Exiting);
+        }
+        if !self.gate.stores(now.mono) {
+            return Err(PublishError::NotHome);
         }
         if let Some(dedup) = self.dedup.as_mut().filter(|_| batch.has_keys()) {
             dedup.drop_repeats(batch, now);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_broker::Role as PartRole;
 use grapevine_gossip::mutant;
-use grapevine_replication::{Chapter, Role};
+use grapevine_replication::{Chapter, HomeRole, Role};
 
 use crate::{Executor, Host, HostedTopic as _};
 
@@ -43,8 +43,12 @@ impl<H: Host> Executor<'_, H> {
             if !mutant!(ReclaimsOnlyOnStart) {
                 self.fail_back(topic);
             }
-            let core = topic.flags().is_replicated().then(|| self.host().try_lock(topic));
-            let Some(mut core) = core.flatten() else { continue };
+            let is_follower = matches!(self.home_role(topic.name()), HomeRole::Follows(_));
+            let is_concerned = is_follower || topic.flags().is_replicated();
+            let Some(mut core) = is_concerned.then(|| self.host().try_lock(topic)).flatten() else {
+                continue;
+            };
+            self.review_late_messages(topic, &core);
             self.host().replicator().set_ordered(topic.name(), core.may_be_ordered());
             for (name, role) in core.unneeded_chapters(self.host().now()) {
                 let work = if role == PartRole::LocalOnly { Work::Remove } else { Work::Close };

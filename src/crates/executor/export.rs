@@ -12,7 +12,7 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{Export, KnownChapter, Now, ReplicaLog, Topic};
-use grapevine_replication::{Chapter, ChapterState, Leaving, Subject};
+use grapevine_replication::{Chapter, ChapterState, HomeRole, Leaving, Subject};
 use grapevine_storage::Batch;
 
 use crate::host::DiskOf;
@@ -21,6 +21,9 @@ use crate::{Executor, Host, HostedTopic as _};
 
 /// The size at which a chapter of unread messages ends. The originals stay on the disk until then.
 const CHAPTER_BYTES_MAX: u64 = 32 << 20;
+
+/// The same on a full disk, where only the reserve for checkpoints is left.
+const SMALL_CHAPTER_BYTES_MAX: u64 = 256 << 10;
 
 /// The result of [`Executor::export`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -43,7 +46,8 @@ enum Written {
 }
 
 impl<H: Host> Executor<'_, H> {
-    /// Exports the oldest unreplicated messages of a topic into one chapter, if this node drains.
+    /// Exports the oldest unreplicated messages of a topic into one chapter, if this node drains,
+    /// or if they must go to the topic's home.
     /// The topic's deliveries are suspended until all are exported, or until that is impossible.
     ///
     /// # Errors
@@ -55,13 +59,14 @@ impl<H: Host> Executor<'_, H> {
             if self.state().is_stopping() {
                 return None;
             }
-            let is_exporting = core.unexported() > 0 && self.may_export();
+            let duty = self.has_export_duty(topic.name(), core);
+            let is_exporting = duty.unwrap_or_else(|| core.unexported() > 0 && self.may_export());
             if is_exporting && !core.is_exporting() {
                 self.share_pauses(topic, core, now);
             }
             core.set_exporting(is_exporting, now, wakes);
             self.note_unexported(topic, core);
-            core.plan_export(CHAPTER_BYTES_MAX)
+            core.plan_export(self.export_bytes_max(topic, duty == Some(true))?)
         });
         let Some(export) = planned else { return Ok(ExportStep::Idle) };
         let factor = self.host().replica_target(topic.name()).factor;
@@ -73,7 +78,32 @@ impl<H: Host> Executor<'_, H> {
         if written.is_err() && !self.state().is_stopping() {
             self.end_exports(topic);
         }
+        self.review_duty(topic.name());
         Ok(if written? == Written::Nothing { ExportStep::Idle } else { ExportStep::Moved })
+    }
+
+    /// The size of the next chapter. No consumer can empty the full disk of a node that is not the
+    /// home, so it exports in small steps, each after the last has gone. `None`: it must wait.
+    fn export_bytes_max(self, topic: &H::Topic, is_for_home: bool) -> Option<u64> {
+        if !is_for_home || self.host().check_disk_space().is_ok() {
+            return Some(CHAPTER_BYTES_MAX);
+        }
+        let replicator = self.host().replicator();
+        let chapters = replicator.chapter_names(topic.name());
+        let is_waiting = chapters.iter().any(|it| replicator.unfinished_as_primary(it) > 0);
+        (!is_waiting).then_some(SMALL_CHAPTER_BYTES_MAX)
+    }
+
+    /// Fails while the disk is too full for an export of this topic.
+    fn check_space_for_export(self, topic: &H::Topic) -> io::Result<()> {
+        match self.home_role(topic.name()) {
+            HomeRole::NoHome => self.host().check_disk_space(),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn is_draining(self) -> bool {
+        self.host().replicator().leaving() != Leaving::No
     }
 
     /// Whether this node drains, and another one can take its messages with their keys.
@@ -130,6 +160,9 @@ impl<H: Host> Executor<'_, H> {
     /// Unlike a replica, such a chapter is going to count against this node's limit.
     pub(crate) fn is_beyond_limit(self, chapter: &Chapter) -> bool {
         let Some(spare) = self.host().bytes_to_spare() else { return false };
+        if self.home_role(&chapter.topic).is_home() {
+            return false; // no other node could deliver the messages
+        }
         self.host().replicator().incoming_bytes(chapter).is_some_and(|incoming| incoming >= spare)
     }
 
@@ -149,7 +182,7 @@ impl<H: Host> Executor<'_, H> {
         state: ChapterState,
     ) -> io::Result<Written> {
         let host = self.host();
-        host.check_disk_space()?;
+        self.check_space_for_export(topic)?;
         let deleted = ChapterState { is_deleted: true, ..state.clone() };
         host.write_state(chapter, &deleted.encode(), true)?;
         let log = self.open_replica(chapter)?;
@@ -189,7 +222,7 @@ impl<H: Host> Executor<'_, H> {
         loop {
             batch.clear();
             let has_more = topic.stored().lock().read_export(export, &mut batch)?;
-            self.host().check_disk_space()?;
+            self.check_space_for_export(topic)?;
             log.with_log(|log| log.append(&mut batch, 0, 0, 0))?;
             if !has_more {
                 return log.sync();

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_broker::{FileOptions, IdSource, Now, StoredTopic, Topic, TopicOwner, Wakes};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, ReplicaTarget, Replicator, Subject};
+use grapevine_replication::{Chapter, HomeRole, ReplicaTarget, Replicator, Subject};
 use grapevine_storage::{Disk, LockGuard, LogOptions};
 
 use crate::{ExecutorState, Waiters};
@@ -138,6 +138,17 @@ pub trait Host {
 
     /// The topic, if the node has it.
     fn topic(&self, name: &TopicName) -> Option<Arc<Self::Topic>>;
+
+    /// The same, but a topic that another thread is creating right now is waited for.
+    fn topic_after_creation(&self, name: &TopicName) -> Option<Arc<Self::Topic>> {
+        self.topic(name)
+    }
+
+    /// Tells the clients of a topic its role. The topic's lock is held.
+    fn home_changed(&self, _topic: &Self::Topic, _role: HomeRole) {}
+
+    /// Has [`Executor::topics_to_gather`](crate::Executor::topics_to_gather) exported soon.
+    fn export_wanted(&self) {}
 
     /// All topics of the node.
     fn topics(&self) -> Vec<Arc<Self::Topic>>;

@@ -55,7 +55,10 @@ impl<H: Host> Executor<'_, H> {
     /// another node has in full, and all frames are sent. Frames wait behind saves.
     pub fn is_handed_over(self) -> bool {
         let replicator = self.host().replicator();
-        let can_hand_over = replicator.report().iter().any(|report| {
+        let mut reports = replicator.report();
+        // The chapters of a home have moved with it, or stay with it.
+        reports.retain(|report| !self.home_role(&report.chapter.topic).is_home());
+        let can_hand_over = reports.iter().any(|report| {
             let has_all = |remote: &RemoteReplica| {
                 remote.is_in_reach && remote.records.is_some_and(|has| has >= report.records)
             };

@@ -22,15 +22,18 @@
 //! | `publish`, `acknowledged`, `repeats` | publishing, and when a publisher gets its answer |
 //! | `repair`, `scrub`, `salvage` | damage: repairing it, finding it, and going on without it |
 //! | `settings` | pauses, deletions and replication factors, which all nodes know |
+//! | `home`, `dedup_ids` | the roles for topics with homes, and their ids on other nodes |
 //! | `leave`, `export` | stops and drains, and making chapters of unreplicated messages |
 //!
 //! [`Replicator`]: grapevine_replication::Replicator
 
 mod acknowledged;
 mod background;
+mod dedup_ids;
 mod delivery;
 mod executor;
 mod export;
+mod home;
 mod host;
 mod leave;
 mod load;
@@ -49,6 +52,7 @@ pub use acknowledged::{Acknowledged, Waiters};
 pub use background::{BackgroundJob, MEMBERS_PERIOD, UPDATES_PERIOD};
 pub use executor::Executor;
 pub use export::ExportStep;
+pub use grapevine_replication::HOME_MOVE_MAX;
 pub use host::{Host, HostedTopic, TopicFlags};
 pub use leave::HAND_OVER_MAX;
 pub use load::ALIVE_PERIOD;

@@ -7,7 +7,7 @@ use grapevine_broker::KnownChapter;
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_replication::{Chapter, Input, Output, SPAN_BYTES_MAX};
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Span};
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use crate::places::Place;
 use crate::{Executor, Host, HostedTopic as _, Waiters as _};
@@ -61,8 +61,22 @@ impl<H: Host> Executor<'_, H> {
             Output::FactorChanged { topic, factor: _ } => {
                 self.state().unsaved_settings().note_factor();
                 self.host().factor_changed(&topic);
+                if let Some(topic) = self.host().topic(&topic) {
+                    self.topic_created(&topic);
+                }
             }
             Output::SettingChanged => self.state().unsaved_settings().note_setting(),
+            Output::HomeChanged { topic, change } => self.home_changed(&topic, change),
+            Output::NodeMissing { topic, node } => {
+                warn!(%topic, %node, "in_order and once do not cover a node out of reach");
+            }
+            Output::NodeReturned { topic, node, late_messages } => {
+                info!(%topic, %node, late_messages, "a node that was out of reach has handed over");
+            }
+            Output::ReadIds(topic) => self.read_ids(&topic),
+            Output::AddIds { topic, ids } => self.add_ids(&topic, ids),
+            Output::SaveIds(topic) => self.save_ids(&topic),
+            Output::ForgetIds(topic) => self.forget_ids(&topic),
             Output::Acknowledge { chapter, through, replicas } => {
                 if let Some(waiters) = self.places().waiters(&chapter) {
                     waiters.update(|acknowledged| acknowledged.note(through, replicas));
@@ -139,6 +153,11 @@ impl<H: Host> Executor<'_, H> {
             true => self.place(chapter).and_then(|place| self.sync(chapter, &place)),
             false => Ok(()),
         };
+        if let Some(Output::Write { after, .. }) = writes.first()
+            && synced.is_ok()
+        {
+            self.note_replicated_ids(chapter, *after);
+        }
         for (from, end) in written {
             let end = synced.as_ref().and(end.as_ref().copied());
             self.host().report_write(&chapter.topic, end.err());

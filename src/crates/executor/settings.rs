@@ -117,9 +117,10 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Writes the files that lack new settings or replication factors.
+    /// Writes the files that lack new settings, replication factors or claims.
     pub fn save_settings(self) {
         let host = self.host();
+        self.save_homes();
         let unsaved = self.state().unsaved_settings();
         if unsaved.has_settings.swap(false, Ordering::Relaxed) {
             let text =
@@ -141,12 +142,13 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Reads the settings and replication factors from before this start.
+    /// Reads the settings, replication factors and claims from before this start.
     ///
     /// # Errors
     ///
     /// A file cannot be read.
     pub fn load_settings(self) -> io::Result<()> {
+        self.load_homes()?;
         let read = |file| self.host().read_file(file).map(Option::unwrap_or_default);
         self.merge_factors(&String::from_utf8_lossy(&read(FACTORS_FILE)?));
         for line in String::from_utf8_lossy(&read(SETTINGS_FILE)?).lines() {

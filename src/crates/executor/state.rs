@@ -11,6 +11,7 @@ use grapevine_replication::{Chapter, Config};
 use parking_lot::Mutex;
 
 use crate::delivery::Deleted;
+use crate::home::AppliedHomes;
 use crate::places::Places;
 use crate::scrub::Scrubber;
 use crate::settings::UnsavedSettings;
@@ -29,6 +30,7 @@ pub struct ExecutorState<T: HostedTopic> {
     /// Topics that wait for chapters which they do not deliver yet.
     expecting: Mutex<BTreeMap<TopicName, Arc<T>>>,
     unsaved_settings: UnsavedSettings,
+    homes: AppliedHomes,
     scrubber: Scrubber,
     /// When this process last ran, and how often it has stood still.
     awake: Mutex<(Option<Moment>, u64)>,
@@ -46,6 +48,7 @@ impl<T: HostedTopic> ExecutorState<T> {
             deleted: Mutex::default(),
             expecting: Mutex::default(),
             unsaved_settings: UnsavedSettings::default(),
+            homes: AppliedHomes::default(),
             scrubber: Scrubber::default(),
             awake: Mutex::default(),
             is_stopping: AtomicBool::new(false),
@@ -70,6 +73,10 @@ impl<T: HostedTopic> ExecutorState<T> {
 
     pub(crate) const fn unsaved_settings(&self) -> &UnsavedSettings {
         &self.unsaved_settings
+    }
+
+    pub(crate) const fn homes(&self) -> &AppliedHomes {
+        &self.homes
     }
 
     pub(crate) const fn scrubber(&self) -> &Scrubber {

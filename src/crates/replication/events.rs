@@ -10,6 +10,8 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{DamagedSpan, Fingerprint, Position, PriorAttempts, Ranges, Span};
 
 use crate::chapter::{Chapter, ChapterState};
+use crate::home_role::{HomeChange, HomeProgress};
+use crate::replicator::home::DedupIds;
 use crate::replicator::settings::{FactorSetting, Setting, Subject};
 use crate::salvage::{SalvageJob, Salvaged};
 
@@ -74,6 +76,11 @@ impl Member {
     /// Whether the node knows settings, the origins of dead letters, and the backlog of a chapter.
     pub const fn speaks_version_3(&self) -> bool {
         self.wire >= 3
+    }
+
+    /// Whether the node knows homes.
+    pub const fn speaks_version_4(&self) -> bool {
+        self.wire >= 4
     }
 }
 
@@ -285,6 +292,10 @@ pub enum Input<'a> {
     Forget(NodeId),
     /// This node stops, drains, or stays after all.
     Leaving(Leaving),
+    /// How far a topic has got with the duty of an [`Output::HomeChanged`].
+    HomeProgress(&'a TopicName, HomeProgress),
+    /// The process has stood still, for this many times by now.
+    Stalled(u64),
     /// The time of [`Replicator::next_wake`] has come.
     Wake,
 }
@@ -443,6 +454,43 @@ pub enum Output {
     /// There is a new setting. Store all [settings](crate::Replicator::settings) for the next
     /// start.
     SettingChanged,
+    /// This node has another role or duty for a topic. Answer a duty with [`Input::HomeProgress`],
+    /// again and again until it is done.
+    HomeChanged {
+        /// The topic.
+        topic: TopicName,
+        /// What is in force from now on.
+        change: HomeChange,
+    },
+    /// Report that a home goes on without a node that has not answered.
+    NodeMissing {
+        /// The topic.
+        topic: TopicName,
+        /// The node.
+        node: NodeId,
+    },
+    /// Report that such a node has answered.
+    NodeReturned {
+        /// The topic.
+        topic: TopicName,
+        /// The node.
+        node: NodeId,
+        /// Number of its messages that have arrived after later ones may have been delivered.
+        late_messages: u64,
+    },
+    /// Read all dedup ids of a topic, and pass them to [`ids_read`](crate::Replicator::ids_read).
+    ReadIds(TopicName),
+    /// Remember dedup ids that another node has sent.
+    AddIds {
+        /// The topic.
+        topic: TopicName,
+        /// The ids.
+        ids: DedupIds,
+    },
+    /// Save the dedup ids that a topic has from other nodes, after a sync of their messages.
+    SaveIds(TopicName),
+    /// Forget all dedup ids of a topic.
+    ForgetIds(TopicName),
     /// Answer the publishers of records below `through`.
     Acknowledge {
         /// The chapter.

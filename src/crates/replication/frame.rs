@@ -69,7 +69,7 @@ pub(crate) enum Payload<'a> {
     Attempts { channel: &'a str, prior_attempts: Vec<WireAttempt> },
     /// A [`Setting`](crate::Setting) of the topic. Only for members that speak version 3.
     Setting { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
-    // All further kinds are only for nodes that have announced [`REVISION`].
+    // All further kinds are only for nodes that have announced [`REPAIRS_REVISION`].
     /// The last record of the sender's replica.
     LastRecord { at: WireCursor, checksum: u32 },
     /// The two replicas have different records under one number. The sender has given its replica
@@ -85,10 +85,56 @@ pub(crate) enum Payload<'a> {
     Unreadable { index_base: u64, first: WireCursor, end: WireCursor },
     /// The sender wrote the chapter, and asks the primary to hand it back.
     FailbackRequest,
+    // All further kinds are only for nodes that have announced [`HOMES_REVISION`].
+    /// The claim for the topic's home, and what the sender does about it.
+    Home(HomeStatus),
+    /// Dedup ids of the topic, 16 bytes each, and the limits of their ages in nanoseconds.
+    DedupIds { oldest: u64, youngest: u64, bytes: &'a [u8] },
+    /// The topic was emptied or deleted at its home.
+    ForgetIds,
+    /// Whether the sender drains or is about to stop.
+    Leaving(bool),
+}
+
+/// The content of a [`Payload::Home`].
+#[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
+pub(crate) struct HomeStatus {
+    /// The greatest claim that the sender knows.
+    pub(crate) claim: Option<WireTerm>,
+    pub(crate) step: HomeStep,
+    /// No message of the sender has a higher id; 0: not known yet.
+    pub(crate) highest_id: u64,
+    /// The nodes that the sender takes for alive. Only replies, reports and answers have them.
+    pub(crate) members: Vec<NodeId>,
+    /// The nodes without which a home has gone on.
+    pub(crate) missing: Vec<NodeId>,
+}
+
+/// The purpose of a [`Payload::Home`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
+pub(crate) enum HomeStep {
+    /// The sender wants to know the claim.
+    Asks,
+    /// The reply to `Asks`, from a node that is not the home.
+    Replies,
+    /// Only the claim.
+    Tells,
+    /// The home waits for the receiver's answer.
+    Gathers { request: u64 },
+    /// The sender follows the claim, and has about `left` bytes to hand over.
+    Works { request: u64, left: u64 },
+    /// The sender has handed over all that it had.
+    Answers { request: u64 },
+    /// The home has saved the receiver's answer.
+    Confirms,
 }
 
 /// The revision of the frames that this build knows. Builds that announce none have 0.
-pub(crate) const REVISION: u32 = 1;
+pub(crate) const REVISION: u32 = HOMES_REVISION;
+
+/// The first revision with the frames for repairs and failbacks, and the first with homes.
+pub(crate) const REPAIRS_REVISION: u32 = 1;
+pub(crate) const HOMES_REVISION: u32 = 2;
 
 /// The topic of the first frame on a stream: a `NoReplica` whose chapter number is the sender's
 /// [`REVISION`]. No replica has an ephemeral topic, so older builds ignore that frame.
@@ -135,10 +181,22 @@ pub(crate) fn span(index_base: u64, first: WireCursor, end: WireCursor) -> Span 
 
 /// A [`Term`] in a frame or a file.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Decode, Encode)]
-struct WireTerm {
+pub(crate) struct WireTerm {
     number: u32,
     primary: NodeId,
     epoch: u64,
+}
+
+impl From<Term> for WireTerm {
+    fn from(Term { number, primary, epoch }: Term) -> Self {
+        Self { number, primary, epoch }
+    }
+}
+
+impl From<WireTerm> for Term {
+    fn from(WireTerm { number, primary, epoch }: WireTerm) -> Self {
+        Self { number, primary, epoch }
+    }
 }
 
 /// An [`Attempt`](grapevine_storage::Attempt) in a frame, with the number of its record.
@@ -223,13 +281,13 @@ impl StatePart {
     pub(crate) fn join_to(self, updates: &mut Updates) -> Result<(), FrameError> {
         updates.is_whole = self.is_whole;
         let state = &mut updates.state;
-        let WireTerm { number, primary, epoch } = self.term;
+
         let mut channels = std::collections::BTreeMap::new();
         for (name, ranges) in self.channels {
             let name = ChannelName::new(name).map_err(|_| FrameError::Name)?;
             channels.insert(name, ranges.into_iter().collect());
         }
-        let term = Term { number, primary, epoch };
+        let term = self.term.into();
         let replica_nodes = self.replica_nodes.into_iter().collect();
         let Self { began_as_backlog, is_deleted, factor, .. } = self;
         state.join(&ChapterState {
@@ -258,8 +316,7 @@ impl Updates {
         let is_too_long = state.range_count() > ranges_max;
         let of_channel_max =
             if is_too_long { ranges_max / state.channels.len() } else { ranges_max };
-        let Term { number, primary, epoch } = state.term;
-        let term = WireTerm { number, primary, epoch };
+        let term = state.term.into();
         let head = StatePart {
             is_whole: *is_whole,
             began_as_backlog: state.began_as_backlog,

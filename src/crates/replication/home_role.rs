@@ -1,6 +1,7 @@
 //! What a node does for a topic that has a home: the one node that stores and delivers it.
 
 use grapevine_gossip::NodeId;
+use grapevine_protocol::{Moment, TopicName};
 
 /// What this node does for one topic.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -46,4 +47,65 @@ impl HomeRole {
     pub const fn is_home(self) -> bool {
         matches!(self, Self::Gathers | Self::StoresOnly | Self::Serves)
     }
+}
+
+/// What the caller must do with a topic besides its role, and report with [`HomeProgress`].
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum HomeDuty {
+    /// Nothing.
+    #[default]
+    None,
+    /// The home is about to move. Export a large backlog of unreplicated messages.
+    Copy {
+        /// When to take back the messages that consumers still hold.
+        by: Option<Moment>,
+    },
+    /// Another node is the home. Export all unreplicated messages.
+    HandOver {
+        /// When to take back the messages that consumers still hold.
+        by: Moment,
+    },
+}
+
+/// A new role or duty for one topic.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct HomeChange {
+    /// Tells this change from all others of the process.
+    pub number: u64,
+    /// The role.
+    pub role: HomeRole,
+    /// The duty.
+    pub duty: HomeDuty,
+    /// The role holds only while the process has stood still this often.
+    pub stalls: u64,
+    /// New messages must get ids above this one.
+    pub highest_id: u64,
+}
+
+/// How far a topic has got with its [`HomeDuty`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct HomeProgress {
+    /// The number of the [`HomeChange`] that was in force.
+    pub change: u64,
+    /// Whether consumers of durable channels hold messages.
+    pub has_in_flight: bool,
+    /// About how many bytes of unfinished messages are in no chapter.
+    pub unexported_bytes: u64,
+    /// No message of this node has a higher id.
+    pub highest_id: u64,
+}
+
+/// The state of one topic's home, for operators.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct HomeReport {
+    /// The topic.
+    pub topic: TopicName,
+    /// What this node does for it.
+    pub role: HomeRole,
+    /// Since when its publishes or channels wait, unless that is for a planned move.
+    pub waits_since: Option<Moment>,
+    /// The nodes that they wait for.
+    pub awaited: Vec<NodeId>,
+    /// The nodes without which this home has gone on.
+    pub missing: Vec<NodeId>,
 }

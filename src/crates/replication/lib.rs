@@ -24,6 +24,7 @@
 //! | `events` | the inputs, outputs and configuration of the replicator |
 //! | `forward` | [`Forward`], the way of a publisher's batch to the home of its topic |
 //! | `frame` | the frames between nodes, and the state file |
+//! | `home_role` | what a node does for a topic that has a home |
 //! | `replicator` | [`Replicator`] |
 //! | `salvage` | [`SalvageJob`], for the records behind a hole in a log |
 //!
@@ -39,6 +40,7 @@
 //! | `failover` | which node is the primary of a chapter |
 //! | `primary` | which nodes have replicas of it, and when it is forgotten |
 //! | `handover` | making another node the primary, once consumers have answered |
+//! | `home` | the one node that stores and delivers a topic with `in_order` or `once` |
 //! | `leave` | what a node that leaves must still hand over |
 //! | `export` | the chapters that a draining node makes of its unreplicated messages |
 //! | `colocate` | keeping the chapters of an ordered topic on the same nodes |
@@ -58,6 +60,9 @@ mod home_role;
 mod replicator;
 mod salvage;
 
+pub use self::replicator::home::{
+    DedupIds, HOME_MOVE_MAX, HomePolicy, MOVE_REST_BYTES_MAX, SavedHomes,
+};
 pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
 pub use self::replicator::publish::{ReplicaTarget, TooFew};
 pub use self::replicator::replica::Role;
@@ -69,6 +74,6 @@ pub use chapter::{Chapter, ChapterState, Term};
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use forward::{Arrival, FORWARD_WAIT_MAX, Forward, ForwardAnswer, ForwardStep, Peers};
 pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapter};
-pub use home_role::{HomeRole, Route};
+pub use home_role::{HomeChange, HomeDuty, HomeProgress, HomeReport, HomeRole, Route};
 pub use replicator::Replicator;
 pub use salvage::{SalvageFiles, SalvageJob, SalvageRest, Salvaged};

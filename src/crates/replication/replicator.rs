@@ -14,6 +14,7 @@ pub(crate) mod diverge;
 pub(crate) mod export;
 pub(crate) mod failover;
 pub(crate) mod handover;
+pub(crate) mod home;
 pub(crate) mod idle;
 #[cfg(test)]
 mod idle_tests;
@@ -42,6 +43,7 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{BACKLOG, Position, Ranges};
 
 use self::diverge::Diverged;
+use self::home::Homes;
 use self::idle::ActiveSet;
 use self::io_batch::IO_BATCH_JOBS_MAX;
 use self::replica::{Replica, Role};
@@ -90,6 +92,7 @@ pub struct Replicator {
     unsent_updates: BTreeSet<Chapter>,
     /// Replicas that are being given another name. They take part in nothing else.
     diverged: BTreeMap<Chapter, Diverged>,
+    homes: Homes,
     leaving: Leaving,
     /// When `leaving` has last changed.
     leaving_since: Moment,
@@ -132,6 +135,7 @@ impl Replicator {
             awaiting_export: BTreeSet::new(),
             unsent_updates: BTreeSet::new(),
             diverged: BTreeMap::new(),
+            homes: Homes::default(),
             leaving: Leaving::No,
             leaving_since: Moment::default(),
             chapters_begun: 0,
@@ -144,6 +148,13 @@ impl Replicator {
     /// Handles an event.
     pub fn handle(&mut self, now: Moment, input: Input<'_>) {
         self.activate_for(&input);
+        self.dispatch(now, input);
+        if self.homes.has_marked() {
+            self.review_homes(now);
+        }
+    }
+
+    fn dispatch(&mut self, now: Moment, input: Input<'_>) {
         match input {
             Input::Members(members) => self.set_members(now, members),
             Input::StreamOpened { node, epoch } => self.stream_opened(now, node, epoch),
@@ -192,17 +203,27 @@ impl Replicator {
                 self.apply_factor_setting(now, topic, factor_setting, None)
             }
             Input::Dead(node) => self.fail_over_from(now, node),
-            Input::Forget(node) => {
-                self.forgotten_nodes.insert(node);
-                self.fail_over_from(now, node);
-                self.next_round = now;
-            }
-            Input::Leaving(leaving) => {
-                self.leaving = leaving;
-                self.leaving_since = now;
-                self.next_round = now;
-            }
+            Input::Forget(node) => self.forget_node(now, node),
+            Input::Leaving(leaving) => self.set_leaving(now, leaving),
+            Input::HomeProgress(topic, progress) => self.note_progress(topic, progress),
+            Input::Stalled(stalls) => self.stalled(now, stalls),
             Input::Wake => self.wake(now),
+        }
+    }
+
+    fn forget_node(&mut self, now: Moment, node: NodeId) {
+        self.forgotten_nodes.insert(node);
+        self.fail_over_from(now, node);
+        self.node_forgotten(node);
+        self.next_round = now;
+    }
+
+    fn set_leaving(&mut self, now: Moment, leaving: Leaving) {
+        self.leaving = leaving;
+        self.leaving_since = now;
+        self.next_round = now;
+        if !self.homes.is_empty() {
+            self.announce_leaving();
         }
     }
 
@@ -232,12 +253,15 @@ impl Replicator {
         };
         let has_repairs = self.streams.values().any(|stream| !stream.repairs.is_empty());
         if has_repairs
+            || self.homes.is_busy()
             || !self.unsent_updates.is_empty()
             || self.awaiting_durability.iter().any(is_waiting)
         {
             return Some((now + UPDATE_PERIOD).min(self.next_round));
         }
-        (!self.replicas.is_empty() || !self.diverged.is_empty()).then_some(self.next_round)
+        let is_used =
+            !self.replicas.is_empty() || !self.diverged.is_empty() || !self.homes.is_empty();
+        is_used.then_some(self.next_round)
     }
 
     /// Whether `node` seems to run in this epoch. A node with an open stream is alive, even if
@@ -272,6 +296,7 @@ impl Replicator {
         let is_recent = |since: Moment| now.since(since) < horizon;
         self.gone.retain(|node, since| !is_back(node) && is_recent(*since));
         self.lost_writes.retain(|_, writes| *writes > 0);
+        self.note_members(now, &members);
         if self.members.as_ref() != Some(&members) {
             self.active.insert_all();
         }
@@ -315,6 +340,7 @@ impl Replicator {
         *self.lost_writes.entry(node).or_default() += stream.writes();
         // Frames for this stream must not go to the next one.
         self.outputs.retain(|output| !matches!(output, Output::Send { to, .. } if *to == node));
+        self.node_lost(now, node, stream.is_leaving);
         self.gone.entry(node).or_insert(now);
         for replica in self.replicas.values_mut() {
             replica.hang_up(node, now);
@@ -375,9 +401,8 @@ impl Replicator {
 
     fn deleted(&mut self, now: Moment, topic: &TopicName) {
         self.set_ordered(topic, false);
-        let first = Chapter { topic: topic.clone(), writer: NodeId(0), epoch: 0, number: 0 };
-        let of_topic = self.replicas.range(first..).take_while(|(it, _)| it.topic == *topic);
-        let affected = of_topic.filter(|(_, replica)| replica.role == Role::Primary);
+        self.topic_deleted(now, topic);
+        let affected = self.chapters_of(topic).filter(|(_, replica)| replica.role == Role::Primary);
         for chapter in Vec::from_iter(affected.map(|(chapter, _)| chapter.clone())) {
             self.active.insert(&chapter);
             self.delete_chapter(now, &chapter);
@@ -564,6 +589,7 @@ impl Replicator {
             self.send_queued(now, node);
         }
         self.acknowledge_all(now);
+        self.homes.mark_unsettled();
         if self.active.take_change_of_nodes() {
             self.review_replicas(now);
         }
@@ -573,6 +599,7 @@ impl Replicator {
         self.next_round = now + ROUND_PERIOD;
         self.hang_up_on_silent(now);
         self.rename_diverged(now);
+        self.sweep_homes(now);
         let chapters = self.active.begin_round(&self.replicas);
         if self.members.is_some() {
             for chapter in &chapters {

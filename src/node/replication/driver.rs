@@ -140,6 +140,7 @@ impl Driver {
             for topic in topics_with_updates {
                 topic.send_updates();
             }
+            self.registry.executor().review_homes();
         }
         if self.note_alive_at <= now {
             // Time alone ends the retention of a chapter, so idle topics are checked now and then.
@@ -211,6 +212,8 @@ impl Driver {
     fn waits_for(&self, output: &Output) -> bool {
         match output {
             Output::Write { .. } => self.registry.is_fsync || crate::node::stalls::is_slow(),
+            // These may create a topic, or wait for one that is being created.
+            Output::HomeChanged { .. } | Output::AddIds { .. } | Output::ReadIds(_) => true,
             other => other.is_file_work(),
         }
     }

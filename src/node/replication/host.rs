@@ -8,7 +8,7 @@ use std::sync::Arc;
 use grapevine_broker::{FileOptions, IdSource, Now, TopicOwner, Wakes};
 use grapevine_executor::{ExecutorState, Host};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, ReplicaTarget, Replicator, Subject};
+use grapevine_replication::{Chapter, HomeRole, ReplicaTarget, Replicator, Subject};
 use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions};
 use parking_lot::MutexGuard;
 use tracing::warn;
@@ -131,6 +131,21 @@ impl Host for Registry {
 
     fn topic(&self, name: &TopicName) -> Option<Arc<Topic>> {
         self.existing_topic(name)
+    }
+
+    fn topic_after_creation(&self, name: &TopicName) -> Option<Arc<Topic>> {
+        self.existing_topic(name).or_else(|| {
+            let _creation = self.creating_one(name);
+            self.existing_topic(name)
+        })
+    }
+
+    fn home_changed(&self, topic: &Topic, role: HomeRole) {
+        topic.replication().set_home_role(role);
+    }
+
+    fn export_wanted(&self) {
+        self.replication.export_wanted.notify_one();
     }
 
     fn topics(&self) -> Vec<Arc<Topic>> {

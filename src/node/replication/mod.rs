@@ -5,6 +5,7 @@
 //! and no file for replication.
 
 mod driver;
+mod homes;
 mod host;
 mod members;
 mod outcomes;
@@ -22,8 +23,8 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::documents::MemberState;
 use grapevine_protocol::{Moment, TopicName, is_ephemeral};
 use grapevine_replication::{
-    Config, DamageSummary, Input, Metrics, ReplicaTarget, Replicator, Report, Setting, Subject,
-    Summary,
+    Config, DamageSummary, HomeReport, Input, Metrics, ReplicaTarget, Replicator, Report, Setting,
+    Subject, Summary,
 };
 use grapevine_storage::Lock;
 use parking_lot::Mutex;
@@ -34,6 +35,7 @@ use super::registry::Registry;
 use super::topic::Topic;
 
 pub(crate) use self::driver::{hand_over, run, scrub};
+pub(crate) use self::homes::{leave_homes, renew_lease};
 pub(crate) use self::outcomes::{OutcomeCounters, PublishOutcome};
 pub(crate) use self::waiters::ChapterWaiters;
 
@@ -65,6 +67,12 @@ pub(crate) struct Replication {
     /// Held while a request saves the settings, so that an older text never comes last.
     saving: Lock<()>,
     outcomes: OutcomeCounters,
+    /// Whether topics get homes. They do once the start has loaded everything.
+    has_homes: AtomicBool,
+    /// Starts the task that renews the lease.
+    needs_lease: Notify,
+    /// Wakes the task that exports messages for their homes.
+    export_wanted: Notify,
 }
 
 /// The core and the streams, under one lock.
@@ -110,6 +118,9 @@ impl Replication {
             is_active: AtomicBool::new(is_on),
             saving: Lock::new(()),
             outcomes: OutcomeCounters::default(),
+            has_homes: AtomicBool::new(false),
+            needs_lease: Notify::new(),
+            export_wanted: Notify::new(),
         }
     }
 
@@ -194,6 +205,21 @@ impl Replication {
     /// See [`Replicator::under_replicated_messages`].
     pub(crate) fn under_replicated_messages(&self) -> u64 {
         self.state.lock().core.under_replicated_messages()
+    }
+
+    /// See [`Replicator::home_reports`].
+    pub(crate) fn home_reports(&self) -> Vec<HomeReport> {
+        self.state.lock().core.home_reports()
+    }
+
+    /// See [`Replicator::members_without_homes`].
+    pub(crate) fn members_without_homes(&self) -> Vec<NodeId> {
+        self.state.lock().core.members_without_homes()
+    }
+
+    /// Returns when a topic may have messages to export for its home.
+    pub(crate) async fn export_wanted(&self) {
+        self.export_wanted.notified().await;
     }
 
     /// The id and the epoch of this node.

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use grapevine_executor::TopicFlags;
 use grapevine_protocol::TopicName;
 use grapevine_protocol::documents::ReplicationStats;
-use grapevine_replication::Summary;
+use grapevine_replication::{HomeRole, Summary};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::node::replication::{OutcomeCounters, PublishOutcome, Replication};
@@ -21,6 +22,7 @@ pub(crate) struct ReplicationState {
     outcomes: OutcomeCounters,
     /// Whether the last publish had fewer replicas than the factor.
     is_degraded: AtomicBool,
+    home_role: watch::Sender<HomeRole>,
 }
 
 impl ReplicationState {
@@ -30,6 +32,15 @@ impl ReplicationState {
 
     pub(super) const fn flags(&self) -> &TopicFlags {
         &self.flags
+    }
+
+    pub(super) const fn home_role(&self) -> &watch::Sender<HomeRole> {
+        &self.home_role
+    }
+
+    /// Tells the topic's clients what this node does for it.
+    pub(crate) fn set_home_role(&self, role: HomeRole) {
+        self.home_role.send_if_modified(|known| std::mem::replace(known, role) != role);
     }
 
     /// Whether new messages get replicas on other nodes.

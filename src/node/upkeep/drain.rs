@@ -193,6 +193,7 @@ pub(crate) async fn before_stop(registry: &Registry, time_max: Duration) {
         // In this order, because an export turns the first kind of messages into the second.
         registry.messages_to_export() > 0
             || registry.is_handing_over()
+            || !registry.executor().has_left_homes()
             || registry.all_topics().iter().any(|topic| topic.channels().has_work_until(end))
     };
     let drained = async {

@@ -1,7 +1,8 @@
 //! Exports the unreplicated messages of a draining node, so that it needs no consumers to leave.
 //!
 //! The executor makes chapters of them, which replication then hands over. This task only decides
-//! when: consumers that are about to finish a topic are left to do so.
+//! when: consumers that are about to finish a topic are left to do so. A second task exports the
+//! topics whose messages must go to their homes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use grapevine_executor::{ExportStep, HostedTopic as _};
 use grapevine_net::task;
 use grapevine_protocol::documents::MemberState;
+use grapevine_replication::HomeRole;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -53,6 +55,24 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     }
 }
 
+/// Exports the messages that must go to their homes, for ever.
+pub(crate) async fn gather(registry: Arc<Registry>) {
+    let mut seen = BTreeMap::new();
+    loop {
+        registry.replication.export_wanted().await;
+        let looking = Arc::clone(&registry);
+        let Ok(mut due) = task::blocking(move || looking.executor().topics_to_gather()).await
+        else {
+            return;
+        };
+        let has_failed = |it: &Seen| it.failed_at.is_some_and(|at| at.elapsed() < RETRY_AFTER);
+        seen.retain(|_, it| has_failed(it));
+        due.retain(|topic| !seen.contains_key(&topic.number()));
+        seen.extend(due.iter().map(|it| (it.number(), Seen { messages: 0, failed_at: None })));
+        export_all(&registry, due, &mut seen).await;
+    }
+}
+
 /// The topics to export now, and what there is to remember of all topics, by their numbers.
 fn due(
     registry: &Registry,
@@ -60,7 +80,7 @@ fn due(
 ) -> (Vec<Arc<Topic>>, BTreeMap<u64, Seen>) {
     let mut due = Vec::new();
     let mut seen = BTreeMap::new();
-    for topic in registry.all_topics() {
+    for topic in registry.all_topics().into_iter().filter(|it| it.home_role() == HomeRole::NoHome) {
         let core = topic.stored().lock();
         let messages = core.unexported();
         let is_exporting = core.is_exporting();

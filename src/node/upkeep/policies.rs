@@ -225,6 +225,9 @@ impl Registry {
             topic.set_policies(&policies);
             topic.set_replicas(self.replication_factor(topic.name()));
         }
+        if !is_same {
+            self.apply_home_policies();
+        }
         drop(creation);
         self.policies.changed.notify_one();
         Ok(())

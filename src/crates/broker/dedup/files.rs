@@ -17,6 +17,9 @@ pub(super) struct UnsavedIds {
     covered: BTreeMap<Source, Position>,
     /// Whether `covered` must be written to the files even if it has not moved.
     is_new: bool,
+    /// Ids of other nodes whose messages are being synced, and those that may be written.
+    foreign: Vec<IdLine>,
+    safe_foreign: Vec<IdLine>,
 }
 
 impl UnsavedIds {
@@ -31,6 +34,18 @@ impl UnsavedIds {
         if unsaved.len() > ids_max {
             unsaved.pop_front();
         }
+    }
+
+    pub(super) fn add_foreign(&mut self, line: IdLine) {
+        self.foreign.push(line);
+    }
+
+    pub(super) const fn has_foreign(&self) -> bool {
+        !self.foreign.is_empty()
+    }
+
+    pub(super) fn release_foreign(&mut self) {
+        self.safe_foreign.append(&mut self.foreign);
     }
 
     /// Takes the ids of one log below `safe`. Returns `None` if the files already cover them.
@@ -74,7 +89,10 @@ impl Dedup {
         for source in gone {
             safe.insert(source, Position { seq: u64::MAX, offset: 0 });
         }
-        let mut lines = Vec::new();
+        // The files count these lines as those of the own log, so they repeat how far that is covered.
+        let covered = files.covered.get(&None).copied().unwrap_or_default();
+        let foreign = std::mem::take(&mut files.safe_foreign).into_iter();
+        let mut lines = Vec::from_iter(foreign.map(|line| IdLine { covered, ..line }));
         for (source, safe) in safe {
             lines.extend(files.take_line(source, safe, now));
         }
@@ -92,7 +110,7 @@ impl Dedup {
     /// is known.
     pub(crate) fn recall_line(&mut self, line: &IdLine, log_end: Option<Position>, now: Now) {
         for id in &line.ids {
-            self.remember_from(*id, line.wall, now);
+            self.recall_id(*id, line.wall, now);
         }
         self.mark_recalled();
         if let Some(files) = &mut self.files {

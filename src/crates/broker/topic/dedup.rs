@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grapevine_storage::{Batch, ChapterName, Disk, IdLine, LogId, Position};
 
-use crate::dedup::{Dedup, DedupStats, Source};
+use crate::dedup::{Dedup, DedupStats, IdSet, RecordIds, Source};
 use crate::{Now, Role, Stored, Topic};
 
 impl<D: Disk> Topic<D> {
@@ -28,7 +28,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Forgets all ids, also those that the logs still have.
-    pub(crate) fn forget_ids(&mut self) {
+    pub fn forget_ids(&mut self) {
         let log_ends = self.sources().map(|(source, id)| (source, self.end_of(id))).collect();
         let Some(dedup) = &mut self.dedup else { return };
         dedup.forget((!self.name.is_ephemeral()).then_some(log_ends));
@@ -49,6 +49,38 @@ impl<D: Disk> Topic<D> {
     /// The ids, for the owner of the topic's files. `None` without the policy.
     pub(crate) fn dedup_mut(&mut self) -> Option<&mut Dedup> {
         self.dedup.as_deref_mut()
+    }
+
+    /// All dedup ids, for another node.
+    pub fn export_ids(&mut self, now: Now) -> Vec<IdSet> {
+        self.dedup.as_mut().map(|dedup| dedup.export(now)).unwrap_or_default()
+    }
+
+    /// Remembers the dedup ids of another node.
+    pub fn import_ids(&mut self, ids: IdSet, now: Now) {
+        if let Some(dedup) = &mut self.dedup {
+            dedup.import(ids, now);
+        }
+    }
+
+    /// Remembers the dedup ids of records that a replica at this node has got.
+    pub fn note_replicated_ids(&mut self, ids: RecordIds, now: Now) {
+        if let Some(dedup) = &mut self.dedup {
+            dedup.note_replicated(ids, now);
+        }
+    }
+
+    /// Prepares to save the ids that came in those two ways. Returns whether there are any. If so,
+    /// sync the topic and its replicas, and then call [`release_ids`](Self::release_ids).
+    pub fn begin_saving_ids(&mut self, now: Now) -> bool {
+        self.dedup.as_mut().is_some_and(|dedup| dedup.begin_saving_foreign(now))
+    }
+
+    /// Lets the next checkpoint write these ids.
+    pub fn release_ids(&mut self) {
+        if let Some(dedup) = &mut self.dedup {
+            dedup.release_foreign();
+        }
     }
 
     /// Whether a batch has nothing but repeats, and so takes no disk space.

@@ -61,6 +61,10 @@ impl<D: Disk> Topic<D> {
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<Pulled> {
+        if !self.gate.delivers(now.mono) {
+            // The gate wakes all consumers when it opens.
+            return Ok(Pulled::default());
+        }
         if self.limits.are_used() {
             self.drop_excess(now)?;
         }
@@ -99,13 +103,14 @@ impl<D: Disk> Topic<D> {
             return true;
         };
         channel.expire(now, wakes);
-        channel.park(consumer)
+        !self.gate.delivers(now.mono) || channel.park(consumer)
     }
 
     /// Requests a ready notification. Returns whether a message is waiting that no woken consumer
     /// will take. If not, the next such message wakes `consumer`, whether or not it has credit.
     pub fn listen(&mut self, channel: &str, consumer: ConsumerId) -> bool {
-        self.channels.get_mut(channel).is_some_and(|channel| channel.listen(consumer))
+        self.gate.may_deliver()
+            && self.channels.get_mut(channel).is_some_and(|channel| channel.listen(consumer))
     }
 
     /// Wakes others in place of `consumer`, whose client does not read. The connection pulls again,

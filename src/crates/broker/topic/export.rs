@@ -13,7 +13,7 @@ use crate::export::{Export, Messages, PendingCopy, RangeCopy, Share};
 use crate::{Channel, KnownChapter, Now, Topic, Wakes};
 
 impl<D: Disk> Topic<D> {
-    fn durable_channels(&self) -> impl Iterator<Item = &Channel> {
+    pub(super) fn durable_channels(&self) -> impl Iterator<Item = &Channel> {
         self.channels.iter().filter(|(name, _)| !name.is_ephemeral()).map(|(_, channel)| channel)
     }
 

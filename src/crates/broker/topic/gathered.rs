@@ -125,7 +125,7 @@ mod tests {
         let listed = has_channel.then(|| (ChannelName::new("c").expect("valid"), Ranges::new()));
         let channels = BTreeMap::from_iter(listed);
         let known = KnownChapter { channels, began_as_backlog: !has_channel, ..Default::default() };
-        let name = ChapterName { number: numbers[0].into(), ..ChapterName::default() };
+        let name = ChapterName { number: numbers[0], ..ChapterName::default() };
         let searched = Searched::new(open(&disk), Position::default(), &known, NOW).expect("reads");
         topic.add_chapter(name, searched, known, NOW, &mut Wakes::default()).expect("is new");
         topic.drop_excess(NOW).expect("reads");

@@ -19,7 +19,7 @@ use crate::events::{Leaving, Output};
 use crate::frame::StatusKind;
 
 /// How much longer the secondary of the next rank waits before it begins a term.
-const FAILOVER_STEP: Duration = Duration::from_secs(1);
+pub(super) const FAILOVER_STEP: Duration = Duration::from_secs(1);
 
 /// Shortest and longest time between two questions about a chapter without changes.
 const ASK_PERIOD_MIN: Duration = Duration::from_secs(1);
@@ -43,6 +43,7 @@ impl Replicator {
             peer.has_refused = false;
         }
         let role = replica.role;
+        self.homes.mark(&chapter.topic);
         let was_refused = replica.state_file.is_refused();
         let is_comparison_over =
             replica.retain_files_until.take_if(|until| *until <= now).is_some();
@@ -77,7 +78,7 @@ impl Replicator {
             && self.is_alive(term.primary, term.epoch)
     }
 
-    fn reconcile_secondary(&mut self, now: Moment, chapter: &Chapter) {
+    pub(super) fn reconcile_secondary(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
         if replica.is_open {
             return; // the caller has not ended it yet
@@ -86,7 +87,14 @@ impl Replicator {
             let others = self.streams.keys().copied().collect();
             return self.ask(now, chapter, &others);
         }
-        if self.request_failback(now, chapter) {
+        if self.may_take_over_as_home(chapter, replica) {
+            let is_failover = replica.state.term.primary != self.me;
+            let has_taken_over = self.take_over(now, chapter);
+            self.metrics.failovers += u64::from(has_taken_over && is_failover);
+            return;
+        }
+        let has_home = self.has_home(&chapter.topic);
+        if !has_home && self.request_failback(now, chapter) {
             self.take_over(now, chapter);
             return;
         }
@@ -112,6 +120,8 @@ impl Replicator {
         let rank = |node: NodeId| (rank(writer_seed(chapter), node), node);
         let before = in_reach.filter(|&&node| rank(node) < rank(self.me)).count();
         let timeout = match term.primary == self.me {
+            // The home takes the chapter over. This node does so only for what the home cannot get.
+            _ if has_home => self.config.takeover_after + FAILOVER_STEP * (before as u32 + 1),
             true if !is_vacant => Duration::ZERO,
             _ if is_vacant => FAILOVER_STEP * before as u32,
             // This replica may be the last one, and only a primary can hand it over.
@@ -154,6 +164,22 @@ impl Replicator {
         }
         self.apply_updates(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
         self.change_role(now, chapter, Role::Candidate);
+    }
+
+    /// Outbids a greater term that has just arrived, while this node stays the primary.
+    pub(super) fn renew_term(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(known) = self.replicas.get(chapter).map(|replica| replica.state.term) else {
+            return;
+        };
+        if (known.primary, known.epoch) != (self.me, self.epoch) {
+            let term = Term { number: known.number + 1, primary: self.me, epoch: self.epoch };
+            self.apply_updates(
+                now,
+                chapter,
+                &ChapterState { term, ..ChapterState::default() },
+                None,
+            );
+        }
     }
 
     /// Notes that the caller delivers a chapter without an [`Output::StartDelivery`].
@@ -292,6 +318,11 @@ pub(super) const fn rank(seed: u64, node: NodeId) -> u64 {
 /// The same for all chapters of one topic and writer, so that one node delivers them, in order.
 pub(super) fn writer_seed(chapter: &Chapter) -> u64 {
     mix(chapter.writer.0) ^ hash_of(&chapter.topic)
+}
+
+/// The rank of `node` as the home of `topic`.
+pub(super) fn rank_for_topic(topic: &TopicName, node: NodeId) -> u64 {
+    rank(hash_of(topic), node)
 }
 
 fn hash_of(topic: &TopicName) -> u64 {

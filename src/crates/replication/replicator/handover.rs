@@ -72,7 +72,7 @@ impl Replicator {
 
     /// The unfinished chapters that this node has written for a topic, and whose primary it is not.
     pub fn own_chapters_for_failback(&self, topic: &TopicName) -> Vec<Chapter> {
-        let all = self.written_by(topic, self.me);
+        let all = self.written_by(topic, self.me).filter(|_| !self.has_home(topic));
         let all =
             all.filter(|(_, it)| it.role != Role::Primary && !it.is_stale && !it.is_finished());
         all.map(|(chapter, _)| chapter.clone()).collect()
@@ -102,13 +102,15 @@ impl Replicator {
     pub fn needs_failback(&self, chapter: &Chapter) -> bool {
         let mut later =
             self.written_by(&chapter.topic, chapter.writer).skip_while(|(it, _)| *it <= chapter);
-        self.leaving == Leaving::No
-            || self.awaits_export(chapter)
-            || later.any(|(_, it)| it.role != Role::Secondary && !it.is_finished())
+        !self.has_home(&chapter.topic)
+            && (self.leaving == Leaving::No
+                || self.awaits_export(chapter)
+                || later.any(|(_, it)| it.role != Role::Secondary && !it.is_finished()))
     }
 
     pub(super) fn begin_failback(&mut self, now: Moment, chapter: &Chapter) {
-        let replica = self.replicas.get_mut(chapter);
+        let has_home = self.has_home(&chapter.topic);
+        let replica = self.replicas.get_mut(chapter).filter(|_| !has_home);
         if let Some(replica) =
             replica.filter(|it| it.role != Role::Primary && !it.is_stale && !it.is_finished())
             && replica.failback_since.is_none()
@@ -178,6 +180,12 @@ impl Replicator {
 
     /// Takes the next step of the handover of `chapter` and the others of its writer, if any.
     pub(super) fn hand_over(&mut self, now: Moment, chapter: &Chapter) {
+        if self.has_home(&chapter.topic) {
+            // The topic may have got its home in the middle of a handover.
+            self.set_suspended(chapter, false);
+            self.replicas.entry(chapter.clone()).and_modify(|it| it.handover.failback = None);
+            return;
+        }
         let Some(replica) = self.replicas.get_mut(chapter).filter(|it| it.role == Role::Primary)
         else {
             return;
@@ -287,7 +295,7 @@ impl Replicator {
     }
 
     /// Makes `node` the primary of a chapter.
-    fn hand_over_to(&mut self, now: Moment, chapter: &Chapter, node: NodeId) {
+    pub(super) fn hand_over_to(&mut self, now: Moment, chapter: &Chapter, node: NodeId) {
         let Some((replica, stream)) = self.replicas.get(chapter).zip(self.streams.get(&node))
         else {
             return;

@@ -88,7 +88,10 @@ impl Replicator {
             | Input::RetryDelivery(chapter)
             | Input::DeliveryStarted(chapter)
             | Input::MustSave(chapter)
-            | Input::Failback(chapter) => self.active.insert(chapter),
+            | Input::Failback(chapter) => {
+                self.active.insert(chapter);
+                self.homes.mark_if_unsettled(&chapter.topic);
+            }
             Input::StreamOpened { .. } | Input::Dead(_) | Input::Forget(_) | Input::Leaving(_) => {
                 self.active.insert_all();
             }
@@ -103,6 +106,8 @@ impl Replicator {
             | Input::Deleted(_)
             | Input::Setting(..)
             | Input::FactorSetting { .. }
+            | Input::HomeProgress(..)
+            | Input::Stalled(_)
             | Input::Wake => {}
         }
     }

@@ -12,7 +12,7 @@ use crate::{Chapter, Output, Replicator};
 pub const IO_BATCH_JOBS_MAX: usize = 64;
 
 impl Output {
-    /// Whether this output changes or loads the files of a chapter.
+    /// Whether this output changes or loads files.
     pub const fn is_file_work(&self) -> bool {
         matches!(
             self,
@@ -26,6 +26,7 @@ impl Output {
                 | Self::Salvage(_)
                 | Self::Remove(_)
                 | Self::Forget(_)
+                | Self::SaveIds(_)
         )
     }
 
@@ -56,7 +57,14 @@ impl Output {
             | Self::Close { .. }
             | Self::HangUp(_)
             | Self::FactorChanged { .. }
-            | Self::SettingChanged => None,
+            | Self::SettingChanged
+            | Self::HomeChanged { .. }
+            | Self::NodeMissing { .. }
+            | Self::NodeReturned { .. }
+            | Self::ReadIds(_)
+            | Self::AddIds { .. }
+            | Self::SaveIds(_)
+            | Self::ForgetIds(_) => None,
         }
     }
 }

@@ -12,6 +12,7 @@ use grapevine_protocol::Moment;
 
 use super::Replicator;
 use super::failover::{rank, writer_seed};
+use super::home::Target;
 use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::{Leaving, Output};
@@ -40,10 +41,11 @@ impl Replicator {
         }
         self.start_delivery(now, chapter); // records may have come from another replica
         let in_sync = self.choose_in_sync_replicas(now, chapter);
+        let leaving = self.leaving_for(&chapter.topic);
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         replica.in_sync.clone_from(&in_sync);
         let is_safe =
-            self.leaving == Leaving::No || in_sync.iter().any(|it| replica.is_complete_at(*it));
+            leaving == Leaving::No || in_sync.iter().any(|it| replica.is_complete_at(*it));
         replica.successor = in_sync.first().copied().filter(|_| !is_safe);
         if replica.is_open && !replica.is_ending && replica.state.range_count() > OPEN_RANGES_MAX {
             replica.is_ending = true;
@@ -141,10 +143,13 @@ impl Replicator {
         if replica.is_open {
             return replica.in_sync.clone(); // only a new chapter gets other in-sync replicas
         }
+        if matches!(replica.target, Some(Target::Home { .. })) {
+            return replica.in_sync.clone(); // the home chooses them, once it is the primary
+        }
         if replica.is_finished() {
             return Vec::new();
         }
-        let drains = self.leaving == Leaving::Drains;
+        let drains = self.leaving_for(&chapter.topic) == Leaving::Drains;
         let wanted = self.factor_of(chapter, replica).saturating_sub(usize::from(!drains));
         let replica_nodes = &replica.state.replica_nodes;
         let mut all = self.available_nodes(now);
@@ -189,7 +194,7 @@ impl Replicator {
 
     /// Whether there are enough replicas, and all of them are complete.
     pub(super) fn is_fully_replicated(&self, chapter: &Chapter, replica: &Replica) -> bool {
-        let own = usize::from(self.leaving != Leaving::Drains);
+        let own = usize::from(self.leaving_for(&chapter.topic) != Leaving::Drains);
         replica.in_sync.len() + own >= self.factor_of(chapter, replica)
             && replica.in_sync.iter().all(|&node| replica.is_complete_at(node))
     }
@@ -198,6 +203,8 @@ impl Replicator {
     fn drop_others(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
         let may_drop = replica.role == Role::Primary && !replica.is_open && !replica.is_finished();
+        // Only the home knows which replicas of its chapters it still needs.
+        let may_drop = may_drop && (!self.has_home(&chapter.topic) || self.is_home(&chapter.topic));
         if !may_drop || self.leaving != Leaving::No || !self.is_fully_replicated(chapter, replica) {
             return;
         }

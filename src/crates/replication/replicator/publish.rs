@@ -12,11 +12,12 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use grapevine_gossip::NodeId;
+use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Position, Ranges};
 
 use super::Replicator;
+use super::home::Target;
 use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
@@ -34,6 +35,13 @@ pub struct ReplicaTarget {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("not enough replicas")]
 pub struct TooFew;
+
+/// The records below `through` are on `stored` other nodes.
+#[derive(Clone, Copy, Debug)]
+struct Stored {
+    through: u64,
+    stored: usize,
+}
 
 /// Shortest time before a chapter ends to get other in-sync replicas. So a node that comes and goes
 /// costs at most one chapter a second.
@@ -86,6 +94,8 @@ impl Replicator {
         replica.is_delivering = true;
         replica.min = target.min;
         replica.sent_end = Some(0);
+        replica.is_at_home = self.has_home(topic);
+        self.note_id_replicas(topic, &in_sync);
         for &node in &in_sync {
             let peer = replica.peer(node);
             peer.has = Some(Position::default());
@@ -244,6 +254,26 @@ impl Replicator {
                 .is_some_and(|peer| peer.late_since.is_none_or(|since| now.since(since) < timeout))
     }
 
+    /// How far the nodes that publishers wait for, `there`, have a chapter. After a new claim they
+    /// wait for the home too: it may not ask the other replicas again, so these count only with it.
+    fn stored(&self, now: Moment, replica: &Replica, there: &[NodeId]) -> Stored {
+        let has = |node: &NodeId| {
+            let peer = replica.peers.get(node);
+            peer.and_then(|peer| peer.has).unwrap_or_default().seq
+        };
+        let mut through = there.iter().map(has).fold(replica.end.seq, u64::min);
+        let count = |through| replica.in_sync.iter().filter(|node| has(node) >= through).count();
+        let target = replica.target.filter(|_| !mutant!(AcksWithoutNewHome));
+        let Some(Target::Home { node: home, since }) = target else {
+            return Stored { through, stored: count(through) };
+        };
+        if !self.is_lost(now, home) && now.since(since) < self.config.replication_timeout {
+            through = through.min(has(&home));
+        }
+        let at_home = usize::from(!replica.in_sync.contains(&home));
+        Stored { through, stored: if has(&home) >= through { count(through) + at_home } else { 0 } }
+    }
+
     /// Tells publishers how many replicas there are, without waiting for lost or late in-sync
     /// replicas. Ends the chapter if other in-sync replicas would be better.
     pub(super) fn acknowledge(&mut self, now: Moment, chapter: &Chapter) {
@@ -260,16 +290,13 @@ impl Replicator {
             peer.is_none_or(|peer| peer.has.is_none())
                 || since.is_some_and(|since| now.since(since) >= timeout)
         };
-        let has = |node: &NodeId| {
-            let peer = replica.peers.get(node);
-            peer.and_then(|peer| peer.has).unwrap_or_default().seq
-        };
+
         let (lost, there): (Vec<NodeId>, Vec<NodeId>) = replica
             .in_sync
             .iter()
             .partition(|node| self.is_lost(now, **node) || is_late(node) || self.is_silent(**node));
-        let through = there.iter().map(has).fold(replica.end.seq, u64::min);
-        let stored = replica.in_sync.iter().filter(|node| has(node) >= through).count();
+        let Stored { through, stored } = self.stored(now, replica, &there);
+        let leaving = self.leaving_for(&chapter.topic);
         let own = usize::from(replica.state_file.is_on_disk());
         // What is finished needs no replicas.
         let replicas =
@@ -281,7 +308,7 @@ impl Replicator {
         let has_better = available.iter().any(|node| !replica.in_sync.contains(node));
         let is_due = now.since(replica.began) >= LIFE_MIN && has_better
             || there.len() + 1 < usize::from(replica.min)
-            || self.leaving != Leaving::No;
+            || leaving != Leaving::No;
         let ends = replica.is_open
             && !replica.is_ending
             && is_due
@@ -290,7 +317,7 @@ impl Replicator {
                 || self.breaks_colocation(now, chapter, replica)
                 || lost.len() > late
                 || there.len() + 1 < usize::from(replica.min));
-        let ends = ends || replica.is_open && !replica.is_ending && self.leaving != Leaving::No;
+        let ends = ends || replica.is_open && !replica.is_ending && leaving != Leaving::No;
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         if through > replica.acknowledged {
             replica.acknowledged = through;

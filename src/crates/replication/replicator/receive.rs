@@ -5,7 +5,7 @@
 //! several pieces, and are written once all have arrived.
 
 use grapevine_gossip::{NodeId, mutant};
-use grapevine_protocol::Moment;
+use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::{Fingerprint, Position, RECORD_HEADER_BYTES, Span};
 
 use super::Replicator;
@@ -15,7 +15,9 @@ use super::settings::{FactorSetting, REPLICAS_MAX, Setting, Subject};
 use super::stream::Run;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
-use crate::frame::{Frame, FrameError, Payload, REVISION_TOPIC, StatusKind, Updates, span};
+use crate::frame::{
+    Frame, FrameError, HOMES_REVISION, Payload, REVISION_TOPIC, StatusKind, Updates, span,
+};
 
 /// Most bytes of a record: its header, and the greatest length that fits into it. `-max-msg-size`
 /// is no limit here, because it may be higher at the writer, or have been higher when the record
@@ -58,6 +60,7 @@ impl Replicator {
         let chapter = chapter.chapter()?;
         let Some(stream) = self.streams.get_mut(&from) else { return Ok(()) };
         self.active.insert(&chapter);
+        self.homes.mark_if_unsettled(&chapter.topic);
         stream.read += 1;
         stream.asked_since = None;
         stream.count_as_processed();
@@ -72,6 +75,9 @@ impl Replicator {
         };
         if *chapter.topic == *REVISION_TOPIC {
             stream.revision = chapter.number;
+            if chapter.number >= HOMES_REVISION {
+                self.node_reached(now, from);
+            }
             return Ok(());
         }
         self.note_name(&chapter);
@@ -128,16 +134,14 @@ impl Replicator {
             Payload::Attempts { channel, prior_attempts } => {
                 self.receive_attempts(&chapter, channel, prior_attempts)?
             }
-            Payload::Setting { at, node, subject, is_paused } => {
-                let subject = Subject::of(chapter.topic, subject).ok_or(FrameError::Name)?;
-                self.apply_setting(&subject, Setting { at, node, is_paused }, Some(from));
-            }
-            Payload::FactorSetting { factor, .. } if factor > REPLICAS_MAX => {
-                return Err(FrameError::TooLong);
-            }
-            Payload::FactorSetting { at, node, factor } => {
-                let setting = FactorSetting { at, node, factor };
-                self.apply_factor_setting(now, &chapter.topic, setting, Some(from));
+            Payload::Setting { .. }
+            | Payload::FactorSetting { .. }
+            | Payload::Home(_)
+            | Payload::DedupIds { .. }
+            | Payload::ForgetIds => self.handle_topic_payload(now, from, chapter.topic, payload)?,
+            Payload::Leaving(is_leaving) => {
+                stream.is_leaving = is_leaving;
+                self.homes.mark_unsettled();
             }
             Payload::LastRecord { at, checksum } => {
                 self.compare(now, from, &chapter, Fingerprint { at: at.into(), checksum });
@@ -148,6 +152,36 @@ impl Replicator {
             }
             Payload::Missing { first } => self.receive_missing(now, from, &chapter, first.into()),
             Payload::FailbackRequest => self.receive_failback_request(now, from, &chapter),
+        }
+        Ok(())
+    }
+
+    /// Handles the frames that are about a whole topic.
+    fn handle_topic_payload(
+        &mut self,
+        now: Moment,
+        from: NodeId,
+        topic: TopicName,
+        payload: Payload<'_>,
+    ) -> Result<(), FrameError> {
+        match payload {
+            Payload::Setting { at, node, subject, is_paused } => {
+                let subject = Subject::of(topic, subject).ok_or(FrameError::Name)?;
+                self.apply_setting(&subject, Setting { at, node, is_paused }, Some(from));
+            }
+            Payload::FactorSetting { factor, .. } if factor > REPLICAS_MAX => {
+                return Err(FrameError::TooLong);
+            }
+            Payload::FactorSetting { at, node, factor } => {
+                let setting = FactorSetting { at, node, factor };
+                self.apply_factor_setting(now, &topic, setting, Some(from));
+            }
+            Payload::Home(status) => self.receive_home_status(now, from, &topic, status)?,
+            Payload::DedupIds { oldest, youngest, bytes } => {
+                self.receive_ids(topic, oldest, youngest, bytes)?
+            }
+            Payload::ForgetIds => self.outputs.push_back(Output::ForgetIds(topic)),
+            _ => {}
         }
         Ok(())
     }
@@ -247,6 +281,10 @@ impl Replicator {
         }
         replica.last_record = span.fingerprint(&bytes).or(replica.last_record);
         let after = std::mem::replace(&mut replica.next, span.end);
+        if !self.homes.is_empty() {
+            let needed = replica.state.count_needed(span.first.seq, span.end.seq);
+            self.count_late(&chapter.topic, sender.from, needed);
+        }
         if is_gap && !mutant!(SkipsRecordsBeforeCheckpoint) {
             // After a crash the state file must show the skipped records as finished.
             self.save(&chapter, true);
@@ -360,6 +398,10 @@ impl Replicator {
         self.apply_updates(now, chapter, &updates, Some(from));
         let Some(replica) = self.replicas.get(chapter) else { return };
         let term = replica.state.term;
+        if term > before && replica.role == Role::Primary && self.is_home(&chapter.topic) {
+            // All chapters belong to the home. A pause in their delivery would break the order.
+            return self.renew_term(now, chapter);
+        }
         if term > before && !(mutant!(IgnoresGreaterTerm) && replica.role != Role::Secondary) {
             let is_mine = (term.primary, term.epoch) == (self.me, self.epoch);
             self.metrics.handovers += u64::from(is_mine);
@@ -367,6 +409,7 @@ impl Replicator {
                 self.save(chapter, false); // see `hand_over_to`
             }
             self.change_role(now, chapter, if is_mine { Role::Candidate } else { Role::Secondary });
+            self.homes.mark(&chapter.topic);
         }
     }
 
@@ -380,7 +423,8 @@ impl Replicator {
         let is_known = updates.covers(&replica.state) && is_listed && !has_more;
         let is_at_rest =
             replica.role == Role::Secondary && !replica.is_open && replica.next == replica.end;
-        let is_at_rest = is_at_rest && replica.failback_since.is_none();
+        let is_at_rest =
+            is_at_rest && (replica.failback_since.is_none() || self.has_home(&chapter.topic));
         is_current_term
             && is_at_rest
             && self.is_all_confirmed(replica)

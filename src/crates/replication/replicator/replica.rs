@@ -12,6 +12,7 @@ use grapevine_storage::{Fingerprint, Position, PriorAttempts, Ranges};
 
 use super::damage::Damage;
 use super::handover::Handover;
+use super::home::Target;
 use super::repair::{Repair, Stalled};
 use super::state_file::StateFile;
 use crate::chapter::{ChapterState, Term};
@@ -84,6 +85,10 @@ pub(super) struct Replica {
     pub(super) in_sync: Vec<NodeId>,
     /// While this node leaves and no replica is complete: the one exempt from `-repair-rate`.
     pub(super) successor: Option<NodeId>,
+    /// The home or the next home of the topic, while it must get all records.
+    pub(super) target: Option<Target>,
+    /// Whether the topic had a home when this node began the chapter.
+    pub(super) is_at_home: bool,
     /// Publishers of records below this one know the number of replicas.
     pub(super) acknowledged: u64,
     /// When this node last changed its role because of a new term.
@@ -132,6 +137,8 @@ pub(super) struct Peer {
     pub(super) is_compared: bool,
     /// Whether the node has got the records on this stream as this process wrote them.
     pub(super) is_from_start: bool,
+    /// Whether the node was asked for its end since it became the target.
+    pub(super) is_asked_as_target: bool,
 }
 
 impl Replica {
@@ -166,6 +173,8 @@ impl Replica {
             began: now,
             in_sync: Vec::new(),
             successor: None,
+            target: None,
+            is_at_home: false,
             acknowledged: end.seq,
             role_since: now,
             answered: BTreeSet::new(),

@@ -9,6 +9,7 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Position, Span};
 
 use super::Replicator;
+use super::home::Target;
 use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
@@ -59,11 +60,16 @@ impl Replica {
     fn is_repair_at(&self, to: NodeId) -> bool {
         let has_publishers = self.state.term.number == 0 && self.acknowledged < self.end.seq;
         let is_at_rest = !self.is_open && !has_publishers;
-        let is_awaited = to == self.state.term.primary || self.successor == Some(to);
+        let is_awaited =
+            to == self.state.term.primary || self.successor == Some(to) || self.is_target(to);
         self.role == Role::Primary
             && is_at_rest
             && !is_awaited
             && !self.handover.is_requested_by(to)
+    }
+
+    fn is_target(&self, to: NodeId) -> bool {
+        self.target.is_some_and(|target| target.node() == to)
     }
 
     /// Whether `to` has no records, as far as this node knows.
@@ -71,11 +77,13 @@ impl Replica {
         self.peers.get(&to).and_then(|peer| peer.has).is_none_or(|end| end.seq == 0)
     }
 
-    /// Whether `to` should have all records: it is the primary, an in-sync replica, or wants the
-    /// chapter back.
+    /// Whether `to` should have all records: it is the primary, the topic's home or an in-sync
+    /// replica, or it wants the chapter back.
     fn is_wanted_at(&self, to: NodeId) -> bool {
-        let is_target = self.in_sync.contains(&to) || self.handover.is_requested_by(to);
-        to == self.state.term.primary || self.role == Role::Primary && is_target
+        let is_replica = self.in_sync.contains(&to) || self.handover.is_requested_by(to);
+        to == self.state.term.primary
+            || self.is_target(to)
+            || self.role == Role::Primary && is_replica
     }
 
     /// Where to start reading for `to`; `None` if that node needs no records now.
@@ -84,7 +92,9 @@ impl Replica {
         let is_behind =
             !self.state_file.is_refused() && peer.has.is_some() && peer.sent.seq < self.end.seq;
         let is_needed = || self.state.first_retained(peer.sent.seq, self.end.seq) < self.end.seq;
-        (is_behind && self.is_wanted_at(to) && is_needed()).then_some(peer.sent)
+        // A replica notes the dedup ids of new records, even if they are finished already.
+        let is_new = self.is_at_home && peer.is_from_start && self.acknowledged < self.end.seq;
+        (is_behind && self.is_wanted_at(to) && (is_new || is_needed())).then_some(peer.sent)
     }
 }
 
@@ -116,7 +126,7 @@ impl Replicator {
             Role::Primary => replica.in_sync.clone(),
             Role::Secondary | Role::Candidate => vec![replica.state.term.primary],
         };
-        for to in to {
+        for to in to.into_iter().chain(replica.target.map(Target::node)) {
             self.replicate(now, chapter, to);
         }
     }

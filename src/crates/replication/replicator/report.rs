@@ -76,6 +76,8 @@ pub struct Metrics {
     pub lost_messages: u64,
     /// Replicas that got another name, because another node had other records under theirs.
     pub diverged: u64,
+    /// Messages that have reached this home after it had delivered without their node.
+    pub late_messages: u64,
 }
 
 /// The unfinished messages that are damaged in this node's replicas.

@@ -8,7 +8,7 @@ use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{Frame, Payload, REVISION, REVISION_TOPIC, StatusKind};
+use crate::frame::{Frame, Payload, REPAIRS_REVISION, REVISION, REVISION_TOPIC, StatusKind};
 
 impl Replicator {
     /// Sends one frame, if there is a stream.
@@ -29,7 +29,7 @@ impl Replicator {
 
     /// Whether there is a stream to `node`, and it knows the frames for repairs and handovers.
     pub(super) fn knows_revision(&self, node: NodeId) -> bool {
-        self.streams.get(&node).is_some_and(|stream| stream.revision >= REVISION)
+        self.streams.get(&node).is_some_and(|stream| stream.revision >= REPAIRS_REVISION)
     }
 
     /// Sends the part of the state that `to` lacks, or all of it with `is_whole`.

@@ -22,6 +22,8 @@ pub(super) struct Stream {
     pub(super) knows_settings: bool,
     /// The [revision](crate::frame::REVISION) of frames that the node has announced.
     pub(super) revision: u32,
+    /// Whether the node has said that it drains or is about to stop.
+    pub(super) is_leaving: bool,
     /// The other node's epoch.
     pub(super) epoch: u64,
     /// Number of frames sent, and of frames read.
@@ -82,6 +84,7 @@ impl Stream {
         Self {
             epoch,
             revision: 0,
+            is_leaving: false,
             sent: 0,
             read: 0,
             asked_since: None,

@@ -222,6 +222,14 @@ impl World {
             | Output::Repair { .. }
             | Output::Skip { .. }
             | Output::Lost { .. } => Err(format!("{x} has no damage, but asks for {output:?}")),
+            // No topic of this model has a home. The simulator covers those that have.
+            Output::HomeChanged { .. }
+            | Output::NodeMissing { .. }
+            | Output::NodeReturned { .. }
+            | Output::ReadIds { .. }
+            | Output::AddIds { .. }
+            | Output::SaveIds { .. }
+            | Output::ForgetIds { .. } => Err(format!("{x} has no home, but asks for {output:?}")),
             Output::Close { .. }
             | Output::Compare { .. }
             | Output::Resume(_)

@@ -1,0 +1,136 @@
+//! Dedup ids that go from one node to another: to a new home, and from the home to its replicas.
+//!
+//! Such ids belong to no log of the topic. They are written to the id files only at a home, after
+//! the owner has synced all messages that it has of the topic.
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use grapevine_storage::{Disk, IdLine, Log, Position};
+use rustc_hash::FxHashSet;
+
+use super::{Dedup, RecordId, SETS_PER_LIMIT, SETS_PER_WINDOW, Set, ids_from, mono};
+use crate::Now;
+
+/// With this many sets, new ids join the next younger one, and are remembered a little longer.
+const SETS_MAX: usize = 32;
+
+/// Dedup ids of about the same age.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct IdSet {
+    /// No message with one of the ids is older.
+    pub oldest: Duration,
+    /// None is younger.
+    pub youngest: Duration,
+    /// The ids.
+    pub ids: Vec<u128>,
+}
+
+/// The dedup ids of some records of a replica.
+#[derive(Debug)]
+pub struct RecordIds(VecDeque<RecordId>);
+
+impl RecordIds {
+    /// Reads the ids from `first` to the end of a log.
+    ///
+    /// # Errors
+    ///
+    /// The log cannot be read.
+    pub fn read<D: Disk>(log: &mut Log<D>, first: Position) -> io::Result<Self> {
+        ids_from(log, first, usize::MAX).map(Self)
+    }
+
+    /// When the last of the records was published, by the wall clock; `None` without ids.
+    pub fn last_published(&self) -> Option<i64> {
+        self.0.back().map(|record| record.wall)
+    }
+}
+
+fn nanos(age: Duration) -> i64 {
+    i64::try_from(age.as_nanos()).unwrap_or(i64::MAX)
+}
+
+impl Dedup {
+    /// All ids, with the oldest first.
+    pub(crate) fn export(&mut self, now: Now) -> Vec<IdSet> {
+        self.expire(now);
+        let age =
+            |at: i64| Duration::from_nanos(mono(now).saturating_sub(at).max(0).unsigned_abs());
+        let sets = self.sets.iter().map(|set| IdSet {
+            oldest: age(set.first_at),
+            youngest: age(set.last_at),
+            ids: set.ids.iter().copied().collect(),
+        });
+        sets.collect()
+    }
+
+    /// Remembers the ids of another node. They keep their age, so that no id lives for ever by
+    /// going back and forth.
+    pub(crate) fn import(&mut self, IdSet { oldest, youngest, mut ids }: IdSet, now: Now) {
+        self.expire(now);
+        ids.retain(|id| !self.sets.iter().any(|set| set.ids.contains(id)));
+        if ids.is_empty() || nanos(youngest) >= self.window {
+            return;
+        }
+        let first_at = mono(now).saturating_sub(nanos(oldest).min(self.window.saturating_mul(2)));
+        let last_at = mono(now) - nanos(youngest);
+        // The frames of one set arrive at different times, so its span may grow a little.
+        let span_max = self.window / SETS_PER_WINDOW + self.window / 64;
+        let fits = |set: &Set| {
+            set.last_at.max(last_at) - set.first_at.min(first_at) <= span_max
+                && set.ids.len() < self.ids_max.div_ceil(SETS_PER_LIMIT)
+        };
+        let younger = self.sets.partition_point(|set| set.last_at < last_at);
+        let index = match self.sets.iter().position(fits) {
+            Some(index) => index,
+            None if self.sets.len() >= SETS_MAX => younger.min(self.sets.len() - 1),
+            None => {
+                let set = Set::new(first_at, FxHashSet::default());
+                self.sets.insert(younger, set);
+                younger
+            }
+        };
+        let set = &mut self.sets[index];
+        set.first_at = set.first_at.min(first_at);
+        set.last_at = set.last_at.max(last_at);
+        set.ids.extend(ids);
+        set.is_recalled = true;
+        set.has_foreign_ids = true;
+        self.sets.make_contiguous().sort_by_key(|set| set.last_at);
+        self.drop_excess();
+    }
+
+    /// Remembers the ids of records that a replica has got.
+    pub(crate) fn note_replicated(&mut self, RecordIds(records): RecordIds, now: Now) {
+        self.expire(now);
+        for record in records {
+            if self.recall_id(record.id, record.wall, now)
+                && let Some(set) = self.sets.back_mut()
+            {
+                set.is_recalled = true;
+                set.has_foreign_ids = true;
+            }
+        }
+    }
+
+    /// Sets the ids aside that only memory has. Returns whether there are any.
+    pub(crate) fn begin_saving_foreign(&mut self, now: Now) -> bool {
+        let Some(files) = &mut self.files else { return false };
+        for set in &mut self.sets {
+            if std::mem::take(&mut set.has_foreign_ids) {
+                let wall = now.wall.saturating_sub(mono(now).saturating_sub(set.last_at));
+                let ids = set.ids.iter().copied().collect();
+                files.add_foreign(IdLine { wall, ids, ..IdLine::default() });
+            }
+        }
+        files.has_foreign()
+    }
+
+    /// Lets the next checkpoint write them.
+    pub(crate) fn release_foreign(&mut self) {
+        if let Some(files) = &mut self.files {
+            files.release_foreign();
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! What a topic does when its home changes: it opens or closes its [`Gate`], and takes back the
+//! messages that consumers hold.
+
+use grapevine_storage::{Disk, LogId};
+
+use crate::{Gate, Topic, Wakes};
+
+impl<D: Disk> Topic<D> {
+    /// Sets whether the topic stores and delivers. All consumers wake up, as after a pause.
+    pub fn set_gate(&mut self, gate: Gate, wakes: &mut Wakes) {
+        let was_open = matches!(std::mem::replace(&mut self.gate, gate), Gate::Open);
+        if was_open && matches!(self.gate, Gate::Open) {
+            return;
+        }
+        for signal in self.channels.values().flat_map(|channel| channel.consumers().signals()) {
+            wakes.push(signal);
+        }
+    }
+
+    /// Whether the topic neither stores nor delivers.
+    pub const fn is_closed(&self) -> bool {
+        matches!(self.gate, Gate::Closed)
+    }
+
+    /// Whether a consumer of a durable channel holds a message.
+    pub fn has_in_flight(&self) -> bool {
+        self.durable_channels().any(|channel| channel.pending().in_flight().len() > 0)
+    }
+
+    /// Takes all messages of durable channels away from their consumers, as a timeout would.
+    pub fn recall_in_flight(&mut self, wakes: &mut Wakes) {
+        for (_, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
+            channel.recall_in_flight(wakes);
+        }
+    }
+
+    /// About how many bytes an export would copy; 0 only if there is nothing to export.
+    pub fn unexported_bytes(&self) -> u64 {
+        if self.unexported() == 0 {
+            return 0;
+        }
+        let bytes = |id| self.end_of(id).offset.saturating_sub(self.floor(id).offset);
+        (bytes(LogId::OWN) + bytes(LogId::COMPACTED)).max(1)
+    }
+}

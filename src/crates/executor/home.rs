@@ -1,0 +1,324 @@
+//! Applies the roles that the replicator gives this node for topics with homes, and reports how far
+//! a topic has got with handing its messages over.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use grapevine_broker::{Gate, Lease, Policies, Topic};
+use grapevine_gossip::NodeId;
+use grapevine_protocol::TopicName;
+use grapevine_replication::{
+    HomeChange, HomeDuty, HomePolicy, HomeProgress, HomeRole, Input, MOVE_REST_BYTES_MAX,
+    SavedHomes, Term,
+};
+use parking_lot::Mutex;
+use tracing::{debug, info, warn};
+
+use crate::host::DiskOf;
+use crate::{Executor, Host, HostedTopic as _};
+
+/// File with the other members, and one line for each claim: topic, number, node, epoch.
+const HOMES_FILE: &str = "homes";
+
+/// The first word of the line with the members. No topic has this name.
+const MEMBERS_WORD: &str = "+members";
+
+/// The roles that are in force. The replicator may be ahead of them.
+#[derive(Debug, Default)]
+pub(crate) struct AppliedHomes {
+    lease: Arc<Lease>,
+    locked: Mutex<Locked>,
+}
+
+#[derive(Debug, Default)]
+struct Locked {
+    policies: Option<Arc<Policies>>,
+    changes: BTreeMap<TopicName, HomeChange>,
+    /// The topics whose duty is not done.
+    busy: BTreeSet<TopicName>,
+}
+
+impl AppliedHomes {
+    /// Whether the policies give a topic a home and dedup ids.
+    pub(crate) fn shares_ids(&self, topic: &TopicName) -> bool {
+        let locked = self.locked.lock();
+        let policies = locked.policies.as_ref().filter(|policies| !policies.is_empty());
+        policies.is_some_and(|it| it.needs_home(topic) && it.rules(topic, None).once.is_some())
+    }
+
+    /// What is in force for a topic; `None` if the policies give it no home.
+    fn change(&self, topic: &TopicName) -> Option<HomeChange> {
+        let locked = self.locked.lock();
+        locked.policies.as_ref().filter(|policies| policies.needs_home(topic))?;
+        let role = HomeRole::Unknown;
+        let first = HomeChange { number: 0, role, duty: HomeDuty::None, stalls: 0, highest_id: 0 };
+        Some(locked.changes.get(topic).copied().unwrap_or(first))
+    }
+
+    fn set_busy(&self, topic: &TopicName, is_busy: bool) {
+        let busy = &mut self.locked.lock().busy;
+        if is_busy {
+            busy.insert(topic.clone());
+        } else {
+            busy.remove(topic);
+        }
+    }
+
+    fn busy(&self) -> Vec<TopicName> {
+        self.locked.lock().busy.iter().cloned().collect()
+    }
+
+    fn gate(&self, change: Option<HomeChange>) -> Gate {
+        let Some(HomeChange { role, stalls, .. }) = change else { return Gate::Open };
+        let lease = Arc::clone(&self.lease);
+        match role {
+            HomeRole::NoHome => Gate::Open,
+            HomeRole::Serves => Gate::Home { lease, stalls, delivers: true },
+            HomeRole::StoresOnly => Gate::Home { lease, stalls, delivers: false },
+            HomeRole::Unknown | HomeRole::Gathers | HomeRole::Follows(_) => Gate::Closed,
+        }
+    }
+}
+
+impl<H: Host> Executor<'_, H> {
+    /// Gives homes to the topics that need one according to `policies`, and ends all others.
+    pub fn set_home_policies(self, policies: Arc<Policies>) {
+        self.renew_lease();
+        {
+            let locked = &mut *self.state().homes().locked.lock();
+            locked.changes.retain(|topic, _| policies.needs_home(topic));
+            locked.policies = Some(Arc::clone(&policies));
+        }
+        let policy = HomePolicy::new(move |topic| policies.needs_home(topic));
+        self.host().replicator().set_home_policy(self.host().now().mono, policy);
+        for topic in self.host().topics() {
+            self.topic_created(&topic);
+        }
+        self.host().wake_driver();
+    }
+
+    /// Gives a new topic its role, before any client gets it. Call this also when its replication
+    /// factor has changed.
+    pub fn topic_created(self, topic: &Arc<H::Topic>) {
+        let name = topic.name();
+        if self.state().homes().change(name).is_some() {
+            let is_replicated = self.host().replica_target(name).factor > 1;
+            self.host().replicator().note_topic(self.host().now().mono, name, is_replicated);
+            self.host().wake_driver();
+        }
+        self.apply_role(topic);
+    }
+
+    /// What this node does for a topic.
+    pub fn home_role(self, topic: &TopicName) -> HomeRole {
+        self.state().homes().change(topic).map_or(HomeRole::NoHome, |change| change.role)
+    }
+
+    /// Notes that the process runs. After a stall, its homes ask all nodes again.
+    pub fn renew_lease(self) {
+        if let Some(stalls) = self.state().homes().lease.renew(self.host().now().mono) {
+            self.submit(Input::Stalled(stalls));
+        }
+    }
+
+    pub(crate) fn home_changed(self, name: &TopicName, change: HomeChange) {
+        let homes = self.state().homes();
+        self.host().ids().raise(change.highest_id);
+        let before = homes.locked.lock().changes.insert(name.clone(), change).map(|it| it.role);
+        // A topic that is being created takes its role from the table, and must not miss this one.
+        let topic = self.host().topic_after_creation(name);
+        match change.role {
+            HomeRole::Serves if before != Some(HomeRole::Serves) => {
+                debug!(topic = %name, "this node serves as the topic's home");
+            }
+            HomeRole::Follows(node) if before.is_some_and(HomeRole::is_home) => {
+                info!(topic = %name, %node, "the topic's home moves to another node");
+            }
+            HomeRole::Unknown if topic.is_none() => drop(homes.locked.lock().changes.remove(name)),
+            _ => {}
+        }
+        if let Some(topic) = &topic {
+            if change.role.is_home() && !before.is_some_and(HomeRole::is_home) {
+                // Consumers may have subscribed at other nodes only.
+                self.host().create_known_channels(topic);
+            }
+            self.apply_role(topic);
+        }
+        self.review_duty(name);
+    }
+
+    /// Sets the gate of a topic. The role is read under the topic's lock, so the latest one wins.
+    fn apply_role(self, topic: &Arc<H::Topic>) {
+        let homes = self.state().homes();
+        let is_draining = self.is_draining();
+        self.host().with_topic(topic, |core, now, wakes| {
+            let change = homes.change(topic.name());
+            core.set_gate(homes.gate(change), wakes);
+            let role = change.map_or(HomeRole::NoHome, |change| change.role);
+            let has_duty = change.is_some_and(|change| change.duty != HomeDuty::None);
+            if core.is_exporting() && !has_duty && (role != HomeRole::NoHome || !is_draining) {
+                core.set_exporting(false, now, wakes);
+            }
+            self.host().home_changed(topic, role);
+        });
+    }
+
+    /// Takes the next step of each duty that is not done.
+    pub fn review_homes(self) {
+        for name in self.state().homes().busy() {
+            self.review_duty(&name);
+        }
+    }
+
+    /// Resumes the duty of a topic, whose lock is `core`, if it has got messages since its answer.
+    /// Dead letters may have been returned to it, for example.
+    pub(crate) fn review_late_messages(self, topic: &H::Topic, core: &Topic<DiskOf<H>>) {
+        if core.is_closed() && core.unexported() > 0 {
+            self.state().homes().set_busy(topic.name(), true);
+        }
+    }
+
+    /// Reports how far a topic has got with its duty.
+    pub(crate) fn review_duty(self, name: &TopicName) {
+        let homes = self.state().homes();
+        let change = homes.change(name).filter(|change| change.duty != HomeDuty::None);
+        homes.set_busy(name, change.is_some());
+        let Some(HomeChange { number, duty, .. }) = change else { return };
+        let mut progress = HomeProgress {
+            change: number,
+            has_in_flight: false,
+            unexported_bytes: 0,
+            highest_id: 0,
+        };
+        let mut must_export = false;
+        if let Some(topic) = self.host().topic(name) {
+            // A disk that hangs must not hold the other topics up. The next round looks again.
+            if self.host().try_lock(&topic).is_none() {
+                return;
+            }
+            self.change(&topic, |core, now, wakes| {
+                let (HomeDuty::HandOver { by } | HomeDuty::Copy { by: Some(by) }) = duty else {
+                    return;
+                };
+                if by <= now.mono && core.has_in_flight() {
+                    core.recall_in_flight(wakes);
+                }
+            });
+            // What consumers have finished reaches the replicator before this report.
+            self.change(&topic, |core, _, _| {
+                progress.has_in_flight = core.has_in_flight();
+                progress.unexported_bytes = core.unexported_bytes();
+                must_export = core.is_exporting() || self.has_export_duty(name, core) == Some(true);
+            });
+        }
+        progress.highest_id = self.host().ids().high_water();
+        let is_done = !progress.has_in_flight && progress.unexported_bytes == 0 && !must_export;
+        homes.set_busy(name, !is_done || matches!(duty, HomeDuty::Copy { .. }));
+        self.submit(Input::HomeProgress(name, progress));
+        if must_export {
+            self.host().export_wanted();
+        }
+    }
+
+    /// Whether a topic, whose lock is `core`, must export for its home or its next home. `None`: it
+    /// has no home.
+    pub(crate) fn has_export_duty(self, name: &TopicName, core: &Topic<DiskOf<H>>) -> Option<bool> {
+        let change = self.state().homes().change(name).filter(|it| it.role != HomeRole::NoHome)?;
+        Some(match change.duty {
+            HomeDuty::None => false,
+            HomeDuty::Copy { .. } => core.unexported_bytes() > MOVE_REST_BYTES_MAX,
+            HomeDuty::HandOver { .. } => core.unexported() > 0,
+        })
+    }
+
+    /// The topics for which [`export`](Self::export) has work because of their homes.
+    pub fn topics_to_gather(self) -> Vec<Arc<H::Topic>> {
+        let busy = self.state().homes().busy().into_iter();
+        let mut topics = Vec::from_iter(busy.filter_map(|name| self.host().topic(&name)));
+        topics.retain(|topic| {
+            self.host().try_lock(topic).is_some_and(|core| {
+                core.is_exporting() || self.has_export_duty(topic.name(), &core) == Some(true)
+            })
+        });
+        topics
+    }
+
+    /// Begins to move this node's homes, because it is about to stop.
+    pub fn leave_homes(self) {
+        self.host().replicator().leave_homes(self.host().now().mono);
+        self.host().wake_driver();
+    }
+
+    /// Whether all homes have moved that can, and all that this node had is at its home.
+    pub fn has_left_homes(self) -> bool {
+        self.host().replicator().has_left_homes(self.host().now().mono)
+    }
+
+    /// Writes the claims to their file, if they have changed.
+    pub(crate) fn save_homes(self) {
+        let Some(saved) = self.host().replicator().take_unsaved_homes() else { return };
+        let text = encode(&saved);
+        if let Err(error) = self.host().replace_file(HOMES_FILE, text.as_bytes(), false) {
+            self.host().replicator().homes_not_saved();
+            debug!(%error, "cannot store the homes of topics on this node");
+        }
+    }
+
+    /// Reads the claims from before this start. Other nodes know them too, so damage costs nothing.
+    pub(crate) fn load_homes(self) -> io::Result<()> {
+        let bytes = self.host().read_file(HOMES_FILE)?.unwrap_or_default();
+        let mut saved = SavedHomes::default();
+        for line in String::from_utf8_lossy(&bytes).lines() {
+            if decode_line(line, &mut saved).is_none() {
+                warn!(file = HOMES_FILE, line, "not the home of a topic; line skipped");
+            }
+        }
+        self.host().replicator().restore_homes(saved);
+        Ok(())
+    }
+}
+
+fn encode(saved: &SavedHomes) -> String {
+    let members = String::from_iter(saved.members.iter().map(|node| format!(" {node}")));
+    let claims = saved.claims.iter().map(|(topic, Term { number, primary, epoch })| {
+        format!("{topic} {number} {primary} {epoch}\n")
+    });
+    std::iter::once(format!("{MEMBERS_WORD}{members}\n")).chain(claims).collect()
+}
+
+fn decode_line(line: &str, saved: &mut SavedHomes) -> Option<()> {
+    let node = |word: &str| u64::from_str_radix(word, 16).ok().map(NodeId);
+    match *line.split(' ').collect::<Vec<_>>() {
+        [MEMBERS_WORD, ref members @ ..] => {
+            saved.members = members.iter().map(|word| node(word)).collect::<Option<_>>()?;
+        }
+        [topic, number, primary, epoch] => {
+            let number = number.parse().ok()?;
+            let claim = Term { number, primary: node(primary)?, epoch: epoch.parse().ok()? };
+            saved.claims.insert(TopicName::new(topic).ok()?, claim);
+        }
+        _ => return None,
+    }
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_of_homes_is_read_back_and_a_damaged_line_costs_only_itself() {
+        let claim = Term { number: 3, primary: NodeId(0xab), epoch: 7 };
+        let claims = [(TopicName::new("orders").unwrap(), claim)].into();
+        let saved = SavedHomes { claims, members: [NodeId(1), NodeId(u64::MAX)].into() };
+        let mut read = SavedHomes::default();
+        for line in encode(&saved).lines() {
+            assert_eq!(decode_line(line, &mut read), Some(()));
+        }
+        for line in ["", "orders 4 ab", "orders x ab 7", "or*ders 4 ab 7", "+members 1 zz"] {
+            assert_eq!(decode_line(line, &mut read), None, "{line}");
+        }
+        assert_eq!(read, saved);
+    }
+}

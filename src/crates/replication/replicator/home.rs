@@ -1,0 +1,424 @@
+//! Gives a topic one home: the node that stores and delivers all its messages.
+//!
+//! A claim names the home, and the greatest claim wins. A new home works only when every node
+//! within reach has *answered*: it has stopped storing and delivering, and has handed over its
+//! messages and its dedup ids. So a claim at a wrong moment costs a pause, but never the order.
+//!
+//! ```text
+//!  Asking --no node knows a living home--> Leading --a greater claim--> Following
+//!     \--a node names the home--> Following --the home is gone, or names this node--> Leading
+//! ```
+//!
+//! Each event only marks its topic. [`Replicator::review_homes`] then takes the steps that are due,
+//! so no step depends on the order of events.
+//!
+//! | file in `home/` | holds |
+//! |---|---|
+//! | `table` | the topics with homes, and which of them need a review |
+//! | `nodes` | which nodes take part, and since when they are out of reach |
+//! | `status` | the frames about claims |
+//! | `wait` | the nodes that a home waits for |
+//! | `lead` | the home's side: gathering, and going on without a node |
+//! | `follow` | the other nodes' side: handing over, and replacing a home that is gone |
+//! | `relocate` | the planned move of a home that drains or stops |
+//! | `ids` | sending dedup ids to the home, and to its replicas |
+
+mod follow;
+mod ids;
+mod lead;
+mod nodes;
+mod relocate;
+mod status;
+mod table;
+mod wait;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::{Moment, TopicName};
+
+use self::follow::Follower;
+pub use self::ids::DedupIds;
+use self::lead::{Leader, Missing};
+pub use self::relocate::{HOME_MOVE_MAX, MOVE_REST_BYTES_MAX};
+pub(super) use self::table::Homes;
+pub use self::table::{HomePolicy, SavedHomes};
+use self::wait::Wait;
+use super::Replicator;
+use super::failover::rank_for_topic;
+use super::replica::Replica;
+use crate::chapter::{Chapter, ChapterState, Term};
+use crate::events::{Leaving, Output};
+use crate::frame::{HomeStep, StatusKind};
+use crate::home_role::{HomeChange, HomeDuty, HomeProgress, HomeReport, HomeRole};
+
+/// Shortest time for which a node is waited for. Streams to other nodes open within a second.
+const PATIENCE_MIN: Duration = Duration::from_secs(2);
+
+/// How long a node remembers the home of a topic of which it has nothing.
+const UNUSED_MAX: Duration = Duration::from_secs(60);
+
+/// What this node knows about the home of one topic.
+#[derive(Debug)]
+struct Home {
+    claim: Option<Term>,
+    stance: Stance,
+    /// Whether this node has the topic, and whether new messages get replicas.
+    has_topic: bool,
+    is_replicated: bool,
+    /// The nodes without which a home has gone on. The next home inherits them.
+    missing: BTreeMap<NodeId, Missing>,
+    /// The highest message id that another node has reported.
+    highest_id: u64,
+    /// What the caller was last told, and what it has reported since.
+    announced: Option<HomeChange>,
+    progress: Option<HomeProgress>,
+    /// Since when the topic's publishes or channels wait.
+    waits_since: Option<Moment>,
+    used_at: Moment,
+}
+
+#[derive(Debug)]
+enum Stance {
+    /// This node asks the others for their claim. `None`: it has no list of members yet.
+    Asking(Option<Wait>),
+    Following(Follower),
+    Leading(Box<Leader>),
+}
+
+/// A node that must get all records of a chapter, whatever the replication factor.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Target {
+    /// The topic's home, which this node has followed since then.
+    Home { node: NodeId, since: Moment },
+    /// The node to which this home is about to move.
+    NextHome(NodeId),
+}
+
+impl Target {
+    pub(super) const fn node(self) -> NodeId {
+        let (Self::Home { node, .. } | Self::NextHome(node)) = self;
+        node
+    }
+}
+
+/// What one review has found.
+#[derive(Clone, Copy, Debug)]
+struct Review {
+    role: HomeRole,
+    duty: HomeDuty,
+    /// Whether nothing is due until the next event.
+    is_settled: bool,
+}
+
+impl Review {
+    const fn waiting(role: HomeRole) -> Self {
+        Self { role, duty: HomeDuty::None, is_settled: false }
+    }
+}
+
+impl Home {
+    fn new(claim: Option<Term>, now: Moment) -> Self {
+        Self {
+            claim,
+            stance: Stance::Asking(None),
+            has_topic: false,
+            is_replicated: false,
+            missing: BTreeMap::new(),
+            highest_id: 0,
+            announced: None,
+            progress: None,
+            waits_since: None,
+            used_at: now,
+        }
+    }
+
+    fn role(&self) -> HomeRole {
+        self.announced.map_or(HomeRole::Unknown, |change| change.role)
+    }
+
+    /// What the caller has reported since it was given this role.
+    fn progress_as(&self, role: HomeRole) -> Option<HomeProgress> {
+        self.progress.filter(|_| self.role() == role)
+    }
+}
+
+/// Whether `claim` wins against `known`. Of two simultaneous claims, the hash of the topic decides,
+/// so that homes are spread over the nodes.
+fn is_greater(topic: &TopicName, claim: Term, known: Option<Term>) -> bool {
+    let key = |it: Term| (it.number, rank_for_topic(topic, it.primary), it);
+    known.is_none_or(|known| key(claim) > key(known))
+}
+
+impl Replicator {
+    /// Sets which topics need a home. The caller then [notes](Self::note_topic) those that it has.
+    pub fn set_home_policy(&mut self, now: Moment, policy: HomePolicy) {
+        for topic in self.homes.set_policy(policy) {
+            self.clear_targets(&topic);
+            let change = self.homes.next_change(HomeRole::NoHome, HomeDuty::None, 0);
+            self.outputs.push_back(Output::HomeChanged { topic, change });
+        }
+        let mut topics = Vec::from_iter(self.replicas.keys().map(|it| it.topic.clone()));
+        topics.dedup();
+        for topic in &topics {
+            self.homes.insert(topic, now);
+        }
+        self.review_homes(now);
+    }
+
+    /// Notes that this node has a topic, and whether its new messages get replicas.
+    pub fn note_topic(&mut self, now: Moment, topic: &TopicName, is_replicated: bool) {
+        if let Some(home) = self.homes.insert(topic, now) {
+            home.has_topic = true;
+            home.is_replicated = is_replicated;
+            self.review_homes(now);
+        }
+    }
+
+    /// Whether a topic has a home, or waits for one. Its chapters then go only to that node.
+    pub(super) fn has_home(&self, topic: &TopicName) -> bool {
+        self.homes.get(topic).is_some_and(|home| home.role() != HomeRole::NoHome)
+    }
+
+    /// Whether this node hands the chapters of a topic over one writer at a time. Those of a topic
+    /// with a home move with the home.
+    pub(super) fn leaving_for(&self, topic: &TopicName) -> Leaving {
+        if self.leaving == Leaving::No || self.has_home(topic) { Leaving::No } else { self.leaving }
+    }
+
+    /// Whether this node has the greatest claim that it knows for a topic.
+    pub(super) fn is_home(&self, topic: &TopicName) -> bool {
+        self.homes.get(topic).is_some_and(|home| matches!(home.stance, Stance::Leading(_)))
+    }
+
+    /// A report on each topic whose home this node knows or waits for.
+    pub fn home_reports(&self) -> Vec<HomeReport> {
+        let used = self.homes.iter().filter(|(_, home)| home.role() != HomeRole::NoHome);
+        let reports = used.map(|(topic, home)| HomeReport {
+            topic: topic.clone(),
+            role: home.role(),
+            waits_since: home.waits_since,
+            awaited: match &home.stance {
+                Stance::Asking(wait) => wait.iter().flat_map(Wait::nodes).collect(),
+                Stance::Leading(leader) => leader.awaited().collect(),
+                Stance::Following(_) if home.role() == HomeRole::Unknown => {
+                    home.claim.iter().map(|claim| claim.primary).collect()
+                }
+                Stance::Following(_) => Vec::new(),
+            },
+            missing: home.missing.keys().copied().filter(|_| home.role().is_home()).collect(),
+        });
+        reports.collect()
+    }
+
+    /// How long a node that is out of reach, or makes no progress, is waited for.
+    fn patience(&self) -> Duration {
+        self.config.takeover_after.max(PATIENCE_MIN)
+    }
+
+    /// Takes the steps that are due for the topics that events have marked.
+    pub(super) fn review_homes(&mut self, now: Moment) {
+        for topic in self.homes.take_marked() {
+            let Some(mut review) = self.review_home(now, &topic) else { continue };
+            // A node that has just made a claim takes its first steps in the new role at once.
+            if self.homes.take_mark(&topic) {
+                review = self.review_home(now, &topic).unwrap_or(review);
+            }
+            self.announce(now, &topic, review);
+        }
+    }
+
+    fn review_home(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
+        Some(match self.homes.get(topic)?.stance {
+            Stance::Asking(_) => self.review_asking(now, topic)?,
+            Stance::Following(_) => self.review_following(now, topic)?,
+            Stance::Leading(_) => self.review_leading(now, topic)?,
+        })
+    }
+
+    /// Asks all nodes before a claim, so that a node which starts or joins moves no home.
+    fn review_asking(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
+        let claim = self.homes.get(topic)?.claim;
+        if self.members.is_none() {
+            return Some(Review::waiting(HomeRole::Unknown));
+        }
+        if claim.is_none() && !self.members_without_homes().is_empty() {
+            self.homes.get_mut(topic)?.stance = Stance::Asking(None);
+            return Some(Review { is_settled: true, ..Review::waiting(HomeRole::NoHome) });
+        }
+        if matches!(self.homes.get(topic)?.stance, Stance::Asking(None)) {
+            let wait = Wait::new(now, self.nodes_to_await(now), 0);
+            self.homes.get_mut(topic)?.stance = Stance::Asking(Some(wait));
+            self.tell_all(now, topic, HomeStep::Asks);
+        }
+        self.end_hopeless_waits(now, topic);
+        let is_over =
+            matches!(&self.homes.get(topic)?.stance, Stance::Asking(Some(it)) if it.is_over());
+        match claim.filter(|claim| claim.primary != self.me) {
+            _ if !is_over => {}
+            Some(claim) => self.adopt(now, topic, claim),
+            None => self.claim_for(now, topic, self.me, self.epoch),
+        }
+        Some(Review::waiting(HomeRole::Unknown))
+    }
+
+    /// Makes a claim for a node, above the last one.
+    fn claim_for(&mut self, now: Moment, topic: &TopicName, node: NodeId, epoch: u64) {
+        let last = self.homes.get(topic).and_then(|home| home.claim);
+        let number = last.map_or(1, |last| last.number.saturating_add(1));
+        self.adopt(now, topic, Term { number, primary: node, epoch });
+        if let Some(last) = last.filter(|last| node == self.me && last.primary != self.me) {
+            self.await_last_home(now, topic, last.primary);
+        }
+    }
+
+    /// Takes `claim` as the greatest one, and tells all nodes.
+    fn adopt(&mut self, now: Moment, topic: &TopicName, claim: Term) {
+        self.clear_targets(topic);
+        self.homes.note_change(topic);
+        let Some(home) = self.homes.get_mut(topic) else { return };
+        home.claim = Some(claim);
+        if claim.primary != self.me {
+            home.stance = Stance::Following(Follower::new(now));
+            self.tell_all(now, topic, HomeStep::Tells);
+        } else if claim.epoch == self.epoch {
+            self.begin_leading(now, topic);
+        } else if !matches!(home.stance, Stance::Asking(_)) {
+            // An earlier process of this node was the home.
+            home.stance = Stance::Asking(None);
+        }
+    }
+
+    /// Tells the caller of a new role or duty.
+    fn announce(&mut self, now: Moment, topic: &TopicName, review: Review) {
+        let Review { role, duty, is_settled } = review;
+        self.homes.set_settled(topic, is_settled);
+        let stalls = self.homes.stalls();
+        let Some(home) = self.homes.get_mut(topic) else { return };
+        let is_waiting = match role {
+            HomeRole::Unknown | HomeRole::Gathers => true,
+            HomeRole::StoresOnly => duty == HomeDuty::None,
+            HomeRole::NoHome | HomeRole::Serves | HomeRole::Follows(_) => false,
+        };
+        home.waits_since = is_waiting.then(|| home.waits_since.unwrap_or(now));
+        let is_same = |it: HomeChange| it.role == role && it.duty == duty && it.stalls == stalls;
+        if home.announced.is_some_and(is_same) {
+            return;
+        }
+        let highest_id = home.highest_id;
+        let change = self.homes.next_change(role, duty, highest_id);
+        if let Some(home) = self.homes.get_mut(topic) {
+            home.announced = Some(change);
+            home.progress = None;
+        }
+        self.outputs.push_back(Output::HomeChanged { topic: topic.clone(), change });
+    }
+
+    /// Takes the caller's report, unless it is about an earlier role.
+    pub(super) fn note_progress(&mut self, topic: &TopicName, progress: HomeProgress) {
+        let is_current = |home: &&mut Home| {
+            home.announced.is_some_and(|change| change.number == progress.change)
+        };
+        if let Some(home) = self.homes.get_mut(topic).filter(is_current) {
+            home.progress = Some(progress);
+            self.homes.mark(topic);
+        }
+    }
+
+    /// This process has stood still, so another node may be the home by now.
+    pub(super) fn stalled(&mut self, now: Moment, stalls: u64) {
+        self.homes.note_stall(now, stalls);
+        for topic in self.homes.topics() {
+            match self.homes.get_mut(&topic).map(|home| &mut home.stance) {
+                Some(Stance::Leading(_)) => self.begin_leading(now, &topic),
+                Some(Stance::Following(follower)) => follower.restart_wait(),
+                Some(Stance::Asking(wait)) => *wait = None,
+                None => {}
+            }
+        }
+    }
+
+    /// Notes that a topic was deleted here.
+    pub(super) fn topic_deleted(&mut self, now: Moment, topic: &TopicName) {
+        self.forget_ids_everywhere(topic);
+        if let Some(home) = self.homes.get_mut(topic) {
+            home.has_topic = false;
+            home.used_at = now;
+        }
+    }
+
+    /// Now and then, forgets the homes of topics of which this node has nothing, and the nodes that
+    /// have been missing for `-forget-after`.
+    pub(super) fn sweep_homes(&mut self, now: Moment) {
+        if !self.homes.is_sweep_due(now, UNUSED_MAX) {
+            return;
+        }
+        let forget_after = self.config.forget_after;
+        self.homes.forget_absent_nodes(now, forget_after);
+        for topic in self.homes.topics() {
+            let has_replicas = self.chapters_of(&topic).next().is_some();
+            let Some(home) = self.homes.get_mut(&topic) else { continue };
+            home.missing.retain(|_, missing| now.since(missing.since()) < forget_after);
+            if !home.has_topic && !has_replicas && now.since(home.used_at) >= UNUSED_MAX {
+                self.homes.remove(&topic);
+                let change = self.homes.next_change(HomeRole::Unknown, HomeDuty::None, 0);
+                self.outputs.push_back(Output::HomeChanged { topic, change });
+            }
+        }
+    }
+
+    /// This node's replicas of a topic.
+    pub(super) fn chapters_of<'a>(
+        &'a self,
+        topic: &'a TopicName,
+    ) -> impl Iterator<Item = (&'a Chapter, &'a Replica)> {
+        self.replicas.range(about(topic)..).take_while(move |(it, _)| it.topic == *topic)
+    }
+
+    /// The names of this node's replicas of a topic.
+    pub fn chapter_names(&self, topic: &TopicName) -> Vec<Chapter> {
+        self.chapters_of(topic).map(|(chapter, _)| chapter.clone()).collect()
+    }
+
+    /// Whether the messages of a topic have replicas, so that a node which is down has nothing that
+    /// others lack.
+    fn is_replicated(&self, topic: &TopicName) -> bool {
+        self.homes.get(topic).is_some_and(|home| home.is_replicated)
+            || self.chapters_of(topic).any(|(it, replica)| self.factor_of(it, replica) > 1)
+    }
+
+    /// Sends a node all records of a chapter that it lacks, from now on.
+    fn send_to_target(&mut self, now: Moment, chapter: &Chapter, target: Target) {
+        let node = target.node();
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        replica.target = Some(target);
+        if !self.streams.contains_key(&node) {
+            return;
+        }
+        if !std::mem::replace(&mut replica.peer(node).is_asked_as_target, true) {
+            // The state names the node before it gets records.
+            let updates = ChapterState { replica_nodes: [node].into(), ..ChapterState::default() };
+            self.apply_updates(now, chapter, &updates, None);
+            self.send_status(now, node, chapter, StatusKind::Ask);
+        }
+        self.active.insert(chapter);
+        self.replicate(now, chapter, node);
+    }
+
+    fn clear_targets(&mut self, topic: &TopicName) {
+        for chapter in self.chapter_names(topic) {
+            self.active.insert(&chapter);
+            let Some(replica) = self.replicas.get_mut(&chapter) else { continue };
+            replica.target = None;
+            for peer in replica.peers.values_mut() {
+                peer.is_asked_as_target = false;
+            }
+        }
+    }
+}
+
+/// The chapter that a frame about a whole topic names. It sorts before the topic's real ones.
+fn about(topic: &TopicName) -> Chapter {
+    Chapter { topic: topic.clone(), writer: NodeId(0), epoch: 0, number: 0 }
+}

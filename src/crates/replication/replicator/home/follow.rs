@@ -1,0 +1,271 @@
+//! The side of a node that is not the home: it hands over all that it has, and claims the home when
+//! that is gone.
+//!
+//! An answer comes in this order: consumers answer what they hold, the home gets the records and
+//! becomes their primary, then it gets the dedup ids. So no id arrives without its message.
+
+use std::time::Duration;
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::{Moment, TopicName};
+
+use super::lead::Missing;
+use super::{Review, Stance, Target, about};
+use crate::Replicator;
+use crate::chapter::{Chapter, Term};
+use crate::events::Output;
+use crate::frame::{HomeStatus, HomeStep, Payload, StatusKind};
+use crate::home_role::{HomeDuty, HomeRole};
+use crate::replicator::failover::{FAILOVER_STEP, rank_for_topic};
+use crate::replicator::replica::{Replica, Role};
+
+/// Time between two reports to a home that waits.
+const REPORT_PERIOD: Duration = Duration::from_millis(500);
+
+/// Most steps by which a node delays its claim for others. They may not have the topic.
+const CLAIM_STEPS_MAX: usize = 2;
+
+/// The state of a node that follows another's claim.
+#[derive(Debug)]
+pub(super) struct Follower {
+    since: Moment,
+    /// The home's request that this node has yet to answer.
+    request: Option<u64>,
+    reported_at: Option<Moment>,
+    ids: IdsSent,
+    /// Whether the home has confirmed the answer, on the present stream.
+    is_confirmed: bool,
+    /// Since when the home seems to be gone.
+    gone_since: Option<Moment>,
+}
+
+/// How far the dedup ids have got on their way to the home.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum IdsSent {
+    No,
+    /// The caller is reading them.
+    Reading,
+    Sent,
+    /// The home has saved them, so a later request of the same claim needs none.
+    Confirmed,
+}
+
+impl Follower {
+    pub(super) const fn new(now: Moment) -> Self {
+        Self {
+            since: now,
+            request: None,
+            reported_at: None,
+            ids: IdsSent::No,
+            is_confirmed: false,
+            gone_since: None,
+        }
+    }
+
+    pub(super) const fn restart_wait(&mut self) {
+        self.gone_since = None;
+    }
+
+    pub(super) fn lose_stream(&mut self) {
+        self.request = None;
+        self.is_confirmed = false;
+        if self.ids != IdsSent::Confirmed {
+            self.ids = IdsSent::No;
+        }
+    }
+
+    pub(super) const fn is_confirmed(&self) -> bool {
+        self.is_confirmed
+    }
+
+    pub(super) const fn ids(&mut self) -> &mut IdsSent {
+        &mut self.ids
+    }
+}
+
+impl Replicator {
+    pub(super) fn follower_mut(&mut self, topic: &TopicName) -> Option<&mut Follower> {
+        match &mut self.homes.get_mut(topic)?.stance {
+            Stance::Following(follower) => Some(follower),
+            Stance::Asking(_) | Stance::Leading(_) => None,
+        }
+    }
+
+    /// Handles a status of the home.
+    pub(super) fn note_request(&mut self, now: Moment, topic: &TopicName, status: &HomeStatus) {
+        let Some(home) = self.homes.get_mut(topic) else { return };
+        let Stance::Following(follower) = &mut home.stance else { return };
+        home.missing.retain(|node, _| status.missing.contains(node));
+        for &node in &status.missing {
+            home.missing.entry(node).or_insert(Missing::passed_over(now));
+        }
+        match status.step {
+            HomeStep::Gathers { request } => {
+                follower.request = Some(request);
+                follower.reported_at = None;
+                follower.is_confirmed = false;
+            }
+            HomeStep::Confirms if follower.request.is_none() => {
+                follower.is_confirmed = true;
+                follower.ids = IdsSent::Confirmed;
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn review_following(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
+        let claim = self.homes.get(topic)?.claim?;
+        let home = claim.primary;
+        if self.members.is_some() && !self.is_alive(home, claim.epoch) {
+            return self.replace_home(now, topic, claim);
+        }
+        let is_listed = self.probe_unlisted(now, topic, home);
+        let consumer_wait = self.consumer_wait();
+        let follower = self.follower_mut(topic)?;
+        follower.gone_since = None;
+        let since = follower.since;
+        let role = HomeRole::Follows(home);
+        let progress = self.homes.get(topic)?.progress_as(role);
+        let is_quiet = progress.is_some_and(|it| !it.has_in_flight || mutant!(AnswersWithInFlight));
+        for chapter in self.chapter_names(topic) {
+            self.hand_to_home(now, &chapter, Target::Home { node: home, since }, is_quiet);
+        }
+        let bytes_left = self.bytes_for_home(topic, claim);
+        let is_exported = progress.is_some_and(|progress| progress.unexported_bytes == 0);
+        let is_done = is_quiet && is_exported && bytes_left.is_none();
+        if is_done || mutant!(SendsDedupIdsFirst) {
+            self.read_ids_for_home(topic);
+        }
+        let left = bytes_left.unwrap_or(0) + progress.map_or(0, |it| it.unexported_bytes);
+        self.report_to_home(now, topic, home, (!is_done).then_some(left));
+        let is_settled = is_done && is_listed && self.follower_mut(topic)?.request.is_none();
+        Some(Review { role, duty: HomeDuty::HandOver { by: since + consumer_wait }, is_settled })
+    }
+
+    /// Answers the home's request, or reports what is `left` to do.
+    fn report_to_home(&mut self, now: Moment, topic: &TopicName, to: NodeId, left: Option<u64>) {
+        let Some(follower) = self.follower_mut(topic) else { return };
+        let Some(request) = follower.request else { return };
+        if left.is_none() && matches!(follower.ids, IdsSent::Sent | IdsSent::Confirmed) {
+            follower.request = None;
+            for chapter in self.chapter_names(topic) {
+                // The home must know what is finished before it delivers.
+                if self.replicas.get(&chapter).is_some_and(|it| it.peers.contains_key(&to)) {
+                    self.send_status(now, to, &chapter, StatusKind::Update);
+                }
+            }
+            self.tell(now, topic, to, HomeStep::Answers { request });
+        } else if follower.reported_at.is_none_or(|at| now.since(at) >= REPORT_PERIOD) {
+            follower.reported_at = Some(now);
+            self.tell(now, topic, to, HomeStep::Works { request, left: left.unwrap_or(0) });
+        }
+    }
+
+    /// Takes the next step towards the home having a chapter, and being its primary. `is_quiet`: no
+    /// consumer holds a message.
+    fn hand_to_home(&mut self, now: Moment, chapter: &Chapter, target: Target, is_quiet: bool) {
+        let home = target.node();
+        let Some(replica) = self.replicas.get(chapter) else { return };
+        if !self.concerns_home(chapter, replica, home) {
+            return;
+        }
+        self.send_to_target(now, chapter, target);
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        if replica.is_open && !std::mem::replace(&mut replica.is_ending, true) {
+            self.outputs.push_back(Output::End(chapter.clone()));
+        }
+        let is_at_rest = !replica.is_open && replica.acknowledged >= replica.end.seq;
+        let is_own = replica.sent_end.is_some();
+        match replica.role {
+            Role::Primary
+                if is_quiet && (is_at_rest || !is_own) && replica.is_complete_at(home) =>
+            {
+                self.hand_over_to(now, chapter, home);
+            }
+            Role::Candidate => self.act_on_answers(now, chapter),
+            Role::Primary | Role::Secondary => {}
+        }
+    }
+
+    /// Whether a replica may have something that the home lacks.
+    fn concerns_home(&self, chapter: &Chapter, replica: &Replica, home: NodeId) -> bool {
+        let term = replica.state.term;
+        let is_written_there = chapter.writer == home
+            && term == Term { number: 0, primary: home, epoch: chapter.epoch }
+            && self.is_alive(home, chapter.epoch);
+        !is_written_there
+            && !replica.is_finished()
+            && !replica.is_stale
+            && !self.is_leftover(chapter, replica)
+    }
+
+    /// The bytes of this node's chapters that the home lacks. `None`: it has all, and this node is
+    /// the primary of none.
+    pub(super) fn bytes_for_home(&self, topic: &TopicName, claim: Term) -> Option<u64> {
+        let home = claim.primary;
+        let concerned = self.chapters_of(topic);
+        let concerned = concerned.filter(|(it, replica)| self.concerns_home(it, replica, home));
+        let unsettled = concerned.filter(|(_, replica)| {
+            replica.role != Role::Secondary
+                || replica.is_open
+                || replica.next != replica.end
+                || !replica.is_complete_at(home)
+        });
+        unsettled.map(|(_, replica)| replica.bytes_lacking_at(home)).reduce(|a, b| a + b)
+    }
+
+    /// Asks a home that gossip has lost for any answer, so that a silent stream is closed. Returns
+    /// whether gossip lists the node.
+    fn probe_unlisted(&mut self, now: Moment, topic: &TopicName, home: NodeId) -> bool {
+        if self.members.as_ref().is_some_and(|members| members.contains_key(&home)) {
+            return true;
+        }
+        let is_due = |since: Moment| now.since(since) >= REPORT_PERIOD;
+        if let Some(stream) = self.streams.get_mut(&home)
+            && stream.asked_since.is_none()
+            && is_due(stream.received_at)
+        {
+            stream.asked_since = Some(now);
+            let ask =
+                Payload::Status { kind: StatusKind::Ask, end: <_>::default(), finished_mark: 0 };
+            self.send(home, &about(topic), ask);
+        }
+        false
+    }
+
+    /// Claims a home that is gone. A node with replicas does so at once. Without replicas, a home
+    /// that has crashed gets time to return.
+    fn replace_home(&mut self, now: Moment, topic: &TopicName, claim: Term) -> Option<Review> {
+        let waiting = Review::waiting(HomeRole::Unknown);
+        let has_replica = self.chapters_of(topic).next().is_some();
+        if !has_replica && !self.homes.get(topic)?.has_topic {
+            return Some(Review { is_settled: true, ..waiting });
+        }
+        let rank = |node| rank_for_topic(topic, node);
+        let before = self.nodes_in_reach().into_iter().filter(|node| rank(*node) > rank(self.me));
+        let delay = FAILOVER_STEP * before.count().min(CLAIM_STEPS_MAX) as u32;
+        let is_restarted = self.streams.contains_key(&claim.primary)
+            || self.members.as_ref().is_some_and(|all| all.contains_key(&claim.primary));
+        let timeout = match self.is_replicated(topic) {
+            _ if self.forgotten_nodes.contains(&claim.primary) => delay,
+            // A home that is back claims the topic itself.
+            _ if is_restarted => self.patience() + delay,
+            true if has_replica => Duration::ZERO,
+            true => FAILOVER_STEP + delay,
+            false => self.config.takeover_after + delay,
+        };
+        let since = *self.follower_mut(topic)?.gone_since.get_or_insert(now);
+        if now.since(since) >= timeout {
+            self.claim_for(now, topic, self.me, self.epoch);
+        }
+        Some(waiting)
+    }
+}
+
+impl Replica {
+    /// About how many bytes of records `node` has yet to get.
+    pub(super) fn bytes_lacking_at(&self, node: NodeId) -> u64 {
+        let has = self.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
+        if self.is_complete_at(node) { 0 } else { self.end.offset.saturating_sub(has.offset) }
+    }
+}

@@ -1,0 +1,302 @@
+//! The home's side: it waits for the answers of all nodes, takes their chapters over, and goes on
+//! without those that are out of reach.
+
+use std::collections::BTreeMap;
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::{Moment, TopicName};
+
+use super::ids::IdReplicas;
+use super::relocate::Move;
+use super::wait::Wait;
+use super::{Review, Stance};
+use crate::Replicator;
+use crate::chapter::Chapter;
+use crate::events::Output;
+use crate::frame::{HomeStatus, HomeStep};
+use crate::home_role::{HomeDuty, HomeRole};
+use crate::replicator::replica::{Replica, Role};
+
+/// The state of a home.
+#[derive(Debug)]
+pub(super) struct Leader {
+    wait: Wait,
+    /// The last request to each node, and what the node has last reported to have left.
+    requests: BTreeMap<NodeId, Request>,
+    /// The home that this one has replaced without its consent.
+    last_home: Option<NodeId>,
+    /// Since when the answers are complete while chapters are not; `None` while answers lack.
+    answered_at: Option<Moment>,
+    is_serving: bool,
+    planned_move: Option<Move>,
+    id_replicas: IdReplicas,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    number: u64,
+    left: Option<u64>,
+}
+
+/// A node without which a home has gone on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Missing {
+    since: Moment,
+    /// Whether messages were delivered without it, and not only stored.
+    is_passed_over: bool,
+    /// The messages that it has sent since.
+    late_messages: u64,
+}
+
+impl Missing {
+    pub(super) const fn passed_over(since: Moment) -> Self {
+        Self { since, is_passed_over: true, late_messages: 0 }
+    }
+
+    pub(super) const fn since(&self) -> Moment {
+        self.since
+    }
+}
+
+impl Leader {
+    pub(super) fn awaited(&self) -> impl Iterator<Item = NodeId> {
+        self.wait.nodes()
+    }
+
+    pub(super) const fn wait_mut(&mut self) -> &mut Wait {
+        &mut self.wait
+    }
+
+    pub(super) const fn planned_move(&mut self) -> &mut Option<Move> {
+        &mut self.planned_move
+    }
+
+    pub(super) const fn id_replicas(&mut self) -> &mut IdReplicas {
+        &mut self.id_replicas
+    }
+
+    pub(super) fn lose_node(&mut self, node: NodeId) {
+        self.requests.remove(&node);
+        self.id_replicas.lose(node);
+    }
+
+    const fn stop_serving(&mut self) {
+        self.is_serving = false;
+        self.answered_at = None;
+    }
+}
+
+impl Replicator {
+    pub(super) fn leader_mut(&mut self, topic: &TopicName) -> Option<&mut Leader> {
+        match &mut self.homes.get_mut(topic)?.stance {
+            Stance::Leading(leader) => Some(leader),
+            Stance::Asking(_) | Stance::Following(_) => None,
+        }
+    }
+
+    /// Asks all nodes for their answer.
+    pub(super) fn begin_leading(&mut self, now: Moment, topic: &TopicName) {
+        self.clear_targets(topic);
+        let wait = Wait::new(now, self.nodes_to_await(now), 0);
+        let Some(home) = self.homes.get_mut(topic) else { return };
+        home.missing.remove(&self.me);
+        home.stance = Stance::Leading(Box::new(Leader {
+            wait,
+            requests: BTreeMap::new(),
+            last_home: None,
+            answered_at: None,
+            is_serving: false,
+            planned_move: None,
+            id_replicas: IdReplicas::default(),
+        }));
+        for node in self.nodes_in_reach() {
+            self.request_answer(now, topic, node);
+        }
+    }
+
+    /// Waits for the home that this one replaces, although it is no member any more.
+    pub(super) fn await_last_home(&mut self, now: Moment, topic: &TopicName, node: NodeId) {
+        let Some(leader) = self.leader_mut(topic) else { return };
+        leader.last_home = Some(node);
+        if !leader.wait.knows(node) {
+            leader.wait.resume(now, node, 0);
+        }
+    }
+
+    /// Waits for a node that has joined or come back.
+    pub(super) fn await_returning(&mut self, now: Moment, topic: &TopicName, node: NodeId) {
+        let was_awaited = self.leader_mut(topic).is_some_and(|it| it.wait.is_awaited(node));
+        self.request_answer(now, topic, node);
+        if let Some(leader) = self.leader_mut(topic) {
+            mutant!(IgnoresReturningNode && !was_awaited, leader.wait.end(node); return);
+            leader.stop_serving();
+        }
+    }
+
+    fn request_answer(&mut self, now: Moment, topic: &TopicName, node: NodeId) {
+        let number = self.homes.next_number();
+        let Some(leader) = self.leader_mut(topic) else { return };
+        leader.requests.insert(node, Request { number, left: None });
+        leader.wait.insert(now, node, number);
+        self.tell(now, topic, node, HomeStep::Gathers { request: number });
+    }
+
+    /// Handles the report or the answer of a node that follows this claim.
+    pub(super) fn note_work(
+        &mut self,
+        now: Moment,
+        topic: &TopicName,
+        from: NodeId,
+        status: &HomeStatus,
+    ) {
+        let (HomeStep::Works { request, .. } | HomeStep::Answers { request }) = status.step else {
+            return;
+        };
+        let me = self.me;
+        let Some(home) = self.homes.get_mut(topic) else { return };
+        let Stance::Leading(leader) = &mut home.stance else { return };
+        let is_current = |it: &&mut Request| it.number == request || mutant!(CountsOldAnswer);
+        let Some(known) = leader.requests.get_mut(&from).filter(is_current) else { return };
+        if !mutant!(HomeKeepsOwnMessageIds) {
+            home.highest_id = home.highest_id.max(status.highest_id);
+        }
+        if let HomeStep::Works { left, .. } = status.step {
+            // A node that was given up is worth waiting for again once it makes progress.
+            if known.left.replace(left) != Some(left) && !leader.wait.is_awaited(from) {
+                mutant!(IgnoresReturningNode, return);
+                leader.wait.resume(now, from, request);
+                leader.stop_serving();
+            }
+            leader.wait.note_left(now, from, request, left);
+        }
+        for &node in &status.members {
+            if node != me && !leader.wait.knows(node) && !mutant!(AwaitsOnlyOwnMembers) {
+                leader.wait.insert(now, node, 0);
+                leader.stop_serving();
+            }
+        }
+        if matches!(status.step, HomeStep::Answers { .. }) {
+            self.take_answer(now, topic, from);
+        }
+    }
+
+    fn take_answer(&mut self, now: Moment, topic: &TopicName, from: NodeId) {
+        let Some(home) = self.homes.get_mut(topic) else { return };
+        let Stance::Leading(leader) = &mut home.stance else { return };
+        leader.wait.end(from);
+        leader.requests.remove(&from);
+        let missing = home.missing.remove(&from);
+        // The node may leave for good once it has the confirmation.
+        self.outputs.push_back(Output::SaveIds(topic.clone()));
+        if let Some(Missing { late_messages, .. }) = missing {
+            self.tell_all(now, topic, HomeStep::Tells);
+            let topic = topic.clone();
+            self.outputs.push_back(Output::NodeReturned { topic, node: from, late_messages });
+        }
+        self.tell(now, topic, from, HomeStep::Confirms);
+    }
+
+    pub(super) fn review_leading(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
+        for (node, awaited) in self.end_hopeless_waits(now, topic) {
+            let has_left = !self.knows_homes(node) && self.homes.absence(node, now).has_left();
+            let has_messages =
+                awaited.is_heard() || self.leader_mut(topic)?.last_home == Some(node);
+            let is_excused = has_left && !has_messages
+                || self.is_older_member(node)
+                || self.forgotten_nodes.contains(&node);
+            if !is_excused {
+                self.note_missing(now, topic, node, true);
+            }
+        }
+        let has_chapters = self.take_chapters_over(now, topic);
+        let patience = self.patience();
+        let leader = self.leader_mut(topic)?;
+        if !leader.wait.is_over() && !mutant!(HomeWorksWithoutAnswers) {
+            if leader.wait.duration(now) < patience {
+                return Some(Review::waiting(HomeRole::Gathers));
+            }
+            for node in Vec::from_iter(leader.wait.nodes()) {
+                self.note_missing(now, topic, node, false);
+            }
+            return Some(Review::waiting(HomeRole::StoresOnly));
+        }
+        if !leader.is_serving {
+            let answered_at = *leader.answered_at.get_or_insert(now);
+            if !has_chapters && now.since(answered_at) < patience {
+                let stores = self.homes.get(topic)?.role() == HomeRole::StoresOnly;
+                let role = if stores { HomeRole::StoresOnly } else { HomeRole::Gathers };
+                return Some(Review::waiting(role));
+            }
+            leader.is_serving = true;
+            self.outputs.push_back(Output::SaveIds(topic.clone()));
+        }
+        let are_ids_replicated = self.replicate_ids(now, topic);
+        Some(self.review_move(now, topic).unwrap_or(Review {
+            role: HomeRole::Serves,
+            duty: HomeDuty::None,
+            is_settled: are_ids_replicated && has_chapters,
+        }))
+    }
+
+    /// Notes that the home stores, or also delivers, although a node has not answered.
+    fn note_missing(&mut self, now: Moment, topic: &TopicName, node: NodeId, is_passed_over: bool) {
+        let Some(home) = self.homes.get_mut(topic) else { return };
+        if let Some(missing) = home.missing.get_mut(&node) {
+            missing.is_passed_over |= is_passed_over;
+            return;
+        }
+        home.missing.insert(node, Missing { since: now, is_passed_over, late_messages: 0 });
+        self.outputs.push_back(Output::NodeMissing { topic: topic.clone(), node });
+        self.tell_all(now, topic, HomeStep::Tells);
+    }
+
+    /// Takes the next step towards delivering each chapter of a topic. Returns whether all are
+    /// delivered.
+    fn take_chapters_over(&mut self, now: Moment, topic: &TopicName) -> bool {
+        let is_pending = |replica: &Replica| {
+            let is_delivered = replica.role == Role::Primary
+                && replica.next == replica.end
+                && (replica.is_delivering || replica.retry_delivery_at > now);
+            !is_delivered && !replica.is_finished() && !replica.is_stale
+        };
+        let pending = self.chapters_of(topic).filter(|(_, replica)| is_pending(replica));
+        for chapter in Vec::from_iter(pending.map(|(chapter, _)| chapter.clone())) {
+            match self.replicas.get(&chapter).map(|replica| replica.role) {
+                Some(Role::Secondary) => self.reconcile_secondary(now, &chapter),
+                Some(Role::Candidate) => self.act_on_answers(now, &chapter),
+                Some(Role::Primary) => self.start_delivery(now, &chapter),
+                None => {}
+            }
+        }
+        !self.chapters_of(topic).any(|(_, replica)| is_pending(replica))
+    }
+
+    /// Whether this node is the home of a chapter's topic, and need not wait for the chapter's
+    /// primary to hand it over.
+    pub(in crate::replicator) fn may_take_over_as_home(
+        &self,
+        chapter: &Chapter,
+        replica: &Replica,
+    ) -> bool {
+        let Some(home) = self.homes.get(&chapter.topic) else { return false };
+        let Stance::Leading(leader) = &home.stance else { return false };
+        let primary = replica.state.term.primary;
+        let is_given_up = home.missing.contains_key(&primary) && !leader.wait.is_awaited(primary);
+        leader.wait.are_all_heard() && (is_given_up || !self.has_other_primary(replica))
+    }
+
+    /// Counts the messages that a node sends after the home has delivered without it.
+    pub(in crate::replicator) fn count_late(
+        &mut self,
+        topic: &TopicName,
+        from: NodeId,
+        count: u64,
+    ) {
+        let home = self.homes.get_mut(topic).filter(|home| home.role().is_home());
+        let missing = home.and_then(|home| home.missing.get_mut(&from));
+        if let Some(missing) = missing.filter(|missing| missing.is_passed_over) {
+            missing.late_messages += count;
+            self.metrics.late_messages += count;
+        }
+    }
+}

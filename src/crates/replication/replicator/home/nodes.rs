@@ -1,0 +1,186 @@
+//! Which nodes take part in homes, and since when they are out of reach.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::{Moment, TopicName};
+
+use super::{Stance, about};
+use crate::Replicator;
+use crate::events::{Leaving, Member};
+use crate::frame::{HOMES_REVISION, HomeStep, Payload, REPLICA_NODES_MAX};
+
+/// The topic of a frame that is about no topic.
+const NODE_TOPIC: &str = "node#ephemeral";
+
+/// A node to which there is no stream.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Absence {
+    since: Moment,
+    /// Whether gossip has reported that it is gone. A node that gossip has never listed may run.
+    is_down: bool,
+    /// Whether it had said that it leaves.
+    has_left: bool,
+}
+
+impl Absence {
+    pub(super) const fn new(since: Moment) -> Self {
+        Self { since, is_down: false, has_left: false }
+    }
+
+    pub(super) fn duration(&self, now: Moment) -> Duration {
+        now.since(self.since)
+    }
+
+    pub(super) const fn is_down(&self) -> bool {
+        self.is_down
+    }
+
+    pub(super) const fn has_left(&self) -> bool {
+        self.has_left
+    }
+
+    pub(super) const fn restart(&mut self, now: Moment) {
+        self.since = now;
+    }
+}
+
+impl Replicator {
+    /// The members that are older builds, and store and deliver their own messages.
+    pub fn members_without_homes(&self) -> Vec<NodeId> {
+        let members = self.members.iter().flat_map(BTreeMap::values);
+        members.filter(|it| !it.speaks_version_4()).map(|it| it.node).collect()
+    }
+
+    pub(super) fn is_older_member(&self, node: NodeId) -> bool {
+        let member = self.members.as_ref().and_then(|members| members.get(&node));
+        member.is_some_and(|it| !it.speaks_version_4()) && !self.knows_homes(node)
+    }
+
+    /// Whether there is a stream to `node`, and it knows the frames about homes.
+    pub(super) fn knows_homes(&self, node: NodeId) -> bool {
+        self.streams.get(&node).is_some_and(|stream| stream.revision >= HOMES_REVISION)
+    }
+
+    /// The nodes for which that is so.
+    pub(super) fn nodes_in_reach(&self) -> Vec<NodeId> {
+        self.streams.keys().copied().filter(|node| self.knows_homes(*node)).collect()
+    }
+
+    /// The nodes that this one takes for alive, as other nodes are told.
+    pub(super) fn living_nodes(&self) -> Vec<NodeId> {
+        let members = self.members.iter().flat_map(BTreeMap::keys).copied();
+        let mut all = BTreeSet::from_iter(members.chain(self.nodes_in_reach()));
+        all.retain(|node| !self.is_older_member(*node));
+        all.into_iter().take(REPLICA_NODES_MAX).collect()
+    }
+
+    /// The nodes that may know a claim, or have messages. Soon after a start, the members of the
+    /// last process are among them.
+    pub(super) fn nodes_to_await(&mut self, now: Moment) -> BTreeSet<NodeId> {
+        let restored = Vec::from_iter(self.homes.restored_members().iter().copied());
+        let mut all = BTreeSet::from_iter(self.living_nodes().into_iter().chain(restored));
+        all.remove(&self.me);
+        for &node in &all {
+            if !self.knows_homes(node) {
+                self.homes.absence(node, now);
+            }
+        }
+        all
+    }
+
+    /// Compares the list of members with the last one, which is still in place.
+    pub(in crate::replicator) fn note_members(
+        &mut self,
+        now: Moment,
+        members: &BTreeMap<NodeId, Member>,
+    ) {
+        // Homes that begin with this process wait for its restored members within this time.
+        if self.members_since.is_some_and(|since| now.since(since) >= self.patience() * 2) {
+            self.homes.forget_restored_members();
+        }
+        if self.members.as_ref() == Some(members) {
+            return;
+        }
+        let before = self.members.clone().unwrap_or_default();
+        for &node in before.keys().filter(|node| !members.contains_key(node)) {
+            if !self.streams.contains_key(&node) {
+                self.homes.absence(node, now).is_down = true;
+            }
+        }
+        for (&node, member) in members {
+            if before.get(&node).is_none_or(|known| known.epoch != member.epoch) {
+                self.homes.end_absence(node); // its stream is about to open
+            }
+        }
+        self.homes.note_change_of_members();
+    }
+
+    /// A node has announced on a new stream that it knows homes. It may have been another's home,
+    /// or have messages, so each home waits for its answer.
+    pub(in crate::replicator) fn node_reached(&mut self, now: Moment, node: NodeId) {
+        self.homes.end_absence(node);
+        if self.is_leaving() {
+            self.tell_of_leaving(node);
+        }
+        for topic in self.homes.topics() {
+            self.homes.mark(&topic);
+            match self.homes.get_mut(&topic).map(|home| &mut home.stance) {
+                Some(Stance::Leading(_)) => self.await_returning(now, &topic, node),
+                Some(Stance::Following(_)) => self.tell(now, &topic, node, HomeStep::Tells),
+                Some(Stance::Asking(Some(wait))) => {
+                    wait.insert(now, node, 0);
+                    self.tell(now, &topic, node, HomeStep::Asks);
+                }
+                Some(Stance::Asking(None)) | None => {}
+            }
+        }
+    }
+
+    /// The stream to a node has ended. `has_left`: the node had said that it leaves.
+    pub(in crate::replicator) fn node_lost(&mut self, now: Moment, node: NodeId, has_left: bool) {
+        let was_member = self.gone.contains_key(&node);
+        let is_down = was_member && self.members.as_ref().is_some_and(|it| !it.contains_key(&node));
+        *self.homes.absence(node, now) = Absence { since: now, is_down, has_left };
+        for topic in self.homes.topics() {
+            self.homes.mark(&topic);
+            let Some(home) = self.homes.get_mut(&topic) else { continue };
+            let is_home = home.claim.is_some_and(|claim| claim.primary == node);
+            match &mut home.stance {
+                Stance::Following(follower) if is_home => follower.lose_stream(),
+                Stance::Leading(leader) => leader.lose_node(node),
+                Stance::Following(_) | Stance::Asking(_) => {}
+            }
+        }
+    }
+
+    /// An operator has reported that a node never returns, so it is not missing either.
+    pub(in crate::replicator) fn node_forgotten(&mut self, node: NodeId) {
+        for topic in self.homes.topics() {
+            if let Some(home) = self.homes.get_mut(&topic) {
+                home.missing.remove(&node);
+            }
+        }
+        self.homes.mark_all();
+    }
+
+    /// Whether this node drains or is about to stop.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.leaving != Leaving::No || self.homes.is_stopping()
+    }
+
+    /// Tells all nodes whether this one leaves, so that no home moves to it.
+    pub(in crate::replicator) fn announce_leaving(&mut self) {
+        for node in self.nodes_in_reach() {
+            self.tell_of_leaving(node);
+        }
+        self.homes.mark_all();
+    }
+
+    fn tell_of_leaving(&mut self, to: NodeId) {
+        if let Ok(topic) = TopicName::new(NODE_TOPIC) {
+            self.send(to, &about(&topic), Payload::Leaving(self.is_leaving()));
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Sends and handles the frames about claims.
+//!
+//! ```text
+//!  a node without a claim    Asks     ->  all nodes, which send Replies
+//!  a node with a new claim   Tells    ->  all nodes, since some may not reach the home
+//!  the home                  Gathers  ->  each node, which replies with Works, and then Answers
+//!  the home                  Confirms ->  a node whose answer it has saved; that node may leave
+//! ```
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::{Moment, TopicName};
+
+use super::{Stance, about, is_greater};
+use crate::Replicator;
+use crate::chapter::Term;
+use crate::frame::{FrameError, HomeStatus, HomeStep, Payload, REPLICA_NODES_MAX};
+
+impl Replicator {
+    /// Sends the claim of a topic to a node.
+    pub(super) fn tell(&mut self, now: Moment, topic: &TopicName, to: NodeId, step: HomeStep) {
+        let Some(home) = self.homes.get(topic).filter(|_| self.knows_homes(to)) else { return };
+        let has_members =
+            matches!(step, HomeStep::Replies | HomeStep::Works { .. } | HomeStep::Answers { .. });
+        let missing = home.missing.keys().copied().take(REPLICA_NODES_MAX);
+        let status = HomeStatus {
+            claim: home.claim.map(Into::into),
+            step,
+            highest_id: home.progress.map_or(0, |progress| progress.highest_id),
+            members: if has_members { self.living_nodes() } else { Vec::new() },
+            missing: missing.collect(),
+        };
+        self.send(to, &about(topic), Payload::Home(status));
+        if matches!(step, HomeStep::Asks | HomeStep::Gathers { .. })
+            && let Some(stream) = self.streams.get_mut(&to)
+        {
+            stream.asked_since.get_or_insert(now);
+        }
+    }
+
+    pub(super) fn tell_all(&mut self, now: Moment, topic: &TopicName, step: HomeStep) {
+        for node in self.nodes_in_reach() {
+            self.tell(now, topic, node, step);
+        }
+    }
+
+    /// Handles the status of another node.
+    pub(in crate::replicator) fn receive_home_status(
+        &mut self,
+        now: Moment,
+        from: NodeId,
+        topic: &TopicName,
+        status: HomeStatus,
+    ) -> Result<(), FrameError> {
+        if status.members.len().max(status.missing.len()) > REPLICA_NODES_MAX {
+            return Err(FrameError::TooLong);
+        }
+        let claim = status.claim.map(Term::from);
+        let Some(home) = self.homes.insert_remote(topic, now) else {
+            self.reply_without_home(from, topic, status);
+            return Ok(());
+        };
+        // A claim that only this node's file has may be outdated, so it is not followed yet.
+        let is_confirmed = matches!(home.stance, Stance::Asking(_)) && home.claim == claim;
+        if let Some(claim) = claim.filter(|it| is_confirmed || is_greater(topic, *it, home.claim)) {
+            self.adopt(now, topic, claim);
+        }
+        let Some(home) = self.homes.get_mut(topic) else { return Ok(()) };
+        let is_same_claim = home.claim == claim;
+        let is_from_home = is_same_claim && claim.is_some_and(|claim| claim.primary == from);
+        match status.step {
+            HomeStep::Asks if self.is_home(topic) => self.await_returning(now, topic, from),
+            HomeStep::Asks => self.tell(now, topic, from, HomeStep::Replies),
+            HomeStep::Replies => self.note_reply(now, topic, from, &status.members),
+            HomeStep::Works { .. } | HomeStep::Answers { .. }
+                if is_same_claim || mutant!(CountsOldAnswer) =>
+            {
+                self.note_work(now, topic, from, &status);
+            }
+            HomeStep::Tells | HomeStep::Gathers { .. } | HomeStep::Confirms if is_from_home => {
+                self.note_request(now, topic, &status);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Notes the reply to this node's question.
+    fn note_reply(&mut self, now: Moment, topic: &TopicName, from: NodeId, members: &[NodeId]) {
+        let me = self.me;
+        let Some(Stance::Asking(Some(wait))) = self.homes.get_mut(topic).map(|it| &mut it.stance)
+        else {
+            return;
+        };
+        wait.end(from);
+        for &node in members {
+            if node != me && !wait.knows(node) && !mutant!(AwaitsOnlyOwnMembers) {
+                wait.resume(now, node, 0);
+            }
+        }
+    }
+
+    /// This node's policies give the topic no home, so it works for itself and nobody must wait for
+    /// it. If it gets the policy later, it asks, and the home then gathers again.
+    fn reply_without_home(&mut self, to: NodeId, topic: &TopicName, status: HomeStatus) {
+        let step = match status.step {
+            HomeStep::Asks => HomeStep::Replies,
+            HomeStep::Gathers { request } => HomeStep::Answers { request },
+            _ => return,
+        };
+        let reply = HomeStatus { step, highest_id: 0, members: self.living_nodes(), ..status };
+        self.send(to, &about(topic), Payload::Home(reply));
+    }
+}

@@ -1,0 +1,276 @@
+//! The topics with homes, and which of them need a review. A topic whose home works costs nothing
+//! until an event concerns it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::{Moment, TopicName};
+
+use super::Home;
+use super::nodes::Absence;
+use crate::Replicator;
+use crate::chapter::Term;
+use crate::home_role::{HomeChange, HomeDuty, HomeRole};
+
+/// Most topics whose homes a node keeps track of because other nodes name them.
+const REMOTE_HOMES_MAX: usize = 1_000_000;
+
+/// Decides which topics need a home.
+pub struct HomePolicy(Box<dyn Fn(&TopicName) -> bool + Send>);
+
+impl HomePolicy {
+    /// A policy that gives a home to the topics for which `needs_home` is true.
+    pub fn new(needs_home: impl Fn(&TopicName) -> bool + Send + 'static) -> Self {
+        Self(Box::new(needs_home))
+    }
+}
+
+impl fmt::Debug for HomePolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("HomePolicy")
+    }
+}
+
+/// What the next process of a node must know about homes.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct SavedHomes {
+    /// The greatest claim of each topic.
+    pub claims: BTreeMap<TopicName, Term>,
+    /// The other members. One of them may become a home while this node is away, and gossip may not
+    /// list it at once after a start.
+    pub members: BTreeSet<NodeId>,
+}
+
+/// All that a node knows about homes.
+#[derive(Debug, Default)]
+pub(crate) struct Homes {
+    policy: Option<HomePolicy>,
+    by_topic: BTreeMap<TopicName, Home>,
+    /// The topics for which something is under way, or due by time.
+    unsettled: BTreeSet<TopicName>,
+    /// The topics that the next review visits.
+    marked: BTreeSet<TopicName>,
+    /// What the last process has saved, as far as it is not used yet.
+    restored: SavedHomes,
+    is_unsaved: bool,
+    /// The nodes that are out of reach.
+    absent: BTreeMap<NodeId, Absence>,
+    /// How often the process has stood still.
+    stalls: u64,
+    /// The last number that a change or a request has got.
+    last_number: u64,
+    /// Whether this node is about to stop.
+    is_stopping: bool,
+    next_sweep: Moment,
+}
+
+impl Homes {
+    /// Returns the topics that have no home any more.
+    pub(super) fn set_policy(&mut self, policy: HomePolicy) -> Vec<TopicName> {
+        self.policy = Some(policy);
+        let ended = Vec::from_iter(self.by_topic.keys().filter(|it| !self.needs_home(it)).cloned());
+        for topic in &ended {
+            self.remove(topic);
+        }
+        ended
+    }
+
+    fn needs_home(&self, topic: &TopicName) -> bool {
+        self.policy.as_ref().is_some_and(|policy| (policy.0)(topic))
+    }
+
+    /// The entry of a topic, which is made if need be. `None`: the topic needs no home.
+    pub(super) fn insert(&mut self, topic: &TopicName, now: Moment) -> Option<&mut Home> {
+        if !self.by_topic.contains_key(topic) && self.needs_home(topic) {
+            let claim = self.restored.claims.remove(topic);
+            self.by_topic.insert(topic.clone(), Home::new(claim, now));
+        }
+        self.mark(topic);
+        let home = self.by_topic.get_mut(topic)?;
+        home.used_at = now;
+        Some(home)
+    }
+
+    /// The same for a topic that another node names.
+    pub(super) fn insert_remote(&mut self, topic: &TopicName, now: Moment) -> Option<&mut Home> {
+        let has_capacity =
+            self.by_topic.len() < REMOTE_HOMES_MAX || self.by_topic.contains_key(topic);
+        if has_capacity { self.insert(topic, now) } else { None }
+    }
+
+    pub(super) fn remove(&mut self, topic: &TopicName) {
+        self.by_topic.remove(topic);
+        self.unsettled.remove(topic);
+        self.is_unsaved = true;
+    }
+
+    pub(super) fn get(&self, topic: &TopicName) -> Option<&Home> {
+        self.by_topic.get(topic)
+    }
+
+    pub(super) fn get_mut(&mut self, topic: &TopicName) -> Option<&mut Home> {
+        self.by_topic.get_mut(topic)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&TopicName, &Home)> {
+        self.by_topic.iter()
+    }
+
+    pub(super) fn topics(&self) -> Vec<TopicName> {
+        self.by_topic.keys().cloned().collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_topic.is_empty()
+    }
+
+    /// Lets the next review visit a topic, if it has a home.
+    pub(crate) fn mark(&mut self, topic: &TopicName) {
+        if self.by_topic.contains_key(topic) && !self.marked.contains(topic) {
+            self.marked.insert(topic.clone());
+        }
+    }
+
+    /// The same for an event that matters only while something is under way.
+    pub(crate) fn mark_if_unsettled(&mut self, topic: &TopicName) {
+        if self.unsettled.contains(topic) {
+            self.mark(topic);
+        }
+    }
+
+    pub(crate) fn mark_unsettled(&mut self) {
+        self.marked.extend(self.unsettled.iter().cloned());
+    }
+
+    pub(crate) fn mark_all(&mut self) {
+        self.marked.extend(self.by_topic.keys().cloned());
+    }
+
+    /// Notes that the claim of a topic has changed.
+    pub(super) fn note_change(&mut self, topic: &TopicName) {
+        self.mark(topic);
+        self.is_unsaved = true;
+    }
+
+    pub(super) fn take_marked(&mut self) -> BTreeSet<TopicName> {
+        std::mem::take(&mut self.marked)
+    }
+
+    pub(super) fn take_mark(&mut self, topic: &TopicName) -> bool {
+        self.marked.remove(topic)
+    }
+
+    pub(crate) fn has_marked(&self) -> bool {
+        !self.marked.is_empty()
+    }
+
+    /// Whether any topic needs another review soon.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.has_marked() || !self.unsettled.is_empty()
+    }
+
+    pub(super) fn set_settled(&mut self, topic: &TopicName, is_settled: bool) {
+        if is_settled {
+            self.unsettled.remove(topic);
+        } else if !self.unsettled.contains(topic) {
+            self.unsettled.insert(topic.clone());
+        }
+    }
+
+    /// A number that this process has not used for a change or a request.
+    pub(super) const fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    pub(super) const fn next_change(
+        &mut self,
+        role: HomeRole,
+        duty: HomeDuty,
+        highest_id: u64,
+    ) -> HomeChange {
+        HomeChange { number: self.next_number(), role, duty, stalls: self.stalls, highest_id }
+    }
+
+    pub(super) const fn stalls(&self) -> u64 {
+        self.stalls
+    }
+
+    /// A process that has stood still knows nothing of how long others have been away.
+    pub(super) fn note_stall(&mut self, now: Moment, stalls: u64) {
+        self.stalls = stalls;
+        for absence in self.absent.values_mut() {
+            absence.restart(now);
+        }
+        self.mark_all();
+    }
+
+    pub(super) const fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+
+    pub(super) const fn begin_stop(&mut self) {
+        self.is_stopping = true;
+    }
+
+    /// Returns `true` once in each `period`.
+    pub(super) fn is_sweep_due(&mut self, now: Moment, period: Duration) -> bool {
+        let is_due = self.next_sweep <= now;
+        if is_due {
+            self.next_sweep = now + period;
+        }
+        is_due
+    }
+
+    /// What is known of a node that is out of reach. Its absence begins now at the latest.
+    pub(super) fn absence(&mut self, node: NodeId, now: Moment) -> &mut Absence {
+        self.absent.entry(node).or_insert_with(|| Absence::new(now))
+    }
+
+    pub(super) fn end_absence(&mut self, node: NodeId) {
+        self.absent.remove(&node);
+    }
+
+    pub(super) fn forget_absent_nodes(&mut self, now: Moment, after: Duration) {
+        self.absent.retain(|_, absence| absence.duration(now) < after);
+    }
+
+    /// The members of the last process, as long as they are worth waiting for.
+    pub(super) const fn restored_members(&self) -> &BTreeSet<NodeId> {
+        &self.restored.members
+    }
+
+    pub(super) fn forget_restored_members(&mut self) {
+        self.is_unsaved |= !std::mem::take(&mut self.restored.members).is_empty();
+    }
+
+    pub(super) fn note_change_of_members(&mut self) {
+        self.is_unsaved |= !self.is_empty();
+        self.mark_all();
+    }
+}
+
+impl Replicator {
+    /// Takes what the last process has saved. Call this before the policy is set.
+    pub fn restore_homes(&mut self, saved: SavedHomes) {
+        self.homes.restored = saved;
+    }
+
+    /// What to save for the next process, if that has changed since the last call.
+    pub fn take_unsaved_homes(&mut self) -> Option<SavedHomes> {
+        let members = self.members.as_ref()?;
+        if !std::mem::take(&mut self.homes.is_unsaved) {
+            return None;
+        }
+        let claims = self.homes.iter().filter_map(|(topic, it)| Some((topic.clone(), it.claim?)));
+        let members = members.keys().chain(self.homes.restored_members()).copied();
+        Some(SavedHomes { claims: claims.collect(), members: members.collect() })
+    }
+
+    /// Notes that the result of [`take_unsaved_homes`](Self::take_unsaved_homes) was not saved.
+    pub const fn homes_not_saved(&mut self) {
+        self.homes.is_unsaved = true;
+    }
+}

@@ -1,0 +1,140 @@
+//! The nodes that a home waits for, or that a node has asked for their claim.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::{Moment, TopicName};
+
+use super::Stance;
+use crate::Replicator;
+
+/// The nodes whose answers are missing.
+#[derive(Debug)]
+pub(super) struct Wait {
+    since: Moment,
+    awaited: BTreeMap<NodeId, Awaited>,
+    /// The nodes that have answered, or are not waited for any more.
+    ended: BTreeSet<NodeId>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Awaited {
+    /// The number of the request. Only an answer with this number counts.
+    request: u64,
+    /// What the node has left to hand over; `None` until it has confirmed the request.
+    left: Option<u64>,
+    /// When the node was asked, or has last made progress.
+    progress_at: Moment,
+}
+
+impl Awaited {
+    /// Whether the node has begun to work on its answer.
+    pub(super) const fn is_heard(&self) -> bool {
+        self.left.is_some()
+    }
+}
+
+impl Wait {
+    pub(super) fn new(now: Moment, nodes: BTreeSet<NodeId>, request: u64) -> Self {
+        let awaited = Awaited { request, left: None, progress_at: now };
+        let awaited = nodes.into_iter().map(|node| (node, awaited)).collect();
+        Self { since: now, awaited, ended: BTreeSet::new() }
+    }
+
+    /// Waits for a node, also if it has answered before.
+    pub(super) fn insert(&mut self, now: Moment, node: NodeId, request: u64) {
+        if self.is_over() {
+            self.since = now;
+        }
+        self.resume(now, node, request);
+    }
+
+    /// The same without a new beginning of the wait.
+    pub(super) fn resume(&mut self, now: Moment, node: NodeId, request: u64) {
+        self.ended.remove(&node);
+        self.awaited.insert(node, Awaited { request, left: None, progress_at: now });
+    }
+
+    /// Whether the wait has ever included a node.
+    pub(super) fn knows(&self, node: NodeId) -> bool {
+        self.awaited.contains_key(&node) || self.ended.contains(&node)
+    }
+
+    pub(super) fn is_awaited(&self, node: NodeId) -> bool {
+        self.awaited.contains_key(&node)
+    }
+
+    /// Notes what a node has left to do for a request.
+    pub(super) fn note_left(&mut self, now: Moment, node: NodeId, request: u64, left: u64) {
+        let awaited = self.awaited.get_mut(&node).filter(|it| it.request == request);
+        if let Some(awaited) = awaited.filter(|it| it.left != Some(left)) {
+            awaited.left = Some(left);
+            awaited.progress_at = now;
+        }
+    }
+
+    /// Stops waiting for a node.
+    pub(super) fn end(&mut self, node: NodeId) -> Option<Awaited> {
+        self.ended.insert(node);
+        self.awaited.remove(&node)
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.awaited.is_empty()
+    }
+
+    /// Whether all awaited nodes know the claim, and have none that is greater.
+    pub(super) fn are_all_heard(&self) -> bool {
+        self.awaited.values().all(Awaited::is_heard)
+    }
+
+    pub(super) fn duration(&self, now: Moment) -> Duration {
+        now.since(self.since)
+    }
+
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.awaited.keys().copied()
+    }
+}
+
+impl Stance {
+    pub(super) fn wait_mut(&mut self) -> Option<&mut Wait> {
+        match self {
+            Self::Asking(wait) => wait.as_mut(),
+            Self::Leading(leader) => Some(leader.wait_mut()),
+            Self::Following(_) => None,
+        }
+    }
+}
+
+impl Replicator {
+    /// Stops waiting for the nodes that have left, are down while the topic has replicas, or have
+    /// used up their time. Returns them.
+    pub(super) fn end_hopeless_waits(
+        &mut self,
+        now: Moment,
+        topic: &TopicName,
+    ) -> BTreeMap<NodeId, Awaited> {
+        let wait = self.homes.get_mut(topic).and_then(|home| home.stance.wait_mut());
+        let mut awaited = wait.map(|wait| wait.awaited.clone()).unwrap_or_default();
+        let patience = self.patience();
+        awaited.retain(|&node, awaited| {
+            if self.knows_homes(node) {
+                return now.since(awaited.progress_at) >= patience;
+            }
+            let absence = *self.homes.absence(node, now);
+            absence.has_left()
+                || absence.duration(now) >= patience
+                || absence.is_down() && self.is_replicated(topic)
+                || self.is_older_member(node)
+                || self.forgotten_nodes.contains(&node)
+        });
+        if let Some(wait) = self.homes.get_mut(topic).and_then(|home| home.stance.wait_mut()) {
+            for &node in awaited.keys() {
+                wait.end(node);
+            }
+        }
+        awaited
+    }
+}
