@@ -120,7 +120,8 @@ impl Decoder {
         }
     }
 
-    /// The words after the parameters of the last `PUB`, `MPUB` or `DPUB`, which nsqd ignores.
+    /// The words after the parameters of the last `PUB`, `MPUB`, `DPUB` or `SUB`, which nsqd
+    /// ignores.
     pub fn words(&self) -> &[u8] {
         &self.words
     }
@@ -176,7 +177,11 @@ impl Decoder {
                         Command::Dpub { topic, delay_ms, body }
                     });
                 }
-                b"SUB" => line.sub(gate)?,
+                b"SUB" => {
+                    let command = line.sub(gate)?;
+                    self.note_words(line.params);
+                    command
+                }
                 b"CLS" => {
                     line.require(gate.state == ClientState::Subscribed)?;
                     Command::Cls

@@ -22,6 +22,9 @@ impl PublishFailure {
     /// The end of a reason over TCP, if a disk has failed before the publish was stored.
     pub const NOT_STORED: &str = "; nothing was stored";
 
+    /// The end of a reason over TCP, if the topic has a home that has not taken the publish.
+    pub const NO_OTHER_NODE: &str = "; nothing was stored, and no other node can store it";
+
     /// Classifies the error frame with which a node has answered a publish.
     pub fn of_frame(error: &ClientError) -> Self {
         if !matches!(error.code, Code::PubFailed | Code::MpubFailed | Code::DpubFailed) {
@@ -31,6 +34,7 @@ impl PublishFailure {
         match detail.split_once(" failed ").map_or("", |(_, reason)| reason) {
             reason if reason.ends_with(Self::MAY_BE_STORED) => Self::Unclear,
             reason if reason.ends_with(Self::NOT_STORED) => Self::Unavailable,
+            reason if reason.ends_with(Self::NO_OTHER_NODE) => Self::Refused,
             "exiting" | "-max-disk-bytes is full" => Self::Unavailable,
             reason if reason.starts_with("draining") => Self::Unavailable,
             // Older builds have the same words for a failed write and a failed sync. Only a lack of
@@ -49,6 +53,7 @@ impl PublishFailure {
             (400..500, _) => Self::Refused,
             (503, "DRAINING" | "EXITING") => Self::Unavailable,
             (503, "NOT_ENOUGH_REPLICAS" | "MAY_BE_STORED" | "NODE_UNREACHABLE") => Self::Unclear,
+            (503, "HOME_UNAVAILABLE") => Self::Refused,
             (503, _) if has_retry_after => Self::Unavailable,
             (503, "QUEUE_FULL" | "NODES_NEED_UPGRADE") => Self::Refused,
             _ => Self::Unclear,

@@ -158,6 +158,8 @@ pub(crate) struct Port {
     pub(crate) registry: Option<Arc<Registry>>,
     /// `None`: the port serves this node's messages alone.
     pub(crate) gateway: Option<Arc<Gateway>>,
+    /// Opens legs for consumers whose topic has its home at another node; `None`: they get none.
+    pub(crate) to_homes: Option<Arc<Gateway>>,
     /// The gateway's client that a leg in memory stands for.
     pub(crate) behind: Option<Arc<Client>>,
 }
@@ -166,7 +168,7 @@ impl Port {
     pub(crate) fn of_node(registry: &Arc<Registry>, options: Arc<SessionOptions>) -> Self {
         let clock = registry.clock();
         let registry = Some(Arc::clone(registry));
-        Self { clock, options, registry, gateway: None, behind: None }
+        Self { clock, options, registry, gateway: None, to_homes: None, behind: None }
     }
 }
 

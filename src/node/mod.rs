@@ -1,9 +1,11 @@
 //! The node: sockets, clocks and tasks around the cores, with their start and their ordered stop.
 //!
-//! It has six areas. `tcp` and `http` serve clients, `lookup` tells them where topics are,
-//! `gateway` reaches the other nodes for them, `replication` keeps replicas elsewhere, and `upkeep`
-//! does the regular work. All reach the topics through the [`Registry`].
+//! It has seven areas. `tcp` and `http` serve clients, `lookup` tells them where topics are,
+//! `gateway` reaches the other nodes for them, `forward` takes their publishes to a topic's home,
+//! `replication` keeps replicas elsewhere, and `upkeep` does the regular work. All reach the topics
+//! through the [`Registry`].
 
+mod forward;
 mod gateway;
 pub(crate) mod http;
 mod listener;

@@ -20,6 +20,7 @@ use grapevine_storage::{
 use tokio::sync::{Notify, Semaphore};
 use tracing::info;
 
+use super::forward::Forwarder;
 use super::lookup::cluster::ClusterLink;
 use super::replication::{Replication, ReplicationOptions};
 use super::tcp::client::Client;
@@ -90,6 +91,7 @@ pub struct Registry {
     pub(crate) active: ActiveTopics,
     pub(crate) is_fsync: bool,
     pub(crate) replication: Replication,
+    pub(crate) forwarder: Forwarder,
     pub(crate) policies: PolicyStore,
     pub(crate) pauses: ClusterPauses,
     pub(crate) disk_space: DiskSpace,
@@ -129,6 +131,7 @@ impl Registry {
             ids,
             health: Health::default(),
             drain: Drain::default(),
+            forwarder: Forwarder::default(),
             policies: PolicyStore::default(),
             pauses: ClusterPauses::default(),
             disk_space: DiskSpace::default(),

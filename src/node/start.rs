@@ -32,7 +32,7 @@ use super::tcp::upgrade::Tls;
 use super::upkeep::health::Task;
 use super::upkeep::policies::{self, PolicyFile};
 use super::upkeep::{alone, checkpointer, dead_letters, drain, neighbours, statsd};
-use super::{http, replication};
+use super::{forward, http, replication};
 use crate::import::{self, ImportError, ImportLimits};
 
 /// Maximum time for clients' tasks to return their messages when the node stops.
@@ -304,11 +304,15 @@ fn serve(
     tasks: &mut Tasks<()>,
 ) {
     let options = &node.options;
+    if (tls.is_some() || auth.is_some()) && options.gossip.key_file.is_empty() {
+        node.registry.forwarder.warn_of_clear_text();
+    }
     let session = session_options(options, tls, auth);
     let handles = &node.registry.handles;
     if let Some(listener) = listeners.tcp {
         info!(address = listener.address(), "TCP: listening");
-        let port = Port::of_node(&node.registry, Arc::clone(&session));
+        let to_homes = Some(Arc::clone(&node.gateway));
+        let port = Port { to_homes, ..Port::of_node(&node.registry, Arc::clone(&session)) };
         tasks.spawn(listener::serve(listener, port, Arc::clone(handles), stopped.clone()));
     }
     let gateway = Arc::clone(&node.gateway);
@@ -349,6 +353,7 @@ fn start_upkeep(
     tasks.spawn(replication::run(Arc::clone(registry), streams));
     tasks.spawn(super::upkeep::export::gather(Arc::clone(registry)));
     tasks.spawn(replication::renew_lease(Arc::clone(registry)));
+    tasks.spawn(forward::run(Arc::clone(registry)));
     tasks.spawn(replication::scrub(Arc::clone(registry)));
     if !registry.is_fsync {
         tasks.spawn(checkpointer::run_syncs(Arc::clone(registry), sync_timeout));

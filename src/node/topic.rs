@@ -72,6 +72,7 @@ pub(crate) use self::group_sync::{GroupSync, QuickSyncs};
 pub(crate) use self::keys::push_with_keys;
 pub(crate) use self::metrics::TopicMetrics;
 pub(crate) use self::owner::Owner;
+pub(crate) use self::publisher::Source;
 pub(crate) use self::replay::{SeekError, SeekRequest};
 pub use self::store_error::StoreError;
 
@@ -203,7 +204,7 @@ impl Topic {
     ///
     /// [`StoreError`]; nothing was stored. The node's health has disk errors too.
     pub fn publish(self: &Arc<Self>, batch: &mut Batch, now: Now) -> Result<Stored, StoreError> {
-        Publisher::new(self).publish(batch, now)
+        Publisher::new(self).publish(Source::Publisher, batch, now)
     }
 
     /// As [`publish`](Self::publish), but waits as a task. If the future is dropped, the batch may
@@ -212,7 +213,7 @@ impl Topic {
         self: &Arc<Self>,
         batch: &mut Batch,
     ) -> impl Future<Output = Result<Stored, StoreError>> {
-        self.publishes.commit(self, batch)
+        self.commit_from(Source::Publisher, batch)
     }
 
     /// Publishes, and waits for all that an `OK` promises.

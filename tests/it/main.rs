@@ -19,6 +19,7 @@ mod forwarders;
 mod gateway;
 mod gossip_keys;
 mod handles;
+mod homes;
 mod http;
 mod http_auth;
 mod import;

@@ -14,7 +14,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::{
-    Frame, RawClient, command_of, eventually, eventually_ok, get, is_reference, post, run_to_exit,
+    Frame, RawClient, command_of, eventually, eventually_ok, get, is_reference, policy, post,
+    request, run_to_exit,
 };
 
 /// Set in the process that has a namespace of its own.
@@ -204,13 +205,18 @@ fn delivered_chapters(nodes: &[Node]) -> Vec<String> {
     delivered
 }
 
-#[test]
-fn both_sides_of_a_partition_go_on_and_lose_nothing() {
+/// Runs the test `name` again in a namespace of its own, where it runs `test`.
+fn in_own_network(name: &str, test: fn()) {
     if is_reference() {
         return;
     }
     if std::env::var_os(INSIDE).is_some() {
-        return split_and_heal();
+        ip("link set lo up");
+        for bridge in ["whole", "part"] {
+            ip(&format!("link add {bridge} type bridge"));
+            ip(&format!("link set {bridge} up"));
+        }
+        return test();
     }
     let mut bridge = in_own_namespace("ip");
     bridge.args(["link", "add", "bridge", "type", "bridge"]);
@@ -221,20 +227,44 @@ fn both_sides_of_a_partition_go_on_and_lose_nothing() {
     }
     let program = std::env::current_exe().expect("this program");
     let mut again = in_own_namespace(program.to_str().expect("a path in UTF-8"));
-    let name = "partition::both_sides_of_a_partition_go_on_and_lose_nothing";
-    again.args(["--exact", name, "--nocapture"]).env(INSIDE, "1");
+    again.args(["--exact", &format!("partition::{name}"), "--nocapture"]).env(INSIDE, "1");
     let output = again.output().expect("unshare runs");
     let text =
         [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
     assert!(output.status.success(), "{}", text.join("\n"));
 }
 
-fn split_and_heal() {
-    ip("link set lo up");
-    for bridge in ["whole", "part"] {
-        ip(&format!("link add {bridge} type bridge"));
-        ip(&format!("link set {bridge} up"));
+#[test]
+fn a_publish_goes_through_a_third_node_while_the_link_to_its_home_is_cut() {
+    let name = "a_publish_goes_through_a_third_node_while_the_link_to_its_home_is_cut";
+    in_own_network(name, cut_one_link);
+}
+
+fn cut_one_link() {
+    let home = Node::start(1);
+    let once = policy("once = '10m'");
+    let answer = request(&home.http(), "PUT", "/config/policy", &[], once.as_bytes());
+    assert_eq!(answer.expect("an answer").status, 200);
+    home.post_ok("/pub?topic=t", "first");
+    let nodes = [home, Node::start(2), Node::start(3)];
+    wait_for_members(&nodes, 3);
+    nodes[1].post_ok("/pub?topic=t", "directly");
+    // Two isolated ports of a bridge reach all others, but not each other.
+    for port in ["c1", "c2"] {
+        ip(&format!("link set {port} type bridge_slave isolated on"));
     }
+    eventually(WAIT_MAX, "a publish gets OK", || {
+        post(&nodes[1].http(), "/pub?topic=t", b"around").is_ok_and(|it| it.status == 200)
+    });
+    assert_eq!(nodes[0].json("/stats?format=json&topic=t")["topics"][0]["depth"], 3);
+}
+
+#[test]
+fn both_sides_of_a_partition_go_on_and_lose_nothing() {
+    in_own_network("both_sides_of_a_partition_go_on_and_lose_nothing", split_and_heal);
+}
+
+fn split_and_heal() {
     let nodes: Vec<Node> = (1..=NODES).map(Node::start).collect();
     wait_for_members(&nodes, NODES);
     for node in &nodes {

@@ -1,7 +1,7 @@
-//! Streams at the gossip address that carry replication, policies or backlogs, not gossip.
+//! Streams at the gossip address for replication, policies, backlogs or forwarding, not gossip.
 //!
 //! ```text
-//! opener    "gvcp", "plcy" or "bklg" | greeting | frame, ...
+//! opener    "gvcp", "plcy", "bklg" or "frwd" | greeting | frame, ...
 //! acceptor  greeting | frame, ...
 //! ```
 //! Gossip's streams begin with the length of a frame, so their first byte is 0. The greeting is
@@ -36,6 +36,9 @@ pub const POLICIES: [u8; 4] = *b"plcy";
 
 /// First bytes of a stream that tells how many messages a node has.
 pub const BACKLOG: [u8; 4] = *b"bklg";
+
+/// First bytes of a stream that forwards publishes to the homes of their topics.
+pub const FORWARDING: [u8; 4] = *b"frwd";
 
 /// Largest frame, with its envelope.
 pub const FRAME_BYTES_MAX: usize = message::FRAME_BYTES_MAX;

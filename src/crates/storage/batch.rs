@@ -198,6 +198,11 @@ impl Batch {
         self.is_divisible = true;
     }
 
+    /// See [`make_divisible`](Self::make_divisible).
+    pub fn is_divisible(&self) -> bool {
+        self.is_divisible
+    }
+
     /// Notes that the messages only move within a queue, so that no limit refuses them.
     pub fn make_exempt(&mut self) {
         self.is_exempt = true;

@@ -15,6 +15,7 @@ use grapevine_protocol::documents::{
     ChannelsDocument, Member, MembersDocument, NodeProducer, NodesDocument, TopicsDocument,
 };
 use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::HomeRole;
 use parking_lot::Mutex;
 use rand::seq::SliceRandom as _;
 use tokio::sync::{mpsc, watch};
@@ -139,26 +140,7 @@ impl Directory {
     /// Calls `report` with the topic's nodes whenever they may have changed. Never returns.
     async fn follow(&self, topic: &TopicName, report: impl Fn(Vec<String>)) {
         match &self.source {
-            Source::Gossip(registry) => loop {
-                let watch = registry.cluster().handle().watch(topic);
-                let found = registry.cluster().view().lookup(topic).unwrap_or_default().producers;
-                let count = found.len();
-                let has_topic = registry.existing_topic(topic).is_some();
-                let mut nodes = Vec::from_iter(self.others(found).into_iter().map(|it| it.tcp));
-                // The own node announces a topic before it has made all of its channels.
-                let is_coming = nodes.len() < count && !has_topic;
-                nodes.sort_unstable();
-                nodes.extend(has_topic.then(|| OWN.to_owned()));
-                report(nodes);
-                let changed = async {
-                    let Some(mut watch) = watch else { return std::future::pending().await };
-                    if !watch.changed().await {
-                        std::future::pending().await
-                    }
-                };
-                let pause = if is_coming { CHECK_INTERVAL / 200 } else { CHECK_INTERVAL };
-                let _ = tokio::time::timeout(pause, changed).await;
-            },
+            Source::Gossip(registry) => self.follow_gossip(registry, topic, report).await,
             Source::Lookups { lookups, named } => {
                 let lookups = lookups.all();
                 let options = Arc::new(super::program::lookup_options());
@@ -186,11 +168,49 @@ impl Directory {
         }
     }
 
-    /// The other nodes that have a topic according to gossip, sorted by address.
+    async fn follow_gossip(
+        &self,
+        registry: &Registry,
+        topic: &TopicName,
+        report: impl Fn(Vec<String>),
+    ) {
+        loop {
+            let watch = registry.cluster().handle().watch(topic);
+            let mut roles = registry.existing_topic(topic).map(|topic| topic.watch_home());
+            let role = roles.as_mut().map(|roles| *roles.borrow_and_update());
+            let found = registry.cluster().view().lookup(topic).unwrap_or_default().producers;
+            let count = found.len();
+            let others = self.others(found);
+            // The own node announces a topic before it has made all of its channels.
+            let is_coming = others.len() < count && role.is_none();
+            let others = delivering(registry, role.unwrap_or_default(), others);
+            let mut nodes = Vec::from_iter(others.into_iter().map(|peer| peer.tcp));
+            nodes.sort_unstable();
+            let delivers_here = role.is_some_and(|role| role == HomeRole::NoHome || role.is_home());
+            nodes.extend(delivers_here.then(|| OWN.to_owned()));
+            report(nodes);
+            let nodes_changed = async { watch?.changed().await.then_some(()) };
+            let role_changed = async { roles?.changed().await.ok() };
+            let pause = if is_coming { CHECK_INTERVAL / 200 } else { CHECK_INTERVAL };
+            tokio::select! {
+                Some(()) = nodes_changed => {}
+                Some(()) = role_changed => {}
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    /// The other nodes that may deliver messages of a topic, sorted by address.
     pub(crate) fn peers_of(&self, topic: &str) -> Vec<Peer> {
         let Source::Gossip(registry) = &self.source else { return Vec::new() };
         let found = registry.cluster().view().lookup(topic).unwrap_or_default();
-        self.others(found.producers)
+        delivering(registry, self.home_role(topic), self.others(found.producers))
+    }
+
+    /// What the own node does for a topic. Without a node, or without the topic, no home is known.
+    pub(crate) fn home_role(&self, topic: &str) -> HomeRole {
+        let Source::Gossip(registry) = &self.source else { return HomeRole::NoHome };
+        registry.existing_topic(topic).map(|topic| topic.home_role()).unwrap_or_default()
     }
 
     /// The other nodes that take messages, the nearest first.
@@ -305,6 +325,21 @@ impl Directory {
         if !topic.is_ephemeral() && !channel.is_ephemeral() {
             let query = format!("topic={}&channel={}", escaped(topic), escaped(channel));
             lookups.tell(&format!("/channel/create?{query}")).await;
+        }
+    }
+}
+
+/// The other nodes that may deliver a topic's messages: its home, or else all that `have_topic`.
+fn delivering(registry: &Registry, role: HomeRole, have_topic: Vec<Peer>) -> Vec<Peer> {
+    match role {
+        HomeRole::NoHome => have_topic,
+        HomeRole::Follows(home) => {
+            let members = registry.cluster().handle().members().into_iter();
+            let records = members.filter(|member| member.node == home).filter_map(|it| it.record);
+            records.map(|record| Peer::of(&record.producer)).collect()
+        }
+        HomeRole::Unknown | HomeRole::Gathers | HomeRole::StoresOnly | HomeRole::Serves => {
+            Vec::new()
         }
     }
 }

@@ -3,6 +3,9 @@
 //! The client never has more messages than its RDY, and never two with one id. A message waits here
 //! if its credit was withdrawn while it was under way, or if the client has its id from another
 //! node, as happens with stock nsqds. It is requeued after a quarter of its timeout.
+//!
+//! The leg to a home at a node's own port is the exception: it acts as a direct connection, on
+//! which a message may cross a lower RDY. Waiting here would block the message's key.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -61,6 +64,8 @@ pub(super) struct InFlightTable {
     /// The client's RDY.
     ready: usize,
     is_closing: bool,
+    /// Whether a message is delivered even if its credit was withdrawn while it was under way.
+    passes_late: bool,
     delivered: FxHashMap<MessageId, Delivered>,
     /// Number of delivered messages whose nodes are gone.
     lost: usize,
@@ -78,6 +83,7 @@ impl InFlightTable {
             credits: Credits::new(VISIT),
             ready: 0,
             is_closing: false,
+            passes_late: false,
             delivered: FxHashMap::default(),
             lost: 0,
             next_timeout: Moment::MAX,
@@ -85,6 +91,11 @@ impl InFlightTable {
             timeout,
             timeout_max,
         }
+    }
+
+    /// Delivers messages that were under way when the client lowered its RDY.
+    pub(super) const fn pass_late_messages(&mut self) {
+        self.passes_late = true;
     }
 
     pub(super) fn opened(&mut self, node: NodeId, terms: Terms) {
@@ -122,6 +133,7 @@ impl InFlightTable {
     /// Delivers nothing more. Waiting messages go back.
     pub(super) const fn end(&mut self) {
         self.ready = 0;
+        self.passes_late = false;
         self.is_closing = true;
     }
 
@@ -253,6 +265,7 @@ impl InFlightTable {
 
     fn has_credit_for(&self, waiting: &Waiting) -> bool {
         match self.delivered.get(&waiting.message.id).map(|delivered| delivered.source) {
+            None | Some(Source::Lost { has_replicas: true }) if self.passes_late => true,
             None => self.delivered.len() < self.ready,
             // The client still has the lost one, so no other message may take its credit.
             Some(Source::Lost { has_replicas: true }) => self.delivered.len() <= self.ready,
@@ -272,7 +285,10 @@ impl InFlightTable {
             debug_assert_eq!(replaced.source, Source::Lost { has_replicas: true });
             self.lost -= 1;
         }
-        debug_assert!(self.delivered.len() <= self.ready, "a delivery beyond RDY");
+        debug_assert!(
+            self.passes_late || self.delivered.len() <= self.ready,
+            "a delivery beyond RDY"
+        );
         step(Step::Deliver(message));
     }
 
@@ -348,6 +364,16 @@ mod tests {
             (vec![], at(1_000))
         );
         assert_eq!(settle(&mut in_flight_table, 1_000), [Step::GiveBack(0, ID(1))]);
+    }
+
+    #[test]
+    fn on_the_leg_to_a_home_a_message_may_cross_a_lower_rdy() {
+        let mut in_flight_table = in_flight_table(1);
+        in_flight_table.pass_late_messages();
+        in_flight_table.set_ready(0);
+        assert!(arrive(&mut in_flight_table, 0, 1));
+        in_flight_table.end();
+        assert!(!arrive(&mut in_flight_table, 0, 2));
     }
 
     #[test]

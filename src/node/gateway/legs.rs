@@ -3,9 +3,11 @@
 //! The client's own task polls them, and only while its output is not full. So a client that does
 //! not read holds the nodes back through TCP.
 
+mod open;
+
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -19,7 +21,8 @@ use grapevine_protocol::{ChannelName, ClientError, Moment, TopicName, Verb, requ
 use tokio::time::{Sleep, sleep, timeout};
 use tracing::debug;
 
-use super::directory::{Listed, OWN};
+use self::open::{Event, SubAnswers};
+use super::directory::OWN;
 use super::in_flight_table::{InFlightTable, Step};
 use super::metrics::GaugeShare;
 use super::{Connected, Gateway, Purpose};
@@ -38,25 +41,16 @@ const OUTPUT_BYTES_MAX: usize = 128 * 1024;
 /// A leg to a node that the directory lacks ends after this time without a message.
 const UNLISTED_IDLE_MAX: Duration = Duration::from_secs(5);
 
-/// The sources of addresses in [`Nodes`]: the directory, and the own node for a new topic.
-const LISTED: usize = 0;
-const FOUNDING: usize = 1;
+/// The word after `SUB topic channel` with which a leg asks a node for its own messages alone.
+pub(crate) const NODE_SCOPE: &[u8] = b"scope=node";
 
-enum Event {
-    Listed(Listed),
-    Opened(String, Box<Result<Connected, LegError>>),
-    Stopping,
-}
-
-/// How the nodes have answered SUB so far.
-#[derive(Default)]
-enum SubAnswers {
-    #[default]
-    None,
-    /// All have refused. This is the first refusal.
-    AllRefused(ClientError),
-    /// At least one has accepted, or could not be reached.
-    NotAllRefused,
+/// Which nodes a client gets legs to.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Reach {
+    /// All that deliver its topic. It is a client of a gateway's port.
+    Cluster,
+    /// The topic's home. It is subscribed at the own node too.
+    Home,
 }
 
 struct Leg {
@@ -74,8 +68,9 @@ struct Counted {
     waiting: GaugeShare,
 }
 
-/// The subscription of a gateway's client.
+/// The subscription of a client at other nodes.
 pub(crate) struct Legs {
+    reach: Reach,
     gateway: Arc<Gateway>,
     dialer: Dialer,
     topic: TopicName,
@@ -103,11 +98,11 @@ pub(crate) struct Legs {
 }
 
 impl Legs {
-    /// Runs SUB: returns when all nodes have answered, or after a second. Slow ones join later.
+    /// Runs SUB at a gateway's port.
     ///
     /// # Errors
     ///
-    /// Every node refuses.
+    /// Those of [`subscribed`](Self::subscribed).
     pub(crate) async fn open(
         gateway: &Arc<Gateway>,
         client: &Arc<Client>,
@@ -115,8 +110,35 @@ impl Legs {
         topic: TopicName,
         channel: ChannelName,
     ) -> Result<Self, ClientError> {
+        let mut legs = Self::new(Reach::Cluster, gateway, client, secret, topic, channel);
+        legs.subscribed().await?;
+        Ok(legs)
+    }
+
+    /// One leg that follows the topic's home, for a client that is subscribed at the own node.
+    pub(crate) fn to_home(
+        gateway: &Arc<Gateway>,
+        client: &Arc<Client>,
+        secret: &[u8],
+        topic: TopicName,
+        channel: ChannelName,
+    ) -> Self {
+        let mut legs = Self::new(Reach::Home, gateway, client, secret, topic, channel);
+        legs.in_flight_table.pass_late_messages();
+        legs
+    }
+
+    fn new(
+        reach: Reach,
+        gateway: &Arc<Gateway>,
+        client: &Arc<Client>,
+        secret: &[u8],
+        topic: TopicName,
+        channel: ChannelName,
+    ) -> Self {
         let metrics = &gateway.metrics;
         let mut legs = Self {
+            reach,
             gateway: Arc::clone(gateway),
             dialer: gateway.dialer(client, secret, Purpose::Consume).with_ready_notifications(),
             nodes: Nodes::new(&[], RETRY_MAX),
@@ -146,33 +168,53 @@ impl Legs {
             channel,
         };
         legs.take_event(Event::Listed(gateway.directory.watch(&legs.topic)));
+        legs
+    }
+
+    /// Returns when all nodes have answered SUB, or after a second. Slow ones join later.
+    ///
+    /// # Errors
+    ///
+    /// Every node refuses.
+    pub(crate) async fn subscribed(&mut self) -> Result<(), ClientError> {
         let opened = poll_fn(|cx| {
-            legs.poll_nodes(cx);
-            if legs.is_listed && legs.opening == 0 { Poll::Ready(()) } else { Poll::Pending }
+            self.poll_nodes(cx);
+            if self.is_listed && self.opening == 0 { Poll::Ready(()) } else { Poll::Pending }
         });
         let is_complete = timeout(PATIENCE, opened).await.is_ok();
-        match std::mem::take(&mut legs.sub_answers) {
+        match std::mem::take(&mut self.sub_answers) {
             SubAnswers::AllRefused(refusal) if is_complete => Err(refusal),
-            SubAnswers::None if legs.opening == 0 => {
-                let registered = gateway.directory.register(&legs.topic, &legs.channel);
+            SubAnswers::None if self.opening == 0 => {
+                let registered = self.gateway.directory.register(&self.topic, &self.channel);
                 let _ = timeout(PATIENCE, registered).await;
-                Ok(legs)
+                Ok(())
             }
-            _ => Ok(legs),
+            _ => Ok(()),
+        }
+    }
+
+    /// Takes the client's RDY.
+    pub(crate) fn set_ready(&mut self, count: u64) {
+        if !self.is_closing {
+            self.in_flight_table.set_ready(usize::try_from(count).unwrap_or(usize::MAX));
         }
     }
 
     /// Passes the client's answers on. Writes an error for each message that it does not have, and
-    /// returns whether there was one.
+    /// returns whether there was one. Beside a subscription at the own node, RDY and the answers
+    /// about other messages stay in `answers`.
     pub(crate) fn answer(&mut self, answers: &mut Vec<Answer>, output: &mut BytesMut) -> bool {
         let now = self.gateway.clock.moment();
         let before = output.len();
-        for answer in answers.drain(..) {
+        answers.retain(|&answer| {
+            let is_shared = self.reach == Reach::Home;
+            if is_shared && answer.message().is_some_and(|id| !self.in_flight_table.has(id)) {
+                return true;
+            }
             let (verb, id, node) = match answer {
-                Answer::Ready(_) if self.is_closing => continue,
                 Answer::Ready(count) => {
-                    self.in_flight_table.set_ready(usize::try_from(count).unwrap_or(usize::MAX));
-                    continue;
+                    self.set_ready(count);
+                    return is_shared;
                 }
                 Answer::Finish(id) => (Verb::Fin, id, self.in_flight_table.answered(id, now)),
                 Answer::Requeue(id, _) => (Verb::Req, id, self.in_flight_table.answered(id, now)),
@@ -188,7 +230,8 @@ impl Legs {
                 (Some(to), Answer::Touch(_)) => request::touch(to, id),
                 (Some(to), _) => request::fin(to, id),
             }
-        }
+            false
+        });
         output.len() > before
     }
 
@@ -204,10 +247,18 @@ impl Legs {
     pub(crate) fn turn(&mut self, output: &mut BytesMut) -> bool {
         let waker = Waker::from(Arc::clone(&self.client.wake));
         let has_more = self.poll(&mut Context::from_waker(&waker), output);
-        if self.is_stopping && self.are_closed() && !self.in_flight_table.has_any_of(None) {
+        // The client of a node's own port may still hold messages of that node.
+        if self.reach == Reach::Cluster && self.is_stopping && self.is_over() {
             self.client.wake.close();
         }
         has_more
+    }
+
+    /// Whether the legs are closing, and the client has answered their messages. A stop also waits
+    /// for those that are under way, so that it causes no redeliveries.
+    pub(crate) fn is_over(&self) -> bool {
+        let has_all = self.are_closed() || !self.is_stopping;
+        self.is_closing && has_all && !self.in_flight_table.has_any_of(None)
     }
 
     /// Returns when `output` has the errors about earlier commands, so that the response to the
@@ -250,7 +301,8 @@ impl Legs {
         });
     }
 
-    fn begin_closing(&mut self) {
+    /// Asks the nodes for no more messages.
+    pub(crate) fn begin_closing(&mut self) {
         if !std::mem::replace(&mut self.is_closing, true) {
             self.in_flight_table.close();
             for leg in self.legs.values_mut() {
@@ -356,7 +408,7 @@ impl Legs {
         // cluster.
         self.in_flight_table.lost(id, leg.to.terms.rings);
         self.nodes.ended(node, now, rand::random());
-        if node == OWN {
+        if node == OWN && leg.is_listed {
             self.client.wake.close(); // the channel was deleted: a direct client is closed too
         }
     }
@@ -376,104 +428,6 @@ impl Legs {
         if self.armed < Moment::MAX && self.timer.as_mut().poll(cx).is_ready() {
             self.armed = Moment::MAX;
             cx.waker().wake_by_ref();
-        }
-    }
-
-    /// Takes the updates about nodes, and begins to open the legs that are due.
-    fn poll_nodes(&mut self, cx: &mut Context<'_>) {
-        loop {
-            let now = self.gateway.clock.moment();
-            for node in self.nodes.take_due(now) {
-                let gateway = Arc::clone(&self.gateway);
-                let dialer = self.dialer.clone();
-                let topic = self.topic.clone();
-                let channel = self.channel.clone();
-                let client = Arc::clone(&self.client);
-                self.opening += 1;
-                self.events.spawn(async move {
-                    let subscribed = async {
-                        let mut to = match node == OWN {
-                            true => gateway.connect_own(&dialer, &client).await?,
-                            false => gateway.connect(&dialer, &node).await?,
-                        };
-                        request::sub(to.wire.commands(), &topic, &channel);
-                        to.wire.answer().await.map(|_| to)
-                    };
-                    let opened = Box::new(subscribed.await);
-                    Event::Opened(node, opened)
-                });
-            }
-            let Poll::Ready(Some(Ok(event))) = pin!(self.events.join_next()).poll(cx) else {
-                return;
-            };
-            self.take_event(event);
-        }
-    }
-
-    fn take_event(&mut self, event: Event) {
-        match event {
-            Event::Listed(mut listed) => {
-                let nodes = listed.borrow_and_update().clone();
-                if let Some(nodes) = nodes {
-                    self.list(&nodes);
-                }
-                let mut stop = self.gateway.stop.subscribe();
-                self.events.spawn(async move {
-                    tokio::select! {
-                        Ok(()) = listed.changed() => Event::Listed(listed),
-                        _ = stop.wait_for(|stop| *stop) => Event::Stopping,
-                    }
-                });
-            }
-            Event::Opened(node, opened) => {
-                self.opening -= 1;
-                match *opened {
-                    Ok(to) => self.add(to),
-                    Err(error) => self.failed(&node, &error),
-                }
-            }
-            Event::Stopping => {
-                self.is_stopping = true;
-                self.begin_closing();
-            }
-        }
-    }
-
-    fn list(&mut self, nodes: &[String]) {
-        let is_first = !std::mem::replace(&mut self.is_listed, true);
-        if is_first && nodes.is_empty() && self.gateway.own.is_some() {
-            self.nodes.found(FOUNDING, &[OWN.to_owned()]);
-        }
-        self.nodes.found(LISTED, nodes);
-        for leg in self.legs.values_mut() {
-            let address = &**leg.to.wire.address();
-            leg.is_listed = address == OWN || nodes.iter().any(|node| node == address);
-        }
-    }
-
-    fn add(&mut self, mut to: Connected) {
-        self.sub_answers = SubAnswers::NotAllRefused;
-        if self.is_closing {
-            request::cls(to.wire.commands());
-        }
-        let active_at = self.gateway.clock.moment();
-        self.last_id += 1;
-        self.in_flight_table.opened(self.last_id, to.terms);
-        self.legs.insert(self.last_id, Leg { to, is_listed: true, is_closed: false, active_at });
-    }
-
-    fn failed(&mut self, node: &str, error: &LegError) {
-        self.nodes.ended(node, self.gateway.clock.moment(), rand::random());
-        if !super::relay::is_refusal(error) {
-            debug!(%error, "cannot open a gateway connection to a node");
-            self.sub_answers = SubAnswers::NotAllRefused;
-            return;
-        }
-        self.gateway.metrics.refused(node, &error.cause());
-        if matches!(self.sub_answers, SubAnswers::None) {
-            let passed = ClientError::parse(&error.cause());
-            let refusal = passed.unwrap_or_else(|| ClientError::sub_failed(error));
-            self.sub_answers = SubAnswers::AllRefused(refusal);
         }
     }
 }

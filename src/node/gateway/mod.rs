@@ -20,7 +20,8 @@
 //! Nothing is fetched ahead of RDY, because it would age here while other consumers are idle.
 //!
 //! Every node has a [`Gateway`], with or without its ports. `grapevine gateway` has one and no
-//! topics.
+//! topics. If a topic has a home, a node lists only that. A consumer at the node's own port then
+//! gets a leg too (`tcp/session/home.rs`).
 
 pub(super) mod answer_times;
 mod deliveries;
@@ -215,7 +216,8 @@ impl Gateway {
         info!(address = listener.address(), "gateway TCP: listening");
         let registry = self.registry().cloned();
         let gateway = Some(Arc::clone(self));
-        let port = Port { clock: self.clock, options, registry, gateway, behind: None };
+        let port =
+            Port { clock: self.clock, options, registry, gateway, to_homes: None, behind: None };
         tasks.spawn(listener::serve(listener, port, self.handles(), self.stop.subscribe()));
     }
 
@@ -264,8 +266,11 @@ impl Gateway {
         let wants_tls = !own.tls_root_ca_file.is_empty()
             || own.tls_required != TlsRequired::No
             || !secret.is_empty();
+        // The client may itself be a leg of a standalone gateway.
+        let origin =
+            if settings.origin.is_empty() { &client.remote_address } else { &settings.origin };
         let of = OnBehalf {
-            origin: client.remote_address.clone(),
+            origin: origin.clone(),
             secret: secret.to_vec(),
             topology_zone: settings.topology_zone.clone(),
             topology_region: settings.topology_region.clone(),

@@ -14,12 +14,14 @@ use std::time::{Duration, Instant};
 use bytes::{Buf as _, BytesMut};
 use grapevine_client::{ClientError as NodeError, Dialer};
 use grapevine_protocol::{ClientError, PublishFailure, Verb, frame};
+use grapevine_replication::FORWARD_WAIT_MAX;
 use tokio::time::timeout;
 
 use super::{Connected, Gateway};
 
-/// How long a node may take to answer the next publish.
-const PUBLISH_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long a node may take to answer the next publish. It may have to wait for a home, and its own
+/// error says more than the relay's.
+const PUBLISH_TIME_MAX: Duration = FORWARD_WAIT_MAX.saturating_add(Duration::from_secs(10));
 
 /// The shortest time between two attempts at the own node.
 const AWAY_TIME_MIN: Duration = Duration::from_secs(1);

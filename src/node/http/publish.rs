@@ -19,7 +19,7 @@ use http::{HeaderValue, header};
 
 use super::topics::topic_name;
 use crate::node::topic::push_with_keys;
-use crate::node::{Node, StoreError, Topic};
+use crate::node::{Node, StoreError, Topic, forward};
 
 const MSG_TOO_BIG: ApiError = ApiError::too_large("MSG_TOO_BIG");
 pub(super) const BODY_TOO_BIG: ApiError = ApiError::too_large("BODY_TOO_BIG");
@@ -34,7 +34,11 @@ pub(super) const DRAINING: ApiError = ApiError::unavailable("DRAINING");
 /// Not stored: a queue is full, or `-max-disk-bytes` is reached.
 pub(super) const QUEUE_FULL: ApiError = ApiError::unavailable("QUEUE_FULL");
 
-/// The disk has failed after the append, so no other node must get the publish.
+/// Not stored: no home has taken the publish in time, or the home cannot write.
+pub(super) const HOME_UNAVAILABLE: ApiError = ApiError::unavailable("HOME_UNAVAILABLE");
+
+/// The disk has failed after the append, or the home has not answered. So no other node must get
+/// the publish.
 const MAY_BE_STORED: ApiError = ApiError::unavailable("MAY_BE_STORED");
 
 /// Fewer replicas than `-min-replicas`.
@@ -77,25 +81,36 @@ impl IntoResponse for Published {
 pub(super) async fn publish_one(State(node): State<Arc<Node>>, request: Request) -> Response {
     let (parts, mut body) = request.into_parts();
     let outcome = store_one(&node, parts.uri.query(), &mut body).await;
-    answer_of_node(&node, outcome, body).await
+    answer_of_node(&node, parts.uri.query(), outcome, body).await
 }
 
 /// `POST /mpub`: many messages, one a line or in the binary form of the `MPUB` command.
 pub(super) async fn publish_many(State(node): State<Arc<Node>>, request: Request) -> Response {
     let (parts, mut body) = request.into_parts();
     let outcome = store_many(&node, parts.uri.query(), &mut body).await;
-    answer_of_node(&node, outcome, body).await
+    answer_of_node(&node, parts.uri.query(), outcome, body).await
 }
 
 /// As [`answer`]. A full queue and the limit of the disk have one code, so `Retry-After` tells the
 /// sender that only this node is full.
-async fn answer_of_node(node: &Node, outcome: Result<Published, ApiError>, body: Body) -> Response {
+async fn answer_of_node(
+    node: &Node,
+    query: Option<&str>,
+    outcome: Result<Published, ApiError>,
+    body: Body,
+) -> Response {
     let is_full = outcome.as_ref().is_err_and(|error| error.code == QUEUE_FULL.code);
     let mut response = answer(outcome, body).await;
-    if is_full && node.registry.disk_space.is_over() {
+    if is_full && lacks_space_for(node, query) {
         response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
     }
     response
+}
+
+/// Whether this node would store the publish with this query, and is at the limit of its disk.
+pub(super) fn lacks_space_for(node: &Node, query: Option<&str>) -> bool {
+    let topic = || node.registry.existing_topic(Query::parse(query).ok()?.first("topic")?);
+    node.registry.disk_space.is_over() && topic().is_none_or(|topic| topic.stores_here())
 }
 
 pub(super) async fn store_one(
@@ -121,7 +136,7 @@ pub(super) async fn store_one(
     let mut batch = Batch::with_capacity(message.len() + RECORD_BYTES);
     let extractor = topic.keys().extractor();
     push_with_keys(&mut batch, &message, deliver_at, extractor.as_deref(), named(&query));
-    store(&topic, batch).await
+    store(node, &topic, batch).await
 }
 
 pub(super) async fn store_many(
@@ -157,12 +172,22 @@ pub(super) async fn store_many(
     if batch.is_empty() {
         return Ok(Published::default());
     }
-    store(&topic, batch).await
+    store(node, &topic, batch).await
 }
 
-async fn store(topic: &Arc<Topic>, mut batch: Batch) -> Result<Published, ApiError> {
-    topic.publish_durably(&mut batch).await.map_err(|error| refusal(&error))?;
-    Ok(Published { repeats: batch.repeats().len() })
+async fn store(node: &Node, topic: &Arc<Topic>, mut batch: Batch) -> Result<Published, ApiError> {
+    if topic.stores_here() {
+        match topic.publish_durably(&mut batch).await {
+            Ok(()) => return Ok(Published { repeats: batch.repeats().len() }),
+            Err(StoreError::Publish(PublishError::NotHome)) => {}
+            Err(error) => return Err(refusal(&error)),
+        }
+    }
+    let outcome = Box::pin(forward::publish(&node.registry, topic, &mut [batch])).await;
+    match outcome.error {
+        None => Ok(Published { repeats: outcome.repeats }),
+        Some(error) => Err(refusal(&error)),
+    }
 }
 
 /// Reads the parameters of a publish. nsqd takes the first of two values, but an `OK` would then
@@ -233,11 +258,18 @@ fn refusal(error: &StoreError) -> ApiError {
     match error {
         StoreError::Draining => DRAINING,
         StoreError::OlderMember => NODES_NEED_UPGRADE,
-        StoreError::Publish(PublishError::TooFew | PublishError::NotHome)
-        | StoreError::TooFewReplicas => NOT_ENOUGH_REPLICAS,
-        StoreError::Publish(PublishError::Full(_)) | StoreError::DiskLimit => QUEUE_FULL,
+        StoreError::Publish(PublishError::TooFew) | StoreError::TooFewReplicas => {
+            NOT_ENOUGH_REPLICAS
+        }
+        StoreError::Publish(PublishError::NotHome)
+        | StoreError::NoHome
+        | StoreError::HomeFailed(_) => HOME_UNAVAILABLE,
+        StoreError::TooLargeToForward => BODY_TOO_BIG,
+        StoreError::Publish(PublishError::Full(_))
+        | StoreError::DiskLimit
+        | StoreError::HomeDiskLimit => QUEUE_FULL,
         StoreError::Publish(PublishError::Exiting | PublishError::Disk(_)) => EXITING,
-        StoreError::NotSynced(_) => MAY_BE_STORED,
+        StoreError::NotSynced(_) | StoreError::NoAnswer => MAY_BE_STORED,
     }
 }
 

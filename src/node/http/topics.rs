@@ -17,7 +17,9 @@ use grapevine_replication::Subject;
 use http::StatusCode;
 use tracing::info;
 
+use super::publish::HOME_UNAVAILABLE;
 use super::replay::{drops, refusal};
+use crate::node::forward::{self, ChannelError, ChannelStart, Created};
 use crate::node::lookup::api::topic_and_channel;
 use crate::node::topic::SeekRequest;
 use crate::node::{Node, Topic};
@@ -86,13 +88,32 @@ pub(super) async fn create_channel(State(node): State<Arc<Node>>, query: Query) 
     let (topic, channel) = topic_of_channel(&node, &query)?;
     let Some(from) = query.first("from") else {
         topic.channels().create_for_client(&channel).await;
+        create_at_home(&node, &topic, &channel, None).await?;
         return Ok(empty());
     };
     let target = seek_target(from, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_FROM"))?;
     let to = SeekRequest { target, drops: drops(&query)? };
+    let start = ChannelStart { from, drops: to.drops };
+    if create_at_home(&node, &topic, &channel, Some(start)).await? == Created::AtHome {
+        topic.channels().create_for_client(&channel).await;
+        return Ok(empty());
+    }
     let created = task::blocking(move || topic.replay().create_channel_at(&channel, to)).await;
     created.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(|error| refusal(&error))?;
     Ok(empty())
+}
+
+async fn create_at_home(
+    node: &Node,
+    topic: &Topic,
+    channel: &ChannelName,
+    start: Option<ChannelStart<'_>>,
+) -> Result<Created, ApiError> {
+    let created = forward::create_channel(&node.registry, topic, channel, start).await;
+    created.map_err(|error| match error {
+        ChannelError::Unreachable => HOME_UNAVAILABLE,
+        ChannelError::Refused(error) => refusal(&error),
+    })
 }
 
 pub(super) async fn delete_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {

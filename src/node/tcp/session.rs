@@ -27,6 +27,8 @@ use crate::node::topic::{Stored, Topic};
 
 mod auth;
 mod delivery;
+mod forward;
+mod home;
 mod publish;
 mod relay;
 
@@ -88,8 +90,10 @@ pub(crate) struct Session {
     upgrades: Option<Upgrades>,
     auth: Option<Box<SessionAuth>>,
     subscription: Option<Subscription>,
-    /// The subscription at a gateway.
+    /// The subscription at a gateway. Beside `subscription`: the leg to the topic's home.
     legs: Option<Box<Legs>>,
+    /// The last RDY, for a leg that opens later.
+    ready: u64,
     /// Whether a ready notification was sent since the last message and the last RDY.
     has_notified: bool,
     /// Takes the publishes at a gateway, while the own node does not.
@@ -127,6 +131,7 @@ impl Session {
             command_at: 0,
             again_from: None,
             legs: None,
+            ready: 0,
             has_notified: false,
             client,
             settings,
@@ -335,11 +340,14 @@ impl Session {
             Command::Touch(id) => Answer::Touch(id),
             Command::Rdy(count) => {
                 self.has_notified = false;
+                self.ready = count;
                 Answer::Ready(count)
             }
             Command::Nop => return Ok(()),
             other => {
-                self.store_batch().await?;
+                if !(is_publish && self.may_forward_more()) {
+                    self.store_batch().await?;
+                }
                 self.apply_answers();
                 return self.execute_rarely(other).await;
             }
@@ -429,9 +437,7 @@ impl Session {
         if let Some(subscription) = self.subscription.take() {
             subscription.topic.channels().unsubscribe(&subscription.channel, self.client.id);
         }
-        if let Some(legs) = self.legs.take() {
-            legs.end();
-        }
+        self.end_legs();
         if let Some(registry) = &self.port.registry {
             registry.remove_client(self.client.id);
         }

@@ -16,7 +16,7 @@ use grapevine_storage::Batch;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::publisher::Publisher;
+use super::publisher::{Publisher, Source};
 use super::{StoreError, Stored, Topic};
 use crate::node::stalls;
 
@@ -36,6 +36,7 @@ struct State {
 }
 
 struct Queued {
+    source: Source,
     batch: Batch,
     reply: oneshot::Sender<Reply>,
 }
@@ -53,29 +54,41 @@ impl Queued {
     }
 }
 
+impl Topic {
+    /// As [`commit`](Self::commit), for a batch from any `source`.
+    pub(crate) fn commit_from(
+        self: &Arc<Self>,
+        source: Source,
+        batch: &mut Batch,
+    ) -> impl Future<Output = Result<Stored, StoreError>> {
+        self.publishes.commit(self, source, batch)
+    }
+}
+
 impl PublishQueue {
     /// Stores a batch in `topic`, whose queue this is, and waits for that as a task.
     ///
     /// # Errors
     ///
     /// [`StoreError`]; nothing was stored.
-    pub(super) async fn commit(
+    async fn commit(
         &self,
         topic: &Arc<Topic>,
+        source: Source,
         batch: &mut Batch,
     ) -> Result<Stored, StoreError> {
         // On a slow disk the publisher's task must stay free to send heartbeats.
         let is_writer = !stalls::is_slow() && self.begin_writing();
         if is_writer && may_write_now(topic) {
             let _guard = PanicGuard(self);
-            let result = topic.publish(batch, topic.now());
+            let result = Publisher::new(topic).publish(source, batch, topic.now());
             if !self.end_writing() {
                 task::spawn(run_committer(Arc::clone(topic)));
             }
             return result;
         }
         let (reply, replied) = oneshot::channel();
-        if self.push(Queued { batch: std::mem::take(batch), reply }) || is_writer {
+        if self.push(Queued { source, batch: std::mem::take(batch), reply }) || is_writer {
             task::spawn(run_committer(Arc::clone(topic)));
         }
         let reply = replied.await.map_err(|_| PublishError::Exiting)?;
@@ -182,7 +195,9 @@ impl Group {
             for mut queued in rest.by_ref().take(count) {
                 let result = match &stored {
                     Some(stored) => Ok(stored.clone()),
-                    None => topic.publish(&mut queued.batch, topic.now()),
+                    None => {
+                        Publisher::new(topic).publish(queued.source, &mut queued.batch, topic.now())
+                    }
                 };
                 queued.answer(result);
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use grapevine_broker::{Now, PublishError, Wakes};
 use grapevine_executor::TopicReplication;
+use grapevine_replication::Route;
 use grapevine_storage::{Batch, LogId};
 
 use super::{Core, StoreError, Stored, Topic, full};
@@ -15,9 +16,11 @@ pub(super) type NodeReplication<'a> = TopicReplication<'a, Registry>;
 
 /// Where messages come from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Source {
+pub(crate) enum Source {
     /// A client. A draining node refuses it.
     Publisher,
+    /// A client of another node. A draining node takes it for as long as it is the home.
+    OtherNode,
     /// Another topic of this node.
     Topic,
 }
@@ -29,6 +32,13 @@ pub(super) enum Destination {
     OwnLog,
     /// The topic's open chapter.
     Chapter,
+}
+
+impl Topic {
+    /// Whether this node stores the topic's publishes now. They are forwarded otherwise.
+    pub(crate) fn stores_here(&self) -> bool {
+        self.home_role().route() == Route::Here
+    }
 }
 
 /// Checks batches and appends them to a topic. The thread waits for the topic's lock.
@@ -43,8 +53,13 @@ impl<'a> Publisher<'a> {
     }
 
     /// Stores the batch of a client.
-    pub(super) fn publish(self, batch: &mut Batch, now: Now) -> Result<Stored, StoreError> {
-        self.store(Source::Publisher, self.destination(), batch, now)
+    pub(super) fn publish(
+        self,
+        source: Source,
+        batch: &mut Batch,
+        now: Now,
+    ) -> Result<Stored, StoreError> {
+        self.store(source, self.destination(), batch, now)
     }
 
     /// Stores a batch and wakes consumers.
@@ -57,7 +72,7 @@ impl<'a> Publisher<'a> {
     ) -> Result<Stored, StoreError> {
         let topic = self.topic;
         let count = batch.len() as u64;
-        if destination == Destination::Chapter && batch.has_keys() && source == Source::Publisher {
+        if destination == Destination::Chapter && batch.has_keys() && source != Source::Topic {
             self.check_keys(batch)?;
         }
         let mut handle = self.replication_handle(destination, now);
@@ -151,7 +166,12 @@ impl<'a> Publisher<'a> {
             return Err(StoreError::Draining);
         }
         // Messages from another topic free as much space there.
-        let is_over = source == Source::Publisher && registry.disk_space.is_over();
+        let is_over = source != Source::Topic && registry.disk_space.is_over();
+        let lacks_space = is_over || registry.reserve.is_given_up();
+        // The disk of this node is no reason to refuse what the home will store.
+        if lacks_space && source != Source::Topic && !self.topic.stores_here() {
+            return Err(PublishError::NotHome.into());
+        }
         let needs_disk = |core: &Core| core.needs_disk(batch) && !core.has_only_repeats(batch);
         if is_over && needs_disk(core) {
             core.count_rejected(batch.len() as u64);

@@ -3,7 +3,7 @@
 use std::io;
 
 use grapevine_broker::PublishError;
-use grapevine_protocol::PublishFailure;
+use grapevine_protocol::{PublishFailure, TopicName};
 
 use crate::node::upkeep::drain::REFUSAL;
 
@@ -28,9 +28,29 @@ pub enum StoreError {
     /// A member could not read the keys and ids in its replica, and a policy needs them.
     #[error("keys and ids need all nodes to be upgraded")]
     OlderMember,
+    /// No node has taken the batch as the topic's home in time.
+    #[error("the topic's home is not available")]
+    NoHome,
+    /// The batch was sent to the home, and no answer has come. The messages may still be delivered.
+    #[error("the topic's home has not answered")]
+    NoAnswer,
+    /// The home is another node, and has reached `-max-disk-bytes`.
+    #[error("-max-disk-bytes is full at the topic's home")]
+    HomeDiskLimit,
+    /// The home is another node, and cannot write for this reason.
+    #[error("{0} at the topic's home")]
+    HomeFailed(String),
+    /// The batch is larger than any that nodes send each other.
+    #[error("the publish is too large to be sent to the topic's home")]
+    TooLargeToForward,
 }
 
 impl StoreError {
+    /// The error for the rest of a batch whose first messages have filled a queue.
+    pub(crate) fn full_queue(topic: &TopicName) -> Self {
+        PublishError::Full(format!("a queue of topic {topic}")).into()
+    }
+
     /// Whether the publish was stored, and whether another node may take it.
     pub(crate) const fn failure(&self) -> PublishFailure {
         match self {
@@ -40,8 +60,12 @@ impl StoreError {
                 PublishFailure::Unavailable
             }
             Self::Publish(PublishError::Full(_) | PublishError::TooFew | PublishError::NotHome)
-            | Self::OlderMember => PublishFailure::Refused,
-            Self::NotSynced(_) | Self::TooFewReplicas => PublishFailure::Unclear,
+            | Self::OlderMember
+            | Self::NoHome
+            | Self::HomeDiskLimit
+            | Self::HomeFailed(_)
+            | Self::TooLargeToForward => PublishFailure::Refused,
+            Self::NotSynced(_) | Self::TooFewReplicas | Self::NoAnswer => PublishFailure::Unclear,
         }
     }
 
@@ -50,7 +74,10 @@ impl StoreError {
     pub(crate) fn reason(&self) -> String {
         let outcome = match self {
             Self::Publish(PublishError::Disk(_)) => PublishFailure::NOT_STORED,
-            Self::NotSynced(_) => PublishFailure::MAY_BE_STORED,
+            Self::NotSynced(_) | Self::NoAnswer => PublishFailure::MAY_BE_STORED,
+            Self::NoHome | Self::HomeDiskLimit | Self::HomeFailed(_) | Self::TooLargeToForward => {
+                PublishFailure::NO_OTHER_NODE
+            }
             _ => "",
         };
         format!("{self}{outcome}")
@@ -71,6 +98,11 @@ mod tests {
             StoreError::DiskLimit,
             StoreError::OlderMember,
             StoreError::TooFewReplicas,
+            StoreError::NoHome,
+            StoreError::NoAnswer,
+            StoreError::HomeDiskLimit,
+            StoreError::HomeFailed(full().to_string()),
+            StoreError::TooLargeToForward,
             StoreError::NotSynced(full()),
             PublishError::Exiting.into(),
             PublishError::Full("channel c".to_owned()).into(),

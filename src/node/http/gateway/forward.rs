@@ -63,7 +63,7 @@ pub(super) async fn pass_on(
         };
         match stored {
             Ok(published) => return published.into_response(),
-            Err(error) if is_unavailable(&error, node.registry.disk_space.is_over()) => {
+            Err(error) if is_unavailable(&error, publish::lacks_space_for(node, query)) => {
                 refusal = error
             }
             Err(error) => return error.into_response(),
@@ -94,7 +94,7 @@ async fn at_another_node(
     peers.sort_by_cached_key(|peer| gateway.answer_times().pace(&peer.http) == Pace::Overdue);
     // A stock nsqd or an older build would not refuse a parameter with two values.
     if is_publish && let Some(key) = &routing_key(&publish::parse_query(request.uri.query())?) {
-        // `in_order` and `once` hold for each node by itself.
+        // Without a home, `in_order` and `once` hold for each node by itself.
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         peers.sort_by_cached_key(|peer| hasher.hash_one((key, &peer.tcp)));
     }

@@ -19,6 +19,7 @@ use grapevine_broker::SubscribeError;
 use grapevine_http::{ApiError, Outcome, Presence, Query, discard, json};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::HomeRole;
 use http::StatusCode;
 use http::header::RETRY_AFTER;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -249,7 +250,8 @@ impl Take {
             }
         }
         // Gossip may not know of a new topic yet, and a take without `wait` has no second chance.
-        if self.until.is_none() && self.batch.wants_more() {
+        let has_home = gateway.directory().home_role(&self.topic) != HomeRole::NoHome;
+        if self.until.is_none() && self.batch.wants_more() && !has_home {
             for peer in gateway.directory().peers().await {
                 if !peers.contains(&peer) {
                     self.take_at(peer, &mut round).await;

@@ -33,6 +33,16 @@ pub(crate) enum Answer {
     Ready(u64),
 }
 
+impl Answer {
+    /// The message that it is about.
+    pub(crate) const fn message(self) -> Option<MessageId> {
+        match self {
+            Self::Finish(id) | Self::Requeue(id, _) | Self::Touch(id) => Some(id),
+            Self::Ready(_) => None,
+        }
+    }
+}
+
 /// The topic and the channel of a subscription.
 pub(super) struct Subscription {
     pub(super) topic: Arc<Topic>,
@@ -69,6 +79,7 @@ impl Session {
                 Ok(()) => {
                     self.client.set_subscription(topic, channel.clone());
                     self.subscription = Some(Subscription { topic: found, channel });
+                    Box::pin(self.subscribe_at_home(&registry)).await?;
                     self.subscribed();
                     return Ok(());
                 }
@@ -140,7 +151,11 @@ impl Session {
         self.pulled = Pulled::default();
         if let Some(legs) = &mut self.legs {
             legs.answer(&mut self.answers, &mut self.output);
+        }
+        self.follow_home();
+        if let Some(legs) = &mut self.legs {
             self.pulled.has_more = legs.turn(&mut self.output);
+            self.end_closed_leg();
         }
         let Some(subscription) = &self.subscription else {
             return Ok(());
@@ -187,7 +202,7 @@ impl Session {
     }
 
     pub(super) fn pulled(&mut self, pulled: Pulled, now: Moment) {
-        self.pulled = pulled;
+        self.pulled = Pulled { has_more: pulled.has_more || self.pulled.has_more, ..pulled };
         self.has_new |= pulled.fresh > 0;
         let timeout = self.settings.output_buffer_timeout;
         if pulled.count > 0 && self.flush_at.is_none() && !timeout.is_zero() {

@@ -6,6 +6,7 @@ use grapevine_broker::{KeyExtractor, Named, PublishError};
 use grapevine_protocol::{ClientError, Messages, TopicName, Verb, frame};
 
 use super::Session;
+use super::forward::EarlierBatches;
 use crate::node::StoreError;
 use crate::node::topic::{Topic, push_with_keys};
 
@@ -15,12 +16,27 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Publishes of one topic that are stored together.
 pub(super) struct PendingPublish {
     pub(super) topic: Arc<Topic>,
-    pub(super) verb: Verb,
     extractor: Option<Arc<KeyExtractor>>,
+    /// Those of the session's batch.
+    pub(super) commands: Commands,
+    /// Empty, unless the topic's home is another node.
+    pub(super) earlier: EarlierBatches,
+}
+
+/// The commands whose messages are one batch: successive PUBs, one MPUB or one DPUB.
+#[derive(Clone, Copy)]
+pub(super) struct Commands {
+    pub(super) verb: Verb,
     /// Number of commands to acknowledge.
-    pub(super) commands: usize,
+    pub(super) count: usize,
     /// Where the first of them begins in the input.
-    from: usize,
+    pub(super) from: usize,
+}
+
+impl PendingPublish {
+    fn is_forwarded(&self) -> bool {
+        !self.earlier.is_empty() || !self.topic.stores_here()
+    }
 }
 
 impl Session {
@@ -62,6 +78,10 @@ impl Session {
         messages: Messages<'_>,
     ) -> Result<(), ClientError> {
         self.check_words(Verb::Mpub).await?;
+        if Named::in_words(Verb::Mpub, self.decoder.words())?.has_id() {
+            // It may be refused below, and the publishes before it must be answered first.
+            self.store_batch().await?;
+        }
         self.prepare_batch(Verb::Mpub, topic).await?;
         let extractor = self.pending.as_ref().and_then(|pending| pending.extractor.as_deref());
         let named = Named::in_words(Verb::Mpub, self.decoder.words())?;
@@ -75,7 +95,14 @@ impl Session {
         for body in messages {
             push_with_keys(&mut self.batch, body, 0, extractor, named);
         }
-        self.store_batch().await
+        if self.may_forward_more() { Ok(()) } else { self.store_batch().await }
+    }
+
+    /// Whether the pending publishes go to another node, and may wait for more to go with them.
+    pub(super) fn may_forward_more(&self) -> bool {
+        self.pending.as_ref().is_some_and(|pending| {
+            pending.is_forwarded() && pending.earlier.bytes() + self.batch.bytes() < BATCH_BYTES_MAX
+        })
     }
 
     /// Refuses a publish whose key or id is unclear, after the publishes before it are answered.
@@ -97,16 +124,25 @@ impl Session {
         topic: &str,
     ) -> Result<(), ClientError> {
         if let Some(pending) = &mut self.pending {
-            if pending.verb == verb && **pending.topic.name() == *topic {
-                pending.commands += 1;
-                return Ok(());
+            if **pending.topic.name() == *topic {
+                if verb == Verb::Pub && pending.commands.verb == verb {
+                    pending.commands.count += 1;
+                    return Ok(());
+                }
+                if pending.is_forwarded() {
+                    let next = Commands { verb, count: 1, from: self.command_at };
+                    let commands = std::mem::replace(&mut pending.commands, next);
+                    pending.earlier.push(std::mem::take(&mut self.batch), commands);
+                    return Ok(());
+                }
             }
             self.store_batch().await?;
         }
         let topic = self.topic(verb, topic).await?;
         let extractor = topic.keys().extractor();
-        self.pending =
-            Some(PendingPublish { topic, verb, extractor, commands: 1, from: self.command_at });
+        let commands = Commands { verb, count: 1, from: self.command_at };
+        let earlier = EarlierBatches::default();
+        self.pending = Some(PendingPublish { topic, extractor, commands, earlier });
         Ok(())
     }
 
@@ -136,20 +172,22 @@ impl Session {
 
     /// Checks permissions and creates the topic before the body of an MPUB is read, as in nsqd.
     pub(super) async fn mpub_started(&mut self, topic: &str) -> Result<(), ClientError> {
-        // The relay sends an MPUB together with the publishes before it.
-        if self.relay.is_none() {
+        // An MPUB goes to another node together with the publishes before it.
+        let is_same_topic = self.pending.as_ref().is_some_and(|it| **it.topic.name() == *topic);
+        let joins_earlier = self.relay.is_some() || is_same_topic && self.may_forward_more();
+        if !joins_earlier {
             self.store_batch().await?;
         }
         if !self.is_permitted(Verb::Mpub, topic) {
             Box::pin(self.permit(Verb::Mpub, topic, "")).await?;
         }
-        if self.relay.is_none() {
+        if !joins_earlier {
             self.topic(Verb::Mpub, topic).await?;
         }
         Ok(())
     }
 
-    /// Stores the batch, here or through the relay, and acknowledges its commands.
+    /// Stores the batch, here, at its home or through the relay, and acknowledges its commands.
     pub(super) async fn store_batch(&mut self) -> Result<(), ClientError> {
         let Some(pending) = self.pending.take() else {
             if self.has_relayed_publishes() {
@@ -157,31 +195,35 @@ impl Session {
             }
             return Ok(());
         };
+        if pending.is_forwarded() {
+            return Box::pin(self.forward(pending)).await;
+        }
+        let Commands { verb, count, from } = pending.commands;
         let sent = self.batch.len();
-        if pending.verb == Verb::Pub {
+        if verb == Verb::Pub {
             self.batch.make_divisible();
         }
         let stored = pending.topic.commit(&mut self.batch).await;
+        if matches!(stored, Err(StoreError::Publish(PublishError::NotHome))) {
+            return Box::pin(self.forward(pending)).await;
+        }
         let name = pending.topic.name();
         // An ephemeral topic drops what does not fit, and still says OK.
         let refused = if name.is_ephemeral() { 0 } else { sent - self.batch.taken() };
         self.batch.clear();
-        let stored = stored.map_err(|it| self.refused(pending.verb, &it, pending.from))?;
+        let stored = stored.map_err(|it| self.refused(verb, &it, from))?;
         self.client.count_published(name, (sent - refused) as u64);
-        for _ in refused..pending.commands {
+        for _ in refused..count {
             frame::response(&mut self.output, frame::OK);
         }
         self.has_responses = true;
         if stored.must_wait(&pending.topic) {
-            self.awaiting_durability.push((Arc::clone(&pending.topic), pending.verb, stored));
+            self.awaiting_durability.push((Arc::clone(&pending.topic), verb, stored));
         }
         if refused == 0 {
             return Ok(());
         }
-        Err(ClientError::publish_failed(
-            pending.verb,
-            PublishError::Full(format!("a queue of topic {name}")),
-        ))
+        Err(ClientError::publish_failed(verb, StoreError::full_queue(name)))
     }
 
     /// Waits for what the acknowledgements promise: a sync with `--durability=fsync`, and replicas

@@ -1,0 +1,240 @@
+//! The streams that this node opens to send requests. One opens with the first request for its
+//! node, opens again after a failure, and ends when it is not needed.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use grapevine_gossip::NodeId;
+use grapevine_gossip::agent::Member;
+use grapevine_net::task;
+use grapevine_protocol::documents::MemberState;
+use grapevine_replication::Peers;
+use parking_lot::Mutex;
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, warn};
+
+use super::request::Reply;
+use super::stream::{GREET_MAX, MESSAGES_TOGETHER_MAX, Message, QUIET_MAX, Reader, Stream, Writer};
+use crate::node::registry::Registry;
+
+/// A stream that was silent for longer gets no new requests, since their end would be unclear.
+const TRUSTED_SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// The pause before a stream is opened again.
+const REOPEN_PAUSE: Duration = Duration::from_millis(100);
+
+/// A stream ends when no request has asked for it for this time.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// The streams to other nodes.
+#[derive(Default)]
+pub(super) struct Links {
+    by_node: Mutex<BTreeMap<NodeId, Link>>,
+    must_warn_of_clear_text: AtomicBool,
+}
+
+struct Link {
+    /// The budgets of the topics limit this queue.
+    calls: mpsc::UnboundedSender<Call>,
+    /// Until when it gets new requests, unless the other node is heard again.
+    usable_until: Instant,
+    wanted_at: Instant,
+}
+
+/// A request that is not sent yet.
+struct Call {
+    request: Bytes,
+    reply: oneshot::Sender<Reply>,
+}
+
+/// Those who wait for replies, by the numbers of their requests.
+type Unanswered = Mutex<HashMap<u64, oneshot::Sender<Reply>>>;
+
+impl Call {
+    fn refuse(self) {
+        // The caller may have given up.
+        let _ = self.reply.send(Reply::NotHome);
+    }
+}
+
+impl Links {
+    pub(super) fn warn_of_clear_text(&self) {
+        self.must_warn_of_clear_text.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the stream to `node` gets requests; `None` if there is none.
+    fn is_usable(&self, node: NodeId) -> Option<bool> {
+        let mut by_node = self.by_node.lock();
+        let link = by_node.get_mut(&node)?;
+        link.wanted_at = Instant::now();
+        Some(link.wanted_at < link.usable_until)
+    }
+
+    fn set_usable_for(&self, node: NodeId, time: Duration) {
+        if let Some(link) = self.by_node.lock().get_mut(&node) {
+            link.usable_until = Instant::now() + time;
+        }
+    }
+
+    fn is_idle(&self, node: NodeId) -> bool {
+        self.by_node.lock().get(&node).is_none_or(|link| link.wanted_at.elapsed() >= IDLE_MAX)
+    }
+}
+
+/// The other nodes, as far as requests can reach them.
+#[derive(Clone, Copy)]
+pub(super) struct Nodes<'a> {
+    registry: &'a Arc<Registry>,
+}
+
+impl<'a> Nodes<'a> {
+    pub(super) const fn new(registry: &'a Arc<Registry>) -> Self {
+        Self { registry }
+    }
+
+    /// Sends a request to `node`. The reply is [`Reply::NotHome`] if it never leaves this node.
+    pub(super) fn call(self, node: NodeId, request: Bytes) -> impl Future<Output = Reply> + use<> {
+        let (reply, replied) = oneshot::channel();
+        let mut by_node = self.registry.forwarder.links.by_node.lock();
+        let link = by_node.entry(node).or_insert_with(|| {
+            let (calls, queue) = mpsc::unbounded_channel();
+            task::spawn(run_link(Arc::clone(self.registry), node, queue));
+            let now = Instant::now();
+            Link { calls, usable_until: now + GREET_MAX, wanted_at: now }
+        });
+        if let Err(unsent) = link.calls.send(Call { request, reply }) {
+            // Its task has panicked. The next request begins another one.
+            by_node.remove(&node);
+            unsent.0.refuse();
+        }
+        async { replied.await.unwrap_or(Reply::Lost) }
+    }
+
+    /// The other members that run and store messages.
+    fn living(self) -> impl Iterator<Item = Member> {
+        let (me, _) = self.registry.replication.identity();
+        self.registry.cluster.handle().members().into_iter().filter(move |member| {
+            let is_nsqd = member.record.as_ref().is_some_and(|it| it.producer.tcp_port != 0);
+            member.node != me && member.state != MemberState::Down && is_nsqd
+        })
+    }
+
+    fn address(self, node: NodeId) -> Option<SocketAddr> {
+        self.living().find(|member| member.node == node).map(|member| member.address)
+    }
+}
+
+impl Peers for Nodes<'_> {
+    fn is_alive(&self, node: NodeId) -> bool {
+        self.address(node).is_some()
+    }
+
+    /// A living node counts as reachable until an attempt has shown otherwise.
+    fn has_stream(&self, node: NodeId) -> bool {
+        self.registry.forwarder.links.is_usable(node).unwrap_or_else(|| self.is_alive(node))
+    }
+
+    fn connected(&self) -> Vec<NodeId> {
+        let links = &self.registry.forwarder.links;
+        let nodes = self.living().map(|member| member.node);
+        nodes.filter(|node| links.is_usable(*node).unwrap_or(true)).collect()
+    }
+}
+
+/// Keeps a stream to `node` open, while that node lives and requests ask for it.
+async fn run_link(registry: Arc<Registry>, node: NodeId, mut calls: mpsc::UnboundedReceiver<Call>) {
+    let links = &registry.forwarder.links;
+    if links.must_warn_of_clear_text.swap(false, Ordering::Relaxed) {
+        warn!(
+            "messages travel to the home of their topic unencrypted, although clients use TLS or \
+            secrets; set -gossip-key-file"
+        );
+    }
+    while let Some(address) = Nodes::new(&registry).address(node).filter(|_| !links.is_idle(node)) {
+        if let Err(error) = converse(&registry, node, address, &mut calls).await {
+            debug!(%node, %address, %error, "a stream for forwarding has failed");
+        }
+        links.set_usable_for(node, Duration::ZERO);
+        refuse_all(&mut calls);
+        sleep(REOPEN_PAUSE).await;
+    }
+    links.by_node.lock().remove(&node);
+    refuse_all(&mut calls);
+}
+
+fn refuse_all(calls: &mut mpsc::UnboundedReceiver<Call>) {
+    while let Ok(call) = calls.try_recv() {
+        call.refuse();
+    }
+}
+
+/// Opens a stream, and runs it until it fails or is idle. Requests without a reply are then lost.
+async fn converse(
+    registry: &Registry,
+    node: NodeId,
+    address: SocketAddr,
+    calls: &mut mpsc::UnboundedReceiver<Call>,
+) -> io::Result<()> {
+    let gossip = registry.cluster.handle();
+    let opening = async { Stream::greet(gossip, TcpStream::connect(address).await?, true).await };
+    let stream = timeout(GREET_MAX, opening).await??;
+    if stream.node != node {
+        return Err(io::Error::other("another node has the address"));
+    }
+    let links = &registry.forwarder.links;
+    let unanswered = Unanswered::default();
+    tokio::select! {
+        ended = read_replies(stream.reader, links, node, &unanswered) => ended,
+        ended = write_requests(stream.writer, calls, &unanswered, || links.is_idle(node)) => ended,
+    }
+}
+
+async fn read_replies(
+    mut reader: Reader,
+    links: &Links,
+    node: NodeId,
+    unanswered: &Unanswered,
+) -> io::Result<()> {
+    loop {
+        links.set_usable_for(node, TRUSTED_SILENCE_MAX);
+        while let Some(message) = reader.take()? {
+            if let Some(reply) = unanswered.lock().remove(&message.number) {
+                // The caller may have given up.
+                let _ = reply.send(Reply::decode(message.bytes));
+            }
+        }
+        reader.fill().await?;
+    }
+}
+
+async fn write_requests(
+    mut writer: Writer,
+    calls: &mut mpsc::UnboundedReceiver<Call>,
+    unanswered: &Unanswered,
+    is_idle: impl Fn() -> bool,
+) -> io::Result<()> {
+    let mut number = 0;
+    loop {
+        let first = timeout(QUIET_MAX, calls.recv()).await.ok().flatten();
+        if first.is_none() && is_idle() {
+            return Ok(());
+        }
+        // One at a time, so that a failure leaves the others in the queue, known to be unsent.
+        let more = std::iter::from_fn(|| calls.try_recv().ok());
+        for call in first.into_iter().chain(more).take(MESSAGES_TOGETHER_MAX) {
+            if !call.reply.is_closed() {
+                number += 1;
+                unanswered.lock().insert(number, call.reply);
+                writer.push(&Message { number, bytes: call.request }).await?;
+            }
+        }
+        writer.flush().await?;
+    }
+}

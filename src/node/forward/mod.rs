@@ -1,0 +1,60 @@
+//! Forwards publishes and new channels to the home of their topic.
+//!
+//! ```text
+//! client's node                                               the home
+//! publish -> Attempts (Forward decides) -> Links ~~ stream ~~> receive -> store, sync, replicas
+//!         <- Outcome <------------------------ Reply <~~~~~~~~
+//! ```
+//! A node opens a stream to each node that it forwards to. It is not the stream of replication,
+//! which waits for disks. Requests of all topics share it, and are answered in any order.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `publish`, `channel` | the two kinds of requests, at both of their ends |
+//! | `attempts` | waiting for a home, and trying again |
+//! | `links` | the streams that this node opens |
+//! | `receive` | the streams that other nodes open |
+//! | `budgets` | the limit of bytes under way for each topic |
+//! | `request`, `batches`, `outcome` | what is sent |
+//! | `stream` | messages of any length over gossip's encrypted frames |
+
+mod attempts;
+mod batches;
+mod budgets;
+mod channel;
+mod links;
+mod outcome;
+mod publish;
+mod receive;
+mod request;
+mod stream;
+
+use self::budgets::Budgets;
+use self::links::Links;
+
+pub(crate) use self::channel::{ChannelError, ChannelStart, Created, create_channel};
+pub(crate) use self::publish::publish;
+pub(crate) use self::receive::run;
+
+/// Most bytes of one topic that a node has under way to homes. A larger request goes alone.
+const TOPIC_BYTES_MAX: u32 = 4 << 20;
+
+/// What the forwarded requests of a node share.
+pub(crate) struct Forwarder {
+    links: Links,
+    budgets: Budgets,
+}
+
+impl Default for Forwarder {
+    fn default() -> Self {
+        Self { links: Links::default(), budgets: Budgets::new(TOPIC_BYTES_MAX) }
+    }
+}
+
+impl Forwarder {
+    /// Notes that clients use TLS or secrets, while the streams between nodes are not encrypted.
+    /// The first stream then logs a warning.
+    pub(crate) fn warn_of_clear_text(&self) {
+        self.links.warn_of_clear_text();
+    }
+}

@@ -1,0 +1,156 @@
+//! Opens a client's legs, as the directory lists nodes.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use grapevine_client::ClientError as LegError;
+use grapevine_protocol::{ClientError, request};
+use grapevine_replication::HomeRole;
+use tracing::debug;
+
+use super::{Leg, Legs, NODE_SCOPE, Reach};
+use crate::node::gateway::directory::{Listed, OWN};
+use crate::node::gateway::{Connected, relay};
+
+/// The sources of addresses in [`Nodes`]: the directory, and the own node for a new topic.
+const LISTED: usize = 0;
+const FOUNDING: usize = 1;
+
+pub(super) enum Event {
+    Listed(Listed),
+    Opened(String, Box<Result<Connected, LegError>>),
+    Stopping,
+}
+
+/// How the nodes have answered SUB so far.
+#[derive(Default)]
+pub(super) enum SubAnswers {
+    #[default]
+    None,
+    /// All have refused. This is the first refusal.
+    AllRefused(ClientError),
+    /// At least one has accepted, or could not be reached.
+    NotAllRefused,
+}
+
+impl Legs {
+    /// Takes the updates about nodes, and begins to open the legs that are due.
+    pub(super) fn poll_nodes(&mut self, cx: &mut Context<'_>) {
+        loop {
+            let now = self.gateway.clock.moment();
+            for node in self.nodes.take_due(now) {
+                let gateway = Arc::clone(&self.gateway);
+                let dialer = self.dialer.clone();
+                let topic = self.topic.clone();
+                let channel = self.channel.clone();
+                let client = Arc::clone(&self.client);
+                self.opening += 1;
+                self.events.spawn(async move {
+                    let subscribed = async {
+                        let mut to = match node == OWN {
+                            true => gateway.connect_own(&dialer, &client).await?,
+                            false => gateway.connect(&dialer, &node).await?,
+                        };
+                        let at = to.wire.commands().len();
+                        request::sub(to.wire.commands(), &topic, &channel);
+                        // A node that the flags name may be the only way to the topic's home.
+                        if to.terms.rings && !gateway.directory.named().contains(&node) {
+                            request::add_words(to.wire.commands(), at, NODE_SCOPE);
+                        }
+                        to.wire.answer().await.map(|_| to)
+                    };
+                    let opened = Box::new(subscribed.await);
+                    Event::Opened(node, opened)
+                });
+            }
+            let Poll::Ready(Some(Ok(event))) = pin!(self.events.join_next()).poll(cx) else {
+                return;
+            };
+            self.take_event(event);
+        }
+    }
+
+    pub(super) fn take_event(&mut self, event: Event) {
+        match event {
+            Event::Listed(mut listed) => {
+                let nodes = listed.borrow_and_update().clone();
+                if let Some(nodes) = nodes {
+                    self.list(nodes);
+                }
+                let mut stop = self.gateway.stop.subscribe();
+                self.events.spawn(async move {
+                    tokio::select! {
+                        Ok(()) = listed.changed() => Event::Listed(listed),
+                        _ = stop.wait_for(|stop| *stop) => Event::Stopping,
+                    }
+                });
+            }
+            Event::Opened(node, opened) => {
+                self.opening -= 1;
+                match *opened {
+                    Ok(to) => self.add(to),
+                    Err(error) => self.failed(&node, &error),
+                }
+            }
+            Event::Stopping => {
+                self.is_stopping = true;
+                self.begin_closing();
+            }
+        }
+    }
+
+    fn list(&mut self, mut nodes: Vec<String>) {
+        let is_first = !std::mem::replace(&mut self.is_listed, true);
+        let needs_own = self.needs_own();
+        if self.reach == Reach::Home {
+            // Without a home the directory lists all nodes, which are not this client's.
+            let has_home = self.gateway.directory.home_role(&self.topic) != HomeRole::NoHome;
+            nodes.retain(|node| has_home && node != OWN);
+        }
+        if !needs_own {
+            self.nodes.found(FOUNDING, &[]);
+        } else if is_first && nodes.is_empty() && self.gateway.own.is_some() {
+            self.nodes.found(FOUNDING, &[OWN.to_owned()]);
+        }
+        self.nodes.found(LISTED, &nodes);
+        for leg in self.legs.values_mut() {
+            let address = &**leg.to.wire.address();
+            leg.is_listed = address == OWN && needs_own || nodes.iter().any(|node| node == address);
+        }
+    }
+
+    /// Whether a leg to the own node is of use even if that is not listed. It is not while another
+    /// node is the home, and it would keep a credit.
+    fn needs_own(&self) -> bool {
+        let role = self.gateway.directory.home_role(&self.topic);
+        self.reach == Reach::Cluster && !matches!(role, HomeRole::Follows(_))
+    }
+
+    fn add(&mut self, mut to: Connected) {
+        self.sub_answers = SubAnswers::NotAllRefused;
+        if self.is_closing {
+            request::cls(to.wire.commands());
+        }
+        let active_at = self.gateway.clock.moment();
+        let is_listed = &**to.wire.address() != OWN || self.needs_own();
+        self.last_id += 1;
+        self.in_flight_table.opened(self.last_id, to.terms);
+        self.legs.insert(self.last_id, Leg { to, is_listed, is_closed: false, active_at });
+    }
+
+    fn failed(&mut self, node: &str, error: &LegError) {
+        self.nodes.ended(node, self.gateway.clock.moment(), rand::random());
+        if !relay::is_refusal(error) {
+            debug!(%error, "cannot open a gateway connection to a node");
+            self.sub_answers = SubAnswers::NotAllRefused;
+            return;
+        }
+        self.gateway.metrics.refused(node, &error.cause());
+        if matches!(self.sub_answers, SubAnswers::None) {
+            let passed = ClientError::parse(&error.cause());
+            let refusal = passed.unwrap_or_else(|| ClientError::sub_failed(error));
+            self.sub_answers = SubAnswers::AllRefused(refusal);
+        }
+    }
+}

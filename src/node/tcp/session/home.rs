@@ -1,0 +1,92 @@
+//! A consumer of a topic whose home is another node.
+//!
+//! The consumer is always subscribed at its own node. That delivers nothing while it follows a
+//! home, and a leg brings the home's messages instead. So nothing has to be moved when the home
+//! changes: each answer goes to the side that has its message, and both sides know the RDY.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_broker::Signal as _;
+use grapevine_protocol::{ClientError, ClientState};
+use grapevine_replication::HomeRole;
+use tokio::time::timeout;
+
+use super::Session;
+use crate::node::forward;
+use crate::node::gateway::legs::{Legs, NODE_SCOPE};
+use crate::node::registry::Registry;
+
+/// How long SUB waits for the home to create its channel. The leg creates it otherwise.
+const CHANNEL_WAIT_MAX: Duration = Duration::from_secs(2);
+
+impl Session {
+    /// Completes a SUB at this node: the home gets the channel, and the consumer its leg.
+    ///
+    /// # Errors
+    ///
+    /// The home refuses the consumer.
+    pub(super) async fn subscribe_at_home(
+        &mut self,
+        registry: &Arc<Registry>,
+    ) -> Result<(), ClientError> {
+        if self.decoder.words() == NODE_SCOPE {
+            // A gateway finds the home itself. Two nodes that took each other for the home would
+            // open legs without end.
+            self.port.to_homes = None;
+        }
+        let Some(subscription) = &self.subscription else { return Ok(()) };
+        if subscription.topic.home_role() == HomeRole::NoHome {
+            return Ok(());
+        }
+        let created =
+            forward::create_channel(registry, &subscription.topic, &subscription.channel, None);
+        drop(timeout(CHANNEL_WAIT_MAX, created).await);
+        self.follow_home();
+        match &mut self.legs {
+            Some(legs) => legs.subscribed().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Opens or ends the leg to the home, as the role of this node asks.
+    pub(super) fn follow_home(&mut self) {
+        let Some(subscription) = &self.subscription else { return };
+        match (subscription.topic.home_role(), &mut self.legs) {
+            (HomeRole::Follows(_), None) => self.legs = self.leg_to_home(),
+            // The earlier home still takes the answers to what the client holds.
+            (HomeRole::NoHome, Some(legs)) => legs.begin_closing(),
+            // The earlier home has taken its messages back, and they come again from here.
+            (HomeRole::Serves, Some(_)) => self.end_legs(),
+            _ => {}
+        }
+    }
+
+    /// Drops a leg to the home that is closed, once the client has answered its messages.
+    pub(super) fn end_closed_leg(&mut self) {
+        if self.subscription.is_some() && self.legs.as_ref().is_some_and(|legs| legs.is_over()) {
+            self.end_legs();
+            // The topic may have a home again by now.
+            self.client.wake.wake();
+        }
+    }
+
+    fn leg_to_home(&self) -> Option<Box<Legs>> {
+        let subscription = self.subscription.as_ref()?;
+        let gateway = self.port.to_homes.as_ref()?;
+        if gateway.is_stopping() || self.gate.state == ClientState::Closing {
+            return None;
+        }
+        let topic = subscription.topic.name().clone();
+        let channel = subscription.channel.clone();
+        let mut legs = Legs::to_home(gateway, &self.client, self.secret(), topic, channel);
+        legs.set_ready(self.ready);
+        Some(Box::new(legs))
+    }
+
+    pub(super) fn end_legs(&mut self) {
+        if let Some(legs) = self.legs.take() {
+            legs.end();
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Clients at a node that is not the home of their topic.
+
+mod consumers;
+mod publishers;
+
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::support::{Cluster, Nsqd, RawClient, eventually, policy};
+
+const SOON: Duration = Duration::from_secs(30);
+
+const RULES: &str = "once = '10m'\n[[policy]]\ntopic = '*'\nchannel = 'c'\nin_order = true\n";
+
+/// Nodes whose topic `t` has the ordered channel `c`. The first node is its home.
+struct Homed {
+    cluster: Cluster,
+    policy_flag: String,
+    _dir: TempDir,
+}
+
+impl Homed {
+    /// A home and `followers` more nodes, all with the same flags.
+    fn with(followers: usize, flags: &[&str]) -> Self {
+        let mut homed = Self::around("", |policy| Nsqd::start(&[flags, &[policy]].concat()));
+        for _ in 0..followers {
+            homed.join(flags);
+        }
+        homed
+    }
+
+    /// A home alone, which `start` starts with one more flag. `rules` are added for the channel.
+    fn around(rules: &str, start: impl FnOnce(&str) -> Nsqd) -> Self {
+        let dir = TempDir::new().expect("temporary folder");
+        let file = dir.path().join("policy.toml");
+        std::fs::write(&file, policy(&format!("{RULES}{rules}"))).expect("the policy file");
+        let policy_flag = format!("-policy-file={}", file.display());
+        let home = start(&policy_flag);
+        home.create_channel("t", "c");
+        let homed = Self { cluster: Cluster { nodes: vec![home] }, policy_flag, _dir: dir };
+        homed.pass_one_through(0);
+        homed
+    }
+
+    /// Adds a node, and returns when it forwards to the home.
+    fn join(&mut self, flags: &[&str]) {
+        let mut node = Nsqd::prepare(&[flags, &[&self.policy_flag]].concat());
+        node.set_seeds(vec![self.node(0).gossip()]);
+        node.launch();
+        self.cluster.nodes.push(node);
+        let count = self.cluster.nodes.len();
+        self.cluster.wait_until_known(SOON, &Vec::from_iter(0..count));
+        self.pass_one_through(count - 1);
+    }
+
+    /// Publishes a message at a node, and finishes it at the home.
+    fn pass_one_through(&self, index: usize) {
+        let body = format!("through {index}");
+        self.node(index).post_ok("/pub?topic=t", body.as_bytes());
+        let mut consumer = self.node(0).consumer("t", "c", 1);
+        assert_eq!(consumer.take(), body);
+        self.node(0).wait_for_stat("t", "c", "in_flight_count", 0);
+        drop(consumer);
+        self.node(0).wait_for_stat("t", "c", "client_count", 0);
+    }
+
+    fn node(&self, index: usize) -> &Nsqd {
+        &self.cluster.nodes[index]
+    }
+
+    fn depth(&self, index: usize) -> u64 {
+        self.node(index).channel_stats("t", "c")["depth"].as_u64().unwrap_or(0)
+    }
+}
+
+/// The flags of a gateway on a node, and its two addresses.
+struct GatewayPorts {
+    tcp: String,
+    http: String,
+    flags: [String; 2],
+}
+
+impl GatewayPorts {
+    fn new() -> Self {
+        let [tcp, http] = [(); 2].map(|()| format!("127.0.0.1:{}", crate::support::free_port()));
+        let flags =
+            [format!("-gateway-tcp-address={tcp}"), format!("-gateway-http-address={http}")];
+        Self { tcp, http, flags }
+    }
+
+    fn flags(&self) -> [&str; 2] {
+        [&self.flags[0], &self.flags[1]]
+    }
+
+    fn client(&self) -> RawClient {
+        eventually(SOON, "the gateway listens", || std::net::TcpStream::connect(&self.tcp).is_ok());
+        RawClient::v2(&self.tcp)
+    }
+}

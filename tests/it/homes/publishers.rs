@@ -1,0 +1,194 @@
+//! Publishes that are forwarded to the home.
+
+use std::time::Duration;
+
+use super::{GatewayPorts, Homed, SOON};
+use crate::support::{
+    Certificates, Frame, Nsqd, RawClient, Trouble, command, eventually, mpub_body, post,
+};
+
+const UNCLEAR: &str = "E_PUB_FAILED PUB failed the topic's home has not answered; the message may \
+    or may not be stored";
+
+fn publishes(bodies: &[&str]) -> Vec<u8> {
+    bodies.iter().flat_map(|body| command("PUB t", Some(body.as_bytes()))).collect()
+}
+
+/// A client that has sent a publish to a home that stands still, and has got a heartbeat since.
+fn waiting_client(homed: &Homed) -> RawClient {
+    let mut client = homed.node(1).client();
+    client.command("IDENTIFY", Some(br#"{"heartbeat_interval":1000}"#));
+    client.expect_ok();
+    client.publish("t", b"before");
+    homed.node(0).freeze();
+    client.send(&publishes(&["waiting"]));
+    assert_eq!(client.frame_within(SOON), Frame::Response(b"_heartbeat_".to_vec()));
+    client
+}
+
+#[test]
+fn pipelined_publishes_of_all_kinds_reach_the_home_in_order_and_once() {
+    let homed = Homed::with(2, &["-replicas=2"]);
+    let large = "x".repeat(900_000);
+    let mut client = homed.node(1).client();
+    let commands = [
+        publishes(&["a", "b", "a"]),
+        command("MPUB t", Some(&mpub_body(&["c", "d"]))),
+        command("DPUB t 0", Some(b"e")),
+        command("MPUB t", Some(&mpub_body(&[&large, "f"]))),
+        publishes(&["g"]),
+        command("MPUB t id=1", Some(&mpub_body(&["refused"]))),
+    ];
+    client.send(&commands.concat());
+    for _ in 0..7 {
+        client.expect_ok();
+    }
+    client.expect_fatal("E_MPUB_FAILED MPUB failed one id= cannot name several messages");
+    let answer = homed.node(2).post("/mpub?topic=t", b"a\nh\ng");
+    assert_eq!((answer.status, answer.header("x-nsq-repeats")), (200, Some("2")));
+    assert_eq!([0, 1, 2].map(|index| homed.depth(index)), [9, 0, 0]);
+    let mut consumer = homed.node(0).consumer("t", "c", 10);
+    for body in ["a", "b", "c", "d", "e", &large, "f", "g", "h"] {
+        assert!(consumer.take() == body);
+    }
+    homed.node(2).post_ok("/pub?topic=t&defer=600000", b"later");
+    homed.node(0).wait_for_stat("t", "c", "deferred_count", 1);
+}
+
+#[test]
+fn nothing_passes_the_publish_that_a_full_queue_at_the_home_refuses() {
+    let mut homed = Homed::around("max_messages = 3", |policy| Nsqd::start(&[policy]));
+    homed.join(&[]);
+    let mut client = homed.node(1).client();
+    let too_many = command("MPUB t", Some(&mpub_body(&["b", "c", "d"])));
+    client.send(&[publishes(&["a"]), too_many, publishes(&["passes"])].concat());
+    client.expect_ok();
+    client.expect_fatal("E_MPUB_FAILED MPUB failed channel c is full");
+    assert_eq!(homed.depth(0), 1);
+
+    let mut client = homed.node(1).client();
+    client.send(&publishes(&["b", "a", "c", "d", "e"]));
+    for _ in 0..3 {
+        client.expect_ok();
+    }
+    client.expect_fatal("E_PUB_FAILED PUB failed a queue of topic t is full");
+    assert_eq!(homed.node(1).post("/pub?topic=t", b"d").json()["message"], "QUEUE_FULL");
+    assert_eq!(homed.depth(0), 3);
+}
+
+#[test]
+fn only_the_disk_of_the_home_counts_and_no_gateway_looks_for_another() {
+    let ports = GatewayPorts::new();
+    let start = |policy: &str| {
+        Nsqd::start(&[&[policy, "-max-disk-bytes=300000"][..], &ports.flags()].concat())
+    };
+    let mut homed = Homed::around("", start);
+    homed.join(&["-max-disk-bytes=100000"]);
+    let follower = homed.node(1);
+    eventually(SOON, "the follower is full", || {
+        follower.post("/pub?topic=own.dead", &[b'x'; 50_000]).status == 503
+    });
+    follower.client().publish("t", b"forwarded");
+    let mut number = 0;
+    eventually(SOON, "the home is full", || {
+        number += 1;
+        follower.post(&format!("/pub?topic=t&id={number}"), &[b'x'; 50_000]).status == 503
+    });
+    let answer = follower.post("/pub?topic=t", b"new");
+    assert_eq!(answer.json()["message"], "QUEUE_FULL");
+    assert_eq!(answer.header("retry-after"), None);
+    assert_eq!(post(&ports.http, "/pub?topic=t", b"new").expect("an answer").status, 503);
+    for mut client in [follower.client(), ports.client()] {
+        client.send(&publishes(&["new"]));
+        client.expect_fatal(
+            "E_PUB_FAILED PUB failed -max-disk-bytes is full at the topic's home; nothing was \
+            stored, and no other node can store it",
+        );
+    }
+}
+
+#[test]
+fn a_failed_sync_at_the_home_gets_no_ok() {
+    let trouble = Trouble::new("SYNCS_FAIL");
+    let mut homed = Homed::around("", |policy| trouble.node_with(&[policy, "-durability=fsync"]));
+    homed.join(&[]);
+    trouble.begin();
+    assert_eq!(homed.node(1).post("/pub?topic=t", b"x").json()["message"], "MAY_BE_STORED");
+}
+
+#[test]
+fn a_client_gets_heartbeats_while_the_home_is_slow_and_then_its_ok() {
+    let homed = Homed::with(1, &["-takeover-after=1m"]);
+    let mut client = waiting_client(&homed);
+    homed.node(1).post_ok("/pub?topic=other%23ephemeral", b"is not held up");
+    homed.node(0).thaw();
+    client.expect_ok();
+    assert_eq!(homed.depth(0), 2);
+}
+
+#[test]
+fn a_batch_whose_home_is_killed_is_unclear_and_is_not_sent_again() {
+    let mut homed = Homed::with(1, &["-replicas=2", "-takeover-after=2s"]);
+    let mut client = waiting_client(&homed);
+    homed.cluster.nodes[0].kill();
+    client.expect_fatal(UNCLEAR);
+    homed.node(1).post_ok("/pub?topic=t", b"after");
+    let mut consumer = homed.node(1).consumer("t", "c", 10);
+    assert_eq!([consumer.take(), consumer.take()], ["before", "after"]);
+}
+
+#[test]
+fn a_batch_whose_home_stays_silent_is_unclear_and_the_next_goes_to_its_successor() {
+    let homed = Homed::with(1, &["-takeover-after=2s"]);
+    let mut client = waiting_client(&homed);
+    assert_eq!(client.frame_or_silence(SOON), Frame::Error(UNCLEAR.to_owned()));
+    homed.node(1).post_ok("/pub?topic=t", b"after");
+    assert_eq!(homed.depth(1), 1);
+}
+
+#[test]
+fn publishers_at_other_nodes_see_no_error_while_the_home_drains() {
+    let ports = GatewayPorts::new();
+    let mut homed =
+        Homed::around("", |policy| Nsqd::start(&[&[policy][..], &ports.flags()].concat()));
+    homed.join(&[]);
+    let mut clients = [homed.node(1).client(), ports.client()];
+    let mut count = 0;
+    let mut publish = || {
+        clients[count % 2].publish("t", count.to_string().as_bytes());
+        count += 1;
+    };
+    publish();
+    homed.node(0).post_ok("/drain", b"");
+    eventually(SOON, "the home moves", || {
+        publish();
+        homed.depth(0) == 0 && homed.depth(1) > 0
+    });
+    publish();
+    let mut consumer = homed.node(1).consumer("t", "c", 10);
+    for number in 0..count {
+        assert_eq!(consumer.take(), number.to_string());
+    }
+    assert_eq!(consumer.frame_or_silence(Duration::from_millis(100)), Frame::Silence);
+}
+
+#[test]
+fn a_channel_that_is_created_at_another_node_gets_the_next_message() {
+    let homed = Homed::with(1, &[]);
+    homed.node(1).post_ok("/channel/create?topic=t&channel=new", b"");
+    homed.node(0).post_ok("/pub?topic=t", b"next");
+    assert_eq!(homed.node(0).channel_stats("t", "new")["depth"], 1);
+    homed.node(1).post_ok("/channel/create?topic=t&channel=replayed&from=oldest", b"");
+    assert!(homed.node(0).channel_stats("t", "replayed")["depth"].as_u64() >= Some(1));
+}
+
+#[test]
+fn a_node_with_tls_warns_once_that_it_forwards_in_clear_text() {
+    let certificates = Certificates::new();
+    let mut homed = Homed::with(0, &[]);
+    let cert = certificates.flag("tls-cert", "server.pem");
+    let key = certificates.flag("tls-key", "server.key");
+    homed.join(&[&cert, &key, "-https-address=127.0.0.1:0"]);
+    homed.node(1).post_ok("/pub?topic=t", b"again");
+    assert_eq!(homed.node(1).log().matches("unencrypted, although").count(), 1);
+}
