@@ -4,6 +4,7 @@
 //! pages, `grapevine status`, `/health/cluster` and the metric of the alerts show its result.
 
 mod channels;
+mod homes;
 mod kind;
 mod nodes;
 mod queues;
@@ -19,7 +20,7 @@ pub use self::channels::{ChannelRow, Selection, channel_rows};
 pub use self::kind::{Kind, Level};
 pub use self::nodes::{NoReport, NodeHealth, NodeState, SurveyedNode};
 pub use self::report::{
-    Backlog, Blocking, Disk, Down, Failing, OwnTrouble, Queue, Report, ReportedBacklog,
+    Backlog, Blocking, Disk, Down, Failing, HomeState, OwnTrouble, Queue, Report, ReportedBacklog,
 };
 use crate::words::Clock;
 
@@ -71,6 +72,7 @@ impl Health {
     /// Judges what was heard of each member.
     pub fn of(heard: &[SurveyedNode], clock: &Clock) -> Self {
         let (nodes, mut troubles) = nodes::judge(heard, clock);
+        troubles.extend(homes::judge(heard));
         troubles.extend(queues::judge(heard, clock));
         troubles.sort_by_key(|it| (it.level, it.kind, Reverse(it.messages)));
         let is_well = troubles.iter().all(|it| it.level == Level::Notice);

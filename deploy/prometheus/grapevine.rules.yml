@@ -111,6 +111,26 @@ groups:
           summary: "{{ $labels.instance }} has damaged messages that it cannot repair yet"
           description: Start the nodes with the other replicas, and check the disk of this one.
 
+      - alert: GrapevineHomeWaits
+        expr: max by (job, topic) (grapevine_troubles{kind="home_waits"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Publishes or channels of {{ $labels.topic }} wait for a node"
+          description: >-
+            The topic's home needs the answer or the backlog of another node. `grapevine status` names it.
+
+      - alert: GrapevineOrderAtRisk
+        expr: max by (job, kind) (grapevine_troubles{kind=~"home_incomplete|older_build"})
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "in_order and once do not cover all nodes: {{ $labels.kind }}"
+          description: >-
+            `grapevine status` names the node. Bring it back or forget it if it is away, and upgrade an older build.
+
       - alert: GrapevineNotReady
         expr: grapevine_ready == 0 and grapevine_draining == 0 and grapevine_storage_ok == 1
         for: 5m

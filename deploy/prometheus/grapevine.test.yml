@@ -119,6 +119,30 @@ tests:
           - {labels: '{alertname="GrapevineDepthGrows", channel="slow"}', value: 1}
           - {labels: '{alertname="GrapevineDeadLetters", channel="dead_letters"}', value: 1}
 
+  - name: a home waits for a node, and another has gone on without one
+    interval: 30s
+    input_series:
+      - series: grapevine_troubles{instance="a", kind="home_waits", topic="t"}
+        values: 1+0x60
+      - series: grapevine_troubles{instance="b", kind="home_waits", topic="t"}
+        values: 1+0x60
+      - series: grapevine_troubles{instance="a", kind="home_incomplete", topic="u"}
+        values: 1+0x60
+      - series: grapevine_troubles{instance="a", kind="older_build"}
+        values: 1+0x60
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30s
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="GrapevineHomeWaits"}', value: 1}
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="GrapevineHomeWaits"}', value: 1}
+          - {labels: '{alertname="GrapevineOrderAtRisk"}', value: 2}
+
   - interval: 1m
     input_series:
       - series: grapevine_troubles{instance="a", kind="seeds"}

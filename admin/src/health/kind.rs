@@ -53,6 +53,7 @@ kinds! {
     Storage "storage" Error "storage failure";
     DiskBound "disk_bound" Error "at -max-disk-bytes";
     TooFewNodes "too_few_nodes" Error "too few nodes";
+    HomeWaits "home_waits" Error "waits for its home";
     Full "full" Error "full";
     WrongKey "wrong_key" Warning "wrong gossip key";
     Network "network" Warning "network problem";
@@ -61,6 +62,8 @@ kinds! {
     Damaged "damaged" Warning "damaged replica";
     Replicas "copies" Warning "under-replicated";
     Alone "alone" Warning "alone";
+    HomeIncomplete "home_incomplete" Warning "home lacks a node";
+    OlderBuild "older_build" Warning "older build";
     Overflow "overflow" Warning "dropping messages";
     Blocked "blocked" Warning "blocked key";
     Failing "failing" Warning "failing message";

@@ -27,6 +27,10 @@ pub struct Report {
     pub down: Vec<Down>,
     /// The last backlogs of some other members.
     pub neighbours: Vec<ReportedBacklog>,
+    /// Some of its topics whose home waits for a node, or has gone on without one.
+    pub homes: Vec<HomeState>,
+    /// The names of the members that are too old for homes, if one of its topics needs a home.
+    pub older_builds: Vec<String>,
     /// Number of queues that the request selects.
     pub found: usize,
     /// The first of them.
@@ -82,6 +86,20 @@ pub struct ReportedBacklog {
     pub backlog: Backlog,
     /// How long ago.
     pub milliseconds: u64,
+}
+
+/// What a node knows about the home of one of its topics.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct HomeState {
+    /// Name of the topic.
+    pub topic: String,
+    /// For how many seconds its publishes or channels have waited.
+    pub seconds: u64,
+    /// The names of the nodes that they wait for.
+    pub awaited: Vec<String>,
+    /// The names of the nodes without which this node has gone on as the home.
+    pub missing: Vec<String>,
 }
 
 /// A message that was delivered again and again.

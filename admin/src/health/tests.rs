@@ -169,3 +169,38 @@ fn a_member_whose_ports_are_not_known_is_not_taken_for_a_lookup() {
     let unknown = SurveyedNode { answer: None, is_unknown: true, ..node("a", Report::default()) };
     assert_eq!(health(&[unknown]).nodes[0].state, NodeState::Unknown);
 }
+
+fn with_home(name: &str, home: HomeState) -> SurveyedNode {
+    let homes = vec![HomeState { topic: "t".to_owned(), ..home }];
+    node(name, Report { homes, ..Report::default() })
+}
+
+#[test]
+fn a_wait_for_a_home_is_one_error_that_names_the_node_once_it_has_lasted() {
+    let waits = |name, seconds, awaited: &str| {
+        with_home(name, HomeState { seconds, awaited: vec![awaited.into()], ..Default::default() })
+    };
+    assert_eq!(texts(&[waits("a", 1, "c")]), [""; 0]);
+    let found = health(&[waits("a", 2, "c"), waits("b", 3, "c"), waits("d", 1, "e")]);
+    let [trouble] = &found.troubles[..] else { panic!("{found:?}") };
+    assert_eq!((trouble.level, &*trouble.topic), (Level::Error, "t"));
+    assert!(trouble.text.starts_with("t: publishes or channels have waited 3 s for c to answer"));
+    assert!(found.nodes.iter().all(|node| node.state == NodeState::Ok));
+}
+
+#[test]
+fn a_missing_node_and_an_older_build_are_warnings() {
+    let home = with_home("a", HomeState { missing: vec!["c".to_owned()], ..Default::default() });
+    let older = |name| node(name, Report { older_builds: vec!["d".into()], ..Report::default() });
+    let found = health(&[home, older("b"), older("e")]);
+    let [missing, older] = &found.troubles[..] else { panic!("{found:?}") };
+    assert!(missing.text.starts_with("t: its home has gone on without c, so"));
+    assert!(older.text.starts_with("d: an older build"));
+    assert!(!found.is_well && [missing.level, older.level] == [Level::Warning; 2]);
+}
+
+#[test]
+fn the_report_of_an_older_build_has_no_homes() {
+    let report: Report = serde_json::from_str(r#"{"node":"1","found":0,"queues":[]}"#).unwrap();
+    assert!(report.homes.is_empty() && report.older_builds.is_empty());
+}

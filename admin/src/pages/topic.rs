@@ -103,7 +103,15 @@ fn found(
         @if frame.may_change { (actions(frame, to, sums, queue.is_some())) }
         (head(frame, &HEAD, sums))
         (frame.left_out())
-        div { (latencies(&sums.e2e_processing_latency)) (settings(frame, queue)) }
+        div {
+            (latencies(&sums.e2e_processing_latency)) (settings(frame, queue))
+            @if let Some(home) = &sums.home {
+                p class="small" {
+                    "Its home is " a href=(frame.link(&["nodes", home])) { (home) }
+                    ", which stores and delivers all its messages."
+                }
+            }
+        }
         section {
             h2 { (headline(sums.channels.len(), "channel")) }
             @if sums.channels.is_empty() {

@@ -7,6 +7,7 @@ pub(crate) mod config;
 mod dead_letters;
 mod drain;
 pub(super) mod gateway;
+mod homes;
 mod lookup;
 mod message;
 mod metrics;

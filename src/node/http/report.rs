@@ -16,6 +16,7 @@ use grapevine_gossip::agent::TransitionKind;
 use grapevine_http::{Query, json};
 use grapevine_protocol::documents::MemberState;
 
+use super::homes;
 use crate::node::Node;
 use crate::node::registry::Registry;
 
@@ -43,8 +44,13 @@ fn report(node: &Node, selection: &Selection) -> Report {
     let registry = &node.registry;
     let now = node.registry.clock().now();
     let topics = registry.all_topics();
-    let mut queues =
-        Vec::from_iter(topics.iter().flat_map(|topic| topic.gauges().queues(topic.name(), now)));
+    let mut queues = Vec::new();
+    for topic in &topics {
+        for mut queue in topic.gauges().queues(topic.name(), now) {
+            homes::excuse_consumers(&mut queue, topic.home_role(), registry.drain.is_on());
+            queues.push(queue);
+        }
+    }
     let found = selection.apply(&mut queues);
     if let Selection::One { topic, channel } = selection {
         // The settings hold also for a queue that is too new to be measured.
@@ -65,6 +71,8 @@ fn report(node: &Node, selection: &Selection) -> Report {
         backlog,
         down: down(registry, now.wall),
         neighbours: registry.neighbours.reports(now.mono),
+        homes: homes::troubled(registry),
+        older_builds: homes::older_builds(registry),
         found,
         queues,
         now: wall_ns(),

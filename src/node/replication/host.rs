@@ -141,7 +141,7 @@ impl Host for Registry {
     }
 
     fn home_changed(&self, topic: &Topic, role: HomeRole) {
-        topic.replication().set_home_role(role);
+        topic.set_home_role(role, self.clock.moment());
     }
 
     fn export_wanted(&self) {

@@ -203,6 +203,14 @@ impl Gauges {
         measured.is_still
     }
 
+    /// Counts the waits of all queues from `now`, because the topic could not deliver before.
+    pub(super) fn restart_waits(&self, now: Moment) {
+        for queue in &mut self.0.lock().queues {
+            queue.waits_since = now;
+            queue.stands_since = now;
+        }
+    }
+
     /// Takes a new measurement. `dead_letter`: the oldest one, if this is a dead-letter topic.
     pub(super) fn update(
         &self,

@@ -38,11 +38,6 @@ impl ReplicationState {
         &self.home_role
     }
 
-    /// Tells the topic's clients what this node does for it.
-    pub(crate) fn set_home_role(&self, role: HomeRole) {
-        self.home_role.send_if_modified(|known| std::mem::replace(known, role) != role);
-    }
-
     /// Whether new messages get replicas on other nodes.
     pub(super) fn wants_replicas(&self) -> bool {
         self.factor.load(Ordering::Relaxed) > 1

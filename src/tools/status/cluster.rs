@@ -1,7 +1,7 @@
 //! The state of a cluster, made from the answers of its nodes.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_admin::health::{Health, NodeHealth, NodeState, Trouble};
 use grapevine_protocol::documents::{Member, MembersDocument, StatsDocument};
@@ -21,7 +21,16 @@ pub(super) struct ClusterDocument {
     pub(super) nodes: Vec<NodeStatus>,
     /// The deepest first.
     pub(super) channels: Vec<ChannelStatus>,
+    /// By topic. In a network partition, a topic has a home on each side.
+    pub(super) homes: Vec<HomeStatus>,
     pub(super) disagreements: Vec<Disagreement>,
+}
+
+/// The node that stores and delivers a topic with `in_order` or `once`.
+#[derive(Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub(super) struct HomeStatus {
+    pub(super) topic: String,
+    pub(super) home: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -114,8 +123,17 @@ pub(super) fn document(
         troubles: health.troubles,
         nodes: health.nodes.into_iter().map(|node| status(node, stats_by_node)).collect(),
         channels: channels(stats_by_node),
+        homes: homes(stats_by_node),
         disagreements,
     }
+}
+
+fn homes(stats_by_node: &StatsByNode) -> Vec<HomeStatus> {
+    let topics = stats_by_node.values().flat_map(|stats| stats.topics.iter().flatten());
+    let homes = topics.filter_map(|topic| {
+        Some(HomeStatus { topic: topic.topic_name.clone(), home: topic.home.clone()? })
+    });
+    Vec::from_iter(homes.collect::<BTreeSet<_>>())
 }
 
 fn channels(stats_by_node: &StatsByNode) -> Vec<ChannelStatus> {

@@ -7,11 +7,14 @@ use grapevine_admin::health::{Level, NodeState, Trouble};
 use grapevine_admin::words::{counted, plain};
 use grapevine_format::lasted_briefly;
 
-use super::cluster::{ChannelStatus, ClusterDocument, Mistake, NodeStatus};
+use super::cluster::{ChannelStatus, ClusterDocument, HomeStatus, Mistake, NodeStatus};
 use crate::tools::table::table;
 
 /// Maximum number of nodes in the table. Those that need attention come first.
 const NODES_MAX: usize = 20;
+
+/// Maximum number of homes in the table.
+const HOMES_MAX: usize = 10;
 
 /// Maximum number of disagreements in the list.
 const DISAGREEMENTS_MAX: usize = 10;
@@ -50,6 +53,9 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
     }
     if !cluster.channels.is_empty() {
         text += &format!("\n{}", channels(&cluster.channels));
+    }
+    if !cluster.homes.is_empty() {
+        text += &format!("\n{}", homes(&cluster.homes));
     }
     if !cluster.disagreements.is_empty() {
         text += "\nnodes disagree:\n";
@@ -135,6 +141,12 @@ fn channels(channels: &[ChannelStatus]) -> String {
     table(&rows, |column| (1..6).contains(&column))
 }
 
+fn homes(homes: &[HomeStatus]) -> String {
+    let mut rows = vec![vec!["topic".to_owned(), "home".to_owned()]];
+    rows.extend(homes.iter().take(HOMES_MAX).map(|it| vec![plain(&it.topic), plain(&it.home)]));
+    table(&rows, |_| false) + &more(homes.len(), HOMES_MAX, "; -json has all")
+}
+
 fn more(count: usize, max: usize, what: &str) -> String {
     match count.checked_sub(max) {
         None | Some(0) => String::new(),
@@ -186,6 +198,7 @@ mod tests {
                 nodes: 1,
                 ..ChannelStatus::default()
             }],
+            homes: vec![HomeStatus { topic: "t".to_owned(), home: "a:1".to_owned() }],
             disagreements: vec![Disagreement {
                 node: "a:1".to_owned(),
                 about: "b:1".to_owned(),
@@ -203,6 +216,9 @@ mod tests {
             "",
             "deepest channels  depth  in flight  deferred  clients  nodes",
             "t/c               1,234          0         0        0      1  paused",
+            "",
+            "topic  home",
+            "t      a:1",
             "",
             "nodes disagree:",
             "  a:1 does not see b:1",

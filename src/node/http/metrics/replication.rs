@@ -40,6 +40,8 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry) {
     page.metric("grapevine_replica_lost_messages_total", help).add(&[], metrics.lost_messages);
     let help = "Replicas that differed from another one, as after the restore of a snapshot.";
     page.metric("grapevine_replica_diverged_total", help).add(&[], metrics.diverged);
+    let help = "Messages that reached a home after it had delivered without their node.";
+    page.metric("grapevine_late_messages_total", help).add(&[], metrics.late_messages);
     let scrub = replication.executor_state().scrub_metrics();
     let help = "Bytes of replicas that the scrub has checked.";
     page.metric("grapevine_replica_scrubbed_bytes_total", help).add(&[], scrub.bytes);

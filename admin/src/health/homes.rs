@@ -1,0 +1,92 @@
+//! What keeps `in_order` and `once` from holding in the whole cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{HomeState, Kind, SurveyedNode, Trouble};
+use crate::words::{lasted, listed};
+
+/// Seconds that a topic must wait before that is a trouble. A planned move takes less.
+const WAIT_MIN: u64 = 2;
+
+/// Most nodes that a sentence names.
+const NODES_MAX: usize = 3;
+
+impl HomeState {
+    /// Whether an operator should know of it.
+    pub const fn is_troubled(&self) -> bool {
+        self.has_waited() || !self.missing.is_empty()
+    }
+
+    const fn has_waited(&self) -> bool {
+        self.seconds >= WAIT_MIN
+    }
+}
+
+/// What all nodes report about the home of one topic.
+#[derive(Default)]
+struct Reported {
+    /// The longest wait.
+    seconds: u64,
+    awaited: BTreeSet<String>,
+    missing: BTreeSet<String>,
+}
+
+/// One trouble for each topic and kind, and one for all older builds.
+pub(super) fn judge(heard: &[SurveyedNode]) -> Vec<Trouble> {
+    let reports = || heard.iter().filter_map(SurveyedNode::report);
+    let mut by_topic = BTreeMap::<&str, Reported>::new();
+    for home in reports().flat_map(|report| &report.homes) {
+        let reported = by_topic.entry(&home.topic).or_default();
+        reported.missing.extend(home.missing.iter().cloned());
+        if home.has_waited() {
+            reported.seconds = reported.seconds.max(home.seconds);
+            reported.awaited.extend(home.awaited.iter().cloned());
+        }
+    }
+    let mut troubles = Vec::new();
+    for (topic, Reported { seconds, awaited, missing }) in by_topic {
+        if seconds > 0 {
+            troubles.push(waits(topic, seconds, Vec::from_iter(awaited)));
+        }
+        if !missing.is_empty() {
+            troubles.push(incomplete(topic, Vec::from_iter(missing)));
+        }
+    }
+    let older = BTreeSet::from_iter(reports().flat_map(|report| &report.older_builds).cloned());
+    if !older.is_empty() {
+        troubles.push(older_builds(Vec::from_iter(older)));
+    }
+    troubles
+}
+
+fn waits(topic: &str, seconds: u64, awaited: Vec<String>) -> Trouble {
+    let time = lasted(seconds);
+    let cause = match &awaited[..] {
+        [] => "for its home; check the disks and the network".to_owned(),
+        nodes => format!(
+            "for {} to answer or hand over, because of in_order or once; start a node that is \
+             down, or check its disk and network",
+            listed(nodes, NODES_MAX)
+        ),
+    };
+    let text = format!("{topic}: publishes or channels have waited {time} {cause}");
+    Trouble { topic: topic.to_owned(), ..Trouble::of_nodes(Kind::HomeWaits, awaited, text) }
+}
+
+fn incomplete(topic: &str, missing: Vec<String>) -> Trouble {
+    let text = format!(
+        "{topic}: its home has gone on without {}, so in_order and once do not cover messages \
+         that are only there; bring such a node back, or forget it if it is gone for good",
+        listed(&missing, NODES_MAX)
+    );
+    Trouble { topic: topic.to_owned(), ..Trouble::of_nodes(Kind::HomeIncomplete, missing, text) }
+}
+
+fn older_builds(nodes: Vec<String>) -> Trouble {
+    let text = format!(
+        "{}: an older build, so in_order and once do not hold across nodes; finish the upgrade, \
+         or give the topics scope = \"node\"",
+        listed(&nodes, NODES_MAX)
+    );
+    Trouble::of_nodes(Kind::OlderBuild, nodes, text)
+}

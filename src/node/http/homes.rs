@@ -1,0 +1,125 @@
+//! The homes of this node's topics, as statistics and reports show them.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use grapevine_admin::health::{HomeState, Queue};
+use grapevine_gossip::NodeId;
+use grapevine_replication::HomeRole;
+
+use crate::node::registry::Registry;
+use crate::node::topic::Topic;
+
+/// Most topics whose homes a report has. One absent node may concern all topics.
+const REPORTED_MAX: usize = 100;
+
+/// The names that `grapevine status` has for nodes. Members are listed only if a name is needed.
+pub(super) struct NodeNames<'a> {
+    registry: &'a Registry,
+    members: OnceCell<BTreeMap<NodeId, String>>,
+}
+
+impl<'a> NodeNames<'a> {
+    pub(super) const fn new(registry: &'a Registry) -> Self {
+        Self { registry, members: OnceCell::new() }
+    }
+
+    /// Of a node that has left, only the id is known. That is what `/replicas/forget` takes.
+    fn of(&self, node: NodeId) -> String {
+        let members = self.members.get_or_init(|| {
+            let members = self.registry.cluster().handle().members().into_iter();
+            let named = members.map(|member| {
+                let record = member.record.filter(|record| record.producer.http_port > 0);
+                let name = record.map(|record| record.producer.node());
+                (member.node, name.unwrap_or_else(|| member.address.to_string()))
+            });
+            named.collect()
+        });
+        members.get(&node).cloned().unwrap_or_else(|| format!("node {node}"))
+    }
+
+    fn of_all(&self, nodes: &[NodeId]) -> Vec<String> {
+        nodes.iter().map(|&node| self.of(node)).collect()
+    }
+
+    /// The name of a topic's home, if this node knows one.
+    pub(super) fn of_home(&self, topic: &Topic) -> Option<String> {
+        match topic.home_role() {
+            HomeRole::NoHome | HomeRole::Unknown => None,
+            HomeRole::Follows(home) => Some(self.of(home)),
+            HomeRole::Gathers | HomeRole::StoresOnly | HomeRole::Serves => {
+                Some(self.of(self.registry.replication.identity().0))
+            }
+        }
+    }
+}
+
+/// The homes that wait for a node or have gone on without one, the longest wait first.
+pub(super) fn troubled(registry: &Registry) -> Vec<HomeState> {
+    let names = NodeNames::new(registry);
+    let now = registry.clock().moment();
+    let mut reports = registry.replication.home_reports();
+    // Nobody waits at a node that only knows a claim.
+    reports.retain(|it| !it.missing.is_empty() || registry.existing_topic(&it.topic).is_some());
+    let states = reports.into_iter().map(|report| HomeState {
+        topic: report.topic.to_string(),
+        seconds: report.waits_since.map_or(0, |since| now.since(since).as_secs()),
+        awaited: names.of_all(&report.awaited),
+        missing: names.of_all(&report.missing),
+    });
+    let mut states = Vec::from_iter(states.filter(HomeState::is_troubled));
+    states.sort_by_key(|state| std::cmp::Reverse(state.seconds));
+    states.truncate(REPORTED_MAX);
+    states
+}
+
+/// The members that are too old for homes, if a topic of this node needs one.
+pub(super) fn older_builds(registry: &Registry) -> Vec<String> {
+    let older = registry.replication.members_without_homes();
+    let policies = registry.policies.policies();
+    let matters = !older.is_empty()
+        && registry.all_topics().iter().any(|topic| policies.needs_home(topic.name()));
+    if matters { NodeNames::new(registry).of_all(&older) } else { Vec::new() }
+}
+
+/// Keeps a queue from blaming consumers for messages that wait for a home, or are on their way
+/// there. [`troubled`] reports that, if it takes long.
+pub(super) fn excuse_consumers(queue: &mut Queue, role: HomeRole, is_draining: bool) {
+    match role {
+        HomeRole::NoHome => {}
+        // Without replicas, a home delivers nothing while it copies its backlog to the next one.
+        HomeRole::Serves if is_draining => queue.standstill = 0,
+        HomeRole::Serves => {}
+        HomeRole::Unknown | HomeRole::Gathers | HomeRole::StoresOnly | HomeRole::Follows(_) => {
+            queue.lag = 0;
+            queue.standstill = 0;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_delivers_reports_idle_consumers() {
+        let is_reported = |role, is_draining| {
+            let channel = "c".to_owned();
+            let mut queue = Queue {
+                channel,
+                waiting: 5,
+                consumers: 1,
+                lag: 9,
+                standstill: 9,
+                ..Queue::default()
+            };
+            excuse_consumers(&mut queue, role, is_draining);
+            queue.troubles().next().is_some()
+        };
+        assert!(is_reported(HomeRole::NoHome, true) && is_reported(HomeRole::Serves, false));
+        assert!(!is_reported(HomeRole::Serves, true));
+        for role in [HomeRole::Gathers, HomeRole::StoresOnly, HomeRole::Follows(NodeId(1))] {
+            assert!(!is_reported(role, false), "{role:?}");
+        }
+    }
+}
