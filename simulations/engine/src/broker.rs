@@ -43,7 +43,7 @@ use crate::plan::{BrokerPlan, DiskFate, Durability, Fault, Plan};
 use crate::rng::Domain;
 use clients::{Clients, Consumer};
 use ledger::Ledger;
-pub(crate) use place::{Home, Subscription};
+pub(crate) use place::{LocalTopic, Subscription};
 use process::replication::ReplicationOptions;
 use process::{Options, Process};
 use publishers::Publishers;

@@ -12,7 +12,7 @@ use rustc_hash::FxHashMap;
 
 use self::rules::broken_by;
 use super::process::{Answer, Delivered};
-use super::{Home, Subscription};
+use super::{LocalTopic, Subscription};
 use crate::oracle::Rule;
 use crate::outcome::Violation;
 
@@ -123,9 +123,9 @@ pub(super) struct TopicLedger {
 /// What all brokers owe.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    pub(super) topics: BTreeMap<Home, TopicLedger>,
+    pub(super) topics: BTreeMap<LocalTopic, TopicLedger>,
     /// The node and topic of each message.
-    pub(super) homes: FxHashMap<u64, Home>,
+    pub(super) local_topics: FxHashMap<u64, LocalTopic>,
     /// The message that has an id at a node. Only for look-ups.
     pub(super) ids: FxHashMap<(usize, u64), u64>,
     /// When each message was stored. Only the rules of policies use it.
@@ -143,7 +143,7 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// Notes that a node's broker created a topic.
     pub(crate) fn topic_created(&mut self, node: usize, topic: u32) {
-        let ledger = self.topics.entry(Home { node, topic }).or_default();
+        let ledger = self.topics.entry(LocalTopic { node, topic }).or_default();
         // The topic had messages, so a crash removed it and it was created again.
         ledger.is_uncertain |= !ledger.messages.is_empty();
     }
@@ -151,7 +151,7 @@ impl Ledger {
     /// Notes that a node's broker created a channel. The first channel gets the topic's messages.
     pub(crate) fn channel_created(&mut self, node: usize, topic: u32, channel: u32, at: u64) {
         self.channels_since.entry((topic, channel)).or_insert(at);
-        let ledger = self.topics.entry(Home { node, topic }).or_default();
+        let ledger = self.topics.entry(LocalTopic { node, topic }).or_default();
         ledger.channels.insert(channel);
         for number in std::mem::take(&mut ledger.unassigned) {
             if let Some(message) = ledger.messages.get_mut(&number) {
@@ -165,13 +165,13 @@ impl Ledger {
     /// Notes a stored batch.
     pub(crate) fn stored(
         &mut self,
-        home: Home,
+        local: LocalTopic,
         numbers: &[u64],
         deferral: Deferral,
         is_written: bool,
     ) {
         let Deferral { deliver_at, due } = deferral;
-        let ledger = self.topics.entry(home).or_default();
+        let ledger = self.topics.entry(local).or_default();
         for &number in numbers {
             let entries =
                 ledger.channels.iter().map(|&channel| (channel, ChannelEntry::new(0, due)));
@@ -182,7 +182,7 @@ impl Ledger {
             if ledger.channels.is_empty() {
                 ledger.unassigned.push(number);
             }
-            self.homes.insert(number, home);
+            self.local_topics.insert(number, local);
         }
     }
 
@@ -194,8 +194,8 @@ impl Ledger {
     }
 
     fn message(&mut self, number: u64) -> Option<&mut Message> {
-        let home = self.homes.get(&number)?;
-        self.topics.get_mut(home)?.messages.get_mut(&number)
+        let local = self.local_topics.get(&number)?;
+        self.topics.get_mut(local)?.messages.get_mut(&number)
     }
 
     /// Checks that a consumer may receive a message, and notes it.
@@ -208,12 +208,12 @@ impl Ledger {
     ) -> Result<(), Violation> {
         let Delivered { id, attempts, number } = message;
         let Subscription { node, channel, conn, .. } = subscription;
-        let home = subscription.home();
-        let broken = |rule, what: &str| broken_by(rule, home, channel, number, what);
-        match self.homes.get(&number) {
+        let local = subscription.local_topic();
+        let broken = |rule, what: &str| broken_by(rule, local, channel, number, what);
+        match self.local_topics.get(&number) {
             // From a copied disk, or from a refused publish that was found after a crash.
-            Some(other) if *other != home => return Ok(()),
-            None if self.topics.get(&home).is_some_and(|ledger| ledger.is_uncertain) => {
+            Some(other) if *other != local => return Ok(()),
+            None if self.topics.get(&local).is_some_and(|ledger| ledger.is_uncertain) => {
                 return Ok(());
             }
             None => return broken(rules::ONE_PLACE, "was-never-stored"),
@@ -223,7 +223,7 @@ impl Ledger {
         if other != number {
             return broken(rules::ONE_PLACE, &format!("id={id:016x} other={other}"));
         }
-        let Some(ledger) = self.topics.get_mut(&home) else { return Ok(()) };
+        let Some(ledger) = self.topics.get_mut(&local) else { return Ok(()) };
         let is_uncertain = ledger.is_uncertain;
         ledger.delivered_at.insert(channel, now.mono);
         let Some(message) = ledger.messages.get_mut(&number) else { return Ok(()) };
@@ -260,8 +260,8 @@ impl Ledger {
         subscription: Subscription,
         answered: Answered,
     ) -> Result<(), Violation> {
-        let home = subscription.home();
-        if self.homes.get(&answered.number) != Some(&home) {
+        let local = subscription.local_topic();
+        if self.local_topics.get(&answered.number) != Some(&local) {
             return Ok(());
         }
         let message = self.message(answered.number);
@@ -272,7 +272,7 @@ impl Ledger {
     /// Notes the end of a connection. Its messages in flight wait again.
     pub(crate) fn hung_up(&mut self, subscription: Subscription) {
         let Subscription { channel, conn, .. } = subscription;
-        let Some(ledger) = self.topics.get_mut(&subscription.home()) else { return };
+        let Some(ledger) = self.topics.get_mut(&subscription.local_topic()) else { return };
         for number in &ledger.open {
             let Some(message) = ledger.messages.get_mut(number) else { continue };
             if let Some(entry) = message.entries.get_mut(&channel) {
@@ -283,7 +283,7 @@ impl Ledger {
 
     /// Notes that a checkpoint covers the whole topic.
     pub(crate) fn saved(&mut self, node: usize, topic: u32, now: Now) {
-        let Some(ledger) = self.topics.get_mut(&Home { node, topic }) else { return };
+        let Some(ledger) = self.topics.get_mut(&LocalTopic { node, topic }) else { return };
         ledger.is_saved = true;
         ledger.saved_channels.clone_from(&ledger.channels);
         let messages = &mut ledger.messages;
@@ -300,7 +300,7 @@ impl Ledger {
 
     /// Notes that all written messages of a topic are on the device.
     pub(crate) fn synced(&mut self, node: usize, topic: u32) {
-        let Some(ledger) = self.topics.get_mut(&Home { node, topic }) else { return };
+        let Some(ledger) = self.topics.get_mut(&LocalTopic { node, topic }) else { return };
         for message in ledger.messages.values_mut() {
             message.is_synced |= message.is_written;
         }
@@ -308,7 +308,7 @@ impl Ledger {
 
     /// Notes that all messages of a topic were written.
     pub(crate) fn written(&mut self, node: usize, topic: u32) {
-        let Some(ledger) = self.topics.get_mut(&Home { node, topic }) else { return };
+        let Some(ledger) = self.topics.get_mut(&LocalTopic { node, topic }) else { return };
         for message in ledger.messages.values_mut() {
             message.is_written = true;
         }
@@ -321,7 +321,7 @@ impl Ledger {
         topic: u32,
         known: &BTreeSet<u32>,
     ) -> Result<(), Violation> {
-        let has = self.topics.get(&Home { node, topic }).map(|ledger| &ledger.channels);
+        let has = self.topics.get(&LocalTopic { node, topic }).map(|ledger| &ledger.channels);
         let missing = known.iter().find(|channel| !has.is_some_and(|has| has.contains(channel)));
         missing.map_or(Ok(()), |channel| {
             let what = format!("topic=m{topic:03} channel=c{channel} known-and-not-made");
@@ -383,7 +383,7 @@ impl ChannelEntry {
             if is_taken { consumer != conn } else { consumer == conn && deadline > now.mono };
         if is_wrong {
             let what = format!("answer-taken={is_taken}");
-            return broken_by(rules::ONE_PLACE, subscription.home(), channel, number, &what);
+            return broken_by(rules::ONE_PLACE, subscription.local_topic(), channel, number, &what);
         }
         if !is_taken {
             return Ok(());

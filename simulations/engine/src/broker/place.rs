@@ -2,14 +2,14 @@
 
 use std::ops::RangeInclusive;
 
-/// A topic at one node. A message is at home where its publisher has sent it.
+/// A topic at one node.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct Home {
+pub(crate) struct LocalTopic {
     pub(crate) node: usize,
     pub(crate) topic: u32,
 }
 
-impl Home {
+impl LocalTopic {
     /// All topics of a node, as a range of keys.
     pub(crate) const fn all_at(node: usize) -> RangeInclusive<Self> {
         Self { node, topic: 0 }..=Self { node, topic: u32::MAX }
@@ -26,7 +26,7 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
-    pub(crate) const fn home(self) -> Home {
-        Home { node: self.node, topic: self.topic }
+    pub(crate) const fn local_topic(self) -> LocalTopic {
+        LocalTopic { node: self.node, topic: self.topic }
     }
 }

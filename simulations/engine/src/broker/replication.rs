@@ -14,7 +14,7 @@ pub(crate) use self::records::{Readable, Records, places_in, readable, readable_
 use super::ledger::Deliveries;
 use super::store::Store;
 use super::streams::FinishedRanges;
-use super::{Home, names};
+use super::{LocalTopic, names};
 use crate::oracle::violation;
 use crate::outcome::Violation;
 
@@ -40,7 +40,7 @@ struct Message {
     /// Whether a fault has destroyed the last readable one.
     was_unreadable: bool,
     /// The node that got the message from its publisher, and the topic.
-    home: Home,
+    local: LocalTopic,
     /// Whether an operator has deleted that topic there since.
     outlived_its_topic: bool,
     /// Channels that must get the message; empty if the topic had none.
@@ -103,7 +103,7 @@ impl ReplicaLedger {
     pub(crate) fn stored(
         &mut self,
         numbers: &[u64],
-        home: Home,
+        local: LocalTopic,
         chapter: &Chapter,
         first: u64,
         channels: &[u32],
@@ -117,7 +117,7 @@ impl ReplicaLedger {
                 lost: 0,
                 was_unreadable: false,
                 outlived_its_topic: false,
-                home,
+                local,
                 channels: channels.iter().copied().collect(),
                 got: BTreeSet::new(),
                 finished: BTreeSet::new(),
@@ -265,12 +265,12 @@ impl ReplicaLedger {
     /// dropped from it, so no channel is owed it any more.
     pub(crate) fn backlog_dropped(
         &mut self,
-        at: Home,
+        at: LocalTopic,
         left: &BTreeSet<u64>,
         chapters: &BTreeMap<Chapter, u64>,
     ) {
         for (number, message) in &mut self.messages {
-            let is_here = message.is_unreplicated() && message.home.topic == at.topic
+            let is_here = message.is_unreplicated() && message.local.topic == at.topic
                 || message.places.iter().any(|(chapter, _)| chapters.contains_key(chapter));
             if is_here && !left.contains(number) {
                 message.channels.retain(|channel| message.got.contains(channel));
@@ -280,7 +280,7 @@ impl ReplicaLedger {
 
     /// Notes that the unreplicated messages that a node has stored may be gone.
     pub(crate) fn may_lose_unreplicated(&mut self, node: usize) {
-        let of_node = self.messages.values_mut().filter(|message| message.home.node == node);
+        let of_node = self.messages.values_mut().filter(|message| message.local.node == node);
         for message in of_node.filter(|message| message.is_unreplicated()) {
             message.lost = message.lost.max(message.promised).max(1);
             message.was_unreadable = true;
@@ -344,7 +344,7 @@ impl ReplicaLedger {
                 message.promised > message.lost || message.promised > 0 && !message.was_unreadable;
             let missing = message.channels.iter().find(|&&channel| {
                 !message.got.contains(&channel)
-                    && !self.order.is_behind(message.home, channel, *number, now)
+                    && !self.order.is_behind(message.local, channel, *number, now)
             });
             if let Some(channel) = missing.filter(|_| is_owed) {
                 let Message { promised, lost, .. } = message;

@@ -8,11 +8,11 @@ use grapevine_protocol::Moment;
 
 use super::ledger::{Answered, Deferral, Ledger, Left, Survival};
 use super::process::{Answer, Delivered};
-use super::{Home, Subscription, names};
+use super::{LocalTopic, Subscription, names};
 use crate::outcome::Violation;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-const HOME: Home = Home { node: 0, topic: 1 };
+const HOME: LocalTopic = LocalTopic { node: 0, topic: 1 };
 const SUBSCRIPTION: Subscription = Subscription { node: 0, topic: 1, channel: 0, conn: 7 };
 
 fn at(ms: u64) -> Now {

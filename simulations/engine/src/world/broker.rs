@@ -16,7 +16,7 @@ use super::{World, nanos};
 use crate::broker::clients::Reply;
 use crate::broker::ledger::Deferral;
 use crate::broker::process::WaitingRequest;
-use crate::broker::{Brokers, Home, KNOWN_AFTER, PUBLISH, names};
+use crate::broker::{Brokers, KNOWN_AFTER, LocalTopic, PUBLISH, names};
 use crate::outcome::Violation;
 use crate::trace::What;
 
@@ -265,11 +265,11 @@ impl World<'_> {
         };
         let count = if draw.chance(5, BATCH_SHARE) { BATCH_MAX } else { 1 };
         let numbers = (0..count).map(|at| number * BATCH_MAX + at).collect();
-        let home = Home { node: index, topic };
-        let mut messages = Messages::new(b, home, numbers, deferral.deliver_at);
+        let local = LocalTopic { node: index, topic };
+        let mut messages = Messages::new(b, local, numbers, deferral.deliver_at);
         b.counters.published += count;
         if b.is_replicated() {
-            self.publish_replicated(b, home, &mut messages, deferral.deliver_at)?;
+            self.publish_replicated(b, local, &mut messages, deferral.deliver_at)?;
             return self.check_dropped(b, index, topic);
         }
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
@@ -279,13 +279,13 @@ impl World<'_> {
                 self.record_broker(index, "refused", messages.numbers[0]);
                 if let PublishError::Full(_) = error {
                     b.counters.overflowed += count;
-                    b.ledger.was_full(home, count, &b.rules)?;
+                    b.ledger.was_full(local, count, &b.rules)?;
                 }
             }
             Ok(end) => {
-                let (numbers, repeats) = order::sort_out(b, home, &messages, now)?;
-                self.answer_repeats(b, home, repeats)?;
-                self.stored_at(b, home, numbers, end, deferral);
+                let (numbers, repeats) = order::sort_out(b, local, &messages, now)?;
+                self.answer_repeats(b, local, repeats)?;
+                self.stored_at(b, local, numbers, end, deferral);
             }
         }
         self.check_dropped(b, index, topic)?;
@@ -297,14 +297,14 @@ impl World<'_> {
     fn stored_at(
         &mut self,
         b: &mut Brokers,
-        home: Home,
+        local: LocalTopic,
         numbers: Vec<u64>,
         end: Position,
         deferral: Deferral,
     ) {
-        let Home { node: index, topic } = home;
+        let LocalTopic { node: index, topic } = local;
         let Some(&first) = numbers.first() else { return };
-        b.ledger.stored(home, &numbers, deferral, b.is_written());
+        b.ledger.stored(local, &numbers, deferral, b.is_written());
         b.ledger.stored_at(&numbers, self.broker_now(index));
         self.record_broker(index, "publish", first);
         if !b.is_fsync() || mutant!(AcksBeforeSync) {

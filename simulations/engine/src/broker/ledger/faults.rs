@@ -5,7 +5,7 @@ use grapevine_protocol::Moment;
 
 use super::rules;
 use super::{ChannelEntry, EntryState, Ledger, TopicLedger};
-use crate::broker::Home;
+use crate::broker::LocalTopic;
 use crate::outcome::Violation;
 
 /// Most by which a message may come early after a restart, which goes by the wall clock. Clocks
@@ -29,7 +29,7 @@ pub(crate) enum Survival {
 impl Ledger {
     /// Notes that a process ended, or that its disk changed while none ran.
     pub(crate) fn crashed(&mut self, node: usize, survival: Survival) {
-        let all = Home::all_at(node);
+        let all = LocalTopic::all_at(node);
         let mut lost_allowed = 0;
         for (_, ledger) in self.topics.range_mut(all) {
             lost_allowed += ledger.crashed(survival);
@@ -50,7 +50,7 @@ impl Ledger {
         channels: &[u32],
         now: Now,
     ) -> Result<(), Violation> {
-        let ledger = self.topics.entry(Home { node, topic }).or_default();
+        let ledger = self.topics.entry(LocalTopic { node, topic }).or_default();
         let is_missing = |channel: &&u32| !channels.contains(channel);
         if !ledger.is_uncertain
             && let Some(lost) = ledger.saved_channels.iter().find(is_missing)
@@ -77,8 +77,8 @@ impl Ledger {
 
     /// Checks that a process loaded all topics that were saved.
     pub(crate) fn all_loaded(&mut self, node: usize, topics: &[u32]) -> Result<(), Violation> {
-        let all = Home::all_at(node);
-        for (&Home { topic, .. }, ledger) in self.topics.range_mut(all) {
+        let all = LocalTopic::all_at(node);
+        for (&LocalTopic { topic, .. }, ledger) in self.topics.range_mut(all) {
             if topics.contains(&topic) {
                 continue;
             }

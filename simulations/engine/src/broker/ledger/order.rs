@@ -6,7 +6,7 @@ use grapevine_broker::Now;
 
 use super::rules::{IN_ORDER, ONE_AT_A_TIME, OTHERS_GO_ON, STORED_ONCE, broken};
 use super::{ChannelEntry, EntryState, Ledger, Message, Survival, TopicLedger};
-use crate::broker::Home;
+use crate::broker::LocalTopic;
 use crate::broker::order::{WINDOW, key_of};
 use crate::outcome::Violation;
 
@@ -18,11 +18,11 @@ const RECENT: usize = 40;
 /// The ids that publishers have sent.
 #[derive(Debug, Default)]
 pub(super) struct Ids {
-    sent: BTreeMap<Home, Vec<u64>>,
+    sent: BTreeMap<LocalTopic, Vec<u64>>,
     /// The messages that were stored with each id, the latest last.
-    stored: BTreeMap<(Home, u64), Vec<First>>,
+    stored: BTreeMap<(LocalTopic, u64), Vec<First>>,
     /// The id of each repeat that has no answer yet.
-    repeats: BTreeMap<u64, (Home, u64)>,
+    repeats: BTreeMap<u64, (LocalTopic, u64)>,
     /// Nodes whose disks were replaced or have lied.
     unknown: BTreeSet<usize>,
 }
@@ -38,7 +38,7 @@ struct First {
 impl Ids {
     pub(super) fn crashed(&mut self, node: usize, survival: Survival) {
         if matches!(survival, Survival::Power | Survival::Unknown) {
-            let of_node = self.stored.iter_mut().filter(|((home, _), _)| home.node == node);
+            let of_node = self.stored.iter_mut().filter(|((local, _), _)| local.node == node);
             for first in of_node.flat_map(|(_, all)| all) {
                 first.may_be_forgotten = true;
             }
@@ -69,19 +69,25 @@ impl Ledger {
     /// Notes that a process has ended whose disk was full. It has removed finished messages to free
     /// disk space, also if it could not write their ids.
     pub(crate) fn may_forget_ids(&mut self, node: usize) {
-        let of_node = self.ids_once.stored.iter_mut().filter(|((home, _), _)| home.node == node);
-        for ((home, _), firsts) in of_node {
+        let of_node = self.ids_once.stored.iter_mut().filter(|((local, _), _)| local.node == node);
+        for ((local, _), firsts) in of_node {
             for first in firsts {
-                let message = self.topics.get(home).and_then(|it| it.messages.get(&first.number));
+                let message = self.topics.get(local).and_then(|it| it.messages.get(&first.number));
                 first.may_be_forgotten |= message.is_some_and(|it| it.was_delivered);
             }
         }
     }
 
     /// Q5 and Q6: checks that a message is the next of its key, before its delivery is noted.
-    pub(crate) fn is_next_of_key(&self, home: Home, channel: u32, number: u64, now: Now) -> Result {
+    pub(crate) fn is_next_of_key(
+        &self,
+        local: LocalTopic,
+        channel: u32,
+        number: u64,
+        now: Now,
+    ) -> Result {
         let Some(ledger) =
-            self.topics.get(&home).filter(|_| self.homes.get(&number) == Some(&home))
+            self.topics.get(&local).filter(|_| self.local_topics.get(&number) == Some(&local))
         else {
             return Ok(());
         };
@@ -91,13 +97,13 @@ impl Ledger {
         for (other, message, entry) in others {
             let what = || format!("channel=c{channel} message={number} other={other}");
             if matches!(entry.state, EntryState::InFlight { deadline, .. } if deadline > now.mono) {
-                return broken(ONE_AT_A_TIME, home, &what());
+                return broken(ONE_AT_A_TIME, local, &what());
             }
             let is_sure = entry.is_owed
                 && !message.may_be_gone
-                && !self.ids_once.unknown.contains(&home.node);
+                && !self.ids_once.unknown.contains(&local.node);
             if is_sure && message.deliver_at == 0 && self.place_of(other) < self.place_of(number) {
-                return broken(IN_ORDER, home, &what());
+                return broken(IN_ORDER, local, &what());
             }
         }
         Ok(())
@@ -105,8 +111,8 @@ impl Ledger {
 
     /// Q7: checks that a channel has no message with a free key. A consumer with credit waits
     /// there.
-    pub(crate) fn has_no_free_key(&self, home: Home, channel: u32) -> Result {
-        let Some(ledger) = self.topics.get(&home).filter(|it| !it.is_uncertain) else {
+    pub(crate) fn has_no_free_key(&self, local: LocalTopic, channel: u32) -> Result {
+        let Some(ledger) = self.topics.get(&local).filter(|it| !it.is_uncertain) else {
             return Ok(());
         };
         let mut busy = BTreeSet::new();
@@ -121,15 +127,15 @@ impl Ledger {
         }
         match waiting.into_iter().find(|number| !busy.contains(&key_of(*number))) {
             Some(number) => {
-                broken(OTHERS_GO_ON, home, &format!("channel=c{channel} message={number}"))
+                broken(OTHERS_GO_ON, local, &format!("channel=c{channel} message={number}"))
             }
             None => Ok(()),
         }
     }
 
     /// The id for a message: its number, or with `repeated` that of a recent publish.
-    pub(crate) fn id_for(&mut self, home: Home, number: u64, repeated: Option<f64>) -> u64 {
-        let sent = self.ids_once.sent.entry(home).or_default();
+    pub(crate) fn id_for(&mut self, local: LocalTopic, number: u64, repeated: Option<f64>) -> u64 {
+        let sent = self.ids_once.sent.entry(local).or_default();
         // The last ones most often, because their syncs may be under way.
         let back = repeated.map(|random| (random.powi(3) * RECENT.min(sent.len()) as f64) as usize);
         let id = back.and_then(|back| sent.iter().rev().nth(back).copied()).unwrap_or(number);
@@ -140,15 +146,15 @@ impl Ledger {
     /// Q8: checks that a message that was stored has an id that the node need not know.
     pub(crate) fn stored_once(
         &mut self,
-        home: Home,
+        local: LocalTopic,
         number: u64,
         id: u64,
         now: Now,
         has_jumps: bool,
     ) -> Result {
-        let firsts = self.ids_once.stored.entry((home, id)).or_default();
+        let firsts = self.ids_once.stored.entry((local, id)).or_default();
         let known = firsts.last().filter(|first| {
-            let message = self.topics.get(&home).and_then(|it| it.messages.get(&first.number));
+            let message = self.topics.get(&local).and_then(|it| it.messages.get(&first.number));
             // Clocks drift by up to a tenth.
             let is_young = now.wall - first.wall < WINDOW.as_nanos() as i64 / 10 * 8;
             is_young
@@ -159,7 +165,7 @@ impl Ledger {
         let known = known.map(|first| first.number);
         firsts.push(First { number, wall: now.wall, may_be_forgotten: false });
         known.map_or(Ok(()), |first| {
-            broken(STORED_ONCE, home, &format!("message={number} again-after={first}"))
+            broken(STORED_ONCE, local, &format!("message={number} again-after={first}"))
         })
     }
 
@@ -167,23 +173,23 @@ impl Ledger {
     /// returns the messages in the topic's files.
     pub(crate) fn repeated(
         &mut self,
-        home: Home,
+        local: LocalTopic,
         number: u64,
         id: u64,
         on_disk: impl Fn() -> BTreeSet<u64>,
     ) -> Result {
-        self.ids_once.repeats.insert(number, (home, id));
+        self.ids_once.repeats.insert(number, (local, id));
         let is_there = |first: &First| {
-            let message = self.topics.get(&home).and_then(|it| it.messages.get(&first.number));
+            let message = self.topics.get(&local).and_then(|it| it.messages.get(&first.number));
             message.is_some_and(|it| !it.may_be_gone || it.was_delivered)
                 || on_disk().contains(&first.number)
         };
-        let firsts = self.ids_once.stored.get(&(home, id));
-        match self.ids_once.unknown.contains(&home.node)
+        let firsts = self.ids_once.stored.get(&(local, id));
+        match self.ids_once.unknown.contains(&local.node)
             || firsts.is_some_and(|all| all.iter().any(is_there))
         {
             true => Ok(()),
-            false => broken(STORED_ONCE, home, &format!("repeat={number} id={id} has-no-message")),
+            false => broken(STORED_ONCE, local, &format!("repeat={number} id={id} has-no-message")),
         }
     }
 
@@ -193,17 +199,17 @@ impl Ledger {
         number: u64,
         is_unsynced: impl Fn(u64) -> bool,
     ) -> Result {
-        let Some((home, id)) = self.ids_once.repeats.remove(&number) else { return Ok(()) };
+        let Some((local, id)) = self.ids_once.repeats.remove(&number) else { return Ok(()) };
         match self
             .ids_once
             .stored
-            .get(&(home, id))
+            .get(&(local, id))
             .and_then(|all| all.last())
             .filter(|it| is_unsynced(it.number))
         {
             Some(first) => broken(
                 STORED_ONCE,
-                home,
+                local,
                 &format!("repeat={number} before-the-sync-of={}", first.number),
             ),
             None => Ok(()),

@@ -8,7 +8,7 @@ use super::rules::{DEAD_LETTERS, LIMIT_HOLDS, ONLY_BY_POLICY, RETAINED, broken};
 use super::{ChannelEntry, EntryState, Ledger, Message, TopicLedger};
 use crate::broker::policies::{Dropped, number};
 use crate::broker::process::Delivered;
-use crate::broker::{Home, names};
+use crate::broker::{LocalTopic, names};
 use crate::outcome::Violation;
 
 type Result = std::result::Result<(), Violation>;
@@ -28,12 +28,12 @@ impl Ledger {
     /// Q1: notes which messages policies have dropped from a queue, and checks that they may.
     pub(crate) fn dropped(
         &mut self,
-        home: Home,
+        local: LocalTopic,
         dropped: &Dropped,
         rules: &Rules,
         now: Now,
     ) -> Result {
-        let Some(ledger) = self.topics.get_mut(&home) else { return Ok(()) };
+        let Some(ledger) = self.topics.get_mut(&local) else { return Ok(()) };
         let stored = |number: &u64| self.stored.get(number).copied().unwrap_or_default();
         let gone = ledger.gone(dropped);
         let newest = ledger.messages.iter().filter(|(_, message)| match dropped.channel {
@@ -75,13 +75,13 @@ impl Ledger {
             sure += u64::from(is_sure);
             if is_sure && !is_uncertain && !why.is_empty() {
                 let what = format!("dropped message={number} {why} newer={newer}");
-                return broken(ONLY_BY_POLICY, home, &what);
+                return broken(ONLY_BY_POLICY, local, &what);
             }
         }
         let count = dropped.count;
         if !is_uncertain && (sure > count || (gone.len() as u64) < count) {
             let what = format!("counted={count} gone={} sure={sure}", gone.len());
-            return broken(ONLY_BY_POLICY, home, &what);
+            return broken(ONLY_BY_POLICY, local, &what);
         }
         Ok(())
     }
@@ -89,7 +89,7 @@ impl Ledger {
     /// Q2 and Q4: checks that a delivered message is not too old and has not failed too often.
     pub(crate) fn may_come(
         &self,
-        home: Home,
+        local: LocalTopic,
         channel: u32,
         message: Delivered,
         rules: &Rules,
@@ -98,10 +98,10 @@ impl Ledger {
         let Delivered { attempts, number, .. } = message;
         if rules.max_attempts.is_some_and(|max| attempts > max) {
             let what = format!("channel=c{channel} message={number} attempts={attempts}");
-            return broken(DEAD_LETTERS, home, &what);
+            return broken(DEAD_LETTERS, local, &what);
         }
         let Some(ttl) = rules.message_ttl.filter(|_| attempts == 1) else { return Ok(()) };
-        let ledger = self.topics.get(&home).filter(|ledger| !ledger.is_uncertain);
+        let ledger = self.topics.get(&local).filter(|ledger| !ledger.is_uncertain);
         let known = ledger.and_then(|ledger| ledger.messages.get(&number));
         let is_new = known.is_some_and(|message| {
             let entry = message.entries.get(&channel);
@@ -114,26 +114,26 @@ impl Ledger {
             return Ok(());
         }
         let what = format!("channel=c{channel} message={number} age={}ms", age / 1_000_000);
-        broken(LIMIT_HOLDS, home, &what)
+        broken(LIMIT_HOLDS, local, &what)
     }
 
     /// Q2: checks that no more messages wait in each channel than its policy allows.
-    pub(crate) fn is_within(&self, home: Home, rules: &Rules) -> Result {
+    pub(crate) fn is_within(&self, local: LocalTopic, rules: &Rules) -> Result {
         let Some(max) = rules.max_messages else { return Ok(()) };
-        let ledger = self.topics.get(&home).filter(|ledger| !ledger.is_uncertain);
+        let ledger = self.topics.get(&local).filter(|ledger| !ledger.is_uncertain);
         for (channel, waiting) in ledger.into_iter().flat_map(|ledger| ledger.waiting(true)) {
             if waiting > max {
                 let what = format!("channel=c{channel} waiting={waiting} max={max}");
-                return broken(LIMIT_HOLDS, home, &what);
+                return broken(LIMIT_HOLDS, local, &what);
             }
         }
         Ok(())
     }
 
     /// Q2: checks that a queue was full when a publish of `count` messages was refused.
-    pub(crate) fn was_full(&self, home: Home, count: u64, rules: &Rules) -> Result {
+    pub(crate) fn was_full(&self, local: LocalTopic, count: u64, rules: &Rules) -> Result {
         let Some(max) = rules.max_messages else { return Ok(()) };
-        let Some(ledger) = self.topics.get(&home).filter(|ledger| !ledger.is_uncertain) else {
+        let Some(ledger) = self.topics.get(&local).filter(|ledger| !ledger.is_uncertain) else {
             return Ok(());
         };
         let of_topic = ledger.unassigned.len() as u64;
@@ -141,26 +141,26 @@ impl Ledger {
         if most + count > max {
             return Ok(());
         }
-        broken(LIMIT_HOLDS, home, &format!("refused={count} waiting={most} max={max}"))
+        broken(LIMIT_HOLDS, local, &format!("refused={count} waiting={most} max={max}"))
     }
 
     /// Q3: checks that messages are on the disk until their retention is over.
     pub(crate) fn are_retained(
         &self,
-        home: Home,
+        local: LocalTopic,
         found: &BTreeSet<u64>,
         rules: &Rules,
         now: Now,
     ) -> Result {
         let Some(retention) = rules.retention else { return Ok(()) };
-        let ledger = self.topics.get(&home).filter(|ledger| !ledger.is_uncertain);
+        let ledger = self.topics.get(&local).filter(|ledger| !ledger.is_uncertain);
         for (number, message) in ledger.into_iter().flat_map(|ledger| &ledger.messages) {
             let Some((_, wall)) = self.stored.get(number) else { continue };
             let age = i128::from(now.wall) - i128::from(*wall);
             let is_stored = message.is_written && !message.may_be_gone;
             if is_stored && age < retention.as_nanos() as i128 && !found.contains(number) {
                 let what = format!("message={number} age={}ms is-gone", age / 1_000_000);
-                return broken(RETAINED, home, &what);
+                return broken(RETAINED, local, &what);
             }
         }
         Ok(())
@@ -169,14 +169,14 @@ impl Ledger {
     /// Q4: checks that these messages have had all their deliveries, and that no consumer has them.
     pub(crate) fn are_dead(
         &self,
-        home: Home,
+        local: LocalTopic,
         dead_letters: &[DeadLetter],
         rules: &Rules,
         now: Now,
     ) -> Result {
         let max = rules.max_attempts.unwrap_or(u16::MAX);
         for letter in dead_letters {
-            let entry = self.entry(home, letter);
+            let entry = self.entry(local, letter);
             let had = entry.filter(|entry| entry.is_exact).map_or(max, |entry| entry.attempts.1);
             let is_held = entry.is_some_and(|entry| match entry.state {
                 EntryState::InFlight { deadline, .. } => entry.is_exact && deadline > now.mono,
@@ -190,16 +190,16 @@ impl Ledger {
                     "channel={channel} message={number} attempts={attempts} had={had} \
                      in-flight={is_held}"
                 );
-                return broken(DEAD_LETTERS, home, &what);
+                return broken(DEAD_LETTERS, local, &what);
             }
         }
         Ok(())
     }
 
     /// Notes that channels have forgotten these letters, which are stored elsewhere.
-    pub(crate) fn note_dead_letters(&mut self, home: Home, dead_letters: &[DeadLetter]) {
+    pub(crate) fn note_dead_letters(&mut self, local: LocalTopic, dead_letters: &[DeadLetter]) {
         for letter in dead_letters {
-            let Some(ledger) = self.topics.get_mut(&home) else { return };
+            let Some(ledger) = self.topics.get_mut(&local) else { return };
             let message =
                 number(&letter.message.body).and_then(|number| ledger.messages.get_mut(&number));
             let channel = names::channel_number(&letter.channel);
@@ -211,8 +211,8 @@ impl Ledger {
         }
     }
 
-    fn entry(&self, home: Home, letter: &DeadLetter) -> Option<&ChannelEntry> {
-        let message = self.topics.get(&home)?.messages.get(&number(&letter.message.body)?)?;
+    fn entry(&self, local: LocalTopic, letter: &DeadLetter) -> Option<&ChannelEntry> {
+        let message = self.topics.get(&local)?.messages.get(&number(&letter.message.body)?)?;
         message.entries.get(&names::channel_number(&letter.channel)?)
     }
 }

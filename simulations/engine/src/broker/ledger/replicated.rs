@@ -32,7 +32,9 @@ impl Deliveries {
         let taken = ChannelEntry::taken(attempts, conn, now.mono + msg_timeout);
         let before = self.0.insert((node, number, channel), taken);
         match before.and_then(|entry| entry.refusal(attempts, now.mono)) {
-            Some((rule, what)) => broken_by(rule, subscription.home(), channel, number, &what),
+            Some((rule, what)) => {
+                broken_by(rule, subscription.local_topic(), channel, number, &what)
+            }
             None => Ok(()),
         }
     }

@@ -1,6 +1,6 @@
 //! The rules that the ledger checks. `simulations/rules.md` explains them.
 
-use crate::broker::Home;
+use crate::broker::LocalTopic;
 use crate::oracle::Rule;
 use crate::outcome::Violation;
 
@@ -21,17 +21,17 @@ pub(super) const OTHERS_GO_ON: Rule = Rule::new("Q7", "others-go-on");
 pub(super) const STORED_ONCE: Rule = Rule::new("Q8", "stored-once");
 
 /// Reports the violation of a rule in a topic at a node.
-pub(super) fn broken(rule: Rule, home: Home, what: &str) -> Result<(), Violation> {
-    Err(rule.broken(home.node, format!("topic=m{:03} {what}", home.topic)))
+pub(super) fn broken(rule: Rule, local: LocalTopic, what: &str) -> Result<(), Violation> {
+    Err(rule.broken(local.node, format!("topic=m{:03} {what}", local.topic)))
 }
 
 /// Reports the violation of a rule by message `number` in a channel.
 pub(super) fn broken_by(
     rule: Rule,
-    home: Home,
+    local: LocalTopic,
     channel: u32,
     number: u64,
     what: &str,
 ) -> Result<(), Violation> {
-    broken(rule, home, &format!("channel=c{channel} message={number} {what}"))
+    broken(rule, local, &format!("channel=c{channel} message={number} {what}"))
 }

@@ -7,7 +7,7 @@ use grapevine_broker::{ChannelStats, Now};
 
 use super::rules::{self, broken_by};
 use super::{ChannelEntry, EntryState, Ledger};
-use crate::broker::{Home, names};
+use crate::broker::{LocalTopic, names};
 
 use crate::outcome::Violation;
 
@@ -36,7 +36,7 @@ impl Ledger {
         topic: u32,
         stats: &[ChannelStats],
     ) -> Result<(), Violation> {
-        let Some(ledger) = self.topics.get(&Home { node, topic }) else { return Ok(()) };
+        let Some(ledger) = self.topics.get(&LocalTopic { node, topic }) else { return Ok(()) };
         if ledger.is_uncertain {
             // After a log lost its end, a channel also counts gaps and lost deferred messages. The
             // check at the end of the run covers such topics.
@@ -80,12 +80,13 @@ impl Ledger {
         left: &Left,
         is_due: bool,
     ) -> Result<(), Violation> {
-        let Some(ledger) = self.topics.get(&Home { node, topic }) else { return Ok(()) };
+        let Some(ledger) = self.topics.get(&LocalTopic { node, topic }) else { return Ok(()) };
         for (&number, message) in &ledger.messages {
             let times = left.0.get(&number).copied().unwrap_or(0);
             let Some(entry) = message.entries.get(&channel) else { continue };
-            let broken =
-                |rule, what: &str| broken_by(rule, Home { node, topic }, channel, number, what);
+            let broken = |rule, what: &str| {
+                broken_by(rule, LocalTopic { node, topic }, channel, number, what)
+            };
             if entry.must_be_there() && times == 0 {
                 return broken(rules::NOTHING_LOST, "is-gone");
             }
@@ -100,15 +101,15 @@ impl Ledger {
     }
 
     /// Whether a channel's consumers got messages in the last seconds.
-    pub(crate) fn is_busy(&self, home: Home, channel: u32, now: Now) -> bool {
-        let ledger = self.topics.get(&home);
+    pub(crate) fn is_busy(&self, local: LocalTopic, channel: u32, now: Now) -> bool {
+        let ledger = self.topics.get(&local);
         let last = ledger.and_then(|ledger| ledger.delivered_at.get(&channel));
         last.is_some_and(|&last| now.mono.since(last) < BUSY)
     }
 
     /// Channels of a topic at a node, in order.
     pub(crate) fn channels(&self, node: usize, topic: u32) -> Vec<u32> {
-        let ledger = self.topics.get(&Home { node, topic });
+        let ledger = self.topics.get(&LocalTopic { node, topic });
         ledger.into_iter().flat_map(|ledger| &ledger.channels).copied().collect()
     }
 }

@@ -11,7 +11,7 @@ use grapevine_replication::Chapter;
 use super::{Message, ReplicaLedger, Result};
 use crate::broker::order::{WINDOW, key_of};
 use crate::broker::process::Answer;
-use crate::broker::{Home, Subscription};
+use crate::broker::{LocalTopic, Subscription};
 use crate::oracle::violation;
 use crate::world::nanos;
 
@@ -22,13 +22,13 @@ const DELIVERY_GAP_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct KeyOrder {
     /// The messages of each key that are not deferred, as they were stored.
-    key_queues: BTreeMap<(Home, u32), Vec<u64>>,
+    key_queues: BTreeMap<(LocalTopic, u32), Vec<u64>>,
     /// The message in flight of each key and channel.
-    in_flight: BTreeMap<(Home, u32, u32), InFlight>,
+    in_flight: BTreeMap<(LocalTopic, u32, u32), InFlight>,
     /// The last message that each key and channel has delivered, and when (ns of the run).
-    last_deliveries: BTreeMap<(Home, u32, u32), (u64, u64)>,
+    last_deliveries: BTreeMap<(LocalTopic, u32, u32), (u64, u64)>,
     /// The last message that was stored with each id.
-    firsts: BTreeMap<(Home, u64), First>,
+    firsts: BTreeMap<(LocalTopic, u64), First>,
 }
 
 /// A message that a consumer has.
@@ -57,14 +57,14 @@ impl InFlight {
 impl KeyOrder {
     pub(super) fn stored(&mut self, number: u64, message: &Message) {
         if message.due.is_none() {
-            self.key_queues.entry((message.home, key_of(number))).or_default().push(number);
+            self.key_queues.entry((message.local, key_of(number))).or_default().push(number);
         }
     }
 
     /// Whether a channel is still delivering messages that are older than `number`. One slow key
     /// holds up all others once its key queue has reached the limit.
-    pub(super) fn is_behind(&self, home: Home, channel: u32, number: u64, now: u64) -> bool {
-        let mut keys = self.last_deliveries.range((home, channel, 0)..=(home, channel, u32::MAX));
+    pub(super) fn is_behind(&self, local: LocalTopic, channel: u32, number: u64, now: u64) -> bool {
+        let mut keys = self.last_deliveries.range((local, channel, 0)..=(local, channel, u32::MAX));
         keys.any(|(_, &(older, at))| older < number && now - at < nanos(DELIVERY_GAP_MAX))
     }
 
@@ -94,7 +94,7 @@ impl ReplicaLedger {
             return Ok(());
         };
         let flight = InFlight { node, conn, number, until: now + sure(timeout) };
-        let key = (message.home, channel, key_of(number));
+        let key = (message.local, channel, key_of(number));
         self.order.last_deliveries.insert(key, (number, now));
         let before = self.order.in_flight.insert(key, flight);
         // A compaction gives a message another writer. And chapters of one writer that have no
@@ -103,7 +103,7 @@ impl ReplicaLedger {
             |other: &InFlight| match self.messages.get(&other.number).map(|it| &it.places[..]) {
                 Some([(chapter, _)]) if message.places.len() == 1 => {
                     *chapter == message.places[0].0
-                        || [node, other.node].contains(&message.home.node)
+                        || [node, other.node].contains(&message.local.node)
                 }
                 _ => false,
             };
@@ -121,7 +121,7 @@ impl ReplicaLedger {
     /// Notes an answer that a broker has accepted.
     pub(crate) fn frees_key(&mut self, node: usize, channel: u32, number: u64, answer: Answer) {
         let Some(message) = self.messages.get(&number) else { return };
-        let key = (message.home, channel, key_of(number));
+        let key = (message.local, channel, key_of(number));
         let is_this = |flight: &InFlight| (flight.node, flight.number) == (node, number);
         if !matches!(answer, Answer::Touch) && self.order.in_flight.get(&key).is_some_and(is_this) {
             self.order.in_flight.remove(&key);
@@ -145,7 +145,7 @@ impl ReplicaLedger {
     ) -> Result {
         let message = self.messages.get(&number).filter(|it| !it.got.contains(&channel));
         let Some(message) = message.filter(|it| it.places.len() == 1) else { return Ok(()) };
-        let queue = self.order.key_queues.get(&(message.home, key_of(number)));
+        let queue = self.order.key_queues.get(&(message.local, key_of(number)));
         let Some(queue) = queue.filter(|queue| queue.contains(&number)) else { return Ok(()) };
         for earlier in queue.iter().take_while(|it| **it != number) {
             let Some(Message { places, lost: 0, channels, finished, .. }) =
@@ -157,7 +157,7 @@ impl ReplicaLedger {
                 && channels.contains(&channel)
                 && !finished.contains(&channel)
                 && place.0.writer == message.places[0].0.writer
-                && must_wait_for(place, message.home.node)
+                && must_wait_for(place, message.local.node)
             {
                 let (chapter, seq) = place;
                 let what = format!(
@@ -205,21 +205,21 @@ impl ReplicaLedger {
     /// Q8: checks that a message that was stored has an id that the node need not know.
     pub(crate) fn stored_once(
         &mut self,
-        home: Home,
+        local: LocalTopic,
         number: u64,
         id: u64,
         wall: i64,
         has_jumps: bool,
     ) -> Result {
         let first =
-            self.order.firsts.insert((home, id), First { number, wall, may_be_forgotten: false });
+            self.order.firsts.insert((local, id), First { number, wall, may_be_forgotten: false });
         // Clocks drift by up to a tenth.
         let is_young = |first: &First| wall - first.wall < WINDOW.as_nanos() as i64 / 10 * 8;
         match first.filter(|first| is_young(first) && !first.may_be_forgotten && !has_jumps) {
             Some(First { number: first, .. }) => Err(violation(
                 "Q8",
                 "stored-once",
-                home.node,
+                local.node,
                 format!("message={number} again-after={first}"),
             )),
             None => Ok(()),
@@ -230,15 +230,15 @@ impl ReplicaLedger {
     /// the OK promises.
     pub(crate) fn repeat_acknowledged(
         &mut self,
-        home: Home,
+        local: LocalTopic,
         id: u64,
         replicas_min: usize,
     ) -> Result {
-        let Some(first) = self.order.firsts.get(&(home, id)) else {
+        let Some(first) = self.order.firsts.get(&(local, id)) else {
             return Err(violation(
                 "Q8",
                 "stored-once",
-                home.node,
+                local.node,
                 format!("id={id} has-no-message"),
             ));
         };
@@ -250,20 +250,20 @@ impl ReplicaLedger {
 
     /// Notes that an operator has deleted a topic at a node. Later messages belong to a new topic,
     /// so they need not wait for those that other nodes still deliver.
-    pub(crate) fn topic_deleted(&mut self, home: Home) {
-        self.order.key_queues.retain(|(of, _), _| *of != home);
-        self.order.in_flight.retain(|(of, ..), _| *of != home);
-        self.may_forget_ids(home.node, Some(home.topic));
-        for message in self.messages.values_mut().filter(|it| it.home == home) {
+    pub(crate) fn topic_deleted(&mut self, local: LocalTopic) {
+        self.order.key_queues.retain(|(of, _), _| *of != local);
+        self.order.in_flight.retain(|(of, ..), _| *of != local);
+        self.may_forget_ids(local.node, Some(local.topic));
+        for message in self.messages.values_mut().filter(|it| it.local == local) {
             message.outlived_its_topic = true;
         }
     }
 
     /// Notes that a fault may have taken the ids of a node, or an operator those of one topic.
     pub(crate) fn may_forget_ids(&mut self, node: usize, topic: Option<u32>) {
-        for ((home, _), first) in &mut self.order.firsts {
+        for ((local, _), first) in &mut self.order.firsts {
             first.may_be_forgotten |=
-                home.node == node && topic.is_none_or(|topic| topic == home.topic);
+                local.node == node && topic.is_none_or(|topic| topic == local.topic);
         }
     }
 }

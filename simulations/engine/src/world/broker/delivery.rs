@@ -158,10 +158,15 @@ impl World<'_> {
                 self.check_replicated_delivery(b, subscription, message)?;
             } else {
                 if b.rules.in_order.is_some() {
-                    b.ledger.is_next_of_key(subscription.home(), channel, message.number, now)?;
+                    b.ledger.is_next_of_key(
+                        subscription.local_topic(),
+                        channel,
+                        message.number,
+                        now,
+                    )?;
                 }
                 b.ledger.may_come(
-                    subscription.home(),
+                    subscription.local_topic(),
                     channel,
                     message,
                     &b.rules_at(index),

@@ -13,7 +13,7 @@ use crate::broker::clients::Conn;
 use crate::broker::ledger::{Left, Survival};
 use crate::broker::process::{Answer, NoLog, Process};
 use crate::broker::replication::{places_in, readable};
-use crate::broker::{Brokers, FREE_SPACE, Home, POWER, Subscription, names};
+use crate::broker::{Brokers, FREE_SPACE, LocalTopic, POWER, Subscription, names};
 use crate::oracle::violation;
 use crate::plan::{DiskFate, DiskTrouble};
 use crate::rng::Domain;
@@ -298,7 +298,8 @@ impl World<'_> {
                         let left = drain(process, topic, channel, later);
                         let left = left.map_err(|error| unreadable(index, topic, &error))?;
                         // Consumers that got many messages again may still be busy with them.
-                        let is_busy = b.ledger.is_busy(Home { node: index, topic }, channel, now);
+                        let is_busy =
+                            b.ledger.is_busy(LocalTopic { node: index, topic }, channel, now);
                         // One key after the other, a few messages may take long too.
                         let is_long = left.is_long() || b.rules.in_order.is_some();
                         let is_due = is_due && !(is_busy && is_long);

@@ -7,7 +7,7 @@ use grapevine_storage::{Batch, MessageKeys};
 use super::order;
 use crate::broker::order::key_of;
 use crate::broker::policies::json_body;
-use crate::broker::{Brokers, Home};
+use crate::broker::{Brokers, LocalTopic};
 
 /// The messages of one publish.
 pub(super) struct Messages {
@@ -19,12 +19,17 @@ pub(super) struct Messages {
 }
 
 impl Messages {
-    pub(super) fn new(b: &mut Brokers, home: Home, numbers: Vec<u64>, deliver_at: i64) -> Self {
+    pub(super) fn new(
+        b: &mut Brokers,
+        local: LocalTopic,
+        numbers: Vec<u64>,
+        deliver_at: i64,
+    ) -> Self {
         let mut batch = Batch::new();
-        let ids = order::ids(b, home, &numbers);
+        let ids = order::ids(b, local, &numbers);
         let mut body = vec![b'x'; b.plan.body_bytes.max(8)];
         let topic_core =
-            b.hosts[home.node].process.as_ref().and_then(|process| process.topic(home.topic));
+            b.hosts[local.node].process.as_ref().and_then(|process| process.topic(local.topic));
         let marker =
             topic_core.and_then(|it| it.lock().key_extractor()).filter(|_| b.has_json_bodies());
         for (at, number) in numbers.iter().enumerate() {

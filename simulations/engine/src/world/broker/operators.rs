@@ -10,7 +10,7 @@ use super::{BrokerEvent, Result};
 use crate::broker::ledger::Survival;
 use crate::broker::process::{Machine, NoLog};
 use crate::broker::replication::own_logs;
-use crate::broker::{Brokers, Home, OPERATION, names};
+use crate::broker::{Brokers, LocalTopic, OPERATION, names};
 use crate::world::World;
 
 /// Longest drain that an operator ends again, in seconds.
@@ -163,7 +163,7 @@ impl World<'_> {
         host.store.remove_dir(topic);
         host.publishers.retain(|publish| publish.topic != topic);
         b.replica_ledger.deleted(index, &chapters, |_| true);
-        b.replica_ledger.topic_deleted(Home { node: index, topic });
+        b.replica_ledger.topic_deleted(LocalTopic { node: index, topic });
         b.ledger.crashed(index, Survival::Unknown);
     }
 }

@@ -5,15 +5,15 @@ use grapevine_broker::Now;
 use super::{Messages, Result};
 use crate::broker::order::REPEAT_SHARE;
 use crate::broker::policies::on_disk;
-use crate::broker::{Brokers, Home, REPEAT, names};
+use crate::broker::{Brokers, LocalTopic, REPEAT, names};
 use crate::world::World;
 
 /// The ids for these messages; none without the policy.
-pub(super) fn ids(b: &mut Brokers, home: Home, numbers: &[u64]) -> Vec<u64> {
+pub(super) fn ids(b: &mut Brokers, local: LocalTopic, numbers: &[u64]) -> Vec<u64> {
     let numbers = numbers.iter().filter(|_| b.rules.once.is_some());
     let id = |&number| {
         let draw = b.rng.draw(&[REPEAT, number]);
-        b.ledger.id_for(home, number, draw.chance(0, REPEAT_SHARE).then(|| draw.unit(1)))
+        b.ledger.id_for(local, number, draw.chance(0, REPEAT_SHARE).then(|| draw.unit(1)))
     };
     numbers.map(id).collect()
 }
@@ -21,23 +21,23 @@ pub(super) fn ids(b: &mut Brokers, home: Home, numbers: &[u64]) -> Vec<u64> {
 /// Checks what a broker has made of a batch. Returns the stored messages and the repeats.
 pub(super) fn sort_out(
     b: &mut Brokers,
-    home: Home,
+    local: LocalTopic,
     messages: &Messages,
     now: Now,
 ) -> Result<(Vec<u64>, Vec<u64>)> {
     let Messages { batch, numbers, ids } = messages;
     let mut stored = numbers.to_vec();
     let mut repeats = Vec::new();
-    let host = &b.hosts[home.node];
+    let host = &b.hosts[local.node];
     for (at, (&number, &id)) in numbers.iter().zip(ids).enumerate() {
         if !batch.repeats().contains(&at) {
-            b.ledger.stored_once(home, number, id, now, host.has_jumps)?;
+            b.ledger.stored_once(local, number, id, now, host.has_jumps)?;
             continue;
         }
         // The ledger does not have the messages of this batch yet.
         if !ids[..at].contains(&id) {
-            b.ledger.repeated(home, number, id, || {
-                on_disk(&host.store, home.topic).unwrap_or_default()
+            b.ledger.repeated(local, number, id, || {
+                on_disk(&host.store, local.topic).unwrap_or_default()
             })?;
         }
         stored.retain(|it| *it != number);
@@ -52,10 +52,10 @@ impl World<'_> {
     pub(super) fn answer_repeats(
         &mut self,
         b: &mut Brokers,
-        home: Home,
+        local: LocalTopic,
         repeats: Vec<u64>,
     ) -> Result {
-        let Home { node: index, topic } = home;
+        let LocalTopic { node: index, topic } = local;
         let is_fsync = b.is_fsync();
         let Some(process) = b.hosts[index].process.as_mut().filter(|_| !repeats.is_empty()) else {
             return Ok(());
@@ -94,10 +94,10 @@ impl World<'_> {
                 if !has_credit || is_pull_scheduled || gauge.reads_no_further || stats.is_paused {
                     continue;
                 }
-                let home = Home { node: index, topic };
+                let local = LocalTopic { node: index, topic };
                 match b.is_replicated() {
-                    true => self.has_no_free_key(b, process, home, channel)?,
-                    false => b.ledger.has_no_free_key(home, channel)?,
+                    true => self.has_no_free_key(b, process, local, channel)?,
+                    false => b.ledger.has_no_free_key(local, channel)?,
                 }
             }
         }

@@ -4,7 +4,7 @@ use grapevine_broker::{Now, Rules};
 
 use super::{Result, unreadable};
 use crate::broker::policies::{number, on_disk};
-use crate::broker::{Brokers, Home, names};
+use crate::broker::{Brokers, LocalTopic, names};
 use crate::world::World;
 
 impl World<'_> {
@@ -15,7 +15,7 @@ impl World<'_> {
         let all = process.dropped(topic, now).map_err(|error| unreadable(index, topic, &error))?;
         let primary_chapters = (process.replication.is_some() && !all.is_empty())
             .then(|| process.primary_chapters(topic));
-        let home = Home { node: index, topic };
+        let local = LocalTopic { node: index, topic };
         for dropped in all {
             b.counters.dropped += dropped.count;
             match (&primary_chapters, dropped.channel) {
@@ -23,9 +23,9 @@ impl World<'_> {
                     b.replica_ledger.dropped(channel, &dropped.left, primary_chapters)
                 }
                 (Some(primary_chapters), None) => {
-                    b.replica_ledger.backlog_dropped(home, &dropped.left, primary_chapters)
+                    b.replica_ledger.backlog_dropped(local, &dropped.left, primary_chapters)
                 }
-                (None, _) => b.ledger.dropped(home, &dropped, &b.rules, now)?,
+                (None, _) => b.ledger.dropped(local, &dropped, &b.rules, now)?,
             }
         }
         Ok(())
@@ -36,8 +36,8 @@ impl World<'_> {
         if b.rules == Rules::default() {
             return Ok(());
         }
-        let home = Home { node: index, topic };
-        b.ledger.is_within(home, &b.rules)?;
+        let local = LocalTopic { node: index, topic };
+        b.ledger.is_within(local, &b.rules)?;
         let now = self.broker_now(index);
         let rules = b.rules_at(index);
         let host = &mut b.hosts[index];
@@ -45,21 +45,21 @@ impl World<'_> {
         if rules.retention.is_some() {
             let found = on_disk(&host.store, topic);
             let found = found.map_err(|error| unreadable(index, topic, &error))?;
-            b.ledger.are_retained(home, &found, &rules, now)?;
+            b.ledger.are_retained(local, &found, &rules, now)?;
         }
         if b.rules.max_attempts.is_some() {
             let (finished, next) = process
                 .finish_dead_letters(topic)
                 .map_err(|error| unreadable(index, topic, &error))?;
             b.counters.dead_letters += finished.len() as u64;
-            b.ledger.note_dead_letters(home, &finished);
+            b.ledger.note_dead_letters(local, &finished);
             for letter in &finished {
                 let channel = names::channel_number(&letter.channel);
                 if let Some((number, channel)) = number(&letter.message.body).zip(channel) {
                     b.replica_ledger.finished(number, channel);
                 }
             }
-            b.ledger.are_dead(home, &next, &b.rules, now)?;
+            b.ledger.are_dead(local, &next, &b.rules, now)?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use super::{Messages, Result};
 use crate::broker::process::{Machine, NoLog, SimulatedTopic};
 use crate::broker::publishers::Publish;
 use crate::broker::replication::{Timestamp, own_logs};
-use crate::broker::{Brokers, Home, names};
+use crate::broker::{Brokers, LocalTopic, names};
 use crate::world::{World, nanos};
 
 /// Longest wait of a publisher; see `src/node/replication/waiters.rs`.
@@ -23,11 +23,11 @@ impl World<'_> {
     pub(super) fn publish_replicated(
         &mut self,
         b: &mut Brokers,
-        home: Home,
+        local: LocalTopic,
         messages: &mut Messages,
         deliver_at: i64,
     ) -> Result {
-        let Home { node: index, topic } = home;
+        let LocalTopic { node: index, topic } = local;
         let Messages { batch, numbers, ids } = messages;
         let now = self.broker_now(index);
         let is_refused = is_draining(b, index);
@@ -49,7 +49,7 @@ impl World<'_> {
             stored.push(number);
             if let Some(&id) = ids.get(place) {
                 let has_jumps = b.hosts[index].has_jumps;
-                b.replica_ledger.stored_once(home, number, id, now.wall, has_jumps)?;
+                b.replica_ledger.stored_once(local, number, id, now.wall, has_jumps)?;
             }
         }
         if b.hosts[index].leaving == Leaving::Stops {
@@ -63,7 +63,7 @@ impl World<'_> {
             if b.reused_ids.contains(&chapter.writer) {
                 channels.retain(|&channel| !b.replica_ledger.is_deleted_in(&chapter, channel));
             }
-            b.replica_ledger.stored(&stored, home, &chapter, first, &channels, due);
+            b.replica_ledger.stored(&stored, local, &chapter, first, &channels, due);
             self.record_broker(index, "publish", numbers[0]);
         }
         if !b.is_written() && b.plan.hands_over {
@@ -118,9 +118,9 @@ impl World<'_> {
             let replicas =
                 if b.plan.operations > 0.0 { b.plan.replicas.min(2) } else { b.plan.replicas };
             b.replica_ledger.acknowledged(&publish.stored, replica_count, replicas);
-            let home = Home { node: index, topic: publish.topic };
+            let local = LocalTopic { node: index, topic: publish.topic };
             for id in publish.repeats {
-                b.replica_ledger.repeat_acknowledged(home, id, min.min(replicas))?;
+                b.replica_ledger.repeat_acknowledged(local, id, min.min(replicas))?;
             }
         }
         Ok(())

@@ -8,7 +8,7 @@ use grapevine_replication::{Chapter, Leaving, Output};
 use super::Result;
 use crate::broker::process::{Delivered, Process};
 use crate::broker::replication::{self, Delivery, Timestamp};
-use crate::broker::{Brokers, Home, Subscription, names};
+use crate::broker::{Brokers, LocalTopic, Subscription, names};
 use crate::oracle::violation;
 use crate::world::{World, nanos};
 
@@ -115,10 +115,10 @@ impl World<'_> {
         &self,
         b: &Brokers,
         process: &Process,
-        home: Home,
+        local: LocalTopic,
         channel: u32,
     ) -> Result {
-        let Home { node: index, topic } = home;
+        let LocalTopic { node: index, topic } = local;
         let host = &b.hosts[index];
         let reports =
             process.replicator().map(|replicator| replicator.report()).unwrap_or_default();
