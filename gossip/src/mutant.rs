@@ -322,6 +322,8 @@ mutants! {
         "the messages of one batch go to different chapters",
     H13 IgnoresReturningNode Homes
         "a home does not wait for a node that comes back",
+    H14 ServesOnAfterStall Homes
+        "a home that has stood still relies on the answers from before",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

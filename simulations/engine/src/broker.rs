@@ -11,11 +11,14 @@
 //! | `order` | keys and ids of messages; the ledger checks the rules Q5 to Q8 |
 //! | `place` | a topic at a node, and a subscription to one of its channels |
 //! | `replication`, `streams` | with `replicas`: the rules R1 to R11, and the brokers' streams |
+//! | `homes`, `forwarding` | with `homes`: the rules H1 to H7, and batches on their way to a home |
 //! | `publishers` | with `replicas`: publishers that wait for their answers |
 //!
 //! [`World`](crate::World) moves messages between them in `world/broker.rs`.
 
 pub(crate) mod clients;
+pub(crate) mod forwarding;
+pub(crate) mod homes;
 pub(crate) mod ledger;
 pub(crate) mod names;
 pub(crate) mod order;
@@ -42,6 +45,8 @@ use serde::Serialize;
 use crate::plan::{BrokerPlan, DiskFate, Durability, Fault, Plan};
 use crate::rng::Domain;
 use clients::{Clients, Consumer};
+use forwarding::Forwarding;
+use homes::HomeLedger;
 use ledger::Ledger;
 pub(crate) use place::{LocalTopic, Subscription};
 use process::replication::ReplicationOptions;
@@ -83,6 +88,8 @@ pub(crate) struct Host {
     pub(crate) has_jumps: bool,
     /// Whether its disk has been full.
     pub(crate) was_full: bool,
+    /// The id of its last process.
+    pub(crate) last_id: NodeId,
     /// When its process began to gossip (ns of the run).
     pub(crate) up_since: u64,
     /// The channels, by topic, that its process has known since it heard from the cluster.
@@ -118,6 +125,9 @@ pub(crate) struct Brokers {
     pub(crate) ledger: Ledger,
     /// The messages of runs with replicas. `ledger` has those of all other runs.
     pub(crate) replica_ledger: ReplicaLedger,
+    /// With homes: the messages as their publishers see them.
+    pub(crate) home_ledger: HomeLedger,
+    pub(crate) forwarding: Forwarding,
     pub(crate) streams: Streams,
     pub(crate) counters: Counters,
     pub(crate) rng: Domain,
@@ -125,6 +135,8 @@ pub(crate) struct Brokers {
     pub(crate) registrations: Vec<(usize, u32, Option<u32>)>,
     /// Whether nothing has happened so far but what operators have planned.
     pub(crate) is_planned: bool,
+    /// Whether anything has happened so far after which a home may go on without a node.
+    pub(crate) may_be_out_of_reach: bool,
     /// The ids of nodes that have lost their disks.
     pub(crate) dead_ids: Vec<NodeId>,
     /// The ids of nodes that have gone back to a snapshot.
@@ -158,16 +170,19 @@ impl Brokers {
             clients: clients(topics, &broker, rng),
             ledger: Ledger::default(),
             replica_ledger: ReplicaLedger::default(),
+            home_ledger: HomeLedger::default(),
+            forwarding: Forwarding::default(),
             streams: Streams::default(),
             counters: Counters::default(),
             rng,
             registrations: Vec::new(),
             is_planned: true,
+            may_be_out_of_reach: plan.link.loss > 0.0 || !plan.link_rules.is_empty(),
             dead_ids: Vec::new(),
             reused_ids: Vec::new(),
             seed: plan.seed,
             open_by: crate::world::nanos(until),
-            rules: policies::rules(broker.policy),
+            rules: broker.homes.map_or_else(|| policies::rules(broker.policy), policies::of_homes),
             plan: broker,
         }))
     }
@@ -179,7 +194,7 @@ impl Brokers {
 
     /// Whether brokers take keys and ids from the bodies. Otherwise publishers name them.
     pub(crate) const fn has_json_bodies(&self) -> bool {
-        self.is_replicated() && self.rules.once.is_some()
+        self.is_replicated() && self.rules.once.is_some() || self.plan.homes.is_some()
     }
 
     /// Whether messages are synced before they are acknowledged.
@@ -252,6 +267,9 @@ impl Brokers {
             counters.insert("degraded".to_owned(), self.replica_ledger.degraded);
             counters.insert("redelivered".to_owned(), self.replica_ledger.redelivered);
             counters.insert("lost_allowed".to_owned(), self.replica_ledger.lost_allowed);
+        }
+        if self.plan.homes.is_some() {
+            counters.insert("out_of_reach".to_owned(), self.home_ledger.excused);
         }
         counters
     }

@@ -105,6 +105,11 @@ impl Plan {
         self.broker.as_ref().is_some_and(BrokerPlan::is_replicated)
     }
 
+    /// Whether its topics have homes.
+    pub(crate) fn has_homes(&self) -> bool {
+        self.broker.as_ref().is_some_and(|broker| broker.homes.is_some())
+    }
+
     /// Whether two processes may use copies of the same disk.
     pub(crate) fn has_clones(&self) -> bool {
         let mut faults = self.faults.iter().map(|timed| &timed.fault);
@@ -202,6 +207,24 @@ impl QueuePolicy {
         [Self::Reject, Self::DropOldest, Self::MessageTtl, Self::Retention, Self::MaxAttempts];
 }
 
+/// The policies that give each topic a home.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HomePolicy {
+    /// Messages of one key are delivered in order.
+    InOrder,
+    /// Publishes are deduplicated.
+    Once,
+    /// Both of them.
+    Both,
+}
+
+impl HomePolicy {
+    /// The policies among which `any` chooses. Another order would give each seed another plan.
+    pub const ANY: [Self; 6] =
+        [Self::InOrder, Self::InOrder, Self::Once, Self::Both, Self::Both, Self::Both];
+}
+
 /// Settings of the simulated brokers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BrokerPlan {
@@ -255,6 +278,9 @@ pub struct BrokerPlan {
     /// Whether draining nodes hand their messages over even if these have no replicas.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hands_over: bool,
+    /// `None`: each node stores and delivers what its own publishers send.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub homes: Option<HomePolicy>,
 }
 
 impl BrokerPlan {
@@ -263,7 +289,12 @@ impl BrokerPlan {
 
     /// Whether the nodes run replication, so that any node may deliver a message.
     pub(crate) const fn is_replicated(&self) -> bool {
-        self.replicas > 1 || self.hands_over
+        self.replicas > 1 || self.exports()
+    }
+
+    /// Whether draining nodes hand over the messages of their own logs.
+    pub(crate) const fn exports(&self) -> bool {
+        self.hands_over || self.homes.is_some()
     }
 
     /// Time after the healing by which consumers must have got all messages.
@@ -273,7 +304,8 @@ impl BrokerPlan {
         /// Time for failovers and repairs, of which the settings of short runs are a part.
         const REPAIR_MIN: Duration = Duration::from_secs(40);
         const REPAIR_WORK: Duration = Duration::from_secs(20);
-        let repair = REPAIR_MIN.max(self.takeover_after + self.repair_after + REPAIR_WORK);
+        let repair = self.takeover_after + self.repair_after + REPAIR_WORK;
+        let repair = if self.homes.is_some() { repair } else { repair.max(REPAIR_MIN) };
         let repair = if self.is_replicated() { repair } else { Duration::ZERO };
         CATCH_UP + self.defer_max + 4 * self.msg_timeout + repair
     }

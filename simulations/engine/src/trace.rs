@@ -83,8 +83,11 @@ pub enum What {
     /// The node's epoch is on its disk.
     Persist { epoch: u64 },
     /// A broker's event: `publish`, `refused`, `deliver`, `finish`, `requeue`, `touch` or `late`.
-    /// `late` is an answer to a message that had timed out.
+    /// `late` is an answer to a message that had timed out. With homes, the node of a publisher
+    /// also has `acknowledge` and `unclear`.
     Broker { op: &'static str, message: u64 },
+    /// The node's role changes for a topic that has a home.
+    Home { topic: u32, role: &'static str },
 }
 
 /// What a node has learned of a member.

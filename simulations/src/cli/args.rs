@@ -321,6 +321,8 @@ pub enum SetName {
     Damage,
     /// Bugs of failovers and handovers, for the scenario handovers and the scenario file 44
     Handovers,
+    /// Bugs of homes, for the scenario homes
+    Homes,
     /// All bugs that need no brokers
     All,
 }

@@ -43,6 +43,7 @@ builtins! {
     "bad-disks"
     "handovers"
     "copies"
+    "homes"
 }
 
 /// All built-in scenarios, in display order.

@@ -2,6 +2,7 @@
 //!
 //! An error never depends on the seed. So a file that makes one plan makes all of them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -12,8 +13,8 @@ use super::key::Key;
 use super::nodes::{NodeSet, Nodes};
 use super::{chaos, faults, links, span, timing};
 use crate::plan::{
-    BrokerPlan, Durability, Expect, Fault, Knobs, Link, LinkRule, Plan, QueuePolicy, TimedFault,
-    Workload,
+    BrokerPlan, Durability, Expect, Fault, HomePolicy, Knobs, Link, LinkRule, Plan, QueuePolicy,
+    TimedFault, Workload,
 };
 
 /// The newest version of the format.
@@ -68,10 +69,12 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
     let node_set = &context.node_set;
     let heals = heals(&run)?;
     let starts = starts(&cluster, node_set)?;
-    let mut faults = Vec::new();
-    for (table, index) in file.get("fault").items().zip(0..) {
-        faults.extend(faults::expand(&context, &table, index)?);
-    }
+    let mut faults = listed_faults(&file, &context)?;
+    let brokers = file.get("broker");
+    let is_alone = !brokers.has("policy");
+    brokers
+        .get("homes")
+        .only_if(is_alone, "it names the policy itself: leave out broker.policy")?;
     timing::shorten_forestalled(&mut faults);
     let over = faults.iter().map(|it| it.at + length(it).unwrap_or(FAULT_LASTS)).max();
     let drawn = chaos::draw(&context, &file.get("chaos"))?;
@@ -86,7 +89,7 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
     let is_random = core.value().map(Nodes::of) == Some(Ok(Nodes::Random));
     let core = node_set.select_some(&core)?;
     let core = core.map(|core| if is_random { with_a_seed(core, &context.seeds) } else { core });
-    let broker = file.has("broker").then(|| broker(&file.get("broker"), file_version));
+    let broker = file.has("broker").then(|| broker(&brokers, file_version));
     // With the timeouts of a real node, a short run would end before its messages can be checked.
     let settle_time = broker.as_ref().filter(|_| file_version > 1).map(BrokerPlan::settle_time);
     let after_heal = settle_time.unwrap_or_default().max(AFTER_HEAL);
@@ -113,6 +116,25 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
         link: context.link,
         link_rules: context.rules,
     })
+}
+
+/// The faults of the `[[fault]]` tables, without those of other variants than the run's.
+fn listed_faults(file: &Key<'_>, context: &Context) -> Checked<Vec<TimedFault>> {
+    let tables = file.get("fault");
+    let variants = BTreeSet::from_iter(tables.items().filter_map(|it| it.get("variant").string()));
+    let key = file.get("run").get("variant");
+    let is_known = key.string().is_some_and(|name| variants.contains(name));
+    key.only_if(is_known, format!("no fault has this variant; there are {variants:?}"))?;
+    let drawn = || variants.iter().nth(key.pick(variants.len().max(1))).copied();
+    let chosen = key.string().or_else(drawn);
+    let mut all = Vec::new();
+    for (table, index) in tables.items().zip(0..) {
+        let faults = faults::expand(context, &table, index)?;
+        if table.get("variant").string().is_none_or(|name| Some(name) == chosen) {
+            all.extend(faults);
+        }
+    }
+    Ok(all)
 }
 
 fn context(file: &Key<'_>, node_set: NodeSet) -> Checked<Context> {
@@ -309,6 +331,7 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         zones: table.count("zones", 0),
         operations: table.or("operations", 0.0),
         hands_over: table.get("hands_over").flag().unwrap_or(false),
+        homes: variant(&table.get("homes"), &HomePolicy::ANY),
     }
 }
 

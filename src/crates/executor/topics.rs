@@ -86,7 +86,7 @@ impl<H: Host> Executor<'_, H> {
             return Err(io::Error::other("a topic has the chapter already"));
         };
         let log = replica.take_log()?;
-        self.host().ids().raise(log.highest_found_id());
+        self.raise_ids_above(&log);
         // This comes first, so that a deletion of the topic finds the place of each chapter.
         self.places().set(chapter, Place::Topic(Arc::clone(topic)));
         topic.flags().set_replicated();
@@ -101,6 +101,12 @@ impl<H: Host> Executor<'_, H> {
         wakes.wake();
         self.host().channels_created(topic, &created);
         Ok(unfinished)
+    }
+
+    /// Makes the ids of new messages greater than those in a log.
+    fn raise_ids_above(self, log: &Log<DiskOf<H>>) {
+        mutant!(HomeKeepsOwnMessageIds, return);
+        self.host().ids().raise(log.highest_found_id());
     }
 
     /// Detaches a chapter from its topic. With `keeps_files` its files stay as a replica. Only then
@@ -176,7 +182,7 @@ impl<H: Host> Executor<'_, H> {
             let appended = core.append_span(chapter.name(), after, span, bytes, now, wakes);
             if let Ok(log) = core.log_of(chapter.name()) {
                 // After a power failure these may be this node's own, and `in_order` sorts by id.
-                self.host().ids().raise(log.highest_found_id());
+                self.raise_ids_above(log);
             }
             appended.inspect(|(_, created)| self.apply_channel_pauses(topic, core, created, wakes))
         })?;

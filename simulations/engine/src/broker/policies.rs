@@ -14,7 +14,7 @@ use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 use super::names;
 use super::process::Process;
 use super::store::Store;
-use crate::plan::QueuePolicy;
+use crate::plan::{HomePolicy, QueuePolicy};
 
 /// The rules of all queues under `policy`. Limits are low and times short, so that
 /// short runs reach them.
@@ -35,6 +35,15 @@ pub(crate) fn rules(policy: QueuePolicy) -> Rules {
             ..none
         },
         QueuePolicy::None => none,
+    }
+}
+
+/// The rules of topics with a home. No id expires within a run.
+pub(crate) fn of_homes(policy: HomePolicy) -> Rules {
+    Rules {
+        in_order: (policy != HomePolicy::Once).then_some(true),
+        once: (policy != HomePolicy::InOrder).then_some(Duration::from_secs(24 * 3600)),
+        ..Rules::default()
     }
 }
 
@@ -165,6 +174,13 @@ pub(crate) fn number(body: &[u8]) -> Option<u64> {
         Some(json) => str::from_utf8(json.split(|byte| *byte == b',').next()?).ok()?.parse().ok(),
         None => body.first_chunk().map(|number| u64::from_le_bytes(*number)),
     }
+}
+
+/// The numbers of the messages with JSON bodies among the bytes of some records.
+pub(crate) fn numbers_in(records: &[u8]) -> impl Iterator<Item = u64> {
+    let braces = (0..records.len()).filter(|at| records[*at] == b'{');
+    let bodies = braces.map(|at| &records[at..]);
+    bodies.filter(|body| body.starts_with(JSON_BEGINS.as_bytes())).filter_map(number)
 }
 
 const JSON_BEGINS: &str = r#"{"number":"#;

@@ -140,6 +140,8 @@ pub(crate) struct Process {
     pub(crate) created: Vec<(u32, Option<u32>)>,
     /// Chapters that have got the records of others. The ledger does not know them yet.
     pub(crate) salvaged: Vec<Chapter>,
+    /// Whether the executor has asked for an export to a home. It is not on the queue yet.
+    pub(crate) wants_export: bool,
     /// `None` if messages have no replicas.
     pub(crate) replication: Option<Rc<Replication>>,
 }
@@ -199,6 +201,7 @@ impl Process {
             dead_letters: BTreeMap::new(),
             created: Vec::new(),
             salvaged: Vec::new(),
+            wants_export: false,
             replication: None,
         }
     }

@@ -22,6 +22,8 @@ pub(crate) struct Publish {
     pub(crate) originals: Vec<Stored>,
     /// When the publisher gives up (ns of the run).
     pub(crate) deadline: u64,
+    /// With homes: the attempt that gets the answer.
+    pub(crate) attempt: Option<u32>,
 }
 
 impl Publish {

@@ -159,6 +159,13 @@ impl ReplicaLedger {
         }
     }
 
+    /// Notes that a former home may have taken its messages back from their consumers.
+    pub(crate) fn may_be_taken_back(&mut self, at: LocalTopic) {
+        self.deliveries.forget(at.node, |number| {
+            self.messages.get(&number).is_none_or(|it| it.local.topic == at.topic)
+        });
+    }
+
     /// Notes that publishers got an OK.
     pub(crate) fn acknowledged(&mut self, numbers: &[u64], replica_count: usize, replicas: usize) {
         self.degraded += if replica_count < replicas { numbers.len() as u64 } else { 0 };

@@ -8,6 +8,8 @@ use grapevine_protocol::ChannelName;
 use grapevine_replication::Chapter;
 use grapevine_storage::Ranges;
 
+use super::forwarding::Hop;
+
 /// The finished messages of each channel.
 pub(crate) type FinishedRanges = BTreeMap<ChannelName, Ranges>;
 
@@ -57,6 +59,16 @@ impl Streams {
 
     pub(crate) fn is_open(&self, one: usize, other: usize) -> bool {
         self.by_pair.contains_key(&pair(one, other))
+    }
+
+    /// The present stream between two nodes. Forwarded batches have their own, which ends with it.
+    pub(crate) fn hop(&self, from: usize, to: usize) -> Option<Hop> {
+        self.by_pair.get(&pair(from, to)).map(|stream| Hop { from, to, stream: stream.number })
+    }
+
+    /// Whether that stream is still open.
+    pub(crate) fn has(&self, hop: Hop) -> bool {
+        self.hop(hop.from, hop.to).is_some_and(|open| open.stream == hop.stream)
     }
 
     /// Ends a stream. Returns whether there was one.

@@ -22,7 +22,10 @@ use crate::trace::What;
 
 mod delivery;
 mod disks;
+mod forwarding;
+mod homes;
 mod incarnations;
+mod keyed_publishers;
 mod messages;
 mod operators;
 mod order;
@@ -89,6 +92,15 @@ pub(super) enum BrokerEvent {
     EndDrain,
     /// The disk has done a batch of work on replicas.
     IoBatchEnded,
+    /// A node takes the next step with a batch for a home.
+    Step { batch: u32 },
+    /// Such a batch, or its answer, arrives from another node.
+    Forwarded { attempt: u32, from: u32 },
+    /// A node exports messages for their home.
+    Gather,
+    /// A node that stops checks whether its homes have moved. That began at `since` (ms of the
+    /// run).
+    LeavesHomes { since: u32 },
 }
 
 impl BrokerEvent {
@@ -115,6 +127,10 @@ impl BrokerEvent {
             Self::Rot { fault } => (81, fault),
             Self::Operation { number } => (82, number),
             Self::EndDrain => (83, 0),
+            Self::Step { batch } => (84, batch),
+            Self::Forwarded { attempt, .. } => (85, attempt),
+            Self::Gather => (86, 0),
+            Self::LeavesHomes { .. } => (87, 0),
         }
     }
 }
@@ -173,6 +189,9 @@ impl World<'_> {
 
     fn handle_broker(&mut self, b: &mut Brokers, index: usize, event: BrokerEvent) -> Result {
         match event {
+            BrokerEvent::Publish { number } if b.plan.homes.is_some() => {
+                self.publish_next_of_key(b, number)?
+            }
             BrokerEvent::Publish { number } => self.publish_some(b, number)?,
             BrokerEvent::Poll { consumer, number } => self.poll(b, consumer, number),
             BrokerEvent::Connect { consumer, node } => {
@@ -201,6 +220,12 @@ impl World<'_> {
             BrokerEvent::Operation { number } => self.operate(b, number)?,
             BrokerEvent::EndDrain => self.end_drain(b, index)?,
             BrokerEvent::IoBatchEnded => self.io_batch_ended(b, index)?,
+            BrokerEvent::Step { batch } => self.step(b, index, batch)?,
+            BrokerEvent::Forwarded { attempt, from } => {
+                self.forwarded(b, index, attempt, from as usize)?
+            }
+            BrokerEvent::Gather => self.gather(b, index)?,
+            BrokerEvent::LeavesHomes { since } => self.await_homes(b, index, since)?,
         }
         Ok(())
     }
@@ -349,6 +374,9 @@ impl World<'_> {
         }
         b.ledger.topic_created(index, topic);
         b.registrations.push((index, topic, None));
+        self.on_topic(b, index, topic, |machine, topic| {
+            Executor::new(machine).topic_created(topic)
+        });
         let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(false) };
         for channel in channels_for(cluster, topic) {
             self.create_channel(b, index, topic, channel);

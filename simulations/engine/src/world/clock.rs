@@ -15,6 +15,9 @@ pub(super) const WALL_OFF_MS_MAX: f64 = 3_600_000.0;
 /// its primary.
 pub(super) const WALL_OFF_REPLICATED_MS_MAX: f64 = 100.0;
 
+/// The same for runs with homes. There message ids follow the clock of the home, which changes.
+pub(super) const WALL_OFF_WITH_HOMES_MS_MAX: f64 = 1_500.0;
+
 /// Most that a quartz clock drifts.
 const DRIFT_MAX: f64 = 50e-6;
 

@@ -30,6 +30,7 @@ impl World<'_> {
         self.tell_fault(index, true);
         if let Some(brokers) = &mut self.brokers {
             brokers.is_planned &= matches!(timed.fault, Fault::Leave { .. });
+            brokers.note_fault_for_homes(&timed.fault);
         }
         if let Some(lasts) = timed.lasts {
             self.after(lasts, Event::End { fault: fault_number });

@@ -8,7 +8,9 @@ use grapevine_gossip::cluster::{Cluster, ConnId};
 use grapevine_gossip::{NodeId, ProducerId};
 
 use super::NodeView;
-use super::clock::{Clock, WALL_OFF_MS_MAX, WALL_OFF_REPLICATED_MS_MAX};
+use super::clock::{
+    Clock, WALL_OFF_MS_MAX, WALL_OFF_REPLICATED_MS_MAX, WALL_OFF_WITH_HOMES_MS_MAX,
+};
 use super::outputs::{Packet, WireVersion};
 use super::record::{Recorded, TraceTag};
 use crate::disk::Disk;
@@ -188,8 +190,13 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(plan: &Plan, index: usize) -> Self {
-        let off_ms_max =
-            if plan.is_replicated() { WALL_OFF_REPLICATED_MS_MAX } else { WALL_OFF_MS_MAX };
+        let off_ms_max = if plan.has_homes() {
+            WALL_OFF_WITH_HOMES_MS_MAX
+        } else if plan.is_replicated() {
+            WALL_OFF_REPLICATED_MS_MAX
+        } else {
+            WALL_OFF_MS_MAX
+        };
         Self {
             index,
             is_stranger: plan.strangers.contains(&index),

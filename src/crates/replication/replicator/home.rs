@@ -35,7 +35,7 @@ mod wait;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use grapevine_gossip::NodeId;
+use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{Moment, TopicName};
 
 use self::follow::Follower;
@@ -331,6 +331,7 @@ impl Replicator {
         self.homes.note_stall(now, stalls);
         for topic in self.homes.topics() {
             match self.homes.get_mut(&topic).map(|home| &mut home.stance) {
+                Some(Stance::Leading(_)) if mutant!(ServesOnAfterStall) => {}
                 Some(Stance::Leading(_)) => self.begin_leading(now, &topic),
                 Some(Stance::Following(follower)) => follower.restart_wait(),
                 Some(Stance::Asking(wait)) => *wait = None,

@@ -59,6 +59,10 @@ impl Host for Machine<'_> {
     /// The world carries out all outputs after each event.
     fn wake_driver(&self) {}
 
+    fn export_wanted(&self) {
+        self.process.borrow_mut().wants_export = true;
+    }
+
     fn now(&self) -> Now {
         self.now
     }
@@ -157,6 +161,7 @@ impl Host for Machine<'_> {
         self.process.borrow_mut().created.push((number, None));
         let topic = self.topic(name).ok_or(io::ErrorKind::NotFound)?;
         self.create_known_channels(&topic);
+        grapevine_executor::Executor::new(self).topic_created(&topic);
         prepare(&topic);
         Ok(topic)
     }

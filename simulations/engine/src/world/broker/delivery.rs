@@ -257,6 +257,10 @@ impl World<'_> {
             b.replica_ledger.frees_key(index, channel, number, answer);
         }
         let subscription = Subscription { node: index, topic, channel, conn };
+        if b.plan.homes.is_some() {
+            self.note_taken_back(b, topic);
+            self.note_answer(b, subscription, number, answer, is_taken);
+        }
         let answered = Answered { number, answer, is_taken, now, msg_timeout: b.plan.msg_timeout };
         b.ledger.answered(subscription, answered)?;
         b.replica_ledger.deliveries.answered(subscription, answered)?;

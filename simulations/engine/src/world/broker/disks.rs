@@ -27,6 +27,10 @@ impl Brokers {
         let stores = Vec::from_iter(self.hosts.iter().map(|host| &host.store));
         self.replica_ledger.disk_changed(before, after, &stores);
         self.replica_ledger.may_forget_ids(index, None);
+        self.home_ledger.disk_changed(index);
+        if !self.dead_ids.contains(&self.hosts[index].last_id) {
+            self.home_ledger.views.note_damage();
+        }
     }
 }
 

@@ -184,6 +184,7 @@ impl World<'_> {
             let Conn { topic, channel, .. } = state;
             b.ledger.hung_up(Subscription { node: index, topic, channel, conn });
             b.replica_ledger.hung_up(index, conn);
+            b.home_ledger.flights.end_where(|to| (to.node, to.conn) == (index, conn));
             self.connect_after(Duration::from_millis(500), state.consumer, index);
         }
     }

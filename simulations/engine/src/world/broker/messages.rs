@@ -5,6 +5,7 @@ use grapevine_gossip::mutant;
 use grapevine_storage::{Batch, MessageKeys};
 
 use super::order;
+use crate::broker::homes::Sent;
 use crate::broker::order::key_of;
 use crate::broker::policies::json_body;
 use crate::broker::{Brokers, LocalTopic};
@@ -48,5 +49,19 @@ impl Messages {
             );
         }
         Self { batch, numbers, ids }
+    }
+
+    /// The messages of a publisher with keys, whose ids the ledger of homes has given.
+    pub(super) fn of_keys(b: &Brokers, at: LocalTopic, messages: &[Sent]) -> Self {
+        let mut batch = Batch::new();
+        let topic = b.hosts[at.node].process.as_ref().and_then(|process| process.topic(at.topic));
+        let extractor = topic.and_then(|it| it.lock().key_extractor());
+        for sent in messages {
+            let body = json_body(sent.number, sent.id as u64, b.plan.body_bytes);
+            let keys = extractor.as_ref().map(|it| it.extract(&body, Named::default()));
+            batch.push_with_keys(&body, 0, keys.unwrap_or_default());
+        }
+        let numbers = messages.iter().map(|sent| sent.number).collect();
+        Self { batch, numbers, ids: messages.iter().map(|sent| sent.id as u64).collect() }
     }
 }

@@ -59,7 +59,9 @@ impl World<'_> {
         if !is_there || !self.nodes[index].is_up() || host.leaving != Leaving::No {
             return Ok(());
         }
-        match REQUESTS[draw.pick(4, REQUESTS.len())] {
+        // The rules of homes know no pauses and no deletions.
+        let requests = if b.plan.homes.is_some() { &[Request::Drain] } else { &REQUESTS[..] };
+        match requests[draw.pick(4, requests.len())] {
             Request::PauseChannel { is_paused } => {
                 let channel = Some(names::channel(channel));
                 self.on_machine(b, index, |machine| set_paused(machine, topic, channel, is_paused));

@@ -1,6 +1,7 @@
 //! Publishers that repeat themselves, and the checks of the policy `order`.
 
 use grapevine_broker::Now;
+use grapevine_replication::HomeRole;
 
 use super::{Messages, Result};
 use crate::broker::order::REPEAT_SHARE;
@@ -81,6 +82,10 @@ impl World<'_> {
         };
         let now = self.broker_now(index);
         for topic in process.topics() {
+            let role = b.home_ledger.views.role(LocalTopic { node: index, topic });
+            if !matches!(role, HomeRole::NoHome | HomeRole::Serves) {
+                continue;
+            }
             for (stats, gauge) in
                 process.counts(topic, now).iter().zip(&process.gauges(topic, now)[1..])
             {

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::Stored;
+use grapevine_broker::{PublishError, Stored};
 use grapevine_executor::{Executor, Host as _, HostedTopic, Originals};
 use grapevine_replication::{Chapter, Leaving};
 use grapevine_storage::{Batch, LogId};
 
 use super::{Messages, Result};
+use crate::broker::forwarding::HomeAnswer;
+use crate::broker::homes::Outcome;
 use crate::broker::process::{Machine, NoLog, SimulatedTopic};
 use crate::broker::publishers::Publish;
 use crate::broker::replication::{Timestamp, own_logs};
@@ -32,7 +34,7 @@ impl World<'_> {
         let now = self.broker_now(index);
         let is_refused = is_draining(b, index);
         let published = self.on_topic(b, index, topic, |machine, topic| {
-            if is_refused { None } else { store(machine, topic, batch) }
+            if is_refused { None } else { store(machine, topic, batch).ok() }
         });
         let Some(Published { at, chapter, waiters, is_synced }) = published.flatten() else {
             b.counters.refused += numbers.len() as u64;
@@ -79,6 +81,7 @@ impl World<'_> {
             repeated_ids: batch.repeated_ids().to_vec(),
             originals: originals.map(|it| it.lock().firsts_of_repeats()).unwrap_or_default(),
             deadline: self.now + nanos(ANSWER_WAIT),
+            attempt: None,
         };
         match is_synced {
             true => b.hosts[index].publishers.push(publish),
@@ -88,10 +91,9 @@ impl World<'_> {
     }
 
     /// Answers the publishers of a node that need not wait any longer.
-    pub(super) fn answer_publishers(&self, b: &mut Brokers, index: usize) -> Result {
+    pub(super) fn answer_publishers(&mut self, b: &mut Brokers, index: usize) -> Result {
         for mut publish in std::mem::take(&mut b.hosts[index].publishers) {
             let name = names::topic(publish.topic);
-            let count = publish.stored.len() + publish.repeats.len();
             if !publish.originals.is_empty() {
                 self.poll_originals(b, index, &mut publish);
             }
@@ -100,7 +102,7 @@ impl World<'_> {
             else {
                 match self.now < publish.deadline {
                     true => b.hosts[index].publishers.push(publish),
-                    false => b.counters.refused += count as u64,
+                    false => self.fail_publish(b, index, &publish)?,
                 }
                 continue;
             };
@@ -110,20 +112,36 @@ impl World<'_> {
             };
             let min = usize::from(wanted.min).max(1);
             if replica_count < min {
-                b.counters.refused += count as u64;
+                self.fail_publish(b, index, &publish)?;
                 continue;
             }
-            b.counters.acknowledged += count as u64;
             // An operator may lower the replication factor to 2 later.
             let replicas =
                 if b.plan.operations > 0.0 { b.plan.replicas.min(2) } else { b.plan.replicas };
             b.replica_ledger.acknowledged(&publish.stored, replica_count, replicas);
+            if let Some(attempt) = publish.attempt {
+                for id in publish.repeats {
+                    b.home_ledger.repeat_is_safe(index, id as usize)?;
+                }
+                self.answer_attempt(b, index, attempt, HomeAnswer::Settled(Outcome::Ok))?;
+                continue;
+            }
+            b.counters.acknowledged += (publish.stored.len() + publish.repeats.len()) as u64;
             let local = LocalTopic { node: index, topic: publish.topic };
             for id in publish.repeats {
                 b.replica_ledger.repeat_acknowledged(local, id, min.min(replicas))?;
             }
         }
         Ok(())
+    }
+
+    /// Gives an error to a publisher whose messages are stored, but not as safely as it wants.
+    fn fail_publish(&mut self, b: &mut Brokers, index: usize, publish: &Publish) -> Result {
+        let Some(attempt) = publish.attempt else {
+            b.counters.refused += (publish.stored.len() + publish.repeats.len()) as u64;
+            return Ok(());
+        };
+        self.answer_attempt(b, index, attempt, HomeAnswer::Settled(Outcome::Unclear))
     }
 
     /// Takes the logs out of a publish whose originals are safe.
@@ -144,34 +162,75 @@ impl World<'_> {
 }
 
 /// Where a broker has stored a batch.
-struct Published {
-    at: Stored,
+pub(super) struct Published {
+    pub(super) at: Stored,
     /// `None` if the batch had only repeats.
-    chapter: Option<Chapter>,
+    pub(super) chapter: Option<Chapter>,
     waiters: Option<Arc<<SimulatedTopic as HostedTopic>::Waiters>>,
-    is_synced: bool,
+    pub(super) is_synced: bool,
 }
 
-/// Stores a batch in a chapter, or in the own log if the topic has one replica. Returns `None` if
-/// it is refused.
-fn store(
+impl Publish {
+    /// The wait of a batch that a home is about to store at `now` (ns of the run).
+    pub(super) fn of_attempt(topic: u32, attempt: u32, now: u64) -> Self {
+        Self {
+            topic,
+            stored: Vec::new(),
+            replicas: None,
+            repeats: Vec::new(),
+            repeated_ids: Vec::new(),
+            originals: Vec::new(),
+            deadline: now + nanos(ANSWER_WAIT),
+            attempt: Some(attempt),
+        }
+    }
+
+    /// Lets it wait for these messages too, which node `index` has just stored.
+    pub(super) fn add(
+        &mut self,
+        b: &mut Brokers,
+        index: usize,
+        messages: &Messages,
+        published: Published,
+    ) {
+        let Messages { batch, numbers, ids } = messages;
+        for (place, (&number, &id)) in numbers.iter().zip(ids).enumerate() {
+            match batch.repeats().contains(&place) {
+                true => self.repeats.push(id),
+                false => self.stored.push(number),
+            }
+        }
+        b.counters.repeats += batch.repeats().len() as u64;
+        self.repeated_ids.extend(batch.repeated_ids());
+        if let Some(waiters) = published.waiters {
+            self.replicas = Some((waiters, published.at.end.seq));
+        }
+        let topic = b.hosts[index].process.as_ref().and_then(|it| it.topic(self.topic));
+        if let Some(topic) = topic.filter(|_| !batch.repeats().is_empty()) {
+            self.originals = topic.lock().firsts_of_repeats();
+        }
+    }
+}
+
+/// Stores a batch in a chapter, or in the own log if the topic has one replica.
+pub(super) fn store(
     machine: &Machine<'_>,
     topic: &Arc<SimulatedTopic>,
     batch: &mut Batch,
-) -> Option<Published> {
+) -> std::result::Result<Published, PublishError> {
     let now = machine.now();
     let mut handle = Executor::new(machine).replication_handle(topic, now);
     let (at, chapter) = if machine.replica_target(topic.name()).factor > 1 {
-        let at = topic.with(|core, wakes| handle.publish(core, batch, wakes)).ok()?;
+        let at = topic.with(|core, wakes| handle.publish(core, batch, wakes))?;
         (at, handle.chapter().cloned())
     } else {
-        let end = topic.with(|core, wakes| core.publish(batch, machine.ids(), now, wakes)).ok()?;
+        let end = topic.with(|core, wakes| core.publish(batch, machine.ids(), now, wakes))?;
         let chapter = (!batch.is_empty()).then(|| own_logs(topic.number()));
         (Stored { log_id: LogId::OWN, name: None, end }, chapter)
     };
     topic.appended(batch.len() as u64);
     let is_synced = !machine.is_fsync() || topic.sync(at.log_id, &NoLog).is_ok();
-    Some(Published { at, chapter, waiters: handle.waiters(), is_synced })
+    Ok(Published { at, chapter, waiters: handle.waiters(), is_synced })
 }
 
 /// Whether a node refuses publishes before it asks the executor; see `src/node/topic/publisher.rs`.

@@ -60,6 +60,7 @@ impl World<'_> {
     pub(super) fn start_replication(&mut self, b: &mut Brokers, index: usize) -> Result {
         let host = &mut b.hosts[index];
         let node = &self.nodes[index];
+        host.last_id = node.id;
         host.leaving = Leaving::No;
         host.is_stopping = false;
         host.stored_in_stop.clear();
@@ -70,12 +71,18 @@ impl World<'_> {
         for process in host.process.iter_mut() {
             process.start_replication(node.id, node.epoch);
         }
+        let home_policies = b.plan.homes.map(|_| b.options(index).policies);
         let loaded = self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
-            executor.load_settings().and_then(|()| executor.load_chapters())
+            executor.load_settings()?;
+            executor.load_chapters()?;
+            if let Some(policies) = home_policies {
+                executor.set_home_policies(policies);
+            }
+            Ok::<(), std::io::Error>(())
         });
         match loaded {
-            Some(Ok(_)) => {
+            Some(Ok(())) => {
                 self.broker_later(UPDATES_PERIOD, index, BrokerEvent::ReplicationTick { number: 0 })
             }
             Some(Err(error)) => {
@@ -104,9 +111,14 @@ impl World<'_> {
         };
         // As at a real node, no output is under way during background jobs.
         let has_io_batch = !b.hosts[index].io_batch.is_empty();
-        let exports = b.plan.hands_over && b.hosts[index].leaving == Leaving::Drains;
+        let has_homes = b.plan.homes.is_some();
+        let exports = b.plan.exports() && b.hosts[index].leaving == Leaving::Drains;
         self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
+            if has_homes {
+                executor.renew_lease();
+                executor.review_homes();
+            }
             machine.executor_state().stalls(machine.now().mono);
             for topic in machine.topics() {
                 executor.pass_on_updates(&topic, &mut topic.lock());
@@ -187,6 +199,7 @@ impl World<'_> {
                 }
             }
         }
+        self.observe_homes(b, index)?;
         self.answer_publishers(b, index)?;
         self.settle_broker(b, index);
         Ok(())
@@ -212,6 +225,7 @@ impl World<'_> {
         let Some(first) = job.first() else { return Ok(()) };
         for output in job.iter() {
             self.note_output(b, index, output);
+            self.follow_records(b, index, output)?;
         }
         match first {
             Output::Send { .. } => {

@@ -19,14 +19,20 @@ const FORGET: Duration = Duration::from_secs(110);
 impl World<'_> {
     /// Checks a delivery from any chapter of a topic.
     pub(super) fn check_replicated_delivery(
-        &self,
+        &mut self,
         b: &mut Brokers,
         subscription: Subscription,
         message: Delivered,
     ) -> Result {
         let Subscription { node: index, channel, .. } = subscription;
         let now = self.broker_now(index);
-        let is_calm = self.quiet_since == 0 && b.plan.operations == 0.0;
+        let has_homes = b.plan.homes.is_some();
+        // A home that moves as planned hands over all that is finished.
+        let is_calm = self.quiet_since == 0 && b.plan.operations == 0.0
+            || has_homes && b.is_planned && !b.may_be_out_of_reach;
+        if has_homes {
+            self.note_taken_back(b, subscription.topic);
+        }
         let may_be_doubled = b.replica_ledger.was_compacted(message.number)
             || !b.is_planned && b.replica_ledger.may_be_exported(message.number);
         if is_calm || !may_be_doubled {
@@ -39,7 +45,9 @@ impl World<'_> {
         } else {
             b.replica_ledger.deliveries.forget(index, |number| number == message.number);
         }
-        if b.rules.in_order.is_some() {
+        if has_homes {
+            self.is_next_in_cluster(b, subscription, message.number)?;
+        } else if b.rules.in_order.is_some() {
             self.is_next_of_key(b, subscription, message.number)?;
         }
         if b.rules.max_attempts.is_some_and(|max| message.attempts > max) {
@@ -188,14 +196,20 @@ impl World<'_> {
     }
 
     /// Checks the rules for all brokers with replicas, at the end of the run.
-    pub(super) fn finish_replication(&self, b: &Brokers) -> Result {
+    pub(super) fn finish_replication(&self, b: &mut Brokers) -> Result {
         let is_reused = |chapter: &Chapter| b.reused_ids.contains(&chapter.writer);
         replication::is_one_message_each(b.hosts.iter().map(|host| &host.store), is_reused)?;
         let heal = self.plan.heal_at.filter(|_| self.plan.core.is_none());
         let is_over =
             |time| heal.is_some_and(|heal| nanos(heal + b.plan.settle_time() + time) <= self.now);
         let there = |index: &usize| self.nodes[*index].is_up() && !self.nodes[*index].is_stranger;
-        if !is_over(Duration::ZERO) || !(0..self.nodes.len()).all(|index| there(&index)) {
+        let is_settled = is_over(Duration::ZERO);
+        let may_have_forgotten = is_over(FORGET);
+        if is_settled && b.plan.homes.is_some() {
+            self.finish_homes(b)?;
+        }
+        let is_reused = |chapter: &Chapter| b.reused_ids.contains(&chapter.writer);
+        if !is_settled || !(0..self.nodes.len()).all(|index| there(&index)) {
             return Ok(());
         }
         if b.plan.consumers > 0 && b.plan.requeue < 0.9 {
@@ -223,6 +237,6 @@ impl World<'_> {
         }
         replication::are_whole(&replicas)?;
         let ids = BTreeSet::from_iter(self.nodes.iter().map(|node| node.id));
-        replication::are_in_order(&reports, &ids, is_over(FORGET))
+        replication::are_in_order(&reports, &ids, may_have_forgotten)
     }
 }

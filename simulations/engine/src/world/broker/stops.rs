@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use grapevine_executor::{Executor, HAND_OVER_MAX, Host as _};
+use grapevine_executor::{Executor, HAND_OVER_MAX, HOME_MOVE_MAX, Host as _};
 use grapevine_replication::{Leaving, Report, Role};
 
 use super::{BrokerEvent, Result};
@@ -27,7 +27,7 @@ impl World<'_> {
             has_begun = is_replicated && !std::mem::replace(&mut host.is_stopping, true);
             match b.plan.drain_on_stop {
                 _ if !has_begun => Ok(()),
-                Duration::ZERO => world.begin_stop(b, index),
+                Duration::ZERO => world.leave_homes(b, index),
                 drain => {
                     world.broker_later(drain, index, BrokerEvent::Drained);
                     world.set_draining(b, index, true)
@@ -51,6 +51,29 @@ impl World<'_> {
     /// Ends the drain of a node that stops.
     pub(super) fn drained(&mut self, b: &mut Brokers, index: usize) -> Result {
         self.is_drained(b, index)?;
+        self.leave_homes(b, index)
+    }
+
+    /// The first step of a stop: the node's homes move, and it answers the other homes.
+    fn leave_homes(&mut self, b: &mut Brokers, index: usize) -> Result {
+        if b.plan.homes.is_none() {
+            return self.begin_stop(b, index);
+        }
+        self.on_machine(b, index, |machine| Executor::new(machine).leave_homes());
+        self.await_homes(b, index, (self.now / NS_PER_MS) as u32)
+    }
+
+    /// Goes on with the stop if that step, which began at `since` (ms), is over.
+    pub(super) fn await_homes(&mut self, b: &mut Brokers, index: usize, since: u32) -> Result {
+        self.run_replicator(b, index)?;
+        if self.on_machine(b, index, |it| Executor::new(it).has_left_homes()) != Some(false) {
+            return self.begin_stop(b, index);
+        }
+        if self.now < u64::from(since) * NS_PER_MS + nanos(HOME_MOVE_MAX) {
+            self.broker_later(HANDOVER_POLL_PERIOD, index, BrokerEvent::LeavesHomes { since });
+            return Ok(());
+        }
+        self.check_late_stop(b, index, u64::from(since) * NS_PER_MS)?;
         self.begin_stop(b, index)
     }
 
@@ -100,7 +123,7 @@ impl World<'_> {
         }
         let now = self.broker_now(index);
         let topics = self.on_machine(b, index, |it| it.topics()).unwrap_or_default();
-        for topic in topics.iter().filter(|_| b.plan.hands_over) {
+        for topic in topics.iter().filter(|_| b.plan.exports()) {
             let mut core = topic.lock();
             let channels = core.stats(now, &|_| true).channels;
             let waits = core.is_exporting() || channels.iter().any(|it| it.in_flight_count > 0);

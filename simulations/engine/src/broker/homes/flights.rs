@@ -1,0 +1,50 @@
+//! The messages that consumers of topics with a home work on.
+
+use crate::broker::Subscription;
+use crate::broker::order::key_of;
+
+#[derive(Debug)]
+struct Flight {
+    to: Subscription,
+    number: u64,
+    /// It surely has not timed out before this (ns of the run).
+    until: u64,
+}
+
+/// The messages in flight, at all nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Flights(Vec<Flight>);
+
+impl Flights {
+    /// Notes a delivery. Returns the other messages of its key in flight, each with its node.
+    pub(super) fn begin(
+        &mut self,
+        to: Subscription,
+        number: u64,
+        now: u64,
+        until: u64,
+    ) -> Vec<(u64, usize)> {
+        self.0.retain(|flight| flight.until > now);
+        let of_key = self.0.iter().filter(|it| {
+            (it.to.topic, it.to.channel) == (to.topic, to.channel)
+                && key_of(it.number) == key_of(number)
+        });
+        let others = of_key.map(|it| (it.number, it.to.node)).collect();
+        self.0.push(Flight { to, number, until });
+        others
+    }
+
+    /// Notes that a consumer has touched a message, or with `None` that it is done with it.
+    pub(crate) fn answered(&mut self, to: Subscription, number: u64, until: Option<u64>) {
+        for flight in &mut self.0 {
+            if (flight.to.node, flight.to.conn, flight.number) == (to.node, to.conn, number) {
+                flight.until = until.unwrap_or(0);
+            }
+        }
+    }
+
+    /// Forgets the messages of these subscriptions.
+    pub(crate) fn end_where(&mut self, is_over: impl Fn(&Subscription) -> bool) {
+        self.0.retain(|flight| !is_over(&flight.to));
+    }
+}

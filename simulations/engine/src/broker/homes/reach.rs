@@ -1,0 +1,176 @@
+//! Follows what each node says about the homes, and decides what is out of a home's reach.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_replication::HomeRole;
+
+use crate::broker::LocalTopic;
+
+/// A process must notice that it has stood still for this long, in ns.
+const STALL_NS_MIN: u64 = 3_400_000_000;
+
+/// What a node says about one topic.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Observed {
+    pub(crate) role: HomeRole,
+    /// The nodes without which it has gone on.
+    pub(crate) missing: BTreeSet<usize>,
+    /// Whether it has logged the WARNING. That may name nodes which no longer exist.
+    pub(crate) warns: bool,
+}
+
+#[derive(Debug, Default)]
+struct View {
+    observed: Observed,
+    /// When it became the home, or last lost a node from its reach (ns of the run).
+    changed_at: u64,
+    /// The other homes that have worked without this one, and have not answered it since.
+    rivals: BTreeSet<usize>,
+    /// Since when it has delivered nothing (ns of the run).
+    idle_since: u64,
+    /// When it last ran (ns of the run).
+    seen_at: u64,
+    /// Whether it has stood still, and has not asked the other nodes since.
+    has_stalled: bool,
+}
+
+/// The views of all running nodes.
+#[derive(Debug, Default)]
+pub(crate) struct HomeViews {
+    views: BTreeMap<LocalTopic, View>,
+    /// The topics with a WARNING so far.
+    warned_topics: BTreeSet<u32>,
+    /// Whether a disk has lost a part of its data, which no node can notice or report.
+    has_damage: bool,
+}
+
+/// The nodes from which a home has, or must get, all messages and ids.
+#[derive(Debug)]
+pub(crate) struct Reach {
+    home: usize,
+    /// The nodes out of reach.
+    absent: BTreeSet<usize>,
+    /// What a node has got from this time on (ns of the run) may have come from the absent nodes.
+    alone_since: u64,
+    has_warned: bool,
+    has_damage: bool,
+}
+
+impl HomeViews {
+    /// Notes what a node says now. Returns its role before.
+    pub(crate) fn observe(&mut self, at: LocalTopic, observed: Observed, now: u64) -> HomeRole {
+        if observed.warns {
+            self.warned_topics.insert(at.topic);
+        }
+        let view = self.views.entry(at).or_default();
+        let before = view.observed.role;
+        if !before.is_home() || !observed.missing.is_subset(&view.observed.missing) {
+            view.changed_at = now;
+        }
+        view.has_stalled |= now - std::mem::replace(&mut view.seen_at, now) > STALL_NS_MIN;
+        view.has_stalled &= observed.role == HomeRole::Serves && view.changed_at != now;
+        if before == HomeRole::Serves {
+            view.idle_since = now;
+        }
+        if !observed.role.is_home() {
+            view.rivals.clear();
+        }
+        view.observed = observed;
+        before
+    }
+
+    /// Notes that a home has the answers of the nodes that `has_answered` selects.
+    pub(crate) fn answered(&mut self, at: LocalTopic, has_answered: impl Fn(usize) -> bool) {
+        let Some(view) = self.views.get_mut(&at) else { return };
+        let mut rivals = std::mem::take(&mut view.rivals);
+        rivals
+            .retain(|&node| !has_answered(node) || self.role(LocalTopic { node, ..at }).is_home());
+        self.views.entry(at).or_default().rivals = rivals;
+    }
+
+    /// Notes that a home stores or delivers, and returns its reach. `has_stream`: whether it has a
+    /// stream to a node.
+    pub(crate) fn work(
+        &mut self,
+        at: LocalTopic,
+        nodes: usize,
+        has_stream: impl Fn(usize) -> bool,
+        now: u64,
+    ) -> Reach {
+        let view = self.views.entry(at).or_default();
+        let has_warned = self.warned_topics.contains(&at.topic);
+        let others = || (0..nodes).filter(|node| *node != at.node);
+        let mut absent = view.observed.missing.clone();
+        // The WARNING need not name the nodes that were down before the home's claim.
+        absent.extend(others().filter(|it| has_warned && !view.has_stalled && !has_stream(*it)));
+        // A home cannot know that it is on the small side of a partition, but it notices a stall.
+        let is_passed_over = !view.rivals.is_empty() && !view.has_stalled;
+        let reach = Reach {
+            home: at.node,
+            alone_since: if is_passed_over || !absent.is_empty() {
+                view.changed_at
+            } else {
+                u64::MAX
+            },
+            absent: if is_passed_over { others().collect() } else { absent.clone() },
+            has_warned,
+            has_damage: self.has_damage,
+        };
+        for node in absent {
+            let other = self.views.get_mut(&LocalTopic { node, ..at });
+            if let Some(other) = other.filter(|it| it.observed.role.is_home())
+                && other.rivals.insert(at.node)
+            {
+                other.changed_at = now;
+            }
+        }
+        reach
+    }
+
+    pub(super) fn is_passed_over(&self, at: LocalTopic) -> bool {
+        self.views.get(&at).is_some_and(|it| !it.rivals.is_empty())
+    }
+
+    /// Since when a node has not served a topic (ns of the run).
+    pub(crate) fn idle_since(&self, at: LocalTopic) -> Option<u64> {
+        let view = self.views.get(&at).filter(|it| it.observed.role != HomeRole::Serves);
+        view.map(|it| it.idle_since)
+    }
+
+    pub(crate) fn role(&self, at: LocalTopic) -> HomeRole {
+        self.views.get(&at).map_or(HomeRole::NoHome, |it| it.observed.role)
+    }
+
+    /// Notes that a disk has lost a part of its data.
+    pub(crate) const fn note_damage(&mut self) {
+        self.has_damage = true;
+    }
+
+    pub(super) fn ended(&mut self, node: usize) {
+        self.views.retain(|at, _| at.node != node);
+    }
+}
+
+impl Reach {
+    pub(super) const fn home(&self) -> usize {
+        self.home
+    }
+
+    pub(super) fn has_node(&self, node: usize) -> bool {
+        !self.absent.contains(&node)
+    }
+
+    /// Whether the home must know of a record or an id that a node has had since then.
+    pub(super) fn covers(&self, node: usize, since: u64) -> bool {
+        self.has_node(node) && since < self.alone_since
+    }
+
+    /// Whether an operator knows that the promise may fail, or no node could have told.
+    pub(super) const fn is_told(&self) -> bool {
+        self.has_warned || self.has_damage
+    }
+
+    pub(super) const fn may_have_damage(&self) -> bool {
+        self.has_damage
+    }
+}
