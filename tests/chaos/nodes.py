@@ -139,12 +139,15 @@ def own_network() -> Iterator[str]:
 
 
 @contextmanager
-def running_cluster(program: Path, folder: Path, flags: Sequence[Sequence[str]], gateway: bool) -> Iterator[list[Node]]:
-    """One node for each list of flags."""
+def running_cluster(
+    program: Path, folder: Path, flags: Sequence[Sequence[str]], gateway: bool, spares: int = 0
+) -> Iterator[list[Node]]:
+    """One node for each list of flags. The last `spares` of them are not started, and are no seeds."""
     with own_network() as network, ExitStack() as stack:
         hosts = [f"{network}.{number + 1}" for number in range(len(flags))]
         common = [str(program), "nsqd", "-cluster-name=chaos", "-lookup-http-address=", "-lookup-tcp-address="]
-        common += [*scrub_flags(program), *(f"-gossip-seed-address={host}:{GOSSIP}" for host in hosts)]
+        started = hosts[: len(hosts) - spares]
+        common += [*scrub_flags(program), *(f"-gossip-seed-address={host}:{GOSSIP}" for host in started)]
         nodes = []
         for number, (host, own) in enumerate(zip(hosts, flags, strict=True), start=1):
             ports = {"tcp": TCP, "http": HTTP, "gossip": GOSSIP}
@@ -154,5 +157,6 @@ def running_cluster(program: Path, folder: Path, flags: Sequence[Sequence[str]],
             command = [*common, *addresses, f"-broadcast-address={host}", f"-node-id={number}", *own]
             nodes.append(Node(f"n{number}", host, folder, command))
             stack.callback(nodes[-1].discard)
-            nodes[-1].start()
+            if host in started:
+                nodes[-1].start()
         yield nodes
