@@ -90,6 +90,8 @@ pub(crate) struct Host {
     pub(crate) was_full: bool,
     /// The id of its last process.
     pub(crate) last_id: NodeId,
+    /// The id under which it has last had a stream to another node.
+    pub(crate) joined_id: Option<NodeId>,
     /// When its process began to gossip (ns of the run).
     pub(crate) up_since: u64,
     /// The channels, by topic, that its process has known since it heard from the cluster.

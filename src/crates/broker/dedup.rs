@@ -198,8 +198,8 @@ impl Dedup {
         }
     }
 
-    /// Remembers an id that was published at this wall time, unless that is too long ago, or another
-    /// log, file or node has brought it already. Returns whether it did.
+    /// Remembers an id that was published at this wall time, unless that is too long ago, or
+    /// another log, file or node has brought it already. Returns whether it did.
     fn recall_id(&mut self, id: u128, wall: i64, now: Now) -> bool {
         let age = now.wall.saturating_sub(wall).max(0);
         // An id in a much older set belongs to an earlier message, and expires too early.

@@ -7,8 +7,8 @@
 //! A message from before a change of the policy `key` may belong to any key. While there is one,
 //! all messages share one queue.
 
-use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, VecDeque};
 
 use grapevine_storage::LogId;
 use rustc_hash::FxHashMap;
@@ -32,6 +32,8 @@ pub(crate) struct KeyQueues {
     by_key: FxHashMap<u32, KeyQueue>,
     /// Keys whose first message may get the turn.
     free: VecDeque<u32>,
+    /// Keys whose first message waits until the channel has read all older ones, with its id.
+    early: BTreeSet<(u64, u32)>,
     /// Number of messages with the turn.
     turns: usize,
     /// Number of messages in all queues.
@@ -89,9 +91,14 @@ impl KeyQueues {
     }
 
     /// Whether no key has a message on its way, or could have. Each queue then begins with a
-    /// deferred publish that waits for the channel to read up to it.
+    /// message that waits for the channel to read up to it.
     pub(crate) fn wait_for_cursor(&self) -> bool {
         self.turns == 0 && self.free.is_empty()
+    }
+
+    /// Whether a key waits until the channel has read older messages.
+    pub(crate) fn has_early(&self) -> bool {
+        !self.early.is_empty()
     }
 
     /// Whether all keys share one queue.
@@ -201,18 +208,28 @@ impl KeyQueues {
         }
     }
 
-    /// Takes the first message of a free key. `is_due` may leave it for [`recheck`].
+    /// Takes the first message of a free key, unless its id is above `oldest_unread`. `is_due` may
+    /// leave it for [`recheck`].
     ///
     /// [`recheck`]: Self::recheck
     pub(crate) fn take_free(
         &mut self,
+        oldest_unread: u64,
         mut is_due: impl FnMut(&PendingMessage) -> bool,
     ) -> Option<PendingMessage> {
+        while let Some(&(id, key)) = self.early.first()
+            && id <= oldest_unread
+        {
+            self.early.pop_first();
+            self.recheck(key);
+        }
         self.split_if_due();
         while let Some(key) = self.free.pop_front() {
             let Some(queue) = self.by_key.get_mut(&key) else { continue };
             queue.is_listed = false;
-            if queue.turns == 0
+            if let Some(first) = queue.waiting.front().filter(|first| first.id > oldest_unread) {
+                self.early.insert((first.id, key));
+            } else if queue.turns == 0
                 && let Some(mut pending) = queue.waiting.pop_front_if(|first| is_due(first))
             {
                 if queue.waiting.capacity() > 4 * queue.waiting.len() + 16 {

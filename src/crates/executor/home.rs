@@ -252,7 +252,7 @@ impl<H: Host> Executor<'_, H> {
 
     /// Whether all homes have moved that can, and all that this node had is at its home.
     pub fn has_left_homes(self) -> bool {
-        self.host().replicator().has_left_homes(self.host().now().mono)
+        self.host().replicator().has_left_homes()
     }
 
     /// Writes the claims to their file, if they have changed.

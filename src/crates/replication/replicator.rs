@@ -222,9 +222,7 @@ impl Replicator {
         self.leaving = leaving;
         self.leaving_since = now;
         self.next_round = now;
-        if !self.homes.is_empty() {
-            self.announce_leaving();
-        }
+        self.announce_leaving();
     }
 
     fn delivery_failed(&mut self, now: Moment, chapter: &Chapter) {

@@ -283,7 +283,9 @@ impl HomeLedger {
         };
         let Record { id, batch, is_blind, .. } = *record;
         let message = &mut self.messages[id];
-        if message.delivered.insert(channel) && message.passed.contains(&channel) {
+        // A message that is stored again comes again, whatever has come meanwhile.
+        let is_original = message.records.first() == Some(&number);
+        if message.delivered.insert(channel) && message.passed.contains(&channel) && is_original {
             let what = format!("channel=c{channel} message={number} comes-after-a-later-one");
             return Err(IN_ORDER.broken(node, what));
         }

@@ -14,6 +14,7 @@ use crate::consumers::Consumer;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
 use crate::key_check::KeyCheck;
+use crate::key_queues::KeyQueues;
 use crate::limits::{Cut, Head};
 use crate::topic::dead_letters::{DEAD_LETTERS_MAX, NO_CONSUMER};
 use crate::topic_log::TopicLogs;
@@ -397,13 +398,48 @@ impl Filling<'_> {
         let cut = Cut::by_age(channel.rules, self.now, steps);
         let all = self.left;
         self.fill_requeued(channel, logs, (all + u64::from(!channel.is_turn_of_new)) / 2, deliver)?;
+        loop {
+            self.fill_free_keys(channel, logs, &cut, deliver)?;
+            let has_read = self.fill_oldest_first(channel, logs, deliver)?;
+            // Keys may have waited for the messages that were just read.
+            if !has_read || !channel.pending.key_queues().is_some_and(KeyQueues::has_early) {
+                break;
+            }
+        }
+        channel.count_behind();
+        self.fill_requeued(channel, logs, all, deliver)
+    }
+
+    /// Delivers the first message of each key that has become free.
+    fn fill_free_keys<D: Disk>(
+        &mut self,
+        channel: &mut Channel,
+        logs: &mut TopicLogs<D>,
+        cut: &Cut<'_>,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<()> {
         let before = self.count;
-        while self.wants_more() && !channel.lacks_older_messages() && channel.give_turn(&cut) {
+        let oldest_unread = channel.oldest_unread_id(logs);
+        while self.wants_more()
+            && !channel.lacks_older_messages()
+            && channel.give_turn(oldest_unread, cut)
+        {
             channel.is_dirty = true;
             self.redeliver(channel, logs, deliver)?;
         }
         // The next message of a key waits for this one, so it must not wait in an output buffer.
         self.fresh += self.count - before;
+        Ok(())
+    }
+
+    /// Reads all logs, merged by id. Returns whether it has got further, and met no damage.
+    fn fill_oldest_first<D: Disk>(
+        &mut self,
+        channel: &mut Channel,
+        logs: &mut TopicLogs<D>,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<bool> {
+        let mut has_read = false;
         while self.wants_more()
             && !channel.cursors.wait_for_repair()
             && !channel.reads_no_further()
@@ -413,9 +449,9 @@ impl Filling<'_> {
             if !self.read_log(channel, logs, log_id, 0, deliver)? {
                 break;
             }
+            has_read = true;
         }
-        channel.count_behind();
-        self.fill_requeued(channel, logs, all, deliver)
+        Ok(has_read && !channel.cursors.wait_for_repair())
     }
 
     /// Delivers up to `count` messages that are ready again.

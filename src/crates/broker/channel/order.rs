@@ -144,6 +144,7 @@ impl Channel {
                 unread
                     + (self.pending.ready_len() + key_queues.free_len()) as u64
                     + u64::from(has_keys_to_read)
+                    + u64::from(key_queues.has_early() && self.cursors.first_readable().is_none())
             }
         }
     }
@@ -198,14 +199,30 @@ impl Channel {
         if self.cursors.readable().nth(1).is_none() {
             return Some((self.cursors.first_readable()?, u64::MAX));
         }
+        let readable = Vec::from_iter(self.cursors.readable()).into_iter();
         let mut firsts =
-            Vec::from_iter(Vec::from_iter(self.cursors.readable()).into_iter().filter_map(|id| {
-                let log = &mut logs.get_mut(id)?.records;
-                let first = self.cursors.change(id, |it| first_at(log, it.next, &mut it.oldest))?;
-                Some((first.map_or(0, |stamp| stamp.id), id))
-            }));
+            Vec::from_iter(readable.filter_map(|id| Some((self.first_unread_id(logs, id)?, id))));
         firsts.sort_unstable();
         Some((firsts.first()?.1, firsts.get(1).map_or(u64::MAX, |(message, _)| *message)))
+    }
+
+    /// The id of the oldest unread message, if a queued one could overtake it. After a failover the
+    /// channel may have got further in one log than in another that has older messages.
+    pub(super) fn oldest_unread_id<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> u64 {
+        let may_advance = |it: &KeyQueues| it.free_len() > 0 || it.has_early() || it.is_merged();
+        let has_several_logs = self.cursors.iter().nth(1).is_some();
+        if !has_several_logs || !self.pending.key_queues().is_some_and(may_advance) {
+            return u64::MAX;
+        }
+        let readable = Vec::from_iter(self.cursors.readable()).into_iter();
+        readable.filter_map(|log_id| self.first_unread_id(logs, log_id)).min().unwrap_or(u64::MAX)
+    }
+
+    /// The id of the first unread message of a log; 0 if that cannot be read.
+    fn first_unread_id<D: Disk>(&mut self, logs: &mut TopicLogs<D>, log_id: LogId) -> Option<u64> {
+        let log = &mut logs.get_mut(log_id)?.records;
+        let first = self.cursors.change(log_id, |it| first_at(log, it.next, &mut it.oldest))?;
+        Some(first.map_or(0, |stamp| stamp.id))
     }
 
     /// Reads the keys of some of the messages that were restored from the journal, which stores no
@@ -295,10 +312,10 @@ impl Channel {
 
     /// Makes the first message of a free key ready. Returns whether there was one. Messages that
     /// are too old by `cut` are dropped instead.
-    pub(super) fn give_turn(&mut self, cut: &Cut<'_>) -> bool {
+    pub(super) fn give_turn(&mut self, oldest_unread: u64, cut: &Cut<'_>) -> bool {
         let cursors = &self.cursors;
         let mut expired = Vec::new();
-        let has_given = self.pending.give_turn(|pending| {
+        let has_given = self.pending.give_turn(oldest_unread, |pending| {
             // A deferred publish must not overtake older messages that are not read yet.
             let is_ahead = cursors
                 .get(pending.log_id)

@@ -89,7 +89,7 @@ impl Dedup {
         for source in gone {
             safe.insert(source, Position { seq: u64::MAX, offset: 0 });
         }
-        // The files count these lines as those of the own log, so they repeat how far that is covered.
+        // The files count these lines as the own log's, so they repeat how far that is covered.
         let covered = files.covered.get(&None).copied().unwrap_or_default();
         let foreign = std::mem::take(&mut files.safe_foreign).into_iter();
         let mut lines = Vec::from_iter(foreign.map(|line| IdLine { covered, ..line }));

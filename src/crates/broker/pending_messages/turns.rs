@@ -82,8 +82,14 @@ impl PendingMessages {
     }
 
     /// Makes the first message of a free key ready. Returns whether there was one.
-    pub(crate) fn give_turn(&mut self, is_due: impl FnMut(&PendingMessage) -> bool) -> bool {
-        let Some(pending) = self.key_queues.as_mut().and_then(|it| it.take_free(is_due)) else {
+    pub(crate) fn give_turn(
+        &mut self,
+        oldest_unread: u64,
+        is_due: impl FnMut(&PendingMessage) -> bool,
+    ) -> bool {
+        let Some(pending) =
+            self.key_queues.as_mut().and_then(|it| it.take_free(oldest_unread, is_due))
+        else {
             return false;
         };
         self.is_ready_again(pending);

@@ -281,6 +281,8 @@ impl Replicator {
         home.claim = Some(claim);
         if claim.primary != self.me {
             home.stance = Stance::Following(Follower::new(now));
+            // The claim may be newer than what this node knows of the other one's absence.
+            self.homes.end_absence(claim.primary);
             self.tell_all(now, topic, HomeStep::Tells);
         } else if claim.epoch == self.epoch {
             self.begin_leading(now, topic);

@@ -171,7 +171,9 @@ impl Replicator {
     pub fn available_nodes(&self, now: Moment) -> Vec<NodeId> {
         let members = self.members.iter().flatten();
         let taking = members.filter(|(_, member)| member.accepts_replicas).map(|(&node, _)| node);
-        taking.filter(|node| !self.is_lost(now, *node)).collect()
+        // A stream tells of a drain or a stop sooner than gossip does.
+        let stays = |node: &NodeId| self.streams.get(node).is_some_and(|it| !it.is_leaving);
+        taking.filter(|node| !self.is_lost(now, *node) && stays(node)).collect()
     }
 
     /// Whether a node cannot take records now: there is no stream to it, or its disk is full.

@@ -262,6 +262,7 @@ impl Replicator {
             // Saved before the records, so that a start knows which channels they are for.
             self.save(&chapter, true);
         }
+        let has_home = self.has_home(&chapter.topic);
         let Some(replica) = self.replicas.get_mut(&chapter) else { return };
         let peer = replica.peer(sender.from);
         peer.note_finished_mark(sender.seen, 0);
@@ -275,6 +276,8 @@ impl Replicator {
         let is_left_out =
             || replica.state.first_retained(next.seq, span.first.seq) == span.first.seq;
         if span.first != next && !(is_gap && is_left_out()) {
+            // All replicas send to a new home at once. Their answers must not wait for a round.
+            replica.peer(sender.from).awaits_end = replica.end != next && has_home;
             let end = replica.end.into();
             self.send_last_record(sender.from, &chapter);
             return self.send(sender.from, &chapter, Payload::Stored { end });
@@ -318,7 +321,11 @@ impl Replicator {
             replica.next = if is_written { replica.next.max(replica.end) } else { replica.end };
             let end = replica.end.into();
             let payload = if is_written { Payload::Stored { end } } else { Payload::Full { end } };
+            let waiting = replica.take_peers_awaiting_end();
             self.send(from, chapter, payload);
+            for node in waiting.into_iter().filter(|node| *node != from) {
+                self.send(node, chapter, Payload::Stored { end });
+            }
             self.replicate_to_all(now, chapter);
             self.sync_if_finished(chapter);
         }

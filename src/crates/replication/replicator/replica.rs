@@ -137,6 +137,9 @@ pub(super) struct Peer {
     pub(super) is_compared: bool,
     /// Whether the node has got the records on this stream as this process wrote them.
     pub(super) is_from_start: bool,
+    /// Whether the node has sent records while those of another were being written, and must learn
+    /// where the log ends afterwards.
+    pub(super) awaits_end: bool,
     /// Whether the node was asked for its end since it became the target.
     pub(super) is_asked_as_target: bool,
 }
@@ -190,6 +193,13 @@ impl Replica {
 
     pub(super) fn peer(&mut self, node: NodeId) -> &mut Peer {
         self.peers.entry(node).or_default()
+    }
+
+    /// The nodes that must learn where the log ends, once no write is in progress.
+    pub(super) fn take_peers_awaiting_end(&mut self) -> Vec<NodeId> {
+        let is_at_rest = self.next == self.end;
+        let peers = self.peers.iter_mut().filter(|_| is_at_rest);
+        peers.filter_map(|(node, it)| std::mem::take(&mut it.awaits_end).then_some(*node)).collect()
     }
 
     /// Joins `updates`, sent by `from`. Returns new channels and newly finished records, or `None`

@@ -9,6 +9,12 @@ use crate::broker::LocalTopic;
 /// A process must notice that it has stood still for this long, in ns.
 const STALL_NS_MIN: u64 = 3_400_000_000;
 
+/// A process may take a pause of this length for a stall, in ns.
+const PAUSE_NS_MIN: u64 = 1_800_000_000;
+
+/// The time in which it then gives up its role, in ns.
+const NOTICE_NS_MAX: u64 = 200_000_000;
+
 /// What a node says about one topic.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observed {
@@ -32,6 +38,8 @@ struct View {
     seen_at: u64,
     /// Whether it has stood still, and has not asked the other nodes since.
     has_stalled: bool,
+    /// Until then (ns of the run) a pause may have closed the topic, whatever the role says.
+    unsure_until: u64,
 }
 
 /// The views of all running nodes.
@@ -66,6 +74,9 @@ impl HomeViews {
         let before = view.observed.role;
         if !before.is_home() || !observed.missing.is_subset(&view.observed.missing) {
             view.changed_at = now;
+        }
+        if now - view.seen_at > PAUSE_NS_MIN {
+            view.unsure_until = now + NOTICE_NS_MAX;
         }
         view.has_stalled |= now - std::mem::replace(&mut view.seen_at, now) > STALL_NS_MIN;
         view.has_stalled &= observed.role == HomeRole::Serves && view.changed_at != now;
@@ -135,6 +146,25 @@ impl HomeViews {
     pub(crate) fn idle_since(&self, at: LocalTopic) -> Option<u64> {
         let view = self.views.get(&at).filter(|it| it.observed.role != HomeRole::Serves);
         view.map(|it| it.idle_since)
+    }
+
+    /// Whether a node must deliver a topic now.
+    pub(crate) fn must_deliver(&self, at: LocalTopic, now: u64) -> bool {
+        self.views.get(&at).is_none_or(|view| {
+            let is_awake = view.unsure_until <= now && now - view.seen_at <= PAUSE_NS_MIN;
+            view.observed.role == HomeRole::Serves && is_awake
+        })
+    }
+
+    /// Whether a node is the home of any topic.
+    pub(crate) fn is_any_home(&self, node: usize) -> bool {
+        self.views.iter().any(|(at, view)| at.node == node && view.observed.role.is_home())
+    }
+
+    /// Notes that a new node works for a topic although it has never reached another one. It cannot
+    /// name them in a WARNING, and they cannot name it.
+    pub(crate) fn note_unjoined(&mut self, topic: u32) {
+        self.warned_topics.insert(topic);
     }
 
     pub(crate) fn role(&self, at: LocalTopic) -> HomeRole {

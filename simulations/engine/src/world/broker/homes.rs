@@ -95,6 +95,11 @@ impl World<'_> {
     }
 
     fn reach_of(&self, b: &mut Brokers, at: LocalTopic) -> Reach {
+        let id = self.nodes[at.node].id;
+        let is_on_new_disk = b.hosts[at.node].has_lost_data;
+        if is_on_new_disk && b.hosts[at.node].joined_id != Some(id) {
+            b.home_ledger.views.note_unjoined(at.topic);
+        }
         let has_stream = |other| b.streams.is_open(at.node, other);
         b.home_ledger.views.work(at, self.nodes.len(), has_stream, self.now)
     }
@@ -196,8 +201,8 @@ impl World<'_> {
         }
     }
 
-    /// H7: a node that began to stop at `since` (ns of the run) has not left its homes in time. That
-    /// is allowed only if another node has been away or leaving meanwhile.
+    /// H7: a node that began to stop at `since` (ns of the run) has not left its homes in time.
+    /// That is allowed only if another node has been away or leaving meanwhile.
     pub(super) fn check_late_stop(&self, b: &mut Brokers, index: usize, since: u64) -> Result {
         let stays = |other: usize| {
             let host = &b.hosts[other];

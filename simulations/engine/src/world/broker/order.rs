@@ -1,7 +1,6 @@
 //! Publishers that repeat themselves, and the checks of the policy `order`.
 
 use grapevine_broker::Now;
-use grapevine_replication::HomeRole;
 
 use super::{Messages, Result};
 use crate::broker::order::REPEAT_SHARE;
@@ -82,8 +81,7 @@ impl World<'_> {
         };
         let now = self.broker_now(index);
         for topic in process.topics() {
-            let role = b.home_ledger.views.role(LocalTopic { node: index, topic });
-            if !matches!(role, HomeRole::NoHome | HomeRole::Serves) {
+            if !b.home_ledger.views.must_deliver(LocalTopic { node: index, topic }, self.now) {
                 continue;
             }
             for (stats, gauge) in

@@ -67,6 +67,9 @@ impl World<'_> {
     pub(super) fn await_homes(&mut self, b: &mut Brokers, index: usize, since: u32) -> Result {
         self.run_replicator(b, index)?;
         if self.on_machine(b, index, |it| Executor::new(it).has_left_homes()) != Some(false) {
+            if b.home_ledger.views.is_any_home(index) {
+                self.check_late_stop(b, index, u64::from(since) * NS_PER_MS)?;
+            }
             return self.begin_stop(b, index);
         }
         if self.now < u64::from(since) * NS_PER_MS + nanos(HOME_MOVE_MAX) {

@@ -62,6 +62,7 @@ impl World<'_> {
         for other in reached {
             b.streams.open(index, other);
             for (at, to) in [(index, other), (other, index)] {
+                b.hosts[at].joined_id = Some(self.nodes[at].id);
                 let node = self.nodes[to].id;
                 let epoch = self.nodes[to].epoch;
                 self.tell_replicator(b, at, Input::StreamOpened { node, epoch });

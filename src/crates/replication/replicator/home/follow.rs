@@ -15,7 +15,7 @@ use crate::Replicator;
 use crate::chapter::{Chapter, Term};
 use crate::events::Output;
 use crate::frame::{HomeStatus, HomeStep, Payload, StatusKind};
-use crate::home_role::{HomeDuty, HomeRole};
+use crate::home_role::{HomeDuty, HomeProgress, HomeRole};
 use crate::replicator::failover::{FAILOVER_STEP, rank_for_topic};
 use crate::replicator::replica::{Replica, Role};
 
@@ -126,9 +126,9 @@ impl Replicator {
         let since = follower.since;
         let role = HomeRole::Follows(home);
         let progress = self.homes.get(topic)?.progress_as(role);
-        let is_quiet = progress.is_some_and(|it| !it.has_in_flight || mutant!(AnswersWithInFlight));
+        let is_quiet = progress.is_some_and(is_quiet);
         for chapter in self.chapter_names(topic) {
-            self.hand_to_home(now, &chapter, Target::Home { node: home, since }, is_quiet);
+            self.hand_to_home(now, &chapter, Target::Home { node: home, since }, progress);
         }
         let bytes_left = self.bytes_for_home(topic, claim);
         let is_exported = progress.is_some_and(|progress| progress.unexported_bytes == 0);
@@ -161,15 +161,22 @@ impl Replicator {
         }
     }
 
-    /// Takes the next step towards the home having a chapter, and being its primary. `is_quiet`: no
-    /// consumer holds a message.
-    fn hand_to_home(&mut self, now: Moment, chapter: &Chapter, target: Target, is_quiet: bool) {
+    /// Takes the next step towards the home having a chapter, and being its primary. `progress` is
+    /// `None` while the caller may still store messages.
+    fn hand_to_home(
+        &mut self,
+        now: Moment,
+        chapter: &Chapter,
+        target: Target,
+        progress: Option<HomeProgress>,
+    ) {
         let home = target.node();
         let Some(replica) = self.replicas.get(chapter) else { return };
         if !self.concerns_home(chapter, replica, home) {
             return;
         }
         self.send_to_target(now, chapter, target);
+        let Some(is_quiet) = progress.map(is_quiet) else { return };
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         if replica.is_open && !std::mem::replace(&mut replica.is_ending, true) {
             self.outputs.push_back(Output::End(chapter.clone()));
@@ -246,10 +253,13 @@ impl Replicator {
         let delay = FAILOVER_STEP * before.count().min(CLAIM_STEPS_MAX) as u32;
         let is_restarted = self.streams.contains_key(&claim.primary)
             || self.members.as_ref().is_some_and(|all| all.contains_key(&claim.primary));
+        let absence = *self.homes.absence(claim.primary, now);
         let timeout = match self.is_replicated(topic) {
             _ if self.forgotten_nodes.contains(&claim.primary) => delay,
             // A home that is back claims the topic itself.
             _ if is_restarted => self.patience() + delay,
+            // Gossip may not list a home yet that has just started, or just after this node has.
+            _ if !absence.is_down() && !absence.has_left() => self.patience() + delay,
             true if has_replica => Duration::ZERO,
             true => FAILOVER_STEP + delay,
             false => self.config.takeover_after + delay,
@@ -260,6 +270,11 @@ impl Replicator {
         }
         Some(waiting)
     }
+}
+
+/// Whether no consumer holds a message.
+fn is_quiet(progress: HomeProgress) -> bool {
+    !progress.has_in_flight || mutant!(AnswersWithInFlight)
 }
 
 impl Replica {

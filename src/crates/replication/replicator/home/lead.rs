@@ -262,13 +262,24 @@ impl Replicator {
         let pending = self.chapters_of(topic).filter(|(_, replica)| is_pending(replica));
         for chapter in Vec::from_iter(pending.map(|(chapter, _)| chapter.clone())) {
             match self.replicas.get(&chapter).map(|replica| replica.role) {
-                Some(Role::Secondary) => self.reconcile_secondary(now, &chapter),
+                Some(Role::Secondary) => self.take_over_or_ask(now, &chapter),
                 Some(Role::Candidate) => self.act_on_answers(now, &chapter),
                 Some(Role::Primary) => self.start_delivery(now, &chapter),
                 None => {}
             }
         }
         !self.chapters_of(topic).any(|(_, replica)| is_pending(replica))
+    }
+
+    /// Each frame may cause a review, so this must not ask sooner than a round would. The answer
+    /// would cause the next question.
+    fn take_over_or_ask(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(replica) = self.replicas.get(chapter) else { return };
+        if self.may_take_over_as_home(chapter, replica) {
+            self.reconcile_secondary(now, chapter);
+        } else {
+            self.ask(now, chapter, &[replica.state.term.primary].into());
+        }
     }
 
     /// Whether this node is the home of a chapter's topic, and need not wait for the chapter's

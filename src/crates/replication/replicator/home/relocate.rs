@@ -40,11 +40,12 @@ impl Replicator {
 
     /// Whether this node is no home that could move, and each home within reach has all that this
     /// node had for it.
-    pub fn has_left_homes(&self, now: Moment) -> bool {
+    pub fn has_left_homes(&self) -> bool {
+        // A node that stays may be unable to take a home for a moment, if it has just started.
+        let stays = |node: &NodeId| self.streams.get(node).is_some_and(|it| !it.is_leaving);
+        let may_move = self.nodes_in_reach().iter().any(stays);
         let has_left = |topic: &TopicName, home: &Home| match (&home.stance, home.claim) {
-            (Stance::Leading(_), _) => {
-                !self.has_anything_of(topic, home) || self.next_homes(now).is_empty()
-            }
+            (Stance::Leading(_), _) => !self.has_anything_of(topic, home) || !may_move,
             (Stance::Following(follower), Some(claim)) if self.knows_homes(claim.primary) => {
                 let is_exported = home.progress.is_some_and(|it| it.unexported_bytes == 0);
                 let is_handed_over = is_exported && self.bytes_for_home(topic, claim).is_none();
@@ -68,8 +69,7 @@ impl Replicator {
     /// The nodes that could be a home.
     fn next_homes(&self, now: Moment) -> Vec<NodeId> {
         let mut nodes = self.available_nodes(now);
-        let stays = |node: &NodeId| self.streams.get(node).is_some_and(|it| !it.is_leaving);
-        nodes.retain(|node| self.knows_homes(*node) && stays(node) && !self.is_silent(*node));
+        nodes.retain(|node| self.knows_homes(*node) && !self.is_silent(*node));
         nodes
     }
 
