@@ -17,6 +17,7 @@ use std::cmp::Reverse;
 use serde::Serialize;
 
 pub use self::channels::{ChannelRow, Selection, channel_rows};
+pub use self::homes::TopicHome;
 pub use self::kind::{Kind, Level};
 pub use self::nodes::{NoReport, NodeHealth, NodeState, SurveyedNode};
 pub use self::report::{
@@ -66,6 +67,8 @@ pub struct Health {
     pub troubles: Vec<Trouble>,
     /// All members, by name.
     pub nodes: Vec<NodeHealth>,
+    /// By topic. In a network partition, a topic has a home on each side.
+    pub homes: Vec<TopicHome>,
 }
 
 impl Health {
@@ -76,7 +79,7 @@ impl Health {
         troubles.extend(queues::judge(heard, clock));
         troubles.sort_by_key(|it| (it.level, it.kind, Reverse(it.messages)));
         let is_well = troubles.iter().all(|it| it.level == Level::Notice);
-        Self { is_well, troubles, nodes }
+        Self { is_well, troubles, nodes, homes: homes::list(heard) }
     }
 
     /// The member with this name.

@@ -199,11 +199,7 @@ impl Decoder {
                     }
                     return self.with_body(input, line_len, Verb::Auth, limits, Command::Auth);
                 }
-                name => {
-                    let mut detail = b"invalid command ".to_vec();
-                    detail.extend_from_slice(name);
-                    return Err(invalid(detail));
-                }
+                name => return Err(invalid([b"invalid command ", name].concat())),
             };
         self.waiting = Waiting::Line;
         Ok(Decoded::Command { command, consumed: line_len })

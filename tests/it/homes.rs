@@ -1,6 +1,7 @@
-//! Clients at a node that is not the home of their topic.
+//! Topics with a home: their clients at other nodes, and what holds while the home changes.
 
 mod consumers;
+mod moves;
 mod publishers;
 
 use std::time::Duration;
@@ -54,10 +55,30 @@ impl Homed {
         self.pass_one_through(count - 1);
     }
 
-    /// Publishes a message at a node, and finishes it at the home.
+    /// Returns when new messages get their replicas. A node that has joined gets none at first.
+    fn wait_for_replicas(&self) {
+        let mut number = 0;
+        eventually(SOON, "a message has a replica", || {
+            number += 1;
+            let body = format!("replicated {number}");
+            self.node(0).post_ok("/pub?topic=t", body.as_bytes());
+            let stats = self.node(0).get("/stats?format=json&topic=t").json();
+            self.finish(&body);
+            stats["topics"][0]["replication"]["copies_min"].as_u64() > Some(1)
+        });
+    }
+
     fn pass_one_through(&self, index: usize) {
-        let body = format!("through {index}");
+        self.pass(index, &format!("through {index}"));
+    }
+
+    /// Publishes a message at a node, and finishes it at the home.
+    fn pass(&self, index: usize, body: &str) {
         self.node(index).post_ok("/pub?topic=t", body.as_bytes());
+        self.finish(body);
+    }
+
+    fn finish(&self, body: &str) {
         let mut consumer = self.node(0).consumer("t", "c", 1);
         assert_eq!(consumer.take(), body);
         self.node(0).wait_for_stat("t", "c", "in_flight_count", 0);

@@ -1,6 +1,8 @@
-//! What keeps `in_order` and `once` from holding in the whole cluster.
+//! The homes of topics, and what keeps `in_order` and `once` from holding in the whole cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
 
 use super::{HomeState, Kind, SurveyedNode, Trouble};
 use crate::words::{lasted, listed};
@@ -20,6 +22,27 @@ impl HomeState {
     const fn has_waited(&self) -> bool {
         self.seconds >= WAIT_MIN
     }
+}
+
+/// The node that stores and delivers a topic with `in_order` or `once`.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct TopicHome {
+    /// Name of the topic.
+    pub topic: String,
+    /// Name of the node.
+    pub home: String,
+}
+
+/// The homes that the nodes report, by topic.
+pub(super) fn list(heard: &[SurveyedNode]) -> Vec<TopicHome> {
+    let mut homes = Vec::new();
+    for node in heard {
+        for topic in node.report().iter().flat_map(|report| &report.home_of) {
+            homes.push(TopicHome { topic: topic.clone(), home: node.row.address.clone() });
+        }
+    }
+    homes.sort();
+    homes
 }
 
 /// What all nodes report about the home of one topic.

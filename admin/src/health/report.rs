@@ -27,6 +27,8 @@ pub struct Report {
     pub down: Vec<Down>,
     /// The last backlogs of some other members.
     pub neighbours: Vec<ReportedBacklog>,
+    /// The topics whose home it is, or the first of them by name if there are very many.
+    pub home_of: Vec<String>,
     /// Some of its topics whose home waits for a node, or has gone on without one.
     pub homes: Vec<HomeState>,
     /// The names of the members that are too old for homes, if one of its topics needs a home.

@@ -9,7 +9,7 @@ use super::list::{Listed, Wanted};
 use super::numbers::{ACTION, cells, columns, head, row_head, text};
 use super::outcome::unknown;
 use super::troubles::About;
-use crate::health::Queue;
+use crate::health::{Queue, TopicHome};
 use crate::sums::{ChannelSums, Key, LatencySums, Metric, MetricSource, TopicSums, row};
 use crate::words::{count, counted, latency, listed};
 
@@ -98,6 +98,7 @@ fn found(
     wanted: &Wanted,
 ) -> Markup {
     let name = &sums.topic_name;
+    let homes = frame.health.iter().flat_map(|health| &health.homes);
     html! {
         h1 { (name) (paused(sums.paused)) }
         @if frame.may_change { (actions(frame, to, sums, queue.is_some())) }
@@ -105,7 +106,7 @@ fn found(
         (frame.left_out())
         div {
             (latencies(&sums.e2e_processing_latency)) (settings(frame, queue))
-            @if let Some(home) = &sums.home {
+            @for TopicHome { home, .. } in homes.filter(|it| it.topic == *name) {
                 p class="small" {
                     "Its home is " a href=(frame.link(&["nodes", home])) { (home) }
                     ", which stores and delivers all its messages."

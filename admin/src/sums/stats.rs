@@ -59,9 +59,6 @@ pub struct TopicSums {
     pub paused: bool,
     /// Over all channels.
     pub e2e_processing_latency: LatencySums,
-    /// `host:port` of its home, if it has one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub home: Option<String>,
 }
 
 /// A channel on one node or on all.
@@ -138,7 +135,6 @@ impl TopicSums {
             channels: channels.collect(),
             paused: stats.paused,
             e2e_processing_latency: LatencySums::of(latency, name, "", &host.node),
-            home: stats.home.clone(),
         }
     }
 
@@ -149,7 +145,6 @@ impl TopicSums {
         self.message_count += other.message_count;
         self.paused |= other.paused;
         self.e2e_processing_latency.add(&other.e2e_processing_latency);
-        self.home = self.home.take().or_else(|| other.home.clone());
         self.nodes.push(other);
     }
 }

@@ -143,10 +143,6 @@ pub struct TopicStats {
     /// field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replication: Option<ReplicationStats>,
-    /// The HTTP address of the one node that stores and delivers the topic's messages; `None` if it
-    /// has no such home, or none is known. NSQ's nsqd does not have this field.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub home: Option<String>,
 }
 
 /// Replicas of a topic's messages, for the part that one node serves.

@@ -38,7 +38,7 @@ impl<'a> Attempts<'a> {
         Self { registry, topic, roles: topic.watch_home(), forward }
     }
 
-    /// Waits until an attempt can be made. Call it first, and after each [`refused`](Self::refused).
+    /// Waits until an attempt can be made. Call it first, and after [`refused`](Self::refused).
     ///
     /// # Errors
     ///

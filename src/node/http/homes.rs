@@ -1,7 +1,8 @@
-//! The homes of this node's topics, as statistics and reports show them.
+//! The homes of this node's topics, as its health report shows them.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use grapevine_admin::health::{HomeState, Queue};
 use grapevine_gossip::NodeId;
@@ -10,17 +11,20 @@ use grapevine_replication::HomeRole;
 use crate::node::registry::Registry;
 use crate::node::topic::Topic;
 
-/// Most topics whose homes a report has. One absent node may concern all topics.
+/// Most topics that a report names as this node's.
+const LISTED_MAX: usize = 10_000;
+
+/// Most troubled homes in a report. One absent node may concern all topics.
 const REPORTED_MAX: usize = 100;
 
 /// The names that `grapevine status` has for nodes. Members are listed only if a name is needed.
-pub(super) struct NodeNames<'a> {
+struct NodeNames<'a> {
     registry: &'a Registry,
     members: OnceCell<BTreeMap<NodeId, String>>,
 }
 
 impl<'a> NodeNames<'a> {
-    pub(super) const fn new(registry: &'a Registry) -> Self {
+    const fn new(registry: &'a Registry) -> Self {
         Self { registry, members: OnceCell::new() }
     }
 
@@ -41,17 +45,12 @@ impl<'a> NodeNames<'a> {
     fn of_all(&self, nodes: &[NodeId]) -> Vec<String> {
         nodes.iter().map(|&node| self.of(node)).collect()
     }
+}
 
-    /// The name of a topic's home, if this node knows one.
-    pub(super) fn of_home(&self, topic: &Topic) -> Option<String> {
-        match topic.home_role() {
-            HomeRole::NoHome | HomeRole::Unknown => None,
-            HomeRole::Follows(home) => Some(self.of(home)),
-            HomeRole::Gathers | HomeRole::StoresOnly | HomeRole::Serves => {
-                Some(self.of(self.registry.replication.identity().0))
-            }
-        }
-    }
+/// The names of those `topics` whose home this node is. They keep their order.
+pub(super) fn at_this_node(topics: &[Arc<Topic>]) -> Vec<String> {
+    let own = topics.iter().filter(|topic| topic.home_role().is_home());
+    own.take(LISTED_MAX).map(|topic| topic.name().to_string()).collect()
 }
 
 /// The homes that wait for a node or have gone on without one, the longest wait first.

@@ -19,7 +19,6 @@ use hdrhistogram::Histogram;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::homes::NodeNames;
 use super::statistics::{latency_ns, memory};
 use super::status::WithDrain;
 use crate::node::{Client, Node};
@@ -126,13 +125,11 @@ pub(super) async fn of_node(node: &Node, filter: &Filter) -> StatsDocument {
     let clients = Clients::of(node, filter, &gathered);
     let quantiles = &node.options.e2e_processing_latency_percentiles;
     let summaries = registry.replication.summaries();
-    let names = NodeNames::new(registry);
     let shown = gathered.into_iter().map(|topic| {
         let at = topics.binary_search_by(|known| known.name().cmp(&topic.name));
         let summary = summaries.get(&topic.name);
         let replication = at.ok().and_then(|at| topics[at].replication().stats(summary));
-        let home = at.ok().and_then(|at| names.of_home(&topics[at]));
-        TopicStats { replication, home, ..clients.topic(topic, quantiles) }
+        TopicStats { replication, ..clients.topic(topic, quantiles) }
     });
     document.topics = Some(shown.collect());
     document.producers = clients.producers(&filter.topic);
@@ -168,7 +165,6 @@ impl Clients {
             paused: topic.is_paused,
             e2e_processing_latency: latency(topic.latency.as_ref(), quantiles),
             replication: None,
-            home: None,
         }
     }
 

@@ -1,9 +1,9 @@
 //! The state of a cluster, made from the answers of its nodes.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use grapevine_admin::health::{Health, NodeHealth, NodeState, Trouble};
+use grapevine_admin::health::{Health, NodeHealth, NodeState, TopicHome, Trouble};
 use grapevine_protocol::documents::{Member, MembersDocument, StatsDocument};
 use serde::Serialize;
 
@@ -22,15 +22,8 @@ pub(super) struct ClusterDocument {
     /// The deepest first.
     pub(super) channels: Vec<ChannelStatus>,
     /// By topic. In a network partition, a topic has a home on each side.
-    pub(super) homes: Vec<HomeStatus>,
+    pub(super) homes: Vec<TopicHome>,
     pub(super) disagreements: Vec<Disagreement>,
-}
-
-/// The node that stores and delivers a topic with `in_order` or `once`.
-#[derive(Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub(super) struct HomeStatus {
-    pub(super) topic: String,
-    pub(super) home: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -123,17 +116,9 @@ pub(super) fn document(
         troubles: health.troubles,
         nodes: health.nodes.into_iter().map(|node| status(node, stats_by_node)).collect(),
         channels: channels(stats_by_node),
-        homes: homes(stats_by_node),
+        homes: health.homes,
         disagreements,
     }
-}
-
-fn homes(stats_by_node: &StatsByNode) -> Vec<HomeStatus> {
-    let topics = stats_by_node.values().flat_map(|stats| stats.topics.iter().flatten());
-    let homes = topics.filter_map(|topic| {
-        Some(HomeStatus { topic: topic.topic_name.clone(), home: topic.home.clone()? })
-    });
-    Vec::from_iter(homes.collect::<BTreeSet<_>>())
 }
 
 fn channels(stats_by_node: &StatsByNode) -> Vec<ChannelStatus> {

@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use grapevine_admin::health::{Level, NodeState, Trouble};
+use grapevine_admin::health::{Level, NodeState, TopicHome, Trouble};
 use grapevine_admin::words::{counted, plain};
 use grapevine_format::lasted_briefly;
 
-use super::cluster::{ChannelStatus, ClusterDocument, HomeStatus, Mistake, NodeStatus};
+use super::cluster::{ChannelStatus, ClusterDocument, Mistake, NodeStatus};
 use crate::tools::table::table;
 
 /// Maximum number of nodes in the table. Those that need attention come first.
@@ -141,7 +141,7 @@ fn channels(channels: &[ChannelStatus]) -> String {
     table(&rows, |column| (1..6).contains(&column))
 }
 
-fn homes(homes: &[HomeStatus]) -> String {
+fn homes(homes: &[TopicHome]) -> String {
     let mut rows = vec![vec!["topic".to_owned(), "home".to_owned()]];
     rows.extend(homes.iter().take(HOMES_MAX).map(|it| vec![plain(&it.topic), plain(&it.home)]));
     table(&rows, |_| false) + &more(homes.len(), HOMES_MAX, "; -json has all")
@@ -198,7 +198,7 @@ mod tests {
                 nodes: 1,
                 ..ChannelStatus::default()
             }],
-            homes: vec![HomeStatus { topic: "t".to_owned(), home: "a:1".to_owned() }],
+            homes: vec![TopicHome { topic: "t".to_owned(), home: "a:1".to_owned() }],
             disagreements: vec![Disagreement {
                 node: "a:1".to_owned(),
                 about: "b:1".to_owned(),

@@ -129,6 +129,7 @@ fn a_client_gets_heartbeats_while_the_home_is_slow_and_then_its_ok() {
 #[test]
 fn a_batch_whose_home_is_killed_is_unclear_and_is_not_sent_again() {
     let mut homed = Homed::with(1, &["-replicas=2", "-takeover-after=2s"]);
+    homed.wait_for_replicas();
     let mut client = waiting_client(&homed);
     homed.cluster.nodes[0].kill();
     client.expect_fatal(UNCLEAR);

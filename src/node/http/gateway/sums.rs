@@ -31,7 +31,6 @@ fn sum_topic(topic_name: String, parts: Vec<TopicStats>) -> TopicStats {
         sum.paused &= part.paused;
         add_latency(&mut sum.e2e_processing_latency, part.e2e_processing_latency);
         sum.replication = sum.replication.into_iter().chain(part.replication).reduce(add_replicas);
-        sum.home = sum.home.or(part.home);
         channels.extend(part.channels);
     }
     let by_name = grouped(channels.into_iter(), |channel| &channel.channel_name);

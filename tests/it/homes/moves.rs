@@ -1,0 +1,125 @@
+//! What holds while a topic gets its home, and while that moves or is lost.
+
+use std::time::Duration;
+
+use super::{Homed, RULES, SOON};
+use crate::support::{Cluster, Frame, Nsqd, assert_says, eventually, set_policy, tool};
+
+const WARNING: &str = "WARNING: in_order and once do not cover a node out of reach topic=t";
+
+fn is_home(node: &Nsqd) -> bool {
+    node.get("/health/report").json()["home_of"][0] == "t"
+}
+
+/// Waits until one of these nodes is the home, and returns its index.
+fn home_among(cluster: &Cluster, indexes: &[usize]) -> usize {
+    let mut homes = Vec::new();
+    eventually(SOON, "one node is the home", || {
+        homes = Vec::from_iter(indexes.iter().copied().filter(|&it| is_home(&cluster.nodes[it])));
+        homes.len() == 1
+    });
+    homes[0]
+}
+
+/// Publishes a message, and returns whether it was a repeat.
+fn is_repeat(node: &Nsqd, body: &str) -> bool {
+    let answer = node.post("/pub?topic=t", body.as_bytes());
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    answer.header("x-nsq-repeats").is_some()
+}
+
+fn assert_delivers(node: &Nsqd, bodies: &[&str]) {
+    let mut consumer = node.consumer("t", "c", 10);
+    for body in bodies {
+        assert_eq!(consumer.take(), *body);
+    }
+    assert_eq!(consumer.frame_or_silence(Duration::from_millis(200)), Frame::Silence);
+}
+
+#[test]
+fn the_id_of_a_finished_message_survives_the_death_of_its_home() {
+    let mut homed = Homed::with(2, &["-replicas=2", "-takeover-after=2s"]);
+    homed.wait_for_replicas();
+    homed.pass(1, "finished");
+    homed.cluster.nodes[0].kill();
+    home_among(&homed.cluster, &[1, 2]);
+    assert!(is_repeat(homed.node(1), "finished") && is_repeat(homed.node(2), "finished"));
+    assert!(!is_repeat(homed.node(2), "new"));
+}
+
+#[test]
+fn a_backlog_and_its_ids_move_on_with_each_stop_of_a_rolling_restart() {
+    let mut homed = Homed::with(2, &[]);
+    let bodies = ["a", "b", "c"];
+    for body in bodies {
+        let home = home_among(&homed.cluster, &[0, 1, 2]);
+        let other = (home + 1) % 3;
+        assert!(!is_repeat(homed.node(other), body));
+        assert!(homed.cluster.nodes[home].terminate().success());
+        assert!(is_repeat(homed.node(other), body) && is_repeat(homed.node(other), "a"));
+        let seed = homed.node(other).gossip();
+homed.cluster.nodes[home].set_seeds(vec![seed]);
+
+        homed.cluster.nodes[home].launch();
+        homed.cluster.wait_until_known(SOON, &[0, 1, 2]);
+        assert!(is_repeat(homed.node(home), body));
+    }
+    assert_delivers(homed.node(0), &bodies);
+    assert!(homed.cluster.nodes.iter().all(|node| !node.log().contains(WARNING)));
+}
+
+#[test]
+fn a_home_that_is_back_in_time_goes_on_with_its_messages_and_ids() {
+    let mut homed = Homed::with(1, &["-takeover-after=1m"]);
+    assert!(!is_repeat(homed.node(1), "first"));
+    homed.cluster.nodes[0].kill();
+    homed.cluster.nodes[0].launch();
+    homed.cluster.wait_until_known(SOON, &[0, 1]);
+    assert!(is_repeat(homed.node(0), "first") && is_home(homed.node(0)));
+    assert!(!homed.node(1).log().contains(WARNING));
+}
+
+#[test]
+fn the_operator_is_told_of_a_node_out_of_reach_and_of_its_late_messages() {
+    let mut homed = Homed::with(1, &["-takeover-after=2s"]);
+    assert!(!is_repeat(homed.node(1), "late"));
+    homed.cluster.nodes[0].kill();
+    home_among(&homed.cluster, &[1]);
+    assert!(!is_repeat(homed.node(1), "early"));
+    assert_delivers(homed.node(1), &["early"]);
+    assert!(homed.node(1).log().contains(WARNING));
+    assert_says(homed.node(1), "status", 1, "t: its home has gone on without");
+
+    homed.cluster.nodes[0].launch();
+    let mut consumer = homed.node(0).consumer("t", "c", 1);
+    // What was finished just before the crash may come again.
+    while consumer.take() != "late" {}
+    assert!(is_repeat(homed.node(1), "late"));
+    let metrics = homed.node(1).get("/metrics").text();
+    let late = metrics.lines().find_map(|it| it.strip_prefix("grapevine_late_messages_total "));
+    assert!(late.is_some_and(|count| count != "0"), "{late:?}");
+    eventually(SOON, "all is well", || tool(homed.node(1), "status").0 == Some(0));
+}
+
+#[test]
+fn a_new_policy_brings_all_backlogs_to_one_node_and_scope_node_ends_that() {
+    let cluster = Cluster::of(3);
+    let depths = || [0, 1, 2].map(|it| cluster.nodes[it].channel_stats("t", "c")["depth"].clone());
+    for (node, body) in cluster.nodes.iter().zip(["a", "b", "c"]) {
+        node.create_channel("t", "c");
+        assert!(!is_repeat(node, body));
+    }
+    set_policy(&cluster.nodes[0], RULES);
+    eventually(SOON, "one node has all messages", || depths().contains(&3.into()));
+    let home = &cluster.nodes[home_among(&cluster, &[0, 1, 2])];
+    assert_says(&cluster.nodes[0], "status", 0, &format!("t      {}", home.http()));
+    assert!(!is_repeat(&cluster.nodes[1], "d") && is_repeat(&cluster.nodes[2], "d"));
+
+    set_policy(home, &format!("scope = 'node'\n{RULES}"));
+    let mut number = 0;
+    eventually(SOON, "each node stores its own messages", || {
+        number += 1;
+        cluster.nodes.iter().all(|node| !is_repeat(node, &number.to_string()))
+    });
+    assert!(!cluster.nodes.iter().any(is_home));
+}
