@@ -33,7 +33,8 @@ class Episode:
                 self.play(nodes)
         except Failure as failure:
             self.violations.append(f"stuck: {failure}")
-        self.ledger.scattered += scattered(nodes, self.ledger.steps, self.ledger.log_sizes)
+        if not self.plan.has_home():
+            self.ledger.scattered += scattered(nodes, self.ledger.steps, self.ledger.log_sizes)
         verdict = Verdict(self.plan, self.ledger)
         self.violations += [*(panic for node in nodes for panic in node.panics()), *verdict.violations()]
         acknowledged = sum(message.is_acknowledged() for message in self.ledger.messages.values())
@@ -57,7 +58,7 @@ class Episode:
     def play(self, nodes: Sequence[Node]) -> None:
         plan, ledger = self.plan, self.ledger
         early = [it for queue in plan.queues() if queue != LATE for it in consumers_of(plan, ledger, nodes, queue)]
-        publishers = [Publisher(plan, ledger, node, topic).run for node in nodes for topic in (ORDERS, EVENTS)]
+        publishers = [Publisher(plan, ledger, nodes, node, topic).run for node in nodes for topic in (ORDERS, EVENTS)]
         with self.running(early):
             with self.running(publishers):
                 operator = Operator(plan, ledger, nodes)
@@ -77,8 +78,7 @@ class Episode:
         def obstacle() -> str | None:
             waiting = {(node.name, topic) for node in nodes for topic in (ORDERS, EVENTS)}
             for message in list(self.ledger.messages.values()):
-                if any(send.outcome == "ok" and send.began > since for send in message.sends):
-                    waiting.discard((message.node, message.topic))
+                waiting -= {(it.node, message.topic) for it in message.sends if it.outcome == "ok" and it.began > since}
             return f"not {sorted(waiting)}" if waiting else None
 
         wait_for("all nodes acknowledge publishes", obstacle)

@@ -1,5 +1,6 @@
-"""Finds the steps in which the chapters of one writer went to several nodes, because then order is not promised.
+"""Finds the steps in which the chapters of one writer went to several nodes.
 
+A topic without a home has no promise of order then.
 It reads the logs. Polling /replicas would miss a chapter that moves and is finished or taken back within moments.
 """
 

@@ -17,6 +17,7 @@ class Send:
     """One try to publish a message."""
 
     began: float
+    node: str
     disk: int
     ended: float = math.inf
     # "ok", "refused", or "unknown" without an answer.
@@ -27,6 +28,7 @@ class Send:
 class Message:
     id: str
     topic: str
+    # Its publisher's node. Only a topic with a home is published at others too.
     node: str
     key: str
     padding: int
@@ -124,7 +126,7 @@ class Ledger:
         for message in self.messages.values():
             for number, send in enumerate(message.sends):
                 what = f"{message.id} key={message.key} send={number} delay={message.delay}"
-                lines.append((send.began, f"publish {what}: {send.outcome} at {send.ended:.3f}"))
+                lines.append((send.began, f"publish {what} at {send.node}: {send.outcome} at {send.ended:.3f}"))
         for it in self.deliveries:
             what = f"{it.message.id} key={it.message.key} send={it.send} attempts={it.attempts}"
             lines.append((it.at, f"deliver {'/'.join(it.queue)} {what} by {it.via}"))

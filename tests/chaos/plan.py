@@ -13,7 +13,7 @@ GRAVES = (DEAD, "graves")
 
 PLANNED = ("stop", "drain", "pause")
 FAULTS = ("kill", "freeze", "lost-disk", "damage")
-FEATURES = ("in-order", "once", "dead-letters", "retention", "gateway", "http", "deferred", "requeues")
+FEATURES = ("in-order", "once", "dead-letters", "retention", "gateway", "http", "deferred", "requeues", "homes")
 
 STEPS = 6
 
@@ -48,6 +48,10 @@ class Plan:
     def is_planned(self) -> bool:
         return all(step.kind in PLANNED for step in self.steps)
 
+    def has_home(self) -> bool:
+        """Whether order and `once` hold across nodes."""
+        return "homes" in self.features and not self.features.isdisjoint({"in-order", "once"})
+
     def queues(self) -> list[Queue]:
         return [BILLING, AUDIT, LIVE, LATE, *([GRAVES] if "dead-letters" in self.features else [])]
 
@@ -72,6 +76,8 @@ class Plan:
             "retention": [("*", 'retention = "1h"')],
         }
         chosen = [policy for feature, policies in settings.items() if feature in self.features for policy in policies]
+        if "homes" not in self.features:
+            chosen.append(("orders", 'scope = "node"'))
         return "".join(f'[[policy]]\ntopic = "{topic}"\n{lines}\n' for topic, lines in chosen)
 
     def __str__(self) -> str:

@@ -1,7 +1,8 @@
-"""A publisher that stays with one node, and sends one request at a time."""
+"""A publisher that sends one request at a time. It stays with one node, unless its topic has a home."""
 
 import struct
 import threading
+from collections.abc import Sequence
 
 from ledger import Ledger, Message, Send
 from nodes import GATEWAY_HTTP, GATEWAY_TCP, HTTP, TCP, Node
@@ -12,18 +13,20 @@ KEYS = 4
 
 
 class Publisher:
-    def __init__(self, plan: Plan, ledger: Ledger, node: Node, topic: str) -> None:
+    def __init__(self, plan: Plan, ledger: Ledger, nodes: Sequence[Node], node: Node, topic: str) -> None:
         self.features = plan.features
         self.ledger = ledger
         self.node = node
         self.topic = topic
         self.draw = plan.draw(f"publisher/{node.name}/{topic}")
         self.uses_http = "http" in plan.features and self.draw.random() < 0.5
-        # A gateway may pass a publish on to another node, and then promises neither order nor `once`.
-        uses_gateway = "gateway" in plan.features and topic == EVENTS
+        roams = topic == ORDERS and plan.has_home()
+        self.targets = nodes if roams else [node]
+        # A gateway may pass a publish on to another node. Without a home, that promises neither order nor `once`.
+        uses_gateway = "gateway" in plan.features and (topic == EVENTS or (roams and self.draw.random() < 0.5))
         tcp, http = (GATEWAY_TCP, GATEWAY_HTTP) if uses_gateway else (TCP, HTTP)
-        self.address = (node.host, http if self.uses_http else tcp)
-        self.connection: Connection | None = None
+        self.port = http if self.uses_http else tcp
+        self.connections: dict[Node, Connection] = {}
         self.sent: list[Message] = []
 
     def run(self, stop: threading.Event) -> None:
@@ -31,7 +34,8 @@ class Publisher:
             batch = self.next_batch()
             while not self.publish(batch) and not stop.wait(0.25):
                 pass
-        self.disconnect()
+        for node in self.targets:
+            self.disconnect(node)
 
     def next_batch(self) -> list[Message]:
         luck = self.draw.random()
@@ -58,32 +62,35 @@ class Publisher:
 
     def publish(self, batch: list[Message]) -> bool:
         bodies = [message.body(len(message.sends)) for message in batch]
-        send = Send(self.ledger.now(), self.node.disk)
+        node = self.draw.choice(self.targets)
+        send = Send(self.ledger.now(), node.name, node.disk)
         for message in batch:
             message.sends.append(send)
         try:
-            self.transmit(bodies, int(batch[0].delay * 1000))
+            self.transmit(node, bodies, int(batch[0].delay * 1000))
             send.outcome = "ok"
         except OSError as error:
             send.outcome = "refused" if isinstance(error, Refused) else "unknown"
-            self.disconnect()
+            self.disconnect(node)
         send.ended = self.ledger.now()
         return send.outcome == "ok"
 
-    def transmit(self, bodies: list[bytes], delay_ms: int) -> None:
+    def transmit(self, node: Node, bodies: list[bytes], delay_ms: int) -> None:
+        address = (node.host, self.port)
         if self.uses_http:
             path = f"/{'pub' if len(bodies) == 1 else 'mpub'}?topic={self.topic}"
-            request(self.address, "POST", path + (f"&defer={delay_ms}" if delay_ms else ""), b"\n".join(bodies))
+            request(address, "POST", path + (f"&defer={delay_ms}" if delay_ms else ""), b"\n".join(bodies))
             return
-        self.connection = self.connection or Connection(self.address)
+        if node not in self.connections:
+            self.connections[node] = Connection(address)
+        connection = self.connections[node]
         if delay_ms:
-            self.connection.command(f"DPUB {self.topic} {delay_ms}", bodies[0])
+            connection.command(f"DPUB {self.topic} {delay_ms}", bodies[0])
         elif len(bodies) == 1:
-            self.connection.command(f"PUB {self.topic}", bodies[0])
+            connection.command(f"PUB {self.topic}", bodies[0])
         else:
-            self.connection.command(f"MPUB {self.topic}", struct.pack(">I", len(bodies)) + b"".join(map(sized, bodies)))
+            connection.command(f"MPUB {self.topic}", struct.pack(">I", len(bodies)) + b"".join(map(sized, bodies)))
 
-    def disconnect(self) -> None:
-        if self.connection is not None:
-            self.connection.close()
-            self.connection = None
+    def disconnect(self, node: Node) -> None:
+        if connection := self.connections.pop(node, None):
+            connection.close()

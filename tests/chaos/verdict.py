@@ -9,6 +9,7 @@ from ledger import Delivery, Ledger, Message
 from plan import AUDIT, BILLING, GRAVES, ORDERS, Plan, Queue
 
 KILLS = ("kill", "damage+kill", "lost-disk")
+OUTAGES = (*KILLS, "freeze")
 
 
 class Verdict:
@@ -54,7 +55,7 @@ class Verdict:
                         yield f"paused: {describe(it)}, but the {pause.kind} was paused at {pause.began:.3f}"
 
     def stored_twice(self) -> Iterator[str]:
-        """A node stores one try of a message, whatever restarts and failovers lie between."""
+        """One try of a message is stored, whatever restarts and failovers lie between."""
         stored: defaultdict[str, set[int]] = defaultdict(set)
         for it in self.deliveries:
             if it.message.topic == ORDERS:
@@ -73,6 +74,10 @@ class Verdict:
     def excuse_for_copy(self, message: Message, first: int, second: int) -> str | None:
         began, ended = message.sends[first].began, message.sends[second].ended
         outcomes = [send.outcome for send in message.sends[first:second]]
+        if self.plan.has_home():
+            # A try without an OK may be on the home alone, while another home takes the next one.
+            is_unclear = "ok" not in outcomes and self.happened(OUTAGES, None, began, message.sends[first].ended)
+            return "after a try that a lost home did not answer" if is_unclear else None
         if self.happened(["lost-disk"], message.node, began, ended):
             return "after a lost disk"  # the second went to what is another node
         if "ok" not in outcomes and outcomes[0] == "refused":
@@ -84,15 +89,16 @@ class Verdict:
         return None
 
     def lines(self, queue: Queue) -> list[list[Delivery]]:
-        """The deliveries of each key at each writer, of those messages whose place in the order is known.
+        """The deliveries of each key, of those messages whose place in the order is known.
 
-        A failed try may be stored at any later time, and a deferred message blocks nothing until it is due.
+        A failed try may be stored at any later time, and a deferred message blocks nothing until it is due. Without a
+        home, a node with a new disk begins a new order.
         """
         lines: defaultdict[tuple[str, int], list[Delivery]] = defaultdict(list)
         for it in self.deliveries:
             send = it.message.sends[0]
             if it.queue == queue and it.send == 0 and send.outcome == "ok" and not it.message.delay:
-                lines[it.message.key, send.disk].append(it)
+                lines[it.message.key, 0 if self.plan.has_home() else send.disk].append(it)
         return list(lines.values())
 
     def overtaken(self, queue: Queue) -> Iterator[str]:
