@@ -25,6 +25,8 @@ type cluster []*node
 func newCluster(program string, replicas int) (nodes cluster) {
 	keys := filepath.Join(folder, "keys.toml")
 	must(os.WriteFile(keys, run(program, "key", "new"), 0o600))
+	policies := filepath.Join(folder, "policies.toml")
+	must(os.WriteFile(policies, []byte(orderedPolicy), 0o600))
 	for number := 1; number <= 3; number++ {
 		host := fmt.Sprintf("127.0.0.%d", number)
 		data := filepath.Join(folder, host)
@@ -34,7 +36,7 @@ func newCluster(program string, replicas int) (nodes cluster) {
 			"-tcp-address=" + host + ":4150", "-http-address=" + host + ":4151", "-lookup-tcp-address=",
 			"-lookup-http-address=" + host + ":4161", "-gossip-address=" + host + ":4162",
 			"-gossip-seed-address=127.0.0.1:4162", "-gossip-seed-address=127.0.0.2:4162", "-gossip-key-file=" + keys,
-			fmt.Sprint("-node-id=", number), fmt.Sprint("-replicas=", replicas),
+			fmt.Sprint("-node-id=", number), fmt.Sprint("-replicas=", replicas), "-policy-file=" + policies,
 			// So that each program reads several files of the other.
 			"-max-bytes-per-file=65536",
 		}})
@@ -100,6 +102,28 @@ func (nodes cluster) agree() error {
 		if len(lookup.Producers) != len(nodes) {
 			return fmt.Errorf("the lookup of %s has %d nodes", node.host, len(lookup.Producers))
 		}
+	}
+	return nil
+}
+
+// Exactly one node is the home of a topic.
+func (nodes cluster) hasOneHome(topic string) error {
+	var homes []string
+	for _, node := range nodes {
+		var report struct {
+			HomeOf []string `json:"home_of"`
+		}
+		if err := node.request("GET", "4151/health/report", &report); err != nil {
+			return err
+		}
+		for _, name := range report.HomeOf {
+			if name == topic {
+				homes = append(homes, node.host)
+			}
+		}
+	}
+	if len(homes) != 1 {
+		return fmt.Errorf("the homes of %s are %v", topic, homes)
 	}
 	return nil
 }

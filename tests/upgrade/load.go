@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -47,19 +46,11 @@ func startLoad(nodes cluster) *load {
 	l := &load{nodes: nodes, acknowledgedBy: map[*node]int{}, deliveredBy: map[string]int{}}
 	l.consume(working)
 	l.consume(working)
-	for home := range nodes {
+	for first := range nodes {
 		l.publishers.Add(1)
-		go l.publish(home)
+		go l.publish(first)
 	}
 	return l
-}
-
-// Output is the log of go-nsq, which is the only place where a consumer tells of an error frame.
-func (l *load) Output(_ int, line string) error {
-	if strings.Contains(line, "protocol error") {
-		fail("a client has logged: %s", line)
-	}
-	return nil
 }
 
 func body(number int) string {
@@ -77,19 +68,13 @@ func (l *load) compose(count int, notBefore time.Time) (bodies [][]byte) {
 }
 
 // Sends PUB, MPUB and DPUB in turn to one node, and to the next one while the connection fails.
-func (l *load) publish(home int) {
+func (l *load) publish(first int) {
 	defer l.publishers.Done()
-	var producers []*nsq.Producer
-	for _, node := range l.nodes {
-		producer, err := nsq.NewProducer(node.host+":4150", nsq.NewConfig())
-		must(err)
-		producer.SetLogger(nil, nsq.LogLevelError)
-		defer producer.Stop()
-		producers = append(producers, producer)
-	}
+	producers := l.nodes.producers()
+	defer stopAll(producers)
 	for turn := 0; !l.stopping.Load(); turn++ {
 		count, send := l.command(turn, time.Now())
-		l.deliver(producers, home, count, send)
+		l.deliver(producers, first, count, send)
 		time.Sleep(5 * time.Millisecond)
 	}
 }
@@ -108,8 +93,7 @@ func (l *load) deliver(producers []*nsq.Producer, first, count int, send func(*n
 		if waited > refusedMax {
 			fail("the publish of %s has waited too long:%s", began.Format("15:04:05.000"), &tries)
 		}
-		// A node that stops says "exiting" before it closes the connection, as nsqd does.
-		if errors.As(err, &nsq.ErrProtocol{}) && !strings.HasSuffix(err.Error(), " failed exiting") {
+		if isRefusal(err) {
 			fail("%s has answered a publish with %v", node.host, err)
 		}
 		if err == nil {
@@ -142,19 +126,8 @@ func (l *load) acknowledge(count int, by *node, waited time.Duration) {
 }
 
 func (l *load) consume(channel string) {
-	config := nsq.NewConfig()
-	config.MaxInFlight, config.MaxAttempts, config.LookupdPollInterval = 300, 0, 200*time.Millisecond
-	consumer, err := nsq.NewConsumer(topic, channel, config)
-	must(err)
-	consumer.SetLogger(l, nsq.LogLevelError)
-	consumer.AddHandler(nsq.HandlerFunc(func(m *nsq.Message) error {
-		l.receive(channel, m)
-		return nil
-	}))
-	for _, node := range l.nodes {
-		must(consumer.ConnectToNSQLookupd(node.host + ":4161"))
-	}
-	l.consumers = append(l.consumers, consumer)
+	handle := func(m *nsq.Message) { l.receive(channel, m) }
+	l.consumers = append(l.consumers, l.nodes.consumer(topic, channel, nsq.NewConfig(), handle))
 }
 
 func (l *load) receive(channel string, m *nsq.Message) {
@@ -220,9 +193,6 @@ func (l *load) finish() (summary string) {
 			len(l.messages), twice, l.longestPublish.Milliseconds())
 		return nil
 	})
-	for _, consumer := range l.consumers {
-		consumer.Stop()
-		<-consumer.StopChan
-	}
+	stopConsumers(l.consumers)
 	return summary
 }

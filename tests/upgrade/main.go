@@ -59,11 +59,17 @@ func thereAndBack(last, present string, replicas int) {
 		node.post("/topic/create?topic=" + topic)
 		node.post("/channel/create?topic=" + topic + "&channel=" + working)
 		node.post("/channel/create?topic=" + topic + "&channel=" + waiting)
+		node.post("/topic/create?topic=" + orderedTopic)
+		for _, channel := range orderedChannels {
+			node.post("/channel/create?topic=" + orderedTopic + "&channel=" + channel)
+		}
 	}
 	eventually(nodes.agree)
 
 	load := startLoad(nodes)
+	ordered := startOrderedLoad(nodes)
 	load.flows()
+	ordered.flows(working)
 	var longestStop time.Duration
 	replace := func(node *node, program string) {
 		began := time.Now()
@@ -72,20 +78,24 @@ func thereAndBack(last, present string, replicas int) {
 		longestStop = longer(longestStop, time.Since(began))
 		eventually(nodes.agree)
 		load.flows()
+		ordered.flows(working)
 	}
 	for _, node := range nodes {
 		replace(node, present)
 	}
+	ordered.checkOneQueue()
 	for _, node := range nodes {
 		// Both programs write format 2. A new format needs the way back of docs/upgrading.md here.
 		replace(node, last)
 	}
 
 	summary := load.finish()
+	orderedSummary := ordered.finish()
 	for _, node := range nodes {
 		node.stop()
 	}
 	fmt.Printf("replicas=%d: %s; a node was away for at most %d ms\n", replicas, summary, longestStop.Milliseconds())
+	fmt.Printf("replicas=%d: %s\n", replicas, orderedSummary)
 	must(os.RemoveAll(folder))
 }
 
