@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from nodes import HTTP, Node, wait_for
+from nodes import Node, wait_for
 
 TOPIC = "orders"
 
@@ -15,18 +15,15 @@ def set_policy(nodes: Sequence[Node], settings: str) -> None:
 
 
 def find_home(nodes: Sequence[Node]) -> Node:
-    """Waits until all of `nodes` that have the topic name one of them as its home."""
-    by_name = {f"{node.host}:{HTTP}": node for node in nodes}
-    named: set[str] = set()
+    """Waits until exactly one of `nodes` is the home."""
+    homes: list[Node] = []
 
     def obstacle() -> str | None:
-        stats = [node.get(f"/stats?format=json&topic={TOPIC}&include_clients=false") for node in nodes]
-        named.clear()
-        named.update(topic.get("home", "none") for it in stats for topic in it["topics"] or [])
-        return None if len(named) == 1 and named <= by_name.keys() else f"they name {named}"
+        homes[:] = [node for node in nodes if TOPIC in node.get("/health/report")["home_of"]]
+        return None if len(homes) == 1 else f"the homes are {[node.name for node in homes]}"
 
-    wait_for("the nodes agree on a home", obstacle)
-    return by_name[named.pop()]
+    wait_for("the topic has one home", obstacle)
+    return homes[0]
 
 
 def wait_until_well(nodes: Sequence[Node]) -> None:
