@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use grapevine_gossip::Producer;
-use grapevine_gossip::envelope::{KEY_BYTES, Key, Keyring};
+use grapevine_gossip::envelope::{KEY_BYTES, Key, Keyring, WIRE_VERSION};
 
 use crate::net::{Net, addr};
 
@@ -59,10 +59,21 @@ fn nodes_speak_the_version_before_their_own_until_all_have_the_new_one() {
 }
 
 #[test]
+fn all_versions_with_the_same_bytes_are_one_cluster() {
+    let mut net = Net::default();
+    let nodes = [2, 3, 4].map(|version| start(&mut net, u16::from(version) - 1, 5, version, false));
+    net.run(Duration::from_secs(5));
+    for node in nodes {
+        assert_eq!(net.members(node), [1, 2, 3].map(addr));
+    }
+    assert_eq!(versions(&mut net), [2]);
+}
+
+#[test]
 fn a_version_that_is_two_steps_away_is_not_heard() {
     let mut net = Net::default();
-    let old = start(&mut net, 1, 5, 2, false);
-    let new = start(&mut net, 2, 5, 4, false);
+    let old = start(&mut net, 1, 5, WIRE_VERSION, false);
+    let new = start(&mut net, 2, 5, WIRE_VERSION + 2, false);
     net.run(Duration::from_secs(5));
     assert_eq!((net.members(old), net.members(new)), (vec![addr(1)], vec![addr(2)]));
     for node in [old, new] {
