@@ -77,12 +77,16 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Whether this node lacks the topic, and it was deleted after the chapter's last message.
-    /// Nothing is removed for that: a deletion is about one node.
+    /// Nothing is removed for that: a deletion is about one node. So it has not reached a primary
+    /// that hands the chapter over.
     fn is_withheld(self, chapter: &Chapter) -> io::Result<bool> {
         let deleted = self.state().deleted();
         let topic = &chapter.topic;
         let deleted_at = self.host().replicator().settings().deleted_at(topic);
         if deleted_at == 0 || self.host().topic(topic).is_some() {
+            return Ok(false);
+        }
+        if self.host().replicator().was_handed_over(chapter) {
             return Ok(false);
         }
         let Place::Replica(replica) = self.place(chapter)? else { return Ok(false) };

@@ -143,6 +143,9 @@ impl<H: Host> Executor<'_, H> {
                 // Consumers may have subscribed at other nodes only.
                 self.host().create_known_channels(topic);
             }
+            if change.role != HomeRole::NoHome {
+                self.follow_pauses(name);
+            }
             self.apply_role(topic);
         }
         self.review_duty(name);

@@ -34,6 +34,7 @@ mod delivery;
 mod executor;
 mod export;
 mod home;
+mod home_pauses;
 mod host;
 mod leave;
 mod load;

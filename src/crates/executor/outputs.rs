@@ -76,6 +76,7 @@ impl<H: Host> Executor<'_, H> {
             Output::ReadIds(topic) => self.read_ids(&topic),
             Output::AddIds { topic, ids } => self.add_ids(&topic, ids),
             Output::SaveIds(topic) => self.save_ids(&topic),
+            Output::PauseChanged(topic) => self.follow_pauses(&topic),
             Output::ForgetIds(topic) => self.forget_ids(&topic),
             Output::Acknowledge { chapter, through, replicas } => {
                 if let Some(waiters) = self.places().waiters(&chapter) {

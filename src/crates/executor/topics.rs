@@ -8,7 +8,7 @@ use std::sync::Arc;
 use grapevine_broker::{ChapterUpdates, Handover, KnownChapter, Now, Topic, Wakes};
 use grapevine_gossip::mutant;
 use grapevine_protocol::ChannelName;
-use grapevine_replication::{Chapter, Input, Leaving, Subject};
+use grapevine_replication::{Chapter, HomeRole, Input, Leaving, Subject};
 use grapevine_storage::{Log, Position, Ranges, Span};
 use tracing::error;
 
@@ -239,7 +239,10 @@ impl<H: Host> Executor<'_, H> {
             }
         }
         if !topic.name().is_ephemeral() {
-            self.change_setting(&Subject::Deletion(topic.name().clone()), false);
+            // The messages of a topic whose home is another node are not this node's to delete.
+            if !matches!(self.home_role(topic.name()), HomeRole::Follows(_)) {
+                self.change_setting(&Subject::Deletion(topic.name().clone()), false);
+            }
             self.submit(Input::Deleted(topic.name()));
         }
     }

@@ -491,6 +491,8 @@ pub enum Output {
     SaveIds(TopicName),
     /// Forget all dedup ids of a topic.
     ForgetIds(TopicName),
+    /// A topic with a home, or a channel of it, has been paused or resumed at some node.
+    PauseChanged(TopicName),
     /// Answer the publishers of records below `through`.
     Acknowledge {
         /// The chapter.

@@ -58,7 +58,7 @@ fn a_backlog_and_its_ids_move_on_with_each_stop_of_a_rolling_restart() {
         assert!(homed.cluster.nodes[home].terminate().success());
         assert!(is_repeat(homed.node(other), body) && is_repeat(homed.node(other), "a"));
         let seed = homed.node(other).gossip();
-homed.cluster.nodes[home].set_seeds(vec![seed]);
+        homed.cluster.nodes[home].set_seeds(vec![seed]);
 
         homed.cluster.nodes[home].launch();
         homed.cluster.wait_until_known(SOON, &[0, 1, 2]);
@@ -122,4 +122,45 @@ fn a_new_policy_brings_all_backlogs_to_one_node_and_scope_node_ends_that() {
         cluster.nodes.iter().all(|node| !is_repeat(node, &number.to_string()))
     });
     assert!(!cluster.nodes.iter().any(is_home));
+}
+
+#[test]
+fn a_deletion_at_another_node_does_not_hold_back_what_the_home_hands_over() {
+    for replicas in ["-replicas=1", "-replicas=2"] {
+        let mut homed = Homed::with(1, &[replicas]);
+        assert!(!is_repeat(homed.node(0), "kept"));
+        homed.node(1).post_ok("/topic/delete?topic=t", b"");
+        assert!(homed.cluster.nodes[0].terminate().success());
+        homed.node(1).wait_for_stat("t", "c", "depth", 1);
+        assert_delivers(homed.node(1), &["kept"]);
+    }
+}
+
+#[test]
+fn a_pause_at_any_node_holds_at_the_home_and_at_its_successor() {
+    let mut homed = Homed::with(1, &[]);
+    let becomes = |node: &Nsqd, is_paused: bool| {
+        eventually(SOON, "the pause", || node.channel_stats("t", "c")["paused"] == is_paused);
+    };
+    homed.node(1).post_ok("/channel/pause?topic=t&channel=c", b"");
+    becomes(homed.node(0), true);
+    homed.node(0).post_ok("/channel/unpause?topic=t&channel=c", b"");
+    becomes(homed.node(1), false);
+    homed.node(0).post_ok("/channel/pause?topic=t&channel=c", b"");
+    assert!(!is_repeat(homed.node(1), "waits"));
+    assert!(homed.cluster.nodes[0].terminate().success());
+    homed.node(1).wait_for_stat("t", "c", "depth", 1);
+    assert_delivers(homed.node(1), &[]);
+    homed.node(1).post_ok("/channel/unpause?topic=t&channel=c", b"");
+    assert_delivers(homed.node(1), &["waits"]);
+}
+
+#[test]
+fn a_node_that_starts_alone_waits_only_once_for_the_last_home() {
+    let patience = Duration::from_secs(6);
+    let mut homed = Homed::with(1, &["-takeover-after=6s", "-init-grace=0s"]);
+    assert!(homed.cluster.nodes[1].terminate().success());
+    assert!(homed.cluster.nodes[0].terminate().success());
+    homed.cluster.nodes[1].launch();
+    eventually(2 * patience - Duration::from_secs(1), "it is the home", || is_home(homed.node(1)));
 }

@@ -294,6 +294,11 @@ impl Replicator {
         self.outputs.push_back(output(chapter.clone()));
     }
 
+    /// Whether this node has got a chapter from a running primary, and not by a failover.
+    pub fn was_handed_over(&self, chapter: &Chapter) -> bool {
+        self.replicas.get(chapter).is_some_and(|replica| replica.was_handed_over)
+    }
+
     /// Makes `node` the primary of a chapter.
     pub(super) fn hand_over_to(&mut self, now: Moment, chapter: &Chapter, node: NodeId) {
         let Some((replica, stream)) = self.replicas.get(chapter).zip(self.streams.get(&node))

@@ -253,11 +253,15 @@ impl Replicator {
             self.tell_all(now, topic, HomeStep::Asks);
         }
         self.end_hopeless_waits(now, topic);
-        let is_over =
-            matches!(&self.homes.get(topic)?.stance, Stance::Asking(Some(it)) if it.is_over());
+        let Stance::Asking(Some(wait)) = &self.homes.get(topic)?.stance else { return None };
+        let (is_over, asked_at) = (wait.is_over(), wait.since());
         match claim.filter(|claim| claim.primary != self.me) {
             _ if !is_over => {}
-            Some(claim) => self.adopt(now, topic, claim),
+            Some(claim) => {
+                self.adopt(now, topic, claim);
+                // That home has not replied, so its time to return has already begun.
+                self.follower_mut(topic)?.begin_wait(asked_at);
+            }
             None => self.claim_for(now, topic, self.me, self.epoch),
         }
         Some(Review::waiting(HomeRole::Unknown))

@@ -58,6 +58,7 @@ impl Output {
             | Self::HangUp(_)
             | Self::FactorChanged { .. }
             | Self::SettingChanged
+            | Self::PauseChanged(_)
             | Self::HomeChanged { .. }
             | Self::NodeMissing { .. }
             | Self::NodeReturned { .. }

@@ -413,6 +413,7 @@ impl Replicator {
             let is_mine = (term.primary, term.epoch) == (self.me, self.epoch);
             self.metrics.handovers += u64::from(is_mine);
             if is_mine {
+                self.replicas.entry(chapter.clone()).and_modify(|it| it.was_handed_over = true);
                 self.save(chapter, false); // see `hand_over_to`
             }
             self.change_role(now, chapter, if is_mine { Role::Candidate } else { Role::Secondary });

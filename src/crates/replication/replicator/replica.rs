@@ -87,6 +87,8 @@ pub(super) struct Replica {
     pub(super) successor: Option<NodeId>,
     /// The home or the next home of the topic, while it must get all records.
     pub(super) target: Option<Target>,
+    /// Whether a running primary has handed the chapter over to this process.
+    pub(super) was_handed_over: bool,
     /// Whether the topic had a home when this node began the chapter.
     pub(super) is_at_home: bool,
     /// Publishers of records below this one know the number of replicas.
@@ -176,6 +178,7 @@ impl Replica {
             began: now,
             in_sync: Vec::new(),
             successor: None,
+            was_handed_over: false,
             target: None,
             is_at_home: false,
             acknowledged: end.seq,

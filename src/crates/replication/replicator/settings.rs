@@ -138,6 +138,9 @@ impl Replicator {
             self.send_setting(node, subject, setting);
         }
         self.outputs.push_back(Output::SettingChanged);
+        if self.has_home(subject.topic()) {
+            self.outputs.push_back(Output::PauseChanged(subject.topic().clone()));
+        }
     }
 
     /// Sends all settings on new streams. Older builds would take them for a broken frame.

@@ -62,6 +62,10 @@ impl Follower {
         }
     }
 
+    pub(super) const fn begin_wait(&mut self, since: Moment) {
+        self.gone_since = Some(since);
+    }
+
     pub(super) const fn restart_wait(&mut self) {
         self.gone_since = None;
     }

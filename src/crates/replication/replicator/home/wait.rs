@@ -89,6 +89,10 @@ impl Wait {
         self.awaited.values().all(Awaited::is_heard)
     }
 
+    pub(super) const fn since(&self) -> Moment {
+        self.since
+    }
+
     pub(super) fn duration(&self, now: Moment) -> Duration {
         now.since(self.since)
     }

@@ -224,6 +224,7 @@ impl World {
             | Output::Lost { .. } => Err(format!("{x} has no damage, but asks for {output:?}")),
             // No topic of this model has a home. The simulator covers those that have.
             Output::HomeChanged { .. }
+            | Output::PauseChanged(_)
             | Output::NodeMissing { .. }
             | Output::NodeReturned { .. }
             | Output::ReadIds { .. }
