@@ -94,6 +94,8 @@ pub(crate) enum Payload<'a> {
     ForgetIds,
     /// Whether the sender drains or is about to stop.
     Leaving(bool),
+    /// The sender stops, and has handed all that it had to the homes.
+    HasLeft,
 }
 
 /// The content of a [`Payload::Home`].

@@ -338,7 +338,7 @@ impl Replicator {
         *self.lost_writes.entry(node).or_default() += stream.writes();
         // Frames for this stream must not go to the next one.
         self.outputs.retain(|output| !matches!(output, Output::Send { to, .. } if *to == node));
-        self.node_lost(now, node, stream.is_leaving);
+        self.node_lost(now, node, stream.has_left);
         self.gone.entry(node).or_insert(now);
         for replica in self.replicas.values_mut() {
             replica.hang_up(node, now);

@@ -15,8 +15,8 @@ use grapevine_replication::Chapter;
 
 pub(crate) use self::flights::Flights;
 pub(crate) use self::reach::{HomeViews, Observed, Reach};
+use super::Subscription;
 use super::replication::is_own_logs;
-use super::{LocalTopic, Subscription};
 use crate::oracle::Rule;
 use crate::outcome::Violation;
 
@@ -27,6 +27,9 @@ const KEPT: Rule = Rule::new("H4", "kept");
 const REFUSAL: Rule = Rule::new("H5", "refusal");
 pub(crate) const TOLD: Rule = Rule::new("H6", "told");
 pub(crate) const SETTLES: Rule = Rule::new("H7", "settles");
+
+/// A channel that has delivered nothing for this long is not working off a backlog, in ns.
+const DELIVERY_GAP_NS_MAX: u64 = 10_000_000_000;
 
 type Result<T = ()> = std::result::Result<T, Violation>;
 
@@ -112,6 +115,14 @@ struct Holder {
     since: u64,
 }
 
+/// A delivery by an ordered channel.
+#[derive(Clone, Copy, Debug)]
+struct Delivered {
+    id: usize,
+    /// In ns of the run.
+    at: u64,
+}
+
 /// All messages of topics with a home.
 #[derive(Debug, Default)]
 pub(crate) struct HomeLedger {
@@ -121,6 +132,8 @@ pub(crate) struct HomeLedger {
     records: BTreeMap<u64, Record>,
     /// The last message of each topic and key.
     last: BTreeMap<(u32, u32), usize>,
+    /// By topic, channel and key.
+    last_deliveries: BTreeMap<(u32, u32, u32), Delivered>,
     ids_by_hash: BTreeMap<u128, usize>,
     stored_batches: BTreeSet<u32>,
     refused_batches: BTreeSet<u32>,
@@ -327,10 +340,16 @@ impl HomeLedger {
         until: u64,
     ) -> Result {
         let Subscription { node, channel, .. } = to;
-        for (other, at) in self.flights.begin(to, number, now, until) {
-            let what = format!("channel=c{channel} message={number} other={other} at={at}");
-            let other_home = LocalTopic { node: at, topic: to.topic };
-            if at == node || reach.has_node(at) && !self.views.is_passed_over(other_home) {
+        if let Some(record) = self.records.get(&number) {
+            let key = (to.topic, channel, self.key_of(record.id));
+            self.last_deliveries.insert(key, Delivered { id: record.id, at: now });
+        }
+        for other in self.flights.begin(to, number, now, until) {
+            let at = other.to.node;
+            let what =
+                format!("channel=c{channel} message={number} other={} at={at}", other.number);
+            let was_passed_over = self.views.was_passed_over(other.to.local_topic(), other.since);
+            if at == node || reach.has_node(at) && !was_passed_over {
                 return Err(ONE_AT_A_TIME.broken(node, what));
             }
             self.excuse(reach, ONE_AT_A_TIME, &what)?;
@@ -427,15 +446,29 @@ impl HomeLedger {
         }
     }
 
+    /// Whether a channel is still delivering messages that are older than this one. One slow key
+    /// holds up all others once its key queue has reached the limit.
+    fn is_behind(&self, id: usize, channel: u32, now: u64) -> bool {
+        let topic = self.messages[id].topic;
+        let mut keys = self.last_deliveries.range((topic, channel, 0)..=(topic, channel, u32::MAX));
+        keys.any(|(_, last)| last.id < id && now - last.at < DELIVERY_GAP_NS_MAX)
+    }
+
+    /// The same for a record.
+    pub(crate) fn is_on_its_way(&self, number: u64, channel: u32, now: u64) -> bool {
+        self.records.get(&number).is_some_and(|record| self.is_behind(record.id, channel, now))
+    }
+
     /// H4: each message that has got an `OK` has reached its channels, unless faults have taken all
-    /// its records away. `is_there`: whether a node runs.
-    pub(crate) fn all_delivered(&self, is_there: impl Fn(usize) -> bool) -> Result {
+    /// its records away. `is_there`: whether a node runs. A slow key may still be on its way.
+    pub(crate) fn all_delivered(&self, is_there: impl Fn(usize) -> bool, now: u64) -> Result {
         for (id, message) in self.messages.iter().enumerate().filter(|(_, it)| it.is_acknowledged) {
             let is_held = |record: &Record| record.holders.iter().any(|it| is_there(it.node));
             let is_elsewhere = self.records_of(id).any(|it| !it.holders.is_empty());
             let may_be_gone = message.was_damaged || is_elsewhere;
             for record in self.records_of(id).filter(|it| is_held(it) || !may_be_gone) {
-                if let Some(channel) = record.channels.difference(&message.delivered).next() {
+                let mut lacking = record.channels.difference(&message.delivered);
+                if let Some(channel) = lacking.find(|channel| !self.is_behind(id, **channel, now)) {
                     let records = &message.records;
                     let what = format!("channel=c{channel} message={records:?} never-came");
                     return Err(KEPT.broken(record.writer, what));

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_replication::{Chapter, Report, Role};
 
 pub(crate) use self::records::{Readable, Records, places_in, readable, readable_in, records};
+use super::homes::HomeLedger;
 use super::ledger::Deliveries;
 use super::store::Store;
 use super::streams::FinishedRanges;
@@ -345,13 +346,14 @@ impl ReplicaLedger {
 
     /// R2: every message has reached all channels, unless faults have destroyed as many replicas as
     /// it was promised, and have left no readable one. A slow key may still be on its way at `now`.
-    pub(crate) fn all_delivered(&self, now: u64) -> Result {
+    pub(crate) fn all_delivered(&self, homes: &HomeLedger, now: u64) -> Result {
         for (number, message) in &self.messages {
             let is_owed =
                 message.promised > message.lost || message.promised > 0 && !message.was_unreadable;
             let missing = message.channels.iter().find(|&&channel| {
                 !message.got.contains(&channel)
                     && !self.order.is_behind(message.local, channel, *number, now)
+                    && !homes.is_on_its_way(*number, channel, now)
             });
             if let Some(channel) = missing.filter(|_| is_owed) {
                 let Message { promised, lost, .. } = message;

@@ -69,6 +69,9 @@ struct Home {
     is_replicated: bool,
     /// The nodes without which a home has gone on. The next home inherits them.
     missing: BTreeMap<NodeId, Missing>,
+    /// Whether a home has confirmed an answer of this process. Its `missing` then replaces what the
+    /// last process knew of the members.
+    has_followed: bool,
     /// The highest message id that another node has reported.
     highest_id: u64,
     /// What the caller was last told, and what it has reported since.
@@ -126,6 +129,7 @@ impl Home {
             has_topic: false,
             is_replicated: false,
             missing: BTreeMap::new(),
+            has_followed: false,
             highest_id: 0,
             announced: None,
             progress: None,
@@ -248,7 +252,7 @@ impl Replicator {
             return Some(Review { is_settled: true, ..Review::waiting(HomeRole::NoHome) });
         }
         if matches!(self.homes.get(topic)?.stance, Stance::Asking(None)) {
-            let wait = Wait::new(now, self.nodes_to_await(now), 0);
+            let wait = Wait::new(now, self.nodes_to_await(now, topic), 0);
             self.homes.get_mut(topic)?.stance = Stance::Asking(Some(wait));
             self.tell_all(now, topic, HomeStep::Asks);
         }
@@ -272,9 +276,6 @@ impl Replicator {
         let last = self.homes.get(topic).and_then(|home| home.claim);
         let number = last.map_or(1, |last| last.number.saturating_add(1));
         self.adopt(now, topic, Term { number, primary: node, epoch });
-        if let Some(last) = last.filter(|last| node == self.me && last.primary != self.me) {
-            self.await_last_home(now, topic, last.primary);
-        }
     }
 
     /// Takes `claim` as the greatest one, and tells all nodes.
@@ -282,7 +283,7 @@ impl Replicator {
         self.clear_targets(topic);
         self.homes.note_change(topic);
         let Some(home) = self.homes.get_mut(topic) else { return };
-        home.claim = Some(claim);
+        let last = home.claim.replace(claim);
         if claim.primary != self.me {
             home.stance = Stance::Following(Follower::new(now));
             // The claim may be newer than what this node knows of the other one's absence.
@@ -290,6 +291,9 @@ impl Replicator {
             self.tell_all(now, topic, HomeStep::Tells);
         } else if claim.epoch == self.epoch {
             self.begin_leading(now, topic);
+            if let Some(last) = last.filter(|last| last.primary != self.me) {
+                self.await_last_home(now, topic, last.primary);
+            }
         } else if !matches!(home.stance, Stance::Asking(_)) {
             // An earlier process of this node was the home.
             home.stance = Stance::Asking(None);
@@ -338,7 +342,7 @@ impl Replicator {
         for topic in self.homes.topics() {
             match self.homes.get_mut(&topic).map(|home| &mut home.stance) {
                 Some(Stance::Leading(_)) if mutant!(ServesOnAfterStall) => {}
-                Some(Stance::Leading(_)) => self.begin_leading(now, &topic),
+                Some(Stance::Leading(_)) => self.lead_after_stall(now, &topic),
                 Some(Stance::Following(follower)) => follower.restart_wait(),
                 Some(Stance::Asking(wait)) => *wait = None,
                 None => {}

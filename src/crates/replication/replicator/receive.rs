@@ -143,6 +143,7 @@ impl Replicator {
                 stream.is_leaving = is_leaving;
                 self.homes.mark_unsettled();
             }
+            Payload::HasLeft => stream.has_left = true,
             Payload::LastRecord { at, checksum } => {
                 self.compare(now, from, &chapter, Fingerprint { at: at.into(), checksum });
             }

@@ -24,6 +24,8 @@ pub(super) struct Stream {
     pub(super) revision: u32,
     /// Whether the node has said that it drains or is about to stop.
     pub(super) is_leaving: bool,
+    /// Whether it has said that it stops, and has nothing left that a home lacks.
+    pub(super) has_left: bool,
     /// The other node's epoch.
     pub(super) epoch: u64,
     /// Number of frames sent, and of frames read.
@@ -85,6 +87,7 @@ impl Stream {
             epoch,
             revision: 0,
             is_leaving: false,
+            has_left: false,
             sent: 0,
             read: 0,
             asked_since: None,

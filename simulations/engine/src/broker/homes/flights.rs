@@ -3,10 +3,13 @@
 use crate::broker::Subscription;
 use crate::broker::order::key_of;
 
-#[derive(Debug)]
-struct Flight {
-    to: Subscription,
-    number: u64,
+/// A message that a consumer works on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Flight {
+    pub(super) to: Subscription,
+    pub(super) number: u64,
+    /// When it was delivered (ns of the run).
+    pub(super) since: u64,
     /// It surely has not timed out before this (ns of the run).
     until: u64,
 }
@@ -16,21 +19,21 @@ struct Flight {
 pub(crate) struct Flights(Vec<Flight>);
 
 impl Flights {
-    /// Notes a delivery. Returns the other messages of its key in flight, each with its node.
+    /// Notes a delivery. Returns the other messages of its key in flight.
     pub(super) fn begin(
         &mut self,
         to: Subscription,
         number: u64,
         now: u64,
         until: u64,
-    ) -> Vec<(u64, usize)> {
+    ) -> Vec<Flight> {
         self.0.retain(|flight| flight.until > now);
         let of_key = self.0.iter().filter(|it| {
             (it.to.topic, it.to.channel) == (to.topic, to.channel)
                 && key_of(it.number) == key_of(number)
         });
-        let others = of_key.map(|it| (it.number, it.to.node)).collect();
-        self.0.push(Flight { to, number, until });
+        let others = of_key.copied().collect();
+        self.0.push(Flight { to, number, since: now, until });
         others
     }
 

@@ -32,6 +32,8 @@ struct View {
     changed_at: u64,
     /// The other homes that have worked without this one, and have not answered it since.
     rivals: BTreeSet<usize>,
+    /// When it last had such a rival (ns of the run).
+    passed_over_at: Option<u64>,
     /// Since when it has delivered nothing (ns of the run).
     idle_since: u64,
     /// When it last ran (ns of the run).
@@ -82,6 +84,9 @@ impl HomeViews {
         view.has_stalled &= observed.role == HomeRole::Serves && view.changed_at != now;
         if before == HomeRole::Serves {
             view.idle_since = now;
+        }
+        if !view.rivals.is_empty() {
+            view.passed_over_at = Some(now);
         }
         if !observed.role.is_home() {
             view.rivals.clear();
@@ -138,8 +143,11 @@ impl HomeViews {
         reach
     }
 
-    pub(super) fn is_passed_over(&self, at: LocalTopic) -> bool {
-        self.views.get(&at).is_some_and(|it| !it.rivals.is_empty())
+    /// Whether another home has worked without this one, at any time from `since` (ns of the run).
+    pub(super) fn was_passed_over(&self, at: LocalTopic, since: u64) -> bool {
+        self.views
+            .get(&at)
+            .is_some_and(|it| !it.rivals.is_empty() || it.passed_over_at >= Some(since))
     }
 
     /// Since when a node has not served a topic (ns of the run).

@@ -244,7 +244,7 @@ impl World<'_> {
         }
         let has_consumers = b.plan.consumers > 0 && b.plan.requeue < 0.9;
         if has_consumers && !nodes.is_empty() {
-            b.home_ledger.all_delivered(is_there)
+            b.home_ledger.all_delivered(is_there, self.now)
         } else {
             Ok(())
         }

@@ -213,7 +213,7 @@ impl World<'_> {
             return Ok(());
         }
         if b.plan.consumers > 0 && b.plan.requeue < 0.9 {
-            b.replica_ledger.all_delivered(self.now)?;
+            b.replica_ledger.all_delivered(&b.home_ledger, self.now)?;
         }
         let mut reports = Vec::new();
         let mut replicas = Vec::new();

@@ -82,6 +82,10 @@ impl Follower {
         self.is_confirmed
     }
 
+    pub(super) fn are_ids_saved(&self) -> bool {
+        self.ids == IdsSent::Confirmed
+    }
+
     pub(super) const fn ids(&mut self) -> &mut IdsSent {
         &mut self.ids
     }
@@ -112,6 +116,7 @@ impl Replicator {
             HomeStep::Confirms if follower.request.is_none() => {
                 follower.is_confirmed = true;
                 follower.ids = IdsSent::Confirmed;
+                home.has_followed = true;
             }
             _ => {}
         }
@@ -249,7 +254,7 @@ impl Replicator {
     fn replace_home(&mut self, now: Moment, topic: &TopicName, claim: Term) -> Option<Review> {
         let waiting = Review::waiting(HomeRole::Unknown);
         let has_replica = self.chapters_of(topic).next().is_some();
-        if !has_replica && !self.homes.get(topic)?.has_topic {
+        if !has_replica && !self.homes.get(topic)?.has_topic || self.homes.is_stopping() {
             return Some(Review { is_settled: true, ..waiting });
         }
         let rank = |node| rank_for_topic(topic, node);

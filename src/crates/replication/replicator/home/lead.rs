@@ -9,7 +9,7 @@ use grapevine_protocol::{Moment, TopicName};
 use super::ids::IdReplicas;
 use super::relocate::Move;
 use super::wait::Wait;
-use super::{Review, Stance};
+use super::{PATIENCE_MIN, Review, Stance};
 use crate::Replicator;
 use crate::chapter::Chapter;
 use crate::events::Output;
@@ -27,6 +27,8 @@ pub(super) struct Leader {
     last_home: Option<NodeId>,
     /// Since when the answers are complete while chapters are not; `None` while answers lack.
     answered_at: Option<Moment>,
+    /// A home that has stood still, and knows no other node, waits for gossip until then.
+    waits_until: Option<Moment>,
     is_serving: bool,
     planned_move: Option<Move>,
     id_replicas: IdReplicas,
@@ -97,7 +99,7 @@ impl Replicator {
     /// Asks all nodes for their answer.
     pub(super) fn begin_leading(&mut self, now: Moment, topic: &TopicName) {
         self.clear_targets(topic);
-        let wait = Wait::new(now, self.nodes_to_await(now), 0);
+        let wait = Wait::new(now, self.nodes_to_await(now, topic), 0);
         let Some(home) = self.homes.get_mut(topic) else { return };
         home.missing.remove(&self.me);
         home.stance = Stance::Leading(Box::new(Leader {
@@ -105,6 +107,7 @@ impl Replicator {
             requests: BTreeMap::new(),
             last_home: None,
             answered_at: None,
+            waits_until: None,
             is_serving: false,
             planned_move: None,
             id_replicas: IdReplicas::default(),
@@ -114,7 +117,17 @@ impl Replicator {
         }
     }
 
-    /// Waits for the home that this one replaces, although it is no member any more.
+    /// Asks all nodes again after a stall. Nodes that were gone before it may have come back, and
+    /// made a claim. If no other node could tell of that, gossip gets time to find them.
+    pub(super) fn lead_after_stall(&mut self, now: Moment, topic: &TopicName) {
+        self.begin_leading(now, topic);
+        let has_lost_nodes = self.homes.has_absent_nodes();
+        if let Some(leader) = self.leader_mut(topic).filter(|it| it.wait.is_over()) {
+            leader.waits_until = has_lost_nodes.then_some(now + PATIENCE_MIN);
+        }
+    }
+
+    /// Waits for the home that this one replaces, even if it is no member any more.
     pub(super) fn await_last_home(&mut self, now: Moment, topic: &TopicName, node: NodeId) {
         let Some(leader) = self.leader_mut(topic) else { return };
         leader.last_home = Some(node);
@@ -211,6 +224,9 @@ impl Replicator {
         let has_chapters = self.take_chapters_over(now, topic);
         let patience = self.patience();
         let leader = self.leader_mut(topic)?;
+        if leader.waits_until.is_some_and(|until| now < until) {
+            return Some(Review::waiting(HomeRole::Gathers));
+        }
         if !leader.wait.is_over() && !mutant!(HomeWorksWithoutAnswers) {
             if leader.wait.duration(now) < patience {
                 return Some(Review::waiting(HomeRole::Gathers));

@@ -20,7 +20,7 @@ pub(super) struct Absence {
     since: Moment,
     /// Whether gossip has reported that it is gone. A node that gossip has never listed may run.
     is_down: bool,
-    /// Whether it had said that it leaves.
+    /// Whether it had said that it stops, and has nothing left that a home lacks.
     has_left: bool,
 }
 
@@ -78,8 +78,9 @@ impl Replicator {
 
     /// The nodes that may know a claim, or have messages. Soon after a start, the members of the
     /// last process are among them.
-    pub(super) fn nodes_to_await(&mut self, now: Moment) -> BTreeSet<NodeId> {
-        let restored = Vec::from_iter(self.homes.restored_members().iter().copied());
+    pub(super) fn nodes_to_await(&mut self, now: Moment, topic: &TopicName) -> BTreeSet<NodeId> {
+        let has_followed = self.homes.get(topic).is_some_and(|home| home.has_followed);
+        let restored = self.homes.restored_members().iter().copied().filter(|_| !has_followed);
         let mut all = BTreeSet::from_iter(self.living_nodes().into_iter().chain(restored));
         all.remove(&self.me);
         for &node in &all {
@@ -110,6 +111,7 @@ impl Replicator {
             }
         }
         for (&node, member) in members {
+            self.homes.forget_restored_member(node);
             if before.get(&node).is_none_or(|known| known.epoch != member.epoch) {
                 self.homes.end_absence(node); // its stream is about to open
             }
@@ -138,7 +140,7 @@ impl Replicator {
         }
     }
 
-    /// The stream to a node has ended. `has_left`: the node had said that it leaves.
+    /// The stream to a node has ended. `has_left`: see [`Payload::HasLeft`].
     pub(in crate::replicator) fn node_lost(&mut self, now: Moment, node: NodeId, has_left: bool) {
         let was_member = self.gone.contains_key(&node);
         let is_down = was_member && self.members.as_ref().is_some_and(|it| !it.contains_key(&node));
@@ -181,6 +183,9 @@ impl Replicator {
     fn tell_of_leaving(&mut self, to: NodeId) {
         if let Ok(topic) = TopicName::new(NODE_TOPIC) {
             self.send(to, &about(&topic), Payload::Leaving(self.is_leaving()));
+            if self.leaving == Leaving::Stops && self.has_nothing_for_homes() {
+                self.send(to, &about(&topic), Payload::HasLeft);
+            }
         }
     }
 }

@@ -47,13 +47,30 @@ impl Replicator {
         let has_left = |topic: &TopicName, home: &Home| match (&home.stance, home.claim) {
             (Stance::Leading(_), _) => !self.has_anything_of(topic, home) || !may_move,
             (Stance::Following(follower), Some(claim)) if self.knows_homes(claim.primary) => {
-                let is_exported = home.progress.is_some_and(|it| it.unexported_bytes == 0);
-                let is_handed_over = is_exported && self.bytes_for_home(topic, claim).is_none();
-                follower.is_confirmed() && is_handed_over
+                follower.is_confirmed() && self.has_handed_over(topic, home)
             }
-            (Stance::Following(_) | Stance::Asking(_), _) => true,
+            (Stance::Asking(Some(_)), _) => !may_move,
+            (Stance::Following(_) | Stance::Asking(None), _) => true,
         };
         self.homes.iter().all(|(topic, home)| has_left(topic, home))
+    }
+
+    /// Whether no home, present or future, needs anything of this node.
+    pub(super) fn has_nothing_for_homes(&self) -> bool {
+        self.homes.iter().all(|(topic, home)| {
+            home.role() == HomeRole::NoHome
+                || !self.has_anything_of(topic, home)
+                || self.has_handed_over(topic, home)
+        })
+    }
+
+    /// Whether another node is the home, and has all messages and ids of this one.
+    fn has_handed_over(&self, topic: &TopicName, home: &Home) -> bool {
+        let (Stance::Following(follower), Some(claim)) = (&home.stance, home.claim) else {
+            return false;
+        };
+        let is_exported = home.progress.is_some_and(|it| it.unexported_bytes == 0);
+        follower.are_ids_saved() && is_exported && self.bytes_for_home(topic, claim).is_none()
     }
 
     fn has_anything_of(&self, topic: &TopicName, home: &Home) -> bool {

@@ -229,6 +229,10 @@ impl Homes {
         self.absent.entry(node).or_insert_with(|| Absence::new(now))
     }
 
+    pub(super) fn has_absent_nodes(&self) -> bool {
+        !self.absent.is_empty()
+    }
+
     pub(super) fn end_absence(&mut self, node: NodeId) {
         self.absent.remove(&node);
     }
@@ -240,6 +244,11 @@ impl Homes {
     /// The members of the last process, as long as they are worth waiting for.
     pub(super) const fn restored_members(&self) -> &BTreeSet<NodeId> {
         &self.restored.members
+    }
+
+    /// Gossip lists the node, so what it says from now on counts.
+    pub(super) fn forget_restored_member(&mut self, node: NodeId) {
+        self.restored.members.remove(&node);
     }
 
     pub(super) fn forget_restored_members(&mut self) {
