@@ -63,7 +63,8 @@ pub enum Set {
     Damage,
     /// Bugs of failovers and handovers, found by the scenario `handovers`.
     Handovers,
-    /// Bugs of homes, found by the scenario `homes`.
+    /// Bugs of homes, found by the scenario `homes`. H09 and H11 are too rare there, and are found
+    /// by the tests of `grapevine-replication`.
     Homes,
     /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,

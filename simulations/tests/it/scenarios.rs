@@ -61,6 +61,7 @@ impl Recorder for Watch<'_> {
             What::Drop { reason, .. } => self.seen.count("drop", reason),
             What::Member { to, .. } => self.seen.count("member", &to.to_string()),
             What::Process { to, .. } => self.seen.count("life", &to.to_string()),
+            What::Home { role, .. } => self.seen.count("home", role),
             What::Write { live, .. } => {
                 self.seen.count("write", if *live { "new" } else { "gone" })
             }
@@ -195,12 +196,19 @@ const PROOFS: &[(u32, &str, Proof)] = &[
     (44, "three nodes leave while messages are published", |s| {
         s.began("leave") == 3 && s.broker_metric("acknowledged") > 100
     }),
+    (45, "two disks are lost, and publishers repeat themselves", |s| {
+        s.had("life crashed") == 2 && s.broker_metric("repeats") > 0
+    }),
+    (46, "both homes move", |s| s.had("life left") == 3 && s.had("home stores_only") >= 2),
+    (47, "each topic gets a second home, and loses it", |s| {
+        s.had("drop cut") > 0 && s.had("home serves") >= 6
+    }),
 ];
 
 #[test]
 fn the_cases_are_numbered_and_each_says_what_it_is() {
     let files = files();
-    assert_eq!(files.len(), 44);
+    assert_eq!(files.len(), 47);
     for (index, (name, text)) in files.iter().enumerate() {
         assert!(name.starts_with(&format!("{:02}-", index + 1)), "{name}");
         let scenario = Scenario::parse(text, name).unwrap_or_else(|error| panic!("{error}"));
@@ -260,7 +268,7 @@ fn what_ships_passes_with_more_seeds_than_one() {
 
 #[test]
 fn seeds_with_replicas_that_once_broke_a_rule_pass() {
-    let once_broken: [(&str, &[u64]); 5] = [
+    let once_broken: [(&str, &[u64]); 7] = [
         ("bad-disks", &[0x15, 0x41, 0xf6, 0x10e, 0x11f]),
         // Order after a power cut, a handover and a repair; attempts behind damage.
         ("bad-disks", &[0x2fa, 0xc83, 0xd0a, 0x131c, 0x132e, 0x21c9]),
@@ -268,6 +276,10 @@ fn seeds_with_replicas_that_once_broke_a_rule_pass() {
         ("bad-disks", &[0xc01, 0x1046, 0x696, 0xbce, 0x1239, 0x1976]),
         ("bad-disks", &[0x2000, 0x2cec, 0x3042, 0x3b71, 0x44c5]),
         ("handovers", &[0x1d, 0x56, 0x65, 0xa1, 0x117, 0x184]),
+        // Order across two chapters; a storm of questions; homes that move or warn without cause.
+        ("homes", &[0x2c, 0x42, 0x11f, 0xe2, 0xe1, 0x13, 0x426]),
+        // Stalls of a home that is alone; last homes that crash before they have handed over.
+        ("homes", &[0xac, 0x244, 0x17d, 0x27c]),
     ];
     for (name, seeds) in once_broken {
         let builtin = builtin::list().iter().find(|it| it.name == name).expect("a scenario");

@@ -77,3 +77,70 @@ impl Gate {
         self.may_deliver() && self.stores(now)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: Moment = Moment(0);
+    const TICK: Duration = Duration::from_millis(250);
+
+    fn home(lease: &Arc<Lease>, stalls: u64) -> Gate {
+        Gate::Home { lease: Arc::clone(lease), stalls, delivers: true }
+    }
+
+    #[test]
+    fn a_lease_that_is_renewed_in_time_holds_for_ever() {
+        let lease = Arc::default();
+        let gate = home(&lease, 0);
+        for now in (0..100).map(|tick| START + TICK * tick) {
+            assert_eq!(lease.renew(now), None);
+            assert!(gate.stores(now) && gate.delivers(now + TICK));
+        }
+    }
+
+    #[test]
+    fn the_first_renewal_is_no_stall_however_late_it_comes() {
+        assert_eq!(Lease::default().renew(START + 100 * STALL_MIN), None);
+    }
+
+    #[test]
+    fn a_stall_closes_the_gate_before_the_process_notices_and_until_it_has_asked_again() {
+        let lease: Arc<Lease> = Arc::default();
+        let gate = home(&lease, 0);
+        lease.renew(START);
+        let later = START + LEASE_TIME + TICK;
+        assert!(!gate.stores(later) && !gate.delivers(later));
+        assert_eq!(lease.renew(later), Some(1));
+        assert!(!gate.stores(later));
+        assert!(home(&lease, 1).delivers(later));
+    }
+
+    #[test]
+    fn a_lease_never_ends_without_a_stall_that_opens_the_gate_again() {
+        for pause in (0..20).map(|ticks| TICK * ticks) {
+            let lease: Arc<Lease> = Arc::default();
+            lease.renew(START);
+            let has_ended = !home(&lease, 0).stores(START + pause);
+            assert!(lease.renew(START + pause).is_some() || !has_ended, "{pause:?}");
+        }
+    }
+
+    #[test]
+    fn a_renewal_with_an_older_time_does_not_shorten_the_lease() {
+        let lease: Arc<Lease> = Arc::default();
+        lease.renew(START + LEASE_TIME);
+        assert_eq!(lease.renew(START), None);
+        assert!(home(&lease, 0).stores(START + LEASE_TIME + TICK));
+    }
+
+    #[test]
+    fn only_a_home_may_store_without_delivering() {
+        let lease: Arc<Lease> = Arc::default();
+        lease.renew(START);
+        let stores_only = Gate::Home { lease, stalls: 0, delivers: false };
+        assert!(stores_only.stores(START) && !stores_only.delivers(START));
+        assert!(Gate::Open.stores(START) && Gate::Open.delivers(START));
+        assert!(!Gate::Closed.stores(START) && !Gate::Closed.delivers(START));
+    }
+}

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, Disk, LogOptions, MemoryDisk, MessageKeys, Mode, TopicFiles,
+    Batch, CacheBudget, ChapterName, Disk, Log, LogOptions, MemoryDisk, MessageKeys, Mode,
+    TopicFiles,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -89,22 +90,43 @@ impl Bench {
         self.topic.round(false, self.now, &Quiet);
     }
 
-    /// Returns the number of repeats.
-    fn try_publish(&self, bodies: &str, delay: Duration) -> Result<usize, PublishError> {
+    fn batch(&self, bodies: &str, deliver_at: i64) -> Batch {
         let mut batch = Batch::new();
         let extractor = self.topic.lock().key_extractor().unwrap_or_default();
-        let at = if delay.is_zero() { 0 } else { self.now.wall + delay.as_nanos() as i64 };
         for body in bodies.split(' ') {
             let key = if body.starts_with('[') { "" } else { body.split(':').next().unwrap() };
             let named = Named { key: key.as_bytes(), ..Named::default() };
-            batch.push_with_keys(body.as_bytes(), at, extractor.extract(body.as_bytes(), named));
+            batch.push_with_keys(
+                body.as_bytes(),
+                deliver_at,
+                extractor.extract(body.as_bytes(), named),
+            );
         }
+        batch
+    }
+
+    /// Returns the number of repeats.
+    fn try_publish(&self, bodies: &str, delay: Duration) -> Result<usize, PublishError> {
+        let at = if delay.is_zero() { 0 } else { self.now.wall + delay.as_nanos() as i64 };
+        let mut batch = self.batch(bodies, at);
         self.topic.lock().publish(&mut batch, &self.ids, self.now, &mut Wakes::default())?;
         Ok(batch.repeats().len())
     }
 
     fn publish(&self, bodies: &str) -> usize {
         self.try_publish(bodies, Duration::ZERO).unwrap()
+    }
+
+    /// Adds a chapter of another node, in which the channel has finished the records in `done`.
+    fn add_chapter(&self, writer: u64, first_id: u64, bodies: &str, done: &[(u64, u64)]) {
+        let options =
+            LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 600, cache: Arc::default() };
+        let (mut log, _) = Log::open(MemoryDisk::default(), options).unwrap();
+        log.append(&mut self.batch(bodies, 0), first_id, 1, self.now.wall).unwrap();
+        let channels = [(ChannelName::new("c").unwrap(), done.iter().copied().collect())].into();
+        let known = KnownChapter { channels, ..KnownChapter::default() };
+        let name = ChapterName { epoch: 1, writer, number: 1 };
+        self.topic.add_chapter(name, log, known, self.now, &mut Wakes::default()).unwrap();
     }
 
     /// All that the consumer can get.
@@ -215,6 +237,26 @@ fn a_message_that_fails_holds_back_its_key_only_also_after_a_crash() {
         [bench.pull(), bench.finish("7:paid"), bench.finish("7:sent")],
         ["7:paid", "7:sent", "7:lost"]
     );
+}
+
+#[test]
+fn a_queued_message_of_one_chapter_does_not_pass_an_unread_one_of_another() {
+    for channel_max in [1, 100] {
+        let limits = OrderLimits { channel_max, ..OrderLimits::default() };
+        let mut bench = Bench::with(IN_ORDER, limits);
+        bench.add_chapter(1, 100, "8:created 7:created", &[(0, 1)]);
+        bench.add_chapter(2, 200, "7:paid 8:paid", &[(1, 2)]);
+        assert_eq!(bench.pull(), "7:created");
+        assert_eq!(bench.finish("7:created"), "7:paid");
+    }
+}
+
+#[test]
+fn a_queued_message_comes_as_soon_as_all_older_ones_are_read() {
+    let mut bench = Bench::new(IN_ORDER);
+    bench.add_chapter(1, 100, "9:created", &[]);
+    bench.add_chapter(2, 200, "7:paid 8:paid", &[(1, 2)]);
+    assert_eq!(bench.pull(), "9:created 7:paid");
 }
 
 #[test]

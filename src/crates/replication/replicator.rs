@@ -15,6 +15,8 @@ pub(crate) mod export;
 pub(crate) mod failover;
 pub(crate) mod handover;
 pub(crate) mod home;
+#[cfg(test)]
+mod home_tests;
 pub(crate) mod idle;
 #[cfg(test)]
 mod idle_tests;

@@ -72,7 +72,7 @@ fn report(node: &Node, selection: &Selection) -> Report {
         down: down(registry, now.wall),
         neighbours: registry.neighbours.reports(now.mono),
         home_of: homes::at_this_node(&topics),
-homes: homes::troubled(registry),
+        homes: homes::troubled(registry),
         older_builds: homes::older_builds(registry),
         found,
         queues,

@@ -7,6 +7,7 @@
 //! ledger follows each record and each dedup id from node to node.
 
 mod flights;
+mod holders;
 mod reach;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,6 @@ use grapevine_replication::Chapter;
 pub(crate) use self::flights::Flights;
 pub(crate) use self::reach::{HomeViews, Observed, Reach};
 use super::Subscription;
-use super::replication::is_own_logs;
 use crate::oracle::Rule;
 use crate::outcome::Violation;
 
@@ -387,65 +387,6 @@ impl HomeLedger {
         })
     }
 
-    /// Notes that node `to` has got records of a chapter from node `from`.
-    pub(crate) fn replicated(
-        &mut self,
-        from: Option<usize>,
-        to: usize,
-        chapter: &Chapter,
-        numbers: impl Iterator<Item = u64>,
-        now: u64,
-    ) {
-        for number in numbers {
-            let Some(record) = self.records.get_mut(&number) else { continue };
-            let is_exported = |it: &&mut Holder| Some(it.node) == from && is_own_logs(&it.chapter);
-            if let Some(holder) = record.holders.iter_mut().find(is_exported) {
-                holder.chapter = chapter.clone();
-            }
-            for node in from.into_iter().chain([to]) {
-                record.hold(node, chapter, now);
-            }
-            let id_holders = &mut self.messages[record.id].id_holders;
-            id_holders.entry(to).or_insert(IdHolder { since: now, is_saved: false });
-        }
-    }
-
-    /// Notes that a node has removed a chapter.
-    pub(crate) fn removed(&mut self, node: usize, chapter: &Chapter) {
-        for record in self.records.values_mut() {
-            record.holders.retain(|it| it.node != node || it.chapter != *chapter);
-        }
-    }
-
-    /// Notes that a home has the answers of all nodes in its reach, and so their dedup ids.
-    pub(crate) fn gathered(&mut self, reach: &Reach, topic: u32) {
-        for message in self.messages.iter_mut().filter(|it| it.topic == topic) {
-            if message.id_holders.iter().any(|(node, it)| reach.covers(*node, it.since)) {
-                message.id_holders.insert(reach.home(), IdHolder { since: 0, is_saved: true });
-            }
-        }
-    }
-
-    /// Notes that a process has ended.
-    pub(crate) fn ended(&mut self, node: usize) {
-        for message in &mut self.messages {
-            message.id_holders.retain(|of, it| *of != node || it.is_saved);
-        }
-        self.flights.end_where(|to| to.node == node);
-        self.views.ended(node);
-    }
-
-    /// Notes that a fault may have destroyed anything on the disk of a node.
-    pub(crate) fn disk_changed(&mut self, node: usize) {
-        for record in self.records.values_mut() {
-            self.messages[record.id].was_damaged |= record.is_at(node);
-            record.holders.retain(|it| it.node != node);
-        }
-        for message in &mut self.messages {
-            message.id_holders.remove(&node);
-        }
-    }
-
     /// Whether a channel is still delivering messages that are older than this one. One slow key
     /// holds up all others once its key queue has reached the limit.
     fn is_behind(&self, id: usize, channel: u32, now: u64) -> bool {
@@ -487,16 +428,5 @@ impl Record {
     /// Whether all its channels are among these.
     fn is_among(&self, channels: &BTreeSet<u32>) -> bool {
         !channels.is_empty() && self.channels.is_subset(channels)
-    }
-
-    fn hold(&mut self, node: usize, chapter: &Chapter, now: u64) {
-        if self.holders.iter().any(|it| it.node == node && it.chapter == *chapter) {
-            return;
-        }
-        let earlier = self.holders.iter().find(|it| it.node == node);
-        let since = earlier.map_or(now, |it| it.since);
-        self.holders.push(Holder { node, chapter: chapter.clone(), since });
-        let nodes = BTreeSet::from_iter(self.holders.iter().map(|it| it.node));
-        self.replicas_max = self.replicas_max.max(nodes.len());
     }
 }

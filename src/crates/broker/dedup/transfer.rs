@@ -13,7 +13,7 @@ use rustc_hash::FxHashSet;
 use super::{Dedup, RecordId, SETS_PER_LIMIT, SETS_PER_WINDOW, Set, ids_from, mono};
 use crate::Now;
 
-/// With this many sets, new ids join the next younger one, and are remembered a little longer.
+/// With this many sets, new ids join a younger one, and are remembered a little longer.
 const SETS_MAX: usize = 32;
 
 /// Dedup ids of about the same age.
@@ -84,7 +84,10 @@ impl Dedup {
         let younger = self.sets.partition_point(|set| set.last_at < last_at);
         let index = match self.sets.iter().position(fits) {
             Some(index) => index,
-            None if self.sets.len() >= SETS_MAX => younger.min(self.sets.len() - 1),
+            None if self.sets.len() >= SETS_MAX => {
+                let smallest = (younger..self.sets.len()).min_by_key(|it| self.sets[*it].ids.len());
+                smallest.unwrap_or(self.sets.len() - 1)
+            }
             None => {
                 let set = Set::new(first_at, FxHashSet::default());
                 self.sets.insert(younger, set);
@@ -132,5 +135,112 @@ impl Dedup {
         if let Some(files) = &mut self.files {
             files.release_foreign();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use grapevine_protocol::Moment;
+
+    use super::*;
+
+    const WINDOW_SECONDS: u64 = 100;
+    const IDS_MAX: usize = 1_000;
+
+    fn at(seconds: u64) -> Now {
+        let time = Duration::from_secs(seconds);
+        Now { mono: Moment(0) + time, wall: 1_800_000_000_000_000_000 + nanos(time) }
+    }
+
+    fn dedup() -> Dedup {
+        let mut dedup = Dedup::default();
+        dedup.configure(Duration::from_secs(WINDOW_SECONDS), IDS_MAX, None);
+        dedup.forget(Some(BTreeMap::new()));
+        dedup
+    }
+
+    fn of_age(seconds: u64, ids: impl IntoIterator<Item = u128>) -> IdSet {
+        let age = Duration::from_secs(seconds);
+        IdSet { oldest: age, youngest: age, ids: ids.into_iter().collect() }
+    }
+
+    fn known(dedup: &mut Dedup, now: Now) -> Vec<u128> {
+        let mut ids = Vec::from_iter(dedup.export(now).into_iter().flat_map(|set| set.ids));
+        ids.sort_unstable();
+        ids
+    }
+
+    fn written(dedup: &mut Dedup, now: Now) -> Vec<u128> {
+        let lines = dedup.take_safe_ids(BTreeMap::new(), |_| false, now);
+        lines.into_iter().flat_map(|line| line.ids).collect()
+    }
+
+    #[test]
+    fn ids_keep_their_age_on_their_way_back_and_forth() {
+        let mut home = dedup();
+        home.import(of_age(0, [7]), at(0));
+        for seconds in (10..WINDOW_SECONDS).step_by(10) {
+            let mut next = dedup();
+            for set in home.export(at(seconds)) {
+                next.import(set, at(seconds));
+            }
+            home = next;
+        }
+        assert_eq!(known(&mut home, at(WINDOW_SECONDS - 1)), [7]);
+        assert_eq!(known(&mut home, at(WINDOW_SECONDS)), []);
+    }
+
+    #[test]
+    fn old_ids_expire_first_in_whatever_order_they_arrive() {
+        let mut dedup = dedup();
+        for set in [of_age(10, [1]), of_age(90, [2]), of_age(50, [3]), of_age(100, [4])] {
+            dedup.import(set, at(0));
+        }
+        assert_eq!(known(&mut dedup, at(0)), [1, 2, 3]);
+        assert_eq!(known(&mut dedup, at(10)), [1, 3]);
+        assert_eq!(known(&mut dedup, at(50)), [1]);
+    }
+
+    #[test]
+    fn an_id_that_several_nodes_send_is_kept_once() {
+        let mut dedup = dedup();
+        dedup.import(of_age(10, [1, 2]), at(0));
+        dedup.import(of_age(60, [2, 3]), at(0));
+        assert_eq!(known(&mut dedup, at(0)), [1, 2, 3]);
+    }
+
+    #[test]
+    fn imports_take_bounded_memory_whatever_ages_they_name() {
+        let mut dedup = dedup();
+        for first in (0..20 * IDS_MAX as u128).step_by(10) {
+            let set = IdSet { oldest: Duration::MAX, ..of_age(1, first..first + 10) };
+            dedup.import(set, at(0));
+            assert!(dedup.sets.len() <= SETS_MAX);
+        }
+        let count = known(&mut dedup, at(0)).len();
+        assert!((IDS_MAX..=2 * IDS_MAX).contains(&count), "{count} ids");
+    }
+
+    #[test]
+    fn ids_of_a_replica_count_from_their_publish() {
+        let mut dedup = dedup();
+        let record = |id, seconds| RecordId { seq: 0, wall: at(seconds).wall, id };
+        dedup.note_replicated(RecordIds([record(1, 0), record(2, 60)].into()), at(110));
+        assert_eq!(known(&mut dedup, at(110)), [2]);
+        assert_eq!(known(&mut dedup, at(160)), []);
+    }
+
+    #[test]
+    fn ids_of_other_nodes_are_written_only_after_the_sync_that_followed_them() {
+        let mut dedup = dedup();
+        dedup.import(of_age(0, [1]), at(0));
+        assert!(dedup.begin_saving_foreign(at(0)));
+        assert_eq!(written(&mut dedup, at(0)), []);
+        dedup.import(of_age(0, [2]), at(0));
+        dedup.release_foreign();
+        assert_eq!(written(&mut dedup, at(0)), [1]);
+        assert!(dedup.begin_saving_foreign(at(0)), "the later id is still to be saved");
     }
 }

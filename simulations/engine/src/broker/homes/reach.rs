@@ -32,7 +32,7 @@ struct View {
     changed_at: u64,
     /// The other homes that have worked without this one, and have not answered it since.
     rivals: BTreeSet<usize>,
-    /// When it last had such a rival (ns of the run).
+    /// When another home has last worked without this node (ns of the run).
     passed_over_at: Option<u64>,
     /// Since when it has delivered nothing (ns of the run).
     idle_since: u64,
@@ -71,6 +71,11 @@ impl HomeViews {
     pub(crate) fn observe(&mut self, at: LocalTopic, observed: Observed, now: u64) -> HomeRole {
         if observed.warns {
             self.warned_topics.insert(at.topic);
+        }
+        for &node in observed.missing.iter().filter(|_| observed.role == HomeRole::Serves) {
+            self.views
+                .entry(LocalTopic { node, ..at })
+                .and_modify(|it| it.passed_over_at = Some(now));
         }
         let view = self.views.entry(at).or_default();
         let before = view.observed.role;
@@ -154,6 +159,11 @@ impl HomeViews {
     pub(crate) fn idle_since(&self, at: LocalTopic) -> Option<u64> {
         let view = self.views.get(&at).filter(|it| it.observed.role != HomeRole::Serves);
         view.map(|it| it.idle_since)
+    }
+
+    /// The nodes without which a home has gone on, as last observed.
+    pub(crate) fn missing(&self, at: LocalTopic) -> impl Iterator<Item = usize> {
+        self.views.get(&at).into_iter().flat_map(|it| it.observed.missing.iter().copied())
     }
 
     /// Whether a node must deliver a topic now.

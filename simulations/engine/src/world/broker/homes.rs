@@ -1,5 +1,6 @@
 //! Watches the homes of topics, and checks the rules H1 to H7 as far as they need the brokers.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_executor::{Executor, Host as _};
@@ -67,11 +68,21 @@ impl World<'_> {
 
     fn observe_home(&mut self, b: &mut Brokers, at: LocalTopic, report: &HomeReport) -> Result {
         let HomeReport { role, missing, .. } = report;
+        // The ids that came with an answer may wait for the disk, while the topic already stores.
+        let applied = self.on_machine(b, at.node, |it| Executor::new(it).home_role(&report.topic));
+        let is_storing_early = applied == Some(HomeRole::StoresOnly)
+            && role.is_home()
+            && !b.hosts[at.node].io_batch.is_empty();
+        let role = if is_storing_early { &HomeRole::StoresOnly } else { role };
         if !missing.is_empty() && !b.may_be_out_of_reach {
             let what = format!("topic={} warns-without-cause of={missing:?}", report.topic);
             return Err(TOLD.broken(at.node, what));
         }
-        let indexes = missing.iter().filter_map(|id| self.index_of_id(*id)).collect();
+        let mut indexes =
+            BTreeSet::from_iter(missing.iter().filter_map(|id| self.index_of_id(*id)));
+        if is_storing_early {
+            indexes.extend(b.home_ledger.views.missing(at));
+        }
         let observed = Observed { role: *role, missing: indexes, warns: !missing.is_empty() };
         let before = b.home_ledger.views.observe(at, observed, self.now);
         if *role != before {

@@ -1,5 +1,7 @@
 //! Nodes with real logs on disks in memory, and streams without delay.
 
+mod homes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::ControlFlow;
@@ -13,6 +15,7 @@ use grapevine_storage::{
     Span,
 };
 
+use self::homes::HomeState;
 use crate::{
     Chapter, ChapterState, Config, Input, Leaving, Member, Output, ReplicaTarget, Replicator, Role,
     SPAN_BYTES_MAX, SalvageFiles,
@@ -78,7 +81,10 @@ struct Node {
     core: Option<Replicator>,
     epoch: u64,
     leaving: Leaving,
+    /// The version of gossip that it speaks.
+    wire: u8,
     files: Files,
+    homes: HomeState,
 }
 
 pub(crate) struct Nodes {
@@ -98,7 +104,7 @@ pub(crate) fn channel() -> ChannelName {
 
 impl Nodes {
     pub(crate) fn new(count: usize, config: Config) -> Self {
-        let nodes = (0..count).map(|_| Node::default()).collect();
+        let nodes = (0..count).map(|_| Node { wire: 3, ..Node::default() }).collect();
         let mut all = Self {
             nodes,
             config,
@@ -140,7 +146,7 @@ impl Nodes {
                 accepts_replicas: self.nodes[other].leaving == Leaving::No,
                 is_suspect: false,
                 is_same_zone: false,
-                wire: 3,
+                wire: self.nodes[other].wire,
             });
             let members = members.collect();
             self.tell(index, Input::Members(members));
@@ -167,6 +173,9 @@ impl Nodes {
         }
         let others = self.running();
         self.nodes[index].core = Some(core);
+        if self.nodes[index].homes.has_policy {
+            self.begin_homes(index);
+        }
         self.tell_members();
         for other in others {
             let node = NodeId(other as u64);
@@ -176,6 +185,7 @@ impl Nodes {
     }
 
     pub(crate) fn kill(&mut self, index: usize) {
+        self.save_homes(index);
         self.nodes[index].core = None;
         self.nodes[index].files.logs.clear();
         for other in self.running() {
@@ -261,6 +271,7 @@ impl Nodes {
     }
 
     fn carry_out(&mut self, index: usize, output: Output) {
+        let Some(output) = self.nodes[index].homes.hold(output) else { return };
         let files = &mut self.nodes[index].files;
         match output {
             Output::Send { to, frame } => {
@@ -295,7 +306,7 @@ impl Nodes {
             Output::Verify(chapter) => self.tell(index, Input::Verified(&chapter)),
             Output::Free { below, .. } => self.freed_below = self.freed_below.max(below),
             Output::Remove(chapter) | Output::Forget(chapter) => files.discard(&chapter),
-            _ => {}
+            other => self.carry_out_for_home(index, other),
         }
     }
 

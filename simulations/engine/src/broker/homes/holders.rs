@@ -1,0 +1,82 @@
+//! Follows records and dedup ids from node to node.
+
+use std::collections::BTreeSet;
+
+use grapevine_replication::Chapter;
+
+use super::{Holder, HomeLedger, IdHolder, Reach, Record};
+use crate::broker::replication::is_own_logs;
+
+impl HomeLedger {
+    /// Notes that node `to` has got records of a chapter from node `from`.
+    pub(crate) fn replicated(
+        &mut self,
+        from: Option<usize>,
+        to: usize,
+        chapter: &Chapter,
+        numbers: impl Iterator<Item = u64>,
+        now: u64,
+    ) {
+        for number in numbers {
+            let Some(record) = self.records.get_mut(&number) else { continue };
+            let is_exported = |it: &&mut Holder| Some(it.node) == from && is_own_logs(&it.chapter);
+            if let Some(holder) = record.holders.iter_mut().find(is_exported) {
+                holder.chapter = chapter.clone();
+            }
+            for node in from.into_iter().chain([to]) {
+                record.hold(node, chapter, now);
+            }
+            let id_holders = &mut self.messages[record.id].id_holders;
+            id_holders.entry(to).or_insert(IdHolder { since: now, is_saved: false });
+        }
+    }
+
+    /// Notes that a node has removed a chapter.
+    pub(crate) fn removed(&mut self, node: usize, chapter: &Chapter) {
+        for record in self.records.values_mut() {
+            record.holders.retain(|it| it.node != node || it.chapter != *chapter);
+        }
+    }
+
+    /// Notes that a home has the answers of all nodes in its reach, and so their dedup ids.
+    pub(crate) fn gathered(&mut self, reach: &Reach, topic: u32) {
+        for message in self.messages.iter_mut().filter(|it| it.topic == topic) {
+            if message.id_holders.iter().any(|(node, it)| reach.covers(*node, it.since)) {
+                message.id_holders.insert(reach.home(), IdHolder { since: 0, is_saved: true });
+            }
+        }
+    }
+
+    /// Notes that a process has ended.
+    pub(crate) fn ended(&mut self, node: usize) {
+        for message in &mut self.messages {
+            message.id_holders.retain(|of, it| *of != node || it.is_saved);
+        }
+        self.flights.end_where(|to| to.node == node);
+        self.views.ended(node);
+    }
+
+    /// Notes that a fault may have destroyed anything on the disk of a node.
+    pub(crate) fn disk_changed(&mut self, node: usize) {
+        for record in self.records.values_mut() {
+            self.messages[record.id].was_damaged |= record.is_at(node);
+            record.holders.retain(|it| it.node != node);
+        }
+        for message in &mut self.messages {
+            message.id_holders.remove(&node);
+        }
+    }
+}
+
+impl Record {
+    fn hold(&mut self, node: usize, chapter: &Chapter, now: u64) {
+        if self.holders.iter().any(|it| it.node == node && it.chapter == *chapter) {
+            return;
+        }
+        let earlier = self.holders.iter().find(|it| it.node == node);
+        let since = earlier.map_or(now, |it| it.since);
+        self.holders.push(Holder { node, chapter: chapter.clone(), since });
+        let nodes = BTreeSet::from_iter(self.holders.iter().map(|it| it.node));
+        self.replicas_max = self.replicas_max.max(nodes.len());
+    }
+}

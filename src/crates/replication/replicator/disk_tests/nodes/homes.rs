@@ -1,0 +1,167 @@
+//! Gives the topic of the test nodes a home, and does an executor's part of that.
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::TopicName;
+
+use super::{Nodes, STEP};
+use crate::{
+    HOME_MOVE_MAX, HomeChange, HomeDuty, HomePolicy, HomeProgress, HomeRole, Input, Leaving,
+    Output, SavedHomes,
+};
+
+/// What one node has that concerns homes.
+#[derive(Default)]
+pub(super) struct HomeState {
+    pub(super) has_policy: bool,
+    saved: SavedHomes,
+    role: HomeRole,
+    /// Bytes of messages that it never gets exported.
+    stuck_bytes: u64,
+    /// The nodes that it has warned of.
+    warnings: Vec<NodeId>,
+    /// The frames that it has sent, while they do not arrive.
+    held: Option<Vec<Output>>,
+}
+
+impl HomeState {
+    /// Returns the output, unless it is a frame that must not arrive yet.
+    pub(super) fn hold(&mut self, output: Output) -> Option<Output> {
+        match &mut self.held {
+            Some(held) if matches!(output, Output::Send { .. }) => {
+                held.push(output);
+                None
+            }
+            Some(_) | None => Some(output),
+        }
+    }
+}
+
+fn topic() -> TopicName {
+    TopicName::new("t").unwrap()
+}
+
+impl Nodes {
+    /// Sets the policy at these nodes at once. If only one has it, that becomes the home.
+    pub(crate) fn set_home_policy(&mut self, indexes: &[usize]) {
+        for node in &mut self.nodes {
+            node.wire = 4;
+        }
+        self.tell_members();
+        self.work();
+        for &index in indexes {
+            self.nodes[index].homes.has_policy = true;
+            self.begin_homes(index);
+        }
+        self.work();
+    }
+
+    pub(super) fn begin_homes(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        let core = node.core.as_mut().unwrap();
+        core.restore_homes(node.homes.saved.clone());
+        core.set_home_policy(self.now, HomePolicy::new(|_| true));
+        core.note_topic(self.now, &topic(), false);
+    }
+
+    pub(super) fn save_homes(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        if let Some(saved) = node.core.as_mut().and_then(|core| core.take_unsaved_homes()) {
+            node.homes.saved = saved;
+        }
+    }
+
+    pub(super) fn carry_out_for_home(&mut self, index: usize, output: Output) {
+        let node = &mut self.nodes[index];
+        match output {
+            Output::HomeChanged { topic, change: HomeChange { number, role, duty, .. } } => {
+                node.homes.role = role;
+                let progress = HomeProgress {
+                    change: number,
+                    has_in_flight: false,
+                    unexported_bytes: node.homes.stuck_bytes,
+                    highest_id: 0,
+                };
+                if duty != HomeDuty::None {
+                    self.tell(index, Input::HomeProgress(&topic, progress));
+                }
+            }
+            Output::ReadIds(topic) => {
+                node.core.as_mut().unwrap().ids_read(self.now, &topic, Vec::new(), Vec::new());
+            }
+            Output::NodeMissing { node: missing, .. } => node.homes.warnings.push(missing),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn role(&self, index: usize) -> HomeRole {
+        self.nodes[index].homes.role
+    }
+
+    pub(crate) fn warnings(&self, index: usize) -> &[NodeId] {
+        &self.nodes[index].homes.warnings
+    }
+
+    /// Sets how many bytes a node reports as not exported, from its next role on.
+    pub(crate) fn set_stuck_bytes(&mut self, index: usize, bytes: u64) {
+        self.nodes[index].homes.stuck_bytes = bytes;
+    }
+
+    /// The first step of a stop. Gossip says nothing of it.
+    pub(crate) fn leave_homes(&mut self, index: usize) {
+        self.nodes[index].core.as_mut().unwrap().leave_homes(self.now);
+        self.work();
+    }
+
+    /// Stops a node as a signal would.
+    pub(crate) fn stop(&mut self, index: usize) {
+        self.leave_homes(index);
+        let deadline = self.now + HOME_MOVE_MAX;
+        while !self.core(index).has_left_homes() && self.now < deadline {
+            self.run(STEP);
+        }
+        self.tell(index, Input::Leaving(Leaving::Stops));
+        self.work();
+        self.kill(index);
+    }
+
+    /// Tells a node that it has stood still.
+    pub(crate) fn stall(&mut self, index: usize) {
+        self.tell(index, Input::Stalled(1));
+        self.work();
+    }
+
+    /// Returns the frames that a node sends during `work`. They do not arrive.
+    pub(crate) fn hold_frames(
+        &mut self,
+        index: usize,
+        work: impl FnOnce(&mut Self),
+    ) -> Vec<Output> {
+        self.nodes[index].homes.held = Some(Vec::new());
+        work(self);
+        self.nodes[index].homes.held.take().unwrap_or_default()
+    }
+
+    /// Lets such frames arrive.
+    pub(crate) fn release_frames(&mut self, index: usize, frames: Vec<Output>) {
+        for frame in frames {
+            self.carry_out(index, frame);
+        }
+        self.work();
+    }
+
+    /// Lets a node lose another one, which still runs and is a member for all others.
+    pub(crate) fn lose_sight_of(&mut self, index: usize, lost: usize) {
+        let lost_id = NodeId(lost as u64);
+        self.tell(lost, Input::StreamLost(NodeId(index as u64)));
+        self.tell(index, Input::StreamLost(lost_id));
+        let members = self.core(index).members.iter().flat_map(|all| all.values().copied());
+        let members = members.filter(|member| member.node != lost_id).collect();
+        self.tell(index, Input::Members(members));
+        self.work();
+    }
+
+    /// The nodes that could get a new replica from this one.
+    pub(crate) fn available_nodes(&self, index: usize) -> Vec<NodeId> {
+        self.core(index).available_nodes(self.now)
+    }
+}

@@ -1,0 +1,134 @@
+//! Cases in which a home moves, or waits for a node. The simulator checks the messages.
+
+use std::time::Duration;
+
+use grapevine_gossip::NodeId;
+use grapevine_gossip::mutant::{IS_AVAILABLE, Mutant, plant};
+
+use super::disk_tests::nodes::Nodes;
+use crate::{Config, HomeRole};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Nodes that all follow node 0.
+fn with_home(count: usize) -> Nodes {
+    let mut nodes = Nodes::new(count, Config::default());
+    nodes.set_home_policy(&[0]);
+    nodes.set_home_policy(&Vec::from_iter(1..count));
+    assert_eq!(nodes.role(0), HomeRole::Serves);
+    nodes
+}
+
+#[test]
+fn a_home_that_stops_moves_and_stays_there() {
+    let mut nodes = with_home(2);
+    nodes.stop(0);
+    assert_eq!(nodes.role(1), HomeRole::Serves);
+    nodes.start(0);
+    nodes.run(SECOND);
+    assert_eq!([nodes.role(0), nodes.role(1)], [HomeRole::Follows(NodeId(1)), HomeRole::Serves]);
+    assert_eq!(nodes.warnings(1), []);
+}
+
+#[test]
+fn a_home_that_stops_before_it_has_handed_over_is_awaited_as_after_a_crash() {
+    let mut nodes = with_home(2);
+    nodes.set_stuck_bytes(0, 100);
+    nodes.stop(0);
+    nodes.run(2 * SECOND);
+    assert_eq!(nodes.role(1), HomeRole::Gathers);
+    nodes.set_stuck_bytes(0, 0);
+    nodes.start(0);
+    nodes.run(SECOND);
+    assert_eq!(nodes.role(1), HomeRole::Serves);
+    assert_eq!(nodes.warnings(1), []);
+}
+
+#[test]
+fn a_new_home_goes_on_without_the_last_one_in_the_end_and_says_so() {
+    let mut nodes = with_home(2);
+    nodes.set_stuck_bytes(0, 100);
+    nodes.stop(0);
+    nodes.run(Config::default().takeover_after + SECOND);
+    assert_eq!(nodes.role(1), HomeRole::Serves);
+    assert_eq!(nodes.warnings(1), [NodeId(0)]);
+}
+
+#[test]
+fn a_node_that_has_left_during_a_restart_of_the_next_home_is_not_awaited() {
+    let mut nodes = with_home(3);
+    nodes.kill(1);
+    nodes.stop(2);
+    nodes.start(1);
+    nodes.run(SECOND);
+    nodes.stop(0);
+    assert_eq!(nodes.role(1), HomeRole::Serves);
+    assert_eq!(nodes.warnings(1), []);
+}
+
+#[test]
+fn a_home_that_has_stood_still_alone_gives_the_others_time_to_be_found() {
+    let mut nodes = with_home(2);
+    nodes.kill(1);
+    nodes.stall(0);
+    assert_eq!(nodes.role(0), HomeRole::Gathers);
+    nodes.run(3 * SECOND);
+    assert_eq!(nodes.role(0), HomeRole::Serves);
+}
+
+#[test]
+fn the_only_node_of_a_cluster_goes_on_at_once_after_a_stall() {
+    let mut nodes = with_home(1);
+    nodes.stall(0);
+    assert_eq!(nodes.role(0), HomeRole::Serves);
+}
+
+#[test]
+fn a_node_that_is_about_to_stop_gets_no_new_replica_although_gossip_still_offers_it() {
+    let mut nodes = with_home(3);
+    nodes.leave_homes(2);
+    assert_eq!(nodes.available_nodes(0), [NodeId(1)]);
+}
+
+#[test]
+fn a_home_that_gets_the_same_records_from_two_replicas_waits_for_no_round() {
+    let mut nodes = Nodes::new(3, Config::default());
+    nodes.kill(2);
+    nodes.publish(10, 10);
+    nodes.start(2);
+    nodes.set_home_policy(&[2]);
+    nodes.set_home_policy(&[0, 1]);
+    assert_eq!(nodes.role(2), HomeRole::Serves);
+    assert_eq!(nodes.consume(), Vec::from_iter(0..10));
+}
+
+/// Checks that a case ends with a home that waits, and that it does not with the bug.
+fn assert_home_waits(case: fn() -> Nodes, bug: Mutant) {
+    assert_eq!(case().role(0), HomeRole::Gathers);
+    if IS_AVAILABLE {
+        assert_eq!(plant(Some(bug), case).role(0), HomeRole::Serves, "{bug} is not found");
+    }
+}
+
+#[test]
+fn an_answer_from_before_a_stall_does_not_count_but_for_a_planted_bug() {
+    let case = || {
+        let mut nodes = with_home(2);
+        let old_answer = nodes.hold_frames(1, |nodes| nodes.stall(0));
+        nodes.hold_frames(1, |nodes| nodes.stall(0));
+        nodes.release_frames(1, old_answer);
+        nodes
+    };
+    assert_home_waits(case, Mutant::CountsOldAnswer);
+}
+
+#[test]
+fn a_home_waits_for_a_node_that_only_another_one_knows_but_for_a_planted_bug() {
+    let case = || {
+        let mut nodes = with_home(3);
+        nodes.lose_sight_of(0, 2);
+        nodes.stall(0);
+        nodes
+    };
+    assert_home_waits(case, Mutant::AwaitsOnlyOwnMembers);
+}
