@@ -23,6 +23,8 @@ fn the_sums_have_all_nodes_also_one_that_drains_and_no_clients() {
         node.post_ok("/mpub?topic=t", b"a\nb");
     }
     let _client = cluster.nodes[1].consumer("t", "c", 0);
+    // A drain moves all other topics to the nodes that stay.
+    cluster.nodes[2].post_ok("/pub?topic=unmoved%23ephemeral", b"x");
     cluster.nodes[2].post_ok("/drain", b"");
     cluster.nodes[0].post_ok("/pub?topic=other", b"x");
     let is_unlisted = || cluster.nodes[0].get("/nodes").json()["producers"][2].is_null();
@@ -35,7 +37,11 @@ fn the_sums_have_all_nodes_also_one_that_drains_and_no_clients() {
         assert_eq!(all["topics"][0]["topic_name"], "other");
         let channel = &all["topics"][1]["channels"][0];
         assert_eq!((&channel["client_count"], &channel["clients"]), (&json!(1), &json!([])));
-        assert!(get(&address, "/stats?topic=t").unwrap().text().contains("depth: 6 "));
+        assert_eq!(all["topics"][2]["topic_name"], "unmoved#ephemeral");
+        // While the backlog moves, the two nodes may both count it.
+        eventually(SOON, "the sum as text", || {
+            get(&address, "/stats?topic=t").unwrap().text().contains("depth: 6 ")
+        });
         let unknown = get(&address, "/stats?format=json&topic=a%26b").unwrap();
         assert_eq!((unknown.status, &unknown.json()["topics"]), (200, &json!([])));
     }

@@ -90,6 +90,9 @@ fn the_operator_is_told_of_a_node_out_of_reach_and_of_its_late_messages() {
     assert!(homed.node(1).log().contains(WARNING));
     assert_says(homed.node(1), "status", 1, "t: its home has gone on without");
 
+    // It may have been killed before it has saved the address of the other node.
+    let seed = homed.node(1).gossip();
+    homed.cluster.nodes[0].set_seeds(vec![seed]);
     homed.cluster.nodes[0].launch();
     let mut consumer = homed.node(0).consumer("t", "c", 1);
     // What was finished just before the crash may come again.

@@ -135,7 +135,10 @@ fn a_batch_whose_home_is_killed_is_unclear_and_is_not_sent_again() {
     client.expect_fatal(UNCLEAR);
     homed.node(1).post_ok("/pub?topic=t", b"after");
     let mut consumer = homed.node(1).consumer("t", "c", 10);
-    assert_eq!([consumer.take(), consumer.take()], ["before", "after"]);
+    // What was finished just before the crash may come again.
+    let bodies = std::iter::repeat_with(|| consumer.take());
+    let new = bodies.filter(|body| !body.starts_with("replicated"));
+    assert_eq!(Vec::from_iter(new.take(2)), ["before", "after"]);
 }
 
 #[test]
