@@ -23,6 +23,9 @@ const READ_BYTES_MIN: usize = 2 * 1024;
 /// Maximum size of a read. The size doubles each time a read fills the buffer.
 const READ_BYTES_MAX: usize = 128 * 1024;
 
+/// Maximum size of a read while publishes are forwarded: about what one request to a home holds.
+const FORWARDED_READ_BYTES_MAX: usize = 768 * 1024;
+
 /// Maximum time for closing a stream with TLS or compression.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -252,7 +255,7 @@ impl Connection {
     }
 
     fn reserve_input(&mut self) {
-        if self.input.is_empty() && self.input.capacity() > READ_BYTES_MAX {
+        if self.input.is_empty() && self.input.capacity() > READ_BYTES_MAX.max(self.read_bytes) {
             self.input = BytesMut::new();
         }
         let wanted = self.session.bytes_wanted().saturating_sub(self.input.len());
@@ -266,7 +269,9 @@ impl Connection {
         }
         self.has_input = true;
         if self.input.len() == self.input.capacity() {
-            self.read_bytes = (self.read_bytes * 2).min(READ_BYTES_MAX);
+            let is_forwarding = self.session.is_forwarding();
+            let max = if is_forwarding { FORWARDED_READ_BYTES_MAX } else { READ_BYTES_MAX };
+            self.read_bytes = (self.read_bytes * 2).min(max);
         } else if count < READ_BYTES_MIN / 2 && self.read_bytes > READ_BYTES_MIN {
             self.read_bytes /= 2;
         }

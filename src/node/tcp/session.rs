@@ -235,7 +235,7 @@ impl Session {
         let mut consumed = 0;
         let mut commands = 0;
         let progress = loop {
-            if commands == COMMANDS_PER_TURN_MAX {
+            if commands >= COMMANDS_PER_TURN_MAX && !self.may_extend_turn(commands) {
                 break Progress::MayContinue;
             }
             self.command_at = consumed;

@@ -13,6 +13,9 @@ use super::publish::{Commands, PendingPublish};
 use crate::node::topic::Topic;
 use crate::node::{StoreError, forward};
 
+/// Maximum number of commands in a turn whose publishes are forwarded.
+const FORWARDED_COMMANDS_MAX: usize = 8_192;
+
 /// Complete batches that wait to be forwarded with the next one, and the commands of each.
 #[derive(Default)]
 pub(super) struct EarlierBatches {
@@ -41,6 +44,17 @@ impl EarlierBatches {
 }
 
 impl Session {
+    /// Whether the last publish went to another node. Each turn then costs a round trip, so the
+    /// connection reads more at once.
+    pub(crate) fn is_forwarding(&self) -> bool {
+        self.recent.as_ref().is_some_and(|topic| !topic.stores_here())
+    }
+
+    /// Whether a turn that has run so many commands goes on, to fill the request to the home.
+    pub(super) fn may_extend_turn(&self, commands: usize) -> bool {
+        commands < FORWARDED_COMMANDS_MAX && self.may_forward_more()
+    }
+
     /// Stores the pending batches at their home, and acknowledges their commands.
     pub(super) async fn forward(&mut self, pending: PendingPublish) -> Result<(), ClientError> {
         let PendingPublish { topic, commands: last, mut earlier, .. } = pending;
