@@ -16,7 +16,7 @@ use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use super::gateway::Gateway;
+use super::gateway::{Gateway, tunnel};
 use super::http::gateway::GatewayBackend;
 use super::listener::{self, Listener, Port};
 use super::listeners::Listeners;
@@ -315,6 +315,7 @@ fn serve(
         let port = Port { to_homes, ..Port::of_node(&node.registry, Arc::clone(&session)) };
         tasks.spawn(listener::serve(listener, port, Arc::clone(handles), stopped.clone()));
     }
+    tasks.spawn(tunnel::accept(Arc::clone(&node.gateway), stopped.clone()));
     let gateway = Arc::clone(&node.gateway);
     let auth = node.http_auth.clone();
     let backend = GatewayBackend { gateway, node: Some(Arc::clone(node)), auth };

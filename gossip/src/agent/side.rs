@@ -1,7 +1,7 @@
-//! Streams at the gossip address for replication, policies, backlogs or forwarding, not gossip.
+//! Streams at the gossip address for replication, policies, backlogs, forwarding or legs.
 //!
 //! ```text
-//! opener    "gvcp", "plcy", "bklg" or "frwd" | greeting | frame, ...
+//! opener    "gvcp", "plcy", "bklg", "frwd" or "legs" | greeting | frame, ...
 //! acceptor  greeting | frame, ...
 //! ```
 //! Gossip's streams begin with the length of a frame, so their first byte is 0. The greeting is
@@ -40,6 +40,9 @@ pub const BACKLOG: [u8; 4] = *b"bklg";
 /// First bytes of a stream that forwards publishes to the homes of their topics.
 pub const FORWARDING: [u8; 4] = *b"frwd";
 
+/// First bytes of a stream that carries one consumer's connection to the home of its topic.
+pub const LEG: [u8; 4] = *b"legs";
+
 /// Largest frame, with its envelope.
 pub const FRAME_BYTES_MAX: usize = message::FRAME_BYTES_MAX;
 
@@ -47,7 +50,7 @@ pub const FRAME_BYTES_MAX: usize = message::FRAME_BYTES_MAX;
 const FIRST_BYTE_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum number of accepted streams in the queue. Further ones are closed.
-const WAITING_MAX: usize = 64;
+const WAITING_MAX: usize = 1_024;
 
 /// Maximum bytes of a greeting.
 const GREETING_BYTES_MAX: usize = 256;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::request::Reply;
 use super::stream::{GREET_MAX, MESSAGES_TOGETHER_MAX, Message, QUIET_MAX, Reader, Stream, Writer};
@@ -37,7 +37,6 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct Links {
     by_node: Mutex<BTreeMap<NodeId, Link>>,
-    must_warn_of_clear_text: AtomicBool,
 }
 
 struct Link {
@@ -65,10 +64,6 @@ impl Call {
 }
 
 impl Links {
-    pub(super) fn warn_of_clear_text(&self) {
-        self.must_warn_of_clear_text.store(true, Ordering::Relaxed);
-    }
-
     /// Whether the stream to `node` gets requests; `None` if there is none.
     fn is_usable(&self, node: NodeId) -> Option<bool> {
         let mut by_node = self.by_node.lock();
@@ -151,12 +146,7 @@ impl Peers for Nodes<'_> {
 /// Keeps a stream to `node` open, while that node lives and requests ask for it.
 async fn run_link(registry: Arc<Registry>, node: NodeId, mut calls: mpsc::UnboundedReceiver<Call>) {
     let links = &registry.forwarder.links;
-    if links.must_warn_of_clear_text.swap(false, Ordering::Relaxed) {
-        warn!(
-            "messages travel to the home of their topic unencrypted, although clients use TLS or \
-            secrets; set -gossip-key-file"
-        );
-    }
+    registry.forwarder.note_use();
     while let Some(address) = Nodes::new(&registry).address(node).filter(|_| !links.is_idle(node)) {
         if let Err(error) = converse(&registry, node, address, &mut calls).await {
             debug!(%node, %address, %error, "a stream for forwarding has failed");

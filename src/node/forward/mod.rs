@@ -29,6 +29,10 @@ mod receive;
 mod request;
 mod stream;
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tracing::warn;
+
 use self::budgets::Budgets;
 use self::links::Links;
 
@@ -43,11 +47,16 @@ const TOPIC_BYTES_MAX: u32 = 4 << 20;
 pub(crate) struct Forwarder {
     links: Links,
     budgets: Budgets,
+    must_warn_of_clear_text: AtomicBool,
 }
 
 impl Default for Forwarder {
     fn default() -> Self {
-        Self { links: Links::default(), budgets: Budgets::new(TOPIC_BYTES_MAX) }
+        Self {
+            links: Links::default(),
+            budgets: Budgets::new(TOPIC_BYTES_MAX),
+            must_warn_of_clear_text: AtomicBool::new(false),
+        }
     }
 }
 
@@ -55,6 +64,16 @@ impl Forwarder {
     /// Notes that clients use TLS or secrets, while the streams between nodes are not encrypted.
     /// The first stream then logs a warning.
     pub(crate) fn warn_of_clear_text(&self) {
-        self.links.warn_of_clear_text();
+        self.must_warn_of_clear_text.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes that a stream to a home is opened, for publishes or for a consumer.
+    pub(crate) fn note_use(&self) {
+        if self.must_warn_of_clear_text.swap(false, Ordering::Relaxed) {
+            warn!(
+                "messages travel to and from the home of their topic unencrypted, although \
+                clients use TLS or secrets; set -gossip-key-file"
+            );
+        }
     }
 }

@@ -21,7 +21,7 @@
 //!
 //! Every node has a [`Gateway`], with or without its ports. `grapevine gateway` has one and no
 //! topics. If a topic has a home, a node lists only that. A consumer at the node's own port then
-//! gets a leg too (`tcp/session/home.rs`).
+//! gets a leg too (`tcp/session/home.rs`), through a tunnel to the gossip port.
 
 pub(super) mod answer_times;
 mod deliveries;
@@ -35,8 +35,10 @@ pub(super) mod program;
 mod reachability;
 pub(super) mod receipt;
 pub(super) mod relay;
+pub(super) mod tunnel;
 mod turns;
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -278,18 +280,43 @@ impl Gateway {
         Dialer::on_behalf(options, wants_tls.then(|| Arc::clone(&self.tls)), of)
     }
 
-    /// Connects to another node. The socket counts as a client's, so that the topics' files keep
-    /// their handles.
+    /// Connects to the TCP port of another node.
     async fn connect(&self, dialer: &Dialer, node: &str) -> Result<Connected, ClientError> {
+        self.connect_by(node, dialer.connect(&Arc::from(node))).await
+    }
+
+    /// Connects to the home that has the TCP address `node`, through its gossip port.
+    async fn connect_home(&self, dialer: &Dialer, node: &str) -> Result<Connected, ClientError> {
         let address = Arc::from(node);
+        let opening = async {
+            let registry = self.registry().ok_or(io::ErrorKind::NotFound)?;
+            let home = directory::member_at(registry, node).ok_or(io::ErrorKind::NotFound)?;
+            registry.forwarder.note_use();
+            tunnel::open(registry.cluster().handle(), home.node, home.address).await
+        };
+        let connecting = async {
+            match opening.await {
+                Ok(pipe) => dialer.connect_over(&address, Box::new(pipe)).await,
+                Err(error) => Err(ClientError::Io { address: node.into(), source: error.into() }),
+            }
+        };
+        self.connect_by(node, connecting).await
+    }
+
+    /// The socket counts as a client's, so that the topics' files keep their handles.
+    async fn connect_by(
+        &self,
+        node: &str,
+        connecting: impl Future<Output = Result<(Wire, Terms), ClientError>>,
+    ) -> Result<Connected, ClientError> {
         let connecting = async {
             let handle = self.handles.quota(Caller::Client, usize::MAX).acquire().await;
-            let (wire, terms) = dialer.connect(&address).await?;
+            let (wire, terms) = connecting.await?;
             Ok(Connected { wire, terms, _handle: Some(handle) })
         };
         let connected =
             tokio::time::timeout(ANSWER_TIME_MAX, connecting).await.unwrap_or_else(|_| {
-                let source = Arc::new(std::io::ErrorKind::TimedOut.into());
+                let source = Arc::new(io::ErrorKind::TimedOut.into());
                 Err(ClientError::Io { address: node.into(), source })
             });
         match &connected {

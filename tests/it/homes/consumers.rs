@@ -7,7 +7,10 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{GatewayPorts, Homed, SOON};
-use crate::support::{Frame, Nsqd, RawClient, command_of, eventually, post, request};
+use crate::support::{
+    Certificates, Frame, Nsqd, RawClient, command_of, eventually, free_port, post, request,
+    set_policy,
+};
 
 const MOMENT: Duration = Duration::from_millis(200);
 
@@ -98,6 +101,26 @@ fn a_leg_follows_the_home_that_replaces_a_dead_one() {
 }
 
 #[test]
+fn a_leg_needs_neither_the_tcp_port_of_the_home_nor_its_certificate() {
+    let certificates = Certificates::new();
+    let cert = certificates.flag("tls-cert", "server.pem");
+    let key = certificates.flag("tls-key", "server.key");
+    let closed_port = format!("-broadcast-tcp-port={}", free_port());
+    let flags = [&*cert, &key, "-https-address=127.0.0.1:0", "-tls-required=tcp-https"];
+    let home = Nsqd::start(&[&flags[..], &[&closed_port]].concat());
+    set_policy(&home, super::RULES);
+    home.create_channel("t", "c");
+    // Larger than an envelope, so that it travels in pieces.
+    let body = "0123456789".repeat(50_000);
+    publish(&home, &body);
+    let other = Nsqd::start(&[&format!("-gossip-seed-address={}", home.gossip())]);
+    let mut consumer = other.consumer("t", "c", 1);
+    assert!(consumer.take() == body);
+    home.wait_for_stat("t", "c", "in_flight_count", 0);
+    assert_eq!(home.channel_stats("t", "c")["depth"], 0);
+}
+
+#[test]
 fn a_deletion_or_a_refusal_reaches_a_consumer_at_another_node() {
     let homed = Homed::with(2, &["-max-channel-consumers=1"]);
     let mut consumer = homed.node(1).consumer("t", "c", 1);
@@ -112,7 +135,7 @@ fn a_deletion_or_a_refusal_reaches_a_consumer_at_another_node() {
 #[test]
 fn a_consumer_goes_back_to_its_own_node_when_the_topic_needs_no_home() {
     let home = Nsqd::start(&[]);
-    crate::support::set_policy(&home, super::RULES);
+    set_policy(&home, super::RULES);
     home.create_channel("t", "c");
     publish(&home, "at the home");
     let other = Nsqd::start(&[&format!("-gossip-seed-address={}", home.gossip())]);
@@ -165,7 +188,8 @@ fn takes_and_their_answers_work_at_any_port() {
     for (number, address) in addresses.iter().enumerate() {
         let taken = post(address, "/message/take?topic=t&channel=c&count=9&wait=10s", b"");
         let messages = taken.expect("an answer").json()["messages"].clone();
-        assert!(messages[0]["body"] == number.to_string() && messages[1] == Value::Null);
+        assert_eq!(messages[0]["body"], number.to_string());
+        assert_eq!(messages[1], Value::Null);
         let receipt = messages[0]["receipt"].as_str().expect("a receipt").as_bytes();
         let answer = post(&addresses[(number + 1) % 3], "/message/finish", receipt);
         assert_eq!(answer.expect("an answer").status, 200);

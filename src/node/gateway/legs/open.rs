@@ -45,12 +45,14 @@ impl Legs {
                 let topic = self.topic.clone();
                 let channel = self.channel.clone();
                 let client = Arc::clone(&self.client);
+                let reach = self.reach;
                 self.opening += 1;
                 self.events.spawn(async move {
                     let subscribed = async {
-                        let mut to = match node == OWN {
-                            true => gateway.connect_own(&dialer, &client).await?,
-                            false => gateway.connect(&dialer, &node).await?,
+                        let mut to = match reach {
+                            _ if node == OWN => gateway.connect_own(&dialer, &client).await?,
+                            Reach::Cluster => gateway.connect(&dialer, &node).await?,
+                            Reach::Home => gateway.connect_home(&dialer, &node).await?,
                         };
                         let at = to.wire.commands().len();
                         request::sub(to.wire.commands(), &topic, &channel);

@@ -1,0 +1,152 @@
+//! Carries a consumer's leg to the gossip port of its topic's home.
+//!
+//! ```text
+//! Legs -- pipe -- carry ~~ length u32 | envelope, ... ~~ carry -- pipe -- Session at the home
+//! ```
+//! A topic gets its home without any setting of the network. So this leg must work wherever gossip
+//! does, also if the nodes cannot reach each other's TCP ports or do not trust each other's
+//! certificates. The client's node has checked its permissions, as for a forwarded publish.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_gossip::side::{self, Inbound, Outbound, Side};
+use grapevine_gossip::{Handle, NodeId};
+use grapevine_net::{sockets, task};
+use tokio::io::{
+    AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, DuplexStream,
+};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::debug;
+
+use super::{ANSWER_TIME_MAX, Gateway, PIPE_BYTES};
+use crate::node::listener::{self, Port};
+use crate::node::tcp::transport::Transport;
+use crate::node::upkeep::handles::Caller;
+
+/// Most bytes in one envelope. It leaves space for the envelope itself.
+const PIECE_BYTES_MAX: usize = side::FRAME_BYTES_MAX - 1_024;
+
+/// The first size of a read, so that idle consumers need little memory.
+const PIECE_BYTES_MIN: usize = 1_024;
+
+/// How long one direction may go on after the other has ended, to deliver the last answers.
+const LINGER_MAX: Duration = Duration::from_secs(5);
+
+/// Opens a tunnel to `home`, which gossips at `address`. The caller limits the time.
+pub(super) async fn open(
+    gossip: &Handle,
+    home: NodeId,
+    address: SocketAddr,
+) -> io::Result<DuplexStream> {
+    let mut socket = TcpStream::connect(address).await?;
+    let side = gossip.greet(&mut socket, side::LEG, gossip.process(), true).await?;
+    if side.node != home {
+        return Err(io::Error::other("another node has the address"));
+    }
+    let (near, far) = tokio::io::duplex(PIPE_BYTES);
+    task::spawn(carry(socket, side, far));
+    Ok(near)
+}
+
+/// Accepts the tunnels of other nodes until `stop`. Their consumers are served until they leave.
+pub(crate) async fn accept(gateway: Arc<Gateway>, mut stop: watch::Receiver<bool>) {
+    let (Some(port), Some(registry)) = (&gateway.own, gateway.registry()) else { return };
+    let gossip = registry.cluster().handle();
+    let mut sockets = gossip.take_streams(side::LEG);
+    let quota = gateway.handles.quota(Caller::Client, usize::MAX);
+    loop {
+        let next = async { Some((sockets.recv().await?, quota.acquire().await)) };
+        let (socket, handle) = tokio::select! {
+            Some(next) = next => next,
+            _ = stop.wait_for(|stop| *stop) => return,
+        };
+        let served = serve(gossip.clone(), socket, port.clone(), stop.clone());
+        task::spawn(async move {
+            if let Err(error) = served.await {
+                debug!(%error, "cannot accept the leg of a consumer at another node");
+            }
+            drop(handle);
+        });
+    }
+}
+
+async fn serve(
+    gossip: Handle,
+    mut socket: TcpStream,
+    port: Port,
+    stop: watch::Receiver<bool>,
+) -> io::Result<()> {
+    let remote = sockets::canonical(socket.peer_addr()?).to_string();
+    let greeting = gossip.greet(&mut socket, side::LEG, gossip.process(), false);
+    let side = timeout(ANSWER_TIME_MAX, greeting).await??;
+    let (near, far) = tokio::io::duplex(PIPE_BYTES);
+    task::spawn(listener::welcome(Transport::Pipe(near), remote, port, stop));
+    carry(socket, side, far).await;
+    Ok(())
+}
+
+/// Passes bytes between the socket and the pipe, until one of them ends.
+async fn carry(mut socket: TcpStream, side: Side, pipe: DuplexStream) {
+    let (from_socket, to_socket) = socket.split();
+    let (from_pipe, to_pipe) = tokio::io::split(pipe);
+    let mut sending = pin!(send(from_pipe, side.outbound, to_socket));
+    let mut receiving = pin!(receive(from_socket, side.inbound, to_pipe));
+    tokio::select! {
+        () = &mut sending => drop(timeout(LINGER_MAX, receiving).await),
+        () = &mut receiving => drop(timeout(LINGER_MAX, sending).await),
+    }
+}
+
+async fn send(
+    mut pipe: impl AsyncRead + Unpin,
+    mut outbound: Outbound,
+    mut socket: impl AsyncWrite + Unpin,
+) {
+    let mut piece = vec![0; PIECE_BYTES_MIN];
+    while let Ok(length @ 1..) = pipe.read(&mut piece).await {
+        let envelope = outbound.wrap(&piece[..length]);
+        let frame = [&(envelope.len() as u32).to_be_bytes()[..], &envelope].concat();
+        if socket.write_all(&frame).await.is_err() {
+            return;
+        }
+        if length == piece.len() {
+            piece.resize((4 * length).min(PIECE_BYTES_MAX), 0);
+        }
+    }
+    // The socket may be closed already.
+    let _ = socket.shutdown().await;
+}
+
+async fn receive(
+    socket: impl AsyncRead + Unpin,
+    mut inbound: Inbound,
+    mut pipe: impl AsyncWrite + Unpin,
+) {
+    let mut socket = BufReader::with_capacity(PIECE_BYTES_MIN, socket);
+    while let Ok(piece) = next_piece(&mut socket, &mut inbound).await {
+        if pipe.write_all(&piece).await.is_err() {
+            return;
+        }
+    }
+    // A pipe cannot fail to shut down.
+    let _ = pipe.shutdown().await;
+}
+
+async fn next_piece(
+    socket: &mut (impl AsyncRead + Unpin),
+    inbound: &mut Inbound,
+) -> io::Result<Vec<u8>> {
+    let length = socket.read_u32().await? as usize;
+    if length > side::FRAME_BYTES_MAX {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut envelope = vec![0; length];
+    socket.read_exact(&mut envelope).await?;
+    inbound.open(&envelope)
+}
