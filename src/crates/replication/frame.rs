@@ -96,6 +96,8 @@ pub(crate) enum Payload<'a> {
     Leaving(bool),
     /// The sender stops, and has handed all that it had to the homes.
     HasLeft,
+    /// The nodes that have told the sender so, and have not come back.
+    LeftNodes(Vec<NodeId>),
 }
 
 /// The content of a [`Payload::Home`].
@@ -106,7 +108,8 @@ pub(crate) struct HomeStatus {
     pub(crate) step: HomeStep,
     /// No message of the sender has a higher id; 0: not known yet.
     pub(crate) highest_id: u64,
-    /// The nodes that the sender takes for alive. Only replies, reports and answers have them.
+    /// In replies, reports and answers: the nodes that the sender takes for alive. In the other
+    /// frames of a home: the nodes that it waits for.
     pub(crate) members: Vec<NodeId>,
     /// The nodes without which a home has gone on.
     pub(crate) missing: Vec<NodeId>,

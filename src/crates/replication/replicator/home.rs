@@ -32,7 +32,7 @@ mod status;
 mod table;
 mod wait;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_gossip::{NodeId, mutant};
@@ -69,6 +69,9 @@ struct Home {
     is_replicated: bool,
     /// The nodes without which a home has gone on. The next home inherits them.
     missing: BTreeMap<NodeId, Missing>,
+    /// The earlier homes that are not known to have handed over. A new home waits for them, even if
+    /// they are no members any more.
+    earlier_homes: BTreeSet<NodeId>,
     /// Whether a home has confirmed an answer of this process. Its `missing` then replaces what the
     /// last process knew of the members.
     has_followed: bool,
@@ -129,6 +132,7 @@ impl Home {
             has_topic: false,
             is_replicated: false,
             missing: BTreeMap::new(),
+            earlier_homes: BTreeSet::new(),
             has_followed: false,
             highest_id: 0,
             announced: None,
@@ -283,7 +287,9 @@ impl Replicator {
         self.clear_targets(topic);
         self.homes.note_change(topic);
         let Some(home) = self.homes.get_mut(topic) else { return };
-        let last = home.claim.replace(claim);
+        let last = home.claim.replace(claim).map(|last| last.primary);
+        home.earlier_homes.extend(last.filter(|node| *node != self.me));
+        home.earlier_homes.remove(&claim.primary);
         if claim.primary != self.me {
             home.stance = Stance::Following(Follower::new(now));
             // The claim may be newer than what this node knows of the other one's absence.
@@ -291,9 +297,6 @@ impl Replicator {
             self.tell_all(now, topic, HomeStep::Tells);
         } else if claim.epoch == self.epoch {
             self.begin_leading(now, topic);
-            if let Some(last) = last.filter(|last| last.primary != self.me) {
-                self.await_last_home(now, topic, last.primary);
-            }
         } else if !matches!(home.stance, Stance::Asking(_)) {
             // An earlier process of this node was the home.
             home.stance = Stance::Asking(None);

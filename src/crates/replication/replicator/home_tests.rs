@@ -102,6 +102,124 @@ fn a_home_that_gets_the_same_records_from_two_replicas_waits_for_no_round() {
     assert_eq!(nodes.consume(), Vec::from_iter(0..10));
 }
 
+#[test]
+fn a_home_that_starts_again_does_not_wait_for_a_node_that_has_left_meanwhile() {
+    let mut nodes = with_home(3);
+    nodes.kill(0);
+    nodes.stop(2);
+    nodes.start(0);
+    nodes.run(SECOND);
+    assert_eq!(nodes.role(0), HomeRole::Serves);
+    assert_eq!(nodes.warnings(0), []);
+}
+
+#[test]
+fn a_home_that_starts_again_waits_for_a_node_that_has_crashed_meanwhile() {
+    let mut nodes = with_home(3);
+    nodes.kill(0);
+    nodes.kill(2);
+    nodes.start(0);
+    nodes.run(SECOND);
+    assert_eq!(nodes.role(0), HomeRole::Unknown);
+}
+
+#[test]
+fn no_node_names_a_member_to_the_home_that_has_said_goodbye() {
+    let mut nodes = with_home(3);
+    nodes.lose_sight_of(0, 2);
+    nodes.begin_stop(2);
+    nodes.stall(0);
+    assert_eq!(nodes.role(0), HomeRole::Serves);
+}
+
+#[test]
+fn a_node_that_has_said_goodbye_is_not_missing_although_it_began_another_answer() {
+    let mut nodes = with_home(3);
+    nodes.begin_stop(2);
+    nodes.set_stuck_bytes(2, 100);
+    nodes.stop(0);
+    nodes.kill(2);
+    nodes.run(SECOND);
+    assert_eq!(nodes.role(1), HomeRole::Serves);
+    assert_eq!(nodes.warnings(1), []);
+}
+
+/// Node 0 has moved the home to one of two others, and has crashed. Then that one crashes too.
+/// Returns the warnings of the last node, and the node that it has replaced.
+fn warnings_after_two_homes(stuck_bytes: u64) -> (Vec<NodeId>, NodeId) {
+    let mut nodes = with_home(3);
+    nodes.set_stuck_bytes(0, stuck_bytes);
+    nodes.leave_homes(0);
+    nodes.kill(0);
+    let second = if nodes.role(1).is_home() { 1 } else { 2 };
+    nodes.kill(second);
+    nodes.run(2 * Config::default().takeover_after);
+    let last = 3 - second;
+    assert_eq!(nodes.role(last), HomeRole::Serves);
+    (nodes.warnings(last).to_vec(), NodeId(second as u64))
+}
+
+#[test]
+fn a_home_warns_of_an_earlier_one_that_has_not_handed_over_to_its_successor() {
+    let (warnings, second) = warnings_after_two_homes(100);
+    assert_eq!(warnings, [NodeId(0), second]);
+}
+
+#[test]
+fn a_home_does_not_warn_of_an_earlier_one_that_has_handed_over() {
+    let (warnings, second) = warnings_after_two_homes(0);
+    assert_eq!(warnings, [second]);
+}
+
+#[test]
+fn a_home_that_has_stood_still_gives_the_others_time_also_if_it_lists_one_that_has_left() {
+    let mut nodes = with_home(3);
+    nodes.kill(1);
+    nodes.begin_stop(2);
+    nodes.cut(0, 2);
+    nodes.stall(0);
+    assert_eq!(nodes.role(0), HomeRole::Gathers);
+}
+
+#[test]
+fn a_home_that_stops_before_it_has_streams_waits_for_them() {
+    let mut nodes = with_home(2);
+    nodes.kill(0);
+    nodes.start(0);
+    nodes.cut(0, 1);
+    nodes.leave_homes(0);
+    assert!(!nodes.core(0).has_left_homes());
+}
+
+#[test]
+fn a_restarted_writer_sends_all_records_of_a_chapter_that_the_home_has_begun_to_take_over() {
+    let mut nodes = Nodes::new(2, Config::default());
+    let chapter = nodes.write_chapter(10, 10, 1);
+    nodes.kill(0);
+    nodes.set_home_policy(&[1]);
+    nodes.start(0);
+    nodes.tell_of_term(0, &chapter, 1);
+    nodes.set_home_policy(&[0]);
+    assert_eq!(nodes.role(1), HomeRole::Serves);
+    assert_eq!(nodes.consume(), Vec::from_iter(0..10));
+}
+
+#[test]
+fn a_home_takes_a_chapter_over_whose_primary_falls_silent_after_its_answer_and_says_so() {
+    let mut nodes = Nodes::new(3, Config::default());
+    let (chapter, home) = nodes.publish(10, 10);
+    let silent = 3 - home;
+    nodes.kill(0);
+    nodes.tell_of_term(home, &chapter, silent);
+    // Without the policy, a node answers at once. Nothing else that it sends arrives.
+    nodes.drop_frames_about_chapters(silent);
+    nodes.set_home_policy(&[home]);
+    nodes.run(2 * Config::default().takeover_after);
+    assert_eq!(nodes.role(home), HomeRole::Serves);
+    assert_eq!(nodes.warnings(home), [NodeId(silent as u64)]);
+    assert_eq!(nodes.consume(), Vec::from_iter(0..10));
+}
+
 /// Checks that a case ends with a home that waits, and that it does not with the bug.
 fn assert_home_waits(case: fn() -> Nodes, bug: Mutant) {
     assert_eq!(case().role(0), HomeRole::Gathers);
@@ -131,4 +249,16 @@ fn a_home_waits_for_a_node_that_only_another_one_knows_but_for_a_planted_bug() {
         nodes
     };
     assert_home_waits(case, Mutant::AwaitsOnlyOwnMembers);
+}
+
+#[test]
+fn a_home_waits_for_the_consumers_of_another_node_but_for_a_planted_bug() {
+    let case = || {
+        let mut nodes = Nodes::new(2, Config::default());
+        nodes.set_home_policy(&[0]);
+        nodes.hold_messages(1);
+        nodes.set_home_policy(&[1]);
+        nodes
+    };
+    assert_home_waits(case, Mutant::AnswersWithInFlight);
 }

@@ -144,6 +144,7 @@ impl Replicator {
                 self.homes.mark_unsettled();
             }
             Payload::HasLeft => stream.has_left = true,
+            Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
             Payload::LastRecord { at, checksum } => {
                 self.compare(now, from, &chapter, Fingerprint { at: at.into(), checksum });
             }

@@ -208,8 +208,15 @@ impl Nodes {
     /// Node 0 writes a chapter with two replicas and ends it. Each message has its seq as its id.
     /// Returns the chapter, and the node with the other replica.
     pub(crate) fn publish(&mut self, count: u64, body_bytes: usize) -> (Chapter, usize) {
+        let chapter = self.write_chapter(count, body_bytes, 2);
+        let replica = (1..self.nodes.len()).find(|other| self.disk(*other, &chapter).is_some());
+        (chapter, replica.expect("another node has a replica"))
+    }
+
+    /// The same with any replication factor.
+    pub(crate) fn write_chapter(&mut self, count: u64, body_bytes: usize, factor: u8) -> Chapter {
         let topic = TopicName::new("t").unwrap();
-        let target = ReplicaTarget { factor: 2, min: 2 };
+        let target = ReplicaTarget { factor, min: factor };
         let core = self.nodes[0].core.as_mut().unwrap();
         let channels = BTreeSet::from([channel()]);
         let chapter = core.begin(self.now, &topic, &channels, false, target).unwrap();
@@ -222,8 +229,7 @@ impl Nodes {
         let end = log.end();
         self.tell(0, Input::Ended { chapter: &chapter, end });
         self.run(Duration::from_secs(1));
-        let replica = (1..self.nodes.len()).find(|other| self.disk(*other, &chapter).is_some());
-        (chapter, replica.expect("another node has a replica"))
+        chapter
     }
 
     /// Node 0 begins a chapter with two replicas, in a topic of its own.

@@ -35,6 +35,9 @@ pub(super) struct Follower {
     ids: IdsSent,
     /// Whether the home has confirmed the answer, on the present stream.
     is_confirmed: bool,
+    /// Whether the caller has last reported that all messages are in chapters. It reports nothing
+    /// while the home is gone.
+    is_exported: bool,
     /// Since when the home seems to be gone.
     gone_since: Option<Moment>,
 }
@@ -58,6 +61,7 @@ impl Follower {
             reported_at: None,
             ids: IdsSent::No,
             is_confirmed: false,
+            is_exported: false,
             gone_since: None,
         }
     }
@@ -82,8 +86,9 @@ impl Follower {
         self.is_confirmed
     }
 
-    pub(super) fn are_ids_saved(&self) -> bool {
-        self.ids == IdsSent::Confirmed
+    /// Whether this node has nothing for the home, except perhaps in chapters.
+    pub(super) fn has_only_chapters(&self) -> bool {
+        self.ids == IdsSent::Confirmed && self.is_exported
     }
 
     pub(super) const fn ids(&mut self) -> &mut IdsSent {
@@ -120,6 +125,10 @@ impl Replicator {
             }
             _ => {}
         }
+        // By now the home waits for all nodes that this one has named.
+        if follower.is_confirmed {
+            home.earlier_homes.retain(|node| status.members.contains(node));
+        }
     }
 
     pub(super) fn review_following(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
@@ -141,6 +150,7 @@ impl Replicator {
         }
         let bytes_left = self.bytes_for_home(topic, claim);
         let is_exported = progress.is_some_and(|progress| progress.unexported_bytes == 0);
+        self.follower_mut(topic)?.is_exported = is_exported;
         let is_done = is_quiet && is_exported && bytes_left.is_none();
         if is_done || mutant!(SendsDedupIdsFirst) {
             self.read_ids_for_home(topic);
@@ -209,10 +219,13 @@ impl Replicator {
         let is_written_there = chapter.writer == home
             && term == Term { number: 0, primary: home, epoch: chapter.epoch }
             && self.is_alive(home, chapter.epoch);
-        !is_written_there
-            && !replica.is_finished()
-            && !replica.is_stale
-            && !self.is_leftover(chapter, replica)
+        // A home takes the chapter of an earlier process over before it has all its records.
+        let is_outdated = if self.is_leftover(chapter, replica) {
+            term.primary != home
+        } else {
+            replica.is_stale
+        };
+        !is_written_there && !replica.is_finished() && !is_outdated
     }
 
     /// The bytes of this node's chapters that the home lacks. `None`: it has all, and this node is
@@ -282,7 +295,7 @@ impl Replicator {
 }
 
 /// Whether no consumer holds a message.
-fn is_quiet(progress: HomeProgress) -> bool {
+pub(super) fn is_quiet(progress: HomeProgress) -> bool {
     !progress.has_in_flight || mutant!(AnswersWithInFlight)
 }
 

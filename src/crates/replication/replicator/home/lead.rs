@@ -1,7 +1,7 @@
 //! The home's side: it waits for the answers of all nodes, takes their chapters over, and goes on
 //! without those that are out of reach.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{Moment, TopicName};
@@ -23,8 +23,6 @@ pub(super) struct Leader {
     wait: Wait,
     /// The last request to each node, and what the node has last reported to have left.
     requests: BTreeMap<NodeId, Request>,
-    /// The home that this one has replaced without its consent.
-    last_home: Option<NodeId>,
     /// Since when the answers are complete while chapters are not; `None` while answers lack.
     answered_at: Option<Moment>,
     /// A home that has stood still, and knows no other node, waits for gossip until then.
@@ -99,13 +97,14 @@ impl Replicator {
     /// Asks all nodes for their answer.
     pub(super) fn begin_leading(&mut self, now: Moment, topic: &TopicName) {
         self.clear_targets(topic);
-        let wait = Wait::new(now, self.nodes_to_await(now, topic), 0);
+        let mut awaited = self.nodes_to_await(now, topic);
         let Some(home) = self.homes.get_mut(topic) else { return };
+        awaited.extend(&home.earlier_homes);
+        let wait = Wait::new(now, awaited, 0);
         home.missing.remove(&self.me);
         home.stance = Stance::Leading(Box::new(Leader {
             wait,
             requests: BTreeMap::new(),
-            last_home: None,
             answered_at: None,
             waits_until: None,
             is_serving: false,
@@ -121,18 +120,9 @@ impl Replicator {
     /// made a claim. If no other node could tell of that, gossip gets time to find them.
     pub(super) fn lead_after_stall(&mut self, now: Moment, topic: &TopicName) {
         self.begin_leading(now, topic);
-        let has_lost_nodes = self.homes.has_absent_nodes();
-        if let Some(leader) = self.leader_mut(topic).filter(|it| it.wait.is_over()) {
-            leader.waits_until = has_lost_nodes.then_some(now + PATIENCE_MIN);
-        }
-    }
-
-    /// Waits for the home that this one replaces, even if it is no member any more.
-    pub(super) fn await_last_home(&mut self, now: Moment, topic: &TopicName, node: NodeId) {
-        let Some(leader) = self.leader_mut(topic) else { return };
-        leader.last_home = Some(node);
-        if !leader.wait.knows(node) {
-            leader.wait.resume(now, node, 0);
+        let is_alone = !self.homes.absences().is_empty() && self.nodes_in_reach().is_empty();
+        if let Some(leader) = self.leader_mut(topic) {
+            leader.waits_until = is_alone.then_some(now + PATIENCE_MIN);
         }
     }
 
@@ -199,10 +189,13 @@ impl Replicator {
         leader.wait.end(from);
         leader.requests.remove(&from);
         let missing = home.missing.remove(&from);
+        let was_home = home.earlier_homes.remove(&from);
         // The node may leave for good once it has the confirmation.
         self.outputs.push_back(Output::SaveIds(topic.clone()));
-        if let Some(Missing { late_messages, .. }) = missing {
+        if was_home || missing.is_some() {
             self.tell_all(now, topic, HomeStep::Tells);
+        }
+        if let Some(Missing { late_messages, .. }) = missing {
             let topic = topic.clone();
             self.outputs.push_back(Output::NodeReturned { topic, node: from, late_messages });
         }
@@ -210,11 +203,9 @@ impl Replicator {
     }
 
     pub(super) fn review_leading(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
-        for (node, awaited) in self.end_hopeless_waits(now, topic) {
-            let has_left = !self.knows_homes(node) && self.homes.absence(node, now).has_left();
-            let has_messages =
-                awaited.is_heard() || self.leader_mut(topic)?.last_home == Some(node);
-            let is_excused = has_left && !has_messages
+        for node in self.end_hopeless_waits(now, topic) {
+            self.homes.get_mut(topic)?.earlier_homes.remove(&node);
+            let is_excused = self.has_left(node)
                 || self.is_older_member(node)
                 || self.forgotten_nodes.contains(&node);
             if !is_excused {
@@ -238,12 +229,14 @@ impl Replicator {
         }
         if !leader.is_serving {
             let answered_at = *leader.answered_at.get_or_insert(now);
-            if !has_chapters && now.since(answered_at) < patience {
+            if !has_chapters
+                && (now.since(answered_at) < patience || self.give_up_on_primaries(now, topic))
+            {
                 let stores = self.homes.get(topic)?.role() == HomeRole::StoresOnly;
                 let role = if stores { HomeRole::StoresOnly } else { HomeRole::Gathers };
                 return Some(Review::waiting(role));
             }
-            leader.is_serving = true;
+            self.leader_mut(topic)?.is_serving = true;
             self.outputs.push_back(Output::SaveIds(topic.clone()));
         }
         let are_ids_replicated = self.replicate_ids(now, topic);
@@ -252,6 +245,28 @@ impl Replicator {
             duty: HomeDuty::None,
             is_settled: are_ids_replicated && has_chapters,
         }))
+    }
+
+    /// Goes on without the nodes that have become the primary of a chapter after their answer, and
+    /// do not hand it over. Returns whether there are any. Their chapters then get more time.
+    fn give_up_on_primaries(&mut self, now: Moment, topic: &TopicName) -> bool {
+        let withheld = self.chapters_of(topic).filter(|(chapter, replica)| {
+            replica.role == Role::Secondary
+                && is_pending(replica, now)
+                && !self.may_take_over_as_home(chapter, replica)
+        });
+        let primaries = BTreeSet::from_iter(withheld.map(|(_, it)| it.state.term.primary));
+        for &node in &primaries {
+            // Only an answer ends the warning.
+            self.request_answer(now, topic, node);
+            if let Some(leader) = self.leader_mut(topic) {
+                leader.wait.end(node);
+                leader.answered_at = Some(now);
+            }
+            self.note_missing(now, topic, node, true);
+        }
+        self.take_chapters_over(now, topic);
+        !primaries.is_empty()
     }
 
     /// Notes that the home stores, or also delivers, although a node has not answered.
@@ -269,13 +284,7 @@ impl Replicator {
     /// Takes the next step towards delivering each chapter of a topic. Returns whether all are
     /// delivered.
     fn take_chapters_over(&mut self, now: Moment, topic: &TopicName) -> bool {
-        let is_pending = |replica: &Replica| {
-            let is_delivered = replica.role == Role::Primary
-                && replica.next == replica.end
-                && (replica.is_delivering || replica.retry_delivery_at > now);
-            !is_delivered && !replica.is_finished() && !replica.is_stale
-        };
-        let pending = self.chapters_of(topic).filter(|(_, replica)| is_pending(replica));
+        let pending = self.chapters_of(topic).filter(|(_, replica)| is_pending(replica, now));
         for chapter in Vec::from_iter(pending.map(|(chapter, _)| chapter.clone())) {
             match self.replicas.get(&chapter).map(|replica| replica.role) {
                 Some(Role::Secondary) => self.take_over_or_ask(now, &chapter),
@@ -284,7 +293,7 @@ impl Replicator {
                 None => {}
             }
         }
-        !self.chapters_of(topic).any(|(_, replica)| is_pending(replica))
+        !self.chapters_of(topic).any(|(_, replica)| is_pending(replica, now))
     }
 
     /// Each frame may cause a review, so this must not ask sooner than a round would. The answer
@@ -326,4 +335,12 @@ impl Replicator {
             self.metrics.late_messages += count;
         }
     }
+}
+
+/// Whether a home has yet to begin the delivery of a chapter.
+fn is_pending(replica: &Replica, now: Moment) -> bool {
+    let is_delivered = replica.role == Role::Primary
+        && replica.next == replica.end
+        && (replica.is_delivering || replica.retry_delivery_at > now);
+    !is_delivered && !replica.is_finished() && !replica.is_stale
 }

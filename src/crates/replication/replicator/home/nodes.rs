@@ -9,7 +9,7 @@ use grapevine_protocol::{Moment, TopicName};
 use super::{Stance, about};
 use crate::Replicator;
 use crate::events::{Leaving, Member};
-use crate::frame::{HOMES_REVISION, HomeStep, Payload, REPLICA_NODES_MAX};
+use crate::frame::{FrameError, HOMES_REVISION, HomeStep, Payload, REPLICA_NODES_MAX};
 
 /// The topic of a frame that is about no topic.
 const NODE_TOPIC: &str = "node#ephemeral";
@@ -72,8 +72,17 @@ impl Replicator {
     pub(super) fn living_nodes(&self) -> Vec<NodeId> {
         let members = self.members.iter().flat_map(BTreeMap::keys).copied();
         let mut all = BTreeSet::from_iter(members.chain(self.nodes_in_reach()));
-        all.retain(|node| !self.is_older_member(*node));
+        all.retain(|node| !self.is_older_member(*node) && !self.has_left(*node));
         all.into_iter().take(REPLICA_NODES_MAX).collect()
+    }
+
+    /// Whether a node has said that it stops, and has nothing left that a home lacks. Gossip may
+    /// still list it.
+    pub(super) fn has_left(&self, node: NodeId) -> bool {
+        match self.streams.get(&node) {
+            Some(stream) => stream.has_left,
+            None => self.homes.absences().get(&node).is_some_and(Absence::has_left),
+        }
     }
 
     /// The nodes that may know a claim, or have messages. Soon after a start, the members of the
@@ -126,6 +135,7 @@ impl Replicator {
         if self.is_leaving() {
             self.tell_of_leaving(node);
         }
+        self.tell_of_left_nodes(node);
         for topic in self.homes.topics() {
             self.homes.mark(&topic);
             match self.homes.get_mut(&topic).map(|home| &mut home.stance) {
@@ -138,6 +148,38 @@ impl Replicator {
                 Some(Stance::Asking(None)) | None => {}
             }
         }
+    }
+
+    /// Tells a node which others have left. It may have been down at that time.
+    fn tell_of_left_nodes(&mut self, to: NodeId) {
+        let known = self.homes.absences().keys().chain(self.streams.keys()).copied();
+        let left = Vec::from_iter(known.filter(|it| self.has_left(*it)).take(REPLICA_NODES_MAX));
+        if let Ok(topic) = TopicName::new(NODE_TOPIC)
+            && !left.is_empty()
+            && !self.homes.is_empty()
+        {
+            self.send(to, &about(&topic), Payload::LeftNodes(left));
+        }
+    }
+
+    /// Stops waiting for the members of the last process that have left since. What this process
+    /// has seen of a node itself may be newer, so that counts instead.
+    pub(in crate::replicator) fn receive_left_nodes(
+        &mut self,
+        now: Moment,
+        nodes: &[NodeId],
+    ) -> Result<(), FrameError> {
+        if nodes.len() > REPLICA_NODES_MAX {
+            return Err(FrameError::TooLong);
+        }
+        for &node in nodes {
+            let is_seen = self.streams.contains_key(&node) || self.gone.contains_key(&node);
+            if !is_seen && self.homes.forget_restored_member(node) {
+                self.homes.absence(node, now).has_left = true;
+                self.homes.note_change_of_members();
+            }
+        }
+        Ok(())
     }
 
     /// The stream to a node has ended. `has_left`: see [`Payload::HasLeft`].

@@ -9,9 +9,10 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 
+use super::follow::is_quiet;
 use super::{Home, Review, Stance, Target};
 use crate::Replicator;
-use crate::events::Leaving;
+use crate::events::{Leaving, Member};
 use crate::home_role::{HomeDuty, HomeRole};
 use crate::replicator::failover::rank_for_topic;
 
@@ -44,13 +45,19 @@ impl Replicator {
         // A node that stays may be unable to take a home for a moment, if it has just started.
         let stays = |node: &NodeId| self.streams.get(node).is_some_and(|it| !it.is_leaving);
         let may_move = self.nodes_in_reach().iter().any(stays);
+        // A node that has just started has no streams yet, and may turn out to be the home.
+        let is_expected = |it: &Member| {
+            it.accepts_replicas && it.speaks_version_4() && !self.knows_homes(it.node)
+        };
+        let expects_streams = self.members.as_ref().is_none_or(|all| all.values().any(is_expected));
         let has_left = |topic: &TopicName, home: &Home| match (&home.stance, home.claim) {
             (Stance::Leading(_), _) => !self.has_anything_of(topic, home) || !may_move,
             (Stance::Following(follower), Some(claim)) if self.knows_homes(claim.primary) => {
                 follower.is_confirmed() && self.has_handed_over(topic, home)
             }
-            (Stance::Asking(Some(_)), _) => !may_move,
-            (Stance::Following(_) | Stance::Asking(None), _) => true,
+            (Stance::Asking(_), _) if home.role() == HomeRole::NoHome => true,
+            (Stance::Asking(_), _) => !may_move && !expects_streams,
+            (Stance::Following(_), _) => true,
         };
         self.homes.iter().all(|(topic, home)| has_left(topic, home))
     }
@@ -69,8 +76,7 @@ impl Replicator {
         let (Stance::Following(follower), Some(claim)) = (&home.stance, home.claim) else {
             return false;
         };
-        let is_exported = home.progress.is_some_and(|it| it.unexported_bytes == 0);
-        follower.are_ids_saved() && is_exported && self.bytes_for_home(topic, claim).is_none()
+        follower.has_only_chapters() && self.bytes_for_home(topic, claim).is_none()
     }
 
     fn has_anything_of(&self, topic: &TopicName, home: &Home) -> bool {
@@ -121,8 +127,7 @@ impl Replicator {
         }
         let home = self.homes.get(topic)?;
         let progress = home.progress;
-        let has_stopped =
-            home.progress_as(HomeRole::StoresOnly).is_some_and(|it| !it.has_in_flight);
+        let has_stopped = home.progress_as(HomeRole::StoresOnly).is_some_and(is_quiet);
         let is_close = progress.is_some_and(|it| it.unexported_bytes <= MOVE_REST_BYTES_MAX)
             && self.bytes_lacking(topic, planned.to) <= MOVE_REST_BYTES_MAX;
         match planned.suspended_at {

@@ -21,12 +21,17 @@ impl Replicator {
         let Some(home) = self.homes.get(topic).filter(|_| self.knows_homes(to)) else { return };
         let has_members =
             matches!(step, HomeStep::Replies | HomeStep::Works { .. } | HomeStep::Answers { .. });
+        let members = match &home.stance {
+            _ if has_members => self.living_nodes(),
+            Stance::Leading(leader) => leader.awaited().take(REPLICA_NODES_MAX).collect(),
+            Stance::Asking(_) | Stance::Following(_) => Vec::new(),
+        };
         let missing = home.missing.keys().copied().take(REPLICA_NODES_MAX);
         let status = HomeStatus {
             claim: home.claim.map(Into::into),
             step,
             highest_id: home.progress.map_or(0, |progress| progress.highest_id),
-            members: if has_members { self.living_nodes() } else { Vec::new() },
+            members,
             missing: missing.collect(),
         };
         self.send(to, &about(topic), Payload::Home(status));

@@ -229,8 +229,8 @@ impl Homes {
         self.absent.entry(node).or_insert_with(|| Absence::new(now))
     }
 
-    pub(super) fn has_absent_nodes(&self) -> bool {
-        !self.absent.is_empty()
+    pub(super) const fn absences(&self) -> &BTreeMap<NodeId, Absence> {
+        &self.absent
     }
 
     pub(super) fn end_absence(&mut self, node: NodeId) {
@@ -246,9 +246,9 @@ impl Homes {
         &self.restored.members
     }
 
-    /// Gossip lists the node, so what it says from now on counts.
-    pub(super) fn forget_restored_member(&mut self, node: NodeId) {
-        self.restored.members.remove(&node);
+    /// Notes that this process has newer knowledge of a node. Returns whether it was such a member.
+    pub(super) fn forget_restored_member(&mut self, node: NodeId) -> bool {
+        self.restored.members.remove(&node)
     }
 
     pub(super) fn forget_restored_members(&mut self) {

@@ -19,7 +19,7 @@ pub(super) struct Wait {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Awaited {
+struct Awaited {
     /// The number of the request. Only an answer with this number counts.
     request: u64,
     /// What the node has left to hand over; `None` until it has confirmed the request.
@@ -30,7 +30,7 @@ pub(super) struct Awaited {
 
 impl Awaited {
     /// Whether the node has begun to work on its answer.
-    pub(super) const fn is_heard(&self) -> bool {
+    const fn is_heard(&self) -> bool {
         self.left.is_some()
     }
 }
@@ -75,9 +75,9 @@ impl Wait {
     }
 
     /// Stops waiting for a node.
-    pub(super) fn end(&mut self, node: NodeId) -> Option<Awaited> {
+    pub(super) fn end(&mut self, node: NodeId) {
         self.ended.insert(node);
-        self.awaited.remove(&node)
+        self.awaited.remove(&node);
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -115,11 +115,7 @@ impl Stance {
 impl Replicator {
     /// Stops waiting for the nodes that have left, are down while the topic has replicas, or have
     /// used up their time. Returns them.
-    pub(super) fn end_hopeless_waits(
-        &mut self,
-        now: Moment,
-        topic: &TopicName,
-    ) -> BTreeMap<NodeId, Awaited> {
+    pub(super) fn end_hopeless_waits(&mut self, now: Moment, topic: &TopicName) -> Vec<NodeId> {
         let wait = self.homes.get_mut(topic).and_then(|home| home.stance.wait_mut());
         let mut awaited = wait.map(|wait| wait.awaited.clone()).unwrap_or_default();
         let patience = self.patience();
@@ -139,6 +135,6 @@ impl Replicator {
                 wait.end(node);
             }
         }
-        awaited
+        awaited.into_keys().collect()
     }
 }

@@ -4,9 +4,10 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 
 use super::{Nodes, STEP};
+use crate::frame::{Frame, Payload};
 use crate::{
-    HOME_MOVE_MAX, HomeChange, HomeDuty, HomePolicy, HomeProgress, HomeRole, Input, Leaving,
-    Output, SavedHomes,
+    Chapter, ChapterState, HOME_MOVE_MAX, HomeChange, HomeDuty, HomePolicy, HomeProgress, HomeRole,
+    Input, Leaving, Output, SavedHomes, Term,
 };
 
 /// What one node has that concerns homes.
@@ -17,15 +18,25 @@ pub(super) struct HomeState {
     role: HomeRole,
     /// Bytes of messages that it never gets exported.
     stuck_bytes: u64,
+    /// Whether its consumers never answer.
+    has_in_flight: bool,
     /// The nodes that it has warned of.
     warnings: Vec<NodeId>,
     /// The frames that it has sent, while they do not arrive.
     held: Option<Vec<Output>>,
+    /// Whether only its frames about claims arrive.
+    drops_other_frames: bool,
 }
 
 impl HomeState {
     /// Returns the output, unless it is a frame that must not arrive yet.
     pub(super) fn hold(&mut self, output: Output) -> Option<Output> {
+        if let Output::Send { frame, .. } = &output
+            && self.drops_other_frames
+            && !matches!(Frame::decode(frame).unwrap().payload, Payload::Home(_))
+        {
+            return None;
+        }
         match &mut self.held {
             Some(held) if matches!(output, Output::Send { .. }) => {
                 held.push(output);
@@ -77,7 +88,7 @@ impl Nodes {
                 node.homes.role = role;
                 let progress = HomeProgress {
                     change: number,
-                    has_in_flight: false,
+                    has_in_flight: node.homes.has_in_flight,
                     unexported_bytes: node.homes.stuck_bytes,
                     highest_id: 0,
                 };
@@ -106,6 +117,11 @@ impl Nodes {
         self.nodes[index].homes.stuck_bytes = bytes;
     }
 
+    /// Lets the consumers of a node hold their messages, from its next role on.
+    pub(crate) fn hold_messages(&mut self, index: usize) {
+        self.nodes[index].homes.has_in_flight = true;
+    }
+
     /// The first step of a stop. Gossip says nothing of it.
     pub(crate) fn leave_homes(&mut self, index: usize) {
         self.nodes[index].core.as_mut().unwrap().leave_homes(self.now);
@@ -114,6 +130,12 @@ impl Nodes {
 
     /// Stops a node as a signal would.
     pub(crate) fn stop(&mut self, index: usize) {
+        self.begin_stop(index);
+        self.kill(index);
+    }
+
+    /// The same up to the moment before its process ends.
+    pub(crate) fn begin_stop(&mut self, index: usize) {
         self.leave_homes(index);
         let deadline = self.now + HOME_MOVE_MAX;
         while !self.core(index).has_left_homes() && self.now < deadline {
@@ -121,7 +143,6 @@ impl Nodes {
         }
         self.tell(index, Input::Leaving(Leaving::Stops));
         self.work();
-        self.kill(index);
     }
 
     /// Tells a node that it has stood still.
@@ -149,15 +170,34 @@ impl Nodes {
         self.work();
     }
 
+    /// From now on, only the frames of a node about claims arrive.
+    pub(crate) fn drop_frames_about_chapters(&mut self, index: usize) {
+        self.work();
+        self.nodes[index].homes.drops_other_frames = true;
+    }
+
+    /// Ends the stream between two nodes. Gossip says nothing of it.
+    pub(crate) fn cut(&mut self, index: usize, other: usize) {
+        self.tell(other, Input::StreamLost(NodeId(index as u64)));
+        self.tell(index, Input::StreamLost(NodeId(other as u64)));
+    }
+
     /// Lets a node lose another one, which still runs and is a member for all others.
     pub(crate) fn lose_sight_of(&mut self, index: usize, lost: usize) {
         let lost_id = NodeId(lost as u64);
-        self.tell(lost, Input::StreamLost(NodeId(index as u64)));
-        self.tell(index, Input::StreamLost(lost_id));
+        self.cut(index, lost);
         let members = self.core(index).members.iter().flat_map(|all| all.values().copied());
         let members = members.filter(|member| member.node != lost_id).collect();
         self.tell(index, Input::Members(members));
         self.work();
+    }
+
+    /// Tells a node that `primary` has begun a term for a chapter, and has no records of it yet.
+    pub(crate) fn tell_of_term(&mut self, index: usize, chapter: &Chapter, primary: usize) {
+        let epoch = self.nodes[primary].epoch;
+        let term = Term { number: 1, primary: NodeId(primary as u64), epoch };
+        let updates = ChapterState { term, ..ChapterState::default() };
+        self.nodes[index].core.as_mut().unwrap().apply_updates(self.now, chapter, &updates, None);
     }
 
     /// The nodes that could get a new replica from this one.
