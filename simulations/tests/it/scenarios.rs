@@ -268,7 +268,7 @@ fn what_ships_passes_with_more_seeds_than_one() {
 
 #[test]
 fn seeds_with_replicas_that_once_broke_a_rule_pass() {
-    let once_broken: [(&str, &[u64]); 7] = [
+    let once_broken: [(&str, &[u64]); 8] = [
         ("bad-disks", &[0x15, 0x41, 0xf6, 0x10e, 0x11f]),
         // Order after a power cut, a handover and a repair; attempts behind damage.
         ("bad-disks", &[0x2fa, 0xc83, 0xd0a, 0x131c, 0x132e, 0x21c9]),
@@ -280,6 +280,8 @@ fn seeds_with_replicas_that_once_broke_a_rule_pass() {
         ("homes", &[0x2c, 0x42, 0x11f, 0xe2, 0xe1, 0x13, 0x426]),
         // Stalls of a home that is alone; last homes that crash before they have handed over.
         ("homes", &[0xac, 0x244, 0x17d, 0x27c]),
+        // Ids before their records; homes that fail to warn, or warn of a node that has left.
+        ("homes", &[0x2eba, 0x1243, 0x126f, 0x42c9, 0x14df, 0x2d0b, 0x3170]),
     ];
     for (name, seeds) in once_broken {
         let builtin = builtin::list().iter().find(|it| it.name == name).expect("a scenario");

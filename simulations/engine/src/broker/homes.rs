@@ -17,6 +17,7 @@ use grapevine_replication::Chapter;
 pub(crate) use self::flights::Flights;
 pub(crate) use self::reach::{HomeViews, Observed, Reach};
 use super::Subscription;
+use super::replication::is_own_logs;
 use crate::oracle::Rule;
 use crate::outcome::Violation;
 
@@ -104,6 +105,14 @@ struct Record {
     /// Whether the message before it was out of reach when it was stored. It may then have the
     /// lower message id of the two.
     is_blind: bool,
+    /// The channels that have delivered it while the message before it was out of reach. It keeps
+    /// its turn there when that one arrives.
+    has_overtaken: BTreeSet<u32>,
+    /// Whether an export has put it into several chapters, each for other channels. It is lost to a
+    /// channel with any one of them.
+    is_divided: bool,
+    /// How many records were stored before it.
+    rank: usize,
 }
 
 /// A log with a record, at one node.
@@ -115,10 +124,11 @@ struct Holder {
     since: u64,
 }
 
-/// A delivery by an ordered channel.
+/// A delivery by a channel.
 #[derive(Clone, Copy, Debug)]
 struct Delivered {
-    id: usize,
+    /// See [`Record::rank`].
+    rank: usize,
     /// In ns of the run.
     at: u64,
 }
@@ -224,6 +234,9 @@ impl HomeLedger {
             holders: vec![Holder { node, chapter: at.chapter.clone(), since: 0 }],
             replicas_max: 1,
             is_blind: before.is_some_and(|before| self.is_out_of_reach(reach, before)),
+            has_overtaken: BTreeSet::new(),
+            is_divided: false,
+            rank: self.records.len(),
         };
         self.records.insert(number, record);
         let message = &mut self.messages[id];
@@ -289,16 +302,30 @@ impl HomeLedger {
     }
 
     /// H1: checks that the message before this one is finished, and notes the delivery.
-    pub(crate) fn delivered(&mut self, reach: &Reach, to: Subscription, number: u64) -> Result {
+    /// `may_be_stray`: a fault may have left it to a channel that it was not stored for.
+    pub(crate) fn delivered(
+        &mut self,
+        reach: &Reach,
+        to: Subscription,
+        number: u64,
+        may_be_stray: bool,
+    ) -> Result {
         let Subscription { node, channel, .. } = to;
         let Some(record) = self.records.get(&number) else {
             return Err(REFUSAL.broken(node, format!("message={number} was-never-stored")));
         };
         let Record { id, batch, is_blind, .. } = *record;
+        let has_overtaken = record.has_overtaken.contains(&channel);
+        // What arrives late of a backlog goes to all channels that the home has by then.
+        let has_come_late =
+            |it: &Holder| it.node == node && self.views.has_warned_by(to.topic, it.since);
+        let is_late_backlog =
+            record.channels.is_empty() && record.holders.iter().any(has_come_late);
         let message = &mut self.messages[id];
         // A message that is stored again comes again, whatever has come meanwhile.
         let is_original = message.records.first() == Some(&number);
-        if message.delivered.insert(channel) && message.passed.contains(&channel) && is_original {
+        let is_late = message.delivered.insert(channel) && message.passed.contains(&channel);
+        if is_late && is_original && !may_be_stray && !is_late_backlog {
             let what = format!("channel=c{channel} message={number} comes-after-a-later-one");
             return Err(IN_ORDER.broken(node, what));
         }
@@ -306,11 +333,15 @@ impl HomeLedger {
         let Some(before) = before else { return Ok(()) };
         let others = &self.messages[before].records;
         let what = format!("channel=c{channel} message={number} passes={others:?}");
-        // No node has the second half of a batch without the first.
-        let came_together =
-            !reach.may_have_damage() && self.records_of(before).any(|it| it.batch == batch);
-        let is_excused = is_blind || !came_together && self.is_out_of_reach(reach, before);
+        // No replica has the second half of a batch without the first. An export may divide one.
+        let is_in_batch = |it: &Record| it.batch == batch && !is_own_logs(&it.chapter);
+        let came_together = !reach.may_have_damage() && self.records_of(before).any(is_in_batch);
+        let is_excused =
+            is_blind || has_overtaken || !came_together && self.is_out_of_reach(reach, before);
         let is_owed = self.records_of(before).any(|it| it.channels.contains(&channel));
+        if is_excused {
+            self.records.entry(number).and_modify(|it| it.has_overtaken.extend([channel]));
+        }
         match (is_excused, is_owed || others.is_empty()) {
             (true, true) => self.excuse(reach, IN_ORDER, &what),
             (false, true) => Err(IN_ORDER.broken(node, what)),
@@ -319,6 +350,14 @@ impl HomeLedger {
                 self.messages[before].passed.insert(channel);
                 Ok(())
             }
+        }
+    }
+
+    /// Notes that a channel makes progress. `now` is in ns of the run.
+    pub(crate) fn note_progress(&mut self, to: Subscription, number: u64, now: u64) {
+        if let Some(record) = self.records.get(&number) {
+            let key = (to.topic, to.channel, self.key_of(record.id));
+            self.last_deliveries.insert(key, Delivered { rank: record.rank, at: now });
         }
     }
 
@@ -340,16 +379,13 @@ impl HomeLedger {
         until: u64,
     ) -> Result {
         let Subscription { node, channel, .. } = to;
-        if let Some(record) = self.records.get(&number) {
-            let key = (to.topic, channel, self.key_of(record.id));
-            self.last_deliveries.insert(key, Delivered { id: record.id, at: now });
-        }
         for other in self.flights.begin(to, number, now, until) {
             let at = other.to.node;
             let what =
                 format!("channel=c{channel} message={number} other={} at={at}", other.number);
             let was_passed_over = self.views.was_passed_over(other.to.local_topic(), other.since);
-            if at == node || reach.has_node(at) && !was_passed_over {
+            let is_from_split = self.views.has_lost_split(other.to.local_topic(), other.since);
+            if !is_from_split && (at == node || reach.has_node(at) && !was_passed_over) {
                 return Err(ONE_AT_A_TIME.broken(node, what));
             }
             self.excuse(reach, ONE_AT_A_TIME, &what)?;
@@ -380,36 +416,39 @@ impl HomeLedger {
 
     /// Whether a message is unfinished, and has a record that the home cannot get.
     fn is_out_of_reach(&self, reach: &Reach, id: usize) -> bool {
-        let finished = &self.messages[id].finished;
-        self.records_of(id).any(|record| {
-            !record.is_among(finished)
-                && !record.holders.iter().any(|it| reach.covers(it.node, it.since))
-        })
+        let Message { finished, was_damaged, .. } = &self.messages[id];
+        let is_within = |it: &Record| it.is_within(reach) && !(*was_damaged && it.is_divided);
+        self.records_of(id).any(|record| !record.is_among(finished) && !is_within(record))
     }
 
-    /// Whether a channel is still delivering messages that are older than this one. One slow key
-    /// holds up all others once its key queue has reached the limit.
-    fn is_behind(&self, id: usize, channel: u32, now: u64) -> bool {
-        let topic = self.messages[id].topic;
+    /// Whether a channel is still delivering messages that were stored before a record. One slow
+    /// key holds up all others once its key queue has reached the limit.
+    fn is_behind(&self, record: &Record, channel: u32, now: u64) -> bool {
+        let topic = self.messages[record.id].topic;
         let mut keys = self.last_deliveries.range((topic, channel, 0)..=(topic, channel, u32::MAX));
-        keys.any(|(_, last)| last.id < id && now - last.at < DELIVERY_GAP_NS_MAX)
+        keys.any(|(_, last)| last.rank < record.rank && now - last.at < DELIVERY_GAP_NS_MAX)
     }
 
-    /// The same for a record.
+    /// The same for the record with this number.
     pub(crate) fn is_on_its_way(&self, number: u64, channel: u32, now: u64) -> bool {
-        self.records.get(&number).is_some_and(|record| self.is_behind(record.id, channel, now))
+        self.records.get(&number).is_some_and(|record| self.is_behind(record, channel, now))
     }
 
     /// H4: each message that has got an `OK` has reached its channels, unless faults have taken all
     /// its records away. `is_there`: whether a node runs. A slow key may still be on its way.
     pub(crate) fn all_delivered(&self, is_there: impl Fn(usize) -> bool, now: u64) -> Result {
         for (id, message) in self.messages.iter().enumerate().filter(|(_, it)| it.is_acknowledged) {
-            let is_held = |record: &Record| record.holders.iter().any(|it| is_there(it.node));
+            let is_held = |record: &Record| {
+                record.holders.iter().any(|it| is_there(it.node))
+                    && !(message.was_damaged && record.is_divided)
+            };
             let is_elsewhere = self.records_of(id).any(|it| !it.holders.is_empty());
             let may_be_gone = message.was_damaged || is_elsewhere;
             for record in self.records_of(id).filter(|it| is_held(it) || !may_be_gone) {
                 let mut lacking = record.channels.difference(&message.delivered);
-                if let Some(channel) = lacking.find(|channel| !self.is_behind(id, **channel, now)) {
+                if let Some(channel) =
+                    lacking.find(|channel| !self.is_behind(record, **channel, now))
+                {
                     let records = &message.records;
                     let what = format!("channel=c{channel} message={records:?} never-came");
                     return Err(KEPT.broken(record.writer, what));
@@ -423,6 +462,14 @@ impl HomeLedger {
 impl Record {
     fn is_at(&self, node: usize) -> bool {
         self.holders.iter().any(|it| it.node == node)
+    }
+
+    /// Whether a home can get it for all channels.
+    fn is_within(&self, reach: &Reach) -> bool {
+        let covered = || self.holders.iter().filter(|it| reach.covers(it.node, it.since));
+        let mut parts = self.holders.iter().filter(|_| self.is_divided);
+        covered().next().is_some()
+            && parts.all(|holder| covered().any(|it| it.chapter == holder.chapter))
     }
 
     /// Whether all its channels are among these.

@@ -78,6 +78,8 @@ pub(crate) struct ReplicaLedger {
     order: order::KeyOrder,
     /// The channels that operators have deleted, with the chapters that each deletion covers.
     deletions: BTreeSet<(Chapter, u32)>,
+    /// The finished chapters whose primary has left while one of their replicas was away.
+    unreported: BTreeSet<Chapter>,
     /// Messages acknowledged with fewer replicas than wanted.
     pub(crate) degraded: u64,
     /// Messages delivered again after a FIN.
@@ -160,6 +162,12 @@ impl ReplicaLedger {
         }
     }
 
+    /// Notes that a primary has left before it could tell all replicas that a chapter is finished.
+    /// One that comes back brings the messages again.
+    pub(crate) fn left_unreported(&mut self, chapter: &Chapter) {
+        self.unreported.insert(chapter.clone());
+    }
+
     /// Notes that a former home may have taken its messages back from their consumers.
     pub(crate) fn may_be_taken_back(&mut self, at: LocalTopic) {
         self.deliveries.forget(at.node, |number| {
@@ -234,7 +242,8 @@ impl ReplicaLedger {
         if message.places.iter().all(|place| is_known_finished(place) || is_answered(place)) {
             return Err(violation("R4", "asks-first", node, what));
         }
-        if is_calm { Err(violation("R5", "once", node, what)) } else { Ok(()) }
+        let is_unreported = message.places.iter().any(|(of, _)| self.unreported.contains(of));
+        if is_calm && !is_unreported { Err(violation("R5", "once", node, what)) } else { Ok(()) }
     }
 
     /// Notes a FIN that a broker has accepted.

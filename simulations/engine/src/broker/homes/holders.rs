@@ -73,6 +73,8 @@ impl Record {
         if self.holders.iter().any(|it| it.node == node && it.chapter == *chapter) {
             return;
         }
+        let is_other_export = |it: &Holder| !is_own_logs(&it.chapter) && it.chapter != *chapter;
+        self.is_divided |= is_own_logs(&self.chapter) && self.holders.iter().any(is_other_export);
         let earlier = self.holders.iter().find(|it| it.node == node);
         let since = earlier.map_or(now, |it| it.since);
         self.holders.push(Holder { node, chapter: chapter.clone(), since });

@@ -19,10 +19,27 @@ const NOTICE_NS_MAX: u64 = 200_000_000;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observed {
     pub(crate) role: HomeRole,
+    /// The role that its topic obeys. A new role takes effect after the disk work ahead of it.
+    pub(crate) applied: HomeRole,
     /// The nodes without which it has gone on.
     pub(crate) missing: BTreeSet<usize>,
     /// Whether it has logged the WARNING. That may name nodes which no longer exist.
     pub(crate) warns: bool,
+}
+
+impl Observed {
+    fn delivers(&self) -> bool {
+        self.role == HomeRole::Serves && self.applied == HomeRole::Serves
+    }
+
+    /// Whether the topic still works, although the node has just heard that it must not.
+    const fn is_closing(&self) -> bool {
+        stores(self.applied) && !stores(self.role)
+    }
+}
+
+const fn stores(role: HomeRole) -> bool {
+    matches!(role, HomeRole::Serves | HomeRole::StoresOnly)
 }
 
 #[derive(Debug, Default)]
@@ -34,6 +51,10 @@ struct View {
     rivals: BTreeSet<usize>,
     /// When another home has last worked without this node (ns of the run).
     passed_over_at: Option<u64>,
+    /// When it has last worked without another home (ns of the run).
+    passed_other_at: Option<u64>,
+    /// When it was last seen to be no home (ns of the run).
+    no_home_at: Option<u64>,
     /// Since when it has delivered nothing (ns of the run).
     idle_since: u64,
     /// When it last ran (ns of the run).
@@ -48,8 +69,8 @@ struct View {
 #[derive(Debug, Default)]
 pub(crate) struct HomeViews {
     views: BTreeMap<LocalTopic, View>,
-    /// The topics with a WARNING so far.
-    warned_topics: BTreeSet<u32>,
+    /// The topics with a WARNING so far, and the time of the first (ns of the run).
+    warned_topics: BTreeMap<u32, u64>,
     /// Whether a disk has lost a part of its data, which no node can notice or report.
     has_damage: bool,
 }
@@ -70,7 +91,7 @@ impl HomeViews {
     /// Notes what a node says now. Returns its role before.
     pub(crate) fn observe(&mut self, at: LocalTopic, observed: Observed, now: u64) -> HomeRole {
         if observed.warns {
-            self.warned_topics.insert(at.topic);
+            self.warned_topics.entry(at.topic).or_insert(now);
         }
         for &node in observed.missing.iter().filter(|_| observed.role == HomeRole::Serves) {
             self.views
@@ -79,7 +100,8 @@ impl HomeViews {
         }
         let view = self.views.entry(at).or_default();
         let before = view.observed.role;
-        if !before.is_home() || !observed.missing.is_subset(&view.observed.missing) {
+        let is_new_home = !before.is_home() && !observed.is_closing();
+        if is_new_home || !observed.missing.is_subset(&view.observed.missing) {
             view.changed_at = now;
         }
         if now - view.seen_at > PAUSE_NS_MIN {
@@ -87,7 +109,7 @@ impl HomeViews {
         }
         view.has_stalled |= now - std::mem::replace(&mut view.seen_at, now) > STALL_NS_MIN;
         view.has_stalled &= observed.role == HomeRole::Serves && view.changed_at != now;
-        if before == HomeRole::Serves {
+        if view.observed.delivers() || observed.delivers() {
             view.idle_since = now;
         }
         if !view.rivals.is_empty() {
@@ -95,6 +117,7 @@ impl HomeViews {
         }
         if !observed.role.is_home() {
             view.rivals.clear();
+            view.no_home_at = Some(now);
         }
         view.observed = observed;
         before
@@ -119,31 +142,29 @@ impl HomeViews {
         now: u64,
     ) -> Reach {
         let view = self.views.entry(at).or_default();
-        let has_warned = self.warned_topics.contains(&at.topic);
+        let has_warned = self.warned_topics.contains_key(&at.topic);
         let others = || (0..nodes).filter(|node| *node != at.node);
         let mut absent = view.observed.missing.clone();
         // The WARNING need not name the nodes that were down before the home's claim.
         absent.extend(others().filter(|it| has_warned && !view.has_stalled && !has_stream(*it)));
         // A home cannot know that it is on the small side of a partition, but it notices a stall.
         let is_passed_over = !view.rivals.is_empty() && !view.has_stalled;
+        // What it has just heard of other nodes has not reached the topic yet.
+        let is_alone = is_passed_over || has_warned && view.observed.is_closing();
         let reach = Reach {
             home: at.node,
-            alone_since: if is_passed_over || !absent.is_empty() {
-                view.changed_at
-            } else {
-                u64::MAX
-            },
-            absent: if is_passed_over { others().collect() } else { absent.clone() },
+            alone_since: if is_alone || !absent.is_empty() { view.changed_at } else { u64::MAX },
+            absent: if is_alone { others().collect() } else { absent.clone() },
             has_warned,
             has_damage: self.has_damage,
         };
         for node in absent {
             let other = self.views.get_mut(&LocalTopic { node, ..at });
-            if let Some(other) = other.filter(|it| it.observed.role.is_home())
-                && other.rivals.insert(at.node)
-            {
+            let Some(other) = other.filter(|it| it.observed.role.is_home()) else { continue };
+            if other.rivals.insert(at.node) {
                 other.changed_at = now;
             }
+            self.views.entry(at).or_default().passed_other_at = Some(now);
         }
         reach
     }
@@ -155,9 +176,18 @@ impl HomeViews {
             .is_some_and(|it| !it.rivals.is_empty() || it.passed_over_at >= Some(since))
     }
 
+    /// Whether a node has been one of two homes, and has given way, at any time from `since` (ns of
+    /// the run). The other home may have taken its chapters then, or finished their messages.
+    pub(super) fn has_lost_split(&self, at: LocalTopic, since: u64) -> bool {
+        self.views.get(&at).is_some_and(|view| {
+            view.passed_over_at.max(view.passed_other_at) >= Some(since)
+                && view.no_home_at >= Some(since)
+        })
+    }
+
     /// Since when a node has not served a topic (ns of the run).
     pub(crate) fn idle_since(&self, at: LocalTopic) -> Option<u64> {
-        let view = self.views.get(&at).filter(|it| it.observed.role != HomeRole::Serves);
+        let view = self.views.get(&at).filter(|it| !it.observed.delivers());
         view.map(|it| it.idle_since)
     }
 
@@ -181,8 +211,13 @@ impl HomeViews {
 
     /// Notes that a new node works for a topic although it has never reached another one. It cannot
     /// name them in a WARNING, and they cannot name it.
-    pub(crate) fn note_unjoined(&mut self, topic: u32) {
-        self.warned_topics.insert(topic);
+    pub(crate) fn note_unjoined(&mut self, topic: u32, now: u64) {
+        self.warned_topics.entry(topic).or_insert(now);
+    }
+
+    /// Whether a home of a topic had logged the WARNING at this time (ns of the run).
+    pub(super) fn has_warned_by(&self, topic: u32, time: u64) -> bool {
+        self.warned_topics.get(&topic).is_some_and(|first| *first <= time)
     }
 
     pub(crate) fn role(&self, at: LocalTopic) -> HomeRole {

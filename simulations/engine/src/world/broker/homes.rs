@@ -70,7 +70,8 @@ impl World<'_> {
         let HomeReport { role, missing, .. } = report;
         // The ids that came with an answer may wait for the disk, while the topic already stores.
         let applied = self.on_machine(b, at.node, |it| Executor::new(it).home_role(&report.topic));
-        let is_storing_early = applied == Some(HomeRole::StoresOnly)
+        let applied = applied.unwrap_or_default();
+        let is_storing_early = applied == HomeRole::StoresOnly
             && role.is_home()
             && !b.hosts[at.node].io_batch.is_empty();
         let role = if is_storing_early { &HomeRole::StoresOnly } else { role };
@@ -83,7 +84,8 @@ impl World<'_> {
         if is_storing_early {
             indexes.extend(b.home_ledger.views.missing(at));
         }
-        let observed = Observed { role: *role, missing: indexes, warns: !missing.is_empty() };
+        let observed =
+            Observed { role: *role, applied, missing: indexes, warns: !missing.is_empty() };
         let before = b.home_ledger.views.observe(at, observed, self.now);
         if *role != before {
             self.record(Some(at.node), What::Home { topic: at.topic, role: role_name(*role) });
@@ -109,7 +111,7 @@ impl World<'_> {
         let id = self.nodes[at.node].id;
         let is_on_new_disk = b.hosts[at.node].has_lost_data;
         if is_on_new_disk && b.hosts[at.node].joined_id != Some(id) {
-            b.home_ledger.views.note_unjoined(at.topic);
+            b.home_ledger.views.note_unjoined(at.topic, self.now);
         }
         let has_stream = |other| b.streams.is_open(at.node, other);
         b.home_ledger.views.work(at, self.nodes.len(), has_stream, self.now)
@@ -184,13 +186,16 @@ impl World<'_> {
         number: u64,
     ) -> Result {
         let reach = self.reach_at_work(b, to.local_topic())?;
+        b.home_ledger.note_progress(to, number, self.now);
         if b.rules.in_order.is_none() {
             b.home_ledger.delivered_in_any_order(number, to.channel);
             return Ok(());
         }
         let until = self.now + surely_within(b.plan.msg_timeout);
         b.home_ledger.takes_key(&reach, to, number, self.now, until)?;
-        b.home_ledger.delivered(&reach, to, number)
+        // The replicas of a compacted chapter learn only later which channels need each record.
+        let may_be_stray = !b.is_planned && b.replica_ledger.was_compacted(number);
+        b.home_ledger.delivered(&reach, to, number, may_be_stray)
     }
 
     /// Tells the ledger of a consumer's answer.

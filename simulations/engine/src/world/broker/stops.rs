@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use grapevine_executor::{Executor, HAND_OVER_MAX, HOME_MOVE_MAX, Host as _};
+use grapevine_gossip::NodeId;
 use grapevine_replication::{Leaving, Report, Role};
 
 use super::{BrokerEvent, Result};
@@ -102,6 +103,14 @@ impl World<'_> {
                 let is_left = |it: &Report| it.role == Role::Primary && it.finished < it.records;
                 let has_replica = |it: &Report| !it.replica_nodes.is_empty();
                 b.is_planned &= !reports.iter().flatten().any(|it| is_left(it) && has_replica(it));
+                let is_away = |id: &NodeId| {
+                    world.index_of_id(*id).is_some_and(|other| !b.streams.is_open(index, other))
+                };
+                for report in reports.iter().flatten().filter(|it| it.finished == it.records) {
+                    if report.role == Role::Primary && report.replica_nodes.keys().any(is_away) {
+                        b.replica_ledger.left_unreported(&report.chapter);
+                    }
+                }
             }
             Ok(())
         })?;
