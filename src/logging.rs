@@ -1,7 +1,9 @@
 //! The log on stderr, filtered by level.
 
+mod journal;
 mod line;
 mod queue;
+mod severity;
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,11 +11,12 @@ use grapevine_config::{Live, LogLevel, LogStyle};
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
-use tracing::{Event, Level, Metadata, Subscriber};
+use tracing::{Event, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 
 use self::queue::{Line, Queue};
+use self::severity::Severity;
 use super::terminal;
 
 use line::{Fields, line};
@@ -52,7 +55,7 @@ pub(crate) fn write_in_background(style: LogStyle) -> Flush {
         Line::Text(text) => terminal::err(text),
         Line::Gap(count) => {
             let phrase = format!("the log was not read in time; {count} lines were dropped");
-            terminal::err(&(line(&style, "WARNING", &Fields::phrase(&phrase), []) + "\n"));
+            terminal::err(&(line(&style, Severity::Warning, &Fields::phrase(&phrase), []) + "\n"));
         }
     };
     let thread = std::thread::Builder::new().name("log".to_owned());
@@ -80,13 +83,13 @@ fn log_panics(style: LogStyle) {
         let what = panic.payload_as_str().unwrap_or("no text");
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
         let event = Fields::phrase(&format!("panic at {place}: {what}"));
-        write_line(line(&style, "ERROR", &event, []));
+        write_line(line(&style, Severity::Error, &event, []));
     }));
 }
 
 /// Writes why the program ends. Shown at every log level.
 pub(crate) fn fatal(style: &LogStyle, reason: &str) {
-    write_line(line(style, "FATAL", &Fields::phrase(reason), []));
+    write_line(line(style, Severity::Fatal, &Fields::phrase(reason), []));
 }
 
 struct Log {
@@ -139,8 +142,8 @@ impl<S: Subscriber + for<'span> LookupSpan<'span>> Layer<S> for Log {
                 of_spans.extend_from_slice(&fields.rest);
             }
         }
-        let level = level_name(*event.metadata().level());
-        write_line(line(&self.style, level, &fields, &of_spans));
+        let severity = Severity::of(*event.metadata().level());
+        write_line(line(&self.style, severity, &fields, &of_spans));
     }
 }
 
@@ -164,17 +167,10 @@ fn level_filter(level: LogLevel) -> LevelFilter {
     }
 }
 
-fn level_name(level: Level) -> &'static str {
-    match level {
-        Level::ERROR => "ERROR",
-        Level::WARN => "WARNING",
-        Level::INFO => "INFO",
-        Level::DEBUG | Level::TRACE => "DEBUG",
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use tracing::Level;
+
     use super::*;
 
     #[test]

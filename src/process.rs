@@ -1,5 +1,7 @@
 //! Settings of the operating system that a process changes when it starts.
 
+pub(crate) mod systemd;
+
 /// Keeps transparent huge pages away on hosts that give them to every process. The allocator is
 /// built not to ask for them.
 pub(crate) fn refuse_huge_pages() {

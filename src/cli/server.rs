@@ -12,7 +12,7 @@ use tracing::info;
 
 use crate::logging;
 use crate::node::{self, preflight};
-use crate::process::{raise_file_limit, refuse_huge_pages};
+use crate::process::{raise_file_limit, refuse_huge_pages, systemd};
 use crate::terminal::{self, EXIT_FAILURE, EXIT_USAGE};
 use crate::tools::command_line::stopped;
 
@@ -83,7 +83,9 @@ where
         }
         Err(OptionsError::Fatal { log_style, reason }) => {
             logging::fatal(&log_style, &reason);
-            return ExitCode::from(EXIT_FAILURE);
+            // nsqd exits with 1. But systemd must tell this from failures that a restart can fix,
+            // such as a port that is still in use.
+            return ExitCode::from(if systemd::is_waiting() { EXIT_USAGE } else { EXIT_FAILURE });
         }
     };
     let log_style = options.log_style();

@@ -7,6 +7,9 @@ use jiff::{Timestamp, Zoned};
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
 
+use super::journal;
+use super::severity::Severity;
+
 /// Test setups wait for nsqd's `TCP: listening on ADDRESS`, and read the port from it. They would
 /// mistake `lookup TCP: listening on` for that line, so other listeners keep the field `address`.
 const LISTENERS_OF_NSQD: [&str; 3] = ["TCP: listening", "HTTP: listening", "HTTPS: listening"];
@@ -61,15 +64,17 @@ impl Visit for Fields {
 /// Formats a line, without a line end. `spans` has the fields of the spans around the event.
 pub(super) fn line<'a>(
     style: &LogStyle,
-    level: &str,
+    severity: Severity,
     event: &'a Fields,
     spans: impl IntoIterator<Item = &'a (&'static str, Value)>,
 ) -> String {
     let fields = event.rest.iter().chain(spans);
-    match style.format {
+    let level = severity.name();
+    let line = match style.format {
         LogFormat::Text => text(&style.prefix, level, &event.phrase, fields),
         LogFormat::Json => json(level, &event.phrase, fields),
-    }
+    };
+    journal::with_priority(severity, line)
 }
 
 /// `<prefix>YYYY/MM/DD HH:MM:SS.uuuuuu LEVEL: phrase key=value ...`, in local time.
@@ -130,7 +135,7 @@ mod tests {
         event.rest = vec![("topic", "a".into()), ("error", "no\nroom".into()), ("count", 7.into())];
         let span = [("count", Value::from(8)), ("level", "loud".into()), ("is_new", true.into())];
         let style = LogStyle { prefix: "[nsqd] ".to_owned(), format };
-        line(&style, "ERROR", &event, &span)
+        line(&style, Severity::Error, &event, &span)
     }
 
     /// Replaces every digit by a 9.
@@ -151,7 +156,8 @@ mod tests {
     fn a_listener_is_named_in_the_words_of_nsqd_and_stays_a_field_in_json() {
         let mut event = Fields::phrase("TCP: listening");
         event.rest = vec![("address", "127.0.0.1:4150".into())];
-        let said = |format| line(&LogStyle { prefix: String::new(), format }, "INFO", &event, []);
+        let said =
+            |format| line(&LogStyle { prefix: String::new(), format }, Severity::Info, &event, []);
         assert!(said(LogFormat::Text).ends_with(" INFO: TCP: listening on 127.0.0.1:4150"));
         let fields = r#""message":"TCP: listening","address":"127.0.0.1:4150"}"#;
         assert!(said(LogFormat::Json).ends_with(fields));

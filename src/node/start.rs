@@ -11,7 +11,7 @@ use grapevine_config::Options;
 use grapevine_gossip::{Handle, Producer};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::VERSION;
-use grapevine_storage::DataPath;
+use grapevine_storage::{DataPath, DataPathError};
 use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
@@ -34,6 +34,7 @@ use super::upkeep::policies::{self, PolicyFile};
 use super::upkeep::{alone, checkpointer, dead_letters, drain, neighbours, statsd};
 use super::{forward, http, replication};
 use crate::import::{self, ImportError, ImportLimits};
+use crate::process::systemd;
 
 /// Maximum time for clients' tasks to return their messages when the node stops.
 pub(super) const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -42,8 +43,8 @@ pub(super) const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data path is missing, not writable or used by another node.
-    #[error("{0}")]
-    DataPath(#[from] grapevine_storage::DataPathError),
+    #[error("{}{}", .0, hint_about(.0))]
+    DataPath(#[from] DataPathError),
     /// A file of the data path cannot be read or written.
     #[error("failed to load data-path: {0}")]
     Load(#[source] std::io::Error),
@@ -73,6 +74,18 @@ pub enum StartError {
     /// Gossip cannot start.
     #[error("gossip-address: {0}")]
     Gossip(String),
+}
+
+/// The shipped unit makes all but `/var/lib/grapevine` read-only, which no `mount` shows.
+fn hint_about(error: &DataPathError) -> &'static str {
+    match error {
+        DataPathError::NotWritable { error, .. }
+            if error.kind() == std::io::ErrorKind::ReadOnlyFilesystem =>
+        {
+            "; under systemd, add it to the unit's ReadWritePaths="
+        }
+        _ => "",
+    }
 }
 
 /// A running node, as its HTTP handlers see it.
@@ -187,7 +200,6 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     // once. The announcement says whether the node drains.
     gossip.set_producer_info(producer(&options, &node.hostname));
     serve(&node, listeners, tls.server, auth.clone(), &stopped, &mut serving);
-    registry.startup.finish();
     task::spawn(super::lookup::gossip::check(Arc::clone(&options)));
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
@@ -294,7 +306,8 @@ fn serve_http(
     }
 }
 
-/// Serves everything else. Clients that connected earlier have waited to be accepted.
+/// Serves everything else, which ends the start. Clients that connected earlier have waited to be
+/// accepted.
 fn serve(
     node: &Arc<Node>,
     listeners: Listeners,
@@ -328,6 +341,8 @@ fn serve(
         info!(address = options.statsd_address, "statsd: pushing");
         tasks.spawn(statsd::run(Arc::clone(node), stopped.clone()));
     }
+    node.registry.startup.finish();
+    systemd::notify_ready();
 }
 
 fn start_upkeep(
@@ -451,5 +466,23 @@ fn producer(options: &Options, hostname: &str) -> Producer {
         version: VERSION.to_owned(),
         topology_zone: options.topology_zone.clone(),
         topology_region: options.topology_region.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn only_a_read_only_data_path_names_the_setting_of_systemd() {
+        let text = |errno: Errno| {
+            let error = DataPathError::NotWritable { dir: "/mnt/q".into(), error: errno.into() };
+            StartError::from(error).to_string()
+        };
+        assert!(text(Errno::ROFS).starts_with("data-path /mnt/q is not writable: "));
+        assert!(text(Errno::ROFS).ends_with("ReadWritePaths="));
+        assert!(!text(Errno::ACCESS).contains("systemd"));
     }
 }

@@ -42,6 +42,7 @@ mod statsd;
 mod stock;
 mod stops;
 mod support;
+mod systemd;
 mod tidy;
 mod tools;
 mod troubles;

@@ -19,6 +19,7 @@ use crate::node::start::{CLOSE_TIME_MAX, StartError, Stopping};
 use crate::node::stop::Deadline;
 use crate::node::tcp::auth::Authenticator;
 use crate::node::tcp::upgrade::Tls;
+use crate::process::systemd;
 
 /// Longest answer of a lookup.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -64,6 +65,7 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     let session = session_options(&options, tls.server, auth.clone());
     listeners.serve(backend, session, &stopped, &mut serving);
     let watching = auth.map(|auth| task::spawn(auth.watch()));
+    systemd::notify_ready();
     let reason = stopping.wait().await;
     info!(reason, "stopping");
     tokio::select! {

@@ -21,6 +21,7 @@ use crate::node::listener::Listener;
 use crate::node::listeners::PortConflicts;
 use crate::node::start::{CLOSE_TIME_MAX, StartError, Stopping};
 use crate::node::upkeep::handles::Handles;
+use crate::process::systemd;
 use crate::startup::Startup;
 
 /// Maximum time that lookups wait for the seeds' data. Clients wait longer for their answers.
@@ -120,6 +121,7 @@ async fn learn(gossip: Handle, startup: Arc<Startup>) {
         warn!("no seed answers yet; lookups list only the nodes that register here");
     }
     startup.finish();
+    systemd::notify_ready();
 }
 
 /// One of the two ports of an nsqlookupd.

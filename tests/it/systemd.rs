@@ -1,0 +1,81 @@
+//! What a node tells systemd. The tests play systemd's part; `tests/deploy` has the real one.
+
+use std::fs::File;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::net::UnixDatagram;
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::support::{Nsqd, get, is_reference, run_to_exit};
+
+const START_MAX: Duration = Duration::from_secs(20);
+
+#[test]
+fn systemd_is_notified_when_clients_are_served() {
+    if is_reference() {
+        return;
+    }
+    let folder = TempDir::new().expect("a folder");
+    let path = folder.path().join("notify");
+    let systemd = UnixDatagram::bind(&path).expect("a socket");
+    systemd.set_read_timeout(Some(START_MAX)).expect("a timeout");
+    let node = Nsqd::prepare(&["-log-level=fatal"]);
+    let mut child = node.command().env("NOTIFY_SOCKET", &path).spawn().expect("it starts");
+    let mut message = [0; 64];
+    let received = systemd.recv(&mut message);
+    let readiness = get(&node.http(), "/health/ready");
+    child.kill().expect("killed");
+    child.wait().expect("reaped");
+    assert_eq!(&message[..received.expect("a notification")], b"READY=1\n");
+    assert_eq!(readiness.expect("an answer").status, 200);
+}
+
+#[test]
+fn under_systemd_only_a_bad_config_file_has_the_exit_code_that_prevents_a_restart() {
+    if is_reference() {
+        return;
+    }
+    let folder = TempDir::new().expect("a folder");
+    let path = folder.path().join("grapevine.toml");
+    let exit_code = |text: &str, is_under_systemd: bool| {
+        std::fs::write(&path, text).expect("written");
+        let node = Nsqd::prepare(&[&format!("-config={}", path.display())]);
+        let mut command = node.command();
+        command.env_remove("NOTIFY_SOCKET");
+        if is_under_systemd {
+            command.env("NOTIFY_SOCKET", folder.path().join("notify"));
+        }
+        run_to_exit(command).code
+    };
+    for bad in ["= 5", "msg_timeout = \"soon\""] {
+        assert_eq!(exit_code(bad, true), Some(2), "{bad}");
+        assert_eq!(exit_code(bad, false), Some(1), "{bad}");
+    }
+    let not_there_yet = format!("gossip_key_file = {:?}", folder.path().join("keys.toml"));
+    assert_eq!(exit_code(&not_there_yet, true), Some(1));
+}
+
+#[test]
+fn lines_have_priorities_only_if_they_go_to_the_journal() {
+    if is_reference() {
+        return;
+    }
+    let folder = TempDir::new().expect("a folder");
+    let path = folder.path().join("log");
+    let inode = File::create(&path).and_then(|file| file.metadata()).expect("a file");
+    let log_with = |journal_stream: &str| {
+        let missing = format!("-data-path={}", folder.path().join("missing").display());
+        let node = Nsqd::prepare(&[&missing, "-verbose"]);
+        let stderr = File::create(&path).expect("emptied");
+        let mut command = node.command();
+        command.env("JOURNAL_STREAM", journal_stream).stderr(stderr).status().expect("it runs");
+        std::fs::read_to_string(&path).expect("a log")
+    };
+    let log = log_with(&format!("{}:{}", inode.dev(), inode.ino()));
+    for (priority, level) in [("<6>", "INFO"), ("<4>", "WARNING"), ("<2>", "FATAL")] {
+        assert!(log.lines().any(|it| it.starts_with(priority) && it.contains(level)), "{log}");
+    }
+    let log = log_with("0:0");
+    assert!(log.contains("FATAL") && !log.lines().any(|it| it.starts_with('<')), "{log}");
+}
