@@ -13,8 +13,16 @@ use tokio::sync::watch;
 const HOLD_MAX: Duration = Duration::from_secs(2);
 
 /// Paths that are answered during the start.
-const ALWAYS: [&str; 7] =
-    ["/ping", "/info", "/ready", "/health/live", "/health/ready", "/health/report", "/metrics"];
+const ALWAYS: [&str; 8] = [
+    "/ping",
+    "/info",
+    "/ready",
+    "/health/live",
+    "/health/ready",
+    "/health/serving",
+    "/health/report",
+    "/metrics",
+];
 /// Prefix of further such paths.
 const CONFIG: &str = "/config/";
 

@@ -35,6 +35,7 @@ mod relay;
 mod replicated_features;
 mod replication;
 mod restart;
+mod serving;
 mod simulate;
 mod spellings;
 mod stalls;

@@ -18,6 +18,7 @@ mod publish;
 pub(super) mod replay;
 mod replicas;
 mod report;
+mod serving;
 pub(super) mod statistics;
 mod stats;
 mod status;
@@ -147,6 +148,8 @@ fn own_routes() -> Routes<Arc<Node>> {
         .probe("/health/live", status::live)
         .open()
         .probe("/health/ready", status::ready)
+        .open()
+        .probe("/health/serving", serving::serving)
         .open()
         .probe("/health/troubles", status::troubles)
         .probe("/health/report", report::show)

@@ -340,6 +340,8 @@ async fn a_node_is_live_whatever_it_lacks_and_ready_when_it_takes_messages() {
     let assert_ready = async |node: &str, lookup: &str| {
         assert_eq!(bench.ask("GET", "/health/live", "").await, "200 OK");
         assert_eq!(bench.ask("GET", "/health/ready", "").await, node);
+        // A node without others serves consumers whenever it answers lookups.
+        assert_eq!(bench.ask("GET", "/health/serving", "").await, lookup);
         assert_eq!(ask(&lookups, "GET", "/health/live", "").await, "200 OK");
         assert_eq!(ask(&lookups, "GET", "/health/ready", "").await, lookup);
     };

@@ -14,7 +14,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Registry {
     /// A sentence for the operator, if this node has no other node for its replicas.
-    pub(super) fn why_alone(&self) -> Option<String> {
+    pub(crate) fn why_alone(&self) -> Option<String> {
         // The empty name matches only the rules and policies for all topics.
         let replicas = self.replication_factor("").max(self.most_replicas());
         let is_alone =

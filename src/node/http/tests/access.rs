@@ -60,6 +60,7 @@ async fn only_probes_and_the_way_in_are_open() {
         "GET /admin/static/{asset}",
         "GET /health/live",
         "GET /health/ready",
+        "GET /health/serving",
         "GET /ping",
         "GET /ready",
         "POST /admin/login",
