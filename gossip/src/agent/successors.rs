@@ -8,7 +8,7 @@ use grapevine_protocol::Moment;
 use grapevine_protocol::documents::MemberState;
 
 use super::Member;
-use crate::NodeId;
+use crate::{NodeId, Producer};
 
 /// A member may have been dead for this long when it is found to be down.
 const UNNOTICED_MAX: Duration = Duration::from_secs(15);
@@ -23,8 +23,8 @@ pub(super) struct Uptimes(BTreeMap<SocketAddr, Uptime>);
 #[derive(Debug)]
 struct Uptime {
     node: NodeId,
-    /// The address for clients. The record of a member that is down goes after some minutes.
-    client_address: Option<String>,
+    /// Its addresses for clients. The record of a member that is down goes after some minutes.
+    client_addresses: Vec<String>,
     /// The first and the last time at which the member was seen to run.
     first: Moment,
     last: Moment,
@@ -46,29 +46,42 @@ impl Uptimes {
             let known = before.remove(address).filter(|uptime| uptime.node == *node);
             let mut uptime = known.unwrap_or(Uptime {
                 node: *node,
-                client_address: None,
+                client_addresses: Vec::new(),
                 first: now,
                 last: now,
             });
             let nsqd = record.as_ref().filter(|record| record.producer.tcp_port != 0);
-            uptime.client_address =
-                nsqd.map(|record| record.producer.address()).or(uptime.client_address);
-            if let Some(client_address) =
-                uptime.client_address.clone().filter(|_| *state != MemberState::Down)
-            {
+            if let Some(record) = nsqd {
+                uptime.client_addresses = client_addresses(&record.producer, *address);
+            }
+            if *state != MemberState::Down && !uptime.client_addresses.is_empty() {
                 uptime.last = uptime.last + now.since(uptime.last).saturating_sub(UNNOTICED_MAX);
-                let oldest = oldest_at.entry(client_address).or_insert(uptime.first);
-                *oldest = uptime.first.min(*oldest);
+                for client_address in &uptime.client_addresses {
+                    let oldest = oldest_at.entry(client_address.clone()).or_insert(uptime.first);
+                    *oldest = uptime.first.min(*oldest);
+                }
             }
             self.0.insert(*address, uptime);
         }
         let down = members.iter().filter(|member| member.state == MemberState::Down);
         let replaced = down.filter_map(|member| {
             let uptime = self.0.get(&member.address)?;
-            (*oldest_at.get(uptime.client_address.as_ref()?)? > uptime.last).then_some(member.node)
+            let mut starts = uptime.client_addresses.iter().filter_map(|it| oldest_at.get(it));
+            starts.any(|start| *start > uptime.last).then_some(member.node)
         });
         replaced.collect()
     }
+}
+
+/// The addresses by which a successor is recognised. If a node announces only the IP address of its
+/// machine, its hostname counts too: a pod that is replaced keeps that, and gets another address.
+fn client_addresses(nsqd: &Producer, gossip_address: SocketAddr) -> Vec<String> {
+    let mut addresses = vec![nsqd.address()];
+    let ip = gossip_address.ip();
+    if nsqd.broadcast_address.parse() == Ok(ip) && !ip.is_loopback() && !nsqd.hostname.is_empty() {
+        addresses.push(format!("{}:{}", nsqd.hostname, nsqd.tcp_port));
+    }
+    addresses
 }
 
 #[cfg(test)]
@@ -76,11 +89,8 @@ mod tests {
     use super::*;
 
     fn member(id: u16, state: MemberState) -> Member {
-        let producer = crate::Producer {
-            broadcast_address: "mq".to_owned(),
-            tcp_port: 4150,
-            ..Default::default()
-        };
+        let producer =
+            Producer { broadcast_address: "mq".to_owned(), tcp_port: 4150, ..Default::default() };
         let record = crate::producer::ProducerRecord {
             producer: producer.into(),
             active: true,
@@ -116,6 +126,30 @@ mod tests {
                 ),
                 replaced
             );
+        }
+    }
+
+    /// A member that announces its IP address.
+    fn pod(id: u8, hostname: &str, state: MemberState) -> Member {
+        let mut member = member(id.into(), state);
+        member.address.set_ip([10, 0, 0, id].into());
+        let record = std::sync::Arc::make_mut(member.record.as_mut().unwrap());
+        let broadcast_address = member.address.ip().to_string();
+        let hostname = hostname.to_owned();
+        let producer = Producer::clone(&record.producer);
+        record.producer = Producer { broadcast_address, hostname, ..producer }.into();
+        member
+    }
+
+    #[test]
+    fn a_pod_with_the_same_name_and_another_ip_address_is_a_successor() {
+        let at = |second| Moment::default() + Duration::from_secs(second);
+        for (hostname, replaced) in [("nsqd-0", vec![NodeId(1)]), ("nsqd-1", vec![])] {
+            let mut uptimes = Uptimes::default();
+            uptimes.replaced(&[pod(1, "nsqd-0", MemberState::Alive)], at(0));
+            let members =
+                [pod(1, "nsqd-0", MemberState::Down), pod(2, hostname, MemberState::Alive)];
+            assert_eq!(uptimes.replaced(&members, at(10)), replaced);
         }
     }
 }
