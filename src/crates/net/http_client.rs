@@ -16,6 +16,7 @@ use http::{HeaderMap, Method, Request};
 use rustls::ClientConfig;
 use serde::Deserialize;
 
+use crate::address_hints::AddressHints;
 use crate::credentials::Credentials;
 use crate::http_pool::HttpPool;
 use crate::sockets;
@@ -107,6 +108,7 @@ pub struct HttpClient {
     /// Connections kept for later requests.
     pool: Option<Arc<HttpPool>>,
     credentials: Option<Credentials>,
+    hints: Option<Arc<dyn AddressHints>>,
     follows_redirections: bool,
 }
 
@@ -124,6 +126,7 @@ impl HttpClient {
             tls,
             pool: None,
             credentials: None,
+            hints: None,
             follows_redirections: true,
         }
     }
@@ -143,6 +146,12 @@ impl HttpClient {
     #[must_use]
     pub fn with_tls(self, tls: Option<Arc<ClientConfig>>) -> Self {
         Self { tls, ..self }
+    }
+
+    /// Also tries the addresses of `hints`, for a client that keeps no connections.
+    #[must_use]
+    pub fn with_hints(self, hints: Option<Arc<dyn AddressHints>>) -> Self {
+        Self { hints, ..self }
     }
 
     /// Takes a redirection for the answer, for requests with a secret in their body.
@@ -272,7 +281,7 @@ impl HttpClient {
             request = request.header(*name, *value);
         }
         let request = request.body(body).map_err(|_| bad_url())?;
-        let single = HttpPool::new(self.limits, self.tls.clone(), 0);
+        let single = HttpPool::new(self.limits, self.tls.clone(), 0).with_hints(self.hints.clone());
         let (head, body) = pool.unwrap_or(&single).fetch(request).await?.into_parts();
         Ok(Answer { status: head.status.as_u16(), headers: head.headers, body })
     }

@@ -13,8 +13,8 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
+use crate::address_hints::{AddressHints, connect_with_hints};
 use crate::http_client::{HttpError, Limits};
-use crate::sockets;
 use crate::task::Tasks;
 
 /// Most header lines of an answer.
@@ -56,10 +56,11 @@ impl Server {
         &self,
         limits: &Limits,
         tls: Option<&Arc<ClientConfig>>,
+        hints: Option<&dyn AddressHints>,
     ) -> Result<HttpConnection, HttpError> {
         let address = format!("{}:{}", self.host, self.port);
         let timeout = limits.connect_timeout;
-        let stream = match sockets::connect(&address, timeout).await {
+        let stream = match connect_with_hints(&address, timeout, hints).await {
             Ok(stream) => stream,
             Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                 return Err(HttpError::ConnectTimeout { address, timeout });

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
 
+use crate::address_hints::AddressHints;
 use crate::http_client::{HttpError, Limits};
 use crate::http_connection::{HttpConnection, Server};
 
@@ -32,6 +33,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 pub struct HttpPool {
     limits: Limits,
     tls: Option<Arc<ClientConfig>>,
+    hints: Option<Arc<dyn AddressHints>>,
     idle_max: usize,
     idle: Arc<Mutex<VecDeque<IdleConnection>>>,
 }
@@ -48,7 +50,12 @@ impl HttpPool {
     /// `limits`: an answer longer than `body_bytes_max` ends its connection. `tls`: required for
     /// `https://`.
     pub fn new(limits: Limits, tls: Option<Arc<ClientConfig>>, idle_max: usize) -> Self {
-        Self { limits: limits.with_finite_timeouts(), tls, idle_max, idle: Arc::default() }
+        let limits = limits.with_finite_timeouts();
+        Self { limits, tls, hints: None, idle_max, idle: Arc::default() }
+    }
+
+    pub(super) fn with_hints(self, hints: Option<Arc<dyn AddressHints>>) -> Self {
+        Self { hints, ..self }
     }
 
     /// Sends `request`, whose URI is a whole URL. Returns the answer without its body.
@@ -114,7 +121,8 @@ impl HttpPool {
                 Err(failed) => return Err(failed.into_error().into()),
             }
         }
-        let mut connection = server.connect(&self.limits, self.tls.as_ref()).await?;
+        let hints = self.hints.as_deref();
+        let mut connection = server.connect(&self.limits, self.tls.as_ref(), hints).await?;
         let answer = connection.requests.send_request(request).await?;
         Ok((connection, answer))
     }

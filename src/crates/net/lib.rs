@@ -9,6 +9,7 @@
 //! - [`HttpClient`]: one request to an NSQ server.
 //! - [`HttpPool`]: many requests to any server, over pooled connections.
 
+mod address_hints;
 mod certificate;
 mod codec;
 mod credentials;
@@ -25,6 +26,7 @@ pub mod tls;
 mod trust;
 pub mod url;
 
+pub use address_hints::{AddressHints, connect_with_hints};
 pub use certificate::common_name;
 pub use codec::{Codec, Packed, Stream};
 pub use credentials::{Credentials, authorization};

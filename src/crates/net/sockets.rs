@@ -32,7 +32,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// If an address does not answer for this long, the next one is tried in parallel. RFC 8305
 /// recommends this time.
-const PATIENCE: Duration = Duration::from_millis(250);
+pub(crate) const PATIENCE: Duration = Duration::from_millis(250);
 
 /// The most addresses of one name that are tried.
 const ADDRESSES_MAX: usize = 64;

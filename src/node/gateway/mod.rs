@@ -26,6 +26,7 @@
 pub(super) mod answer_times;
 mod deliveries;
 pub(super) mod directory;
+mod gossip_addresses;
 pub(super) mod http_consumer;
 mod in_flight_table;
 pub(super) mod legs;
@@ -46,13 +47,15 @@ use grapevine_client::{ClientError, Dialer, OnBehalf, Terms, Wire};
 use grapevine_clock::Clock;
 use grapevine_config::{Options, TlsRequired};
 use grapevine_net::task::{self, Tasks};
-use grapevine_net::{HttpClient, Limits};
+use grapevine_net::{AddressHints, HttpClient, Limits, connect_with_hints};
 use rustls::ClientConfig;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use self::answer_times::AnswerTimes;
 use self::directory::{Directory, OWN};
+use self::gossip_addresses::GossipAddresses;
 use self::http_consumer::HttpConsumers;
 use self::metrics::GatewayMetrics;
 use self::reachability::Reachability;
@@ -99,6 +102,8 @@ pub(crate) struct Gateway {
     own: Option<Port>,
     handles: Arc<Handles>,
     directory: Directory,
+    /// For names of nodes that DNS does not know yet; `None` without a node.
+    hints: Option<Arc<dyn AddressHints>>,
     tls: Arc<ClientConfig>,
     http: HttpClient,
     http_consumers: HttpConsumers,
@@ -139,14 +144,19 @@ impl Gateway {
         };
         let registry = own.as_ref().and_then(|port| port.registry.as_ref());
         let handles = registry.map(|registry| Arc::clone(&registry.handles));
+        let hints = registry.map(|registry| -> Arc<dyn AddressHints> {
+            Arc::new(GossipAddresses::new(registry.cluster().handle().clone()))
+        });
+        let http = HttpClient::new(limits, Some(Arc::clone(tls))).with_hints(hints.clone());
         Arc::new(Self {
             handles: handles.unwrap_or_else(|| Handles::of_process(Arc::default())),
             options: Arc::clone(options),
             clock: own.as_ref().map_or_else(Clock::start, |port| port.clock),
             own,
             directory,
+            hints,
             tls: Arc::clone(tls),
-            http: HttpClient::new(limits, Some(Arc::clone(tls))).without_redirections(),
+            http: http.without_redirections(),
             http_consumers: HttpConsumers::default(),
             turns: Turns::default(),
             answer_times: AnswerTimes::new(NODE_PATIENCE),
@@ -249,7 +259,6 @@ impl Gateway {
         // IDENTIFY refuses other timeouts, although they may be a node's default.
         let timeouts = Duration::from_secs(1)..=own.max_msg_timeout;
         let options = grapevine_client::Options {
-            dial_timeout: own.http_client_connect_timeout,
             read_timeout: heartbeat * 2,
             write_timeout: heartbeat,
             heartbeat_interval: (purpose == Purpose::Consume).then_some(heartbeat),
@@ -282,43 +291,45 @@ impl Gateway {
 
     /// Connects to the TCP port of another node.
     async fn connect(&self, dialer: &Dialer, node: &str) -> Result<Connected, ClientError> {
-        self.connect_by(node, dialer.connect(&Arc::from(node))).await
+        let limit = match self.options.http_client_connect_timeout {
+            Duration::ZERO => ANSWER_TIME_MAX,
+            limit => limit,
+        };
+        self.connect_over(dialer, node, connect_with_hints(node, limit, self.hints.as_deref()))
+            .await
     }
 
     /// Connects to the home that has the TCP address `node`, through its gossip port.
     async fn connect_home(&self, dialer: &Dialer, node: &str) -> Result<Connected, ClientError> {
-        let address = Arc::from(node);
         let opening = async {
             let registry = self.registry().ok_or(io::ErrorKind::NotFound)?;
             let home = directory::member_at(registry, node).ok_or(io::ErrorKind::NotFound)?;
             registry.forwarder.note_use();
             tunnel::open(registry.cluster().handle(), home.node, home.address).await
         };
-        let connecting = async {
-            match opening.await {
-                Ok(pipe) => dialer.connect_over(&address, Box::new(pipe)).await,
-                Err(error) => Err(ClientError::Io { address: node.into(), source: error.into() }),
-            }
-        };
-        self.connect_by(node, connecting).await
+        self.connect_over(dialer, node, opening).await
     }
 
     /// The socket counts as a client's, so that the topics' files keep their handles.
-    async fn connect_by(
+    async fn connect_over<S>(
         &self,
+        dialer: &Dialer,
         node: &str,
-        connecting: impl Future<Output = Result<(Wire, Terms), ClientError>>,
-    ) -> Result<Connected, ClientError> {
+        opening: impl Future<Output = io::Result<S>>,
+    ) -> Result<Connected, ClientError>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + Sync + 'static,
+    {
+        let address = Arc::from(node);
+        let io_error = |source| ClientError::Io { address: node.into(), source: Arc::new(source) };
         let connecting = async {
             let handle = self.handles.quota(Caller::Client, usize::MAX).acquire().await;
-            let (wire, terms) = connecting.await?;
+            let stream = opening.await.map_err(io_error)?;
+            let (wire, terms) = dialer.connect_over(&address, Box::new(stream)).await?;
             Ok(Connected { wire, terms, _handle: Some(handle) })
         };
-        let connected =
-            tokio::time::timeout(ANSWER_TIME_MAX, connecting).await.unwrap_or_else(|_| {
-                let source = Arc::new(io::ErrorKind::TimedOut.into());
-                Err(ClientError::Io { address: node.into(), source })
-            });
+        let connected = tokio::time::timeout(ANSWER_TIME_MAX, connecting).await;
+        let connected = connected.unwrap_or_else(|_| Err(io_error(io::ErrorKind::TimedOut.into())));
         match &connected {
             Err(error) if !relay::is_refusal(error) => {
                 self.reachability.failed(node, &error.cause());

@@ -131,3 +131,21 @@ fn a_publish_leaves_another_node_that_is_at_the_limit_of_its_disk() {
         assert_eq!(answer.status, 200, "{}", answer.text());
     }
 }
+
+#[test]
+fn a_node_whose_name_is_not_in_dns_yet_is_reached_at_its_gossip_address() {
+    if is_reference() {
+        return;
+    }
+    let cluster = cluster(1, &[]);
+    let near = &cluster.nodes[0];
+    // A label of more than 63 bytes fails without a query to a name server.
+    let name = format!("{}.{}", gethostname::gethostname().display(), "x".repeat(64));
+    let seed = format!("-gossip-seed-address={}", near.gossip());
+    let far = Nsqd::start(&[&seed, &format!("-broadcast-address={name}")]);
+    far.create_channel("t", "c");
+    far.post_ok("/pub?topic=t", b"over HTTP");
+    eventually(SOON, "a take gets the message", || taken(near, "wait=1s").len() == 1);
+    far.post_ok("/pub?topic=t", b"over TCP");
+    assert_eq!(consumer(near, 1).take(), "over TCP");
+}
