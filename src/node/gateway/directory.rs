@@ -6,14 +6,13 @@ use std::time::{Duration, Instant};
 
 use grapevine_client::{Found, Lookup, watch_lookup};
 use grapevine_config::Options;
-use grapevine_gossip::{Producer, agent};
+use grapevine_gossip::Producer;
 use grapevine_http::LookupSource as _;
 use grapevine_net::sockets::host_port;
 use grapevine_net::task::{self, Tasks};
 use grapevine_net::{Credentials, HttpClient};
 use grapevine_protocol::documents::{
-    ChannelsDocument, Member, MemberState, MembersDocument, NodeProducer, NodesDocument,
-    TopicsDocument,
+    ChannelsDocument, Member, MembersDocument, NodeProducer, NodesDocument, TopicsDocument,
 };
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::HomeRole;
@@ -343,17 +342,6 @@ fn delivering(registry: &Registry, role: HomeRole, have_topic: Vec<Peer>) -> Vec
             Vec::new()
         }
     }
-}
-
-/// The other member with the TCP address `tcp`. A replaced node may have had it before.
-pub(super) fn member_at(registry: &Registry, tcp: &str) -> Option<agent::Member> {
-    let gossip = registry.cluster().handle();
-    let (me, _) = gossip.identity();
-    gossip.members().into_iter().find(|member| {
-        let has_address =
-            member.record.as_ref().is_some_and(|it| Peer::of(&it.producer).tcp == tcp);
-        has_address && member.node != me && member.state != MemberState::Down
-    })
 }
 
 /// A name as a value in a query.

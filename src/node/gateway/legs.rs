@@ -26,6 +26,7 @@ use super::directory::OWN;
 use super::in_flight_table::{InFlightTable, Step};
 use super::metrics::GaugeShare;
 use super::{Connected, Gateway, Purpose};
+use crate::node::Topic;
 use crate::node::tcp::client::Client;
 use crate::node::tcp::session::Answer;
 
@@ -111,6 +112,7 @@ impl Legs {
         channel: ChannelName,
     ) -> Result<Self, ClientError> {
         let mut legs = Self::new(Reach::Cluster, gateway, client, secret, topic, channel);
+        legs.take_event(Event::Listed(gateway.directory.watch(&legs.topic)));
         legs.subscribed().await?;
         Ok(legs)
     }
@@ -120,10 +122,12 @@ impl Legs {
         gateway: &Arc<Gateway>,
         client: &Arc<Client>,
         secret: &[u8],
-        topic: TopicName,
+        topic: &Topic,
         channel: ChannelName,
     ) -> Self {
-        let mut legs = Self::new(Reach::Home, gateway, client, secret, topic, channel);
+        let mut legs =
+            Self::new(Reach::Home, gateway, client, secret, topic.name().clone(), channel);
+        legs.take_event(Event::Role(topic.watch_home()));
         legs.in_flight_table.pass_late_messages();
         legs
     }
@@ -137,7 +141,7 @@ impl Legs {
         channel: ChannelName,
     ) -> Self {
         let metrics = &gateway.metrics;
-        let mut legs = Self {
+        Self {
             reach,
             gateway: Arc::clone(gateway),
             dialer: gateway.dialer(client, secret, Purpose::Consume).with_ready_notifications(),
@@ -166,9 +170,7 @@ impl Legs {
             },
             topic,
             channel,
-        };
-        legs.take_event(Event::Listed(gateway.directory.watch(&legs.topic)));
-        legs
+        }
     }
 
     /// Returns when all nodes have answered SUB, or after a second. Slow ones join later.
@@ -374,7 +376,7 @@ impl Legs {
                 Some(Frame::Error(data)) => {
                     let text = String::from_utf8_lossy(&data).into_owned();
                     let Some(error) = ClientError::parse(&text).filter(|it| !it.is_fatal()) else {
-                        let address = Arc::clone(leg.to.wire.address());
+                        let address = Arc::clone(&leg.to.node);
                         return Err(LegError::Refused { address, text });
                     };
                     frame::error(output, &error);
@@ -402,7 +404,7 @@ impl Legs {
 
     fn lose(&mut self, id: NodeId, cause: &str, now: Moment) {
         let Some(leg) = self.legs.remove(&id) else { return };
-        let node = &**leg.to.wire.address();
+        let node = &*leg.to.node;
         debug!(node, cause, "a gateway connection to a node has ended");
         // Only nodes of Grapevine send ready notifications, and their ids are unique in the
         // cluster.

@@ -299,15 +299,22 @@ impl Gateway {
             .await
     }
 
-    /// Connects to the home that has the TCP address `node`, through its gossip port.
-    async fn connect_home(&self, dialer: &Dialer, node: &str) -> Result<Connected, ClientError> {
-        let opening = async {
-            let registry = self.registry().ok_or(io::ErrorKind::NotFound)?;
-            let home = directory::member_at(registry, node).ok_or(io::ErrorKind::NotFound)?;
-            registry.forwarder.note_use();
-            tunnel::open(registry.cluster().handle(), home.node, home.address).await
+    /// Connects to the member with the id `home`, through its gossip port. Several nodes may
+    /// announce one TCP address.
+    async fn connect_home(&self, dialer: &Dialer, home: &str) -> Result<Connected, ClientError> {
+        let found = self.registry().and_then(|registry| {
+            let mut members = registry.cluster().handle().members().into_iter();
+            Some((registry, members.find(|member| member.node.to_string() == home)?))
+        });
+        let Some((registry, member)) = found else {
+            let source = Arc::new(io::Error::other("the home is no member"));
+            return Err(ClientError::Io { address: home.into(), source });
         };
-        self.connect_over(dialer, node, opening).await
+        registry.forwarder.note_use();
+        let opening = tunnel::open(registry.cluster().handle(), member.node, member.address);
+        let mut connected = self.connect_over(dialer, &member.address.to_string(), opening).await?;
+        connected.node = home.into();
+        Ok(connected)
     }
 
     /// The socket counts as a client's, so that the topics' files keep their handles.
@@ -326,7 +333,7 @@ impl Gateway {
             let handle = self.handles.quota(Caller::Client, usize::MAX).acquire().await;
             let stream = opening.await.map_err(io_error)?;
             let (wire, terms) = dialer.connect_over(&address, Box::new(stream)).await?;
-            Ok(Connected { wire, terms, _handle: Some(handle) })
+            Ok(Connected { node: address, wire, terms, _handle: Some(handle) })
         };
         let connected = tokio::time::timeout(ANSWER_TIME_MAX, connecting).await;
         let connected = connected.unwrap_or_else(|_| Err(io_error(io::ErrorKind::TimedOut.into())));
@@ -346,7 +353,7 @@ impl Gateway {
         client: &Arc<Client>,
     ) -> Result<Connected, ClientError> {
         let (wire, terms) = dialer.connect_over(&OWN.into(), Box::new(self.pipe(client))).await?;
-        Ok(Connected { wire, terms, _handle: None })
+        Ok(Connected { node: OWN.into(), wire, terms, _handle: None })
     }
 
     fn pipe(&self, client: &Arc<Client>) -> tokio::io::DuplexStream {
@@ -363,6 +370,8 @@ impl Gateway {
 
 /// A connection to a node.
 struct Connected {
+    /// What the node is listed as: its address, or the id of a home.
+    node: Arc<str>,
     wire: Wire,
     terms: Terms,
     _handle: Option<OpenHandle>,

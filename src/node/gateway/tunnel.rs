@@ -24,8 +24,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::{ANSWER_TIME_MAX, Gateway, PIPE_BYTES};
+use super::{ANSWER_TIME_MAX, Gateway, LEG_HEARTBEAT, PIPE_BYTES};
 use crate::node::listener::{self, Port};
+use crate::node::tcp::session::SessionOptions;
 use crate::node::tcp::transport::Transport;
 use crate::node::upkeep::handles::Caller;
 
@@ -57,6 +58,7 @@ pub(super) async fn open(
 /// Accepts the tunnels of other nodes until `stop`. Their consumers are served until they leave.
 pub(crate) async fn accept(gateway: Arc<Gateway>, mut stop: watch::Receiver<bool>) {
     let (Some(port), Some(registry)) = (&gateway.own, gateway.registry()) else { return };
+    let port = for_tunnels(port);
     let gossip = registry.cluster().handle();
     let mut sockets = gossip.take_streams(side::LEG);
     let quota = gateway.handles.quota(Caller::Client, usize::MAX);
@@ -74,6 +76,14 @@ pub(crate) async fn accept(gateway: Arc<Gateway>, mut stop: watch::Receiver<bool
             drop(handle);
         });
     }
+}
+
+/// The other node chooses the heartbeats and the buffering of its legs, by its own limits.
+fn for_tunnels(port: &Port) -> Port {
+    let mut options = SessionOptions::clone(&port.options);
+    options.server.max_heartbeat_interval = LEG_HEARTBEAT;
+    options.server.min_output_buffer_timeout = Duration::ZERO;
+    Port { options: Arc::new(options), ..port.clone() }
 }
 
 async fn serve(

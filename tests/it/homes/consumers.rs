@@ -101,13 +101,13 @@ fn a_leg_follows_the_home_that_replaces_a_dead_one() {
 }
 
 #[test]
-fn a_leg_needs_neither_the_tcp_port_of_the_home_nor_its_certificate() {
+fn a_leg_depends_on_no_setting_of_the_tcp_port_of_the_home() {
     let certificates = Certificates::new();
     let cert = certificates.flag("tls-cert", "server.pem");
     let key = certificates.flag("tls-key", "server.key");
     let closed_port = format!("-broadcast-tcp-port={}", free_port());
     let flags = [&*cert, &key, "-https-address=127.0.0.1:0", "-tls-required=tcp-https"];
-    let home = Nsqd::start(&[&flags[..], &[&closed_port]].concat());
+    let home = Nsqd::start(&[&flags[..], &[&closed_port, "-max-heartbeat-interval=40s"]].concat());
     set_policy(&home, super::RULES);
     home.create_channel("t", "c");
     // Larger than an envelope, so that it travels in pieces.
@@ -118,6 +118,25 @@ fn a_leg_needs_neither_the_tcp_port_of_the_home_nor_its_certificate() {
     assert!(consumer.take() == body);
     home.wait_for_stat("t", "c", "in_flight_count", 0);
     assert_eq!(home.channel_stats("t", "c")["depth"], 0);
+}
+
+#[test]
+fn legs_find_the_home_among_nodes_that_announce_one_tcp_address() {
+    let shared = format!("-broadcast-tcp-port={}", free_port());
+    let home = Nsqd::start(&[&shared]);
+    let seed = format!("-gossip-seed-address={}", home.gossip());
+    let mut nodes = [Nsqd::start(&[&shared, &seed]), Nsqd::start(&[&shared, &seed]), home];
+    set_policy(&nodes[2], super::RULES);
+    nodes[2].create_channel("t", "c");
+    publish(&nodes[2], "first");
+    let [first, second, home] = &mut nodes;
+    let mut consumers = [first.consumer("t", "c", 1), second.consumer("t", "other", 1)];
+    assert_eq!(consumers[0].take(), "first");
+    assert!(home.terminate().success());
+    publish(first, "after the move");
+    for consumer in &mut consumers {
+        while consumer.take() != "after the move" {}
+    }
 }
 
 #[test]

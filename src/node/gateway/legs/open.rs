@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use grapevine_client::ClientError as LegError;
 use grapevine_protocol::{ClientError, request};
 use grapevine_replication::HomeRole;
+use tokio::sync::watch;
 use tracing::debug;
 
 use super::{Leg, Legs, NODE_SCOPE, Reach};
@@ -19,6 +20,8 @@ const FOUNDING: usize = 1;
 
 pub(super) enum Event {
     Listed(Listed),
+    /// The role of the own node, which names the home.
+    Role(watch::Receiver<HomeRole>),
     Opened(String, Box<Result<Connected, LegError>>),
     Stopping,
 }
@@ -80,12 +83,18 @@ impl Legs {
                 if let Some(nodes) = nodes {
                     self.list(nodes);
                 }
-                let mut stop = self.gateway.stop.subscribe();
-                self.events.spawn(async move {
-                    tokio::select! {
-                        Ok(()) = listed.changed() => Event::Listed(listed),
-                        _ = stop.wait_for(|stop| *stop) => Event::Stopping,
-                    }
+                self.await_change(async move {
+                    listed.changed().await.ok().map(|()| Event::Listed(listed))
+                });
+            }
+            Event::Role(mut roles) => {
+                let role = *roles.borrow_and_update();
+                self.list(match role {
+                    HomeRole::Follows(home) => vec![home.to_string()],
+                    _ => Vec::new(),
+                });
+                self.await_change(async move {
+                    roles.changed().await.ok().map(|()| Event::Role(roles))
                 });
             }
             Event::Opened(node, opened) => {
@@ -102,14 +111,20 @@ impl Legs {
         }
     }
 
-    fn list(&mut self, mut nodes: Vec<String>) {
+    /// Makes `change` the next event, unless the gateway stops first.
+    fn await_change(&mut self, change: impl Future<Output = Option<Event>> + Send + 'static) {
+        let mut stop = self.gateway.stop.subscribe();
+        self.events.spawn(async move {
+            tokio::select! {
+                Some(event) = change => event,
+                _ = stop.wait_for(|stop| *stop) => Event::Stopping,
+            }
+        });
+    }
+
+    fn list(&mut self, nodes: Vec<String>) {
         let is_first = !std::mem::replace(&mut self.is_listed, true);
         let needs_own = self.needs_own();
-        if self.reach == Reach::Home {
-            // Without a home the directory lists all nodes, which are not this client's.
-            let has_home = self.gateway.directory.home_role(&self.topic) != HomeRole::NoHome;
-            nodes.retain(|node| has_home && node != OWN);
-        }
         if !needs_own {
             self.nodes.found(FOUNDING, &[]);
         } else if is_first && nodes.is_empty() && self.gateway.own.is_some() {
@@ -117,7 +132,7 @@ impl Legs {
         }
         self.nodes.found(LISTED, &nodes);
         for leg in self.legs.values_mut() {
-            let address = &**leg.to.wire.address();
+            let address = &*leg.to.node;
             leg.is_listed = address == OWN && needs_own || nodes.iter().any(|node| node == address);
         }
     }
@@ -135,7 +150,7 @@ impl Legs {
             request::cls(to.wire.commands());
         }
         let active_at = self.gateway.clock.moment();
-        let is_listed = &**to.wire.address() != OWN || self.needs_own();
+        let is_listed = &*to.node != OWN || self.needs_own();
         self.last_id += 1;
         self.in_flight_table.opened(self.last_id, to.terms);
         self.legs.insert(self.last_id, Leg { to, is_listed, is_closed: false, active_at });

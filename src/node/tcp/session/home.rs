@@ -77,7 +77,7 @@ impl Session {
         if gateway.is_stopping() || self.gate.state == ClientState::Closing {
             return None;
         }
-        let topic = subscription.topic.name().clone();
+        let topic = &subscription.topic;
         let channel = subscription.channel.clone();
         let mut legs = Legs::to_home(gateway, &self.client, self.secret(), topic, channel);
         legs.set_ready(self.ready);
