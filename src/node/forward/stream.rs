@@ -39,6 +39,9 @@ const PIECE_BYTES: usize = side::FRAME_BYTES_MAX - 1_024;
 /// Bytes that are collected before a write.
 const WRITE_BYTES: usize = 256 * 1024;
 
+/// Most bytes that are reserved for the rest of a message, so that a usual one is not moved.
+const RESERVED_BYTES_MAX: usize = 1 << 20;
+
 /// Bytes of the length and the number of a message.
 const HEADER_BYTES: usize = 12;
 
@@ -86,7 +89,7 @@ pub(super) struct Reader {
     socket: BufReader<OwnedReadHalf>,
     inbound: Inbound,
     envelope: Vec<u8>,
-    /// Grows with the bytes that arrive, not with the length that a message claims.
+    /// Grows with the bytes that arrive, whatever length a message claims.
     content: BytesMut,
 }
 
@@ -119,7 +122,8 @@ impl Reader {
         if length > MESSAGE_BYTES_MAX {
             return Err(too_long());
         }
-        if self.content.len() < HEADER_BYTES + length {
+        if let Some(missing @ 1..) = (HEADER_BYTES + length).checked_sub(self.content.len()) {
+            self.content.reserve(missing.min(RESERVED_BYTES_MAX));
             return Ok(None);
         }
         self.content.advance(HEADER_BYTES);
