@@ -20,6 +20,10 @@
 //! touch a file. A thread for the disk, or a change of threads for each append, would cost each
 //! message a context switch. A second runtime for probes would leave the clients of other topics
 //! waiting.
+//!
+//! Work that stays in its slot can hold up one other task: that in its worker's LIFO slot, which
+//! tokio lets no other worker steal. This needs a crowd, since only a task from the global queue
+//! runs before that one.
 
 use std::cell::Cell;
 use std::io;

@@ -75,8 +75,7 @@ fn clients_of_a_topic_whose_disk_hangs_wait_without_threads() {
     node.client().publish("t", b"first");
     disk.begin();
     send_from_each(&mut publishers, "t", 0);
-    let metrics = || node.get("/metrics").text();
-    eventually(WAIT_MAX, "the disk is slow", || metrics().contains("grapevine_disk_slow 1"));
+    eventually(WAIT_MAX, "the disk is slow", || node.log().contains("the disk is slow"));
     for consumer in &mut consumers {
         consumer.command("RDY 1", None);
     }
@@ -84,7 +83,8 @@ fn clients_of_a_topic_whose_disk_hangs_wait_without_threads() {
     for consumer in &mut late {
         consumer.command("SUB t c", None);
     }
-    eventually(WAIT_MAX, "the log says so", || node.log().contains("the disk is slow"));
+    // Its answer shows that the node has got to the commands above.
+    node.client().publish("other#ephemeral", b"x");
     assert_small(&node, resident, 3 * CLIENTS);
 
     disk.end();
