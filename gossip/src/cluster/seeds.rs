@@ -73,6 +73,14 @@ struct Seed {
     was_met: bool,
 }
 
+impl Seed {
+    fn failure_to_report(&self) -> Option<SeedFailure> {
+        // A member that stops closes its connections too.
+        let refuses = |trouble: SeedTrouble| trouble.is_refusal() && trouble != SeedTrouble::Closes;
+        self.failure.filter(|it| !self.was_met || refuses(it.trouble))
+    }
+}
+
 /// The node that has last answered at an address.
 #[derive(Clone, Copy, Debug)]
 struct Answer {
@@ -186,12 +194,27 @@ impl Seeds {
         let is_member =
             |addr: &SocketAddr| !is_own(addr) && destination(addr) != Destination::Unknown;
         let troubles = self.seeds.values().filter_map(|seed| {
-            let failure = seed.failure.filter(|it| !seed.was_met || it.trouble.is_refusal())?;
+            let failure = seed.failure_to_report()?;
             let is_here = seed.addrs.iter().any(is_member)
                 || !seed.addrs.is_empty() && seed.addrs.iter().all(|it| *it == boot.addr)
                 || failure.trouble == SeedTrouble::Silent && seed.addrs.iter().any(is_own);
             (!is_here).then_some(failure)
         });
         troubles.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_that_was_a_member_is_reported_only_if_it_gives_a_reason() {
+        let is_reported = |was_met, trouble| {
+            let failure = Some(SeedFailure { seed: 0, addr: None, trouble });
+            Seed { addrs: Vec::new(), failure, was_met }.failure_to_report().is_some()
+        };
+        assert!(is_reported(false, SeedTrouble::Closes) && !is_reported(true, SeedTrouble::Closes));
+        assert!(is_reported(true, SeedTrouble::OtherKey));
     }
 }
