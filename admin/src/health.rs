@@ -3,12 +3,15 @@
 //! Each node has a [`Report`] about itself. [`Health::of`] judges the reports of all nodes. The
 //! pages, `grapevine status`, `/health/cluster` and the metric of the alerts show its result.
 
+mod advice;
 mod channels;
 mod homes;
 mod kind;
 mod nodes;
 mod queues;
+mod replicas;
 mod report;
+mod stops;
 #[cfg(test)]
 mod tests;
 
@@ -21,8 +24,10 @@ pub use self::homes::TopicHome;
 pub use self::kind::{Kind, Level};
 pub use self::nodes::{NoReport, NodeHealth, NodeState, SurveyedNode};
 pub use self::report::{
-    Backlog, Blocking, Disk, Down, Failing, HomeState, OwnTrouble, Queue, Report, ReportedBacklog,
+    Backlog, Blocking, Disk, Down, Failing, HomeState, OwnTrouble, Queue, ReplicationFactors,
+    Report, ReportedBacklog,
 };
+pub use self::stops::{RESTART_SECONDS_MAX, Stop, StopStage};
 use crate::words::Clock;
 
 /// One thing that an operator should know.
@@ -34,6 +39,8 @@ pub struct Trouble {
     pub kind: Kind,
     /// What it is and why, for people.
     pub text: String,
+    /// What helps.
+    pub advice: &'static str,
     /// The nodes that it is about.
     pub nodes: Vec<String>,
     /// Its topic; empty for a trouble of nodes.
@@ -47,7 +54,16 @@ pub struct Trouble {
 impl Trouble {
     fn of_nodes(kind: Kind, nodes: Vec<String>, text: String) -> Self {
         let (topic, channel) = Default::default();
-        Self { level: kind.level(), kind, text, nodes, topic, channel, messages: 0 }
+        Self {
+            level: kind.level(),
+            kind,
+            text,
+            advice: kind.advice(),
+            nodes,
+            topic,
+            channel,
+            messages: 0,
+        }
     }
 
     /// Whether it concerns a topic or any of its channels; with `channel`, that one.
@@ -69,17 +85,28 @@ pub struct Health {
     pub nodes: Vec<NodeHealth>,
     /// By topic. In a network partition, a topic has a home on each side.
     pub homes: Vec<TopicHome>,
+    /// The nodes that were stopped with messages that no other node has.
+    pub stopped: Vec<Stop>,
 }
 
 impl Health {
     /// Judges what was heard of each member.
     pub fn of(heard: &[SurveyedNode], clock: &Clock) -> Self {
-        let (nodes, mut troubles) = nodes::judge(heard, clock);
+        let stops = stops::Stops::of(heard);
+        let (nodes, mut troubles) = nodes::judge(heard, &stops, clock);
+        troubles.extend(stops.judge(heard, clock));
+        troubles.extend(replicas::judge(heard));
         troubles.extend(homes::judge(heard));
         troubles.extend(queues::judge(heard, clock));
         troubles.sort_by_key(|it| (it.level, it.kind, Reverse(it.messages)));
         let is_well = troubles.iter().all(|it| it.level == Level::Notice);
-        Self { is_well, troubles, nodes, homes: homes::list(heard) }
+        Self {
+            is_well,
+            troubles,
+            nodes,
+            homes: homes::list(heard),
+            stopped: stops.with_messages(heard).cloned().collect(),
+        }
     }
 
     /// The member with this name.

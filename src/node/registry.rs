@@ -27,6 +27,7 @@ use super::tcp::client::Client;
 use super::topic::{QuickSyncs, Topic, full};
 use super::upkeep::active::ActiveTopics;
 use super::upkeep::clock_steps::ClockWatch;
+use super::upkeep::crashes::Crashes;
 use super::upkeep::disk_space::DiskSpace;
 use super::upkeep::drain::Drain;
 use super::upkeep::handles::Handles;
@@ -34,6 +35,7 @@ use super::upkeep::health::{Health, Task};
 use super::upkeep::neighbours::Neighbours;
 use super::upkeep::pauses::ClusterPauses;
 use super::upkeep::policies::PolicyStore;
+use super::upkeep::stops::Stops;
 use super::upkeep::timer_task::TimerTask;
 use crate::startup::Startup;
 
@@ -96,6 +98,8 @@ pub struct Registry {
     pub(crate) pauses: ClusterPauses,
     pub(crate) disk_space: DiskSpace,
     pub(crate) neighbours: Neighbours,
+    pub(crate) stops: Stops,
+    pub(crate) crashes: Crashes,
 }
 
 impl Registry {
@@ -136,6 +140,8 @@ impl Registry {
             pauses: ClusterPauses::default(),
             disk_space: DiskSpace::default(),
             neighbours: Neighbours::default(),
+            stops: Stops::default(),
+            crashes: Crashes::default(),
             replication: Replication::new(me, epoch, options.replication.clone()),
             timer_task: Arc::default(),
             cluster,

@@ -8,7 +8,7 @@ use grapevine_auth::http_auth::HttpAuth;
 use grapevine_broker::IdSource;
 use grapevine_clock::Clock;
 use grapevine_config::Options;
-use grapevine_gossip::{Handle, Producer};
+use grapevine_gossip::Producer;
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::VERSION;
 use grapevine_storage::{DataPath, DataPathError};
@@ -29,9 +29,12 @@ use super::stop::Deadline;
 use super::tcp::auth::Authenticator;
 use super::tcp::client::Client;
 use super::tcp::upgrade::Tls;
+use super::upkeep::crashes::Crashes;
+use super::upkeep::goodbye::Announcer;
 use super::upkeep::health::Task;
 use super::upkeep::policies::{self, PolicyFile};
-use super::upkeep::{alone, checkpointer, dead_letters, drain, neighbours, statsd};
+use super::upkeep::stops::unix_seconds;
+use super::upkeep::{alone, checkpointer, dead_letters, neighbours, statsd};
 use super::{forward, http, replication};
 use crate::import::{self, ImportError, ImportLimits};
 use crate::process::systemd;
@@ -193,6 +196,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     if !load(&registry, import_limits(&options), &mut stopping).await? {
         stop.send_replace(true);
         gossip.leave().await;
+        Crashes::note_clean_stop(registry.data_path());
         info!("stopped; loading continues at the next startup");
         return Ok(());
     }
@@ -204,10 +208,9 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
     let upkeep = start_upkeep(&registry, auth, policy_file, options.sync_timeout);
-    let (reason, deadline) = end(&node, &mut stopping).await;
-    info!(reason, "stopping");
+    let (deadline, announcer) = super::stop::wait(&node, &mut stopping).await;
     stop.send_replace(true);
-    shut_down(&registry, &gossip, &mut serving, upkeep, deadline).await;
+    shut_down(&registry, &mut serving, upkeep, deadline, announcer).await;
     info!("stopped");
     Ok(())
 }
@@ -216,26 +219,6 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
 fn http_auth(options: &Options, auth: Option<&Authenticator>) -> Option<Arc<HttpAuth>> {
     let file = auth.filter(|_| options.http_auth)?.file()?;
     Some(HttpAuth::new(file, Some(PATH_OF_NODE)))
-}
-
-/// Waits until the node may stop. Returns the reason, and the deadline for the rest of the stop.
-async fn end(node: &Node, stopping: &mut Stopping) -> (&'static str, Deadline) {
-    let signal = tokio::select! {
-        signal = stopping.wait() => Some(signal),
-        () = drain::emptied(Arc::clone(&node.registry)) => None,
-    };
-    let deadline = Deadline::begin(node.options.drain_on_stop);
-    let drained = async {
-        match signal {
-            Some(_) => super::stop::drain(node, deadline).await,
-            None => super::stop::let_go(node, deadline).await,
-        }
-    };
-    tokio::select! {
-        () = drained => {}
-        _ = stopping.wait() => {}
-    }
-    (signal.unwrap_or("drained"), deadline)
 }
 
 /// Imports nsqd's files, then loads all topics. Returns `false` if a signal ended the start.
@@ -247,6 +230,8 @@ async fn load(
     let loading = Arc::clone(registry);
     let loaded = task::blocking(move || {
         loading.data_path().check_format().map_err(StartError::Load)?;
+        loading.crashes.note_start(loading.data_path(), unix_seconds());
+        loading.load_stops();
         import::import_data_path(loading.data_path(), &loading.ids, &limits, &loading.startup)?;
         // On a full disk the node starts all the same. The first journal tries again.
         drop(loading.mark_format());
@@ -380,14 +365,15 @@ fn start_upkeep(
 /// Closes clients (they return their messages), leaves the cluster and saves all topics.
 async fn shut_down(
     registry: &Arc<Registry>,
-    gossip: &Handle,
     serving: &mut Tasks<()>,
     mut upkeep: Tasks<()>,
     deadline: Deadline,
+    mut announcer: Announcer,
 ) {
     replication::hand_over(registry, deadline.end()).await;
+    announcer.note_handover();
     registry.exit();
-    let leaving = gossip.leave();
+    let leaving = registry.cluster().handle().leave();
     let writing = Arc::clone(registry);
     let saving = Arc::clone(registry);
     let closing = async {
@@ -411,6 +397,8 @@ async fn shut_down(
         if let Err(error) = written.await.and(saved) {
             error!(%error, "cannot store the topics");
         }
+        Crashes::note_clean_stop(registry.data_path());
+        announcer.ended().await;
     };
     tokio::join!(leaving, closing);
 }

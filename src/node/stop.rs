@@ -1,6 +1,6 @@
 //! The waits of a stop, which share one deadline.
 //!
-//! A node stops in this order (`end` and `shut_down` in `start.rs`):
+//! A node stops in this order ([`wait`], then `shut_down` in `start.rs`):
 //!
 //! 1. With `-drain-on-stop`, it waits for consumers, and until the nodes that stay have all
 //!    replicated messages.
@@ -9,14 +9,18 @@
 //!    or 0.5 s have passed.
 //! 4. It stops accepting, refuses all publishes and closes its clients, which give their messages
 //!    back. Meanwhile it leaves the cluster.
-//! 5. It writes logs and checkpoints, and exits with 0.
+//! 5. It writes logs and checkpoints, tells the others which messages stay here, and exits with 0.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_net::sockets::host_port;
 use tokio::time::Instant;
+use tracing::info;
 
-use super::start::{CLOSE_TIME_MAX, Node};
+use super::start::{CLOSE_TIME_MAX, Node, Stopping};
 use super::upkeep::drain;
+use super::upkeep::goodbye::Announcer;
 
 /// The shortest time for which a stop waits for the answers of the gateway's clients.
 const ANSWER_TIME_MIN: Duration = Duration::from_secs(2);
@@ -57,14 +61,39 @@ impl Deadline {
     }
 }
 
+/// Waits for a signal or the end of a drain, and then until the node may close its ports.
+pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Deadline, Announcer) {
+    let signal = tokio::select! {
+        signal = stopping.wait() => Some(signal),
+        () = drain::emptied(Arc::clone(&node.registry)) => None,
+    };
+    let options = &node.options;
+    let deadline = Deadline::begin(options.drain_on_stop);
+    let name = host_port(&options.broadcast_address, options.advertised_http_port().into());
+    let mut announcer = Announcer::new(&node.registry, name);
+    let drained = async {
+        match signal {
+            Some(_) => drain(node, deadline).await,
+            None => let_go(node, deadline).await,
+        }
+    };
+    tokio::select! {
+        _ = async { tokio::join!(drained, announcer.announce()) } => {}
+        _ = stopping.wait() => {}
+    }
+    info!(reason = signal.unwrap_or("drained"), "stopping");
+    announcer.closing().await;
+    (deadline, announcer)
+}
+
 /// Stops the gateway, and moves this node's homes. Both wait for the answers of consumers.
-pub(super) async fn let_go(node: &Node, deadline: Deadline) {
+async fn let_go(node: &Node, deadline: Deadline) {
     let homes = super::replication::leave_homes(&node.registry, deadline.of_homes());
     tokio::join!(node.gateway.stop(deadline.of_answers()), homes);
 }
 
 /// Waits for consumers and for replicas, as `-drain-on-stop` allows, and stops the gateway.
-pub(super) async fn drain(node: &Node, deadline: Deadline) {
+async fn drain(node: &Node, deadline: Deadline) {
     if deadline.drain_on_stop.is_zero() {
         return let_go(node, deadline).await;
     }

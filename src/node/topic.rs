@@ -60,6 +60,7 @@ mod lock_queue;
 mod metrics;
 mod owner;
 mod publisher;
+mod rates;
 mod replay;
 mod replication_state;
 mod storage;

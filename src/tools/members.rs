@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use grapevine_admin::health::{Backlog, Health, Selection};
-use grapevine_admin::words::counted;
+use grapevine_admin::words::{counted, escaped};
 use grapevine_admin_server::remote::patience::Patience;
 use grapevine_admin_server::remote::servers::Servers;
 use grapevine_admin_server::remote::step::Step;
@@ -82,7 +82,7 @@ pub(crate) fn members(mut change_flags: ChangeFlags, words: &[String]) -> Starte
     Ok(run("members", async {
         let (servers, members) = change_flags.node.members().await?;
         if let Some(name) = forgotten {
-            return forget(&change_flags, &servers, &members, find(&members, name, true)?).await;
+            return forget(&change_flags, &servers, &members, name).await;
         }
         terminal::out(&if change_flags.node.json { json_line(&members) } else { text(members) });
         Ok(())
@@ -100,16 +100,42 @@ fn text(mut members: Vec<Member>) -> String {
     table(&rows, |_| false)
 }
 
+/// A node that can be forgotten.
+struct Gone {
+    id: String,
+    name: String,
+    backlog: Option<Backlog>,
+}
+
+impl Gone {
+    /// The member with this name that is down, or else the node that was stopped with messages.
+    fn find(health: &Health, members: &[Member], name: &str) -> Result<Self, String> {
+        let stop = health.stopped.iter().find(|it| it.node == name || it.name == name);
+        match (find(members, name, true), stop) {
+            (Ok(down), _) => {
+                let backlog =
+                    health.nodes.iter().find(|it| it.id == down.node).and_then(|it| it.backlog);
+                Ok(Self { id: down.node.clone(), name: down.name(), backlog })
+            }
+            (Err(_), Some(stop)) => {
+                let backlog = Backlog { unfinished: stop.only_here, only_here: stop.only_here };
+                Ok(Self { id: stop.node.clone(), name: stop.name.clone(), backlog: Some(backlog) })
+            }
+            (Err(error), None) => Err(error),
+        }
+    }
+}
+
 async fn forget(
     change_flags: &ChangeFlags,
     servers: &Servers,
     members: &[Member],
-    gone: &Member,
+    name: &str,
 ) -> Result<(), String> {
     let mut heard = survey::all_nodes(Vec::new(), members);
     survey::ask(servers, &mut heard, &Selection::Troubled, Patience::Page).await;
     let health = Health::of(&heard, &survey::clock());
-    let backlog = health.nodes.iter().find(|it| it.id == gone.node).and_then(|it| it.backlog);
+    let Gone { id, name, backlog } = Gone::find(&health, members, name)?;
     let cost = backlog.map_or(
         "its messages are not known".to_owned(),
         |Backlog { unfinished, only_here }| {
@@ -120,7 +146,7 @@ async fn forget(
             )
         },
     );
-    let name = gone.name();
+
     let nodes = nodes_up(members);
     change_flags.confirm(
         "",
@@ -129,7 +155,7 @@ async fn forget(
     let mut changed = Vec::new();
     let mut refused = Vec::new();
     for node in &nodes {
-        let path = format!("/replicas/forget?node={}", gone.node);
+        let path = format!("/replicas/forget?node={}", escaped(&id));
         match if change_flags.dry_run { None } else { servers.post(node, &path).await.err() } {
             Some(error) => refused.push(error),
             None => changed.push(node),

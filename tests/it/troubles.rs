@@ -5,8 +5,12 @@
 
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
+use serde_json::Value;
+
 use crate::support::{
-    Cluster, Nsqd, Trouble, command, eventually, eventually_ok, set_policy, tool,
+    Cluster, Nsqd, Trouble, assert_says, command, eventually, eventually_ok, for_a_while,
+    set_policy, tool,
 };
 
 /// A limit for a debug build beside other tests. On a quiet machine all take less than 5 s.
@@ -83,6 +87,118 @@ fn a_dead_node_is_named_with_its_backlog_and_can_be_forgotten() {
     assert!(code == Some(1) && refusal.contains("it alone has 3 messages"), "{refusal}");
     assert_eq!(tool(node, &format!("members forget -yes {dead}")).0, Some(0));
     assert!(tool(node, "status").1.starts_with("1 node, all well"));
+}
+
+/// The trouble of this kind, which may be a notice; `Null` without one.
+fn trouble(node: &Nsqd, kind: &str) -> Value {
+    let health = node.get("/health/cluster").json();
+    let mut all = health["troubles"].as_array().into_iter().flatten();
+    all.find(|it| it["kind"] == kind).cloned().unwrap_or_default()
+}
+
+#[test]
+fn the_messages_of_a_stopped_node_are_named_until_it_is_back_or_forgotten() {
+    let mut cluster = Cluster::of(2);
+    let [first, second] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    second.create_channel("t", "c");
+    second.post_ok("/pub?topic=lost%23ephemeral", b"ends with the process");
+    for messages in [3, 6] {
+        second.post_ok("/mpub?topic=t", b"1\n2\n3");
+        assert!(second.terminate().success());
+        eventually(NAMED_MAX, "it is named", || trouble(first, "restart")["messages"] == messages);
+        if messages == 3 {
+            second.launch();
+            eventually(NAMED_MAX, "it is back", || trouble(first, "restart").is_null());
+        }
+    }
+    first.restart();
+    assert_says(first, "status", 0, "with 6 messages that no other node has");
+    let forget = format!("members forget {} -yes", second.http());
+    assert_says(first, &forget, 0, "it alone has 6 messages");
+    assert!(trouble(first, "restart").is_null() && trouble(first, "stopped").is_null());
+}
+
+#[test]
+fn a_node_with_messages_waits_for_a_slow_one_to_hear_of_its_stop() {
+    let mut cluster = Cluster::of(2);
+    let [slow, stopping] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    stopping.post_ok("/pub?topic=t", b"stays");
+    slow.freeze();
+    stopping.signal(Signal::TERM);
+    eventually(NAMED_MAX, "its files are written", || stopping.log().contains("is written"));
+    for_a_while(Duration::from_millis(500), "it waits", || stopping.is_running());
+    slow.thaw();
+    eventually(NAMED_MAX, "it is named", || trouble(slow, "restart")["messages"] == 1);
+}
+
+#[test]
+fn a_node_that_stops_passes_on_what_it_knows_of_other_stops() {
+    let mut cluster = Cluster::of(2);
+    let [witness, stopped] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    stopped.post_ok("/pub?topic=t", b"stays");
+    assert!(stopped.terminate().success());
+    let new = Nsqd::start(&[&format!("-gossip-seed-address={}", witness.gossip())]);
+    eventually(NAMED_MAX, "they meet", || witness.get("/nodes").json()["producers"][1].is_object());
+    assert!(witness.terminate().success());
+    eventually(NAMED_MAX, "it is named", || trouble(&new, "restart")["messages"] == 1);
+}
+
+#[test]
+fn a_node_that_keeps_crashing_is_named() {
+    let mut node = Nsqd::start(&[]);
+    for _ in 0..4 {
+        assert_says(&node, "status", 0, "all well");
+        node.kill();
+        node.launch();
+    }
+    named(&node, "crashes", &["has crashed or was killed 4 times"]);
+}
+
+#[test]
+fn messages_that_expire_are_named() {
+    let node = with_channel();
+    set_policy(&node, "message_ttl = '1s'");
+    named_while(&node, "expiring", &["t/c: ", "per second expire"], || {
+        node.post_ok("/pub?topic=t", b"x");
+    });
+    assert_says(&node, "status", 1, "\n  Add consumers, or raise message_ttl");
+}
+
+#[test]
+fn a_node_with_fewer_replicas_than_the_others_is_named() {
+    let cluster = Cluster::with(2, &["-replicas=2"]);
+    let first = &cluster.nodes[0];
+    let forgotten = Nsqd::start(&[&format!("-gossip-seed-address={}", first.gossip())]);
+    first.create_channel("t", "c");
+    forgotten.create_channel("t", "c");
+    named(first, "replicas_differ", &[&format!("{}: replicas is 1", forgotten.http())]);
+}
+
+#[test]
+fn a_restart_of_a_node_with_replicas_is_no_trouble() {
+    let mut cluster = Cluster::with(2, &["-replicas=2"]);
+    let [first, second] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    first.create_channel("t", "c");
+    first.post_ok("/pub?topic=t&defer=600000", b"waits");
+    eventually(NAMED_MAX, "all is well", || tool(first, "status").0 == Some(0));
+    assert!(second.terminate().success());
+    eventually(NAMED_MAX, "the missing replica is a notice", || {
+        let health = first.get("/health/cluster");
+        assert_eq!(health.status, 200, "{}", health.text());
+        health.text().contains("1 message with fewer replicas")
+    });
+}
+
+#[test]
+fn a_worker_that_polls_is_no_trouble() {
+    let node = with_channel();
+    node.post_ok("/message/take?topic=t&channel=c&wait=0s", b"");
+    node.post_ok("/mpub?topic=t", &b"x\n".repeat(20));
+    eventually(NAMED_MAX, "the messages have waited", || {
+        let report = node.get("/health/report?topic=t&channel=c").json();
+        report["queues"][0]["standstill"].as_u64() >= Some(3)
+    });
+    assert_says(&node, "status", 0, "all well");
 }
 
 #[test]

@@ -49,6 +49,7 @@ kinds! {
     Split "split" Error "partitioned";
     Down "down" Error "down";
     NoAnswer "no_answer" Error "no answer";
+    Stopped "stopped" Error "stopped with messages";
     Seeds "seeds" Error "seed failure";
     Storage "storage" Error "storage failure";
     DiskBound "disk_bound" Error "at -max-disk-bytes";
@@ -58,13 +59,16 @@ kinds! {
     WrongKey "wrong_key" Warning "wrong gossip key";
     Network "network" Warning "network problem";
     Link "link" Warning "link problem";
+    Crashes "crashes" Warning "keeps crashing";
     Clock "clock" Warning "clock skew";
     Damaged "damaged" Warning "damaged replica";
     Replicas "copies" Warning "under-replicated";
+    ReplicasDiffer "replicas_differ" Warning "replicas differ";
     Alone "alone" Warning "alone";
     HomeIncomplete "home_incomplete" Warning "home lacks a node";
     OlderBuild "older_build" Warning "older build";
     Overflow "overflow" Warning "dropping messages";
+    Expiring "expiring" Warning "messages expire";
     Blocked "blocked" Warning "blocked key";
     Failing "failing" Warning "failing message";
     NoConsumer "no_consumer" Warning "no consumer";
@@ -76,6 +80,7 @@ kinds! {
     DiskSlow "disk_slow" Notice "slow disk";
     DiskLow "disk_low" Notice "low disk space";
     Starting "starting" Notice "starting";
+    Restart "restart" Notice "restarting";
     Draining "draining" Notice "draining";
     Paused "paused" Notice "paused";
     // What a later build reports.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use super::stops::Stops;
 use super::{Backlog, Disk, Kind, Level, Report, Trouble};
 use crate::sums::NodeRow;
 use crate::words::{Clock, count, counted, lasted, listed};
@@ -68,6 +69,8 @@ pub enum NodeState {
     NoAnswer,
     /// Its ports have not reached the node that was asked, so it cannot be asked itself.
     Unknown,
+    /// It has closed its ports for a clean stop.
+    Stopping,
     /// It loads its topics.
     Starting,
     /// It takes no new messages.
@@ -87,6 +90,7 @@ impl NodeState {
             Self::CutOff => "partitioned",
             Self::NoAnswer => "no answer",
             Self::Unknown => "unknown",
+            Self::Stopping => "stopping",
             Self::Starting => "starting",
             Self::Draining => "draining",
             Self::Ok => "ok",
@@ -165,13 +169,17 @@ impl<'a> IndirectReports<'a> {
 }
 
 /// The state of each member, and the troubles of all.
-pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> (Vec<NodeHealth>, Vec<Trouble>) {
+pub(super) fn judge(
+    heard: &[SurveyedNode],
+    stops: &Stops<'_>,
+    clock: &Clock,
+) -> (Vec<NodeHealth>, Vec<Trouble>) {
     let reports = IndirectReports::of(heard);
     let mut heard = Vec::from_iter(heard);
     heard.sort_by_key(|it| &it.row.address);
     let sides = sides(&heard);
     let is_cut_off = |one: &SurveyedNode| sides.iter().skip(1).flatten().any(|it| it.id == one.id);
-    let nodes = heard.iter().map(|one| node(one, &reports, is_cut_off(one), clock));
+    let nodes = heard.iter().map(|one| node(one, &reports, stops, is_cut_off(one), clock));
     let nodes = Vec::from_iter(nodes);
     let mut troubles = own_troubles(&heard);
     troubles.extend(wrong_clocks(&heard));
@@ -198,6 +206,7 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> (Vec<NodeHealth>, 
 fn node(
     one: &SurveyedNode,
     reports: &IndirectReports<'_>,
+    stops: &Stops<'_>,
     is_cut_off: bool,
     clock: &Clock,
 ) -> NodeHealth {
@@ -210,6 +219,7 @@ fn node(
         None if is_down => NodeState::Down,
         None if one.is_unknown => NodeState::Unknown,
         None if one.answer.is_none() => NodeState::Lookup,
+        None if stops.is_closed(one) => NodeState::Stopping,
         None => NodeState::NoAnswer,
         Some(_) if is_cut_off => NodeState::CutOff,
         Some(_) if bad.count() > 0 => NodeState::Unwell,

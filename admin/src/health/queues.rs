@@ -16,6 +16,9 @@ pub(super) const LAG_MIN: u64 = 3;
 /// Seconds without a finished message after which consumers are stuck: the usual message timeout.
 const STANDSTILL_MIN: u64 = 60;
 
+/// Seconds that messages may wait for a worker that polls over HTTP.
+const POLL_INTERVAL_MAX: u64 = 60;
+
 /// Fewer waiting messages are no backlog.
 const BACKLOG_MIN: u64 = 10;
 
@@ -39,6 +42,7 @@ impl Queue {
         let kinds = [
             self.full.then_some(Kind::Full),
             (self.overflow > 0.0 && is_durable).then_some(Kind::Overflow),
+            (self.expired > 0.0 && is_durable).then_some(Kind::Expiring),
             (!self.blocking.is_empty()).then_some(Kind::Blocked),
             self.failing.as_ref().filter(|_| self.blocking.is_empty()).map(|_| Kind::Failing),
             self.why_late().filter(|_| is_durable),
@@ -56,8 +60,9 @@ impl Queue {
             () if self.channel.is_empty() => Kind::NoChannel,
             () if self.consumers == 0 => Kind::NoConsumer,
             () if !self.blocking.is_empty() => return None,
+            () if self.polled && self.lag < POLL_INTERVAL_MAX => return None,
             () if self.in_flight == 0 && self.standstill >= LAG_MIN => Kind::NotAsking,
-            () if self.standstill >= STANDSTILL_MIN => Kind::Stuck,
+            () if self.standstill >= STANDSTILL_MIN && !self.working => Kind::Stuck,
             () if self.waiting >= BACKLOG_MIN && (self.grows() || is_far) => Kind::Slow,
             () => return None,
         })
@@ -87,6 +92,7 @@ impl Queue {
         self.rate_out += other.rate_out;
         self.growth += other.growth;
         self.overflow += other.overflow;
+        self.expired += other.expired;
         self.paused |= other.paused;
         self.failing = self.failing.take().max(other.failing.clone());
         self.dead += other.dead;
@@ -143,6 +149,11 @@ fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String 
         Kind::Overflow => {
             format!("full at {at}, so its policy drops {} per second", rate(sum.overflow))
         }
+        Kind::Expiring => format!(
+            "{} messages per second expire at {at} (message_ttl), consumers finish {out} per \
+             second",
+            rate(sum.expired)
+        ),
         Kind::Failing => {
             let super::Failing { attempts, id } = sum.failing.clone().unwrap_or_default();
             format!("message {id} keeps failing at {at}, with {} attempts so far", count(attempts))

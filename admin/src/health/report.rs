@@ -2,10 +2,12 @@
 //!
 //! Times are ages, so that they hold although the node's clock is wrong.
 
+use std::collections::BTreeMap;
+
 use grapevine_protocol::documents::StatsDocument;
 use serde::{Deserialize, Serialize};
 
-use super::Kind;
+use super::{Kind, Stop};
 
 /// The report of a node.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -27,6 +29,10 @@ pub struct Report {
     pub down: Vec<Down>,
     /// The last backlogs of some other members.
     pub neighbours: Vec<ReportedBacklog>,
+    /// The last clean stops of nodes.
+    pub stops: Vec<Stop>,
+    /// The replication factors of its topics.
+    pub replicas: ReplicationFactors,
     /// The topics whose home it is, or the first of them by name if there are very many.
     pub home_of: Vec<String>,
     /// Some of its topics whose home waits for a node, or has gone on without one.
@@ -37,6 +43,16 @@ pub struct Report {
     pub found: usize,
     /// The first of them.
     pub queues: Vec<Queue>,
+}
+
+/// The number of replicas that a node gives to new messages.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct ReplicationFactors {
+    /// For the topics that are not listed; `None` if that is not known.
+    pub usual: Option<u8>,
+    /// The topics with another number.
+    pub topics: BTreeMap<String, u8>,
 }
 
 /// Something that a node says about itself.
@@ -180,6 +196,15 @@ pub struct Queue {
     /// Rate of messages that its limit drops.
     #[serde(skip_serializing_if = "is_default")]
     pub overflow: f64,
+    /// Rate of messages that its `message_ttl` drops.
+    #[serde(skip_serializing_if = "is_default")]
+    pub expired: f64,
+    /// Whether consumers have messages, and none has timed out or was requeued in the standstill.
+    #[serde(skip_serializing_if = "is_default")]
+    pub working: bool,
+    /// Whether a consumer takes messages over HTTP, and so is not ready between its requests.
+    #[serde(skip_serializing_if = "is_default")]
+    pub polled: bool,
     /// Whether its limit refuses publishers.
     #[serde(skip_serializing_if = "is_default")]
     pub full: bool,

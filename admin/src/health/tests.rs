@@ -59,6 +59,8 @@ fn each_trouble_of_a_queue_names_its_cause() {
         (Queue { growth: -1.0, rate_out: 1.0, ..late() }, "1 per second and need 41 min"),
         (Queue { full: true, consumers: 0, ..late() }, "full at a, so publishes are refused"),
         (Queue { overflow: 3.0, ..late() }, "drops 3 per second"),
+        (Queue { expired: 20.0, rate_out: 5.0, ..late() }, "20 messages per second expire at a"),
+        (Queue { polled: true, lag: 60, growth: 4.0, ..late() }, "grows by 4 per second"),
         (Queue { failing, ..late() }, "ab keeps failing at a, with 12 attempts"),
         (
             Queue { dead: 1_500, oldest: 86_400, ..late() },
@@ -77,6 +79,8 @@ fn ordinary_work_is_no_trouble() {
         Queue { consumers: 0, lag: 2, oldest: 3_600, ..late() },
         Queue { growth: -100.0, rate_out: 100.0, ..late() },
         Queue { growth: 4.0, rate_in: 100.0, ..late() },
+        Queue { polled: true, in_flight: 0, standstill: 9, growth: 40.0, ..late() },
+        Queue { working: true, standstill: 500, ..late() },
         Queue { waiting: 3, growth: 0.3, standstill: 30, ..late() },
         Queue { channel: "c#ephemeral".to_owned(), growth: 40.0, overflow: 1.0, ..late() },
     ] {
@@ -203,4 +207,55 @@ fn a_missing_node_and_an_older_build_are_warnings() {
 fn the_report_of_an_older_build_has_no_homes() {
     let report: Report = serde_json::from_str(r#"{"node":"1","found":0,"queues":[]}"#).unwrap();
     assert!(report.homes.is_empty() && report.older_builds.is_empty());
+}
+
+/// A node that knows of a stop of `c`, which had 5,000 messages.
+fn witness(name: &str, epoch: u64, stage: StopStage, seconds: u64) -> SurveyedNode {
+    let stop = Stop { node: "c".into(), name: "c".into(), epoch, stage, seconds, only_here: 5_000 };
+    node(name, Report { stops: vec![stop], ..Report::default() })
+}
+
+#[test]
+fn a_stopped_node_with_messages_is_an_error_once_it_is_no_restart() {
+    let restart = health(&[witness("a", 1, StopStage::Ended, 29)]);
+    assert!(restart.is_well && restart.troubles[0].messages == 5_000);
+    let stopped = witness("a", 1, StopStage::Ended, 180);
+    let text = "c is stopped since 07:57 UTC, with 5,000 messages that no other node has";
+    let found = health(&[stopped.clone(), witness("b", 0, StopStage::Settled, 999)]);
+    assert_eq!((found.troubles[0].level, &*found.troubles[0].text), (Level::Error, text));
+    assert_eq!(texts(&[stopped.clone(), witness("b", 1, StopStage::Settled, 1)]), [""; 0]);
+    assert_eq!(texts(&[stopped, missing("c", &[])]), [""; 0]);
+}
+
+#[test]
+fn only_a_node_that_has_just_closed_its_ports_need_not_answer() {
+    let is_well =
+        |stage, seconds| health(&[witness("a", 1, stage, seconds), silent("c", true)]).is_well;
+    assert!(is_well(StopStage::Closing, 1));
+    assert!(!is_well(StopStage::Closing, 30));
+    assert!(!is_well(StopStage::Draining, 1) && !is_well(StopStage::Settled, 1));
+}
+
+#[test]
+fn nodes_are_named_whose_factor_for_a_common_topic_is_lower() {
+    let with_factor = |name: &str, usual, topics: &[&str]| {
+        let replicas = ReplicationFactors { usual, topics: [("same".to_owned(), 3)].into() };
+        let topics = topics.iter().map(|&it| it.to_owned()).collect();
+        let row = NodeRow::new(name.to_owned(), Default::default(), topics);
+        SurveyedNode { row, ..node(name, Report { replicas, ..Report::default() }) }
+    };
+    let heard = [
+        with_factor("a", Some(2), &["same", "t", "u"]),
+        with_factor("b", Some(1), &["same", "t", "u"]),
+        with_factor("other topics", Some(1), &["v"]),
+        with_factor("older build", None, &["t"]),
+    ];
+    assert_eq!(texts(&heard), ["b: replicas is 1 for 2 topics (t, u), but 2 at other nodes"]);
+}
+
+#[test]
+fn the_manual_explains_every_kind() {
+    let page = include_str!("../../../docs/troubleshooting.md");
+    let unexplained = Kind::ALL.iter().filter(|it| !page.contains(&format!("`{}`", it.name())));
+    assert_eq!(Vec::from_iter(unexplained), [&Kind::Other; 0]);
 }

@@ -101,6 +101,7 @@ impl Frame {
                 @for trouble in shown {
                     li class=(class(trouble.level)) {
                         a href=(self.link_of(trouble)) { (trouble.text) }
+                        @if trouble.level < Level::Notice { small { (trouble.advice) } }
                     }
                 }
                 @if more > 0 {
@@ -126,6 +127,8 @@ impl Frame {
             _ if !topic.is_empty() => self.link(&["topics", topic]),
             (Kind::Split, _) => self.link(&["cluster"]),
             (Kind::Replicas, _) => self.link(&["copies"]),
+            // A stopped node has no page.
+            (Kind::Stopped | Kind::Restart, _) => self.link(&["nodes"]),
             (_, [node]) => self.link(&["nodes", node]),
             _ => self.link(&["nodes"]),
         }

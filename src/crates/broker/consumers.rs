@@ -667,6 +667,10 @@ pub trait Signal: Send + Sync {
     fn wake(&self);
     /// Closes the connection: the channel is gone.
     fn close(&self);
+    /// Whether the consumer asks for messages from time to time, and is not ready in between.
+    fn polls(&self) -> bool {
+        false
+    }
 }
 
 /// How near a consumer is, for topology-aware delivery. Nearer sorts first.

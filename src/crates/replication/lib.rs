@@ -67,7 +67,9 @@ pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
 pub use self::replicator::publish::{ReplicaTarget, TooFew};
 pub use self::replicator::replica::Role;
 pub use self::replicator::replicate::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
-pub use self::replicator::report::{DamageSummary, Metrics, RemoteReplica, Report, Summary};
+pub use self::replicator::report::{
+    DamageSummary, Metrics, RemoteReplica, Report, Shortage, Summary,
+};
 pub use self::replicator::settings::{FACTOR_SETTINGS_MAX, FactorSetting, REPLICAS_MAX};
 pub use self::replicator::settings::{SETTINGS_MAX, Setting, Settings, Subject};
 pub use chapter::{Chapter, ChapterState, Term};

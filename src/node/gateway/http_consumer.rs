@@ -7,7 +7,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use grapevine_broker::{
-    ConsumerSettings, Delivery, Locality, MessageState, PeekLimits, PullLimits, SubscribeError,
+    ConsumerSettings, Delivery, Locality, MessageState, PeekLimits, PullLimits, Signal,
+    SubscribeError,
 };
 use grapevine_net::task;
 use grapevine_protocol::{
@@ -19,7 +20,7 @@ use tokio::sync::{Mutex, Notify, Semaphore, SemaphorePermit};
 use super::deliveries::Deliveries;
 use super::receipt::Receipt;
 use crate::node::registry::Registry;
-use crate::node::tcp::client::Client;
+use crate::node::tcp::client::{Client, Wake};
 use crate::node::topic::Topic;
 
 /// The consumer's name in `/stats`.
@@ -130,6 +131,23 @@ impl HttpConsumers {
     }
 }
 
+/// The signal of a consumer that is ready only during takes.
+struct Polling(Arc<Wake>);
+
+impl Signal for Polling {
+    fn wake(&self) {
+        self.0.wake();
+    }
+
+    fn close(&self) {
+        self.0.close();
+    }
+
+    fn polls(&self) -> bool {
+        true
+    }
+}
+
 /// The consumer of one channel.
 pub(crate) struct HttpConsumer {
     registry: Arc<Registry>,
@@ -153,7 +171,7 @@ impl HttpConsumer {
         let client = Client::connected(NAME.to_owned(), settings);
         let consumer = ConsumerSettings {
             id: client.id,
-            signal: Arc::clone(&client.wake) as _,
+            signal: Arc::new(Polling(Arc::clone(&client.wake))),
             msg_timeout: LINGER, // each take sets its own
             sample_rate: 0,
             locality: Locality::Global,

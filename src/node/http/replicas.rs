@@ -52,6 +52,7 @@ pub(super) async fn forget(State(node): State<Arc<Node>>, query: Query) -> Outco
         return Err(NODE_IS_ALIVE);
     }
     registry.cluster().handle().forget(id);
+    registry.stops.forget(id);
     let chapters = registry.executor().forget_node(id);
     Ok(json(&serde_json::json!({ "chapters": chapters })))
 }

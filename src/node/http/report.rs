@@ -6,7 +6,7 @@ use std::time::Instant;
 use axum::extract::State;
 use axum::response::Response;
 use grapevine_admin::health::{
-    Down, Health, Kind, OwnTrouble, Queue, Report, Selection, SurveyedNode,
+    Down, Health, Kind, OwnTrouble, Queue, ReplicationFactors, Report, Selection, SurveyedNode,
 };
 use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
@@ -17,8 +17,12 @@ use grapevine_http::{Query, json};
 use grapevine_protocol::documents::MemberState;
 
 use super::homes;
-use crate::node::Node;
 use crate::node::registry::Registry;
+use crate::node::upkeep::stops::unix_seconds;
+use crate::node::{Node, Topic};
+
+/// Most topics whose replication factor a report lists.
+const FACTORS_MAX: usize = 1_000;
 
 /// `GET /health/report`
 pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Response {
@@ -44,10 +48,14 @@ fn report(node: &Node, selection: &Selection) -> Report {
     let registry = &node.registry;
     let now = node.registry.clock().now();
     let topics = registry.all_topics();
+    let reconnecting = registry.stops.reconnecting(unix_seconds());
     let mut queues = Vec::new();
     for topic in &topics {
         for mut queue in topic.gauges().queues(topic.name(), now) {
             homes::excuse_consumers(&mut queue, topic.home_role(), registry.drain.is_on());
+            if queue.consumers == 0 && reconnecting.covers(|| queue.name()) {
+                queue.lag = 0;
+            }
             queues.push(queue);
         }
     }
@@ -71,6 +79,8 @@ fn report(node: &Node, selection: &Selection) -> Report {
         backlog,
         down: down(registry, now.wall),
         neighbours: registry.neighbours.reports(now.mono),
+        stops: registry.stops.reports(unix_seconds()),
+        replicas: replication_factors(registry, &topics),
         home_of: homes::at_this_node(&topics),
         homes: homes::troubled(registry),
         older_builds: homes::older_builds(registry),
@@ -78,6 +88,17 @@ fn report(node: &Node, selection: &Selection) -> Report {
         queues,
         now: wall_ns(),
     }
+}
+
+fn replication_factors(registry: &Registry, topics: &[Arc<Topic>]) -> ReplicationFactors {
+    // The empty name matches only the rules and policies for all topics.
+    let usual = registry.replication_factor("");
+    let durable = topics.iter().map(|topic| topic.name()).filter(|name| !name.is_ephemeral());
+    let factors = durable.map(|name| (name, registry.replication_factor(name)));
+    let mut others = factors.filter(|(_, factor)| *factor != usual);
+    let listed = others.by_ref().take(FACTORS_MAX).map(|(name, factor)| (name.to_string(), factor));
+    let topics = listed.collect();
+    ReplicationFactors { usual: others.next().is_none().then_some(usual), topics }
 }
 
 fn down(registry: &Registry, now: i64) -> Vec<Down> {

@@ -24,7 +24,7 @@ use grapevine_protocol::documents::MemberState;
 use grapevine_protocol::{Moment, TopicName, is_ephemeral};
 use grapevine_replication::{
     Config, DamageSummary, HomeReport, Input, Metrics, ReplicaTarget, Replicator, Report, Setting,
-    Subject, Summary,
+    Shortage, Subject, Summary,
 };
 use grapevine_storage::Lock;
 use parking_lot::Mutex;
@@ -205,6 +205,16 @@ impl Replication {
     /// See [`Replicator::under_replicated_messages`].
     pub(crate) fn under_replicated_messages(&self) -> u64 {
         self.state.lock().core.under_replicated_messages()
+    }
+
+    /// See [`Replicator::why_under_replicated`].
+    pub(crate) fn why_under_replicated(&self, now: Moment) -> Option<Shortage> {
+        self.state.lock().core.why_under_replicated(now)
+    }
+
+    /// See [`Replicator::messages_only_here`].
+    pub(crate) fn messages_only_here(&self) -> u64 {
+        self.state.lock().core.messages_only_here()
     }
 
     /// See [`Replicator::home_reports`].

@@ -3,7 +3,6 @@
 //! A report reads these and no topic's lock, so it answers while the disk hangs. A quiet topic is
 //! not measured again.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use grapevine_admin::health::{Backlog, Blocking, Failing, Queue};
@@ -14,13 +13,13 @@ use grapevine_storage::StoredMessage;
 use parking_lot::Mutex;
 use tracing::warn;
 
-/// A rate is the mean over this time.
-const RATE_OVER: Duration = Duration::from_secs(10);
+use super::rates::Rates;
 
-/// Time between two rounds. A quiet queue has not changed until the round before.
-const ROUND: Duration = Duration::from_secs(1);
+/// After messages have waited for so long, a burst counts as growth too: it may be one of many.
+const BURST_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// A message blocks its key if its first attempt holds it so long: the usual message timeout.
+/// A message that no consumer has blocks its key after this time
+/// if it has had one attempt at most.
 const FIRST_ATTEMPT_BLOCKS_AFTER: Duration = Duration::from_secs(60);
 
 /// The same for a message that has had a second attempt.
@@ -52,26 +51,27 @@ struct Watched {
     /// Since when messages wait, and since when they do so without a FIN.
     waits_since: Moment,
     stands_since: Moment,
-    /// The counters of the last rounds; empty if they are all equal.
-    past: VecDeque<(Moment, Counters)>,
+    /// Whether a message was requeued or has timed out since `stands_since`.
+    has_retried: bool,
+    rates: Rates,
     /// Since when each of `gauge.blocked` has held its key.
     blocking_since: Vec<Moment>,
     /// The last blocking message in the log, and the time of that line.
     logged: Option<(String, Moment)>,
 }
 
-/// Messages received, finished, waiting, and dropped by a limit.
-type Counters = [u64; 4];
-
-const fn counters(gauge: &Gauge) -> Counters {
-    [gauge.received, gauge.finished, gauge.waiting, gauge.overflowed]
-}
-
 impl Watched {
     fn new(gauge: Gauge, now: Moment) -> Self {
-        let past = VecDeque::new();
         let blocking_since = vec![now; gauge.blocked.len()];
-        Self { gauge, waits_since: now, stands_since: now, past, blocking_since, logged: None }
+        Self {
+            gauge,
+            waits_since: now,
+            stands_since: now,
+            has_retried: false,
+            rates: Rates::default(),
+            blocking_since,
+            logged: None,
+        }
     }
 
     /// The messages that have held back others for a while, although consumers are there.
@@ -80,7 +80,9 @@ impl Watched {
         let all = self.gauge.blocked.iter().zip(&self.blocking_since).filter(|(it, since)| {
             let limit =
                 if it.attempts < 2 { FIRST_ATTEMPT_BLOCKS_AFTER } else { RETRY_BLOCKS_AFTER };
-            has_consumers && now.since(**since) >= limit
+            // The consumer of a first attempt is still within the timeout that it has asked for.
+            let is_at_work = it.attempts < 2 && it.is_in_flight;
+            has_consumers && !is_at_work && now.since(**since) >= limit
         });
         let all = all.map(|(it, since)| Blocking {
             id: MessageId::from_u64(it.id).to_string(),
@@ -130,33 +132,20 @@ impl Watched {
         let is_held_up = before.is_paused || before.consumers == 0;
         if before.waiting == 0 || is_held_up || before.finished != self.gauge.finished {
             self.stands_since = now;
+            self.has_retried = false;
+        } else {
+            self.has_retried |= before.retries != self.gauge.retries;
         }
-        if self.past.is_empty() {
-            let earlier = now.as_nanos().saturating_sub(ROUND.as_nanos() as u64);
-            self.past.push_back((Moment(earlier), counters(&before)));
-        }
-        self.past.push_back((now, counters(&self.gauge)));
-        while self.past.len() > 2 && now.since(self.past[1].0) >= RATE_OVER {
-            self.past.pop_front();
-        }
-        if self.past.iter().all(|(_, it)| *it == counters(&self.gauge)) {
-            self.past = VecDeque::new();
-        }
+        self.rates.update(&before, &self.gauge, now);
         self
-    }
-
-    fn rates(&self) -> [f64; 4] {
-        let Some(((since, first), (until, last))) = self.past.front().zip(self.past.back()) else {
-            return [0.0; 4];
-        };
-        let seconds = until.since(*since).max(ROUND).as_secs_f64();
-        let rate = |index: usize| (last[index] as f64 - first[index] as f64) / seconds;
-        std::array::from_fn(|index| (rate(index) * 100.0).round() / 100.0)
     }
 
     fn queue(&self, topic: &str, now: Now) -> Queue {
         let gauge = &self.gauge;
-        let [rate_in, rate_out, growth, overflow] = self.rates();
+        let growth = match now.mono.since(self.waits_since) < BURST_TIME_MAX {
+            true => self.rates.growth_without_bursts(),
+            false => self.rates.growth(),
+        };
         let since = |moment| if gauge.waiting > 0 { now.mono.since(moment).as_secs() } else { 0 };
         let oldest = gauge.oldest.map_or(0, |at| age(at, now));
         let blocking = self.blocking(now.mono);
@@ -172,10 +161,13 @@ impl Watched {
             oldest,
             lag: oldest.min(since(self.waits_since)),
             standstill: since(self.stands_since),
-            rate_in,
-            rate_out,
+            rate_in: self.rates.received(),
+            rate_out: self.rates.finished(),
             growth,
-            overflow,
+            overflow: self.rates.overflowed(),
+            expired: self.rates.expired(),
+            working: gauge.in_flight > 0 && !self.has_retried,
+            polled: gauge.is_polled,
             full: gauge.is_full,
             paused: gauge.is_paused,
             failing: gauge.failing.map(failing),
@@ -234,7 +226,7 @@ impl Gauges {
             }
         }));
         measured.has_key_queues = measured.queues.iter().any(|it| it.gauge.behind > 0);
-        measured.is_still = measured.queues.iter().all(|it| it.past.is_empty());
+        measured.is_still = measured.queues.iter().all(|it| it.rates.is_still());
     }
 
     /// Whether measuring again would change nothing and log nothing.
@@ -253,6 +245,21 @@ impl Gauges {
     /// Unfinished messages, and those of them in logs without replicas.
     pub(crate) fn backlog(&self) -> Backlog {
         self.0.lock().backlog
+    }
+
+    /// The unfinished messages in logs without replicas, except those of ephemeral channels.
+    pub(crate) fn durable_without_replicas(&self) -> u64 {
+        let measured = self.0.lock();
+        let gauges = measured.queues.iter().map(|it| &it.gauge);
+        let durable = gauges.filter(|it| it.channel.as_ref().is_none_or(|it| !it.is_ephemeral()));
+        durable.map(|it| it.unreplicated).sum()
+    }
+
+    /// The channels that have consumers.
+    pub(crate) fn consumed_channels(&self) -> Vec<ChannelName> {
+        let measured = self.0.lock();
+        let gauges = measured.queues.iter().map(|it| &it.gauge).filter(|it| it.consumers > 0);
+        gauges.filter_map(|it| it.channel.clone()).collect()
     }
 
     /// The topic and its channels. A topic of dead letters stands for the channel that they are of.
@@ -296,7 +303,16 @@ mod tests {
         for second in 5..=15 {
             watched = watched.update(gauge(208, 48), at(3_600 + second).mono);
         }
-        assert!(watched.past.is_empty() && watched.rates() == [0.0; 4]);
+        assert!(watched.rates.is_still() && watched.rates.growth() == 0.0);
         assert_eq!(watched.queue("t", at(3_700)).standstill, 96);
+    }
+
+    #[test]
+    fn a_consumer_works_until_its_message_times_out() {
+        let held = |retries| Gauge { in_flight: 1, retries, ..gauge(2, 0) };
+        let mut watched = Watched::new(held(7), at(0).mono).update(held(7), at(1).mono);
+        assert!(watched.queue("t", at(500)).working);
+        watched = watched.update(held(8), at(600).mono);
+        assert!(!watched.queue("t", at(601)).working);
     }
 }

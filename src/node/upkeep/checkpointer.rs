@@ -90,6 +90,7 @@ pub(crate) fn round(registry: &Registry, checks_ages: bool) {
     retry_failed_tasks(registry);
     let members = registry.cluster.handle().recent_transitions().first().map_or(0, |it| it.at);
     registry.neighbours.set_own(registry.backlog(), members);
+    registry.review_stops();
 }
 
 /// Saves which message ids were given out. Returns the saved mark.

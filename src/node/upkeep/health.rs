@@ -5,12 +5,16 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_admin::health::{Backlog, Kind, OwnTrouble};
-use grapevine_admin::words::{count, counted};
+use grapevine_admin::words::{count, counted, lasted};
+use grapevine_gossip::agent::TransitionKind;
 use grapevine_protocol::TopicName;
+use grapevine_protocol::documents::MemberState;
+use grapevine_replication::Shortage;
 use grapevine_storage::{is_disk_full, lacks_handles};
 use parking_lot::Mutex;
 use tracing::{error, info};
 
+use super::stops::{JOIN_SECONDS_MAX, unix_seconds};
 use crate::node::registry::Registry;
 use crate::node::stalls;
 
@@ -296,18 +300,51 @@ impl Registry {
         (damage.messages > 0).then(|| format!("its replicas have {messages}; {outlook}"))
     }
 
+    /// The sentence about unfinished messages that lack replicas.
+    fn replication_trouble(&self) -> Option<String> {
+        let why = match self.replication.why_under_replicated(self.clock.moment())? {
+            Shortage::Copying => "they are being copied".to_owned(),
+            Shortage::RepairIn(time) => format!(
+                "a node with replicas is away, and is replaced in {} (-repair-after)",
+                lasted(time.as_secs())
+            ),
+            Shortage::TooFewNodes => "too few nodes are reachable or have disk space".to_owned(),
+        };
+        let missing = self.replication.under_replicated_messages();
+        let messages = counted(missing, "message");
+        (missing > 0).then(|| format!("{messages} with fewer replicas than configured; {why}"))
+    }
+
+    /// Missing replicas are only a notice while a node restarts or joins, unless one is down.
+    fn kind_of_missing_replicas(&self, now: u64) -> Kind {
+        let gossip = self.cluster.handle();
+        let has_just_joined = gossip.recent_transitions().first().is_some_and(|it| {
+            let at = u64::try_from(it.at / 1_000_000_000).unwrap_or(0);
+            it.kind == TransitionKind::Up && now.abs_diff(at) < JOIN_SECONDS_MAX
+        });
+        let is_expected = has_just_joined || self.stops.has_restart(now);
+        if is_expected && !self.has_member_down() { Kind::Restart } else { Kind::Replicas }
+    }
+
+    /// The same for a node that is alone.
+    fn kind_of_solitude(&self, now: u64) -> Kind {
+        let is_expected = self.stops.explains_solitude(self.replication.identity().0, now);
+        if is_expected && !self.has_member_down() { Kind::Restart } else { Kind::Alone }
+    }
+
+    fn has_member_down(&self) -> bool {
+        self.cluster.handle().members().iter().any(|it| it.state == MemberState::Down)
+    }
+
     /// What an operator should know about the node itself, one sentence each. `unfinished`: its
     /// messages.
     pub(crate) fn troubles(&self, unfinished: u64) -> Vec<OwnTrouble> {
         let gossip = self.cluster.handle();
-        let missing = self.replication.under_replicated_messages();
+        let now = unix_seconds();
+
         let storage = || match self.health.is_disk_full() {
             true => "the disk is full; publishes are refused".to_owned(),
             false => self.health.text().trim_start_matches("NOK - ").to_owned(),
-        };
-        let under_replicated = || {
-            let why = "too few nodes are reachable or have disk space";
-            format!("{} with fewer replicas than configured; {why}", counted(missing, "message"))
         };
         let is_ok = self.health.is_ok();
         let seeds = gossip.troubles();
@@ -326,9 +363,10 @@ impl Registry {
             gossip.network_trouble().map(|text| (Kind::Network, text)),
             refused.map(|caller| (Kind::WrongKey, wrong_key(caller))),
             (!is_ok).then(|| (Kind::Storage, storage())),
-            self.why_alone().map(|text| (Kind::Alone, text)),
+            self.crashes.trouble(now).map(|text| (Kind::Crashes, text)),
+            self.why_alone().map(|text| (self.kind_of_solitude(now), text)),
             self.damage_trouble().map(|text| (Kind::Damaged, text)),
-            (missing > 0).then(|| (Kind::Replicas, under_replicated())),
+            self.replication_trouble().map(|text| (self.kind_of_missing_replicas(now), text)),
             (!self.startup.is_over()).then(|| (Kind::Starting, self.startup.text())),
             self.drain.is_on().then(|| {
                 (

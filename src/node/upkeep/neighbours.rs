@@ -13,10 +13,13 @@ use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::Moment;
 use grapevine_protocol::documents::MemberState;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::debug;
 
 use super::exchange;
+use super::goodbye::Goodbye;
+use super::stops::{Entry, Stops, unix_seconds};
 use crate::node::registry::Registry;
 
 /// Number of members that get the report. One of them may be gone too.
@@ -32,6 +35,28 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 /// that starts listens a little later than it joins.
 const REPEATS_AFTER_CHANGE: u32 = 5;
 const INTERVAL_AFTER_CHANGE: Duration = Duration::from_secs(1);
+
+/// What a node sends. Older builds read only the backlog.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Frame {
+    #[serde(flatten)]
+    backlog: Backlog,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    goodbye: Option<Goodbye>,
+    /// The stops of other nodes, which those who have joined since then do not know.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    stops: Vec<(u64, Entry)>,
+}
+
+impl Frame {
+    pub(super) fn of_stop(backlog: Backlog, goodbye: Goodbye, stops: &Stops) -> Self {
+        Self { backlog, goodbye: Some(goodbye), stops: stops.to_pass_on() }
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+}
 
 /// The backlog of this node, and those that other members have reported.
 #[derive(Debug, Default)]
@@ -56,8 +81,7 @@ impl Neighbours {
         self.reports.lock().iter().map(report).collect()
     }
 
-    fn receive(&self, node: NodeId, frame: &[u8], now: Moment) {
-        let Ok(backlog) = serde_json::from_slice(frame) else { return };
+    fn receive(&self, node: NodeId, backlog: Backlog, now: Moment) {
         let mut reports = self.reports.lock();
         reports.insert(node, (now, backlog));
         let oldest = reports.iter().min_by_key(|(_, (at, _))| *at).map(|(node, _)| *node);
@@ -88,8 +112,8 @@ pub(in crate::node) async fn run(registry: Arc<Registry>) {
         let (backlog, moved) = *own.borrow_and_update();
         let is_new = std::mem::replace(&mut moved_at, moved) != moved;
         repeats = if is_new { REPEATS_AFTER_CHANGE } else { repeats.saturating_sub(1) };
-        let frame = serde_json::to_vec(&backlog).unwrap_or_default();
-        for to in neighbours(registry.cluster.handle().members()) {
+        let frame = Frame { backlog, goodbye: None, stops: Vec::new() }.encode();
+        for to in witnesses(registry.cluster.handle().members(), NEIGHBOURS) {
             let gossip = registry.cluster.handle().clone();
             let frame = frame.clone();
             calls.spawn(async move {
@@ -105,14 +129,23 @@ pub(in crate::node) async fn run(registry: Arc<Registry>) {
 
 async fn listen(registry: Arc<Registry>, stream: tokio::net::TcpStream) {
     match exchange::accept(registry.cluster.handle(), side::BACKLOG, stream, |_| Vec::new()).await {
-        Ok((node, frame)) => registry.neighbours.receive(node, &frame, registry.clock.moment()),
+        Ok((node, frame)) => {
+            let Ok(Frame { backlog, goodbye, stops }) = serde_json::from_slice(&frame) else {
+                return;
+            };
+            registry.neighbours.receive(node, backlog, registry.clock.moment());
+            registry.stops.take_over(stops);
+            if let Some(goodbye) = goodbye {
+                registry.stops.note(node, goodbye, unix_seconds());
+            }
+        }
         Err(error) => debug!(%error, "cannot get the backlog of a neighbour"),
     }
 }
 
 /// The nodes whose ids follow that of the first member, which is this node. One in another zone
 /// comes first: it still answers when this node's zone is gone.
-fn neighbours(mut members: Vec<Member>) -> Vec<Member> {
+pub(super) fn witnesses(mut members: Vec<Member>, count: usize) -> Vec<Member> {
     let zone = |it: &Member| it.record.as_ref().map(|record| record.producer.topology_zone.clone());
     let Some((me, own_zone)) = members.first().map(|own| (own.node, zone(own))) else {
         return members;
@@ -120,6 +153,6 @@ fn neighbours(mut members: Vec<Member>) -> Vec<Member> {
     let is_node = |it: &Member| it.record.as_ref().is_some_and(|it| it.producer.http_port != 0);
     members.retain(|it| it.node != me && it.state == MemberState::Alive && is_node(it));
     members.sort_by_cached_key(|it| (zone(it) == own_zone, it.node.0.wrapping_sub(me.0)));
-    members.truncate(NEIGHBOURS);
+    members.truncate(count);
     members
 }

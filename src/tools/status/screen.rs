@@ -46,8 +46,8 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
     );
     text += &nodes(&cluster.nodes, versions.len() > 1, now);
     let notices = cluster.troubles.iter().filter(|it| it.level == Level::Notice);
-    // The table has the notices about nodes.
-    let notices = Vec::from_iter(notices.filter(|it| !it.topic.is_empty()));
+    // The table has the notices about nodes, but not about those that are stopped.
+    let notices = Vec::from_iter(notices.filter(|it| !it.topic.is_empty() || it.messages > 0));
     if !notices.is_empty() {
         text += &format!("\n{}", sentences(&notices));
     }
@@ -83,8 +83,14 @@ fn troubles(cluster: &ClusterDocument) -> String {
 }
 
 fn sentences(troubles: &[&Trouble]) -> String {
-    let lines = troubles.iter().take(TROUBLES_MAX).map(|it| plain(&it.text) + "\n");
-    String::from_iter(lines) + &more(troubles.len(), TROUBLES_MAX, "; -json has all")
+    let mut text = String::new();
+    for of_kind in troubles[..troubles.len().min(TROUBLES_MAX)].chunk_by(|a, b| a.kind == b.kind) {
+        text.extend(of_kind.iter().map(|it| plain(&it.text) + "\n"));
+        if of_kind[0].level < Level::Notice {
+            text += &format!("  {}\n", of_kind[0].advice);
+        }
+    }
+    text + &more(troubles.len(), TROUBLES_MAX, "; -json has all")
 }
 
 fn nodes(nodes: &[NodeStatus], has_versions: bool, now: i64) -> String {
@@ -184,6 +190,7 @@ mod tests {
                 level: Level::Error,
                 kind: grapevine_admin::health::Kind::Down,
                 text: "b:1 is down".to_owned(),
+                advice: "Start it.",
                 nodes: vec!["b:1".to_owned()],
                 topic: String::new(),
                 channel: String::new(),
@@ -207,6 +214,7 @@ mod tests {
         };
         let lines = [
             "b:1 is down",
+            "  Start it.",
             "",
             "2 nodes, 1 unhealthy; version 1.3.0; asked a:1",
             "",

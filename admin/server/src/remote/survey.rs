@@ -9,7 +9,7 @@ use grapevine_admin::words::Clock;
 use grapevine_clock::wall_ns;
 use grapevine_protocol::documents::Member;
 use jiff::tz::TimeZone;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::patience::{Patience, late, side_by_side};
 use super::servers::{Servers, Unanswered};
@@ -20,6 +20,9 @@ pub(crate) const TOPICS_MAX: usize = 20_000;
 /// Time that a page waits for a member that is down, and for any other. The first may only be cut
 /// off from its peers, so it is asked too.
 const PAGE_WAITS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
+
+/// A survey that took longer is not repeated, so that a node that hangs is waited for only once.
+const REPEATED_SURVEY_MAX: Duration = Duration::from_secs(1);
 
 /// The statistics of all topics, without consumers.
 pub const STATS: &str = "/stats?format=json&include_clients=false&include_mem=false";
@@ -55,6 +58,22 @@ pub(crate) fn topics_of_others<'a>(nodes: impl IntoIterator<Item = &'a NodeRow>)
 
 /// Asks each of `all` that has an HTTP port, and stores the answers.
 pub async fn ask(
+    servers: &Servers,
+    all: &mut [SurveyedNode],
+    selection: &Selection,
+    patience: Patience,
+) {
+    let began = Instant::now();
+    ask_once(servers, all, selection, patience).await;
+    // A node tells the others of its stop just before it closes its port, which may have been
+    // after they answered.
+    let is_unexplained = |it: &SurveyedNode| !it.is_down && matches!(it.answer, Some(Err(_)));
+    if all.iter().any(is_unexplained) && began.elapsed() < REPEATED_SURVEY_MAX {
+        ask_once(servers, all, selection, patience).await;
+    }
+}
+
+async fn ask_once(
     servers: &Servers,
     all: &mut [SurveyedNode],
     selection: &Selection,

@@ -32,6 +32,12 @@ pub struct Gauge {
     pub finished: u64,
     /// Messages that were dropped since the start, because the queue was full.
     pub overflowed: u64,
+    /// Messages that were dropped since the start, because they were too old.
+    pub expired: u64,
+    /// Requeues and timeouts since the start.
+    pub retries: u64,
+    /// Whether one of the consumers [polls](crate::Signal::polls).
+    pub is_polled: bool,
     /// When the first waiting message was published, by the present wall clock, in nanoseconds.
     pub oldest: Option<i64>,
     /// The id and the attempts of an unfinished message that has been delivered many times.
@@ -56,6 +62,7 @@ impl<D: Disk> Topic<D> {
         let mut own = Gauge {
             received: self.message_count,
             overflowed: self.limits.dropped().overflow,
+            expired: self.limits.dropped().expired,
             is_full: self.is_held_back()
                 && self.limits.refuses(self.limits.rules(), self.backlog()),
             is_paused: self.is_paused,

@@ -45,6 +45,8 @@ pub struct Blocked {
     pub id: u64,
     /// How often it has been delivered.
     pub attempts: u16,
+    /// Whether a consumer has it.
+    pub is_in_flight: bool,
     /// The messages behind it, as far as the channel has read.
     pub behind: u64,
     /// The beginning of the key. Records store only a hash, so this is empty unless the body
@@ -73,7 +75,8 @@ pub(crate) fn blocked<D: Disk>(
                 }
             });
         }
-        Blocked { id, attempts, behind: behind as u64, key }
+        let is_in_flight = channel.pending().in_flight().get(id).is_some();
+        Blocked { id, attempts, is_in_flight, behind: behind as u64, key }
     });
     all.collect()
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::Ranges;
 
 use super::Replicator;
@@ -87,6 +88,17 @@ pub struct DamageSummary {
     pub messages: u64,
     /// Those of them that no node within reach could repair.
     pub unrepairable: u64,
+}
+
+/// Why messages have fewer replicas than wanted. The gravest cause comes last.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Shortage {
+    /// They are being copied.
+    Copying,
+    /// A node with replicas is away. It is replaced after this time.
+    RepairIn(Duration),
+    /// Too few nodes are in reach and have disk space.
+    TooFewNodes,
 }
 
 impl Replicator {
@@ -206,7 +218,7 @@ impl Replicator {
         self.replicas.get(chapter).map(|replica| &replica.state.channels)
     }
 
-    /// Number of messages with fewer replicas than wanted, in chapters whose primary is this node.
+    /// Number of unfinished messages with too few replicas, in chapters whose primary is this node.
     pub fn under_replicated_messages(&self) -> u64 {
         let delivered = self.active_replicas().filter(|(_, replica)| replica.role == Role::Primary);
         delivered.map(|(chapter, replica)| self.under_replicated(chapter, replica)).sum()
@@ -224,11 +236,49 @@ impl Replicator {
         };
         // Replicas for which a publisher still waits are not missing.
         let end = if replica.is_open { replica.acknowledged } else { replica.end.seq };
-        end - replica.state.first_needed(stored.min(end), end)
+        replica.count_unfinished(stored, end)
+    }
+
+    /// Number of unfinished messages that no node in reach has, except nodes that leave.
+    pub fn messages_only_here(&self) -> u64 {
+        let stays = |node: &NodeId| self.streams.get(node).is_some_and(|it| !it.is_leaving);
+        let delivered = self.active_replicas().filter(|(_, replica)| replica.role == Role::Primary);
+        let counts = delivered.map(|(_, replica)| {
+            let others = replica.peers.iter().filter(|(node, _)| stays(node));
+            let stored = others.filter_map(|(_, peer)| Some(peer.has?.seq)).max().unwrap_or(0);
+            replica.count_unfinished(stored, replica.end.seq)
+        });
+        counts.sum()
+    }
+
+    /// Why messages lack replicas: the gravest cause of any chapter. `None` if none do.
+    pub fn why_under_replicated(&self, now: Moment) -> Option<Shortage> {
+        let available = self.available_nodes(now).len();
+        let delivered = self.active_replicas().filter(|(_, replica)| replica.role == Role::Primary);
+        let short =
+            delivered.filter(|(chapter, replica)| self.under_replicated(chapter, replica) > 0);
+        let causes = short.map(|(chapter, replica)| {
+            if available + 1 < self.factor_of(chapter, replica) {
+                return Shortage::TooFewNodes;
+            }
+            let absent = replica.state.replica_nodes.iter().filter_map(|node| self.gone.get(node));
+            let waits =
+                absent.filter_map(|&since| self.config.repair_after.checked_sub(now.since(since)));
+            waits.max().map_or(Shortage::Copying, Shortage::RepairIn)
+        });
+        causes.max()
     }
 }
 
 impl Replica {
+    /// Number of records from `from` up to `end` that are not finished.
+    fn count_unfinished(&self, from: u64, end: u64) -> u64 {
+        match self.state.first_needed(from.min(end), end) {
+            first if first == end => 0,
+            first => self.state.count_needed(first, end),
+        }
+    }
+
     /// Number of nodes that have all messages, except those whose publishers still wait.
     fn complete_replicas(&self) -> usize {
         let end = if self.is_open { self.acknowledged } else { self.end.seq };

@@ -1,0 +1,68 @@
+//! What helps against each kind of trouble. `docs/troubleshooting.md` says it at more length.
+
+use super::Kind;
+
+impl Kind {
+    /// What an operator can do, in a sentence or two.
+    pub const fn advice(self) -> &'static str {
+        match self {
+            Self::Split => "Repair the network between the groups. They join again by themselves.",
+            Self::Down => {
+                "Start the node. If it is gone for good, run `grapevine members forget NODE`."
+            }
+            Self::NoAnswer => "Check the process of the node, and the way to its HTTP port.",
+            Self::Stopped => {
+                "Start the node with its data. To give its messages up, run `grapevine \
+                 members forget NODE`."
+            }
+            Self::Seeds => "Correct the seed, start it, or remove it from the list.",
+            Self::Storage => "Free disk space by consuming messages, or repair the disk.",
+            Self::DiskBound | Self::DiskLow => {
+                "Consume messages, or give the node more disk space."
+            }
+            Self::TooFewNodes | Self::Alone => "Start more nodes, or ask for fewer replicas.",
+            Self::HomeWaits | Self::HomeIncomplete => {
+                "Start the named node, or check its disk and network."
+            }
+            Self::Full | Self::Overflow => {
+                "Add consumers, or raise the limit with `grapevine policy`."
+            }
+            Self::WrongKey => "Give that node the key file of this cluster.",
+            Self::Network | Self::Link => {
+                "Open the ports between all nodes, and check their addresses."
+            }
+            Self::Crashes => {
+                "Read the end of its log before each start, and check its memory limit."
+            }
+            Self::Clock => "Run a time service on every node.",
+            Self::Damaged => "Start the nodes with the other replicas, and check the disk.",
+            Self::Replicas => "Start the absent nodes, or free disk space on the others.",
+            Self::ReplicasDiffer => {
+                "Give all nodes the same -replicas, or set the number in a policy."
+            }
+            Self::OlderBuild => "Upgrade the named nodes.",
+            Self::Expiring => "Add consumers, or raise message_ttl with `grapevine policy`.",
+            Self::Blocked => {
+                "Let a consumer finish the message, or run `grapevine dead make -id ID QUEUE`."
+            }
+            Self::Failing => "Look at it with `grapevine peek`, and set max_attempts in a policy.",
+            Self::NoConsumer | Self::NoChannel => {
+                "Start a consumer that uses a lookup or a gateway, or delete the queue."
+            }
+            Self::NotAsking => {
+                "Check whether consumers back off, or have a max_in_flight below the number \
+                 of nodes."
+            }
+            Self::Stuck => "Read the logs of the consumers. Long jobs need a longer msg_timeout.",
+            Self::Slow => "Add consumers, or raise their max_in_flight.",
+            Self::DeadLetters => "See `grapevine dead list`, then `dead return` or `dead drop`.",
+            Self::DiskSlow => "Check what else uses the disk.",
+            Self::Starting | Self::Restart => "Wait. This ends by itself.",
+            Self::Draining => {
+                "Stop the node when it is empty, or run `grapevine drain -undo NODE`."
+            }
+            Self::Paused => "Run `grapevine resume QUEUE` when consumers may go on.",
+            Self::Other => "Ask with the tools of the newest build in the cluster.",
+        }
+    }
+}
