@@ -42,6 +42,51 @@ groups:
             They stopped answering without leaving the cluster. Messages without a replica wait on their disks.
             `grapevine status` names them, and `grapevine members forget` removes one that will not return.
 
+      - alert: GrapevineStoppedWithMessages
+        expr: max by (job) (grapevine_troubles{kind="stopped"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Stopped nodes with messages that no other node has: {{ $value }}"
+          description: >-
+            `grapevine status` names them. Start them with their data, or give the messages up with
+            `grapevine members forget`.
+
+      # A failed scrape gives only `up`. A pod keeps its name when its address changes; other targets match by job.
+      - alert: GrapevineTargetDown
+        expr: up == 0 and on (job, namespace, pod) last_over_time(grapevine_gossip_members[1d])
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not answer Prometheus"
+          description: >-
+            The node is stopped, cannot start, or is unreachable. Read its log, or remove it from the targets.
+
+      - alert: GrapevineAllGone
+        expr: |
+          count by (job) (last_over_time(grapevine_gossip_members[1h]))
+            unless count by (job) (grapevine_gossip_members)
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: No node of {{ $labels.job }} answers Prometheus
+          description: All nodes are down or have left the targets, so no other alert of this cluster can fire.
+
+      - alert: GrapevineKeepsRestarting
+        expr: |
+          grapevine_troubles{kind="crashes"}
+            or on (job, instance) (
+              changes(process_start_time_seconds[15m]) > 3 and on (job, instance) grapevine_gossip_members
+            )
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} keeps restarting"
+          description: Read the end of its log before each start, and check its memory limit and its probes.
+
       - alert: GrapevineMemberFlaps
         expr: |
           max by (job, member, address) (
@@ -101,6 +146,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has under-replicated messages"
           description: Too few nodes are reachable, or their disks are full. GET /replicas on the node has the details.
+
+      - alert: GrapevineReplicasDiffer
+        expr: max by (job) (grapevine_default_replicas) != min by (job) (grapevine_default_replicas)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Nodes of {{ $labels.job }} have different settings for replicas
+          description: Compare grapevine_default_replicas across the nodes. `grapevine status` names the topics.
 
       - alert: GrapevineReplicaDamaged
         expr: grapevine_troubles{kind="damaged"}
@@ -169,6 +223,16 @@ groups:
           summary: "{{ $labels.topic }}/{{ $labels.channel }} is full on {{ $labels.instance }}"
           description: >-
             It has reached the limit of a policy, so publishes are refused or old messages are dropped.
+
+      - alert: GrapevineMessagesExpire
+        expr: grapevine_troubles{kind="expiring"}
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Messages of {{ $labels.topic }}/{{ $labels.channel }} expire on {{ $labels.instance }}"
+          description: >-
+            message_ttl drops them before a consumer has finished them. grapevine_dropped_messages_total counts them.
 
       - alert: GrapevineMessageFails
         expr: grapevine_troubles{kind=~"failing|blocked"}

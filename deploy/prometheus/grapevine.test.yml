@@ -22,6 +22,68 @@ tests:
         exp_samples:
           - {labels: '{alertname="GrapevineSplit", cluster="c"}', value: 1}
 
+  - name: a pod cannot start at its new address, beside a pod of another program
+    interval: 1m
+    input_series:
+      - series: grapevine_gossip_members{job="pods", pod="nsq-0", instance="a", state="alive"}
+        values: 2x20
+      - series: grapevine_gossip_members{job="pods", pod="nsq-1", instance="old", state="alive"}
+        values: 2 2 stale
+      - series: up{job="pods", pod="nsq-1", instance="new"}
+        values: _ _ 0x18
+      - series: up{job="pods", pod="web-0", instance="w"}
+        values: 0x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="GrapevineTargetDown"}', value: 1}
+
+  - name: all nodes are gone
+    interval: 1m
+    input_series:
+      - series: grapevine_gossip_members{job="g", instance="a", state="alive"}
+        values: 1 1 stale
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="GrapevineAllGone"}', value: 1}
+
+  - name: messages are left behind or expire, nodes restart, and settings differ
+    interval: 1m
+    input_series:
+      - series: grapevine_troubles{job="g", instance="a", kind="stopped"}
+        values: 1x40
+      - series: grapevine_troubles{job="g", instance="a", kind="expiring", topic="t", channel="c"}
+        values: 1x40
+      - series: grapevine_troubles{job="g", instance="a", kind="crashes"}
+        values: _ _ 1x38
+      - series: grapevine_gossip_members{job="g", instance="b", state="alive"}
+        values: 2x40
+      - series: process_start_time_seconds{job="g", instance="b"}
+        values: 0+60x40
+      - series: process_start_time_seconds{job="web", instance="w"}
+        values: 0+60x40
+      - series: grapevine_default_replicas{job="g", instance="a"}
+        values: 2x40
+      - series: grapevine_default_replicas{job="g", instance="b"}
+        values: 1x40
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30s
+      - expr: *firing
+        eval_time: 31m
+        exp_samples:
+          - {labels: '{alertname="GrapevineStoppedWithMessages"}', value: 1}
+          - {labels: '{alertname="GrapevineMessagesExpire", channel="c"}', value: 1}
+          - {labels: '{alertname="GrapevineKeepsRestarting"}', value: 2}
+          - {labels: '{alertname="GrapevineReplicasDiffer"}', value: 1}
+
   - name: two nodes know other topics for long
     interval: 30s
     input_series:
