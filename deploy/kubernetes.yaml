@@ -4,7 +4,7 @@
 #   kubectl create secret generic grapevine-gossip --from-file=keys.toml
 #   kubectl apply -f deploy/kubernetes.yaml
 #
-# Clients ask grapevine:4161 (as an nsqlookupd) or any node; publishers may use grapevine-publish.
+# Consumers ask grapevine-lookup:4161 (as an nsqlookupd) or any node; publishers may use grapevine-publish.
 # Clients without a route to the pods ask grapevine-gateway:4156.
 
 # Names for the nodes, and the seed of their gossip.
@@ -26,7 +26,18 @@ spec:
     - { name: gossip, port: 4162 }
     - { name: gossip-udp, port: 4162, protocol: UDP }
 ---
-# Any node that accepts messages.
+# For consumers. Unlike the service above, it leaves out dead pods, whose addresses would delay lookups.
+apiVersion: v1
+kind: Service
+metadata:
+  name: grapevine-lookup
+  labels: { app.kubernetes.io/name: grapevine }
+spec:
+  selector: { app.kubernetes.io/name: grapevine }
+  ports:
+    - { name: lookup-http, port: 4161 }
+---
+# Any node that accepts messages, or all if none does.
 apiVersion: v1
 kind: Service
 metadata:
@@ -83,7 +94,9 @@ spec:
             - -gossip-seed-address=grapevine:4162
             - -gossip-advertise-address=$(POD_IP)
             - -gossip-key-file=/keys/keys.toml
-            - -broadcast-address=$(POD_NAME).grapevine.$(NAMESPACE).svc
+            # DNS may have a restarted pod's old address for 30 s. But with TLS, certificates need a name:
+            # $(POD_NAME).grapevine.$(NAMESPACE).svc
+            - -broadcast-address=$(POD_IP)
             - -gateway-tcp-address=:4155
             - -gateway-http-address=:4156
             - -drain-on-stop=1m
@@ -110,8 +123,9 @@ spec:
               sleep: { seconds: 10 }
           livenessProbe:
             httpGet: { path: /health/live, port: http }
+          # One probe gates all services of a pod. With /health/ready, full disks would lock consumers out.
           readinessProbe:
-            httpGet: { path: /health/ready, port: http }
+            httpGet: { path: /health/serving, port: http }
             periodSeconds: 2
           securityContext:
             allowPrivilegeEscalation: false

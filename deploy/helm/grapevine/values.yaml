@@ -34,6 +34,9 @@ nsqd:
   replicaCount: 3
   # Further flags, such as -max-msg-size=4194304.
   extraArgs: []
+  # The address that consumers get for a node: podIP, or podName for its name in DNS. A name suits certificates,
+  # but DNS may have a restarted pod's old address for 30 s. Empty: podName if extraArgs has -tls-cert or -config.
+  broadcastAddress: ""
   # For the files of -tls-cert, -auth-file and -policy-file.
   extraVolumes: []
   extraVolumeMounts: []
@@ -56,8 +59,9 @@ nsqd:
   livenessProbe:
     httpGet: { path: /health/live, port: http }
     timeoutSeconds: 5
+  # One probe gates all services of a pod. With /health/ready, full disks would lock consumers out.
   readinessProbe:
-    httpGet: { path: /health/ready, port: http }
+    httpGet: { path: /health/serving, port: http }
     periodSeconds: 2
   podSecurityContext:
     runAsNonRoot: true

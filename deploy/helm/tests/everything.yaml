@@ -9,6 +9,7 @@ zones: { spread: DoNotSchedule }
 nsqd: &pod
   replicaCount: 5
   extraArgs: [-log-level=warn]
+  broadcastAddress: podName
   extraVolumes: [{ name: tls, secret: { secretName: tls } }]
   extraVolumeMounts: [{ name: tls, mountPath: /tls }]
   service: { type: NodePort, nodePort: 30171, annotations: { team: shop } }

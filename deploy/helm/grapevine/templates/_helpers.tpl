@@ -53,3 +53,16 @@ securityContext:
 resources: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
+
+{{/* The value of -broadcast-address. A certificate cannot list the future IP addresses of pods. */}}
+{{- define "grapevine.broadcastAddress" -}}
+{{- $mayHaveTLS := regexMatch "(^| )--?(tls-cert|config)[= ]" (join " " .Values.nsqd.extraArgs) }}
+{{- $kind := .Values.nsqd.broadcastAddress | default (ternary "podName" "podIP" $mayHaveTLS) }}
+{{- if eq $kind "podIP" -}}
+$(POD_IP)
+{{- else if eq $kind "podName" -}}
+$(POD_NAME).{{ include "grapevine.name" (list . "nsqd") }}-headless.{{ .Release.Namespace }}.svc
+{{- else }}
+{{- fail "nsqd.broadcastAddress must be podIP, podName or empty" }}
+{{- end }}
+{{- end }}

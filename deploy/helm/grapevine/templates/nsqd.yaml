@@ -53,7 +53,7 @@ spec:
             - -gossip-seed-address={{ $name }}-headless:4162
             - -gossip-advertise-address=$(POD_IP)
             - -gossip-key-file=/keys/keys.toml
-            - -broadcast-address=$(POD_NAME).{{ $name }}-headless.{{ .Release.Namespace }}.svc
+            - -broadcast-address={{ include "grapevine.broadcastAddress" . }}
             - -replicas={{ $copies }}
             - -min-replicas={{ .Values.copies.minReplicas }}
             - -topology-region=$(REGION)

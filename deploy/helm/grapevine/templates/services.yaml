@@ -16,7 +16,8 @@ spec:
     - { name: gossip, port: 4162 }
     - { name: gossip-udp, port: 4162, protocol: UDP }
 ---
-# For consumers. Headless, as in NSQ's chart, because clients may ask each of its addresses.
+# For consumers. Headless, as in NSQ's chart, because clients may ask each of its addresses. It has only ready
+# pods: a dead address delays lookups, and any node answers for the whole cluster.
 apiVersion: v1
 kind: Service
 metadata:
@@ -25,14 +26,12 @@ metadata:
 spec:
   clusterIP: None
   selector: {{- $nodes | nindent 4 }}
-  # A node that drains still answers lookups.
-  publishNotReadyAddresses: true
   ports:
     - { name: tcp, port: 4160 }
     - { name: http, port: 4161 }
 {{- if ne .Values.nsqd.service.type "headless" }}
 ---
-# Any node that accepts messages.
+# Any node that accepts messages, or all if none does.
 apiVersion: v1
 kind: Service
 metadata:
