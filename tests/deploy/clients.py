@@ -1,0 +1,127 @@
+"""Publishers and consumers that reconnect at once, and write everything into a ledger."""
+
+import json
+import random
+import socket
+import threading
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from functools import partial
+from http.client import HTTPException
+
+from ledger import Ledger
+from wire import MESSAGE, Address, Connection, request
+
+TOPIC = "orders"
+# The channels, named by the way of their consumer.
+GATEWAY, DIRECT = "gateway", "direct"
+
+# Seconds between two attempts of a client, and between its checks for the end.
+PAUSE = 0.1
+# A publisher connects anew after this many messages, so that restarted nodes get some too.
+MESSAGES_PER_CONNECTION = 10
+PUBLISH_INTERVAL = 0.04
+PUBLISHERS = 2
+# DNS may still list a lookup that is gone. After this many seconds, a consumer asks another.
+LOOKUP_TIMEOUT = 0.3
+SILENCE_MS_MAX = 5000
+
+# Runs until the event is set.
+Client = Callable[[threading.Event], None]
+
+
+@contextmanager
+def running(*clients: Client) -> Iterator[None]:
+    stop = threading.Event()
+    threads = [threading.Thread(target=client, args=[stop]) for client in clients]
+    for thread in threads:
+        thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        for thread in threads:
+            thread.join()
+
+
+def create_channels(http: Address, channels: list[str]) -> None:
+    request(http, "POST", f"/topic/create?topic={TOPIC}")
+    for channel in channels:
+        request(http, "POST", f"/channel/create?topic={TOPIC}&channel={channel}")
+
+
+def publish(connection: Connection, ledger: Ledger, body_bytes: int) -> None:
+    message = ledger.new_message(body_bytes)
+    connection.command(f"PUB {TOPIC}", message.body())
+    message.is_acknowledged = True
+
+
+def publish_many(address: Address, ledger: Ledger, count: int, body_bytes: int) -> None:
+    with closing(Connection(address)) as connection:
+        for _ in range(count):
+            publish(connection, ledger, body_bytes)
+
+
+def publishers(address: Address, ledger: Ledger) -> list[Client]:
+    def run(stop: threading.Event) -> None:
+        while not stop.wait(PAUSE):
+            with suppress(OSError), closing(Connection(address)) as connection:
+                for _ in range(MESSAGES_PER_CONNECTION):
+                    publish(connection, ledger, body_bytes=100)
+                    time.sleep(PUBLISH_INTERVAL)
+
+    return [run] * PUBLISHERS
+
+
+def consume(address: Address, channel: str, ledger: Ledger, stop: threading.Event) -> None:
+    """Returns when the connection ends."""
+    with suppress(OSError), closing(Connection(address)) as connection:
+        connection.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MS_MAX)
+        connection.command(f"SUB {TOPIC} {channel}")
+        connection.send("RDY 100")
+        while not stop.is_set():
+            frame = connection.frame(PAUSE)
+            if frame is None:
+                # A pod that is gone sends no reset. Data that it does not acknowledge ends the connection.
+                connection.send("NOP")
+            elif frame[0] == MESSAGE:
+                # A timestamp and the attempts come before the id.
+                ledger.receive(channel, frame[1][26:])
+                connection.send(f"FIN {frame[1][10:26].decode()}")
+
+
+def gateway_consumer(address: Address, ledger: Ledger) -> Client:
+    def run(stop: threading.Event) -> None:
+        while not stop.wait(PAUSE):
+            consume(address, GATEWAY, ledger, stop)
+
+    return run
+
+
+def look_up(lookup: Address) -> list[Address]:
+    """The nodes of the topic, by one of the addresses of `lookup`. Empty if that does not answer."""
+    try:
+        host = random.choice(socket.gethostbyname_ex(lookup[0])[2])
+        url = f"http://{host}:{lookup[1]}/lookup?topic={TOPIC}"
+        with urllib.request.urlopen(url, timeout=LOOKUP_TIMEOUT) as answer:
+            return [(node["broadcast_address"], node["tcp_port"]) for node in json.load(answer)["producers"]]
+    except (OSError, HTTPException):
+        return []
+
+
+def direct_consumer(lookup: Address, ledger: Ledger) -> Client:
+    """Connects to each node at the address that it announces, as stock clients do. It only polls more often."""
+
+    def run(stop: threading.Event) -> None:
+        threads: dict[Address, threading.Thread] = {}
+        while not stop.wait(PAUSE):
+            for node in look_up(lookup):
+                if node not in threads or not threads[node].is_alive():
+                    threads[node] = threading.Thread(target=partial(consume, node, DIRECT, ledger, stop))
+                    threads[node].start()
+        for thread in threads.values():
+            thread.join()
+
+    return run
