@@ -26,6 +26,9 @@ metadata:
 spec:
   clusterIP: None
   selector: {{- $nodes | nindent 4 }}
+  # Values of an earlier release may probe for publishers alone. Full disks would then leave no pod ready.
+  {{- $probe := dig "httpGet" "path" "" (.Values.nsqd.readinessProbe | default dict) }}
+  publishNotReadyAddresses: {{ has $probe (list "/ready" "/health/ready") }}
   ports:
     - { name: tcp, port: 4160 }
     - { name: http, port: 4161 }
