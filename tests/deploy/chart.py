@@ -15,8 +15,10 @@ CHART = "deploy/helm/grapevine"
 THREE = [f"nsq-nsqd-{number}" for number in range(3)]
 FIVE = [f"nsq-nsqd-{number}" for number in range(5)]
 
-# The backlog of each pod that leaves. It is too large to move in the last moments of a stop.
-BACKLOG_MESSAGES = 1_500
+# Each pod that leaves gets a backlog that is too large to move in the last moments of a stop. With so many topics, some
+# almost certainly have both their replicas on these pods.
+BACKLOG_TOPICS = [f"backlog-{number}" for number in range(10)]
+BACKLOG_MESSAGES = 200
 LARGE_BYTES = 100_000
 
 ledger = Ledger([GATEWAY, DIRECT])
@@ -67,12 +69,19 @@ def scale_to_five_and_back_with_a_backlog_and_no_consumers() -> None:
         upgrade("nsqd.replicaCount=5")
         wait_for("five pods are ready", lambda: pods.endpoints("nsq-nsqd") == set(FIVE))
         pods.expect_one_cluster(FIVE)
-        for pod in FIVE[3:]:
-            clients.publish_many((pods.address_of(pod), 4150), ledger, BACKLOG_MESSAGES, LARGE_BYTES)
+        for address in map(pods.address_of, FIVE[3:]):
+            for topic in BACKLOG_TOPICS:
+                clients.create_channels((address, 4151), ledger.channels, topic)
+                clients.publish_many((address, 4150), ledger, BACKLOG_MESSAGES, LARGE_BYTES, topic)
         upgrade("nsqd.replicaCount=3")
         shell("kubectl wait --for=delete --timeout=120s pod/nsq-nsqd-3 pod/nsq-nsqd-4")
         shell("kubectl delete pvc data-nsq-nsqd-3 data-nsq-nsqd-4")
-    with consuming():
+    of_backlog = [
+        clients.gateway_consumer(("nsq-gateway", 4155), ledger, topic, channel)
+        for topic in BACKLOG_TOPICS
+        for channel in ledger.channels
+    ]
+    with consuming(), clients.running(*of_backlog):
         ledger.expect_all_delivered()
         pods.wait_until_well(THREE)
 

@@ -8,7 +8,6 @@ import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from functools import partial
 from http.client import HTTPException
 
 from ledger import Ledger
@@ -46,22 +45,22 @@ def running(*clients: Client) -> Iterator[None]:
             thread.join()
 
 
-def create_channels(http: Address, channels: list[str]) -> None:
-    request(http, "POST", f"/topic/create?topic={TOPIC}")
+def create_channels(http: Address, channels: list[str], topic: str = TOPIC) -> None:
+    request(http, "POST", f"/topic/create?topic={topic}")
     for channel in channels:
-        request(http, "POST", f"/channel/create?topic={TOPIC}&channel={channel}")
+        request(http, "POST", f"/channel/create?topic={topic}&channel={channel}")
 
 
-def publish(connection: Connection, ledger: Ledger, body_bytes: int) -> None:
+def publish(connection: Connection, ledger: Ledger, body_bytes: int, topic: str = TOPIC) -> None:
     message = ledger.new_message(body_bytes)
-    connection.command(f"PUB {TOPIC}", message.body())
+    connection.command(f"PUB {topic}", message.body())
     message.is_acknowledged = True
 
 
-def publish_many(address: Address, ledger: Ledger, count: int, body_bytes: int) -> None:
+def publish_many(address: Address, ledger: Ledger, count: int, body_bytes: int, topic: str = TOPIC) -> None:
     with closing(Connection(address)) as connection:
         for _ in range(count):
-            publish(connection, ledger, body_bytes)
+            publish(connection, ledger, body_bytes, topic)
 
 
 def publishers(address: Address, ledger: Ledger) -> list[Client]:
@@ -75,11 +74,11 @@ def publishers(address: Address, ledger: Ledger) -> list[Client]:
     return [run] * PUBLISHERS
 
 
-def consume(address: Address, channel: str, ledger: Ledger, stop: threading.Event) -> None:
+def consume(address: Address, topic: str, channel: str, ledger: Ledger, stop: threading.Event) -> None:
     """Returns when the connection ends."""
     with suppress(OSError), closing(Connection(address)) as connection:
         connection.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MS_MAX)
-        connection.command(f"SUB {TOPIC} {channel}")
+        connection.command(f"SUB {topic} {channel}")
         connection.send("RDY 100")
         while not stop.is_set():
             frame = connection.frame(PAUSE)
@@ -92,10 +91,10 @@ def consume(address: Address, channel: str, ledger: Ledger, stop: threading.Even
                 connection.send(f"FIN {frame[1][10:26].decode()}")
 
 
-def gateway_consumer(address: Address, ledger: Ledger) -> Client:
+def gateway_consumer(address: Address, ledger: Ledger, topic: str = TOPIC, channel: str = GATEWAY) -> Client:
     def run(stop: threading.Event) -> None:
         while not stop.wait(PAUSE):
-            consume(address, GATEWAY, ledger, stop)
+            consume(address, topic, channel, ledger, stop)
 
     return run
 
@@ -119,7 +118,7 @@ def direct_consumer(lookup: Address, ledger: Ledger) -> Client:
         while not stop.wait(PAUSE):
             for node in look_up(lookup):
                 if node not in threads or not threads[node].is_alive():
-                    threads[node] = threading.Thread(target=partial(consume, node, DIRECT, ledger, stop))
+                    threads[node] = threading.Thread(target=consume, args=[node, TOPIC, DIRECT, ledger, stop])
                     threads[node].start()
         for thread in threads.values():
             thread.join()

@@ -25,7 +25,8 @@ class Message:
     deliveries: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
 
     def body(self) -> bytes:
-        return (f"{self.number} " * self.body_bytes).encode()[: self.body_bytes]
+        word = f"{self.number} ".encode()
+        return word * (self.body_bytes // len(word))
 
     def delay(self, channel: str) -> float:
         return self.deliveries[channel][0] - self.sent_at
