@@ -37,6 +37,10 @@ def upgrade(settings: str) -> None:
     shell(f"helm upgrade nsq {CHART} --reuse-values --wait --set {settings}")
 
 
+def expect_endpoints(service: str, wanted: set[str], seconds: float = 60) -> None:
+    wait_for(f"{service} leads to {sorted(wanted)}", lambda: pods.endpoints(service) == wanted, seconds)
+
+
 def expect_rolling_update(settings: str, punctual_channels: list[str]) -> None:
     with consuming(), publishing():
         ledger.expect_progress()
@@ -115,8 +119,15 @@ def lose_a_pod_with_its_volume() -> None:
             pods.wait_until_well(THREE)
 
 
-def expect_endpoints(service: str, wanted: set[str], seconds: float = 60) -> None:
-    wait_for(f"{service} leads to {sorted(wanted)}", lambda: pods.endpoints(service) == wanted, seconds)
+def drain_a_pod_by_hand() -> None:
+    drained = THREE[2]
+    clients.publish_many((pods.address_of(drained), 4150), ledger, count=500, body_bytes=1_000)
+    shell(f"kubectl exec {drained} -- /grapevine drain -wait 127.0.0.1:4151")
+    expect_endpoints("nsq-nsqd", set(THREE) - {drained})
+    with consuming():
+        ledger.expect_all_delivered()
+    shell(f"kubectl exec {drained} -- /grapevine drain -undo 127.0.0.1:4151")
+    expect_endpoints("nsq-nsqd", set(THREE))
 
 
 def fill_disk(pod: str) -> None:
@@ -200,6 +211,7 @@ if __name__ == "__main__":
         refuse_a_secret_with_another_key,
         roll_to_a_copy_of_the_key,
         lose_a_pod_with_its_volume,
+        drain_a_pod_by_hand,
         fill_all_disks,
         grow_the_volumes,
         roll_out_a_bad_flag_and_roll_back,
