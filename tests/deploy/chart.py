@@ -121,12 +121,13 @@ def lose_a_pod_with_its_volume() -> None:
 
 def drain_a_pod_by_hand() -> None:
     drained = THREE[2]
-    clients.publish_many((pods.address_of(drained), 4150), ledger, count=500, body_bytes=1_000)
-    shell(f"kubectl exec {drained} -- /grapevine drain -wait 127.0.0.1:4151")
+    address = pods.address_of(drained)
+    clients.publish_many((address, 4150), ledger, count=500, body_bytes=1_000)
+    shell(f"kubectl exec nsq-nsqd-0 -- /grapevine drain -wait {address}")
     expect_endpoints("nsq-nsqd", set(THREE) - {drained})
     with consuming():
         ledger.expect_all_delivered()
-    shell(f"kubectl exec {drained} -- /grapevine drain -undo 127.0.0.1:4151")
+    shell(f"kubectl exec nsq-nsqd-0 -- /grapevine drain -undo {address}")
     expect_endpoints("nsq-nsqd", set(THREE))
 
 
