@@ -52,7 +52,12 @@ fn find<'a>(members: &'a [Member], name: &str, is_down: bool) -> Result<&'a Memb
             .iter()
             .any(|it| *it == name)
     };
-    let named = Vec::from_iter(members.iter().filter(has_name).filter(|_| !name.is_empty()));
+    let mut named = Vec::from_iter(members.iter().filter(has_name));
+    if named.is_empty() {
+        // A pod announces its IP address, but its operator knows it by its name.
+        named.extend(members.iter().filter(|it| it.producer.hostname == name));
+    }
+    named.retain(|_| !name.is_empty());
     let fitting = Vec::from_iter(named.iter().filter(|it| it.is_down() == is_down));
     match (&named[..], &fitting[..]) {
         ([], _) => {
@@ -227,5 +232,32 @@ async fn emptied(servers: &Servers, node: &str, exits: bool) -> Result<&'static 
             Err(error) => return Err(error.to_string()),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_protocol::documents::Producer;
+
+    use super::*;
+
+    fn member(id: &str, hostname: &str, broadcast_address: &str) -> Member {
+        let producer = Producer {
+            hostname: hostname.to_owned(),
+            broadcast_address: broadcast_address.to_owned(),
+            http_port: 4151,
+            ..Producer::default()
+        };
+        Member { node: id.to_owned(), state: "alive".to_owned(), producer, ..Member::default() }
+    }
+
+    #[test]
+    fn a_hostname_names_a_member_unless_it_is_the_address_of_one() {
+        let members =
+            [member("a", "pod", "10.0.0.1"), member("b", "n2", "n2"), member("c", "n2", "n3")];
+        let found = |name| find(&members, name, false).ok().map(|it| it.node.as_str());
+        assert_eq!(found("pod"), Some("a"));
+        assert_eq!(found("n2"), Some("b"));
+        assert_eq!(found(""), None);
     }
 }
