@@ -74,7 +74,7 @@ def move_the_data_path() -> None:
 def come_back_after_a_drain_that_exits() -> None:
     process = unit("MainPID")
     with clients.running(clients.direct_consumer(HTTP, ledger)):
-        shell("grapevine drain -wait -exit-when-empty n1:4151")
+        shell("grapevine drain -yes -wait -exit-when-empty n1:4151")
         ledger.report()
     wait_for("the node is back", lambda: unit("MainPID") not in (process, "0") and unit("ActiveState") == "active")
     expect_ready()
