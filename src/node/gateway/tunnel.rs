@@ -7,6 +7,7 @@
 //! does, also if the nodes cannot reach each other's TCP ports or do not trust each other's
 //! certificates. The client's node has checked its permissions, as for a forwarded publish.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -15,13 +16,15 @@ use std::time::Duration;
 
 use grapevine_gossip::side::{self, Inbound, Outbound, Side};
 use grapevine_gossip::{Handle, NodeId};
-use grapevine_net::{sockets, task};
+use grapevine_net::sockets;
+use grapevine_net::task::{self, Tasks};
+use grapevine_protocol::documents::MemberState;
 use tokio::io::{
     AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, DuplexStream,
 };
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use super::{ANSWER_TIME_MAX, Gateway, LEG_HEARTBEAT, PIPE_BYTES};
@@ -38,6 +41,12 @@ const PIECE_BYTES_MIN: usize = 1_024;
 
 /// How long one direction may go on after the other has ended, to deliver the last answers.
 const LINGER_MAX: Duration = Duration::from_secs(5);
+
+/// Time between two looks for members that are down.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Nodes, each with an epoch.
+type Processes = BTreeSet<(NodeId, u64)>;
 
 /// Opens a tunnel to `home`, which gossips at `address`. The caller limits the time.
 pub(super) async fn open(
@@ -62,19 +71,34 @@ pub(crate) async fn accept(gateway: Arc<Gateway>, mut stop: watch::Receiver<bool
     let gossip = registry.cluster().handle();
     let mut sockets = gossip.take_streams(side::LEG);
     let quota = gateway.handles.quota(Caller::Client, usize::MAX);
+    let down = watch::Sender::new(BTreeSet::new());
+    let mut watching = Tasks::default();
+    watching.spawn(watch_members(gossip.clone(), down.clone()));
     loop {
         let next = async { Some((sockets.recv().await?, quota.acquire().await)) };
         let (socket, handle) = tokio::select! {
             Some(next) = next => next,
             _ = stop.wait_for(|stop| *stop) => return,
         };
-        let served = serve(gossip.clone(), socket, port.clone(), stop.clone());
+        let served = serve(gossip.clone(), socket, port.clone(), stop.clone(), down.subscribe());
         task::spawn(async move {
             if let Err(error) = served.await {
                 debug!(%error, "cannot accept the leg of a consumer at another node");
             }
             drop(handle);
         });
+    }
+}
+
+/// Keeps the list of members that are down.
+async fn watch_members(gossip: Handle, down: watch::Sender<Processes>) {
+    loop {
+        let members = gossip.members().into_iter().filter(|it| it.state == MemberState::Down);
+        let now = Processes::from_iter(members.map(|it| (it.node, it.epoch)));
+        if *down.borrow() != now {
+            down.send_replace(now);
+        }
+        sleep(MEMBERS_INTERVAL).await;
     }
 }
 
@@ -91,13 +115,19 @@ async fn serve(
     mut socket: TcpStream,
     port: Port,
     stop: watch::Receiver<bool>,
+    mut down: watch::Receiver<Processes>,
 ) -> io::Result<()> {
     let remote = sockets::canonical(socket.peer_addr()?).to_string();
     let greeting = gossip.greet(&mut socket, side::LEG, gossip.process(), false);
     let side = timeout(ANSWER_TIME_MAX, greeting).await??;
     let (near, far) = tokio::io::duplex(PIPE_BYTES);
     task::spawn(listener::welcome(Transport::Pipe(near), remote, port, stop));
-    carry(socket, side, far).await;
+    // The heartbeats of a leg are too rare to tell that its node is gone.
+    let process = (side.node, side.epoch);
+    tokio::select! {
+    () = carry(socket, side, far) => {}
+    Ok(_) = down.wait_for(|down| down.contains(&process)) => {}
+    }
     Ok(())
 }
 

@@ -140,6 +140,17 @@ fn legs_find_the_home_among_nodes_that_announce_one_tcp_address() {
 }
 
 #[test]
+fn the_home_takes_its_messages_back_from_the_leg_of_a_node_that_is_down() {
+    let homed = Homed::with(1, &[]);
+    let mut cut_off = homed.node(1).consumer("t", "c", 1);
+    publish(homed.node(0), "held");
+    cut_off.message();
+    homed.node(1).freeze();
+    eventually(SOON, "the leg is closed", || homed.depth(0) == 1);
+    assert_eq!(homed.node(0).channel_stats("t", "c")["timeout_count"], 0);
+}
+
+#[test]
 fn a_deletion_or_a_refusal_reaches_a_consumer_at_another_node() {
     let homed = Homed::with(2, &["-max-channel-consumers=1"]);
     let mut consumer = homed.node(1).consumer("t", "c", 1);
