@@ -24,8 +24,8 @@ pub use self::homes::TopicHome;
 pub use self::kind::{Kind, Level};
 pub use self::nodes::{NoReport, NodeHealth, NodeState, SurveyedNode};
 pub use self::report::{
-    Backlog, Blocking, Disk, Down, Failing, HomeState, OwnTrouble, Queue, ReplicationFactors,
-    Report, ReportedBacklog,
+    Backlog, Blocking, Disk, Down, Failing, HomeState, Loading, OwnTrouble, Queue,
+    ReplicationFactors, Report, ReportedBacklog,
 };
 pub use self::stops::{RESTART_SECONDS_MAX, Stop, StopStage};
 use crate::words::Clock;

@@ -9,6 +9,7 @@ use grapevine_broker::IdSource;
 use grapevine_clock::Clock;
 use grapevine_config::Options;
 use grapevine_gossip::Producer;
+use grapevine_net::sockets::host_port;
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::VERSION;
 use grapevine_storage::{DataPath, DataPathError};
@@ -36,7 +37,7 @@ use super::upkeep::policies::{self, PolicyFile};
 use super::upkeep::stops::unix_seconds;
 use super::upkeep::{alone, checkpointer, dead_letters, neighbours, statsd};
 use super::{forward, http, replication};
-use crate::import::{self, ImportError, ImportLimits};
+use crate::import::{self, ImportError};
 use crate::process::systemd;
 
 /// Maximum time for clients' tasks to return their messages when the node stops.
@@ -121,6 +122,11 @@ impl Node {
         self.start_time + self.registry.seconds_stepped()
     }
 
+    /// Its HTTP address, by which operators know it.
+    pub(crate) fn name(&self) -> String {
+        host_port(&self.options.broadcast_address, self.options.advertised_http_port().into())
+    }
+
     /// Connected clients, by id.
     pub fn clients(&self) -> Vec<Arc<Client>> {
         self.registry.all_clients()
@@ -193,7 +199,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let mut serving = Tasks::default();
     // Probes must be answered during a long start, or a supervisor ends it again and again.
     serve_http(&node, &mut listeners, tls.server.clone(), &stopped, &mut serving);
-    if !load(&registry, import_limits(&options), &mut stopping).await? {
+    if !load(&node, &mut stopping).await? {
         stop.send_replace(true);
         gossip.leave().await;
         Crashes::note_clean_stop(registry.data_path());
@@ -222,11 +228,11 @@ fn http_auth(options: &Options, auth: Option<&Authenticator>) -> Option<Arc<Http
 }
 
 /// Imports nsqd's files, then loads all topics. Returns `false` if a signal ended the start.
-async fn load(
-    registry: &Arc<Registry>,
-    limits: ImportLimits,
-    stopping: &mut Stopping,
-) -> Result<bool, StartError> {
+async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartError> {
+    let registry = &node.registry;
+    let limits = import_limits(&node.options);
+    let mut reporting = Tasks::default();
+    reporting.spawn(neighbours::report_loading(Arc::clone(node)));
     let loading = Arc::clone(registry);
     let loaded = task::blocking(move || {
         loading.data_path().check_format().map_err(StartError::Load)?;

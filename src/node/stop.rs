@@ -14,7 +14,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_net::sockets::host_port;
 use tokio::time::Instant;
 use tracing::info;
 
@@ -67,10 +66,8 @@ pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Deadline, Ann
         signal = stopping.wait() => Some(signal),
         () = drain::emptied(Arc::clone(&node.registry)) => None,
     };
-    let options = &node.options;
-    let deadline = Deadline::begin(options.drain_on_stop);
-    let name = host_port(&options.broadcast_address, options.advertised_http_port().into());
-    let mut announcer = Announcer::new(&node.registry, name);
+    let deadline = Deadline::begin(node.options.drain_on_stop);
+    let mut announcer = Announcer::new(&node.registry, node.name());
     let drained = async {
         match signal {
             Some(_) => drain(node, deadline).await,

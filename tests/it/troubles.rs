@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::{
-    Cluster, Nsqd, Trouble, assert_says, command, eventually, eventually_ok, for_a_while,
+    Cluster, Nsqd, Trouble, assert_says, command, eventually, eventually_ok, for_a_while, put_pipe,
     set_policy, tool,
 };
 
@@ -141,6 +141,35 @@ fn a_node_that_stops_passes_on_what_it_knows_of_other_stops() {
     eventually(NAMED_MAX, "they meet", || witness.get("/nodes").json()["producers"][1].is_object());
     assert!(witness.terminate().success());
     eventually(NAMED_MAX, "it is named", || trouble(&new, "restart")["messages"] == 1);
+}
+
+#[test]
+fn the_messages_of_a_dead_node_are_still_named_after_a_restart_of_the_other() {
+    let mut cluster = Cluster::of(2);
+    let [first, dead] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    dead.post_ok("/mpub?topic=t", b"1\n2\n3");
+    let report = |node: &Nsqd| node.get("/health/report").json();
+    eventually(NAMED_MAX, "the backlog is known", || {
+        report(first)["neighbours"][0]["backlog"]["only_here"] == 3
+    });
+    dead.kill();
+    eventually(NAMED_MAX, "the death is noted", || report(first)["stops"][0].is_object());
+    first.restart();
+    named(first, "stopped", &[&dead.http(), "3 messages"]);
+}
+
+#[test]
+fn a_node_that_loads_its_topics_is_not_taken_for_a_lookup() {
+    let mut cluster = Cluster::of(2);
+    let [first, slow] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    slow.post_ok("/pub?topic=t", b"stays");
+    assert!(slow.terminate().success());
+    put_pipe(&slow.data_path().join("format"));
+    slow.launch_without_waiting();
+    eventually(NAMED_MAX, "it is starting", || {
+        trouble(first, "starting")["nodes"][0] == slow.http()
+    });
+    assert_eq!(first.get("/health/report").json()["stops"][0]["stage"], "ended");
 }
 
 #[test]

@@ -29,6 +29,8 @@ pub struct Report {
     pub down: Vec<Down>,
     /// The last backlogs of some other members.
     pub neighbours: Vec<ReportedBacklog>,
+    /// The members that have just said that they load their topics.
+    pub loading: Vec<Loading>,
     /// The last clean stops of nodes.
     pub stops: Vec<Stop>,
     /// The replication factors of its topics.
@@ -43,6 +45,20 @@ pub struct Report {
     pub found: usize,
     /// The first of them.
     pub queues: Vec<Queue>,
+}
+
+/// A member that loads its topics. Gossip has none of its ports yet, so it cannot be asked.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Loading {
+    /// Its id.
+    pub node: String,
+    /// Its HTTP address.
+    pub name: String,
+    /// Its start in Unix seconds.
+    pub start_time: i64,
+    /// Its progress, and whether it keeps crashing.
+    pub troubles: Vec<OwnTrouble>,
 }
 
 /// The number of replicas that a node gives to new messages.

@@ -79,6 +79,7 @@ fn report(node: &Node, selection: &Selection) -> Report {
         backlog,
         down: down(registry, now.wall),
         neighbours: registry.neighbours.reports(now.mono),
+        loading: registry.neighbours.loading(now.mono),
         stops: registry.stops.reports(unix_seconds()),
         replicas: replication_factors(registry, &topics),
         home_of: homes::at_this_node(&topics),

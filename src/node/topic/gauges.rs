@@ -63,12 +63,15 @@ struct Watched {
 impl Watched {
     fn new(gauge: Gauge, now: Moment) -> Self {
         let blocking_since = vec![now; gauge.blocked.len()];
+        // Messages expire at a start too, before the first round.
+        let mut rates = Rates::default();
+        rates.update(&Gauge { expired: 0, ..gauge.clone() }, &gauge, now);
         Self {
             gauge,
             waits_since: now,
             stands_since: now,
             has_retried: false,
-            rates: Rates::default(),
+            rates,
             blocking_since,
             logged: None,
         }
@@ -305,6 +308,12 @@ mod tests {
         }
         assert!(watched.rates.is_still() && watched.rates.growth() == 0.0);
         assert_eq!(watched.queue("t", at(3_700)).standstill, 96);
+    }
+
+    #[test]
+    fn what_has_expired_at_the_start_is_reported() {
+        let watched = Watched::new(Gauge { expired: 20, ..gauge(0, 0) }, at(5).mono);
+        assert_eq!(watched.queue("t", at(5)).expired, 20.0);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_admin::health::{Backlog, ReportedBacklog};
+use grapevine_admin::health::{Backlog, Kind, Loading, OwnTrouble, ReportedBacklog};
 use grapevine_gossip::agent::Member;
 use grapevine_gossip::{NodeId, side};
 use grapevine_net::task::{self, Tasks};
@@ -20,6 +20,7 @@ use tracing::debug;
 use super::exchange;
 use super::goodbye::Goodbye;
 use super::stops::{Entry, Stops, unix_seconds};
+use crate::node::Node;
 use crate::node::registry::Registry;
 
 /// Number of members that get the report. One of them may be gone too.
@@ -36,8 +37,12 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 const REPEATS_AFTER_CHANGE: u32 = 5;
 const INTERVAL_AFTER_CHANGE: Duration = Duration::from_secs(1);
 
+/// A node that loads its topics says so at this interval, and the others keep that for a while.
+const LOADING_INTERVAL: Duration = Duration::from_secs(1);
+const LOADING_KEPT: Duration = Duration::from_secs(10);
+
 /// What a node sends. Older builds read only the backlog.
-#[derive(Deserialize, Serialize)]
+#[derive(Default, Deserialize, Serialize)]
 pub(super) struct Frame {
     #[serde(flatten)]
     backlog: Backlog,
@@ -46,11 +51,13 @@ pub(super) struct Frame {
     /// The stops of other nodes, which those who have joined since then do not know.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     stops: Vec<(u64, Entry)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    loading: Option<Loading>,
 }
 
 impl Frame {
     pub(super) fn of_stop(backlog: Backlog, goodbye: Goodbye, stops: &Stops) -> Self {
-        Self { backlog, goodbye: Some(goodbye), stops: stops.to_pass_on() }
+        Self { backlog, goodbye: Some(goodbye), stops: stops.to_pass_on(), loading: None }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -63,6 +70,7 @@ impl Frame {
 pub(crate) struct Neighbours {
     own: watch::Sender<(Backlog, i64)>,
     reports: Mutex<BTreeMap<NodeId, (Moment, Backlog)>>,
+    loading: Mutex<BTreeMap<NodeId, (Moment, Loading)>>,
 }
 
 impl Neighbours {
@@ -79,6 +87,26 @@ impl Neighbours {
             milliseconds: now.since(at).as_millis() as u64,
         };
         self.reports.lock().iter().map(report).collect()
+    }
+
+    /// The last backlog that `node` has reported.
+    pub(super) fn backlog_of(&self, node: NodeId) -> Option<Backlog> {
+        self.reports.lock().get(&node).map(|(_, backlog)| *backlog)
+    }
+
+    /// The members that have just said that they load their topics.
+    pub(crate) fn loading(&self, now: Moment) -> Vec<Loading> {
+        let mut all = self.loading.lock();
+        all.retain(|_, (at, _)| now.since(*at) < LOADING_KEPT);
+        all.values().map(|(_, loading)| loading.clone()).collect()
+    }
+
+    fn note_loading(&self, node: NodeId, loading: Loading, now: Moment) {
+        let mut all = self.loading.lock();
+        all.retain(|_, (at, _)| now.since(*at) < LOADING_KEPT);
+        if all.len() < REMEMBERED_MAX || all.contains_key(&node) {
+            all.insert(node, (now, loading));
+        }
     }
 
     fn receive(&self, node: NodeId, backlog: Backlog, now: Moment) {
@@ -112,7 +140,7 @@ pub(in crate::node) async fn run(registry: Arc<Registry>) {
         let (backlog, moved) = *own.borrow_and_update();
         let is_new = std::mem::replace(&mut moved_at, moved) != moved;
         repeats = if is_new { REPEATS_AFTER_CHANGE } else { repeats.saturating_sub(1) };
-        let frame = Frame { backlog, goodbye: None, stops: Vec::new() }.encode();
+        let frame = Frame { backlog, ..Frame::default() }.encode();
         for to in witnesses(registry.cluster.handle().members(), NEIGHBOURS) {
             let gossip = registry.cluster.handle().clone();
             let frame = frame.clone();
@@ -127,13 +155,43 @@ pub(in crate::node) async fn run(registry: Arc<Registry>) {
     }
 }
 
+/// Says again and again that this node loads its topics. Until it has, gossip shows it as a lookup.
+pub(in crate::node) async fn report_loading(node: Arc<Node>) {
+    let registry = &node.registry;
+    let gossip = registry.cluster.handle();
+    loop {
+        tokio::time::sleep(LOADING_INTERVAL).await;
+        let mut troubles = vec![OwnTrouble { kind: Kind::Starting, text: registry.startup.text() }];
+        let crashes = registry.crashes.trouble(unix_seconds());
+        troubles.extend(crashes.map(|text| OwnTrouble { kind: Kind::Crashes, text }));
+        let loading = Loading {
+            node: gossip.identity().0.to_string(),
+            name: node.name(),
+            start_time: node.started_at(),
+            troubles,
+        };
+        let frame = Frame { loading: Some(loading), ..Frame::default() }.encode();
+        for to in witnesses(gossip.members(), NEIGHBOURS) {
+            let calling = exchange::call(gossip, side::BACKLOG, to.address, |_| frame.clone());
+            if let Err(error) = calling.await {
+                debug!(%error, "cannot tell a neighbour of the startup");
+            }
+        }
+    }
+}
+
 async fn listen(registry: Arc<Registry>, stream: tokio::net::TcpStream) {
     match exchange::accept(registry.cluster.handle(), side::BACKLOG, stream, |_| Vec::new()).await {
         Ok((node, frame)) => {
-            let Ok(Frame { backlog, goodbye, stops }) = serde_json::from_slice(&frame) else {
+            let Ok(Frame { backlog, goodbye, stops, loading }) = serde_json::from_slice(&frame)
+            else {
                 return;
             };
-            registry.neighbours.receive(node, backlog, registry.clock.moment());
+            let now = registry.clock.moment();
+            match loading {
+                Some(loading) => registry.neighbours.note_loading(node, loading, now),
+                None => registry.neighbours.receive(node, backlog, now),
+            }
             registry.stops.take_over(stops);
             if let Some(goodbye) = goodbye {
                 registry.stops.note(node, goodbye, unix_seconds());

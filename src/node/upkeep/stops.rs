@@ -10,6 +10,8 @@ use grapevine_admin::health::{RESTART_SECONDS_MAX, Stop, StopStage};
 use grapevine_clock::wall_ns;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::agent::Member;
+use grapevine_net::sockets::host_port;
+use grapevine_protocol::documents::MemberState;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
@@ -40,6 +42,8 @@ pub(super) const JOIN_SECONDS_MAX: u64 = 3;
 pub(crate) struct Stops {
     table: Mutex<BTreeMap<u64, Entry>>,
     is_unsaved: AtomicBool,
+    /// The members with messages that are down, and the epochs with which they are in the table.
+    down: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 /// The last stop of one node.
@@ -134,14 +138,58 @@ impl Stops {
         }
     }
 
-    /// Drops what is of no use any more. Returns whether a node has not returned yet.
-    fn sweep(&self, now: u64) -> bool {
+    /// Enters members that are down with messages, because gossip forgets them when this node
+    /// restarts. Each leaves the table when gossip no longer lists it as down.
+    fn note_deaths(&self, members: &[Member], only_here: impl Fn(NodeId) -> u64, now: u64) {
+        let mut down = self.down.lock();
+        down.retain(|node, epoch| {
+            let member = members.iter().find(|it| it.node == *node);
+            match member.map(|it| (it.state, it.epoch)) {
+                Some((MemberState::Down, _)) => return true,
+                Some((_, present)) if present > *epoch => {}
+                Some(_) => self.remove(*node),
+                None => self.forget_process(*node, *epoch),
+            }
+            false
+        });
+        for member in members.iter().filter(|it| it.state == MemberState::Down) {
+            let Some(record) = member.record.as_ref().filter(|_| only_here(member.node) > 0) else {
+                continue;
+            };
+            let goodbye = Goodbye {
+                name: host_port(
+                    &record.producer.broadcast_address,
+                    record.producer.http_port.into(),
+                ),
+                epoch: member.epoch,
+                stage: StopStage::Ended,
+                only_here: only_here(member.node),
+                consumed: Vec::new(),
+            };
+            // A death is no restart, so its time of grace is over at once.
+            self.note(member.node, goodbye, now.saturating_sub(RESTART_SECONDS_MAX));
+            down.insert(member.node, member.epoch);
+        }
+    }
+
+    fn remove(&self, node: NodeId) {
+        self.table.lock().remove(&node.0);
+        self.is_unsaved.store(true, Ordering::Relaxed);
+    }
+
+    fn forget_process(&self, node: NodeId, epoch: u64) {
+        if self.table.lock().get(&node.0).is_some_and(|it| it.goodbye.epoch == epoch) {
+            self.forget(node);
+        }
+    }
+
+    /// Drops what is of no use any more.
+    fn sweep(&self, now: u64) {
         let mut table = self.table.lock();
         table.retain(|_, it| it.has_messages() || it.seconds(now) < KEPT_SECONDS);
         for entry in table.values_mut().filter(|it| it.seconds(now) >= RECONNECT_SECONDS_MAX) {
             entry.goodbye.consumed = Vec::new();
         }
-        table.values().any(|it| it.goodbye.stage != StopStage::Settled)
     }
 
     /// Whether a node has just stopped or returned.
@@ -197,17 +245,19 @@ impl Registry {
     /// The step of a round: notes the nodes that are back, and saves changes.
     pub(super) fn review_stops(&self) {
         let now = unix_seconds();
-        if self.stops.sweep(now) {
-            // A node describes itself when it has loaded its topics. If it is stopped before that, it
-            // says no goodbye, and its messages are still there.
-            let has_loaded = |it: &Member| {
-                it.record
-                    .as_ref()
-                    .is_some_and(|it| it.producer.tcp_port != 0 || it.producer.http_port != 0)
-            };
-            for member in self.cluster.handle().members().into_iter().filter(has_loaded) {
-                self.stops.note_running(member.node, member.epoch, now);
-            }
+        self.stops.sweep(now);
+        let members = self.cluster.handle().members();
+        let only_here = |node| self.neighbours.backlog_of(node).map_or(0, |it| it.only_here);
+        self.stops.note_deaths(&members, only_here, now);
+        // A node describes itself when it has loaded its topics. If it is stopped before that, it
+        // says no goodbye, and its messages are still there.
+        let has_loaded = |it: &&Member| {
+            it.record
+                .as_ref()
+                .is_some_and(|it| it.producer.tcp_port != 0 || it.producer.http_port != 0)
+        };
+        for member in members.iter().filter(has_loaded) {
+            self.stops.note_running(member.node, member.epoch, now);
         }
         self.save_stops();
     }
@@ -245,11 +295,11 @@ mod tests {
         stops.note(NODE, goodbye(StopStage::Closing, 9), 101);
         stops.note_running(NODE, 5, 102);
         let later = 100 + 2 * KEPT_SECONDS;
-        assert!(stops.sweep(later));
+        stops.sweep(later);
         let [stop] = &stops.reports(later)[..] else { panic!("one stop") };
         assert_eq!((stop.stage, stop.only_here), (StopStage::Ended, 3));
         stops.note_running(NODE, 6, later);
-        assert!(!stops.sweep(later) && stops.has_restart(later));
+        assert!(stops.has_restart(later) && stops.reports(later)[0].stage == StopStage::Settled);
     }
 
     #[test]

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use grapevine_admin::health::{Kind, NoReport, OwnTrouble, Report, Selection, SurveyedNode};
+use grapevine_admin::health::{
+    Kind, Loading, NoReport, OwnTrouble, Report, Selection, SurveyedNode,
+};
 use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
 use grapevine_clock::wall_ns;
@@ -70,6 +72,19 @@ pub async fn ask(
     let is_unexplained = |it: &SurveyedNode| !it.is_down && matches!(it.answer, Some(Err(_)));
     if all.iter().any(is_unexplained) && began.elapsed() < REPEATED_SURVEY_MAX {
         ask_once(servers, all, selection, patience).await;
+    }
+    add_loading(all);
+}
+
+/// Gives the members that still load their topics a report, from what they have told the others.
+fn add_loading(all: &mut [SurveyedNode]) {
+    let told = all.iter().filter_map(SurveyedNode::report).flat_map(|it| &it.loading);
+    let mut by_id = BTreeMap::from_iter(told.map(|it| (it.node.clone(), it.clone())));
+    for one in all.iter_mut().filter(|it| it.answer.is_none() && !it.is_down) {
+        if let Some(Loading { name, start_time, troubles, .. }) = by_id.remove(&one.id) {
+            one.row.address = name;
+            one.answer = Some(Ok(Report { start_time, troubles, ..Report::default() }));
+        }
     }
 }
 
