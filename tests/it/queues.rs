@@ -234,11 +234,13 @@ fn what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node() {
         node.create_channel("t", "c");
     }
     let node = &cluster.nodes[0];
-    // Number of finished messages that the other node knows.
-    let finished = || {
+    // The messages that the other node takes for unfinished, and those that it knows to be
+    // finished. It may have joined too late for the first one.
+    let known = || {
         let replicas = cluster.nodes[1].get("/replicas?topic=t").json();
         let chapters = replicas["chapters"].as_array().cloned().unwrap_or_default();
-        chapters.iter().filter_map(|chapter| chapter["finished"].as_u64()).sum::<u64>()
+        let sum = |field| chapters.iter().filter_map(|it| it[field].as_u64()).sum::<u64>();
+        (sum("messages") - sum("finished"), sum("finished"))
     };
     let mut consumer = node.consumer("t", "c", 1);
     node.client().publish("t", b"poison");
@@ -257,9 +259,9 @@ fn what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node() {
         node.client().publish("t", body.as_bytes());
     }
     assert_eq!(shown(node, "t", "c"), ["three", "four"]);
-    eventually_ok(SPREAD_MAX, "the other node knows", || match finished() {
-        3 => Ok(()),
-        finished => Err(finished.to_string()),
+    eventually_ok(SPREAD_MAX, "the other node knows", || match known() {
+        (2, 2..) => Ok(()),
+        known => Err(format!("{known:?}")),
     });
     cluster.nodes[0].kill();
     let mut consumer = cluster.nodes[1].consumer("t", "c", 10);
