@@ -2,7 +2,7 @@
 //!
 //! Each node's part of a queue is judged alone, since a sum would hide a node without consumers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_protocol::is_ephemeral;
 
@@ -114,9 +114,13 @@ impl Queue {
 /// One trouble for each queue and kind, over the nodes that have it.
 pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
     let mut found: BTreeMap<_, (Queue, Vec<String>)> = BTreeMap::new();
+    let reports = heard.iter().filter_map(SurveyedNode::report);
+    let long_jobs = BTreeSet::from_iter(reports.flat_map(|it| &it.long_jobs));
     for node in heard {
         for queue in node.report().into_iter().flat_map(|report| &report.queues) {
-            for kind in queue.troubles() {
+            // A consumer that is busy with a message of another node has no credit left for this one.
+            let is_excused = |kind| kind == Kind::NotAsking && long_jobs.contains(&queue.name());
+            for kind in queue.troubles().filter(|kind| !is_excused(*kind)) {
                 let (sum, nodes) = found.entry((&queue.topic, &queue.channel, kind)).or_default();
                 sum.add(queue);
                 nodes.push(node.row.address.clone());

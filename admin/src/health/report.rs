@@ -31,6 +31,8 @@ pub struct Report {
     pub neighbours: Vec<ReportedBacklog>,
     /// The members that have just said that they load their topics.
     pub loading: Vec<Loading>,
+    /// Some of its channels whose consumers are at long jobs, as `topic/channel`.
+    pub long_jobs: Vec<String>,
     /// The last clean stops of nodes.
     pub stops: Vec<Stop>,
     /// The replication factors of its topics.

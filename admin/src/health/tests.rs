@@ -100,6 +100,14 @@ fn consumers_at_other_nodes_do_not_hide_a_node_without_any() {
 }
 
 #[test]
+fn a_consumer_need_not_be_ready_while_it_is_at_a_long_job_of_another_node() {
+    let waits = with("a", Queue { in_flight: 0, standstill: 50, ..late() });
+    let busy = |name: &str| node("b", Report { long_jobs: vec![name.into()], ..Report::default() });
+    assert!(health(&[waits.clone(), busy("t/c")]).is_well);
+    assert!(!health(&[waits, busy("t/other")]).is_well);
+}
+
+#[test]
 fn a_dead_node_is_named_with_what_it_has_last_reported() {
     let mut heard = [missing("a", &["c"]), missing("b", &["c"]), silent("c", true)];
     for (one, (milliseconds, unfinished)) in heard.iter_mut().zip([(900, 9_000), (100, 5_108)]) {

@@ -14,6 +14,7 @@ use grapevine_clock::wall_ns;
 use grapevine_config::settings_of;
 use grapevine_gossip::agent::TransitionKind;
 use grapevine_http::{Query, json};
+use grapevine_protocol::Moment;
 use grapevine_protocol::documents::MemberState;
 
 use super::homes;
@@ -21,8 +22,8 @@ use crate::node::registry::Registry;
 use crate::node::upkeep::stops::unix_seconds;
 use crate::node::{Node, Topic};
 
-/// Most topics whose replication factor a report lists.
-const FACTORS_MAX: usize = 1_000;
+/// Most topics or channels in a list of the report.
+const NAMES_MAX: usize = 1_000;
 
 /// `GET /health/report`
 pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Response {
@@ -80,6 +81,7 @@ fn report(node: &Node, selection: &Selection) -> Report {
         down: down(registry, now.wall),
         neighbours: registry.neighbours.reports(now.mono),
         loading: registry.neighbours.loading(now.mono),
+        long_jobs: long_jobs(&topics, now.mono),
         stops: registry.stops.reports(unix_seconds()),
         replicas: replication_factors(registry, &topics),
         home_of: homes::at_this_node(&topics),
@@ -91,13 +93,21 @@ fn report(node: &Node, selection: &Selection) -> Report {
     }
 }
 
+fn long_jobs(topics: &[Arc<Topic>], now: Moment) -> Vec<String> {
+    let names = topics.iter().flat_map(|topic| {
+        let channels = topic.gauges().with_long_jobs(now).into_iter();
+        channels.map(move |channel| format!("{}/{channel}", topic.name()))
+    });
+    names.take(NAMES_MAX).collect()
+}
+
 fn replication_factors(registry: &Registry, topics: &[Arc<Topic>]) -> ReplicationFactors {
     // The empty name matches only the rules and policies for all topics.
     let usual = registry.replication_factor("");
     let durable = topics.iter().map(|topic| topic.name()).filter(|name| !name.is_ephemeral());
     let factors = durable.map(|name| (name, registry.replication_factor(name)));
     let mut others = factors.filter(|(_, factor)| *factor != usual);
-    let listed = others.by_ref().take(FACTORS_MAX).map(|(name, factor)| (name.to_string(), factor));
+    let listed = others.by_ref().take(NAMES_MAX).map(|(name, factor)| (name.to_string(), factor));
     let topics = listed.collect();
     ReplicationFactors { usual: others.next().is_none().then_some(usual), topics }
 }

@@ -25,6 +25,12 @@ const FIRST_ATTEMPT_BLOCKS_AFTER: Duration = Duration::from_secs(60);
 /// The same for a message that has had a second attempt.
 const RETRY_BLOCKS_AFTER: Duration = Duration::from_secs(3);
 
+/// Jobs count as long if fewer are finished in a second.
+const LONG_JOBS_PER_SECOND_MAX: f64 = 0.5;
+
+/// A consumer's next job may be at another node, whose round shows it up to this time later.
+const NEXT_JOB_WITHIN: Duration = Duration::from_secs(2);
+
 /// Shortest time between two log lines about the blocked keys of a channel.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -53,6 +59,8 @@ struct Watched {
     stands_since: Moment,
     /// Whether a message was requeued or has timed out since `stands_since`.
     has_retried: bool,
+    /// The last round that found none in flight after one that did.
+    answered_at: Option<Moment>,
     rates: Rates,
     /// Since when each of `gauge.blocked` has held its key.
     blocking_since: Vec<Moment>,
@@ -71,6 +79,7 @@ impl Watched {
             waits_since: now,
             stands_since: now,
             has_retried: false,
+            answered_at: None,
             rates,
             blocking_since,
             logged: None,
@@ -139,8 +148,18 @@ impl Watched {
         } else {
             self.has_retried |= before.retries != self.gauge.retries;
         }
+        if before.in_flight > 0 && self.gauge.in_flight == 0 {
+            self.answered_at = Some(now);
+        }
         self.rates.update(&before, &self.gauge, now);
         self
+    }
+
+    /// Whether consumers are at a job of seconds or more, or have only just ended one.
+    fn has_long_job(&self, now: Moment) -> bool {
+        let has_just_ended = self.answered_at.is_some_and(|at| now.since(at) < NEXT_JOB_WITHIN);
+        let is_at_work = self.gauge.in_flight > 0 && !self.has_retried;
+        (is_at_work || has_just_ended) && self.rates.finished() < LONG_JOBS_PER_SECOND_MAX
     }
 
     fn queue(&self, topic: &str, now: Now) -> Queue {
@@ -256,6 +275,13 @@ impl Gauges {
         let gauges = measured.queues.iter().map(|it| &it.gauge);
         let durable = gauges.filter(|it| it.channel.as_ref().is_none_or(|it| !it.is_ephemeral()));
         durable.map(|it| it.unreplicated).sum()
+    }
+
+    /// The channels whose consumers are at long jobs.
+    pub(crate) fn with_long_jobs(&self, now: Moment) -> Vec<ChannelName> {
+        let measured = self.0.lock();
+        let busy = measured.queues.iter().filter(|it| it.has_long_job(now));
+        busy.filter_map(|it| it.gauge.channel.clone()).collect()
     }
 
     /// The channels that have consumers.
