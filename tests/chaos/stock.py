@@ -102,5 +102,6 @@ def haproxy_command(folder: Path, host: str, nodes: Sequence[str]) -> list[str |
         text, lists = re.subn(rf"(    server \S+ \S+:{usual}\n)+", servers, text)
         text, binds = re.subn(rf"bind :{usual}\n", f"bind {host}:{port}\n", text)
         assert (lists, binds) == (1, 1), "deploy/haproxy.cfg has another form"
+    text = text.replace("check port 4156", f"check port {GATEWAY_HTTP}")
     (folder / "haproxy.cfg").write_text(text)
     return ["/usr/sbin/haproxy", "-db", "-f", folder / "haproxy.cfg"]
