@@ -180,7 +180,10 @@ impl Replicator {
 
     /// Takes the next step of the handover of `chapter` and the others of its writer, if any.
     pub(super) fn hand_over(&mut self, now: Moment, chapter: &Chapter) {
-        if self.has_home(&chapter.topic) {
+        // An older build delivers nothing of an ordered topic until it has its chapters back.
+        let is_for_older_build =
+            self.leaving == Leaving::No && self.is_older_member(chapter.writer);
+        if self.has_home(&chapter.topic) && !is_for_older_build {
             // The topic may have got its home in the middle of a handover.
             self.set_suspended(chapter, false);
             self.replicas.entry(chapter.clone()).and_modify(|it| it.handover.failback = None);

@@ -252,7 +252,7 @@ impl Replicator {
     fn give_up_on_primaries(&mut self, now: Moment, topic: &TopicName) -> bool {
         let withheld = self.chapters_of(topic).filter(|(chapter, replica)| {
             replica.role == Role::Secondary
-                && is_pending(replica, now)
+                && self.is_pending(replica, now)
                 && !self.may_take_over_as_home(chapter, replica)
         });
         let primaries = BTreeSet::from_iter(withheld.map(|(_, it)| it.state.term.primary));
@@ -284,7 +284,7 @@ impl Replicator {
     /// Takes the next step towards delivering each chapter of a topic. Returns whether all are
     /// delivered.
     fn take_chapters_over(&mut self, now: Moment, topic: &TopicName) -> bool {
-        let pending = self.chapters_of(topic).filter(|(_, replica)| is_pending(replica, now));
+        let pending = self.chapters_of(topic).filter(|(_, replica)| self.is_pending(replica, now));
         for chapter in Vec::from_iter(pending.map(|(chapter, _)| chapter.clone())) {
             match self.replicas.get(&chapter).map(|replica| replica.role) {
                 Some(Role::Secondary) => self.take_over_or_ask(now, &chapter),
@@ -293,7 +293,14 @@ impl Replicator {
                 None => {}
             }
         }
-        !self.chapters_of(topic).any(|(_, replica)| is_pending(replica, now))
+        !self.chapters_of(topic).any(|(_, replica)| self.is_pending(replica, now))
+    }
+
+    /// Whether the home must wait for a chapter. An older build delivers its own chapters itself.
+    fn is_pending(&self, replica: &Replica, now: Moment) -> bool {
+        let is_of_older_build =
+            self.is_older_member(replica.state.term.primary) && self.has_other_primary(replica);
+        is_undelivered(replica, now) && !is_of_older_build
     }
 
     /// Each frame may cause a review, so this must not ask sooner than a round would. The answer
@@ -338,7 +345,7 @@ impl Replicator {
 }
 
 /// Whether a home has yet to begin the delivery of a chapter.
-fn is_pending(replica: &Replica, now: Moment) -> bool {
+fn is_undelivered(replica: &Replica, now: Moment) -> bool {
     let is_delivered = replica.role == Role::Primary
         && replica.next == replica.end
         && (replica.is_delivering || replica.retry_delivery_at > now);

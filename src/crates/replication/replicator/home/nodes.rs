@@ -53,7 +53,7 @@ impl Replicator {
         members.filter(|it| !it.speaks_version_4()).map(|it| it.node).collect()
     }
 
-    pub(super) fn is_older_member(&self, node: NodeId) -> bool {
+    pub(in crate::replicator) fn is_older_member(&self, node: NodeId) -> bool {
         let member = self.members.as_ref().and_then(|members| members.get(&node));
         member.is_some_and(|it| !it.speaks_version_4()) && !self.knows_homes(node)
     }
