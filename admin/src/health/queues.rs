@@ -118,7 +118,7 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
     let long_jobs = BTreeSet::from_iter(reports.flat_map(|it| &it.long_jobs));
     for node in heard {
         for queue in node.report().into_iter().flat_map(|report| &report.queues) {
-            // A consumer that is busy with a message of another node has no credit left for this one.
+            // A consumer that is busy at another node may have no credit left for this one.
             let is_excused = |kind| kind == Kind::NotAsking && long_jobs.contains(&queue.name());
             for kind in queue.troubles().filter(|kind| !is_excused(*kind)) {
                 let (sum, nodes) = found.entry((&queue.topic, &queue.channel, kind)).or_default();

@@ -93,15 +93,15 @@ impl Announcer {
     /// Says what is left on the disk. Call it when all topics are saved.
     pub(in crate::node) async fn ended(mut self) {
         self.goodbye.stage = StopStage::Ended;
-        if self.witnesses.is_empty() && self.goodbye.consumed.is_empty() {
-            return;
-        }
+        let is_alone_and_idle = self.witnesses.is_empty() && self.goodbye.consumed.is_empty();
         let registry = Arc::clone(&self.registry);
         let own = self.goodbye.clone();
         let counted = task::blocking(move || {
             // The next start of this node must know whose return to expect.
             let (me, _) = registry.replication.identity();
-            registry.stops.note(me, Goodbye { only_here: 0, ..own }, unix_seconds());
+            if !is_alone_and_idle {
+                registry.stops.note(me, Goodbye { only_here: 0, ..own }, unix_seconds());
+            }
             registry.save_stops();
             for topic in registry.active.list() {
                 topic.measure(true);

@@ -156,6 +156,10 @@ impl Stops {
             let Some(record) = member.record.as_ref().filter(|_| only_here(member.node) > 0) else {
                 continue;
             };
+            // A node that has closed its ports may count as down until its leave is known.
+            if self.has_closed(member) {
+                continue;
+            }
             let goodbye = Goodbye {
                 name: host_port(
                     &record.producer.broadcast_address,
@@ -170,6 +174,11 @@ impl Stops {
             self.note(member.node, goodbye, now.saturating_sub(RESTART_SECONDS_MAX));
             down.insert(member.node, member.epoch);
         }
+    }
+
+    fn has_closed(&self, member: &Member) -> bool {
+        let order = |it: &Entry| (it.goodbye.epoch, it.goodbye.stage);
+        self.table.lock().get(&member.node.0).map(order) >= Some((member.epoch, StopStage::Closing))
     }
 
     fn remove(&self, node: NodeId) {
