@@ -119,7 +119,8 @@ def test_the_first_page_names_each_cause_and_leads_to_it(site, browser):
     assert browser.row("orders")["Waiting"] == str(12 * count)
     assert browser.heading() == ("4 topics on 3 nodes" if count == 3 else "4 topics on 2 of 3 nodes")
     assert (f"These statistics leave out {site.last.http}" in browser.text()) == (count == 2)
-    browser.press(*(line for line in lines if line.endswith("where no consumer is connected")))
+    links = browser.all(".health li a")
+    browser.press(*(link for link in links if link.endswith("where no consumer is connected")))
     browser.shows("No consumers")
     assert browser.heading() == "audit"
 
