@@ -209,7 +209,6 @@ pub struct Queue {
     #[serde(skip_serializing_if = "is_default")]
     pub rate_out: f64,
     /// Rate at which `waiting` grows; below 0 if it shrinks.
-    #[serde(skip_serializing_if = "is_default")]
     pub growth: f64,
     /// Rate of messages that its limit drops.
     #[serde(skip_serializing_if = "is_default")]
