@@ -10,5 +10,6 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    grapevine_simulations::cli::main(std::env::args().skip(1))
+    let read_cluster = |_: &_| Err("only the whole program can read a cluster".to_owned());
+    grapevine_simulations::cli::main(std::env::args().skip(1), read_cluster)
 }

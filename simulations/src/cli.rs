@@ -18,6 +18,8 @@ mod source;
 mod summary;
 mod swarm;
 mod trace_file;
+mod what_if;
+mod what_if_args;
 mod window;
 
 use std::process::ExitCode;
@@ -26,6 +28,7 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 
 use self::answer::Answer;
 pub use self::args::{Command, SimulateArgs};
+pub use self::what_if_args::{ClusterArgs, ReadCluster, TopicArg};
 
 /// Result of a command. The number is the exit code.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, serde::Serialize)]
@@ -33,7 +36,7 @@ pub use self::args::{Command, SimulateArgs};
 pub(crate) enum Verdict {
     /// All rules held.
     Pass = 0,
-    /// A rule was broken.
+    /// A rule was broken, or an outage that must be survived has lost messages.
     Violation = 1,
     /// The command line or a file is invalid, or a file could not be written.
     Usage = 2,
@@ -48,7 +51,7 @@ pub(crate) type Ending = Result<Verdict, String>;
 
 /// Runs `simulate` with these arguments, without the program's name. Exit codes: 0 all rules held,
 /// 1 a rule was broken, 2 bad command line or file, 3 nondeterminism, 4 undecided.
-pub fn main(arguments: impl IntoIterator<Item = String>) -> ExitCode {
+pub fn main(arguments: impl IntoIterator<Item = String>, read_cluster: ReadCluster) -> ExitCode {
     let command = args::with_grouped_help(SimulateArgs::command());
     let parsed = command.try_get_matches_from(arguments).and_then(|matches| {
         let is_json = matches.subcommand().is_some_and(|(_, flags)| flags.get_flag("json"));
@@ -56,7 +59,7 @@ pub fn main(arguments: impl IntoIterator<Item = String>) -> ExitCode {
     });
     let mut answer = Answer::new(matches!(parsed, Ok((_, true))));
     let ending = match parsed {
-        Ok((command, _)) => run(&command, &mut answer),
+        Ok((command, _)) => run(&command, read_cluster, &mut answer),
         Err(error) if error.use_stderr() => {
             answer::err(&error.render().to_string());
             Ok(Verdict::Usage)
@@ -66,8 +69,9 @@ pub fn main(arguments: impl IntoIterator<Item = String>) -> ExitCode {
     ExitCode::from(answer.end(ending) as u8)
 }
 
-fn run(command: &Command, answer: &mut Answer) -> Ending {
+fn run(command: &Command, read_cluster: ReadCluster, answer: &mut Answer) -> Ending {
     match command {
+        Command::WhatIf(args) => what_if::run(args, read_cluster, answer),
         Command::Run(args) => run::run(args, answer),
         Command::Swarm(args) => swarm::run(args, answer),
         Command::Replay(args) => replay::run(args, answer),

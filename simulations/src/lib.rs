@@ -16,6 +16,7 @@ pub mod bugs;
 pub mod cli;
 pub mod execute;
 pub mod expect;
+mod figures;
 pub mod metric;
 mod packed;
 mod page;
@@ -30,8 +31,9 @@ pub mod shrink;
 #[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a search has a budget")]
 pub mod swarm;
 mod text;
+pub mod what_if;
 
-pub use grapevine_engine::{World, coverage, outcome, plan, rng, trace, world};
+pub use grapevine_engine::{World, coverage, outcome, plan, results, rng, trace, world};
 
 #[cfg(test)]
 mod testing;

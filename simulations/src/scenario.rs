@@ -7,6 +7,7 @@
 pub mod axis;
 pub mod builtin;
 mod chaos;
+mod deployment;
 mod drawn;
 mod error;
 mod expand;
@@ -21,6 +22,7 @@ mod timing;
 
 pub(crate) use grapevine_engine::span;
 
+pub(crate) use self::deployment::CONSUMER_LAG;
 use self::drawn::{End, PlanRng};
 pub use self::error::ScenarioError;
 use self::error::{Checked, KeyError};
@@ -82,6 +84,12 @@ impl Scenario {
 
     fn root(&self) -> Key<'_> {
         Key::root(&self.file, PlanRng { seed: 0, end: None })
+    }
+
+    /// What the file most likely does not mean, one sentence each.
+    pub fn warnings(&self) -> Vec<String> {
+        let file = self.root();
+        file.get("fault").items().filter_map(|fault| partition::warning(&file, &fault)).collect()
     }
 
     /// Changes one value: `set("net.loss", "0.05")`, `set("fault.0.for", "9s")`.

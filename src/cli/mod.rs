@@ -67,9 +67,9 @@ const COMMANDS: &[Tool] = &[
     },
     Tool {
         name: "simulate",
-        about: "simulate a cluster with network and disk faults (run split-brain)",
+        about: "rehearse outages of your cluster (what-if), or run a scenario (run split-brain)",
         flags: SimulateArgs::command,
-        main: |args| grapevine_simulations::cli::main(args),
+        main: crate::tools::what_if::simulate,
     },
 ];
 

@@ -30,3 +30,4 @@ pub(crate) mod subscribe;
 mod table;
 pub(crate) mod to_nsq;
 pub(crate) mod topics;
+pub(crate) mod what_if;

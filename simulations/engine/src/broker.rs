@@ -13,6 +13,8 @@
 //! | `replication`, `streams` | with `replicas`: the rules R1 to R11, and the brokers' streams |
 //! | `homes`, `forwarding` | with `homes`: the rules H1 to H7, and batches on their way to a home |
 //! | `publishers` | with `replicas`: publishers that wait for their answers |
+//! | `named` | topics by name with real policies, which the ledgers do not follow |
+//! | `observer`, `redundancy` | what clients see and how many replicas there are, for the results |
 //!
 //! [`World`](crate::World) moves messages between them in `world/broker.rs`.
 
@@ -20,12 +22,15 @@ pub(crate) mod clients;
 pub(crate) mod forwarding;
 pub(crate) mod homes;
 pub(crate) mod ledger;
+pub(crate) mod named;
 pub(crate) mod names;
+pub(crate) mod observer;
 pub(crate) mod order;
 mod place;
 pub(crate) mod policies;
 pub(crate) mod process;
 pub(crate) mod publishers;
+pub(crate) mod redundancy;
 pub(crate) mod replication;
 pub(crate) mod store;
 pub(crate) mod streams;
@@ -34,6 +39,7 @@ pub(crate) mod streams;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::Rules;
@@ -42,16 +48,19 @@ use grapevine_replication::{Chapter, Config, Leaving, ReplicaTarget};
 use grapevine_storage::Mode;
 use serde::Serialize;
 
-use crate::plan::{BrokerPlan, DiskFate, Durability, Fault, Plan};
+use crate::plan::{BrokerPlan, DiskFate, Durability, Fault, NamedTopic, Plan};
 use crate::rng::Domain;
 use clients::{Clients, Consumer};
 use forwarding::Forwarding;
 use homes::HomeLedger;
 use ledger::Ledger;
+use named::NamedTopics;
+use observer::Observer;
 pub(crate) use place::{LocalTopic, Subscription};
 use process::replication::ReplicationOptions;
-use process::{Options, Process};
+use process::{Options, Process, TopicOptions};
 use publishers::Publishers;
+use redundancy::Redundancy;
 use replication::ReplicaLedger;
 use store::Store;
 use streams::Streams;
@@ -129,6 +138,10 @@ pub(crate) struct Brokers {
     pub(crate) replica_ledger: ReplicaLedger,
     /// With homes: the messages as their publishers see them.
     pub(crate) home_ledger: HomeLedger,
+    /// `None`: publishers send a random load.
+    pub(crate) named: Option<NamedTopics>,
+    pub(crate) observer: Observer,
+    pub(crate) redundancy: Redundancy,
     pub(crate) forwarding: Forwarding,
     pub(crate) streams: Streams,
     pub(crate) counters: Counters,
@@ -164,7 +177,9 @@ impl Brokers {
             Host { store: Store::new(goes_back), has_jumps, ..Host::default() }
         };
         let rng = Domain::new(plan.seed, "broker");
-        let topics = u32::try_from(plan.topics).unwrap_or(u32::MAX).max(1);
+        let deployment = broker.deployment.as_ref();
+        let topics = deployment.map_or(plan.topics, |it| it.topics.len());
+        let topics = u32::try_from(topics).unwrap_or(u32::MAX).max(1);
         let until = plan.heal_at.unwrap_or(plan.end).min(plan.end);
         Some(Box::new(Self {
             topics,
@@ -173,6 +188,9 @@ impl Brokers {
             ledger: Ledger::default(),
             replica_ledger: ReplicaLedger::default(),
             home_ledger: HomeLedger::default(),
+            named: deployment.map(|it| NamedTopics::new(plan, it)),
+            observer: Observer::default(),
+            redundancy: Redundancy::default(),
             forwarding: Forwarding::default(),
             streams: Streams::default(),
             counters: Counters::default(),
@@ -199,19 +217,64 @@ impl Brokers {
         self.is_replicated() && self.rules.once.is_some() || self.plan.homes.is_some()
     }
 
-    /// Whether messages are synced before they are acknowledged.
+    /// The greatest replication factor of any topic.
+    pub(crate) fn most_replicas(&self) -> usize {
+        let topics = self.plan.deployment.iter().flat_map(|it| &it.topics);
+        topics.flat_map(|it| &it.replicas).copied().max().unwrap_or(self.plan.replicas)
+    }
+
+    /// The durability at a node. Nodes differ only in runs with named topics.
+    pub(crate) fn durability_at(&self, index: usize) -> Durability {
+        let deployment = self.plan.deployment.as_ref();
+        deployment.map_or(self.plan.durability, |it| it.nodes[index].durability)
+    }
+
+    /// Whether the messages of the random load are synced before they are acknowledged.
     pub(crate) fn is_fsync(&self) -> bool {
         self.plan.durability == Durability::Fsync
     }
 
-    /// Whether messages are handed to the operating system before they are acknowledged.
+    /// Whether they are handed to the operating system before they are acknowledged.
     pub(crate) fn is_written(&self) -> bool {
         self.plan.durability != Durability::Memory
     }
 
-    /// The settings of node `index`'s broker. Segments and queues are small, so that short runs
-    /// cover the cases of long ones.
+    /// The settings of node `index`'s broker.
     pub(crate) fn options(&self, index: usize) -> Options {
+        let options = self.options_for_random_load(index);
+        let Some(named) = &self.named else { return options };
+        let deployment = named.deployment();
+        let settings = deployment.nodes[index];
+        let of_topic = |topic: &NamedTopic| TopicOptions {
+            factor: u8::try_from(topic.replicas[index]).unwrap_or(u8::MAX),
+            mode: match settings.durability {
+                Durability::Memory => Mode::WriteBehind {
+                    messages_max: deployment.scale(topic).of_limit(deployment.mem_queue_size),
+                },
+                Durability::Kernel | Durability::Fsync => Mode::WriteThrough,
+            },
+        };
+        Options {
+            is_fsync: settings.durability == Durability::Fsync,
+            segment_bytes_max: NAMED_SEGMENT_BYTES,
+            policies: Arc::clone(named.policies()),
+            named_topics: deployment.topics.iter().map(of_topic).collect(),
+            replication: options.replication.map(|ReplicationOptions { wanted, config }| {
+                let min = u8::try_from(settings.min_replicas).unwrap_or(u8::MAX);
+                ReplicationOptions {
+                    wanted: ReplicaTarget { min, ..wanted },
+                    config: Config {
+                        replication_timeout: deployment.replication_timeout,
+                        ..config
+                    },
+                }
+            }),
+            ..options
+        }
+    }
+
+    /// Segments and queues are small here, so that short runs cover the cases of long ones.
+    fn options_for_random_load(&self, index: usize) -> Options {
         let draw = Domain::new(self.seed, "broker options").draw(&[index as u64]);
         let between =
             |field: u64, least: f64, most: f64| (least + draw.unit(field) * (most - least)) as u64;
@@ -224,6 +287,7 @@ impl Brokers {
             is_fsync: self.is_fsync(),
             segment_bytes_max: between(1, 500.0, 10_000.0),
             msg_timeout: self.plan.msg_timeout,
+            named_topics: Vec::new(),
             policies: policies::policies(self.rules, self.has_json_bodies()),
             id_bits: (u16::try_from(index).unwrap_or(u16::MAX) << 6) | (draw.bits(2) as u16 & 0x3f),
             replication: self.is_replicated().then(|| ReplicationOptions {
@@ -280,17 +344,23 @@ impl Brokers {
 /// The latest start of a topic, as a share of the time with faults.
 const LAST_OPENING: f64 = 0.9;
 
+/// Size of a file of a named topic. As at a real node, a chapter then lasts for minutes.
+const NAMED_SEGMENT_BYTES: u64 = 32 * 1024;
+
 /// Highest RDY of a consumer.
 const RDY_MAX: usize = 8;
 
 fn clients(topics: u32, plan: &BrokerPlan, rng: Domain) -> Clients {
-    let channels = u32::try_from(plan.channels).unwrap_or(u32::MAX);
     let mut clients = Clients::default();
     for topic in 0..topics {
-        for channel in 0..channels {
+        let named = plan.deployment.as_ref().map(|it| &it.topics[topic as usize]);
+        let channels = named.map_or(plan.channels, |it| it.channels.len());
+        // With RDY 1, a consumer that is behind leaves the other messages in their queue.
+        let rdy_max = if named.is_some() { 1 } else { RDY_MAX };
+        for channel in 0..u32::try_from(channels).unwrap_or(u32::MAX) {
             for number in 0..plan.consumers {
                 let ids = [u64::from(topic), u64::from(channel), number as u64];
-                let rdy = 1 + rng.draw(&[RDY, ids[0], ids[1], ids[2]]).pick(0, RDY_MAX) as u64;
+                let rdy = 1 + rng.draw(&[RDY, ids[0], ids[1], ids[2]]).pick(0, rdy_max) as u64;
                 let links = BTreeMap::new();
                 clients.consumers.push(Consumer { topic, channel, rdy, links });
             }

@@ -193,7 +193,7 @@ impl Disk {
     pub(crate) fn apply_fate(&mut self, now: u64, fate: DiskFate, other: Option<Files>) {
         let files = match fate {
             DiskFate::Keep | DiskFate::PowerLoss => return,
-            DiskFate::Lose => Files::default(),
+            DiskFate::Lose | DiskFate::Destroyed => Files::default(),
             DiskFate::Old(age) => self.at(now.saturating_sub(nanos(age))),
             DiskFate::CloneOf(_) => other.unwrap_or_default(),
         };

@@ -17,6 +17,7 @@ mod network;
 mod oracle;
 pub mod outcome;
 pub mod plan;
+pub mod results;
 pub mod rng;
 pub mod span;
 pub mod testing;

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::results::Results;
+
 /// A broken rule.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Violation {
@@ -100,6 +102,9 @@ pub struct Stats {
     /// Broker messages: published, acknowledged, delivered, finished, delivered again
     /// (`redelivered`). `lost_allowed`: messages of a channel that a fault was allowed to lose.
     pub messages: BTreeMap<String, u64>,
+    /// What clients have seen. `None` without brokers, or if a broken rule has ended the run early.
+    #[serde(default)]
+    pub results: Option<Results>,
 }
 
 /// Result of a finished run.

@@ -6,6 +6,7 @@
 //! other choice.
 
 mod check;
+mod deployment;
 mod fault;
 mod link;
 pub mod renumber;
@@ -14,6 +15,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use deployment::{
+    Deployment, NamedTopic, NodeSettings, SIMULATED_BACKLOG_MAX, SIMULATED_RATE_MAX, Scale,
+};
 pub use fault::{Class, DiskFate, DiskTrouble, Fault, Partition, Severity, TimedFault};
 pub use link::{Burst, Delay, Link, LinkRule};
 
@@ -45,6 +49,12 @@ pub struct Plan {
     pub change_key: Option<Duration>,
     /// Names of regions with their nodes, for display and links.
     pub regions: Vec<(String, Vec<usize>)>,
+    /// Names of zones with their nodes. A node prefers other zones for its replicas.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub zones: Vec<(String, Vec<usize>)>,
+    /// The name of each node, by index. Empty: nodes go by their numbers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
     /// Protocol parameters that differ from the defaults.
     pub knobs: Knobs,
     /// Quality of all links, unless a rule or a fault changes it.
@@ -86,6 +96,8 @@ impl Plan {
             wan_nodes: Vec::new(),
             change_key: None,
             regions: Vec::new(),
+            zones: Vec::new(),
+            names: Vec::new(),
             knobs: Knobs::default(),
             link: Link::LAN,
             link_rules: Vec::new(),
@@ -97,6 +109,25 @@ impl Plan {
             end: Duration::from_secs(60),
             broker: None,
             expect: Expect::default(),
+        }
+    }
+
+    /// The name of a node, or else its number.
+    pub fn name_of(&self, node: usize) -> String {
+        self.names.get(node).cloned().unwrap_or_else(|| node.to_string())
+    }
+
+    /// The name of a node's zone, if it is in one that has a name.
+    pub fn zone_of(&self, node: usize) -> Option<&str> {
+        let zone = self.zones.iter().find(|(_, nodes)| nodes.contains(&node));
+        zone.map(|(name, _)| name.as_str())
+    }
+
+    /// Whether two nodes are in one zone.
+    pub(crate) fn is_same_zone(&self, one: usize, other: usize) -> bool {
+        match self.broker.as_ref().map_or(0, |broker| broker.zones) {
+            0 => self.zone_of(one).is_some_and(|zone| self.zone_of(other) == Some(zone)),
+            zones => one % zones == other % zones,
         }
     }
 
@@ -225,6 +256,9 @@ impl HomePolicy {
         [Self::InOrder, Self::InOrder, Self::Once, Self::Both, Self::Both, Self::Both];
 }
 
+/// Time for consumers to find every node and take all messages.
+const CATCH_UP: Duration = Duration::from_secs(15);
+
 /// Settings of the simulated brokers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BrokerPlan {
@@ -281,6 +315,10 @@ pub struct BrokerPlan {
     /// `None`: each node stores and delivers what its own publishers send.
     #[serde(default, skip_serializing_if = "is_default")]
     pub homes: Option<HomePolicy>,
+    /// Topics by name with real policies. They replace the random load that the other fields
+    /// describe.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub deployment: Option<Deployment>,
 }
 
 impl BrokerPlan {
@@ -294,13 +332,24 @@ impl BrokerPlan {
 
     /// Whether draining nodes hand over the messages of their own logs.
     pub(crate) const fn exports(&self) -> bool {
-        self.hands_over || self.homes.is_some()
+        self.hands_over || self.may_have_homes()
+    }
+
+    /// Whether the nodes look for the homes of their topics.
+    pub(crate) const fn may_have_homes(&self) -> bool {
+        self.homes.is_some() || self.deployment.is_some()
+    }
+
+    /// Time after the healing by which failovers are over and consumers have caught up. Replicas
+    /// may still be missing then.
+    pub fn catch_up_time(&self) -> Duration {
+        let lag = self.deployment.as_ref().map_or(Duration::ZERO, |it| it.consumer_lag);
+        let timeouts = if self.timeout > 0.0 { 4 * self.msg_timeout } else { Duration::ZERO };
+        CATCH_UP + self.takeover_after + lag + timeouts
     }
 
     /// Time after the healing by which consumers must have got all messages.
     pub fn settle_time(&self) -> Duration {
-        /// Time for consumers to find every node and take all messages.
-        const CATCH_UP: Duration = Duration::from_secs(15);
         /// Time for failovers and repairs, of which the settings of short runs are a part.
         const REPAIR_MIN: Duration = Duration::from_secs(40);
         const REPAIR_WORK: Duration = Duration::from_secs(20);

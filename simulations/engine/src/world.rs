@@ -394,6 +394,7 @@ impl<'r> World<'r> {
 
     fn check_all(&mut self) -> Result<(), Violation> {
         self.after(CHECK_PERIOD, Event::CheckAll);
+        self.sample_replicas();
         let now = self.moment();
         let views: Vec<NodeView<'_>> = self.nodes.iter().map(Node::view).collect();
         self.oracle.check_all(&views, now)

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
+use super::what_if_args::WhatIfArgs;
 use crate::bugs::Search;
 use crate::parse::{jobs, rate, seed, seeds, time};
 use crate::report::convergence;
@@ -72,6 +73,8 @@ fn with_json(command: clap::Command) -> clap::Command {
 /// What to do.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
+    /// Show what the usual outages would do to the messages of your own cluster
+    WhatIf(WhatIfArgs),
     /// Run a scenario once and print the results
     Run(RunArgs),
     /// Run scenarios with many seeds in parallel

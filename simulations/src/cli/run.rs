@@ -38,11 +38,11 @@ pub(super) fn run(args: &RunArgs, answer: &mut Answer) -> Ending {
     answer.json(json!({"took_s": took.as_secs_f64(), "never_reached": missed, "failure": report}));
 
     if !args.quiet {
-        answer.say(&format!(
-            "{}\n{}\n",
-            headline(&plan, &outcome, took),
-            summary::of_run(&plan, &outcome)
-        ));
+        answer.say(&format!("{}\n", headline(&plan, &outcome, took)));
+        if let Some(results) = &outcome.stats.results {
+            answer.say(&summary::of_messages(&plan, results));
+        }
+        answer.say(&format!("{}\n", summary::of_run(&plan, &outcome)));
     }
     match &report {
         Some(report) => answer.say(&report.text()),

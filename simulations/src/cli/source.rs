@@ -6,7 +6,7 @@ use std::path::Path;
 
 use grapevine_protocol::text_of_file;
 
-use super::answer::at;
+use super::answer::{self, at};
 use super::trace_file;
 use crate::case::Case;
 use crate::packed;
@@ -42,6 +42,9 @@ impl Source {
         });
         let values: Vec<(&str, &str)> = values.collect::<Result<_, String>>()?;
         let scenario = scenario.set_all(values).map_err(|error| error.to_string())?;
+        for warning in scenario.warnings() {
+            answer::err(&format!("simulate: warning: {name}: {warning}\n"));
+        }
         let text = if sets.is_empty() { text } else { scenario.to_toml() };
         Ok(Self { name: name.to_owned(), text, sets: sets.to_vec(), scenario })
     }

@@ -11,8 +11,9 @@ use crate::expect;
 use crate::metric::{CONVERGE, FALSE_DOWNS, MEASURES, MEMBERS, RENEWALS};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
+use crate::results::Results;
 use crate::swarm::{Population, Swarm};
-use crate::text;
+use crate::{figures, text};
 
 /// Width of tables in columns. It fits common terminals.
 const WIDTH: u16 = 96;
@@ -83,9 +84,50 @@ pub(super) fn of_run(plan: &Plan, outcome: &Outcome) -> Table {
     if !rules_off(plan).is_empty() {
         add("rules disabled because the network is too poor", &rules_off(plan).join(", "), "");
     }
-    for (name, count) in &stats.messages {
-        add(&format!("messages {name}"), &text::count(*count), "");
+    table
+}
+
+/// What has become of the messages of a run, in all topics and in each named one.
+pub(super) fn of_messages(plan: &Plan, results: &Results) -> String {
+    let mut all = table();
+    all.set_header(["messages", ""]);
+    for (label, value, _) in figures::of_run(results) {
+        all.add_row(row(label, [value]));
     }
+    let mut text = format!("{all}\n");
+    let has_names = plan.broker.as_ref().is_some_and(|broker| broker.deployment.is_some());
+    if has_names && results.topics.len() > 1 {
+        let mut topics = table();
+        topics.set_header(header("topic", figures::MAIN.iter().map(|figure| figure.label)));
+        for topic in &results.topics {
+            let values = figures::MAIN.iter().map(|figure| (figure.value)(&topic.figures));
+            topics.add_row(row(&topic.name, values));
+        }
+        text += &format!("{}\n", wide(topics));
+    }
+    text + &figures::scaling(plan).map(|it| it + "\n").unwrap_or_default()
+}
+
+/// The head of a table with many columns. Labels have a word or two in each line.
+pub(super) fn header<'a>(first: &str, labels: impl Iterator<Item = &'a str>) -> Vec<Cell> {
+    /// Short words share a line of at most this length.
+    const LINE_BYTES_MAX: usize = 9;
+    let stacked = labels.map(|label| {
+        let mut lines: Vec<String> = Vec::new();
+        for word in label.split(' ') {
+            match lines.last_mut().filter(|line| line.len() + 1 + word.len() <= LINE_BYTES_MAX) {
+                Some(line) => *line += &format!(" {word}"),
+                None => lines.push(word.to_owned()),
+            }
+        }
+        lines.join("\n")
+    });
+    row(first, stacked)
+}
+
+/// Lets a table be as wide as its content. A number that is broken in two cannot be read.
+pub(super) fn wide(mut table: Table) -> Table {
+    table.set_content_arrangement(ContentArrangement::Disabled);
     table
 }
 
@@ -110,6 +152,9 @@ fn listed(texts: impl Iterator<Item = String>) -> String {
 /// Describes a run without a broken rule in one to three sentences.
 pub(super) fn sentence(plan: &Plan, outcome: &Outcome) -> String {
     let mut text = held(plan, outcome);
+    if let Some(results) = &outcome.stats.results {
+        text = format!("{} {text}", figures::sentence(results));
+    }
     let off = rules_off(plan);
     if !off.is_empty() {
         text.push_str(&format!(
@@ -159,6 +204,7 @@ pub(super) fn json_of_run(plan: &Plan, outcome: &Outcome) -> Value {
         "rules_off": rules_off(plan),
         "counters": stats.counters,
         "messages": stats.messages,
+    "results": stats.results,
     });
     with_metrics(value, &population)
 }

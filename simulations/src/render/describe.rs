@@ -11,9 +11,12 @@ const RUNS_MAX: usize = 6;
 /// Number of ranges in a shortened list.
 const RUNS_SHOWN: usize = 3;
 
-/// `0-2, 5 and 7-9`, or `0-2, 5, 7-9 and 31 more`.
-pub(super) fn nodes(list: &[usize]) -> String {
-    let (mut parts, sizes) = runs(list);
+/// `0-2, 5 and 7-9`, or `0-2, 5, 7-9 and 31 more`, or the same with the names of the nodes.
+pub(super) fn nodes(plan: &Plan, list: &[usize]) -> String {
+    let (mut parts, sizes) = match plan.names.is_empty() {
+        true => runs(list),
+        false => list.iter().map(|node| (plan.name_of(*node), 1)).unzip(),
+    };
     if parts.len() > RUNS_MAX {
         let more: usize = sizes[RUNS_SHOWN..].iter().sum();
         parts.truncate(RUNS_SHOWN);
@@ -39,9 +42,20 @@ fn runs(list: &[usize]) -> (Vec<String>, Vec<usize>) {
     runs.unzip()
 }
 
-/// `node 3` or `nodes 0-2`.
-pub(super) fn the_nodes(list: &[usize]) -> String {
-    format!("node{} {}", if list.len() == 1 { "" } else { "s" }, nodes(list))
+/// `node 3`, `nodes 0-2`, or `zone b (nodes 3-4)`.
+pub(super) fn the_nodes(plan: &Plan, list: &[usize]) -> String {
+    let text = format!("node{} {}", if list.len() == 1 { "" } else { "s" }, nodes(plan, list));
+    group(plan, list).map_or(text.clone(), |group| format!("{group} ({text})"))
+}
+
+/// `zone b` or `region b`, if that has exactly these nodes.
+pub(super) fn group(plan: &Plan, list: &[usize]) -> Option<String> {
+    let find = |kind: &str, groups: &[(String, Vec<usize>)]| {
+        let is_same =
+            |nodes: &[usize]| nodes.len() == list.len() && nodes.iter().all(|it| list.contains(it));
+        groups.iter().find(|(_, nodes)| is_same(nodes)).map(|(name, _)| format!("{kind} {name}"))
+    };
+    find("zone", &plan.zones).or_else(|| find("region", &plan.regions))
 }
 
 /// `a, b and c`.
@@ -75,39 +89,44 @@ pub(super) fn sentence(text: &str) -> String {
 
 /// Describes a fault in the present tense: `node 3 is killed and stays away`.
 pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
+    let node = timed.fault.node().map(|node| plan.name_of(node)).unwrap_or_default();
     match &timed.fault {
-        Fault::Partition(partition) => self::partition(partition, plan.nodes, Tense::Present),
-        Fault::Link { from, to, link } => bad_link(from, to, link),
-        Fault::Crash { node, restart, disk, moves } => {
+        Fault::Partition(partition) => self::partition(partition, plan, Tense::Present),
+        Fault::Link { from, to, link } => bad_link(plan, from, to, link),
+        Fault::Crash { disk: DiskFate::Destroyed, .. } => {
+            format!("node {node} is lost for good, with its disk")
+        }
+        Fault::Crash { restart, disk, moves, .. } => {
             let then = restart.map(|after| format!("starts again {} later", text::time(after)));
             let then = then.as_deref().unwrap_or("stays down");
             let place = if *moves { ", at another address" } else { "" };
             format!("node {node} is killed and {then}{}{place}", self::disk(*disk))
         }
-        Fault::Start { node } => format!("node {node} joins"),
-        Fault::Leave { node, .. } => format!("node {node} leaves gracefully"),
-        Fault::Snapshot { node, age } => {
+        Fault::Start { .. } => format!("node {node} joins"),
+        Fault::Leave { .. } => format!("node {node} leaves gracefully"),
+        Fault::Snapshot { age, .. } => {
             format!("node {node} goes back to a snapshot of {} ago", text::time(*age))
         }
-        Fault::NewAddress { node } => format!("node {node} gets another address"),
-        Fault::Pause { node } => format!("node {node} is paused"),
-        Fault::SlowCpu { node, per_input } => {
+        Fault::NewAddress { .. } => format!("node {node} gets another address"),
+        Fault::Pause { .. } => format!("node {node} is paused"),
+        Fault::SlowCpu { per_input, .. } => {
             format!("node {node} is slow: {} for every input", text::time(*per_input))
         }
-        Fault::Clock { node, wall_jump_ms, rate } => {
+        Fault::Clock { wall_jump_ms, rate, .. } => {
             if *wall_jump_ms == 0 {
                 format!("the clock of node {node} runs at {rate} times its speed")
             } else {
                 format!("the clock of node {node} jumps by {wall_jump_ms} ms")
             }
         }
-        Fault::Disk { node, trouble } => format!("the disk of node {node} {}", broken(*trouble)),
-        Fault::Wire { node, version } => format!("node {node} speaks wire version {version}"),
-        Fault::Junk { node, .. } => format!("node {node} receives random bytes"),
-        Fault::Burst { node, topics, .. } => {
+        Fault::Disk { trouble, .. } => format!("the disk of node {node} {}", broken(*trouble)),
+        Fault::Wire { version, .. } => format!("node {node} speaks wire version {version}"),
+        Fault::Junk { .. } => format!("node {node} receives random bytes"),
+        Fault::Burst { topics, .. } => {
             format!("node {node} creates {} topics at once", count(*topics as u64))
         }
         Fault::Tombstone { at, of, topic } => {
+            let [at, of] = [*at, *of].map(|node| plan.name_of(node));
             format!("node {at} is asked to hide node {of} as a producer of topic {topic}")
         }
     }
@@ -121,31 +140,38 @@ pub(super) enum Tense {
 }
 
 /// Describes which nodes cannot reach each other.
-pub(super) fn partition(partition: &Partition, count: usize, tense: Tense) -> String {
+pub(super) fn partition(partition: &Partition, plan: &Plan, tense: Tense) -> String {
     let (can, cannot) = match tense {
         Tense::Present => ("can", "cannot"),
         Tense::Past => ("could", "could not"),
     };
-    let sides = super::partitions::sides(partition, count);
+    let sides = super::partitions::sides(partition, plan.nodes);
     match partition {
-        Partition::Split(_) if sides.len() == 2 => two_sides(&sides[0], &sides[1], cannot),
+        Partition::Split(_) if sides.len() == 2 => two_sides(plan, &sides[0], &sides[1], cannot),
         Partition::Split(_) => {
-            let sides: Vec<String> = sides.iter().map(|side| the_nodes(side)).collect();
+            let sides: Vec<String> = sides.iter().map(|side| the_nodes(plan, side)).collect();
             format!("{} {cannot} reach each other", join(&sides))
         }
         Partition::Oneway { from, to } => {
-            format!("{} {cannot} receive from {}", the_nodes(to), the_nodes(from))
+            format!("{} {cannot} receive from {}", the_nodes(plan, to), the_nodes(plan, from))
         }
         Partition::Bridge { bridge, .. } => {
+            let bridge = plan.name_of(*bridge);
             format!("only node {bridge} {can} reach both sides of the cluster")
         }
         Partition::Ring { reach } => {
             format!("every node {can} reach only its {} nearest neighbours in a ring", reach * 2)
         }
         Partition::Chain => format!("every node {can} reach only the one before and after it"),
-        Partition::Star { hub } => format!("all nodes {can} reach node {hub} and no other node"),
+        Partition::Star { hub } => {
+            format!("all nodes {can} reach node {} and no other node", plan.name_of(*hub))
+        }
         Partition::Links(links) if links.len() == 1 => {
-            format!("nodes {} and {} {cannot} reach each other", links[0].0, links[0].1)
+            format!(
+                "nodes {} and {} {cannot} reach each other",
+                plan.name_of(links[0].0),
+                plan.name_of(links[0].1)
+            )
         }
         Partition::Links(links) => {
             format!("{} pairs of nodes {cannot} reach each other", number(links.len()))
@@ -153,9 +179,16 @@ pub(super) fn partition(partition: &Partition, count: usize, tense: Tense) -> St
     }
 }
 
-fn two_sides(one: &[usize], other: &[usize], cannot: &str) -> String {
-    let first = nodes(one);
-    let second = nodes(other);
+fn two_sides(plan: &Plan, one: &[usize], other: &[usize], cannot: &str) -> String {
+    if group(plan, one).or_else(|| group(plan, other)).is_some() {
+        return format!(
+            "{} and {} {cannot} reach each other",
+            the_nodes(plan, one),
+            the_nodes(plan, other)
+        );
+    }
+    let first = nodes(plan, one);
+    let second = nodes(plan, other);
     if first.contains("more") || second.contains("more") {
         return if one.len() == other.len() {
             format!("two halves of {} nodes {cannot} reach each other", number(one.len()))
@@ -167,11 +200,11 @@ fn two_sides(one: &[usize], other: &[usize], cannot: &str) -> String {
         };
     }
     if !first.contains(' ') && !second.contains(' ') {
-        return format!("{} and {second} {cannot} reach each other", the_nodes(one));
+        return format!("{} and {second} {cannot} reach each other", the_nodes(plan, one));
     }
     let side = |nodes: &[usize], list: &str, before: &str, after: &str| {
         if nodes.len() == 1 {
-            return the_nodes(nodes);
+            return the_nodes(plan, nodes);
         }
         let count = number(nodes.len());
         let list = list.replace(" and ", ", ");
@@ -182,7 +215,7 @@ fn two_sides(one: &[usize], other: &[usize], cannot: &str) -> String {
     format!("{one} {cannot} reach {other}")
 }
 
-fn bad_link(from: &[usize], to: &[usize], link: &Link) -> String {
+fn bad_link(plan: &Plan, from: &[usize], to: &[usize], link: &Link) -> String {
     let traits = [
         (link.loss > 0.0, &*format!("drop {} % of packets", trimmed(link.loss * 100.0))),
         (link.burst.is_some(), "drop packets in bursts"),
@@ -198,16 +231,16 @@ fn bad_link(from: &[usize], to: &[usize], link: &Link) -> String {
     let traits = if traits.is_empty() { "are slower".to_owned() } else { join(&traits) };
     let which = match (from, to) {
         ([], []) => "all links".to_owned(),
-        (from, []) => format!("links from {}", the_nodes(from)),
-        ([], to) => format!("links to {}", the_nodes(to)),
-        (from, to) => format!("links from {} to {}", the_nodes(from), the_nodes(to)),
+        (from, []) => format!("links from {}", the_nodes(plan, from)),
+        ([], to) => format!("links to {}", the_nodes(plan, to)),
+        (from, to) => format!("links from {} to {}", the_nodes(plan, from), the_nodes(plan, to)),
     };
     format!("{which} {traits}")
 }
 
 fn disk(fate: DiskFate) -> String {
     match fate {
-        DiskFate::Keep => String::new(),
+        DiskFate::Keep | DiskFate::Destroyed => String::new(),
         DiskFate::PowerLoss => ", as after a power failure".into(),
         DiskFate::Lose => ", with an empty disk".into(),
         DiskFate::Old(age) => format!(", with its disk rolled back by {}", text::time(age)),
@@ -244,12 +277,26 @@ mod tests {
 
     #[test]
     fn nodes_are_named_in_runs() {
-        assert_eq!(nodes(&[0, 1, 2]), "0\u{2013}2");
-        assert_eq!(nodes(&[3, 4]), "3\u{2013}4");
-        assert_eq!(nodes(&[7, 0, 1, 2, 5]), "0\u{2013}2, 5 and 7");
-        assert_eq!(the_nodes(&[3]), "node 3");
+        let plan = &Plan::calm(100, 0);
+        assert_eq!(nodes(plan, &[0, 1, 2]), "0\u{2013}2");
+        assert_eq!(nodes(plan, &[3, 4]), "3\u{2013}4");
+        assert_eq!(nodes(plan, &[7, 0, 1, 2, 5]), "0\u{2013}2, 5 and 7");
+        assert_eq!(the_nodes(plan, &[3]), "node 3");
         let odd: Vec<usize> = (0..100).filter(|node| node % 3 > 0).collect();
-        assert_eq!(nodes(&odd), "1\u{2013}2, 4\u{2013}5, 7\u{2013}8 and 60 more");
+        assert_eq!(nodes(plan, &odd), "1\u{2013}2, 4\u{2013}5, 7\u{2013}8 and 60 more");
         assert!(all_nodes(&odd).ends_with("97\u{2013}98"));
+    }
+
+    #[test]
+    fn nodes_and_zones_keep_their_names() {
+        let plan = &Plan {
+            names: ["n1", "n2", "n3"].map(str::to_owned).to_vec(),
+            zones: vec![("b".to_owned(), vec![1, 2])],
+            ..Plan::calm(3, 0)
+        };
+        assert_eq!(
+            partition(&Partition::Split(vec![vec![1, 2]]), plan, Tense::Past),
+            "zone b (nodes n2 and n3) and node n1 could not reach each other"
+        );
     }
 }

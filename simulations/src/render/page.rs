@@ -10,13 +10,13 @@ use crate::render::describe::{self, time};
 use crate::render::recording::Recording;
 use crate::render::scene::Scene;
 use crate::render::story;
-use crate::rules;
-use crate::text;
+use crate::{figures, rules, text};
 
-const SCRIPTS: [&str; 5] = [
+const SCRIPTS: [&str; 6] = [
     include_str!("assets/data.js"),
     include_str!("assets/draw.js"),
     include_str!("assets/heat.js"),
+    include_str!("assets/queues.js"),
     include_str!("assets/now.js"),
     include_str!("assets/control.js"),
 ];
@@ -75,6 +75,7 @@ pub fn page(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
                 @if let Some(violation) = &outcome.violation {
                     (broken(recording, plan, violation))
                 }
+                (topics(plan, outcome))
                 (milestones(recording, plan, outcome))
                 (how())
                 (traffic(recording))
@@ -111,12 +112,59 @@ fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -
                 span { (time(recording.end)) " simulated" }
                 span { (describe::count(outcome.stats.events)) " events" }
             }
-            h1 { (headline) }
-            dl class="figures" {
-                @for (label, value, meaning) in story::metrics(recording, plan, outcome) {
-                    div { dt { (term(label, meaning)) } dd { (value) } }
+            @match outcome.stats.results.as_ref().filter(|_| outcome.violation.is_none()) {
+                Some(results) => {
+                    h1 { (figures::sentence(results)) }
+                    (list("figures", figures::of_run(results)))
+                    p class="lead" { (headline) }
+                    (list("figures minor", story::metrics(recording, plan, outcome)))
+                }
+                None => {
+                    h1 { (headline) }
+                    (list("figures", story::metrics(recording, plan, outcome)))
                 }
             }
+        }
+    }
+}
+
+/// Figures, each with its label, its value and its explanation.
+fn list(class: &str, figures: Vec<(&str, String, &str)>) -> Markup {
+    html! {
+        dl class=(class) {
+            @for (label, value, meaning) in figures {
+                div { dt { (term(label, meaning)) } dd { (value) } }
+            }
+        }
+    }
+}
+
+/// The figures of each named topic.
+fn topics(plan: &Plan, outcome: &Outcome) -> Markup {
+    let has_names = plan.broker.as_ref().is_some_and(|broker| broker.deployment.is_some());
+    let Some(results) = outcome.stats.results.as_ref().filter(|_| has_names) else {
+        return html! {};
+    };
+    html! {
+        section class="wide" {
+            h2 { "Topics" }
+            div class="scroll" tabindex="0" role="group" aria-label="Figures of topics" { table {
+                thead { tr {
+                    th { "topic" }
+                    @for figure in &figures::MAIN { th class="n" { (figure.label) } }
+                } }
+                tbody {
+                    @for topic in &results.topics {
+                        tr {
+                            td { (topic.name) }
+                            @for figure in &figures::MAIN {
+                                td class="n" { ((figure.value)(&topic.figures)) }
+                            }
+                        }
+                    }
+                }
+            } }
+            @if let Some(scaling) = figures::scaling(plan) { p class="small" { (scaling) } }
         }
     }
 }
@@ -311,14 +359,14 @@ fn broken(recording: &Recording, plan: &Plan, violation: &Violation) -> Markup {
             @if !violation.is_promise() {
                 p {
                     @match violation.node {
-                        Some(node) => { "At node " (node) ", after " }
+                        Some(node) => { "At node " (plan.name_of(node)) ", after " }
                         None => { "At an unknown node, after " }
                     }
                     (time(violation.at.as_nanos() as u64)) ". "
                     button type="button" id="close" { "Show the moment" }
                 }
                 @if let Some(node) = violation.node {
-                    (two_views(recording, node, &fields))
+                    (two_views(recording, plan, node, &fields))
                 }
                 (why(recording, plan))
             }
@@ -327,7 +375,7 @@ fn broken(recording: &Recording, plan: &Plan, violation: &Violation) -> Markup {
 }
 
 /// A table of the node's view beside the true state, where both differ.
-fn two_views(recording: &Recording, node: usize, fields: &[(&str, &str)]) -> Markup {
+fn two_views(recording: &Recording, plan: &Plan, node: usize, fields: &[(&str, &str)]) -> Markup {
     if recording.applied.is_empty() || node >= recording.nodes {
         return html! {};
     }
@@ -369,7 +417,7 @@ fn two_views(recording: &Recording, node: usize, fields: &[(&str, &str)]) -> Mar
         p class="small" {
             @if more > 0 { (describe::count(more as u64)) " more differ. " }
             @if !right.is_empty() {
-                "Its view of " (describe::the_nodes(&right)) " was correct."
+                "Its view of " (describe::the_nodes(plan, &right)) " was correct."
             }
         }
     }

@@ -27,11 +27,11 @@ fn main_partition(plan: &Plan) -> Option<&Partition> {
     partitions.min_by_key(|(lasts, _)| Reverse(*lasts)).map(|(_, partition)| partition)
 }
 
-/// Groups of nodes, in the order of lanes: regions, else sides of the main partition, else one
-/// group. Each node is in exactly one group.
+/// Groups of nodes, in the order of lanes: regions, else zones, else sides of the main partition,
+/// else one group. Each node is in exactly one group.
 pub(super) fn groups(plan: &Plan) -> Vec<(String, Vec<usize>)> {
-    if plan.regions.len() > 1 {
-        let mut groups = plan.regions.clone();
+    if let Some(groups) = [&plan.regions, &plan.zones].into_iter().find(|it| it.len() > 1) {
+        let mut groups = groups.clone();
         let named: Vec<usize> = groups.iter().flat_map(|(_, nodes)| nodes.clone()).collect();
         let rest: Vec<usize> = (0..plan.nodes).filter(|node| !named.contains(node)).collect();
         if !rest.is_empty() {
@@ -47,7 +47,7 @@ pub(super) fn groups(plan: &Plan) -> Vec<(String, Vec<usize>)> {
     if sides.len() < 2 || sides.len() > GROUPS_MAX {
         sides = vec![(0..plan.nodes).collect()];
     }
-    sides.into_iter().map(|side| (super::describe::nodes(&side), side)).collect()
+    sides.into_iter().map(|side| (super::describe::nodes(plan, &side), side)).collect()
 }
 
 /// Maximum number of sides that are shown as groups.

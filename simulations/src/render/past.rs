@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::outcome::Outcome;
-use crate::plan::{Class, Fault, Partition, Plan};
+use crate::plan::{Class, DiskFate, Fault, Partition, Plan};
 use crate::render::describe::{self, Tense, sentence, the_nodes, time};
 use crate::render::recording::Recording;
 use crate::render::story::{Cause, noticed_after};
@@ -25,6 +25,7 @@ pub(super) fn cause(
         after.map_or_else(String::new, |after| format!(" {} later {what}.", sentence(&time(after))))
     };
     let gone = |node: usize| later(node, false, "it was removed from all views");
+    let name = name_of(plan, &first.fault);
     match &first.fault {
         Fault::Partition(partition) => {
             let partition_text =
@@ -43,12 +44,15 @@ pub(super) fn cause(
             let ending = ending(recording, plan, outcome, cause.to, "the partition healed");
             format!("{partition_text}.{noticed} {ending}")
         }
+        Fault::Crash { node, disk: DiskFate::Destroyed, .. } => {
+            format!("Node {name} was lost for good, with its disk.{}", gone(*node))
+        }
         Fault::Crash { node, .. } => {
             let back =
                 verdict(recording, *node, cause.to, true).map_or_else(String::new, |after| {
                     format!(" It restarted after {lasted} and was listed {} later.", time(after))
                 });
-            format!("Node {node} was killed.{}{back}", gone(*node))
+            format!("Node {name} was killed.{}{back}", gone(*node))
         }
         Fault::Pause { node } => {
             let gone = verdict(recording, *node, cause.from, false).map_or_else(
@@ -56,11 +60,11 @@ pub(super) fn cause(
                 |after| format!(" After {} the others had marked it as down.", time(after)),
             );
             let ending = ending(recording, plan, outcome, cause.to, "it resumed");
-            format!("Node {node} was paused for {lasted}.{gone} {ending}")
+            format!("Node {name} was paused for {lasted}.{gone} {ending}")
         }
-        Fault::Leave { node, .. } => format!("Node {node} left gracefully.{}", gone(*node)),
+        Fault::Leave { node, .. } => format!("Node {name} left gracefully.{}", gone(*node)),
         Fault::Start { node } => {
-            format!("Node {node} joined.{}", later(*node, true, "all nodes listed it"))
+            format!("Node {name} joined.{}", later(*node, true, "all nodes listed it"))
         }
         fault => {
             let what = describe::fault(first, plan);
@@ -97,11 +101,19 @@ fn repeated(recording: &Recording, plan: &Plan, outcome: &Outcome, cause: &Cause
     let ending = ending(recording, plan, outcome, end, "it ended");
     if let Some(nodes) = killed(plan, cause).filter(|_| cause.is_at_once(plan)) {
         let nodes = if nodes.len() == plan.nodes {
-            format!("All {}", some_nodes(&nodes))
+            format!("All {}", some_nodes(plan, &nodes))
         } else {
-            sentence(&some_nodes(&nodes))
+            sentence(&some_nodes(plan, &nodes))
         };
-        return format!("{nodes} were killed at {}. {ending}", time(cause.from));
+        return match first.fault {
+            Fault::Crash { disk: DiskFate::Destroyed, .. } => {
+                format!("{nodes} went down for good at {}.", time(cause.from))
+            }
+            Fault::Crash { disk: DiskFate::PowerLoss, .. } => {
+                format!("{nodes} lost power at {}. {ending}", time(cause.from))
+            }
+            _ => format!("{nodes} were killed at {}. {ending}", time(cause.from)),
+        };
     }
     if let Fault::Partition(partition) = &first.fault
         && cause.faults.iter().all(|&index| plan.faults[index].fault == first.fault)
@@ -141,7 +153,7 @@ pub(super) fn ending(
     since: &str,
 ) -> String {
     let who = match &plan.core {
-        Some(core) => format!("{} of the healthy part", the_nodes(core)),
+        Some(core) => format!("{} of the healthy part", the_nodes(plan, core)),
         None => format!("all {}", describe::number(plan.nodes)),
     };
     match agreed_after(recording, plan, outcome, from) {
@@ -156,12 +168,13 @@ pub(super) fn ending(
 pub(super) fn short(plan: &Plan, cause: &Cause) -> String {
     let first = &plan.faults[cause.faults[0]];
     let at = time(cause.from);
+    let name = name_of(plan, &first.fault);
     if cause.faults.len() > 1 {
         return match killed(plan, cause) {
             Some(nodes) if cause.is_at_once(plan) => {
-                format!("{} were killed at {at}", some_nodes(&nodes))
+                format!("{} were killed at {at}", some_nodes(plan, &nodes))
             }
-            Some(nodes) => format!("{} were killed from {at} on", some_nodes(&nodes)),
+            Some(nodes) => format!("{} were killed from {at} on", some_nodes(plan, &nodes)),
             None => format!("{} from {at} to {}", cause.label, time(cause.to)),
         };
     }
@@ -169,22 +182,27 @@ pub(super) fn short(plan: &Plan, cause: &Cause) -> String {
         Fault::Partition(partition) => {
             format!("for {} {}", time(cause.to - cause.from), partition_text(partition, plan))
         }
-        Fault::Crash { node, .. } => format!("node {node} was killed at {at}"),
-        Fault::Pause { node } => {
-            format!("node {node} was paused for {}", time(cause.to - cause.from))
+        Fault::Crash { .. } => format!("node {name} was killed at {at}"),
+        Fault::Pause { .. } => {
+            format!("node {name} was paused for {}", time(cause.to - cause.from))
         }
-        Fault::Leave { node, .. } => format!("node {node} left at {at}"),
-        Fault::Start { node } => format!("node {node} joined at {at}"),
+        Fault::Leave { .. } => format!("node {name} left at {at}"),
+        Fault::Start { .. } => format!("node {name} joined at {at}"),
         _ => format!("from {at} on {}", describe::fault(first, plan)),
     }
 }
 
+/// The name of the node that a fault hits.
+fn name_of(plan: &Plan, fault: &Fault) -> String {
+    fault.node().map(|node| plan.name_of(node)).unwrap_or_default()
+}
+
 /// `nodes 3 and 7`, or `ten nodes` if there are many.
-fn some_nodes(nodes: &[usize]) -> String {
+fn some_nodes(plan: &Plan, nodes: &[usize]) -> String {
     if nodes.len() > 4 {
         format!("{} nodes", describe::number(nodes.len()))
     } else {
-        the_nodes(nodes)
+        format!("nodes {}", describe::nodes(plan, nodes))
     }
 }
 
@@ -203,7 +221,9 @@ pub(super) fn begin(plan: &Plan, cause: &Cause) -> String {
     let first = &plan.faults[cause.faults[0]];
     if cause.faults.len() > 1 {
         return match killed(plan, cause) {
-            Some(nodes) if cause.is_at_once(plan) => format!("{} are killed.", some_nodes(&nodes)),
+            Some(nodes) if cause.is_at_once(plan) => {
+                format!("{} are killed.", some_nodes(plan, &nodes))
+            }
             _ => {
                 format!(
                     "{} begins, {} times in all.",
@@ -221,5 +241,5 @@ pub(super) fn begin(plan: &Plan, cause: &Cause) -> String {
 }
 
 fn partition_text(partition: &Partition, plan: &Plan) -> String {
-    describe::partition(partition, plan.nodes, Tense::Past)
+    describe::partition(partition, plan, Tense::Past)
 }

@@ -16,7 +16,9 @@ const FAULTS: usize = 0;
 /// messages. Counters show each node's members and errors.
 pub fn trace(plan: &Plan, trace: &Trace) -> String {
     let mut events = vec![named(FAULTS, "faults")];
-    events.extend((0..plan.nodes).map(|node| named(node + 1, &format!("node {node}"))));
+    events.extend(
+        (0..plan.nodes).map(|node| named(node + 1, &format!("node {}", plan.name_of(node)))),
+    );
     let arrived: BTreeSet<u64> = trace
         .records
         .iter()

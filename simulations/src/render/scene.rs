@@ -2,20 +2,24 @@
 //!
 //! Times are in ms, those of messages in µs. Lists of times hold differences.
 
+mod planes;
+
 use std::collections::BTreeMap;
 
 use grapevine_engine::BlockedLinks;
 use serde::Serialize;
 
+use self::planes::{HeatPlanes, heat};
 use crate::outcome::Outcome;
 use crate::plan::{Fault, Plan};
 use crate::render::describe;
-use crate::render::heat::Column;
+
 use crate::render::partitions::LANES_MAX;
 use crate::render::recording::Recording;
 use crate::render::story::{self, Milestone};
 use crate::render::traffic::{Fate, Traffic};
 use crate::render::views::ViewState;
+use crate::results::{Takeover, Timeline};
 use crate::trace::{MemberChange, ProcessChange};
 
 /// Number of views with their own colour. More colours would be hard to tell apart.
@@ -28,6 +32,12 @@ const VIEW_CODE_FIRST: i64 = 3;
 pub(super) struct Scene {
     name: String,
     n: usize,
+    /// The name of each node; empty: nodes go by their numbers.
+    names: Vec<String>,
+    /// The name of each node's zone or region; empty if it has none.
+    places: Vec<String>,
+    /// `None` without brokers.
+    queues: Option<Queues>,
     end: u64,
     heal: Option<u64>,
     /// Nodes in the order of their lanes.
@@ -52,6 +62,14 @@ pub(super) struct Scene {
     #[serde(rename = "chapters")]
     milestones: Vec<Milestone>,
     broken: Option<Broken>,
+}
+
+/// The lanes of publishes, backlog and failovers.
+#[derive(Debug, Serialize)]
+struct Queues {
+    #[serde(flatten)]
+    timeline: Timeline,
+    takeovers: Vec<Takeover>,
 }
 
 #[derive(Debug, Serialize)]
@@ -104,20 +122,6 @@ struct Changes {
     cut_short: bool,
 }
 
-/// Each plane has, for each node, pairs of value and run length.
-#[derive(Debug, Serialize)]
-struct HeatPlanes {
-    dt: f64,
-    cols: usize,
-    phantom: Vec<Vec<u32>>,
-    missing: Vec<Vec<u32>>,
-    members: Vec<Vec<u32>>,
-    /// In thousandths.
-    agreement: Vec<u32>,
-    /// Per node and second.
-    bytes: Vec<u32>,
-}
-
 #[derive(Debug, Serialize)]
 struct Bundles {
     dt: f64,
@@ -160,7 +164,7 @@ impl Scene {
     /// Builds the data from a recording.
     pub(super) fn new(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Self {
         let grouped = recording.nodes > LANES_MAX;
-        let (views, codes) = coloured_views(recording);
+        let (views, codes) = coloured_views(recording, plan);
         let lanes: Vec<usize> = if grouped {
             recording.groups.iter().filter_map(|(_, nodes)| nodes.first().copied()).collect()
         } else {
@@ -169,6 +173,12 @@ impl Scene {
         Self {
             name: plan.name.clone(),
             n: recording.nodes,
+            names: plan.names.clone(),
+            places: (0..plan.nodes).map(|node| place(plan, node)).collect(),
+            queues: outcome.stats.results.as_ref().map(|results| Queues {
+                timeline: results.timeline.clone(),
+                takeovers: results.takeovers.clone(),
+            }),
             end: ms(recording.end).max(1),
             heal: recording.healed.map(ms),
             order: recording.order(),
@@ -222,6 +232,13 @@ impl Scene {
     }
 }
 
+/// `zone b` or `region b`, or nothing.
+fn place(plan: &Plan, node: usize) -> String {
+    let region = plan.regions.iter().find(|(_, nodes)| nodes.contains(&node));
+    let region = region.map(|(name, _)| format!("region {name}"));
+    plan.zone_of(node).map(|zone| format!("zone {zone}")).or(region).unwrap_or_default()
+}
+
 /// The number by which the page's scripts know a change of a process.
 const fn process_code(to: ProcessChange) -> u64 {
     match to {
@@ -243,7 +260,7 @@ const fn member_code(to: MemberChange) -> u8 {
 }
 
 /// The views with the longest total time over all nodes, and their codes.
-fn coloured_views(recording: &Recording) -> (Vec<ViewName>, BTreeMap<u64, i64>) {
+fn coloured_views(recording: &Recording, plan: &Plan) -> (Vec<ViewName>, BTreeMap<u64, i64>) {
     let mut held: BTreeMap<u64, u64> = BTreeMap::new();
     for states in &recording.views.states {
         for (index, (since, state)) in states.iter().enumerate() {
@@ -268,7 +285,10 @@ fn coloured_views(recording: &Recording) -> (Vec<ViewName>, BTreeMap<u64, i64>) 
     for (_, fingerprint) in most {
         codes.insert(fingerprint, VIEW_CODE_FIRST + views.len() as i64);
         let members = recording.views.members[&fingerprint].clone();
-        views.push(ViewName { text: describe::nodes(&members).replace(" and ", ", "), members });
+        views.push(ViewName {
+            text: describe::nodes(plan, &members).replace(" and ", ", "),
+            members,
+        });
     }
     (views, codes)
 }
@@ -384,60 +404,6 @@ fn runs(values: impl Iterator<Item = u32>) -> Vec<u32> {
         }
     }
     flat
-}
-
-/// With more nodes, numbers keep only their first two bits. Single cells are then too small to
-/// read, and run lengths get longer.
-const EXACT_NODES_MAX: usize = 60;
-
-fn heat(recording: &Recording) -> HeatPlanes {
-    let heat = &recording.heat;
-    let rough = |value: u16| {
-        let value = u32::from(value);
-        if recording.nodes <= EXACT_NODES_MAX || value < 4 {
-            return value;
-        }
-        let shift = 30 - value.leading_zeros();
-        (value >> shift) << shift
-    };
-    let plane = |pick: fn(&Column) -> &Vec<u16>| -> Vec<Vec<u32>> {
-        (0..recording.nodes)
-            .map(|node| {
-                let value = |column| pick(column).get(node).copied().unwrap_or(0);
-                runs(heat.columns.iter().map(|column| rough(value(column))))
-            })
-            .collect()
-    };
-    let seconds = heat.width as f64 / 1e9;
-    HeatPlanes {
-        dt: heat.width as f64 / 1e6,
-        cols: heat.columns.len(),
-        phantom: plane(|column| &column.phantom),
-        missing: plane(|column| &column.missing),
-        members: if recording.nodes <= super::views::DETAIL_NODES_MAX {
-            plane(|column| &column.members)
-        } else {
-            spread(recording)
-        },
-        agreement: heat.columns.iter().map(|it| (it.agreement * 1e3).floor() as u32).collect(),
-        bytes: heat
-            .columns
-            .iter()
-            .map(|column| (column.bytes as f64 / recording.nodes as f64 / seconds).round() as u32)
-            .collect(),
-    }
-}
-
-/// Lowest, median and highest number of members in any view.
-fn spread(recording: &Recording) -> Vec<Vec<u32>> {
-    let of_column = |column: &Column| {
-        let mut seen: Vec<u16> = column.members.iter().copied().filter(|seen| *seen > 0).collect();
-        seen.sort_unstable();
-        let at = |index: usize| u32::from(seen.get(index).copied().unwrap_or(0));
-        [at(0), at(seen.len() / 2), at(seen.len().saturating_sub(1))]
-    };
-    let columns: Vec<[u32; 3]> = recording.heat.columns.iter().map(of_column).collect();
-    (0..3).map(|line| runs(columns.iter().map(|column| column[line]))).collect()
 }
 
 fn bundles(traffic: &Traffic) -> Bundles {

@@ -89,7 +89,7 @@ pub fn headline(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String
         let at = time(violation.at.as_nanos() as u64);
         return violation.node.map_or_else(
             || format!("After {at} a rule was broken: {name}."),
-            |node| format!("After {at} node {node} broke a rule: {name}."),
+            |node| format!("After {at} node {} broke a rule: {name}.", plan.name_of(node)),
         );
     }
     let causes = causes(recording, plan);
@@ -231,10 +231,14 @@ pub(super) fn metrics(
         metrics.push((
             "packets",
             describe::count(sent),
-            "Gossip datagrams and stream frames between nodes. These are not queue messages.",
+            "Gossip packets between nodes, over UDP and TCP. These are not queue messages.",
         ));
         if lost > 0 {
-            metrics.push(("dropped", describe::count(lost), "Packets that the network dropped."));
+            metrics.push((
+                "packets dropped",
+                describe::count(lost),
+                "Packets that the network dropped.",
+            ));
         }
     }
     metrics
@@ -285,7 +289,8 @@ pub(super) fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) 
             add(cause.to, class, text, causes.len() > 5 || recording.healed == Some(cause.to));
         }
     }
-    notices(recording, &mut add);
+    notices(recording, plan, &mut add);
+    takeovers(plan, outcome, &mut add);
     let begun = causes.first().map_or(0, |cause| cause.from);
     verdicts(recording, plan, begun, &mut add);
     if let Some(violation) = &outcome.violation {
@@ -293,7 +298,7 @@ pub(super) fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) 
         let text = if violation.is_promise() {
             format!("The run ends, and expectation {} is not met.", violation.rule)
         } else {
-            let node = violation.node.map(|node| format!(" at node {node}"));
+            let node = violation.node.map(|node| format!(" at node {}", plan.name_of(node)));
             format!("Rule {} breaks{}.", violation.rule, node.unwrap_or_default())
         };
         add(t, "broken", text, false);
@@ -320,8 +325,26 @@ pub(super) fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) 
     milestones
 }
 
+/// Adds a milestone for each failover.
+fn takeovers(
+    plan: &Plan,
+    outcome: &Outcome,
+    add: &mut impl FnMut(u64, &'static str, String, bool),
+) {
+    let takeovers = outcome.stats.results.iter().flat_map(|results| &results.takeovers);
+    for (index, takeover) in takeovers.filter(|it| it.is_failover).enumerate() {
+        let [node, from] = [takeover.node, takeover.from].map(|node| plan.name_of(node));
+        let text = format!("Failover: node {node} takes over from node {from}.");
+        add((takeover.at_s * 1e9) as u64, "move", text, index > 0);
+    }
+}
+
 /// Adds a milestone for each side of a partition that noticed it.
-fn notices(recording: &Recording, add: &mut impl FnMut(u64, &'static str, String, bool)) {
+fn notices(
+    recording: &Recording,
+    plan: &Plan,
+    add: &mut impl FnMut(u64, &'static str, String, bool),
+) {
     for notice in recording.noticed.iter().filter(|notice| !notice.is_spoiled) {
         let Some(from) = recording.spans[notice.fault].from else { continue };
         for (side, at) in notice.sides.iter().zip(&notice.at) {
@@ -329,7 +352,7 @@ fn notices(recording: &Recording, add: &mut impl FnMut(u64, &'static str, String
             let text = format!(
                 "{} marked the unreachable nodes as down after {}, and continued to answer \
                  lookups.",
-                describe::the_nodes(side),
+                describe::the_nodes(plan, side),
                 time(at - from)
             );
             add(at, "notice", text, false);
@@ -357,7 +380,7 @@ fn verdicts(
         if since < begun || since == verdict.t {
             continue;
         }
-        let about = verdict.about;
+        let about = plan.name_of(verdict.about);
         let after = time(verdict.t - since);
         let (class, text) = if verdict.there {
             ("agree", format!("All nodes list node {about} again, after {after}."))

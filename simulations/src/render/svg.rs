@@ -50,7 +50,7 @@ pub fn svg(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
     let time = Time { end: (recording.end as f64 / 1e6).max(1.0) };
     let mut parts = vec![headline(recording, plan, outcome), time.faults(&scene), time.marks()];
     if recording.nodes <= LANES_MAX {
-        parts.push(time.lanes(&scene, &recording.order()));
+        parts.push(time.lanes(&scene, plan, &recording.order()));
     }
     parts.push(time.heat(recording));
     let top_of = |part: usize| parts[..part].iter().map(|(height, _)| height).sum::<f64>();
@@ -87,6 +87,16 @@ fn headline(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Part {
         (label("s", LEFT, below, &facts))
     };
     (below + 20.0, markup)
+}
+
+/// The end of a node's name, as far as it fits left of its lane.
+fn lane_label(plan: &Plan, node: usize) -> String {
+    const CHARS_MAX: usize = 10;
+    let Some(name) = plan.names.get(node) else { return format!("node {node}") };
+    match name.chars().count().saturating_sub(CHARS_MAX) {
+        0 => name.clone(),
+        extra => format!("\u{2026}{}", String::from_iter(name.chars().skip(extra + 1))),
+    }
 }
 
 /// Text at a position. The class decides its alignment.
@@ -149,7 +159,7 @@ impl Time {
         (18.0, markup)
     }
 
-    fn lanes(&self, scene: &Scene, order: &[usize]) -> Part {
+    fn lanes(&self, scene: &Scene, plan: &Plan, order: &[usize]) -> Part {
         let (pitch, bar) = if order.len() <= 12 { (36.0, 14.0) } else { (16.0, 8.0) };
         let middle = |row: usize| pitch * (row as f64 + 0.5);
         let below = pitch * order.len() as f64 + 14.0;
@@ -169,7 +179,7 @@ impl Time {
                 }
             }
             @for (row, node) in order.iter().enumerate() {
-                (label("b r", LEFT - 10.0, middle(row) + 4.0, &format!("node {node}")))
+                (label("b r", LEFT - 10.0, middle(row) + 4.0, &lane_label(plan, *node)))
                 (self.process(scene, *node, middle(row) - bar / 2.0, bar))
             }
             (label("s", LEFT, below, "Blue: the node lists all running nodes. Other colours: it \

@@ -11,7 +11,7 @@ use super::drawn::{Drawn, PlanRng, When};
 use super::error::Checked;
 use super::key::Key;
 use super::nodes::{NodeSet, Nodes};
-use super::{chaos, faults, links, span, timing};
+use super::{chaos, deployment, faults, links, span, timing};
 use crate::plan::{
     BrokerPlan, Durability, Expect, Fault, HomePolicy, Knobs, Link, LinkRule, Plan, QueuePolicy,
     TimedFault, Workload,
@@ -71,10 +71,8 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
     let starts = starts(&cluster, node_set)?;
     let mut faults = listed_faults(&file, &context)?;
     let brokers = file.get("broker");
-    let is_alone = !brokers.has("policy");
-    brokers
-        .get("homes")
-        .only_if(is_alone, "it names the policy itself: leave out broker.policy")?;
+    let broker = file.has("broker").then(|| checked_broker(&brokers, node_set, file_version));
+    let broker = broker.transpose()?;
     timing::shorten_forestalled(&mut faults);
     let over = faults.iter().map(|it| it.at + length(it).unwrap_or(FAULT_LASTS)).max();
     let drawn = chaos::draw(&context, &file.get("chaos"))?;
@@ -89,9 +87,12 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
     let is_random = core.value().map(Nodes::of) == Some(Ok(Nodes::Random));
     let core = node_set.select_some(&core)?;
     let core = core.map(|core| if is_random { with_a_seed(core, &context.seeds) } else { core });
-    let broker = file.has("broker").then(|| broker(&brokers, file_version));
+
     // With the timeouts of a real node, a short run would end before its messages can be checked.
-    let settle_time = broker.as_ref().filter(|_| file_version > 1).map(BrokerPlan::settle_time);
+    let settle_time = broker.as_ref().and_then(|broker| match broker.deployment {
+        Some(_) => Some(broker.catch_up_time()),
+        None => (file_version > 1).then(|| broker.settle_time()),
+    });
     let after_heal = settle_time.unwrap_or_default().max(AFTER_HEAL);
     Ok(Plan {
         name: name.to_owned(),
@@ -103,6 +104,8 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
         wan_nodes: node_set.select(&cluster.get("wan_nodes"))?.unwrap_or_default(),
         change_key: cluster.get("change_key").draw(),
         regions: node_set.regions.clone().into_iter().collect(),
+        zones: node_set.zones.clone().into_iter().collect(),
+        names: node_set.names.clone(),
         knobs: knobs(&file.get("knobs"), &drawn.knobs),
         topics: context.topics,
         workload: workload(&file.get("workload"), drawn.foreign),
@@ -295,11 +298,20 @@ fn workload(table: &Key<'_>, foreign: usize) -> Workload {
 }
 
 /// The variant of an enum that `key` names. For the value `any`, the seed picks one of `choices`.
-fn variant<T: Copy + DeserializeOwned>(key: &Key<'_>, choices: &[T]) -> Option<T> {
+pub(super) fn variant<T: Copy + DeserializeOwned>(key: &Key<'_>, choices: &[T]) -> Option<T> {
     match key.string()? {
         "any" => Some(choices[key.pick(choices.len())]),
         name => toml::Value::from(name).try_into().ok(),
     }
+}
+
+/// Reads `[broker]`, and refuses keys that contradict each other.
+fn checked_broker(table: &Key<'_>, node_set: &NodeSet, version: u32) -> Checked<BrokerPlan> {
+    let message = "it names the policy itself: leave out broker.policy";
+    table.get("homes").only_if(!table.has("policy"), message)?;
+    let message = "cluster.zones has the zones already: leave this key out";
+    table.get("zones").only_if(node_set.zones.is_empty(), message)?;
+    deployment::add(table, node_set, broker(table, version))
 }
 
 /// `version`: that of the file. Version 1 has shorter timeouts than a node.
@@ -332,6 +344,7 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         operations: table.or("operations", 0.0),
         hands_over: table.get("hands_over").flag().unwrap_or(false),
         homes: variant(&table.get("homes"), &HomePolicy::ANY),
+        deployment: None,
     }
 }
 

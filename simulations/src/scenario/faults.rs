@@ -219,18 +219,22 @@ pub(super) fn disk_fate(value: &toml::Value) -> Result<DiskFate, String> {
         "keep" => Some(DiskFate::Keep),
         "power_loss" => Some(DiskFate::PowerLoss),
         "lose" => Some(DiskFate::Lose),
+        "destroyed" => Some(DiskFate::Destroyed),
         _ => inner("old(").and_then(span::parse).map(DiskFate::Old),
     };
     fate.or_else(|| inner("clone(")?.parse().ok().map(DiskFate::CloneOf)).ok_or_else(|| {
         format!(
             "{value} is not what a disk can hold: \"keep\", \"power_loss\", \"lose\", \
-             \"old(2s)\" or \"clone(3)\""
+             \"destroyed\", \"old(2s)\" or \"clone(3)\""
         )
     })
 }
 
 fn crash(of: &Key<'_>, node: usize, restart: Option<Duration>) -> Checked<Fault> {
     let disk = of.get("disk").value().and_then(|word| disk_fate(word).ok());
+    let is_gone = disk == Some(DiskFate::Destroyed);
+    let message = "a destroyed machine does not restart; write \"lose\" for an empty disk";
+    of.get("disk").require(!is_gone || restart.is_none(), message)?;
     let moves = of.get("moves").flag().unwrap_or(false);
     Ok(Fault::Crash { node, restart, disk: disk.unwrap_or(DiskFate::Keep), moves })
 }

@@ -43,6 +43,12 @@ impl<'a> Key<'a> {
         Self { value: found.map(|(_, value)| value), path, place, ..self.clone() }
     }
 
+    /// The names of the keys of this table.
+    pub(super) fn names(&self) -> impl Iterator<Item = &'a str> {
+        let table = self.value.and_then(Value::as_table);
+        table.into_iter().flat_map(|table| table.keys()).map(String::as_str)
+    }
+
     /// The items of this list. Each has random choices of its own.
     pub(super) fn items(&self) -> impl Iterator<Item = Self> {
         let all = self.value.and_then(Value::as_array).into_iter().flatten().zip(0..);

@@ -1,6 +1,6 @@
-//! Selects nodes: by number, list, region, or at random.
+//! Selects nodes: by number, by the name of a node, a zone or a region, or at random.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use toml::Value;
 
@@ -13,8 +13,14 @@ use crate::plan::{NODES_MAX, Partition};
 const NODES: usize = 5;
 
 /// The forms of a selection, for error messages.
-const FORMS: &str =
-    "a number, a list, a region, \"all\", \"any\", \"any(2)\", \"random\" or \"10%\"";
+const FORMS: &str = "a number, a name, a list, a zone, a region, \
+     \"all\", \"any\", \"any(2)\", \"random\" or \"10%\"";
+
+/// Most names that an error lists.
+const NAMES_SHOWN_MAX: usize = 20;
+
+/// Longest name of a node in bytes: a host name with a port.
+const NAME_BYTES_MAX: usize = 260;
 
 /// A selection of nodes.
 #[derive(Clone, Debug, PartialEq)]
@@ -27,7 +33,10 @@ pub(super) enum Nodes {
     Random,
     /// This percentage of the nodes, at random; at least one.
     Percent(usize),
-    Region(String),
+    /// A region, a zone or a node.
+    Name(String),
+    /// A list that has names.
+    Several(Vec<Self>),
 }
 
 impl Nodes {
@@ -38,6 +47,13 @@ impl Nodes {
         };
         let text = match value {
             Value::String(text) => text,
+            Value::Array(all) if all.iter().any(Value::is_str) => {
+                let item = |value: &Value| match value.as_str() {
+                    Some(name) => Ok(Self::Name(name.to_owned())),
+                    None => Self::of(value),
+                };
+                return all.iter().map(item).collect::<Result<_, _>>().map(Self::Several);
+            }
             Value::Array(all) => {
                 return all.iter().map(number).collect::<Result<_, _>>().map(Self::List);
             }
@@ -51,7 +67,7 @@ impl Nodes {
             ("all", ..) => Self::All,
             ("any", ..) => Self::Any(1),
             ("random", ..) => Self::Random,
-            (name, ..) => Self::Region(name.to_owned()),
+            (name, ..) => Self::Name(name.to_owned()),
         })
     }
 }
@@ -63,6 +79,9 @@ pub(super) struct NodeSet {
     pub(super) nodes: usize,
     pub(super) least: usize,
     pub(super) regions: BTreeMap<String, Vec<usize>>,
+    pub(super) zones: BTreeMap<String, Vec<usize>>,
+    /// The name of each node, or none at all.
+    pub(super) names: Vec<String>,
     pub(super) rng: PlanRng,
 }
 
@@ -72,24 +91,64 @@ impl NodeSet {
         let count = cluster.get("nodes");
         count.must_be_in(1..=usize::MAX, "a cluster has at least one node".to_owned())?;
         count.must_be_in(1..=NODES_MAX, format!("at most {NODES_MAX} nodes"))?;
-        let least = count.range().map_or(NODES, |(least, _): (u64, _)| least as usize);
-        let nodes = cluster.count("nodes", NODES);
-        let mut node_set = Self { nodes, least, regions: BTreeMap::new(), rng };
-        let regions = cluster.get("regions");
-        for name in regions.value().and_then(Value::as_table).into_iter().flat_map(|it| it.keys()) {
-            let nodes = node_set.select_some(&regions.get(name))?;
-            node_set.regions.insert(name.clone(), nodes.unwrap_or_default());
+        let names = names(&cluster.get("names"))?;
+        let usual = if names.is_empty() { NODES } else { names.len() };
+        if !names.is_empty() {
+            count.must_be_in(
+                usual..=usual,
+                format!("there are {usual} names; leave this key out"),
+            )?;
         }
+        let least = count.range().map_or(usual, |(least, _): (u64, _)| least as usize);
+        let nodes = cluster.count("nodes", usual);
+        let mut node_set =
+            Self { nodes, least, regions: BTreeMap::new(), zones: BTreeMap::new(), names, rng };
+        let zones = cluster.get("zones");
+        node_set.zones = node_set.groups(&zones)?;
+        node_set.check(&zones, &Vec::from_iter(node_set.zones.values().flatten().copied()))?;
+        node_set.regions = node_set.groups(&cluster.get("regions"))?;
         Ok(node_set)
+    }
+
+    /// Reads a table of names with their nodes.
+    fn groups(&self, table: &Key<'_>) -> Checked<BTreeMap<String, Vec<usize>>> {
+        let group = |name: &str| {
+            Ok((name.to_owned(), self.select_some(&table.get(name))?.unwrap_or_default()))
+        };
+        table.names().map(group).collect()
+    }
+
+    /// The nodes of the region, the zone or the node with this name or number.
+    pub(super) fn named(&self, key: &Key<'_>, name: &str) -> Checked<Vec<usize>> {
+        if let Some(nodes) = self.regions.get(name).or_else(|| self.zones.get(name)) {
+            return Ok(nodes.clone());
+        }
+        if let Some(node) = self.names.iter().position(|it| it == name).or(name.parse().ok()) {
+            return self.check(key, &[node]);
+        }
+        let list = |names: Vec<&String>| grapevine_format::listed(names, NAMES_SHOWN_MAX);
+        let regions = list(self.regions.keys().collect());
+        let mut message = format!("there is no region \"{name}\"; regions are [{regions}]");
+        if !self.zones.is_empty() {
+            message += &format!(", zones are [{}]", list(self.zones.keys().collect()));
+        }
+        if !self.names.is_empty() {
+            message += &format!(", names of nodes are [{}]", list(self.names.iter().collect()));
+        }
+        key.refuse(format!("{message}. Nodes are {FORMS}"))
     }
 
     /// The nodes that a key selects; `None` if the file lacks the key.
     pub(super) fn select(&self, key: &Key<'_>) -> Checked<Option<Vec<usize>>> {
         let Some(Ok(nodes)) = key.value().map(Nodes::of) else { return Ok(None) };
+        self.resolve(key, nodes).map(Some)
+    }
+
+    fn resolve(&self, key: &Key<'_>, nodes: Nodes) -> Checked<Vec<usize>> {
         let place = key.place();
         let ids = key.ids();
         let least = self.least;
-        Ok(Some(match nodes {
+        Ok(match nodes {
             Nodes::List(list) => self.check(key, &list)?,
             Nodes::All => self.all(),
             Nodes::Random => self.random(place, ids),
@@ -101,13 +160,12 @@ impl NodeSet {
                 self.some((self.nodes * share).div_ceil(100), place, ids)
             }
             Nodes::Percent(share) => key.refuse(format!("{share}% is not a share of the nodes"))?,
-            Nodes::Region(name) if self.regions.contains_key(&name) => self.regions[&name].clone(),
-            Nodes::Region(name) => {
-                let known = Vec::from_iter(self.regions.keys().map(String::as_str)).join(", ");
-                let message = format!("there is no region \"{name}\"; regions are [{known}]");
-                key.refuse(format!("{message}. Nodes are {FORMS}"))?
+            Nodes::Name(name) => self.named(key, &name)?,
+            Nodes::Several(all) => {
+                let all = all.into_iter().map(|nodes| self.resolve(key, nodes));
+                self.check(key, &all.collect::<Checked<Vec<_>>>()?.concat())?
             }
-        }))
+        })
     }
 
     /// As [`select`](Self::select), but refuses an empty list. It would mean all, or no effect.
@@ -171,4 +229,17 @@ impl NodeSet {
         };
         Partition::Links(pairs.filter(is_blocked).collect())
     }
+}
+
+/// Reads the names of the nodes.
+fn names(key: &Key<'_>) -> Checked<Vec<String>> {
+    let mut seen = BTreeSet::new();
+    let name = |item: Key<'_>| {
+        let name = item.string().unwrap_or_default();
+        let message = format!("a name has 1 to {NAME_BYTES_MAX} bytes");
+        item.require((1..=NAME_BYTES_MAX).contains(&name.len()), message)?;
+        item.require(seen.insert(name.to_owned()), format!("two nodes are called {name:?}"))?;
+        Ok(name.to_owned())
+    };
+    key.items().map(name).collect()
 }

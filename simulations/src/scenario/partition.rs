@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::error::Checked;
 use super::faults::{Piece, Repetition};
 use super::key::Key;
-use super::nodes::NodeSet;
+use super::nodes::{NodeSet, Nodes};
 use crate::plan::{Fault, Partition};
 
 /// Place of the random choices for single links.
@@ -17,6 +17,7 @@ enum Shape {
     Split,
     Groups,
     Minority,
+    CutOff,
     Isolate,
     Oneway,
     Bridge,
@@ -27,10 +28,11 @@ enum Shape {
 }
 
 impl Shape {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Split,
         Self::Groups,
         Self::Minority,
+        Self::CutOff,
         Self::Isolate,
         Self::Oneway,
         Self::Bridge,
@@ -46,6 +48,7 @@ impl Shape {
             Self::Split => "split",
             Self::Groups => "groups",
             Self::Minority => "minority",
+            Self::CutOff => "cut_off",
             Self::Isolate => "isolate",
             Self::Oneway => "from",
             Self::Bridge => "bridge",
@@ -61,6 +64,7 @@ impl Shape {
         match self {
             Self::Split | Self::Groups => "split",
             Self::Minority => "minority",
+            Self::CutOff => "cut off",
             Self::Isolate => "isolated",
             Self::Oneway => "one way",
             Self::Bridge => "bridge",
@@ -140,13 +144,15 @@ fn of_table(table: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
     let side = table.get("side");
     let oneway = table.get("oneway");
     side.only_if(shape == Shape::Bridge, "a side belongs to a bridge")?;
-    let is_few = matches!(shape, Shape::Minority | Shape::Isolate);
-    oneway.only_if(is_few, "it goes with minority or isolate; or set from and to")?;
+    let is_few = matches!(shape, Shape::Minority | Shape::CutOff | Shape::Isolate);
+    oneway.only_if(is_few, "it goes with minority, cut_off or isolate; or set from and to")?;
     let node = || node_set.check(&key, &Vec::from_iter(key.exact())).map(|all| all[0]);
     Ok(match shape {
         Shape::Split => split(&key, node_set)?,
         Shape::Groups => groups(&key, node_set)?,
-        Shape::Minority | Shape::Isolate => few_and_rest(&key, shape, oneway.string(), node_set)?,
+        Shape::Minority | Shape::CutOff | Shape::Isolate => {
+            few_and_rest(&key, shape, oneway.string(), node_set)?
+        }
         Shape::Oneway => {
             let side = |name| {
                 node_set.select(&table.get(name)).map(|some| some.unwrap_or_else(|| node_set.all()))
@@ -177,7 +183,14 @@ fn with_bridge(key: &Key<'_>, bridge: usize, node_set: &NodeSet) -> Partition {
 }
 
 fn split(key: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
-    let groups = Vec::from_iter(key.items().map(|group| group.list()));
+    let group = |group: Key<'_>| match group.string() {
+        Some(name) => node_set.named(&group, name),
+        None if group.items().any(|it| it.string().is_some()) => {
+            node_set.select(&group).map(Option::unwrap_or_default)
+        }
+        None => Ok(group.list()),
+    };
+    let groups = key.items().map(group).collect::<Checked<Vec<_>>>()?;
     node_set.check(key, &groups.concat())?;
     let has_nodes = !groups.is_empty() && groups.iter().all(|group| !group.is_empty());
     key.require(has_nodes, "a group has at least one node: [[0, 1], [2]]")?;
@@ -207,7 +220,7 @@ fn groups(key: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
     Ok(Partition::Split(groups.collect()))
 }
 
-/// A minority, or nodes that are each alone. `way`: only what goes `in` or `out` is lost.
+/// A minority, a group, or nodes that are each alone. `way`: only what goes `in` or `out` is lost.
 fn few_and_rest(
     key: &Key<'_>,
     shape: Shape,
@@ -222,6 +235,11 @@ fn few_and_rest(
         key.must_be_in(1..=node_set.least - 1, message)?;
         let count = key.draw().unwrap_or(1_u64) as usize;
         vec![node_set.some(count, "fault.partition.who", key.ids())]
+    } else if shape == Shape::CutOff {
+        let group = node_set.select_some(key)?.unwrap_or_default();
+        let is_all = group.len() >= node_set.least;
+        key.require(!is_all || !is_fixed(key), "these are all nodes, so none is cut off")?;
+        vec![group]
     } else {
         node_set.select_some(key)?.into_iter().flatten().map(|node| vec![node]).collect()
     };
@@ -231,6 +249,29 @@ fn few_and_rest(
         None => Partition::Split(groups),
         Some("in") => Partition::Oneway { from: rest, to: few },
         Some(_) => Partition::Oneway { from: few, to: rest },
+    })
+}
+
+/// Whether a selection is the same for each seed.
+fn is_fixed(key: &Key<'_>) -> bool {
+    !matches!(
+        key.value().map(Nodes::of),
+        Some(Ok(Nodes::Any(_) | Nodes::Random | Nodes::Percent(_)))
+    )
+}
+
+/// A warning if a fault isolates a zone or a region, which most likely should stay together.
+pub(super) fn warning(file: &Key<'_>, fault: &Key<'_>) -> Option<String> {
+    let partition = fault.get("partition");
+    let key = partition.get("isolate");
+    let name = key.string().filter(|_| !partition.has("oneway"))?;
+    let size = |groups: &str| file.get("cluster").get(groups).get(name).items().count();
+    (size("regions").max(size("zones")) > 1).then(|| {
+        format!(
+            "{}: this also separates the nodes of {name:?} from each other; \
+             write cut_off = {name:?} to cut them off together",
+            key.path()
+        )
     })
 }
 

@@ -15,7 +15,17 @@ pub(super) const KEY: &str = "plan";
 const VERSION: u64 = 1;
 
 /// Keys whose values are always text, even if they look like times.
-const TEXT_KEYS: [&str; 5] = ["name", "label", "regions", "sometimes", "durability"];
+const TEXT_KEYS: [&str; 9] = [
+    "name",
+    "names",
+    "zones",
+    "channels",
+    "policies",
+    "label",
+    "regions",
+    "sometimes",
+    "durability",
+];
 
 /// Replaces `None` in lists, since TOML has no null.
 const NEVER: &str = "never";

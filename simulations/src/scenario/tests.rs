@@ -474,6 +474,7 @@ fn the_schema_has_the_words_and_the_keys_that_the_program_reads() {
     }
     let code = [
         include_str!("chaos.rs"),
+        include_str!("deployment.rs"),
         include_str!("expand.rs"),
         include_str!("faults.rs"),
         include_str!("key.rs"),

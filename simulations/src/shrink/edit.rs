@@ -81,6 +81,12 @@ fn restart_mut(fault: &mut Fault) -> Option<&mut Option<Duration>> {
     }
 }
 
+/// The values of those nodes that stay.
+fn kept<T: Clone>(by_node: &[T], new: Renumber<'_>) -> Vec<T> {
+    let staying = by_node.iter().enumerate().filter(|(node, _)| new(*node).is_some());
+    staying.map(|(_, value)| value.clone()).collect()
+}
+
 fn renumbered(plan: &Plan, new: Renumber<'_>, count: usize) -> Plan {
     let mut next = plan.clone();
     next.nodes = count;
@@ -88,16 +94,16 @@ fn renumbered(plan: &Plan, new: Renumber<'_>, count: usize) -> Plan {
     if next.seeds.is_empty() {
         next.seeds.push(0);
     }
-    next.starts = (0..plan.nodes)
-        .filter(|&node| new(node).is_some())
-        .map(|node| plan.starts.get(node).copied().flatten())
-        .collect();
+    next.starts = kept(&plan.starts, new);
+    next.names = kept(&plan.names, new);
     next.strangers = moved(&plan.strangers, new);
     next.wan_nodes = moved(&plan.wan_nodes, new);
-    for (_, nodes) in &mut next.regions {
-        *nodes = moved(nodes, new);
+    for groups in [&mut next.regions, &mut next.zones] {
+        for (_, nodes) in groups.iter_mut() {
+            *nodes = moved(nodes, new);
+        }
+        groups.retain(|(_, nodes)| !nodes.is_empty());
     }
-    next.regions.retain(|(_, nodes)| !nodes.is_empty());
     next.link_rules.retain_mut(|rule| {
         [&mut rule.from, &mut rule.to].into_iter().all(|side| {
             let means_all = side.is_empty();
@@ -107,8 +113,15 @@ fn renumbered(plan: &Plan, new: Renumber<'_>, count: usize) -> Plan {
     });
     next.core = plan.core.as_ref().map(|core| moved(core, new)).filter(|core| !core.is_empty());
     next.faults.retain_mut(|it| renumber(&it.fault, new).map(|moved| it.fault = moved).is_some());
-    if let Some(BrokerPlan { consumers, .. }) = &mut next.broker {
+    if let Some(BrokerPlan { consumers, deployment, .. }) = &mut next.broker {
         *consumers = (*consumers).min(count.max(1));
+        if let Some(deployment) = deployment {
+            deployment.nodes = kept(&deployment.nodes, new);
+            for topic in &mut deployment.topics {
+                topic.backlog = kept(&topic.backlog, new);
+                topic.replicas = kept(&topic.replicas, new);
+            }
+        }
     }
     next
 }

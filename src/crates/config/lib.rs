@@ -21,14 +21,11 @@ mod lookupd;
 mod options;
 mod parse;
 mod pattern;
-mod policy_file;
 mod policy_spelling;
 mod replicas;
 mod seek_target;
 mod text_file;
-mod toml_errors;
 mod validate;
-pub mod values;
 
 #[cfg(test)]
 mod tests;
@@ -39,18 +36,20 @@ pub use file_stamp::FileStamp;
 pub use gateway::GatewayOptions;
 pub use go_flags::FlagError;
 pub use gossip::{Advertised, GossipOptions};
+pub use grapevine_syntax::{
+    POLICY_BYTES_MAX, check_new_policies, did_you_mean, line, parse_policies, settings_of,
+    toml_error, values,
+};
 pub use key_file::{KEY_FILE_BYTES_MAX, key_entry, parse_keys};
 pub use kinds::{Durability, LogFormat, LogLevel, LogStyle, TlsRequired, TlsVersion};
-pub use lints::did_you_mean;
+pub use lints::of_file as lints_of_file;
 pub use live::{ConfigValue, Live, SetError};
 pub use lookupd::LookupdOptions;
 pub use options::Options;
 pub use parse::{Basics, GivenFlags, Invocation, OptionsError, ServerOptions};
 pub use pattern::{BadPattern, pattern};
-pub use policy_file::{POLICY_BYTES_MAX, check_new_policies, parse_policies, settings_of};
 pub use policy_spelling::{check_readable_by, in_older_spelling, reads_all_spellings};
 pub use replicas::ReplicasRule;
 pub use seek_target::seek_target;
-pub use text_file::{line, read_text};
-pub use toml_errors::toml_error;
+pub use text_file::read_text;
 pub use validate::{auth_file_without_effect, one_kind, validate_http_auth};

@@ -3,23 +3,12 @@
 use clap::{Arg, Command};
 use toml::Value;
 
+use super::did_you_mean;
 use super::file::key;
 use super::go_flags::kind;
 
-/// Least likeness of a name that is offered for a misspelt one; 1 is the same name.
-const LIKENESS_MIN: f64 = 0.85;
-
-/// `; did you mean NAME?` with the nearest of `names`. Empty if none is near.
-pub fn did_you_mean(word: &str, names: &[String]) -> String {
-    let plain = |name: &str| name.to_lowercase().replace(['-', '_'], "");
-    let likeness = |name: &&String| strsim::jaro_winkler(&plain(word), &plain(name));
-    let near = names.iter().filter(|name| likeness(name) >= LIKENESS_MIN);
-    let nearest = near.max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
-    nearest.map(|name| format!("; did you mean {name}?")).unwrap_or_default()
-}
-
 /// One warning for each key of a config file that is unknown, or has a time without a unit.
-pub(super) fn of_file(command: &Command, text: &str) -> Vec<String> {
+pub fn of_file(command: &Command, text: &str) -> Vec<String> {
     let key_of = |arg: &Arg| key(arg.get_long()?);
     let keys: Vec<String> = command.get_arguments().filter_map(key_of).collect();
     let table: toml::Table = text.parse().unwrap_or_default();

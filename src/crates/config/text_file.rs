@@ -13,8 +13,3 @@ use grapevine_protocol::text_of_file;
 pub fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
     text_of_file(&read_bytes(path, bytes_max)?).map_err(|error| error.to_string())
 }
-
-/// The number of the line with the byte `at`.
-pub fn line(text: &str, at: usize) -> usize {
-    1 + text.bytes().take(at).filter(|&byte| byte == b'\n').count()
-}

@@ -13,6 +13,22 @@ use super::{Address, Durability, LogFormat, Options, ReplicasRule, TlsRequired};
 const STATSD_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 impl Options {
+    /// Checks that some topic can have as many replicas as `-min-replicas` asks for.
+    ///
+    /// # Errors
+    ///
+    /// One line that names the flag.
+    pub fn check_min_replicas(&self) -> Result<(), String> {
+        let replicas_max = u64::from(match self.policy_file.is_empty() {
+            true => ReplicasRule::most_replicas(&self.replicas),
+            false => grapevine_replication::REPLICAS_MAX,
+        });
+        if !(1..=replicas_max).contains(&self.min_replicas) {
+            return Err("--min-replicas must be [1,--replicas]".to_owned());
+        }
+        Ok(())
+    }
+
     /// Checks the options together and fills in those that depend on others.
     ///
     /// # Errors
@@ -36,13 +52,7 @@ impl Options {
         if self.max_bytes_per_file == 0 {
             return Err("--max-bytes-per-file must be greater than 0".to_owned());
         }
-        let replicas_max = u64::from(match self.policy_file.is_empty() {
-            true => ReplicasRule::most_replicas(&self.replicas),
-            false => grapevine_replication::REPLICAS_MAX,
-        });
-        if !(1..=replicas_max).contains(&self.min_replicas) {
-            return Err("--min-replicas must be [1,--replicas]".to_owned());
-        }
+        self.check_min_replicas()?;
         if self.repair_rate == 0 {
             return Err("--repair-rate must be greater than 0".to_owned());
         }

@@ -69,6 +69,8 @@ pub(crate) struct Forwarding {
     pub(crate) unacknowledged: BTreeMap<(u32, u32), Vec<usize>>,
     last_batch_or_attempt: u32,
     last_message: u64,
+    /// The number under which each message was first sent.
+    first_numbers: BTreeMap<usize, u64>,
 }
 
 impl Forwarding {
@@ -84,7 +86,13 @@ impl Forwarding {
         while key_of(self.last_message) != key {
             self.last_message += 1;
         }
+        self.first_numbers.entry(id).or_insert(self.last_message);
         Sent { id, number: self.last_message }
+    }
+
+    /// The number under which a message was first sent.
+    pub(crate) fn first_number(&self, sent: Sent) -> u64 {
+        self.first_numbers.get(&sent.id).copied().unwrap_or(sent.number)
     }
 
     /// Whether the publisher of a key waits for an answer.

@@ -12,6 +12,7 @@ use grapevine_broker::{
 use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 
 use super::names;
+use super::observer::Place;
 use super::process::Process;
 use super::store::Store;
 use crate::plan::{HomePolicy, QueuePolicy};
@@ -81,11 +82,21 @@ pub(crate) type Counted = BTreeMap<(u32, Option<u32>), u64>;
 impl Process {
     /// Queues of a topic from which policies have dropped messages since the last call.
     pub(crate) fn dropped(&mut self, topic: u32, now: Now) -> io::Result<Vec<Dropped>> {
+        let counts = self.count_dropped(topic);
         let Some(hosted) = self.topics.get(&topic) else { return Ok(Vec::new()) };
-        let mut core = hosted.stored.lock();
+        let with_left = |(channel, count)| {
+            Ok(Dropped { channel, count, left: left(&mut hosted.stored.lock(), channel, now)? })
+        };
+        counts.into_iter().map(with_left).collect()
+    }
+
+    /// The same queues by channel, with only the number of those messages.
+    pub(crate) fn count_dropped(&mut self, topic: u32) -> Vec<(Option<u32>, u64)> {
+        let Some(hosted) = self.topics.get(&topic) else { return Vec::new() };
+        let core = hosted.stored.lock();
         let mut all = Vec::new();
         if !core.has_limits() {
-            return Ok(all);
+            return all;
         }
         let stats = core.limit_stats();
         let channels = stats.channels.iter().map(|(name, dropped)| {
@@ -95,11 +106,22 @@ impl Process {
         for (channel, counted) in channels.chain([(None, of_topic)]) {
             let before = self.dropped.insert((topic, channel), counted).unwrap_or(0);
             if counted > before {
-                let left = left(&mut core, channel, now)?;
-                all.push(Dropped { channel, count: counted - before, left });
+                all.push((channel, counted - before));
             }
         }
-        Ok(all)
+        all
+    }
+
+    /// The numbers of the readable messages in each of its queues.
+    pub(crate) fn unfinished(&self, now: Now) -> Vec<(Place, BTreeSet<u64>)> {
+        let mut all = Vec::new();
+        for (&topic, hosted) in &self.topics {
+            for channel in self.channels(topic).into_iter().map(Some).chain([None]) {
+                let numbers = left(&mut hosted.stored.lock(), channel, now).unwrap_or_default();
+                all.push((channel.map_or(Place::Topic, Place::Channel), numbers));
+            }
+        }
+        all
     }
 
     /// Drops messages that are too old or too many.
@@ -149,7 +171,7 @@ impl Process {
 /// The numbers of all messages that a queue has.
 fn left(core: &mut Topic<MemoryDisk>, channel: Option<u32>, now: Now) -> io::Result<BTreeSet<u64>> {
     let mut left = BTreeSet::new();
-    let limits = PeekLimits { messages_max: usize::MAX, body_bytes_max: 8 };
+    let limits = PeekLimits { messages_max: usize::MAX, body_bytes_max: NUMBER_BYTES_MAX };
     if let Some(channel) = channel.map(names::channel) {
         for state in [MessageState::Waiting, MessageState::InFlight, MessageState::Deferred] {
             let seen = core.peek(&channel, state, limits, now)?.unwrap_or_default();
@@ -183,11 +205,13 @@ pub(crate) fn numbers_in(records: &[u8]) -> impl Iterator<Item = u64> {
     bodies.filter(|body| body.starts_with(JSON_BEGINS.as_bytes())).filter_map(number)
 }
 
+/// A body has its number within so many bytes.
+const NUMBER_BYTES_MAX: usize = 32;
+
 const JSON_BEGINS: &str = r#"{"number":"#;
 
 /// The body of a message whose key and id the broker must find itself.
-pub(crate) fn json_body(number: u64, id: u64, bytes: usize) -> Vec<u8> {
-    let key = super::order::key_of(number);
+pub(crate) fn json_body(number: u64, key: u32, id: u64, bytes: usize) -> Vec<u8> {
     let fields = format!(r#"{JSON_BEGINS}{number},"key":{key},"id":{id}"#);
     format!("{fields:<width$}}}", width = bytes.saturating_sub(1)).into_bytes()
 }

@@ -7,29 +7,28 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use grapevine_broker::{
-    ConsumerId, ConsumerSettings, DeadLetter, FileOptions, IdSource, Locality, Now, OrderLimits,
-    Policies, PublishError, PullLimits, Pulled, Settings, Signal, StoredTopic, Topic, Unanswered,
-    Waited, Wakes,
+    ConsumerId, ConsumerSettings, DeadLetter, IdSource, Locality, Now, OrderLimits, PublishError,
+    PullLimits, Pulled, Settings, Signal, StoredTopic, Topic, Unanswered, Waited, Wakes,
 };
 use grapevine_gossip::mutant;
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_replication::Chapter;
-use grapevine_storage::{
-    Batch, CacheBudget, LogId, LogOptions, MemoryDisk, Mode, Position, Syncing,
-};
+use grapevine_storage::{Batch, CacheBudget, LogId, MemoryDisk, Mode, Position, Syncing};
 
 use super::names;
 use super::policies::Counted;
 use super::store::Store;
-use replication::{Replication, ReplicationOptions};
+use replication::Replication;
 
 mod files;
 mod machine;
+mod options;
 pub(crate) mod replication;
 mod topic;
 
 pub(crate) use files::NoLog;
 pub(crate) use machine::Machine;
+pub(crate) use options::{Options, TopicOptions};
 pub(crate) use topic::{Polled, SimulatedTopic};
 
 /// Limits of one pull: `PULL_MESSAGES_MAX` and `PULL_BYTES_MAX` of `src/node/tcp/session`.
@@ -40,25 +39,6 @@ const MSG_TIMEOUT_MAX: Duration = Duration::from_secs(900);
 
 /// Bytes of messages that a node caches. Small, so that older messages are read from disk.
 const CACHE_BYTES_MAX: u64 = 16 * 1024;
-
-/// Settings of a broker.
-#[derive(Clone, Debug)]
-pub(crate) struct Options {
-    /// When published messages reach the disk.
-    pub(crate) mode: Mode,
-    /// `--durability=fsync`.
-    pub(crate) is_fsync: bool,
-    /// `--max-bytes-per-file`.
-    pub(crate) segment_bytes_max: u64,
-    /// `--msg-timeout`.
-    pub(crate) msg_timeout: Duration,
-    /// The node's bits of message ids.
-    pub(crate) id_bits: u16,
-    /// The policies of all queues.
-    pub(crate) policies: Arc<Policies>,
-    /// `None`: messages have no replicas on other nodes.
-    pub(crate) replication: Option<ReplicationOptions>,
-}
 
 /// Connections that were woken, in order.
 #[derive(Debug, Default)]
@@ -153,27 +133,14 @@ impl std::fmt::Debug for Process {
 }
 
 impl Process {
-    fn file_options(&self) -> FileOptions {
-        let mode = match self.options.mode {
-            // With replicas nothing stays in memory, so a crash takes only what the disk loses. The
-            // rules can count that.
-            _ if self.options.replication.is_some() => Mode::WriteThrough,
-            // A planted bug: published messages stay in the process's memory for a while.
-            Mode::WriteThrough if mutant!(AcksBeforeWrite) => {
-                Mode::WriteBehind { messages_max: 1_000 }
-            }
-            mode => mode,
-        };
-        let segment_bytes_max = self.options.segment_bytes_max;
-        let log = LogOptions { mode, segment_bytes_max, cache: Arc::clone(&self.cache) };
-        let side = LogOptions { mode: Mode::WriteThrough, ..log.clone() };
-        FileOptions { log, compacted: side, is_fsync: self.options.is_fsync }
-    }
-
     fn empty(options: Options, ids: IdSource) -> Self {
         let mem_queue_size = match options.mode {
             Mode::WriteBehind { messages_max } => messages_max,
             Mode::WriteThrough | Mode::MemoryOnly => 10_000,
+        };
+        let order = match options.named_topics.is_empty() {
+            true => OrderLimits { channel_max: super::order::BEHIND_MAX, ..OrderLimits::default() },
+            false => OrderLimits::default(),
         };
         let settings = Settings {
             mem_queue_size,
@@ -181,7 +148,7 @@ impl Process {
             channel_consumers_max: 0,
             latency_window: None,
             clock_steps: Default::default(),
-            order: OrderLimits { channel_max: super::order::BEHIND_MAX, ..OrderLimits::default() },
+            order,
         };
         Self {
             topics: BTreeMap::new(),
@@ -272,7 +239,7 @@ impl Process {
             Some(dir) => dir,
             None => store.create_dir(topic)?,
         };
-        let options = self.file_options();
+        let options = self.file_options(Some(topic));
         let settings = Arc::clone(&self.settings);
         let stored = StoredTopic::create(names::topic(topic), dir.files(), options, settings)?;
         stored.lock().set_policies(&self.options.policies);

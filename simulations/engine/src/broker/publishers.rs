@@ -11,6 +11,8 @@ use super::process::Polled;
 #[derive(Debug)]
 pub(crate) struct Publish {
     pub(crate) topic: u32,
+    /// All its messages, also the repeats.
+    pub(crate) numbers: Vec<u64>,
     /// The messages that were stored.
     pub(crate) stored: Vec<u64>,
     /// What they wait on, and where they end.

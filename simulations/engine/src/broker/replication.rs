@@ -44,6 +44,8 @@ struct Message {
     local: LocalTopic,
     /// Whether an operator has deleted that topic there since.
     outlived_its_topic: bool,
+    /// Whether an operator has deleted it from any channel.
+    was_deleted: bool,
     /// Channels that must get the message; empty if the topic had none.
     channels: BTreeSet<u32>,
     got: BTreeSet<u32>,
@@ -120,6 +122,7 @@ impl ReplicaLedger {
                 lost: 0,
                 was_unreadable: false,
                 outlived_its_topic: false,
+                was_deleted: false,
                 local,
                 channels: channels.iter().copied().collect(),
                 got: BTreeSet::new(),
@@ -246,6 +249,15 @@ impl ReplicaLedger {
         if is_calm && !is_unreported { Err(violation("R5", "once", node, what)) } else { Ok(()) }
     }
 
+    /// Whether a message is no longer owed to a channel, because that was emptied or deleted.
+    /// `None`: the topic had no channel.
+    pub(crate) fn is_deleted(&self, number: u64, channel: Option<u32>) -> bool {
+        self.messages.get(&number).is_some_and(|message| match channel {
+            Some(channel) => !message.channels.contains(&channel) && message.was_deleted,
+            None => message.was_deleted || message.outlived_its_topic,
+        })
+    }
+
     /// Notes a FIN that a broker has accepted.
     pub(crate) fn finished(&mut self, number: u64, channel: u32) {
         if let Some(message) = self.messages.get_mut(&number) {
@@ -314,6 +326,7 @@ impl ReplicaLedger {
         for message in self.messages.values_mut() {
             if message.places.iter().any(|(chapter, _)| chapters.contains(chapter)) {
                 message.channels.retain(|channel| !is_deleted(*channel));
+                message.was_deleted = true;
             }
         }
         self.deliveries.forget(node, |_| true);

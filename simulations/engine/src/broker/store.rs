@@ -220,8 +220,18 @@ impl Store {
                 u64::from(draw.chance(field + 2, 0.5)) * unsynced
             }
         };
+        self.crash(&mut keep);
+    }
+
+    /// Handles lost power at its worst: all unsynced data is gone.
+    pub(crate) fn lose_unsynced(&mut self) {
+        self.crash(&mut |_| 0);
+    }
+
+    /// `keep`: how many of the unsynced bytes of a file stay.
+    fn crash(&mut self, keep: &mut impl FnMut(u64) -> u64) {
         for disk in self.content.disks() {
-            disk.crash(&mut keep);
+            disk.crash(keep);
         }
         // A directory without synced files was itself only in memory.
         let has_files = |dir: &TopicDir| dir.main.list().is_ok_and(|names| !names.is_empty());

@@ -110,7 +110,11 @@ impl NodeStates {
     pub(super) fn fault(&mut self, fault: &Fault) {
         let nodes = match *fault {
             Fault::Crash { node, disk: DiskFate::CloneOf(of), .. } => [node, of],
-            Fault::Crash { node, disk: DiskFate::Old(_) | DiskFate::Lose, .. }
+            Fault::Crash {
+                node,
+                disk: DiskFate::Old(_) | DiskFate::Lose | DiskFate::Destroyed,
+                ..
+            }
             | Fault::Disk { node, trouble: DiskTrouble::Torn(_) | DiskTrouble::FsyncLies } => {
                 [node, node]
             }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::{BrokerPlan, Delay, DiskTrouble, Fault, Link, Plan};
+use grapevine_protocol::{TopicName, is_ephemeral};
+
+use super::{BrokerPlan, Delay, Deployment, DiskTrouble, Fault, Link, Plan};
 use crate::plan::renumber::nodes_of;
 use crate::span;
 
@@ -22,6 +24,9 @@ const RETENTIONS: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(36
 const TOPICS_MAX: usize = 100_000;
 /// Maximum number of channels of a topic.
 const CHANNELS_MAX: usize = 10_000;
+/// Maximum number of named topics, and of channels in each. Each of them has steady traffic.
+const NAMED_TOPICS_MAX: usize = 100;
+const NAMED_CHANNELS_MAX: usize = 100;
 /// Maximum number of channels in all topics of a burst together.
 const BURST_MAX: usize = 1_000_000;
 /// Maximum number of stock nsqds at one node, and of consumers of a channel.
@@ -85,9 +90,13 @@ pub fn problem(plan: &Plan) -> Option<Problem> {
     if plan.starts.len() != nodes {
         return at_key("cluster.starts", format!("{} times for {nodes} nodes", plan.starts.len()));
     }
+    if ![0, nodes].contains(&plan.names.len()) {
+        return at_key("cluster.names", format!("{} names for {nodes} nodes", plan.names.len()));
+    }
     let wrong = |(key, amount): (String, Amount)| Some((key, amount.problem()?));
     stray(plan)
         .or_else(|| amounts(plan).into_iter().find_map(wrong))
+        .or_else(|| unusable(plan.broker.as_ref()?.deployment.as_ref()?, nodes))
         .or_else(|| links(plan).find_map(|(key, link)| closed(&key, link)))
         .or_else(|| plan.faults.iter().find_map(|timed| useless(&timed.fault, key_of(timed))))
 }
@@ -113,6 +122,9 @@ fn stray(plan: &Plan) -> Option<Problem> {
     ];
     let regions = plan.regions.iter();
     named.extend(regions.map(|(name, all)| (format!("cluster.regions.{name}"), all.clone())));
+    named.extend(
+        plan.zones.iter().map(|(name, all)| (format!("cluster.zones.{name}"), all.clone())),
+    );
     let rules = plan.link_rules.iter().enumerate();
     named.extend(
         rules.map(|(at, rule)| (format!("net.between.{at}"), [&rule.from[..], &rule.to].concat())),
@@ -154,6 +166,7 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
     }
     all.extend(plan.broker.iter().flat_map(amounts_of_broker));
     let mut all: Vec<_> = all.into_iter().map(|(key, it)| (key.to_owned(), it)).collect();
+    all.extend(plan.broker.iter().flat_map(|it| &it.deployment).flat_map(amounts_of_deployment));
     for (table, link) in links(plan) {
         let mut add = |key: &str, share| all.push((format!("{table}.{key}"), Share(share)));
         add("loss", link.loss);
@@ -188,6 +201,8 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
 fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 16] {
     use Amount::{Count, Rate, Share, Span};
     let BrokerPlan { publish, deferred, requeue, timeout, .. } = *broker;
+    // Named topics have replication factors of their own.
+    let min_replicas_max = if broker.deployment.is_some() { REPLICAS_MAX } else { broker.replicas };
     [
         ("broker.publish", Rate(publish)),
         ("broker.deferred", Share(deferred)),
@@ -199,13 +214,77 @@ fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 16] {
         ("broker.channels", Count(broker.channels, CHANNELS_MAX)),
         ("broker.body_bytes", Count(broker.body_bytes, BODY_BYTES_MAX)),
         ("broker.replicas", Count(broker.replicas, REPLICAS_MAX)),
-        ("broker.min_replicas", Count(broker.min_replicas, broker.replicas)),
+        ("broker.min_replicas", Count(broker.min_replicas, min_replicas_max)),
         ("broker.takeover_after", Span(broker.takeover_after, DEFERRALS)),
         ("broker.repair_after", Span(broker.repair_after, DEFERRALS)),
         ("broker.zones", Count(broker.zones, CLIENTS_MAX)),
         ("broker.operations", Rate(broker.operations)),
         ("broker.drain_on_stop", Span(broker.drain_on_stop, DEFERRALS)),
     ]
+}
+
+fn amounts_of_deployment(deployment: &Deployment) -> Vec<(String, Amount)> {
+    use Amount::{Count, Rate, Span};
+    let mut all = vec![
+        ("broker.topic".to_owned(), Count(deployment.topics.len(), NAMED_TOPICS_MAX)),
+        ("broker.consumer_lag".to_owned(), Span(deployment.consumer_lag, DEFERRALS)),
+        (
+            "broker.replication_timeout".to_owned(),
+            Span(deployment.replication_timeout, MSG_TIMEOUTS),
+        ),
+    ];
+    for node in &deployment.nodes {
+        all.push(("broker.min_replicas".to_owned(), Count(node.min_replicas, REPLICAS_MAX)));
+    }
+    for (index, topic) in deployment.topics.iter().enumerate() {
+        let mut add = |key: &str, it| all.push((format!("broker.topic.{index}.{key}"), it));
+        // A run publishes only a part of these messages, so their rate has no maximum.
+        add("rate", Rate(topic.rate.min(*RATES.end())));
+        add("channels", Count(topic.channels.len(), NAMED_CHANNELS_MAX));
+        add("replicas", Count(topic.replicas.iter().copied().max().unwrap_or(1), REPLICAS_MAX));
+    }
+    all
+}
+
+/// A part of a deployment that is missing or cannot be read.
+fn unusable(deployment: &Deployment, nodes: usize) -> Option<Problem> {
+    if let Err(why) = grapevine_syntax::parse_policies(&deployment.policies) {
+        return Some(("broker.policies".to_owned(), why));
+    }
+    if deployment.topics.is_empty() || deployment.nodes.len() != nodes {
+        return Some((
+            "broker".to_owned(),
+            "it needs a topic, and settings for each node".to_owned(),
+        ));
+    }
+    deployment.topics.iter().enumerate().find_map(|(index, topic)| {
+        let at_key = |key: &str, what: String| Some((format!("broker.topic.{index}.{key}"), what));
+        let is_wrong = |name: &&String| TopicName::new(name).is_err() || is_ephemeral(name);
+        let no_name = |name: &String| {
+            format!("{name:?} is not 1 to 64 characters out of letters, digits, ., _ and -")
+        };
+        if is_wrong(&&topic.name) {
+            return at_key("name", no_name(&topic.name));
+        }
+        if deployment.topics[..index].iter().any(|other| other.name == topic.name) {
+            return at_key("name", format!("topic {} is named twice", topic.name));
+        }
+        if let Some(channel) = topic.channels.iter().find(is_wrong) {
+            return at_key("channels", no_name(channel));
+        }
+        let least = [
+            ("channels", topic.channels.len() as u64),
+            ("count", topic.count),
+            ("body_bytes", topic.body_bytes),
+            ("replicas", topic.replicas.iter().copied().min().unwrap_or(0) as u64),
+        ];
+        if let Some((key, _)) = least.iter().find(|(_, number)| *number == 0) {
+            return at_key(key, "there must be at least one".to_owned());
+        }
+        let is_whole = topic.backlog.len() == nodes && topic.replicas.len() == nodes;
+        at_key("backlog", format!("it needs a number for each of {nodes} nodes"))
+            .filter(|_| !is_whole)
+    })
 }
 
 /// All links of the plan, with their keys in the scenario.

@@ -267,6 +267,8 @@ pub enum DiskFate {
     Old(Duration),
     /// A copy of another node's disk.
     CloneOf(usize),
+    /// The machine is gone with its disk. It answers no packet, and the healing does not start it.
+    Destroyed,
 }
 
 /// How a disk fails.

@@ -10,10 +10,11 @@ use grapevine_gossip::{ProducerId, mutant};
 use grapevine_protocol::Moment;
 use grapevine_storage::Position;
 
+pub(super) use self::event::BrokerEvent;
 use self::messages::Messages;
 use super::queue::{Event, Task};
 use super::{World, nanos};
-use crate::broker::clients::Reply;
+
 use crate::broker::ledger::Deferral;
 use crate::broker::process::WaitingRequest;
 use crate::broker::{Brokers, KNOWN_AFTER, LocalTopic, PUBLISH, names};
@@ -22,17 +23,20 @@ use crate::trace::What;
 
 mod delivery;
 mod disks;
+mod event;
 mod forwarding;
 mod homes;
 mod incarnations;
 mod keyed_publishers;
 mod messages;
+mod named;
 mod operators;
 mod order;
 mod policies;
 mod publishers;
 mod replication;
 mod replication_checks;
+mod results;
 mod stops;
 mod streams;
 
@@ -48,106 +52,23 @@ const BATCH_MAX: u64 = 4;
 /// Share of publishes with several messages.
 const BATCH_SHARE: f64 = 0.2;
 
-/// An event of a client, or as a [`Task`] one of a broker.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum BrokerEvent {
-    /// A producer publishes.
-    Publish { number: u32 },
-    /// A consumer asks `/lookup` for producers.
-    Poll { consumer: u32, number: u32 },
-    /// A consumer connects to a node.
-    Connect { consumer: u32, node: u32 },
-    /// A connection pulls messages.
-    Pull { conn: u32 },
-    /// An answer to a message arrives.
-    Answer { reply: Reply },
-    /// A round of checkpoints.
-    Round,
-    /// A background sync.
-    Sync,
-    /// A sync that publishers wait for ends.
-    Synced { topic: u32 },
-    /// A deadline is due.
-    Due,
-    /// A node has heard from the cluster.
-    Heard,
-    /// `--init-grace` is over.
-    Grace,
-    /// The regular work for replication.
-    ReplicationTick { number: u32 },
-    /// The next frame of stream `number` arrives.
-    Frame { from: u32, number: u32 },
-    /// The stream to another node has ended.
-    Lost { of: u32 },
-    /// A node that stops checks whether its handover is over. That began at `since` (ms of the
-    /// run).
-    Leaves { since: u32 },
-    /// The drain of a node that stops is over.
-    Drained,
-    /// The disk of a fault damages a file.
-    Rot { fault: u32 },
-    /// An operator asks for something.
-    Operation { number: u32 },
-    /// An operator ends a drain.
-    EndDrain,
-    /// The disk has done a batch of work on replicas.
-    IoBatchEnded,
-    /// A node takes the next step with a batch for a home.
-    Step { batch: u32 },
-    /// Such a batch, or its answer, arrives from another node.
-    Forwarded { attempt: u32, from: u32 },
-    /// A node exports messages for their home.
-    Gather,
-    /// A node that stops checks whether its homes have moved. That began at `since` (ms of the
-    /// run).
-    LeavesHomes { since: u32 },
-}
-
-impl BrokerEvent {
-    /// Two numbers for the hash chain.
-    const fn link(self) -> (u8, u32) {
-        match self {
-            Self::Publish { number } => (64, number),
-            Self::Poll { consumer, number } => (65, consumer << 16 | (number & 0xffff)),
-            Self::Connect { consumer, .. } => (66, consumer),
-            Self::Pull { conn } => (67, conn),
-            Self::Answer { reply } => (68, reply.number as u32),
-            Self::Round => (69, 0),
-            Self::Sync => (70, 0),
-            Self::Synced { topic } => (71, topic),
-            Self::Due => (72, 0),
-            Self::Heard => (73, 0),
-            Self::Grace => (74, 0),
-            Self::ReplicationTick { number } => (75, number),
-            Self::Frame { from, .. } => (76, from),
-            Self::Lost { of } => (77, of),
-            Self::Leaves { .. } => (78, 0),
-            Self::IoBatchEnded => (79, 0),
-            Self::Drained => (80, 0),
-            Self::Rot { fault } => (81, fault),
-            Self::Operation { number } => (82, number),
-            Self::EndDrain => (83, 0),
-            Self::Step { batch } => (84, batch),
-            Self::Forwarded { attempt, .. } => (85, attempt),
-            Self::Gather => (86, 0),
-            Self::LeavesHomes { .. } => (87, 0),
-        }
-    }
-}
-
 type Result<T = ()> = std::result::Result<T, Violation>;
 
 impl World<'_> {
     pub(super) fn schedule_broker(&mut self) {
         let Some(brokers) = &self.brokers else { return };
         let consumers = brokers.clients.consumers.len() as u32;
+        let has_named_topics = brokers.named.is_some();
         if brokers.is_replicated() && brokers.plan.operations > 0.0 {
             self.broker_after(Duration::ZERO, BrokerEvent::Operation { number: 0 });
         }
         for consumer in 0..consumers {
             self.broker_after(Duration::ZERO, BrokerEvent::Poll { consumer, number: 0 });
         }
-        self.broker_after(Duration::ZERO, BrokerEvent::Publish { number: 0 });
+        match has_named_topics {
+            true => self.schedule_named_topics(),
+            false => self.broker_after(Duration::ZERO, BrokerEvent::Publish { number: 0 }),
+        }
     }
 
     fn broker_after(&mut self, delay: Duration, event: BrokerEvent) {
@@ -193,6 +114,9 @@ impl World<'_> {
                 self.publish_next_of_key(b, number)?
             }
             BrokerEvent::Publish { number } => self.publish_some(b, number)?,
+            BrokerEvent::Backlogs => self.make_backlogs(b),
+            BrokerEvent::NewMessage { topic, turn } => self.make_message(b, topic, turn),
+            BrokerEvent::Send { publisher } => self.send_next(b, publisher),
             BrokerEvent::Poll { consumer, number } => self.poll(b, consumer, number),
             BrokerEvent::Connect { consumer, node } => {
                 self.connect_consumer(b, consumer, node as usize)?
@@ -262,9 +186,11 @@ impl World<'_> {
     fn publish_at(&mut self, b: &mut Brokers, index: usize, number: u64) -> Result {
         let draw = b.rng.draw(&[PUBLISH, number]);
         let topic = draw.pick(1, b.topics as usize) as u32;
+        let local = LocalTopic { node: index, topic };
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
         if process.is_exiting {
             b.counters.refused += 1;
+            self.observe_publish(b, local, &[number * BATCH_MAX], false);
             return Ok(());
         }
         if !process.has_topic(topic) {
@@ -274,6 +200,7 @@ impl World<'_> {
             }
             if !self.create_topic(b, index, topic)? {
                 b.counters.refused += 1;
+                self.observe_publish(b, local, &[number * BATCH_MAX], false);
                 self.record_broker(index, "refused", number * BATCH_MAX);
                 return Ok(());
             }
@@ -290,8 +217,8 @@ impl World<'_> {
         };
         let count = if draw.chance(5, BATCH_SHARE) { BATCH_MAX } else { 1 };
         let numbers = (0..count).map(|at| number * BATCH_MAX + at).collect();
-        let local = LocalTopic { node: index, topic };
         let mut messages = Messages::new(b, local, numbers, deferral.deliver_at);
+        self.observe_publish(b, local, &messages.numbers, is_deferred);
         b.counters.published += count;
         if b.is_replicated() {
             self.publish_replicated(b, local, &mut messages, deferral.deliver_at)?;
@@ -331,6 +258,7 @@ impl World<'_> {
         let Some(&first) = numbers.first() else { return };
         b.ledger.stored(local, &numbers, deferral, b.is_written());
         b.ledger.stored_at(&numbers, self.broker_now(index));
+        b.observer.stored(&numbers, &b.ledger.channels(index, topic));
         self.record_broker(index, "publish", first);
         if !b.is_fsync() || mutant!(AcksBeforeSync) {
             self.acknowledge(b, &numbers);
@@ -347,6 +275,7 @@ impl World<'_> {
         for &number in numbers {
             b.counters.acknowledged += 1;
             b.ledger.acknowledged(number);
+            b.observer.acknowledged(number, self.now);
         }
     }
 
@@ -437,7 +366,7 @@ impl World<'_> {
                 WaitingRequest::Subscribe(consumer) => self.subscribe(b, consumer, index)?,
             }
         }
-        Ok(())
+        self.create_named_topics(b, index)
     }
 
     /// After a broker call: lets woken connections pull, and schedules the next deadline.

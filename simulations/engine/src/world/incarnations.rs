@@ -180,7 +180,8 @@ impl World<'_> {
         let rng = Domain::new(self.plan.seed, "disk");
         let node = &mut self.nodes[index];
         let draw = rng.draw(&[index as u64, u64::from(node.starts)]);
-        node.is_powered_off = fate == DiskFate::PowerLoss;
+        node.is_powered_off = matches!(fate, DiskFate::PowerLoss | DiskFate::Destroyed);
+        node.has_left |= fate == DiskFate::Destroyed;
         match fate {
             DiskFate::PowerLoss => node.disk.lose_power(self.now, draw),
             _ => node.disk.crash(self.now, draw),
@@ -189,6 +190,9 @@ impl World<'_> {
         self.end_process(index, End::Crashed);
         if fate == DiskFate::PowerLoss {
             self.broker_loses_power(index);
+        }
+        if fate == DiskFate::Destroyed {
+            self.apply_broker_disk_fate(index, fate);
         }
         self.nodes[index].moves = self.nodes[index].moves.wrapping_add(u8::from(moves));
     }
@@ -203,7 +207,7 @@ impl World<'_> {
                 let Some(other) = self.nodes.get(of) else { return };
                 (Some(other.disk.files().clone()), other.inventory.items.clone())
             }
-            DiskFate::Lose => (None, std::collections::BTreeSet::new()),
+            DiskFate::Lose | DiskFate::Destroyed => (None, std::collections::BTreeSet::new()),
             DiskFate::Old(age) => {
                 (None, self.nodes[index].inventory.at(now.saturating_sub(nanos(age))))
             }

@@ -17,7 +17,7 @@ function draw() {
   const [behind, labels] = drawFaults();
   const broken = D.broken && seen(D.broken.t, D.broken.t) ? `<g class="broken"><path d="M${num(x(D.broken.t))} ${L.faultTop}V${L.axisBottom - 8}"/><text x="${num(x(D.broken.t) - 6)}" y="${L.laneTop + L.laneHeight + 12}" text-anchor="end">${esc(D.broken.rule)} breaks here</text>` +
     (D.grouped || !L.lanes.length || D.broken.node === null ? '' : `<circle cx="${num(x(D.broken.t))}" cy="${laneY(rowOf[D.broken.node])}" r="${L.bar * 0.8}"/>`) + '</g>' : '';
-  svg.innerHTML = DEFS + `<g>${(D.faults.length ? `<text class="heading" x="${L.left}" y="12">Injected faults</text>` : '')}</g>` + drawAxes() + behind + `<g>${drawMessages()}</g>` + drawLanes() + labels + drawHeatFrame() + drawCurves() + broken + '<g id="needle"></g>';
+  svg.innerHTML = DEFS + `<g>${(D.faults.length ? `<text class="heading" x="${L.left}" y="12">Injected faults</text>` : '')}</g>` + drawAxes() + behind + `<g>${drawMessages()}</g>` + drawLanes() + labels + drawQueues() + drawHeatFrame() + drawCurves() + broken + '<g id="needle"></g>';
   paintHeat(canvas);
   drawNeedle();
   $('whole').disabled = view.a <= 0 && view.b >= D.end;
@@ -31,6 +31,10 @@ function drawNeedle() {
   if (inside) {
     const label = clock(cursor, view.b - view.a < 5000 ? 3 : 1), half = label.length * 3.4 + 7, at = clamp(px, L.left + half, L.left + L.inner - half);
     out = `<path class="needle" d="M${px} ${L.axisTop + 16}V${L.axisBottom - 8}"/><rect class="flag" x="${num(at - half)}" y="${L.axisTop - 3}" width="${num(half * 2)}" height="19" rx="9.5"/><text class="flag" x="${num(at)}" y="${L.axisTop + 10.5}" text-anchor="middle">${label}</text>`;
+    for (const lane of L.flows) {
+      const text = FLOWS[lane.key].now(stepAt(cursor));
+      out += `<text class="value" x="${num(clamp(px + 6, L.left, L.left + L.inner - text.length * 7 - 4))}" y="${lane.top + 14}">${text}</text>`;
+    }
     if (heat.cols) for (const curve of L.curves) {
       const text = CURVES[curve.key].now(c);
       if (text) out += `<text class="value" x="${num(clamp(px + 6, L.left, L.left + L.inner - text.length * 7 - 4))}" y="${curve.top + 14}">${text}</text>`;
@@ -121,12 +125,12 @@ function hover(event) {
       if (away < near) {
         near = away;
         const i = it.i, fate = msgs.fate[i];
-        text = `${msgs.kinds[msgs.kind[i]]}, ${msgs.from[i]} \u2192 ${msgs.to[i]}, ${msgs.size[i]} B: ${fate > 0 ? 'dropped (' + msgs.reasons[fate - 1] + ')' : fate < 0 ? 'in transit' : 'arrived after ' + num(msgs.took[i] / 1000) + ' ms'}`;
+        text = `${msgs.kinds[msgs.kind[i]]}, ${nameOf(msgs.from[i])} \u2192 ${nameOf(msgs.to[i])}, ${msgs.size[i]} B: ${fate > 0 ? 'dropped (' + msgs.reasons[fate - 1] + ')' : fate < 0 ? 'in transit' : 'arrived after ' + num(msgs.took[i] / 1000) + ' ms'}`;
       }
     }
     if (!text && py > L.heatTop && py < L.heatTop + L.heatHeight) {
       const node = D.order[clamp(Math.floor((py - L.heatTop) / L.rowPx), 0, D.n - 1)], c = columnAt(timeAt(px));
-      text = `node ${node} at ${clock(c * heat.dt)}: ${missing[node][c]} producers missing, ${phantom[node][c]} listed that are gone`;
+      text = `node ${nameOf(node)} at ${clock(c * heat.dt)}: ${missing[node][c]} producers missing, ${phantom[node][c]} listed that are gone`;
     }
   }
   hint.textContent = text;

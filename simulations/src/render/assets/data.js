@@ -56,7 +56,9 @@ const sightAt = (node, t) => { const it = segmentAt(sights[node], t); return it 
 const lifeAt = (node, t) => segmentAt(lives[node], t);
 const sightClass = k => k === DARK ? 'dark' : k === RIGHT ? 'right' : k === CHANGING ? 'changing' : k === 2 ? 'other' : 'view' + (k - 3);
 
-// Numbers as people say them.
+const nameOf = node => D.names[node] ?? '' + node;
+
+// Numbers as people say them. These texts are HTML.
 const RUNS_MAX = 6, RUNS_SHOWN = 3;
 const runText = nodes => runList(nodes, Infinity);
 const runList = (nodes, most = RUNS_MAX) => {
@@ -64,8 +66,8 @@ const runList = (nodes, most = RUNS_MAX) => {
   let shown = 0;
   for (let i = 0; i < sorted.length;) {
     let j = i;
-    while (j + 1 < sorted.length && sorted[j + 1] === sorted[j] + 1) j++;
-    parts.push(j > i ? sorted[i] + '\u2013' + sorted[j] : '' + sorted[i]);
+    while (!D.names.length && j + 1 < sorted.length && sorted[j + 1] === sorted[j] + 1) j++;
+    parts.push(j > i ? sorted[i] + '\u2013' + sorted[j] : esc(nameOf(sorted[i])));
     if (parts.length <= RUNS_SHOWN) shown = j + 1;
     i = j + 1;
   }

@@ -14,10 +14,10 @@ const faultRows = D.faults.reduce((rows, fault) => Math.max(rows, fault.row + 1)
 
 function layout(width) {
   const narrow = width < 600, n = D.n;
-  const lanes = D.grouped ? (n > 400 && D.groups.length < 2 ? [] : D.groups) : D.order.map(node => ({ label: '' + node, nodes: [node] }));
+  const lanes = D.grouped ? (n > 400 && D.groups.length < 2 ? [] : D.groups) : D.order.map(node => ({ label: D.names[node] ?? (narrow || n > 24 ? '' : 'node ') + node, nodes: [node] }));
   const pitch = D.grouped ? 66 : n <= 6 ? (narrow ? 42 : 50) : n <= 12 ? 36 : n <= 24 ? 24 : 14;
-  const longest = Math.max(...lanes.map(lane => lane.label.length), 1);
-  const left = D.grouped ? clamp(longest * 6.6 + 16, narrow ? 62 : 78, narrow ? 62 : 130) : narrow ? 44 : 62;
+  const longest = Math.max(...lanes.map(lane => lane.label.length), ...D.places.map(place => place.length), 1);
+  const left = D.grouped ? clamp(longest * 6.6 + 16, narrow ? 62 : 78, narrow ? 62 : 130) : clamp(longest * 7 + 14, narrow ? 44 : 62, narrow ? 84 : 170);
   const right = narrow ? 6 : 14;
   const rowHeight = faultRows > 8 ? 7 : faultRows > 4 ? 16 : 21;
   const shownRows = Math.min(faultRows, 40);
@@ -28,6 +28,9 @@ function layout(width) {
   L.laneTop = y; L.laneHeight = lanes.length * pitch; y += L.laneHeight;
   L.bar = D.grouped ? pitch - 18 : Math.min(16, Math.max(6, pitch * 0.38));
   if (lanes.length) y += 40; else y += 20;
+  L.flows = (D.queues ? ['publishes', 'backlog'] : []).map(key => { const top = y; y += 64 + 38; return { key, top, height: 64 }; });
+  L.takeoverTop = y;
+  if (D.queues) y += 56;
   L.heatTop = y;
     L.rowPx = n <= 12 ? 16 : n <= 24 ? 11 : n <= 60 ? 6 : n <= 110 ? 2.4 : 264 / n;
   L.heatHeight = Math.round(n * L.rowPx); y += L.heatHeight + 40;
@@ -42,6 +45,11 @@ const laneLabel = lane => {
   if (lane.label.length <= most) return lane.label;
   const cut = lane.label.lastIndexOf(',', most - 2);
   return (cut > 2 ? lane.label.slice(0, cut) : lane.label.slice(0, most - 2)) + ', \u2026';
+};
+// The end of a name, as far as it fits left of the lanes. Hosts and ports mostly differ there.
+const fitted = name => {
+  const most = Math.floor((L.left - 14) / 7);
+  return name.length > most ? `\u2026${esc(name.slice(1 - most))}<title>${esc(name)}</title>` : esc(name);
 };
 const laneY = row => L.laneTop + row * L.pitch + L.pitch / 2;
 
@@ -209,7 +217,9 @@ function drawLanes() {
       return;
     }
     const node = lane.nodes[0];
-    if (L.pitch > 12) out += `<text class="lane" x="${L.left - 10}" y="${y + 4}" text-anchor="end">${L.narrow || L.pitch < 20 ? '' : 'node '}${node}</text>`;
+    const place = L.pitch >= 36 && D.places[node];
+    out += `<text class="lane" x="${L.left - 10}" y="${place ? y - 1 : y + 4}" text-anchor="end">${fitted(lane.label)}</text>`;
+    if (place) out += `<text class="sub" x="${L.left - 10}" y="${y + 12}" text-anchor="end">${fitted(place)}</text>`;
     out += drawBar(node, y);
   });
   return out;
@@ -230,12 +240,12 @@ function drawBar(node, y) {
   lives[node].forEach((it, index) => {
     if (!seen(it.a, it.b)) return;
     const [from, width] = span(it.a, it.b), px = num(x(it.a)), inside = it.a >= view.a && it.a <= view.b;
-    if (it.k === 3) out += `<rect class="still" x="${num(from)}" y="${top}" width="${num(width)}" height="${L.bar}" fill="url(#still)"><title>Node ${node} stands still</title></rect>`;
+    if (it.k === 3) out += `<rect class="still" x="${num(from)}" y="${top}" width="${num(width)}" height="${L.bar}" fill="url(#still)"><title>Node ${esc(nameOf(node))} stands still</title></rect>`;
     if (!inside) return;
     const r = L.bar / 2;
-    if (it.k === 1) out += `<g class="born"><title>Node ${node} starts, epoch ${it.epoch}</title><circle cx="${px}" cy="${y}" r="${Math.min(r * 0.62, 5)}"/></g>`;
-    if (it.k === 0 && index) out += `<g class="died"><title>Node ${node} is killed</title><path d="M${px - r * 0.7} ${y - r * 0.7}l${r * 1.4} ${r * 1.4}m0 ${-r * 1.4}l${-r * 1.4} ${r * 1.4}"/></g>`;
-    if (it.k === 2) out += `<g class="left"><title>Node ${node} leaves</title><path d="M${px} ${top - 2}v${L.bar + 4}"/></g>`;
+    if (it.k === 1) out += `<g class="born"><title>Node ${esc(nameOf(node))} starts, epoch ${it.epoch}</title><circle cx="${px}" cy="${y}" r="${Math.min(r * 0.62, 5)}"/></g>`;
+    if (it.k === 0 && index) out += `<g class="died"><title>Node ${esc(nameOf(node))} is killed</title><path d="M${px - r * 0.7} ${y - r * 0.7}l${r * 1.4} ${r * 1.4}m0 ${-r * 1.4}l${-r * 1.4} ${r * 1.4}"/></g>`;
+    if (it.k === 2) out += `<g class="left"><title>Node ${esc(nameOf(node))} leaves</title><path d="M${px} ${top - 2}v${L.bar + 4}"/></g>`;
   });
   return out;
 }

@@ -49,7 +49,7 @@ function paintHeat(canvas) {
 function drawHeatFrame() {
   let out = `<rect class="frame" x="${L.left}" y="${L.heatTop}" width="${L.inner}" height="${L.heatHeight}"/>`;
   const wide = L.rowPx >= 11;
-  if (wide) D.order.forEach((node, row) => { out += `<text class="sub" x="${L.left - (L.narrow ? 6 : 10)}" y="${num(L.heatTop + (row + 0.5) * L.rowPx + 3.5)}" text-anchor="end">${node}</text>`; });
+  if (wide) D.order.forEach((node, row) => { out += `<text class="sub" x="${L.left - (L.narrow ? 6 : 10)}" y="${num(L.heatTop + (row + 0.5) * L.rowPx + 3.5)}" text-anchor="end">${fitted(nameOf(node))}</text>`; });
   else {
     let row = 0;
     for (const group of D.groups) {

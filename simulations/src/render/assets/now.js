@@ -26,7 +26,7 @@ function ring(t, state) {
   }
   for (let node = 0; node < n; node++) {
     const [px, py] = spot(node), life = lifeAt(node, t), k = life && life.k === 3 ? 'paused' : sightClass(sightAt(node, t));
-    dots += `<g class="dot ${k}"><circle cx="${num(px)}" cy="${num(py)}" r="${dot}"/>` + (dot > 8 ? `<text x="${num(px)}" y="${num(py + 4)}" text-anchor="middle">${node}</text>` : '') + '</g>';
+    dots += `<g class="dot ${k}"><circle cx="${num(px)}" cy="${num(py)}" r="${dot}"/>` + (dot > 8 ? `<text x="${num(px)}" y="${num(py + 4)}" text-anchor="middle">${esc(nameOf(node).slice(-3))}</text>` : '') + '</g>';
   }
   return `<svg viewBox="0 0 ${size} ${size}" class="ring" role="img" aria-label="Who lists whom">${lines}${dots}</svg><p class="small">Solid: both nodes list each other. Dotted: listed, but unreachable. Dashed: only one lists the other.</p>`;
 }
@@ -87,7 +87,7 @@ function sentences(t, state) {
 function tally(t) {
   const counts = new Map();
   for (let node = 0; node < D.n; node++) { const k = sightAt(node, t); counts.set(k, (counts.get(k) || 0) + 1); }
-  const words = k => k === DARK ? 'are not running' : k === RIGHT ? 'list exactly the running nodes' : k === CHANGING ? 'have changing member lists' : k === 2 ? 'list other sets of members' : `list ${D.views[k - 3].text}`;
+  const words = k => k === DARK ? 'are not running' : k === RIGHT ? 'list exactly the running nodes' : k === CHANGING ? 'have changing member lists' : k === 2 ? 'list other sets of members' : `list ${esc(D.views[k - 3].text)}`;
   return [...counts].sort((a, b) => b[1] - a[1]).map(([k, count]) => `<li><i class="swatch ${sightClass(k)}"></i><p><b>${count.toLocaleString('en')} nodes</b> ${words(k)}.</p></li>`).join('');
 }
 

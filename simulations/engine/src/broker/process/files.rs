@@ -24,7 +24,7 @@ impl Process {
         let mut process = Self::empty(options, ids);
         for topic in store.topics() {
             let Some(dir) = store.dir(topic) else { continue };
-            let options = process.file_options();
+            let options = process.file_options(Some(topic));
             let settings = Arc::clone(&process.settings);
             let name = names::topic(topic);
             let loaded = StoredTopic::load(name, dir.files(), options, settings, now, &NoLog);

@@ -71,12 +71,12 @@ impl Host for Machine<'_> {
         &self.ids
     }
 
-    fn file_options(&self, _: &TopicName) -> FileOptions {
-        self.process.borrow().file_options()
+    fn file_options(&self, topic: &TopicName) -> FileOptions {
+        self.process.borrow().file_options(names::topic_number(topic))
     }
 
     fn replica_options(&self) -> LogOptions {
-        self.process.borrow().file_options().compacted
+        self.process.borrow().file_options(None).compacted
     }
 
     fn is_fsync(&self) -> bool {

@@ -11,7 +11,7 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Chapter, Config, ReplicaTarget, Replicator};
 use grapevine_storage::Ranges;
 
-use super::{Process, SimulatedTopic};
+use super::{Process, SimulatedTopic, TopicOptions};
 use crate::broker::names;
 
 /// `--replicas` and the flags beside it.
@@ -27,6 +27,7 @@ pub(crate) struct Replication {
     replicator: RefCell<Replicator>,
     replicas: ExecutorState<SimulatedTopic>,
     wanted: ReplicaTarget,
+    named_topics: Vec<TopicOptions>,
 }
 
 impl Replication {
@@ -44,8 +45,9 @@ impl Replication {
             .replicator()
             .factor_setting(topic)
             .filter(|factor_setting| factor_setting.factor > 0);
-        let replicas =
-            factor_setting.map_or(self.wanted.factor, |factor_setting| factor_setting.factor);
+        let named = names::topic_number(topic).and_then(|it| self.named_topics.get(it as usize));
+        let usual = named.map_or(self.wanted.factor, |named| named.factor);
+        let replicas = factor_setting.map_or(usual, |factor_setting| factor_setting.factor);
         ReplicaTarget { factor: replicas, min: self.wanted.min.min(replicas) }
     }
 }
@@ -55,7 +57,9 @@ impl Process {
     pub(crate) fn start_replication(&mut self, me: NodeId, epoch: u64) {
         self.replication = self.options.replication.map(|ReplicationOptions { wanted, config }| {
             let replicator = RefCell::new(Replicator::new(me, epoch, config));
-            Rc::new(Replication { replicator, replicas: ExecutorState::new(me, config), wanted })
+            let replicas = ExecutorState::new(me, config);
+            let named_topics = self.options.named_topics.clone();
+            Rc::new(Replication { replicator, replicas, wanted, named_topics })
         });
     }
 

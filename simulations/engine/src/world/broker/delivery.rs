@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::{Conn, Link, Reply};
 use crate::broker::ledger::Answered;
+use crate::broker::observer::Received;
 use crate::broker::process::{Answer, Delivered, WaitingRequest};
 use crate::broker::{ANSWER, Brokers, POLL, PULL, Subscription, names};
 use crate::world::{STANDSTILL, World};
@@ -139,6 +140,13 @@ impl World<'_> {
         let Some(state) = b.clients.conns.get_mut(&(index, conn)) else { return Ok(()) };
         state.is_pull_scheduled = false;
         let Conn { topic, channel, .. } = *state;
+        let consumers_begin = b.named.as_ref().map_or(0, |named| named.consumers_begin(topic));
+        if self.now < consumers_begin {
+            state.is_pull_scheduled = true;
+            let pause = Duration::from_nanos(consumers_begin - self.now);
+            self.broker_later(pause, index, BrokerEvent::Pull { conn: conn as u32 });
+            return Ok(());
+        }
         let now = self.broker_now(index);
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
         let pulled = process.pull(topic, channel, conn, now);
@@ -154,47 +162,55 @@ impl World<'_> {
             b.counters.delivered += 1;
             self.record_broker(index, "deliver", message.number);
             let subscription = Subscription { node: index, topic, channel, conn };
-            if b.is_replicated() {
-                self.check_replicated_delivery(b, subscription, message)?;
-            } else {
-                if b.rules.in_order.is_some() {
-                    b.ledger.is_next_of_key(
-                        subscription.local_topic(),
-                        channel,
-                        message.number,
-                        now,
-                    )?;
-                }
-                b.ledger.may_come(
-                    subscription.local_topic(),
-                    channel,
-                    message,
-                    &b.rules_at(index),
-                    now,
-                )?;
-                b.ledger.delivered(subscription, message, now, b.plan.msg_timeout)?;
+            if b.named.is_none() {
+                self.check_delivery(b, subscription, message)?;
             }
-            self.work_on(b, index, conn, channel, message);
+            let will_finish = self.work_on(b, subscription, message);
+            let is_ordered = b
+                .named
+                .as_ref()
+                .map_or(b.rules.in_order.is_some(), |named| named.is_ordered(topic, channel));
+            let received = Received {
+                number: message.number,
+                channel,
+                is_ordered,
+                will_finish,
+                consumers_since: consumers_begin,
+            };
+            b.observer.delivered(received, self.now);
         }
         self.check_dropped(b, index, topic)?;
         self.settle_broker(b, index);
         Ok(())
     }
 
-    /// Schedules a consumer's answers to a message, if any.
-    fn work_on(
-        &mut self,
-        b: &mut Brokers,
-        index: usize,
-        conn: u64,
-        channel: u32,
-        message: Delivered,
-    ) {
+    /// Checks that a consumer may get a message of the random load.
+    fn check_delivery(&mut self, b: &mut Brokers, to: Subscription, message: Delivered) -> Result {
+        if b.is_replicated() {
+            return self.check_replicated_delivery(b, to, message);
+        }
+        let now = self.broker_now(to.node);
+        if b.rules.in_order.is_some() {
+            b.ledger.is_next_of_key(to.local_topic(), to.channel, message.number, now)?;
+        }
+        b.ledger.may_come(to.local_topic(), to.channel, message, &b.rules_at(to.node), now)?;
+        b.ledger.delivered(to, message, now, b.plan.msg_timeout)
+    }
+
+    /// Schedules a consumer's answers to a message, if any. Returns whether it finishes the message
+    /// in time.
+    fn work_on(&mut self, b: &Brokers, to: Subscription, message: Delivered) -> bool {
+        let Subscription { node: index, channel, conn, .. } = to;
         let ids =
             [ANSWER, message.number, u64::from(channel), index as u64, u64::from(message.attempts)];
         let draw = b.rng.draw(&ids);
         let timeout = b.plan.msg_timeout;
-        let work = Duration::from_secs_f64(draw.exponential(0, WORK_SECONDS)).min(timeout / 2);
+        let work = match &b.named {
+            Some(named) => named.work_time(message.number, self.now),
+            None => Duration::from_secs_f64(draw.exponential(0, WORK_SECONDS)),
+        };
+        let work = work.min(timeout / 2);
+        let mut will_finish = false;
         let mut answers = Vec::new();
         if draw.chance(1, b.plan.timeout) {
             if draw.chance(2, LATE_SHARE) {
@@ -204,10 +220,12 @@ impl World<'_> {
             let delay = (draw.unit(5) * REQUEUE_MS_MAX) as u64;
             let delay = if draw.chance(4, AT_ONCE_SHARE) { 0 } else { delay };
             answers.push((work, Answer::Requeue(Duration::from_millis(delay))));
-        } else if draw.chance(6, TOUCH_SHARE) {
+        } else if b.named.is_none() && draw.chance(6, TOUCH_SHARE) {
+            will_finish = true;
             answers.push((timeout.mul_f64(0.6), Answer::Touch));
             answers.push((timeout.mul_f64(1.2), Answer::Finish));
         } else {
+            will_finish = true;
             answers.push((work, Answer::Finish));
         }
         let incarnation = self.nodes[index].incarnation;
@@ -217,6 +235,7 @@ impl World<'_> {
             let reply = Reply { node: index, incarnation, conn, id, number, answer };
             self.broker_after(after, BrokerEvent::Answer { reply });
         }
+        will_finish
     }
 
     /// Handles an answer at its node. Then the connection may take more messages.
@@ -244,6 +263,7 @@ impl World<'_> {
             Answer::Finish => {
                 b.counters.finished += 1;
                 b.replica_ledger.finished(number, channel);
+                b.observer.finished(number, channel, self.now);
                 "finish"
             }
             Answer::Requeue(_) => {

@@ -53,6 +53,14 @@ impl World<'_> {
         self.step_at(b, number, self.now);
     }
 
+    /// The same for all batches at a node.
+    pub(super) fn step_all_at(&mut self, b: &mut Brokers, node: usize) {
+        let waiting = b.forwarding.batches.iter().filter(|(_, it)| it.entry == node);
+        for batch in Vec::from_iter(waiting.map(|(number, _)| *number)) {
+            self.step_soon(b, batch);
+        }
+    }
+
     fn step_at(&mut self, b: &mut Brokers, number: u32, at: u64) {
         let Some(batch) = b.forwarding.batches.get_mut(&number) else { return };
         if batch.step_at.is_none_or(|planned| at < planned) {
@@ -113,7 +121,7 @@ impl World<'_> {
     }
 
     /// Returns whether a node has a topic now.
-    fn has_or_creates_topic(&mut self, b: &mut Brokers, at: LocalTopic) -> Result<bool> {
+    pub(super) fn has_or_creates_topic(&mut self, b: &mut Brokers, at: LocalTopic) -> Result<bool> {
         match &b.hosts[at.node].process {
             Some(process) if process.is_exiting => Ok(false),
             Some(process) if process.has_topic(at.topic) => Ok(true),
@@ -241,7 +249,7 @@ impl World<'_> {
             });
             let answer = match stored.unwrap_or(Err(PublishError::Exiting)) {
                 Ok(published) => {
-                    if place == 0 {
+                    if place == 0 && b.named.is_none() {
                         b.home_ledger.batch_accepted(index, batch)?;
                     }
                     self.note_stored(b, at, batch, &part, &published)?;
@@ -272,7 +280,9 @@ impl World<'_> {
         messages: &Messages,
         published: &Published,
     ) -> Result {
-        let Some(chapter) = &published.chapter else { return Ok(()) };
+        let Some(chapter) = published.chapter.as_ref().filter(|_| b.named.is_none()) else {
+            return Ok(());
+        };
         let reach = self.reach_at_work(b, at)?;
         let channels = b.hosts[at.node].process.iter().flat_map(|it| it.channels(at.topic));
         let channels = Vec::from_iter(channels);
@@ -292,6 +302,7 @@ impl World<'_> {
                 numbers.push(number);
             }
         }
+        b.observer.stored(&numbers, &channels);
         b.replica_ledger.stored(&numbers, at, chapter, first, &channels, None);
         Ok(())
     }

@@ -50,13 +50,16 @@ impl Brokers {
 impl World<'_> {
     /// Tells the ledger what a node says about its homes now.
     pub(super) fn observe_homes(&mut self, b: &mut Brokers, index: usize) -> Result {
-        if b.plan.homes.is_none() {
+        if !b.plan.may_have_homes() {
             return Ok(());
         }
         let reports = self.on_machine(b, index, |machine| machine.replicator().home_reports());
         for report in reports.into_iter().flatten() {
-            if let Some(topic) = names::topic_number(&report.topic) {
-                self.observe_home(b, LocalTopic { node: index, topic }, &report)?;
+            let Some(topic) = names::topic_number(&report.topic) else { continue };
+            let at = LocalTopic { node: index, topic };
+            match b.named {
+                Some(_) => self.follow_home(b, at, &report),
+                None => self.observe_home(b, at, &report)?,
             }
         }
         let process = b.hosts[index].process.as_mut();
@@ -89,10 +92,7 @@ impl World<'_> {
         let before = b.home_ledger.views.observe(at, observed, self.now);
         if *role != before {
             self.record(Some(at.node), What::Home { topic: at.topic, role: role_name(*role) });
-            let waiting = b.forwarding.batches.iter().filter(|(_, it)| it.entry == at.node);
-            for batch in Vec::from_iter(waiting.map(|(number, _)| *number)) {
-                self.step_soon(b, batch);
-            }
+            self.step_all_at(b, at.node);
         }
         if *role != HomeRole::Serves {
             return Ok(());
@@ -226,7 +226,7 @@ impl World<'_> {
             other == index || is_there && !host.is_stopping && host.leaving == Leaving::No
         };
         let is_calm = b.is_planned && b.plan.operations == 0.0 && (0..self.nodes.len()).all(stays);
-        if is_calm && !b.may_be_out_of_reach {
+        if is_calm && !b.may_be_out_of_reach && b.named.is_none() {
             return Err(SETTLES.broken(index, "has-not-left-its-homes".to_owned()));
         }
         b.may_be_out_of_reach = true;

@@ -11,11 +11,12 @@ use grapevine_protocol::Moment;
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::Conn;
 use crate::broker::ledger::{Left, Survival};
+use crate::broker::observer::Place;
 use crate::broker::process::{Answer, NoLog, Process};
 use crate::broker::replication::{places_in, readable};
 use crate::broker::{Brokers, FREE_SPACE, LocalTopic, POWER, Subscription, names};
 use crate::oracle::violation;
-use crate::plan::{DiskFate, DiskTrouble};
+use crate::plan::{DiskFate, DiskTrouble, Durability};
 use crate::rng::Domain;
 use crate::world::{World, nanos};
 
@@ -64,7 +65,7 @@ impl World<'_> {
         });
         self.broker_later(ROUND, index, BrokerEvent::Round);
         self.broker_later(INIT_GRACE, index, BrokerEvent::Grace);
-        if self.brokers.as_ref().is_some_and(|b| !b.is_fsync()) {
+        if self.brokers.as_ref().is_some_and(|b| b.durability_at(index) != Durability::Fsync) {
             self.broker_later(SYNC_TIMEOUT, index, BrokerEvent::Sync);
         }
         self.with_brokers(|world, b| {
@@ -193,7 +194,14 @@ impl World<'_> {
     pub(in crate::world) fn end_broker(&mut self, index: usize) {
         let Some(mut brokers) = self.brokers.take() else { return };
         let b = &mut *brokers;
+        for topic in (0..b.topics).filter(|_| b.plan.deployment.is_some()) {
+            let counts = b.hosts[index].process.iter_mut().flat_map(|it| it.count_dropped(topic));
+            for (channel, count) in counts {
+                b.observer.dropped(topic, channel, count);
+            }
+        }
         if let Some(process) = b.hosts[index].process.take() {
+            b.observer.process_ended(self.now);
             for consumer in process.waiting_consumers() {
                 b.clients.consumers[consumer as usize].links.remove(&index);
             }
@@ -217,10 +225,14 @@ impl World<'_> {
         let starts = u64::from(self.nodes[index].starts);
         let torn = self.nodes[index].disk.torn();
         let Some(b) = self.brokers.as_deref_mut() else { return };
-        let is_fsync = b.is_fsync();
+        let is_fsync = b.durability_at(index) == Durability::Fsync;
         let host = &mut b.hosts[index];
         let before = readable(&host.store);
-        host.store.lose_power(b.rng.draw(&[POWER, index as u64, starts]), torn);
+        match b.named {
+            // An operator asks what can be lost, so no luck may hide that.
+            Some(_) if torn.is_none() => host.store.lose_unsynced(),
+            _ => host.store.lose_power(b.rng.draw(&[POWER, index as u64, starts]), torn),
+        }
         let after = readable(&host.store);
         let has_lied = host.has_lied;
         if !is_fsync || has_lied || after != before {
@@ -242,7 +254,7 @@ impl World<'_> {
         let before = readable(&b.hosts[index].store);
         match fate {
             DiskFate::Keep | DiskFate::PowerLoss => return,
-            DiskFate::Lose => {
+            DiskFate::Lose | DiskFate::Destroyed => {
                 b.hosts[index].store.lose();
                 b.dead_ids.push(id);
             }
@@ -277,7 +289,8 @@ impl World<'_> {
         let healed = self.plan.heal_at.filter(|_| self.plan.core.is_none());
         self.with_brokers(|world, b| {
             if b.is_replicated() {
-                return world.finish_replication(b);
+                world.finish_replication(b)?;
+                return world.sum_up(b);
             }
             let is_over =
                 healed.is_some_and(|heal| nanos(heal + b.plan.settle_time()) <= world.now);
@@ -305,10 +318,11 @@ impl World<'_> {
                         let is_long = left.is_long() || b.rules.in_order.is_some();
                         let is_due = is_due && !(is_busy && is_long);
                         b.ledger.all_delivered(index, topic, channel, &left, is_due)?;
+                        b.observer.found(left.0.into_keys(), Place::Channel(channel));
                     }
                 }
             }
-            Ok(())
+            world.sum_up(b)
         })
     }
 }

@@ -9,7 +9,8 @@ use grapevine_replication::Leaving;
 
 use super::{BrokerEvent, Result};
 use crate::broker::forwarding::SentBatch;
-use crate::broker::homes::Outcome;
+use crate::broker::homes::{Outcome, Sent};
+use crate::broker::observer::NewMessage;
 use crate::broker::order::REPEAT_SHARE;
 use crate::broker::{Brokers, PUBLISH};
 use crate::rng::Draw;
@@ -39,14 +40,7 @@ impl World<'_> {
         let topic = draw.pick(1, b.topics as usize) as u32;
         let only_repeats = b.rules.once.is_some() && draw.chance(3, REPEAT_SHARE);
         let key = (!only_repeats).then(|| KEYS.start + draw.pick(4, KEYS.len()) as u32);
-        let count = self.nodes.len();
-        let first = draw.pick(2, count);
-        let entry = (0..count).map(|step| (first + step) % count).find(|&node| {
-            let host = &b.hosts[node];
-            let stays = host.leaving == Leaving::No && !host.is_stopping;
-            let is_ready = host.process.as_ref().is_some_and(|it| it.may_create());
-            self.nodes[node].is_up() && stays && is_ready
-        });
+        let entry = self.node_for_publisher(b, draw.pick(2, self.nodes.len()));
         let Some(entry) = entry.filter(|_| !b.forwarding.is_waiting(topic, key)) else {
             return Ok(());
         };
@@ -70,6 +64,7 @@ impl World<'_> {
                 batches.push(number);
             }
             let sent = b.forwarding.number(id, b.home_ledger.key_of(id));
+            self.observe_attempt(b, topic, sent);
             if let Some(mut last) = b.forwarding.batches.last_entry() {
                 last.get_mut().messages.push(sent);
             }
@@ -79,6 +74,29 @@ impl World<'_> {
             self.step_soon(b, batch);
         }
         Ok(())
+    }
+
+    /// The first node from `first` on that takes publishes, as a load balancer finds it.
+    pub(super) fn node_for_publisher(&self, b: &Brokers, first: usize) -> Option<usize> {
+        let count = self.nodes.len();
+        (0..count).map(|step| (first + step) % count).find(|&node| {
+            let host = &b.hosts[node];
+            let stays = host.leaving == Leaving::No && !host.is_stopping;
+            let is_ready = host.process.as_ref().is_some_and(|it| it.may_create());
+            self.nodes[node].is_up() && stays && is_ready
+        })
+    }
+
+    fn observe_attempt(&self, b: &mut Brokers, topic: u32, sent: Sent) {
+        let number = sent.number;
+        let first = b.forwarding.first_number(sent);
+        if first == number {
+            let key = Some(u64::from(b.home_ledger.key_of(sent.id)));
+            b.observer.add(NewMessage { number, topic, key, weight: 1.0 }, self.now);
+            b.observer.sent(number, self.now);
+        } else {
+            b.observer.add_again(number, first);
+        }
     }
 
     fn messages_to_send(
@@ -110,6 +128,16 @@ impl World<'_> {
         outcome: Outcome,
     ) -> Result {
         let Some(batch) = b.forwarding.batches.remove(&number) else { return Ok(()) };
+        if let Some(publisher) = batch.key.filter(|_| b.named.is_some()) {
+            self.answer_publisher(b, publisher, outcome);
+            return Ok(());
+        }
+        for sent in &batch.messages {
+            match outcome {
+                Outcome::Ok => b.observer.acknowledged(sent.number, self.now),
+                Outcome::Refused | Outcome::Unclear => b.observer.refused(sent.number, self.now),
+            }
+        }
         b.home_ledger.answered(batch.entry, number, &batch.messages, outcome)?;
         let count = batch.messages.len() as u64;
         let op = match outcome {
@@ -140,8 +168,17 @@ impl World<'_> {
     }
 
     /// Ends the publishers' connections to a process that has ended. They get no answers.
-    pub(super) fn end_publishers(&self, b: &mut Brokers, index: usize) {
+    pub(super) fn end_publishers(&mut self, b: &mut Brokers, index: usize) {
         let ended = b.forwarding.batches.extract_if(.., |_, batch| batch.entry == index);
-        b.counters.refused += ended.map(|(_, batch)| batch.messages.len() as u64).sum::<u64>();
+        for (_, batch) in Vec::from_iter(ended) {
+            if let Some(publisher) = batch.key.filter(|_| b.named.is_some()) {
+                self.answer_publisher(b, publisher, Outcome::Unclear);
+                continue;
+            }
+            b.counters.refused += batch.messages.len() as u64;
+            for sent in &batch.messages {
+                b.observer.refused(sent.number, self.now);
+            }
+        }
     }
 }

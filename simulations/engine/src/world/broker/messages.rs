@@ -35,7 +35,7 @@ impl Messages {
             topic_core.and_then(|it| it.lock().key_extractor()).filter(|_| b.has_json_bodies());
         for (at, number) in numbers.iter().enumerate() {
             if let Some(marker) = &marker {
-                let body = json_body(*number, ids[at], b.plan.body_bytes);
+                let body = json_body(*number, key_of(*number), ids[at], b.plan.body_bytes);
                 batch.push_with_keys(&body, deliver_at, marker.extract(&body, Named::default()));
                 continue;
             }
@@ -57,7 +57,8 @@ impl Messages {
         let topic = b.hosts[at.node].process.as_ref().and_then(|process| process.topic(at.topic));
         let extractor = topic.and_then(|it| it.lock().key_extractor());
         for sent in messages {
-            let body = json_body(sent.number, sent.id as u64, b.plan.body_bytes);
+            let key = b.named.as_ref().map_or(key_of(sent.number), |it| it.key_of(sent.number));
+            let body = json_body(sent.number, key, sent.id as u64, b.plan.body_bytes);
             let keys = extractor.as_ref().map(|it| it.extract(&body, Named::default()));
             batch.push_with_keys(&body, 0, keys.unwrap_or_default());
         }

@@ -12,12 +12,20 @@ impl World<'_> {
     pub(super) fn check_dropped(&self, b: &mut Brokers, index: usize, topic: u32) -> Result {
         let now = self.broker_now(index);
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+        if b.named.is_some() {
+            for (channel, count) in process.count_dropped(topic) {
+                b.counters.dropped += count;
+                b.observer.dropped(topic, channel, count);
+            }
+            return Ok(());
+        }
         let all = process.dropped(topic, now).map_err(|error| unreadable(index, topic, &error))?;
         let primary_chapters = (process.replication.is_some() && !all.is_empty())
             .then(|| process.primary_chapters(topic));
         let local = LocalTopic { node: index, topic };
         for dropped in all {
             b.counters.dropped += dropped.count;
+            b.observer.dropped(topic, dropped.channel, dropped.count);
             match (&primary_chapters, dropped.channel) {
                 (Some(primary_chapters), Some(channel)) => {
                     b.replica_ledger.dropped(channel, &dropped.left, primary_chapters)
@@ -33,7 +41,9 @@ impl World<'_> {
 
     /// Checks the queues of a topic once a second, and stores its dead letters.
     pub(super) fn check_policies(&self, b: &mut Brokers, index: usize, topic: u32) -> Result {
-        if b.rules == Rules::default() {
+        let has_dead_letters = b.rules.max_attempts.is_some()
+            || b.named.as_ref().is_some_and(|named| named.policies().has_dead_letters());
+        if b.rules == Rules::default() && !has_dead_letters {
             return Ok(());
         }
         let local = LocalTopic { node: index, topic };
@@ -47,7 +57,7 @@ impl World<'_> {
             let found = found.map_err(|error| unreadable(index, topic, &error))?;
             b.ledger.are_retained(local, &found, &rules, now)?;
         }
-        if b.rules.max_attempts.is_some() {
+        if has_dead_letters {
             let (finished, next) = process
                 .finish_dead_letters(topic)
                 .map_err(|error| unreadable(index, topic, &error))?;
@@ -57,9 +67,12 @@ impl World<'_> {
                 let channel = names::channel_number(&letter.channel);
                 if let Some((number, channel)) = number(&letter.message.body).zip(channel) {
                     b.replica_ledger.finished(number, channel);
+                    b.observer.finished(number, channel, self.now);
                 }
             }
-            b.ledger.are_dead(local, &next, &b.rules, now)?;
+            if b.named.is_none() {
+                b.ledger.are_dead(local, &next, &b.rules, now)?;
+            }
         }
         Ok(())
     }

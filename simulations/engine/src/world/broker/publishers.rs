@@ -65,6 +65,7 @@ impl World<'_> {
             if b.reused_ids.contains(&chapter.writer) {
                 channels.retain(|&channel| !b.replica_ledger.is_deleted_in(&chapter, channel));
             }
+            b.observer.stored(&stored, &channels);
             b.replica_ledger.stored(&stored, local, &chapter, first, &channels, due);
             self.record_broker(index, "publish", numbers[0]);
         }
@@ -75,6 +76,7 @@ impl World<'_> {
         let originals = process.topic(topic).filter(|_| !repeats.is_empty());
         let publish = Publish {
             topic,
+            numbers: numbers.clone(),
             stored,
             replicas: waiters.map(|waiters| (waiters, at.end.seq)),
             repeats,
@@ -115,18 +117,27 @@ impl World<'_> {
                 self.fail_publish(b, index, &publish)?;
                 continue;
             }
-            // An operator may lower the replication factor to 2 later.
-            let replicas =
-                if b.plan.operations > 0.0 { b.plan.replicas.min(2) } else { b.plan.replicas };
+            if replica_count < usize::from(wanted.factor) {
+                b.observer.under_replicated(&publish.stored);
+            }
+            let replicas = match b.named {
+                Some(_) => usize::from(wanted.factor),
+                // An operator may lower the replication factor to 2 later.
+                None if b.plan.operations > 0.0 => b.plan.replicas.min(2),
+                None => b.plan.replicas,
+            };
             b.replica_ledger.acknowledged(&publish.stored, replica_count, replicas);
             if let Some(attempt) = publish.attempt {
-                for id in publish.repeats {
+                for id in publish.repeats.into_iter().filter(|_| b.plan.homes.is_some()) {
                     b.home_ledger.repeat_is_safe(index, id as usize)?;
                 }
                 self.answer_attempt(b, index, attempt, HomeAnswer::Settled(Outcome::Ok))?;
                 continue;
             }
             b.counters.acknowledged += (publish.stored.len() + publish.repeats.len()) as u64;
+            for &number in &publish.numbers {
+                b.observer.acknowledged(number, self.now);
+            }
             let local = LocalTopic { node: index, topic: publish.topic };
             for id in publish.repeats {
                 b.replica_ledger.repeat_acknowledged(local, id, min.min(replicas))?;
@@ -139,6 +150,9 @@ impl World<'_> {
     fn fail_publish(&mut self, b: &mut Brokers, index: usize, publish: &Publish) -> Result {
         let Some(attempt) = publish.attempt else {
             b.counters.refused += (publish.stored.len() + publish.repeats.len()) as u64;
+            for &number in &publish.numbers {
+                b.observer.refused(number, self.now);
+            }
             return Ok(());
         };
         self.answer_attempt(b, index, attempt, HomeAnswer::Settled(Outcome::Unclear))
@@ -175,6 +189,7 @@ impl Publish {
     pub(super) fn of_attempt(topic: u32, attempt: u32, now: u64) -> Self {
         Self {
             topic,
+            numbers: Vec::new(),
             stored: Vec::new(),
             replicas: None,
             repeats: Vec::new(),
@@ -200,6 +215,7 @@ impl Publish {
                 false => self.stored.push(number),
             }
         }
+        self.numbers.extend(numbers);
         b.counters.repeats += batch.repeats().len() as u64;
         self.repeated_ids.extend(batch.repeated_ids());
         if let Some(waiters) = published.waiters {

@@ -71,7 +71,7 @@ impl World<'_> {
         for process in host.process.iter_mut() {
             process.start_replication(node.id, node.epoch);
         }
-        let home_policies = b.plan.homes.map(|_| b.options(index).policies);
+        let home_policies = b.plan.may_have_homes().then(|| b.options(index).policies);
         let loaded = self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
             executor.load_settings()?;
@@ -111,7 +111,7 @@ impl World<'_> {
         };
         // As at a real node, no output is under way during background jobs.
         let has_io_batch = !b.hosts[index].io_batch.is_empty();
-        let has_homes = b.plan.homes.is_some();
+        let has_homes = b.plan.may_have_homes();
         let exports = b.plan.exports() && b.hosts[index].leaving == Leaving::Drains;
         self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
@@ -257,6 +257,12 @@ impl World<'_> {
 
     /// Tells the ledger of an output that is about to be carried out.
     fn note_output(&self, b: &mut Brokers, index: usize, output: &Output) {
+        if let Output::StartDelivery { chapter, .. } = output {
+            self.note_primary(b, index, chapter);
+        }
+        if b.named.is_some() {
+            return;
+        }
         let host = &mut b.hosts[index];
         if matches!(output, Output::Resume(_) | Output::StopDelivery(_) | Output::Updated { .. }) {
             // Messages in flight stay, and may be touched. Held ones try again after a second.

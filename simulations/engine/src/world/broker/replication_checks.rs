@@ -222,7 +222,7 @@ impl World<'_> {
                 continue;
             };
             let missing = replicator.under_replicated_messages();
-            if missing > 0 && self.nodes.len() >= b.plan.replicas {
+            if missing > 0 && self.nodes.len() >= b.most_replicas() {
                 return Err(violation("R7", "repaired", index, format!("messages={missing}")));
             }
             let mut needed = Vec::new();

@@ -57,7 +57,7 @@ impl World<'_> {
 
     /// The first step of a stop: the node's homes move, and it answers the other homes.
     fn leave_homes(&mut self, b: &mut Brokers, index: usize) -> Result {
-        if b.plan.homes.is_none() {
+        if !b.plan.may_have_homes() {
             return self.begin_stop(b, index);
         }
         self.on_machine(b, index, |machine| Executor::new(machine).leave_homes());
@@ -130,7 +130,7 @@ impl World<'_> {
         });
         // Recent faults, and the drains of operators, may have left the node too little time.
         let is_calm = self.quiet_since.saturating_add(nanos(b.plan.drain_on_stop)) <= self.now;
-        if !is_calm || others.count() < b.plan.replicas || b.plan.operations > 0.0 {
+        if !is_calm || others.count() < b.most_replicas() || b.plan.operations > 0.0 {
             return Ok(());
         }
         let now = self.broker_now(index);

@@ -39,7 +39,7 @@ impl World<'_> {
         let mut members = Vec::new();
         let mut reached = Vec::new();
         let states = cluster.membership().states();
-        let zones = b.plan.zones;
+
         for (&node, identity) in cluster.membership().active() {
             let Some(other) = self.index_of_id(node) else { continue };
             let accepts_replicas = b.hosts[other].leaving == Leaving::No;
@@ -50,7 +50,7 @@ impl World<'_> {
                 is_suspect: states
                     .iter()
                     .any(|it| it.identity == *identity && it.liveness == Liveness::Suspect),
-                is_same_zone: zones > 0 && index % zones == other % zones,
+                is_same_zone: self.plan.is_same_zone(index, other),
                 wire: WIRE_VERSION,
             });
             let is_up = self.nodes[other].is_up() && b.hosts[other].process.is_some();

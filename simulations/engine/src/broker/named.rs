@@ -1,0 +1,229 @@
+//! The topics that a scenario names: their policies at the scale of a run, and their publishers.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_broker::{Fields, Pattern, Pointer, Policies, Policy, Rules, Scope};
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::HomeRole;
+
+use super::{LocalTopic, names};
+use crate::plan::{Deployment, NamedTopic, Plan, Scale};
+use crate::world::nanos;
+
+/// When publishers begin. The cluster has formed by then.
+const PUBLISHERS_BEGIN: Duration = Duration::from_secs(5);
+
+/// When consumers begin with a backlog in a run without faults.
+const BACKLOG_ENDS: Duration = Duration::from_secs(10);
+
+/// Time from the first fault until consumers begin with a backlog.
+const AFTER_FAULT: Duration = Duration::from_millis(1);
+
+/// Fewest publishers of a topic. Each has one key, and one message under way.
+const PUBLISHERS_MIN: usize = 20;
+
+/// One publisher of one topic.
+#[derive(Debug, Default)]
+struct Publisher {
+    /// Its messages without an `OK`, oldest first.
+    queue: VecDeque<u64>,
+    /// Number of errors since its last `OK`.
+    errors: usize,
+}
+
+/// A message of a named topic.
+#[derive(Clone, Copy, Debug)]
+struct Made {
+    publisher: u32,
+    /// When its publisher had it (ns of the run).
+    at: u64,
+}
+
+/// All named topics of a run. Publishers are numbered through all topics, and messages from 0.
+#[derive(Debug)]
+pub(crate) struct NamedTopics {
+    deployment: Deployment,
+    /// The policies under the simulated names, with scaled limits.
+    policies: Arc<Policies>,
+    /// When the first fault has begun (ns of the run).
+    outage_at: u64,
+    publishers_per_topic: usize,
+    publishers: Vec<Publisher>,
+    messages: Vec<Made>,
+    /// What each node has last said about the home of each topic.
+    roles: BTreeMap<LocalTopic, HomeRole>,
+    /// The node that has last become the home of each topic.
+    homes: BTreeMap<u32, usize>,
+}
+
+impl NamedTopics {
+    pub(crate) fn new(plan: &Plan, deployment: &Deployment) -> Self {
+        let real = grapevine_syntax::parse_policies(&deployment.policies).unwrap_or_default();
+        let topics = (0..).zip(&deployment.topics);
+        let policies = topics.flat_map(|(number, topic)| {
+            simulated_policies(&real, number, topic, deployment.scale(topic))
+        });
+        // Each node has the same number of them.
+        let publishers_per_topic = PUBLISHERS_MIN.next_multiple_of(plan.nodes);
+        let publishers = 0..publishers_per_topic * deployment.topics.len();
+        let first_fault = plan.faults.iter().map(|timed| timed.at + AFTER_FAULT).min();
+        Self {
+            deployment: deployment.clone(),
+            policies: Arc::new(Policies::new(policies.collect())),
+            outage_at: nanos(first_fault.unwrap_or(BACKLOG_ENDS)),
+            publishers_per_topic,
+            publishers: publishers.map(|_| Publisher::default()).collect(),
+            messages: Vec::new(),
+            roles: BTreeMap::new(),
+            homes: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) const fn deployment(&self) -> &Deployment {
+        &self.deployment
+    }
+
+    pub(crate) fn topic(&self, topic: u32) -> &NamedTopic {
+        &self.deployment.topics[topic as usize]
+    }
+
+    pub(crate) fn scale(&self, topic: u32) -> Scale {
+        self.deployment.scale(self.topic(topic))
+    }
+
+    pub(crate) const fn policies(&self) -> &Arc<Policies> {
+        &self.policies
+    }
+
+    /// The numbers of a topic's channels.
+    pub(crate) fn channels(&self, topic: u32) -> Vec<u32> {
+        (0..self.topic(topic).channels.len() as u32).collect()
+    }
+
+    pub(crate) fn is_ordered(&self, topic: u32, channel: u32) -> bool {
+        let rules = self.policies.rules(&names::topic(topic), Some(&names::channel(channel)));
+        rules.in_order == Some(true)
+    }
+
+    /// When the backlogs are published.
+    pub(crate) const fn backlog_begins() -> Duration {
+        PUBLISHERS_BEGIN
+    }
+
+    /// When the consumers of a topic begin (ns of the run). They leave a backlog alone until the
+    /// first fault, so that the fault meets all of it.
+    pub(crate) fn consumers_begin(&self, topic: u32) -> u64 {
+        let has_backlog = self.topic(topic).backlog.iter().any(|messages| *messages > 0);
+        if has_backlog { self.outage_at } else { 0 }
+    }
+
+    /// When the steady traffic of a topic begins. It must not add to a backlog.
+    pub(crate) fn traffic_begins(&self, topic: u32) -> Duration {
+        let consumers_begin = Duration::from_nanos(self.consumers_begin(topic));
+        consumers_begin.saturating_sub(self.deployment.consumer_lag).max(PUBLISHERS_BEGIN)
+    }
+
+    /// The time from `now` (ns of the run) until a consumer is done with a message.
+    pub(crate) fn work_time(&self, number: u64, now: u64) -> Duration {
+        let made_at = self.messages.get(number as usize).map_or(0, |made| made.at);
+        self.deployment.consumer_lag.saturating_sub(Duration::from_nanos(now - made_at))
+    }
+
+    /// The publisher of a topic whose turn it is. Turns go through the nodes in order.
+    pub(crate) const fn publisher(&self, topic: u32, turn: usize) -> u32 {
+        (topic as usize * self.publishers_per_topic + turn % self.publishers_per_topic) as u32
+    }
+
+    pub(crate) const fn topic_of(&self, publisher: u32) -> u32 {
+        publisher / self.publishers_per_topic as u32
+    }
+
+    /// The node that a publisher tries first: its own, and after each error the next one.
+    pub(crate) fn first_choice(&self, publisher: u32) -> usize {
+        let errors = self.publishers[publisher as usize].errors;
+        (publisher as usize + errors) % self.deployment.nodes.len()
+    }
+
+    /// Gives a publisher a new message. Returns the number of that.
+    pub(crate) fn make(&mut self, publisher: u32, now: u64) -> u64 {
+        let number = self.messages.len() as u64;
+        self.messages.push(Made { publisher, at: now });
+        self.publishers[publisher as usize].queue.push_back(number);
+        number
+    }
+
+    /// The ordering key of a message.
+    pub(crate) fn key_of(&self, number: u64) -> u32 {
+        self.messages[number as usize].publisher
+    }
+
+    /// The messages of a publisher that have no `OK`, oldest first.
+    pub(crate) fn queue(&self, publisher: u32) -> &VecDeque<u64> {
+        &self.publishers[publisher as usize].queue
+    }
+
+    /// Notes the `OK` for a publisher's oldest message.
+    pub(crate) fn acknowledged(&mut self, publisher: u32) {
+        let publisher = &mut self.publishers[publisher as usize];
+        publisher.queue.pop_front();
+        publisher.errors = 0;
+    }
+
+    /// Notes an error for it.
+    pub(crate) fn refused(&mut self, publisher: u32) {
+        self.publishers[publisher as usize].errors += 1;
+    }
+
+    /// Notes what a node does for a topic. Returns whether that has changed.
+    pub(crate) fn set_role(&mut self, at: LocalTopic, role: HomeRole) -> bool {
+        self.roles.insert(at, role) != Some(role)
+    }
+
+    /// Notes the new home of a topic. Returns the one before it.
+    pub(crate) fn replace_home(&mut self, at: LocalTopic) -> Option<usize> {
+        self.homes.insert(at.topic, at.node)
+    }
+}
+
+/// The policies that give a simulated topic and its channels the rules of the real ones.
+fn simulated_policies(
+    real: &Policies,
+    number: u32,
+    topic: &NamedTopic,
+    scale: Scale,
+) -> Vec<Policy> {
+    let Ok(name) = TopicName::new(&topic.name) else { return Vec::new() };
+    let has_home = real.needs_home(&name);
+    let scaled = |rules: Rules| {
+        let by_bytes = rules.max_bytes.map(|bytes| bytes / topic.body_bytes);
+        let limit = by_bytes.into_iter().chain(rules.max_messages).min();
+        Rules {
+            max_bytes: None,
+            max_messages: limit.map(|messages| scale.of_limit(messages).max(1)),
+            scope: Some(if has_home { Scope::Cluster } else { Scope::Node }),
+            ..rules
+        }
+    };
+    let pattern = |name: &str| Pattern::new(name).expect("a name is a pattern");
+    let policy = |channel: Option<u32>, rules: Rules| Policy {
+        topic: pattern(&names::topic(number)),
+        channel: channel.map(|channel| pattern(&names::channel(channel))),
+        rules,
+        fields: Fields::default(),
+    };
+    let mut policies = Vec::new();
+    for (index, channel) in (0..).zip(&topic.channels) {
+        let channel = ChannelName::new(channel).ok();
+        policies.push(policy(Some(index), scaled(real.rules(&name, channel.as_ref()))));
+    }
+    if has_home {
+        // The real topic may have its home for the sake of a channel that is not simulated.
+        let in_order = Rules { in_order: Some(true), ..Rules::default() };
+        policies.push(policy(Some(topic.channels.len() as u32), in_order));
+    }
+    let fields = Fields { key: Pointer::new("/key"), id: Pointer::new("/id") };
+    policies.push(Policy { fields, ..policy(None, scaled(real.rules(&name, None))) });
+    policies
+}

@@ -1,0 +1,488 @@
+//! Follows each message as its publisher and its consumers see it, and sums up the [`Results`].
+//!
+//! The ledgers know what brokers are allowed to do. This only counts what they did, so it works for
+//! any mix of policies and settings. Times are in ns of the run.
+
+use std::collections::BTreeMap;
+
+use rustc_hash::FxHashMap;
+
+use crate::results::{Figures, Results, Timeline, TopicResults};
+
+const NS_PER_S: u64 = 1_000_000_000;
+
+/// Most steps of a timeline. A page has no room for more.
+const STEPS_MAX: u64 = 600;
+
+/// Errors of sums must not turn a whole number into the next one.
+const ROUNDING: f64 = 1e-6;
+
+/// A message that a publisher wants to send.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NewMessage {
+    pub(crate) number: u64,
+    pub(crate) topic: u32,
+    /// Messages of a topic with the same key must stay in the order in which they were added.
+    pub(crate) key: Option<u64>,
+    /// Number of real messages that it stands for.
+    pub(crate) weight: f64,
+}
+
+/// A message on its way to a consumer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Received {
+    pub(crate) number: u64,
+    pub(crate) channel: u32,
+    /// Whether the channel has `in_order`.
+    pub(crate) is_ordered: bool,
+    /// Whether the consumer will do its work, and not requeue the message or let it time out.
+    pub(crate) will_finish: bool,
+    /// When the consumers of the channel began to take messages. No wait counts before that.
+    pub(crate) consumers_since: u64,
+}
+
+/// Where an unfinished message is at the end of a run.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Place {
+    /// In the queue of a channel.
+    Channel(u32),
+    /// In a topic that holds it back.
+    Topic,
+    /// In a file. A policy may have dropped it all the same.
+    Disk,
+}
+
+/// What has become of a message. Of its channels, the last in this order counts.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Fate {
+    Finished,
+    Unfinished,
+    Dropped,
+    Lost,
+}
+
+/// A message in one channel.
+#[derive(Clone, Copy, Debug, Default)]
+struct Progress {
+    is_owed: bool,
+    is_delivered: bool,
+    /// Whether a consumer has done its work, even if no node has accepted its FIN.
+    is_processed: bool,
+    is_finished: bool,
+}
+
+#[derive(Debug)]
+struct Message {
+    new: NewMessage,
+    added_at: u64,
+    sent_at: Option<u64>,
+    acknowledged_at: Option<u64>,
+    refused_at: Option<u64>,
+    /// When the last of its channels finished it.
+    finished_at: u64,
+    /// Whether it must reach consumers. A repeat that `once` has discarded need not.
+    is_stored: bool,
+    is_under_replicated: bool,
+    is_duplicated: bool,
+    is_out_of_order: bool,
+    publisher_wait: u64,
+    wait: u64,
+    channels: BTreeMap<u32, Progress>,
+    places: Vec<Place>,
+}
+
+impl Message {
+    /// The channels that should have finished it and have not. `None` stands for the first channel
+    /// of a topic that had none.
+    fn missing_channels(&self) -> Vec<Option<u32>> {
+        if self.acknowledged_at.is_none() || !self.is_stored {
+            return Vec::new();
+        }
+        if self.channels.values().any(|it| it.is_owed || it.is_finished) {
+            let missing = self.channels.iter().filter(|(_, it)| it.is_owed && !it.is_finished);
+            return missing.map(|(channel, _)| Some(*channel)).collect();
+        }
+        vec![None]
+    }
+
+    fn is_queued_for(&self, channel: Option<u32>) -> bool {
+        self.places.iter().any(|place| match *place {
+            Place::Channel(of) => channel.is_none_or(|channel| channel == of),
+            Place::Topic => true,
+            Place::Disk => false,
+        })
+    }
+}
+
+/// Sums of real messages, which are fractions where a run sends more messages than there are.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sums {
+    acknowledged: f64,
+    lost: f64,
+    duplicated: f64,
+    out_of_order: f64,
+    refused: f64,
+    dropped: f64,
+    unfinished: f64,
+    under_replicated: f64,
+    publisher_wait: u64,
+    wait: u64,
+}
+
+impl Sums {
+    fn add(&mut self, message: &Message, fate: Fate) {
+        let weight_if = |counts: bool| if counts { message.new.weight } else { 0.0 };
+        let is_acknowledged = message.acknowledged_at.is_some();
+        self.acknowledged += weight_if(is_acknowledged);
+        self.lost += weight_if(fate == Fate::Lost);
+        self.duplicated += weight_if(message.is_duplicated);
+        self.out_of_order += weight_if(message.is_out_of_order);
+        self.refused += weight_if(message.refused_at.is_some() || !is_acknowledged);
+        self.dropped += weight_if(fate == Fate::Dropped);
+        self.unfinished += weight_if(fate == Fate::Unfinished);
+        self.under_replicated += weight_if(message.is_under_replicated && is_acknowledged);
+        self.publisher_wait = self.publisher_wait.max(message.publisher_wait);
+        self.wait = self.wait.max(message.wait);
+    }
+
+    /// Rounds up, so that a part of a lost message does not look like none.
+    fn figures(&self) -> Figures {
+        let whole = |sum: f64| if sum > 0.0 { (sum - ROUNDING).ceil().max(1.0) as u64 } else { 0 };
+        Figures {
+            acknowledged: whole(self.acknowledged),
+            lost: whole(self.lost),
+            delivered_twice: whole(self.duplicated),
+            out_of_order: whole(self.out_of_order),
+            refused: whole(self.refused),
+            dropped: whole(self.dropped),
+            unfinished: whole(self.unfinished),
+            under_replicated: whole(self.under_replicated),
+            publisher_wait_s: seconds(self.publisher_wait),
+            message_wait_s: seconds(self.wait),
+        }
+    }
+}
+
+/// Converts ns to seconds, in whole ms.
+pub(crate) fn seconds(nanos: u64) -> f64 {
+    nanos.div_ceil(NS_PER_S / 1_000) as f64 / 1e3
+}
+
+/// All messages of a run.
+#[derive(Debug, Default)]
+pub(crate) struct Observer {
+    messages: Vec<Message>,
+    /// The index of each number. Only for look-ups.
+    indexes: FxHashMap<u64, usize>,
+    /// The index of the latest message that was delivered, by topic, key and channel.
+    latest: BTreeMap<(u32, u64, u32), usize>,
+    /// Number of messages that policies have dropped, by topic and channel.
+    dropped: BTreeMap<(u32, Option<u32>), u64>,
+    /// When processes have ended.
+    ends: Vec<u64>,
+}
+
+impl Observer {
+    fn message(&mut self, number: u64) -> Option<&mut Message> {
+        self.messages.get_mut(*self.indexes.get(&number)?)
+    }
+
+    /// Notes a message that a publisher wants to send.
+    pub(crate) fn add(&mut self, new: NewMessage, now: u64) {
+        self.indexes.insert(new.number, self.messages.len());
+        self.messages.push(Message {
+            new,
+            added_at: now,
+            sent_at: None,
+            acknowledged_at: None,
+            refused_at: None,
+            finished_at: now,
+            is_stored: false,
+            is_under_replicated: false,
+            is_duplicated: false,
+            is_out_of_order: false,
+            publisher_wait: 0,
+            wait: 0,
+            channels: BTreeMap::new(),
+            places: Vec::new(),
+        });
+    }
+
+    /// Notes that a publisher sends the message `first` again, under another number.
+    pub(crate) fn add_again(&mut self, number: u64, first: u64) {
+        if let Some(&index) = self.indexes.get(&first) {
+            self.indexes.insert(number, index);
+        }
+    }
+
+    /// Notes an attempt to publish a message.
+    pub(crate) fn sent(&mut self, number: u64, now: u64) {
+        if let Some(message) = self.message(number) {
+            message.sent_at.get_or_insert(now);
+        }
+    }
+
+    /// Notes messages that a node has stored for these channels.
+    pub(crate) fn stored(&mut self, numbers: &[u64], channels: &[u32]) {
+        for &number in numbers {
+            let Some(message) = self.message(number) else { continue };
+            message.is_stored = true;
+            for &channel in channels {
+                message.channels.entry(channel).or_default().is_owed = true;
+            }
+        }
+    }
+
+    /// Notes that a publisher has got `OK`.
+    pub(crate) fn acknowledged(&mut self, number: u64, now: u64) {
+        if let Some(message) = self.unacknowledged(number, now) {
+            message.acknowledged_at = Some(now);
+        }
+    }
+
+    /// Notes that a publisher has got an error.
+    pub(crate) fn refused(&mut self, number: u64, now: u64) {
+        if let Some(message) = self.unacknowledged(number, now) {
+            message.refused_at.get_or_insert(now);
+        }
+    }
+
+    /// The message, if its publisher has waited for it until `now`.
+    fn unacknowledged(&mut self, number: u64, now: u64) -> Option<&mut Message> {
+        let message = self.message(number).filter(|it| it.acknowledged_at.is_none())?;
+        message.publisher_wait = now - message.sent_at.unwrap_or(now);
+        Some(message)
+    }
+
+    /// Notes messages that are about to be acknowledged with too few replicas.
+    pub(crate) fn under_replicated(&mut self, numbers: &[u64]) {
+        for &number in numbers {
+            if let Some(message) = self.message(number) {
+                message.is_under_replicated = true;
+            }
+        }
+    }
+
+    /// Notes that a consumer gets a message.
+    pub(crate) fn delivered(&mut self, received: Received, now: u64) {
+        let Some(&index) = self.indexes.get(&received.number) else { return };
+        let message = &mut self.messages[index];
+        let progress = message.channels.entry(received.channel).or_default();
+        message.is_duplicated |= progress.is_processed;
+        progress.is_processed |= received.will_finish;
+        if std::mem::replace(&mut progress.is_delivered, true) {
+            return;
+        }
+        let since = message.acknowledged_at.unwrap_or(now).max(received.consumers_since);
+        message.wait = message.wait.max(now.saturating_sub(since));
+        if let Some(key) = message.new.key.filter(|_| received.is_ordered) {
+            let latest = self.latest.entry((message.new.topic, key, received.channel)).or_default();
+            message.is_out_of_order |= index < *latest;
+            *latest = index.max(*latest);
+        }
+    }
+
+    /// Notes that a node has accepted a FIN, or has made the message a dead letter.
+    pub(crate) fn finished(&mut self, number: u64, channel: u32, now: u64) {
+        let Some(message) = self.message(number) else { return };
+        let progress = message.channels.entry(channel).or_default();
+        if !std::mem::replace(&mut progress.is_finished, true) {
+            message.finished_at = now;
+        }
+    }
+
+    /// Notes that policies have dropped so many messages of a channel, or of the topic itself.
+    pub(crate) fn dropped(&mut self, topic: u32, channel: Option<u32>, count: u64) {
+        *self.dropped.entry((topic, channel)).or_default() += count;
+    }
+
+    /// Notes that a process has ended. Messages that are lost leave the backlog at such a moment.
+    pub(crate) fn process_ended(&mut self, now: u64) {
+        self.ends.push(now);
+    }
+
+    /// Counts those messages as finished that operators have deleted from a channel.
+    pub(crate) fn excuse(&mut self, is_deleted: impl Fn(u64, Option<u32>) -> bool) {
+        for message in &mut self.messages {
+            for channel in message.missing_channels() {
+                if is_deleted(message.new.number, channel) {
+                    message.channels.entry(channel.unwrap_or(0)).or_default().is_finished = true;
+                }
+            }
+        }
+    }
+
+    /// Whether any acknowledged message is unfinished.
+    pub(crate) fn misses_any(&self) -> bool {
+        self.messages.iter().any(|message| !message.missing_channels().is_empty())
+    }
+
+    /// Notes where messages are at the end of the run.
+    pub(crate) fn found(&mut self, numbers: impl IntoIterator<Item = u64>, place: Place) {
+        for number in numbers {
+            if let Some(message) = self.message(number).filter(|it| !it.places.contains(&place)) {
+                message.places.push(place);
+            }
+        }
+    }
+
+    /// The fate of each message. Brokers count what they drop, and that is the oldest.
+    fn fates(&self) -> Vec<Fate> {
+        let mut dropped = self.dropped.clone();
+        let mut take_drop = |topic: u32, channel: Option<u32>| {
+            let mut queues = dropped.range_mut((topic, None)..=(topic, Some(u32::MAX)));
+            let is_of_channel =
+                |of: Option<u32>| of.is_none() || channel.is_none() || of == channel;
+            let queue = queues.find(|((_, of), left)| **left > 0 && is_of_channel(*of));
+            queue.map(|(_, left)| *left -= 1).is_some()
+        };
+        let fate_of = |message: &Message| {
+            let fates = message.missing_channels().into_iter().map(|channel| {
+                if message.is_queued_for(channel) {
+                    Fate::Unfinished
+                } else if take_drop(message.new.topic, channel) {
+                    Fate::Dropped
+                } else if message.places.contains(&Place::Disk) {
+                    Fate::Unfinished
+                } else {
+                    Fate::Lost
+                }
+            });
+            fates.max().unwrap_or(Fate::Finished)
+        };
+        self.messages.iter().map(fate_of).collect()
+    }
+
+    /// Sums up a run that ends at `end`. `topics`: their names, by number.
+    pub(crate) fn results(&mut self, topics: Vec<String>, end: u64) -> Results {
+        let fates = self.fates();
+        let mut total = Sums::default();
+        let mut by_topic = vec![Sums::default(); topics.len()];
+        for (message, &fate) in self.messages.iter_mut().zip(&fates) {
+            let is_waiting = message.channels.values().any(|it| it.is_owed && !it.is_delivered);
+            if fate == Fate::Unfinished && is_waiting {
+                message.wait = end - message.acknowledged_at.unwrap_or(end);
+            }
+            total.add(message, fate);
+            by_topic[message.new.topic as usize].add(message, fate);
+        }
+        let topics = topics.into_iter().zip(by_topic);
+        Results {
+            total: total.figures(),
+            topics: topics.map(|(name, it)| TopicResults { name, figures: it.figures() }).collect(),
+            timeline: self.timeline(&fates, end),
+            ..Results::default()
+        }
+    }
+
+    fn timeline(&self, fates: &[Fate], end: u64) -> Timeline {
+        let step_s = end.div_ceil(STEPS_MAX * NS_PER_S).max(1);
+        let step = |at: u64| (at / (step_s * NS_PER_S)) as usize;
+        let zeros = vec![0.0; step(end) + 1];
+        let mut acknowledged = zeros.clone();
+        let mut refused = zeros.clone();
+        let mut backlog = zeros;
+        for (message, fate) in self.messages.iter().zip(fates) {
+            let weight = message.new.weight;
+            if message.refused_at.is_some() || message.acknowledged_at.is_none() {
+                let at = message.refused_at.unwrap_or(message.added_at);
+                refused[step(at)] += weight / step_s as f64;
+            }
+            let Some(from) = message.acknowledged_at else { continue };
+            acknowledged[step(from)] += weight / step_s as f64;
+            let until = match fate {
+                Fate::Unfinished => None,
+                Fate::Finished | Fate::Dropped => Some(message.finished_at.max(from)),
+                Fate::Lost => Some(*self.ends.iter().find(|at| **at >= from).unwrap_or(&from)),
+            };
+            backlog[step(from)] += weight;
+            if let Some(until) = until {
+                backlog[step(until)] -= weight;
+            }
+        }
+        let mut sum = 0.0;
+        for change in &mut backlog {
+            sum += *change;
+            *change = if sum > ROUNDING { sum } else { 0.0 };
+        }
+        Timeline { step_s, acknowledged, refused, backlog }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An observer of so many acknowledged messages of one key, each for two channels.
+    fn acknowledged(count: u64, weight: f64) -> Observer {
+        let mut observer = Observer::default();
+        for number in 0..count {
+            observer.add(NewMessage { number, topic: 0, key: Some(7), weight }, 0);
+            observer.sent(number, 0);
+            observer.stored(&[number], &[0, 1]);
+            observer.acknowledged(number, NS_PER_S);
+        }
+        observer
+    }
+
+    fn deliver(observer: &mut Observer, number: u64, channel: u32, will_finish: bool) {
+        let is_ordered = channel == 0;
+        let received = Received { number, channel, is_ordered, will_finish, consumers_since: 0 };
+        observer.delivered(received, 3 * NS_PER_S);
+    }
+
+    fn figures(observer: &mut Observer) -> Figures {
+        observer.results(vec!["orders".to_owned()], 10 * NS_PER_S).total
+    }
+
+    #[test]
+    fn a_message_is_lost_if_any_channel_lacks_it_and_nothing_explains_that() {
+        let mut observer = acknowledged(5, 100.0);
+        for number in 0..5 {
+            observer.finished(number, 0, 0);
+        }
+        observer.finished(4, 1, 0);
+        observer.dropped(0, Some(1), 1);
+        observer.dropped(0, Some(0), 9);
+        observer.found([2], Place::Channel(1));
+        observer.found([3], Place::Channel(0));
+        let Figures { acknowledged, lost, dropped, unfinished, .. } = figures(&mut observer);
+        assert_eq!([acknowledged, lost, dropped, unfinished], [500, 200, 100, 100]);
+    }
+
+    #[test]
+    fn a_part_of_a_lost_message_counts_as_one() {
+        assert_eq!(figures(&mut acknowledged(1, 0.01)).lost, 1);
+        assert_eq!(figures(&mut acknowledged(30, 0.1)).lost, 3);
+    }
+
+    #[test]
+    fn a_requeue_makes_no_duplicate_and_only_ordered_channels_count_for_order() {
+        let mut observer = acknowledged(3, 1.0);
+        for (number, will_finish) in [(0, false), (0, true), (2, true), (1, true), (2, true)] {
+            deliver(&mut observer, number, 0, will_finish);
+        }
+        for number in [2, 1, 0] {
+            deliver(&mut observer, number, 1, true);
+        }
+        let figures = figures(&mut observer);
+        assert_eq!([figures.delivered_twice, figures.out_of_order], [1, 1]);
+        assert_eq!([figures.publisher_wait_s, figures.message_wait_s], [1.0, 2.0]);
+    }
+
+    #[test]
+    fn a_publisher_waits_from_its_first_attempt_and_an_error_is_no_loss() {
+        let mut observer = Observer::default();
+        observer.add(NewMessage { number: 1, topic: 0, key: None, weight: 1.0 }, 0);
+        observer.sent(1, NS_PER_S);
+        observer.stored(&[1], &[0]);
+        observer.refused(1, 2 * NS_PER_S);
+        let Figures { refused, lost, .. } = figures(&mut observer);
+        assert_eq!([refused, lost], [1, 0]);
+        observer.add_again(2, 1);
+        observer.sent(2, 3 * NS_PER_S);
+        observer.acknowledged(2, 5 * NS_PER_S);
+        let figures = figures(&mut observer);
+        assert_eq!((figures.refused, figures.acknowledged, figures.publisher_wait_s), (1, 1, 4.0));
+    }
+}

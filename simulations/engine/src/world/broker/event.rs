@@ -1,0 +1,99 @@
+//! The events of brokers and their clients.
+
+use crate::broker::clients::Reply;
+
+/// An event of a client, or as a [`Task`](crate::world::queue::Task) one of a broker.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::world) enum BrokerEvent {
+    /// A producer publishes.
+    Publish { number: u32 },
+    /// The publishers of named topics get the backlogs.
+    Backlogs,
+    /// A publisher of a named topic gets a message.
+    NewMessage { topic: u32, turn: u32 },
+    /// Such a publisher sends its oldest message.
+    Send { publisher: u32 },
+    /// A consumer asks `/lookup` for producers.
+    Poll { consumer: u32, number: u32 },
+    /// A consumer connects to a node.
+    Connect { consumer: u32, node: u32 },
+    /// A connection pulls messages.
+    Pull { conn: u32 },
+    /// An answer to a message arrives.
+    Answer { reply: Reply },
+    /// A round of checkpoints.
+    Round,
+    /// A background sync.
+    Sync,
+    /// A sync that publishers wait for ends.
+    Synced { topic: u32 },
+    /// A deadline is due.
+    Due,
+    /// A node has heard from the cluster.
+    Heard,
+    /// `--init-grace` is over.
+    Grace,
+    /// The regular work for replication.
+    ReplicationTick { number: u32 },
+    /// The next frame of stream `number` arrives.
+    Frame { from: u32, number: u32 },
+    /// The stream to another node has ended.
+    Lost { of: u32 },
+    /// A node that stops checks whether its handover is over. That began at `since` (ms of the
+    /// run).
+    Leaves { since: u32 },
+    /// The drain of a node that stops is over.
+    Drained,
+    /// The disk of a fault damages a file.
+    Rot { fault: u32 },
+    /// An operator asks for something.
+    Operation { number: u32 },
+    /// An operator ends a drain.
+    EndDrain,
+    /// The disk has done a batch of work on replicas.
+    IoBatchEnded,
+    /// A node takes the next step with a batch for a home.
+    Step { batch: u32 },
+    /// Such a batch, or its answer, arrives from another node.
+    Forwarded { attempt: u32, from: u32 },
+    /// A node exports messages for their home.
+    Gather,
+    /// A node that stops checks whether its homes have moved. That began at `since` (ms of the
+    /// run).
+    LeavesHomes { since: u32 },
+}
+
+impl BrokerEvent {
+    /// Two numbers for the hash chain.
+    pub(super) const fn link(self) -> (u8, u32) {
+        match self {
+            Self::Publish { number } => (64, number),
+            Self::Poll { consumer, number } => (65, consumer << 16 | (number & 0xffff)),
+            Self::Connect { consumer, .. } => (66, consumer),
+            Self::Pull { conn } => (67, conn),
+            Self::Answer { reply } => (68, reply.number as u32),
+            Self::Round => (69, 0),
+            Self::Sync => (70, 0),
+            Self::Synced { topic } => (71, topic),
+            Self::Due => (72, 0),
+            Self::Heard => (73, 0),
+            Self::Grace => (74, 0),
+            Self::ReplicationTick { number } => (75, number),
+            Self::Frame { from, .. } => (76, from),
+            Self::Lost { of } => (77, of),
+            Self::Leaves { .. } => (78, 0),
+            Self::IoBatchEnded => (79, 0),
+            Self::Drained => (80, 0),
+            Self::Rot { fault } => (81, fault),
+            Self::Operation { number } => (82, number),
+            Self::EndDrain => (83, 0),
+            Self::Step { batch } => (84, batch),
+            Self::Forwarded { attempt, .. } => (85, attempt),
+            Self::Gather => (86, 0),
+            Self::LeavesHomes { .. } => (87, 0),
+            Self::Backlogs => (88, 0),
+            Self::NewMessage { topic, .. } => (89, topic),
+            Self::Send { publisher } => (90, publisher),
+        }
+    }
+}

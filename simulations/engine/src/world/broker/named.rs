@@ -1,0 +1,143 @@
+//! The publishers of named topics. They send steadily, and repeat a message until it gets its `OK`.
+//!
+//! Their batches take the same way as those of `keyed_publishers`, also in a topic without a home.
+
+use std::time::Duration;
+
+use grapevine_replication::{HomeReport, HomeRole};
+
+use super::{BrokerEvent, Result};
+use crate::broker::forwarding::SentBatch;
+use crate::broker::homes::{Outcome, Sent};
+use crate::broker::named::NamedTopics;
+use crate::broker::observer::NewMessage;
+use crate::broker::{Brokers, LocalTopic};
+use crate::plan::Scale;
+use crate::world::{World, pause};
+
+/// Pause before a publisher sends a message again.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+impl World<'_> {
+    pub(super) fn schedule_named_topics(&mut self) {
+        let Some(named) = self.brokers.as_ref().and_then(|b| b.named.as_ref()) else { return };
+        let topics = 0..named.deployment().topics.len() as u32;
+        let busy = topics.filter(|topic| named.scale(*topic).rate() > 0.0);
+        for (topic, at) in Vec::from_iter(busy.map(|it| (it, named.traffic_begins(it)))) {
+            self.broker_after(at, BrokerEvent::NewMessage { topic, turn: 0 });
+        }
+        self.broker_after(NamedTopics::backlog_begins(), BrokerEvent::Backlogs);
+    }
+
+    /// Gives a node all named topics and their channels, as clients would.
+    pub(super) fn create_named_topics(&mut self, b: &mut Brokers, index: usize) -> Result {
+        for topic in 0..b.topics {
+            let Some(channels) = b.named.as_ref().map(|it| it.channels(topic)) else { break };
+            if self.has_or_creates_topic(b, LocalTopic { node: index, topic })? {
+                for channel in channels {
+                    self.create_channel(b, index, topic, channel);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the publishers of each node the backlogs of that node.
+    pub(super) fn make_backlogs(&mut self, b: &mut Brokers) {
+        let nodes = self.nodes.len();
+        for topic in 0..b.topics {
+            let Some(backlog) = b.named.as_ref().map(|it| it.topic(topic).backlog.clone()) else {
+                return;
+            };
+            for (node, real) in backlog.into_iter().enumerate() {
+                let simulated = Scale::of_backlog(real);
+                for round in 0..simulated as usize {
+                    self.make(b, topic, node + round * nodes, real as f64 / simulated as f64);
+                }
+            }
+        }
+    }
+
+    /// Makes the next message of a topic's steady traffic.
+    pub(super) fn make_message(&mut self, b: &mut Brokers, topic: u32, turn: u32) {
+        let Some(named) = b.named.as_ref().filter(|_| !self.is_healed) else { return };
+        let scale = named.scale(topic);
+        let next = BrokerEvent::NewMessage { topic, turn: turn.wrapping_add(1) };
+        self.broker_after(pause(1.0 / scale.rate()), next);
+        self.make(b, topic, turn as usize, scale.weight());
+    }
+
+    fn make(&mut self, b: &mut Brokers, topic: u32, turn: usize, weight: f64) {
+        let Some(named) = &mut b.named else { return };
+        let publisher = named.publisher(topic, turn);
+        let number = named.make(publisher, self.now);
+        let key = Some(u64::from(publisher));
+        b.observer.add(NewMessage { number, topic, key, weight }, self.now);
+        // It is owed to each channel, whatever the node that stores it knows.
+        b.observer.stored(&[number], &named.channels(topic));
+        b.counters.published += 1;
+        if named.queue(publisher).len() == 1 {
+            self.broker_after(Duration::ZERO, BrokerEvent::Send { publisher });
+        }
+    }
+
+    /// Lets a publisher send its oldest message to a node that takes publishes.
+    pub(super) fn send_next(&mut self, b: &mut Brokers, publisher: u32) {
+        let Some(named) = &b.named else { return };
+        let Some(&number) = named.queue(publisher).front() else { return };
+        let topic = named.topic_of(publisher);
+        b.observer.sent(number, self.now);
+        let Some(entry) = self.node_for_publisher(b, named.first_choice(publisher)) else {
+            return self.answer_publisher(b, publisher, Outcome::Refused);
+        };
+        let batch = SentBatch {
+            entry,
+            topic,
+            key: Some(publisher),
+            messages: vec![Sent { id: number as usize, number }],
+            after: None,
+            forward: None,
+            attempt: None,
+            step_at: None,
+            sent_at: self.now,
+        };
+        let batch_number = b.forwarding.next_number();
+        b.forwarding.batches.insert(batch_number, batch);
+        self.step_soon(b, batch_number);
+    }
+
+    /// Gives a publisher the answer for its oldest message.
+    pub(super) fn answer_publisher(&mut self, b: &mut Brokers, publisher: u32, outcome: Outcome) {
+        let Some(named) = &mut b.named else { return };
+        let Some(&oldest) = named.queue(publisher).front() else { return };
+        if outcome != Outcome::Ok {
+            named.refused(publisher);
+            b.counters.refused += 1;
+            // Real clients would have sent the other messages side by side, and got the same error.
+            for &number in named.queue(publisher) {
+                b.observer.refused(number, self.now);
+            }
+            return self.broker_after(RETRY_PAUSE, BrokerEvent::Send { publisher });
+        }
+        named.acknowledged(publisher);
+        b.counters.acknowledged += 1;
+        b.observer.acknowledged(oldest, self.now);
+        if !named.queue(publisher).is_empty() {
+            self.broker_after(Duration::ZERO, BrokerEvent::Send { publisher });
+        }
+    }
+
+    /// Lets the batches at a node go on when its role for a named topic has changed.
+    pub(super) fn follow_home(&mut self, b: &mut Brokers, at: LocalTopic, report: &HomeReport) {
+        let Some(named) = &mut b.named else { return };
+        if !named.set_role(at, report.role) {
+            return;
+        }
+        if report.role == HomeRole::Serves
+            && let Some(before) = named.replace_home(at)
+        {
+            self.note_takeover(b, at.node, before);
+        }
+        self.step_all_at(b, at.node);
+    }
+}

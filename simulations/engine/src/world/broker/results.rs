@@ -1,0 +1,137 @@
+//! Collects what an operator wants to know of a run with brokers.
+
+use std::time::Duration;
+
+use grapevine_replication::Chapter;
+
+use super::Result;
+use crate::broker::observer::{NewMessage, Place, seconds};
+use crate::broker::order::key_of;
+use crate::broker::policies::on_disk;
+use crate::broker::process::Process;
+use crate::broker::replication::readable;
+use crate::broker::{Brokers, LocalTopic, names};
+use crate::oracle::violation;
+use crate::plan::{DiskFate, Durability, Fault};
+use crate::results::{Results, Takeover};
+use crate::world::{CHECK_PERIOD, World, nanos};
+
+impl World<'_> {
+    /// Notes a publish of the random load. Its messages are in order at their node, unless they are
+    /// deferred.
+    pub(super) fn observe_publish(
+        &self,
+        b: &mut Brokers,
+        at: LocalTopic,
+        numbers: &[u64],
+        is_deferred: bool,
+    ) {
+        for &number in numbers {
+            let key = (!is_deferred).then(|| (at.node as u64) << 32 | u64::from(key_of(number)));
+            b.observer.add(NewMessage { number, topic: at.topic, key, weight: 1.0 }, self.now);
+            b.observer.sent(number, self.now);
+        }
+    }
+
+    /// Counts the replicas of all chapters. This is called every [`CHECK_PERIOD`].
+    pub(in crate::world) fn sample_replicas(&mut self) {
+        let Some(b) = self.brokers.as_deref_mut() else { return };
+        let replicators =
+            b.hosts.iter().flat_map(|host| &host.process).flat_map(Process::replicator);
+        let reports = Vec::from_iter(replicators.flat_map(|replicator| replicator.report()));
+        b.redundancy.sample(&reports, CHECK_PERIOD);
+    }
+
+    /// Notes that a node begins to deliver a chapter.
+    pub(super) fn note_primary(&self, b: &mut Brokers, index: usize, chapter: &Chapter) {
+        let before = b.redundancy.replace_primary(chapter, index);
+        if let Some(from) = before.or_else(|| self.oracle.views.node_of(chapter.writer)) {
+            self.note_takeover(b, index, from);
+        }
+    }
+
+    /// Notes that `node` does the work that `from` has done, if that is another node.
+    pub(super) fn note_takeover(&self, b: &mut Brokers, node: usize, from: usize) {
+        if node != from {
+            let is_failover = !self.nodes[from].is_up() || !self.network.connects(from, node);
+            b.redundancy.add_takeover(Takeover {
+                at_s: seconds(self.now),
+                node,
+                from,
+                is_failover,
+            });
+        }
+    }
+
+    /// Whether all faults have healed, and consumers have had time for all that can be delivered.
+    fn has_caught_up(&self, b: &Brokers) -> bool {
+        let time = if b.named.is_some() { b.plan.catch_up_time() } else { b.plan.settle_time() };
+        let heal = self.plan.heal_at.filter(|_| self.plan.core.is_none());
+        b.plan.consumers > 0 && heal.is_some_and(|heal| nanos(heal + time) <= self.now)
+    }
+
+    /// Looks for the messages that consumers have not finished.
+    fn find_unfinished(&self, b: &mut Brokers) {
+        let has_caught_up = self.has_caught_up(b);
+        for index in 0..self.nodes.len() {
+            let now = self.broker_now(index);
+            let host = &b.hosts[index];
+            let process = host.process.as_ref().filter(|process| !process.is_exiting);
+            for (place, numbers) in process.into_iter().flat_map(|it| it.unfinished(now)) {
+                b.observer.found(numbers, place);
+            }
+            // A replica may still fail over, and a node that is down may start.
+            let may_deliver_more = process.is_none() || b.is_replicated() && !has_caught_up;
+            if !may_deliver_more || self.nodes[index].fate == Some(DiskFate::Lose) {
+                continue;
+            }
+            for topic in host.store.topics() {
+                b.observer.found(on_disk(&host.store, topic).unwrap_or_default(), Place::Disk);
+            }
+            let in_chapters = readable(&host.store).into_iter().map(|(_, number)| number);
+            b.observer.found(in_chapters, Place::Disk);
+        }
+    }
+
+    /// Sums up the run, at its end.
+    pub(super) fn sum_up(&mut self, b: &mut Brokers) -> Result {
+        if b.is_replicated() && b.plan.homes.is_none() && b.named.is_none() {
+            b.observer.excuse(|number, channel| b.replica_ledger.is_deleted(number, channel));
+        }
+        if b.observer.misses_any() {
+            self.find_unfinished(b);
+        }
+        let name_of = |topic| match &b.named {
+            Some(named) => named.topic(topic).name.clone(),
+            None => names::topic(topic).to_string(),
+        };
+        let topics = Vec::from_iter((0..b.topics).map(name_of));
+        let single_replica = Some(b.redundancy.single_replica()).filter(|_| b.most_replicas() > 1);
+        let results = Results {
+            single_replica_s: single_replica.as_ref().map(Duration::as_secs_f64),
+            takeovers: b.redundancy.takeovers().to_vec(),
+            ..b.observer.results(topics, self.now)
+        };
+        let lost = results.total.lost;
+        self.stats.results = Some(results);
+        // The ledgers check this more closely, but do not follow named topics.
+        if lost > 0 && b.named.is_some() && !self.may_destroy_messages(b) {
+            return Err(violation("R2", "kept", 0, format!("lost={lost} without-a-cause")));
+        }
+        Ok(())
+    }
+
+    /// Whether any fault of the plan can take an acknowledged message from a node.
+    fn may_destroy_messages(&self, b: &Brokers) -> bool {
+        self.plan.faults.iter().any(|timed| match timed.fault {
+            Fault::Crash { node, disk: DiskFate::Keep, .. } => {
+                b.durability_at(node) == Durability::Memory
+            }
+            Fault::Crash { node, disk: DiskFate::PowerLoss, .. } => {
+                b.durability_at(node) != Durability::Fsync
+            }
+            Fault::Crash { .. } | Fault::Disk { .. } | Fault::Snapshot { .. } => true,
+            _ => false,
+        })
+    }
+}

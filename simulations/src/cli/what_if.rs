@@ -1,0 +1,230 @@
+//! `simulate what-if`: plays the usual outages on an operator's cluster, and prints what they cost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use grapevine_format::counted;
+use serde_json::{Value, json};
+
+use super::answer::{self, Answer};
+use super::source::quoted;
+use super::what_if_args::{ReadCluster, WhatIfArgs};
+use super::{Ending, Verdict, summary};
+use crate::render::{self, Recording};
+use crate::scenario::CONSUMER_LAG;
+use crate::swarm::in_threads;
+use crate::what_if::{self, Cluster, Outage, Played, Rehearsal, Selection};
+use crate::{figures, text};
+
+/// Width of the sentences below the table, in characters.
+const LINE_CHARS_MAX: usize = 100;
+
+pub(super) fn run(args: &WhatIfArgs, read_cluster: ReadCluster, answer: &mut Answer) -> Ending {
+    let real = with_changes(read_cluster(&args.cluster)?, args);
+    let overview = overview(&real);
+    let cluster = what_if::reduce(real)?;
+    let mut outages = Outage::all(&cluster, args.cut_for);
+    let wanted = Selection::new("--outage", &args.outage, &outages)?;
+    let to_survive = Selection::new("--survive", &args.survive, &outages)?;
+    outages.retain(|it| wanted.is_empty() || wanted.contains(it) || to_survive.contains(it));
+    let rehearsals = outages.iter().map(|outage| Rehearsal::new(&cluster, outage));
+    let rehearsals = rehearsals.collect::<Result<Vec<_>, _>>()?;
+    for directory in [&args.save, &args.html].into_iter().flatten() {
+        std::fs::create_dir_all(directory).map_err(answer::at(directory))?;
+    }
+    answer.say(&wrapped("", &overview));
+    let played = play_all(args, &rehearsals, answer);
+    let advice = what_if::advice(&cluster, &played);
+    let notes = notes(&cluster, &rehearsals[0], &played);
+    answer.say(&format!("{}\n", table(&played)));
+    for (heading, sentences) in [("What would help", &advice), ("How this was simulated", &notes)] {
+        if !sentences.is_empty() {
+            let list = String::from_iter(sentences.iter().map(|it| wrapped("- ", it)));
+            answer.say(&format!("\n{heading}:\n{list}"));
+        }
+    }
+    let outages = Vec::from_iter(played.iter().map(|it| json_of(it, &to_survive)));
+    answer.json(json!({"cluster": overview, "outages": outages, "advice": advice, "notes": notes}));
+    Ok(verdict(&played, &to_survive, answer))
+}
+
+fn with_changes(mut cluster: Cluster, args: &WhatIfArgs) -> Cluster {
+    if let Some(replicas) = args.replicas {
+        cluster.change_replicas(|_| replicas.into());
+    }
+    if let Some(min_replicas) = args.min_replicas {
+        cluster.set_min_replicas(min_replicas.into());
+    }
+    if let Some(durability) = args.durability {
+        cluster.set_durability(durability);
+    }
+    cluster
+}
+
+/// Describes the cluster in two sentences.
+fn overview(cluster: &Cluster) -> String {
+    let or = |values: BTreeSet<String>| Vec::from_iter(values).join(" or ");
+    let nodes = cluster.nodes.iter();
+    let zones = match cluster.zones().len() {
+        0 => "without zones".to_owned(),
+        zones => format!("in {}", counted(zones, "zone")),
+    };
+    let factors = cluster.topics.iter().flat_map(|topic| &topic.replicas);
+    let backlogs = cluster.topics.iter().flat_map(|topic| &topic.backlog);
+    format!(
+        "{} {zones}: replicas {}, min_replicas {}, durability {}. {} with {} messages a second \
+         and a backlog of {}.",
+        counted(cluster.nodes.len(), "node"),
+        or(factors.map(usize::to_string).collect()),
+        or(nodes.clone().map(|it| it.min_replicas.to_string()).collect()),
+        or(nodes.map(|it| what_if::durability_name(it.durability).to_owned()).collect()),
+        counted(cluster.topics.len(), "topic"),
+        figures::rate(cluster.topics.iter().map(|topic| topic.rate).sum()),
+        text::count(backlogs.fold(0, |sum, it| sum.saturating_add(*it))),
+    )
+}
+
+/// Plays the outages side by side, and writes their files.
+fn play_all(args: &WhatIfArgs, rehearsals: &[Rehearsal], answer: &mut Answer) -> Vec<Played> {
+    // The longest runs begin first, so that all threads end at about the same time.
+    let mut order = Vec::from_iter(0..rehearsals.len());
+    order.sort_by_key(|index| std::cmp::Reverse(rehearsals[*index].plan.end));
+    let bar = answer::bar(order.len() as u64, "outages");
+    let next = AtomicUsize::new(0);
+    let done = Mutex::new(BTreeMap::new());
+    in_threads(None, &|| {
+        while let Some(&index) = order.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let result = play(args, &rehearsals[index]);
+            done.lock().unwrap_or_else(PoisonError::into_inner).insert(index, result);
+            bar.inc(1);
+        }
+    });
+    bar.finish_and_clear();
+    let done = done.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut all = Vec::new();
+    for (played, written) in done.into_values() {
+        answer.written(written);
+        all.push(played);
+    }
+    all
+}
+
+/// Plays one outage. Also returns whether its files could be written.
+fn play(args: &WhatIfArgs, rehearsal: &Rehearsal) -> (Played, Result<(), String>) {
+    let name = rehearsal.outage.name();
+    let file = |directory: &Path, extension: &str| directory.join(format!("{name}.{extension}"));
+    let scenario = args.save.as_deref().map(|directory| file(directory, "toml"));
+    let saved = scenario.as_ref().map_or(Ok(()), |path| answer::write(path, &rehearsal.text));
+    let Some(directory) = &args.html else { return (rehearsal.play(None), saved) };
+    let again = match &scenario {
+        Some(path) => format!("simulate run {} --html run.html", quoted(&path.to_string_lossy())),
+        None => format!("simulate what-if --outage {name} --html . # with the same cluster"),
+    };
+    let mut recording = Recording::new(&rehearsal.plan).named(again);
+    let played = rehearsal.play(Some(&mut recording));
+    let page = render::html(&recording, &rehearsal.plan, &played.outcome);
+    (played, answer::write(&file(directory, "html"), &page).and(saved))
+}
+
+fn table(played: &[Played]) -> comfy_table::Table {
+    let mut table = summary::table();
+    let labels = figures::MAIN.iter().map(|figure| figure.label).chain([figures::SINGLE_REPLICA]);
+    table.set_header(summary::header("outage", labels));
+    for it in played {
+        let values = it.results().map(|results| {
+            let values = figures::MAIN.iter().map(|figure| (figure.value)(&results.total));
+            Vec::from_iter(values.chain([figures::single_replica(results)]))
+        });
+        let unknown = || vec!["?".to_owned(); figures::MAIN.len() + 1];
+        table.add_row(summary::row(it.outage.name(), values.unwrap_or_else(unknown)));
+    }
+    summary::wide(table)
+}
+
+/// What a reader must know to judge the figures.
+fn notes(cluster: &Cluster, first: &Rehearsal, played: &[Played]) -> Vec<String> {
+    let mut notes = vec![format!(
+        "Publishers use all nodes evenly and repeat what fails. Every channel has consumers, which \
+         are {} behind. Clients reach every node that runs, also in a zone that is cut off.",
+        text::time(CONSUMER_LAG)
+    )];
+    notes.extend(cluster.notes.iter().cloned());
+    notes.extend(figures::scaling(&first.plan));
+    if cluster.zones().is_empty() {
+        notes.push("No node has a topology_zone, so no outage of a zone was played.".to_owned());
+    }
+    for (it, results) in played.iter().filter_map(|it| Some((it, it.results()?))) {
+        let name = it.outage.name();
+        if results.total.dropped > 0 {
+            let dropped = counted(results.total.dropped, "message");
+            notes.push(format!("In {name}, policies drop {dropped}. That does not count as lost."));
+        }
+        if results.total.unfinished > 0 {
+            let unfinished = counted(results.total.unfinished, "unfinished message");
+            notes.push(format!("{name} ends with {unfinished} in the cluster."));
+        }
+    }
+    notes
+}
+
+fn json_of(played: &Played, to_survive: &Selection<'_>) -> Value {
+    let outage = &played.outage;
+    json!({
+        "name": outage.name(),
+        "kind": outage.kind().name(),
+        "description": outage.description(),
+        "must_survive": to_survive.contains(outage),
+        "results": played.results(),
+        "violation": played.outcome.violation,
+    })
+}
+
+/// Prints the last lines, and returns the exit code.
+fn verdict(played: &[Played], to_survive: &Selection<'_>, answer: &mut Answer) -> Verdict {
+    let mut verdict = Verdict::Pass;
+    for it in played {
+        if let Some(violation) = &it.outcome.violation {
+            verdict = Verdict::Undecided;
+            answer.say(&format!(
+                "\nUNDECIDED In {}, a rule was broken, which is a bug in Grapevine: {violation}\n\
+                 Please report it with the scenario that --save writes.\n",
+                it.outage.name()
+            ));
+        }
+    }
+    let guarded = Vec::from_iter(played.iter().filter(|it| to_survive.contains(&it.outage)));
+    let losing =
+        Vec::from_iter(guarded.iter().filter(|it| it.lost() > 0).map(|it| it.outage.name()));
+    if !losing.is_empty() {
+        let sentence = format!("Acknowledged messages are lost in {}.", losing.join(", "));
+        answer.say(&format!("\n{}", wrapped("FAIL ", &sentence)));
+        return Verdict::Violation;
+    }
+    if !guarded.is_empty() && verdict == Verdict::Pass {
+        let outages = counted(guarded.len(), "outage");
+        answer
+            .say(&format!("\nPASS No acknowledged message is lost in the {outages} to survive.\n"));
+    }
+    verdict
+}
+
+/// Breaks a sentence into lines. Those after the first are indented as far as `mark` is long.
+fn wrapped(mark: &str, sentence: &str) -> String {
+    let mut text = mark.to_owned();
+    let mut length = 0;
+    for word in text::name(sentence).split(' ') {
+        let chars = word.chars().count();
+        if length > 0 && mark.len() + length + 1 + chars > LINE_CHARS_MAX {
+            text += &format!("\n{}", " ".repeat(mark.len()));
+            length = 0;
+        } else if length > 0 {
+            text.push(' ');
+            length += 1;
+        }
+        text += word;
+        length += chars;
+    }
+    text + "\n"
+}

@@ -1,0 +1,146 @@
+//! The results of a run in words, for the terminal and for the page.
+
+use std::time::Duration;
+
+use grapevine_format::counted;
+
+use crate::plan::Plan;
+use crate::results::{Figures, Results};
+use crate::text;
+
+/// One figure about messages.
+pub(crate) struct Figure {
+    pub(crate) label: &'static str,
+    /// A whole sentence.
+    pub(crate) meaning: &'static str,
+    pub(crate) value: fn(&Figures) -> String,
+}
+
+/// The figures that every table has.
+pub(crate) const MAIN: [Figure; 7] = [
+    Figure {
+        label: "acknowledged",
+        meaning: "Messages whose publisher got OK.",
+        value: |it| text::count(it.acknowledged),
+    },
+    Figure {
+        label: "lost",
+        meaning: "Acknowledged messages that were gone before each channel had finished them.",
+        value: |it| text::count(it.lost),
+    },
+    Figure {
+        label: "delivered twice",
+        meaning: "Messages that came again, although a consumer had done its work on them.",
+        value: |it| text::count(it.delivered_twice),
+    },
+    Figure {
+        label: "out of order",
+        meaning: "Messages that a channel with in_order got after a later one of their key.",
+        value: |it| text::count(it.out_of_order),
+    },
+    Figure {
+        label: "refused",
+        meaning: "Messages whose publisher got an error, also if a later attempt succeeded.",
+        value: |it| text::count(it.refused),
+    },
+    Figure {
+        label: "longest wait of a publisher",
+        meaning: "The time from a publisher's first attempt to its last answer.",
+        value: |it| seconds(it.publisher_wait_s),
+    },
+    Figure {
+        label: "longest wait of a message",
+        meaning: "The time from a message's OK until a consumer got it.",
+        value: |it| seconds(it.message_wait_s),
+    },
+];
+
+/// The figures that are shown only if they are not 0.
+const RARE: [Figure; 3] = [
+    Figure {
+        label: "acknowledged with too few replicas",
+        meaning: "Messages that had fewer replicas at their OK than their topic should have.",
+        value: |it| text::count(it.under_replicated),
+    },
+    Figure {
+        label: "dropped by a policy",
+        meaning: "Acknowledged messages that have expired, or have made room for newer ones.",
+        value: |it| text::count(it.dropped),
+    },
+    Figure {
+        label: "unfinished at the end",
+        meaning: "Acknowledged messages that are still stored when the run ends.",
+        value: |it| text::count(it.unfinished),
+    },
+];
+
+pub(crate) const SINGLE_REPLICA: &str = "time with one replica";
+
+fn seconds(seconds: f64) -> String {
+    text::time(Duration::from_secs_f64(seconds))
+}
+
+/// How long some messages had one replica.
+pub(crate) fn single_replica(results: &Results) -> String {
+    results.single_replica_s.map_or_else(|| "always".to_owned(), seconds)
+}
+
+/// All figures of a run: label, value, explanation.
+pub(crate) fn of_run(results: &Results) -> Vec<(&'static str, String, &'static str)> {
+    let of = |figure: &Figure| (figure.label, (figure.value)(&results.total), figure.meaning);
+    let mut all = Vec::from_iter(MAIN.iter().map(of));
+    all.push((
+        SINGLE_REPLICA,
+        single_replica(results),
+        "How long only one running node had some unfinished message. Topics without replication \
+         count only if there are no others.",
+    ));
+    all.extend(RARE.iter().map(of).filter(|(_, value, _)| value != "0"));
+    all
+}
+
+/// `Of 6,477 acknowledged messages, none was lost and 69 were delivered twice.`
+pub(crate) fn sentence(results: &Results) -> String {
+    let Figures { acknowledged, lost, delivered_twice, .. } = results.total;
+    let some = |count: u64| match count {
+        0 => "none was".to_owned(),
+        1 => "1 was".to_owned(),
+        _ => format!("{} were", text::count(count)),
+    };
+    let all = counted(acknowledged, "acknowledged message");
+    match acknowledged {
+        0 => "No message was acknowledged.".to_owned(),
+        _ => {
+            format!("Of {all}, {} lost and {} delivered twice.", some(lost), some(delivered_twice))
+        }
+    }
+}
+
+/// Says how the load of named topics was scaled, if it was.
+pub(crate) fn scaling(plan: &Plan) -> Option<String> {
+    let deployment = plan.broker.as_ref()?.deployment.as_ref()?;
+    let real: f64 = deployment.topics.iter().map(|topic| topic.rate).sum();
+    let simulated: f64 = deployment.topics.iter().map(|it| deployment.scale(it).rate()).sum();
+    let most = crate::plan::SIMULATED_BACKLOG_MAX;
+    let mut backlogs = deployment.topics.iter().flat_map(|topic| &topic.backlog);
+    let mut parts = Vec::new();
+    if deployment.topics.iter().any(|topic| deployment.scale(topic).weight() != 1.0) {
+        let [simulated, real] = [simulated, real].map(rate);
+        parts.push(format!("{simulated} messages a second stand for {real}"));
+    }
+    if backlogs.any(|messages| *messages > most) {
+        parts.push(format!("{most} messages stand for a topic's backlog at a node"));
+    }
+    (!parts.is_empty()).then(|| {
+        format!("In the simulation, {}. The figures are scaled back.", parts.join(", and "))
+    })
+}
+
+/// A rate with few digits: `0.5`, `12,400`.
+pub(crate) fn rate(per_second: f64) -> String {
+    if per_second < 100.0 {
+        text::trimmed(per_second)
+    } else {
+        text::count(per_second.round() as u64)
+    }
+}

@@ -1,0 +1,123 @@
+//! Reads the keys of `[broker]` that describe a real cluster: topics by name, policies and nodes.
+
+use std::time::Duration;
+
+use grapevine_broker::Policies;
+
+use super::error::Checked;
+use super::expand::variant;
+use super::key::Key;
+use super::nodes::NodeSet;
+use crate::plan::{BrokerPlan, Deployment, Durability, NamedTopic, NodeSettings};
+
+/// The keys of the random load, with what takes their place.
+const OF_RANDOM_LOAD: [(&str, &str); 9] = [
+    ("publish", "give each topic a rate"),
+    ("channels", "name the channels of each topic"),
+    ("body_bytes", "set it for each topic"),
+    ("policy", "write policies = \"\"\"...\"\"\" with the text of a policy file"),
+    ("homes", "write policies = \"\"\"...\"\"\" with the text of a policy file"),
+    ("deferred", "their messages are not deferred"),
+    ("defer_max", "their messages are not deferred"),
+    ("operations", "no operator changes them"),
+    ("hands_over", "draining nodes always hand them over"),
+];
+
+/// The keys that need named topics.
+const OF_NAMED_TOPICS: [&str; 5] =
+    ["policies", "node", "consumer_lag", "replication_timeout", "mem_queue_size"];
+
+/// Default time by which consumers stay behind.
+pub(crate) const CONSUMER_LAG: Duration = Duration::from_secs(1);
+
+/// Replaces the random load of `broker` with the named topics of its `table`, if there are any.
+pub(super) fn add(table: &Key<'_>, node_set: &NodeSet, broker: BrokerPlan) -> Checked<BrokerPlan> {
+    if table.get("topic").items().next().is_none() {
+        for name in OF_NAMED_TOPICS {
+            table.get(name).only_if(false, "it needs topics by name: add [[broker.topic]]")?;
+        }
+        return Ok(broker);
+    }
+    for (name, instead) in OF_RANDOM_LOAD {
+        table.get(name).only_if(false, format!("it does not go with named topics: {instead}"))?;
+    }
+    let text = table.get("policies").string().unwrap_or_default();
+    let policies = grapevine_syntax::parse_policies(text);
+    let policies = policies.or_else(|why| table.get("policies").refuse(why))?;
+    let topics = table.get("topic");
+    let topics = topics.items().map(|it| topic(&it, node_set, &policies, broker.replicas));
+    let deployment = Deployment {
+        topics: topics.collect::<Checked<_>>()?,
+        policies: text.to_owned(),
+        nodes: nodes(&table.get("node"), node_set, &broker)?,
+        consumer_lag: table.or("consumer_lag", CONSUMER_LAG),
+        replication_timeout: table.or("replication_timeout", Duration::from_secs(1)),
+        mem_queue_size: table.or("mem_queue_size", 10_000),
+    };
+    Ok(BrokerPlan {
+        publish: 0.0,
+        deferred: 0.0,
+        requeue: table.or("requeue", 0.0),
+        timeout: table.or("timeout", 0.0),
+        deployment: Some(deployment),
+        ..broker
+    })
+}
+
+/// `replicas`: the replication factor unless the topic or a policy has another.
+fn topic(
+    table: &Key<'_>,
+    node_set: &NodeSet,
+    policies: &Policies,
+    replicas: usize,
+) -> Checked<NamedTopic> {
+    let name = table.get("name").string().unwrap_or_default();
+    let channels = table.get("channels");
+    let channels = match channels.is_there() {
+        true => channels.items().filter_map(|it| it.string().map(str::to_owned)).collect(),
+        false => vec!["consumers".to_owned()],
+    };
+    let nodes = node_set.nodes as u64;
+    let all: u64 = table.get("backlog").exact().unwrap_or(0);
+    let spread = (0..nodes).map(|node| all / nodes + u64::from(node < all % nodes));
+    let replicas = policies.replicas(name).map_or(replicas, usize::from);
+    let replicas = vec![table.get("replicas").exact().unwrap_or(replicas); node_set.nodes];
+    Ok(NamedTopic {
+        name: name.to_owned(),
+        channels,
+        count: table.or("count", 1),
+        rate: table.or("rate", 20.0),
+        body_bytes: table.or("body_bytes", 100),
+        backlog: by_node(&table.get("backlog"), node_set, spread.collect())?,
+        replicas: by_node(&table.get("replicas"), node_set, replicas)?,
+    })
+}
+
+/// Replaces the `values` of those nodes that `key` names, if it is a table.
+fn by_node<T: Copy + TryFrom<i64>>(
+    key: &Key<'_>,
+    node_set: &NodeSet,
+    mut values: Vec<T>,
+) -> Checked<Vec<T>> {
+    for name in key.names() {
+        let entry = key.get(name);
+        for node in node_set.named(&entry, name)? {
+            values[node] = entry.exact().unwrap_or(values[node]);
+        }
+    }
+    Ok(values)
+}
+
+fn nodes(tables: &Key<'_>, node_set: &NodeSet, broker: &BrokerPlan) -> Checked<Vec<NodeSettings>> {
+    let usual = NodeSettings { durability: broker.durability, min_replicas: broker.min_replicas };
+    let mut nodes = vec![usual; node_set.nodes];
+    for table in tables.items() {
+        for node in node_set.select_some(&table.get("node"))?.unwrap_or_default() {
+            let settings = &mut nodes[node];
+            let durability = variant(&table.get("durability"), &Durability::ANY);
+            settings.durability = durability.unwrap_or(settings.durability);
+            settings.min_replicas = table.count("min_replicas", settings.min_replicas);
+        }
+    }
+    Ok(nodes)
+}

@@ -1,0 +1,124 @@
+//! Says what would help. A remedy is named together with what it does when the outage is played
+//! again with it.
+
+use grapevine_format::{counted, listed};
+
+use super::cluster::{Cluster, Topic};
+use super::outage::Kind;
+use super::{Played, Rehearsal};
+use crate::plan::Durability;
+use crate::results::Figures;
+use crate::text;
+
+/// Most topics that a sentence names.
+const TOPICS_SHOWN_MAX: usize = 3;
+
+/// A cause of a loss, and the setting that removes it.
+struct Remedy {
+    /// The beginning of a sentence.
+    cause: String,
+    setting: &'static str,
+    changed: Cluster,
+}
+
+/// One sentence for the worst outage of each kind that loses messages, then those on other effects.
+pub(crate) fn advice(cluster: &Cluster, played: &[Played]) -> Vec<String> {
+    let mut advice = Vec::new();
+    for kind in Kind::ALL {
+        let of_kind = played.iter().rev().filter(|it| it.outage.kind() == kind && it.lost() > 0);
+        advice.extend(of_kind.max_by_key(|it| it.lost()).map(|worst| of_loss(cluster, worst)));
+    }
+    let worst = |figure: fn(&Figures) -> u64| {
+        let all = played.iter().rev().filter_map(|it| Some((figure(&it.results()?.total), it)));
+        let (count, worst) = all.max_by_key(|(count, _)| *count).filter(|(count, _)| *count > 0)?;
+        Some((count, worst.outage.circumstance()))
+    };
+    if cluster.nodes.iter().any(|node| node.min_replicas < 2)
+        && let Some((count, when)) = worst(|it| it.under_replicated)
+    {
+        advice.push(format!(
+            "{} acknowledged with too few replicas {when}, so a second failure could lose them; \
+             `min_replicas = 2` refuses a publish that only one node has.",
+            messages_are(count)
+        ));
+    }
+    if let Some((count, when)) = worst(|it| it.out_of_order) {
+        advice.push(format!(
+            "{} out of order {when}. Order holds only among the nodes that a topic's home can \
+             reach.",
+            messages_are(count)
+        ));
+    }
+    if let Some((count, when)) = worst(|it| it.delivered_twice) {
+        advice.push(format!(
+            "{} delivered twice {when}. No setting prevents that, so consumers must tolerate \
+             duplicates.",
+            messages_are(count)
+        ));
+    }
+    advice
+}
+
+/// `1 message is`, `12,400 messages are`
+fn messages_are(count: u64) -> String {
+    format!("{} {}", counted(count, "message"), if count == 1 { "is" } else { "are" })
+}
+
+fn of_loss(cluster: &Cluster, played: &Played) -> String {
+    let outage = &played.outage;
+    let loss = format!("{} lost {}", messages_are(played.lost()), outage.circumstance());
+    let is_destroyed = matches!(outage.kind(), Kind::LoseNode | Kind::LoseZone);
+    if is_destroyed && outage.nodes().len() == cluster.nodes.len() {
+        return match outage.kind() {
+            Kind::LoseNode => format!("There is one node: {loss}; replicas need a second one."),
+            _ => format!("All nodes are in one zone: {loss}; replicas need a second one."),
+        };
+    }
+    let remedy = if is_destroyed { more_replicas(cluster, played) } else { fsync(cluster) };
+    let Some(Remedy { cause, setting, changed }) = remedy else { return format!("{loss}.") };
+    let again = Rehearsal::new(&changed, outage).map(|rehearsal| rehearsal.play(None));
+    match again.ok().as_ref().and_then(Played::results).map(|results| results.total.lost) {
+        Some(0) => format!("{cause}: {loss}; `{setting}` loses none."),
+        Some(lost) => format!("{cause}: {loss}; `{setting}` still loses {}.", text::count(lost)),
+        None => format!("{cause}: {loss}."),
+    }
+}
+
+fn more_replicas(cluster: &Cluster, played: &Played) -> Option<Remedy> {
+    let results = cluster.topics.iter().zip(&played.results()?.topics);
+    let losing = results.filter(|(_, it)| it.figures.lost > 0).map(|(topic, _)| topic);
+    let single: Vec<&Topic> = losing.filter(|topic| topic.replicas.contains(&1)).collect();
+    let names = Vec::from_iter(single.iter().map(|topic| topic.label()));
+    let verb = match names.len() {
+        0 => return None,
+        1 => "has",
+        _ => "have",
+    };
+    let mut cause = format!("{} {verb} one replica", listed(&names, TOPICS_SHOWN_MAX));
+    let has_one = |node: &usize| single.iter().any(|topic| topic.replicas[*node] == 1);
+    let nodes = Vec::from_iter((0..cluster.nodes.len()).filter(has_one));
+    if nodes.len() < cluster.nodes.len() {
+        let names = nodes.iter().map(|node| &cluster.nodes[*node].name);
+        cause += &format!(" at {}", listed(names, nodes.len()));
+    }
+    let mut changed = cluster.clone();
+    changed.change_replicas(|factor| factor.max(2));
+    Some(Remedy { cause, setting: "replicas = 2", changed })
+}
+
+fn fsync(cluster: &Cluster) -> Option<Remedy> {
+    let unsynced = cluster.nodes.iter().filter(|node| node.durability != Durability::Fsync);
+    let names = Vec::from_iter(unsynced.map(|node| &node.name));
+    let cause = match names.len() {
+        0 => return None,
+        all if all == cluster.nodes.len() => {
+            "Messages are acknowledged before they are synced".to_owned()
+        }
+        some => {
+            format!("Messages are acknowledged before they are synced at {}", listed(names, some))
+        }
+    };
+    let mut changed = cluster.clone();
+    changed.set_durability(Durability::Fsync);
+    Some(Remedy { cause, setting: "durability = \"fsync\"", changed })
+}

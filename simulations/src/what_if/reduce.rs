@@ -1,0 +1,145 @@
+//! Makes a cluster small enough for quick runs, and notes how. Rates are scaled by the run itself.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use grapevine_broker::{Policies, Rules};
+use grapevine_format::counted;
+use grapevine_protocol::{ChannelName, TopicName};
+
+use super::cluster::{Cluster, Topic};
+use crate::scenario::CONSUMER_LAG;
+use crate::text;
+
+/// Most nodes of a simulated cluster: three zones of three, and more than any replication factor.
+const NODES_MAX: usize = 9;
+
+/// Most topics that are simulated by themselves. The others are merged with similar ones.
+const TOPICS_MAX: usize = 4;
+
+/// Most channels of a topic. Channels with the same rules fare alike, so one of them is enough.
+const CHANNELS_MAX: usize = 3;
+
+/// Longest drain. A simulated node waits for all of it, although it hands over its few messages
+/// at once.
+const DRAIN_MAX: Duration = Duration::from_secs(5);
+
+/// Longest `-repair-after` that a plan may have. No outage lasts longer.
+const REPAIR_AFTER_MAX: Duration = Duration::from_secs(3600);
+
+/// Returns the cluster that is simulated.
+pub(crate) fn reduce(mut cluster: Cluster) -> Result<Cluster, String> {
+    let policies = grapevine_syntax::parse_policies(&cluster.policies)?;
+    for topic in &mut cluster.topics {
+        keep_distinct_channels(topic, &policies);
+        // Simulated consumers are behind anyway.
+        let backlog = topic.backlog.iter().fold(0.0, |sum, it| sum + *it as f64);
+        if backlog <= topic.rate * CONSUMER_LAG.as_secs_f64() {
+            topic.backlog.fill(0);
+        }
+    }
+    keep_few_nodes(&mut cluster);
+    merge_topics(&mut cluster, &policies);
+    let settings = &mut cluster.settings;
+    settings.drain_on_stop = settings.drain_on_stop.min(DRAIN_MAX);
+    settings.repair_after = settings.repair_after.min(REPAIR_AFTER_MAX);
+    Ok(cluster)
+}
+
+fn rules(policies: &Policies, topic: &str, channel: Option<&String>) -> Rules {
+    let channel = channel.and_then(|name| ChannelName::new(name).ok());
+    TopicName::new(topic).map(|topic| policies.rules(&topic, channel.as_ref())).unwrap_or_default()
+}
+
+fn is_ordered(policies: &Policies, topic: &str, channel: &String) -> bool {
+    rules(policies, topic, Some(channel)).in_order == Some(true)
+}
+
+fn keep_distinct_channels(topic: &mut Topic, policies: &Policies) {
+    topic.channels.sort_by_cached_key(|channel| !is_ordered(policies, &topic.name, channel));
+    let mut seen = Vec::new();
+    topic.channels.retain(|channel| {
+        let rules = rules(policies, &topic.name, Some(channel));
+        let is_kept = seen.len() < CHANNELS_MAX && !seen.contains(&rules);
+        seen.extend(is_kept.then_some(rules));
+        is_kept
+    });
+}
+
+/// Keeps some nodes of each zone with their share of the load. Those that can lose most come first.
+fn keep_few_nodes(cluster: &mut Cluster) {
+    let all = cluster.nodes.len();
+    if all <= NODES_MAX {
+        return;
+    }
+    let mut order = Vec::from_iter(0..all);
+    order.sort_by_cached_key(|&node| {
+        let topics = cluster.topics.iter();
+        let replicas: usize = topics.clone().map(|it| it.replicas[node]).sum();
+        let backlog = topics.fold(0, |sum: u64, it| sum.saturating_add(it.backlog[node]));
+        let is_synced = cluster.nodes[node].durability == crate::plan::Durability::Fsync;
+        (replicas, is_synced, std::cmp::Reverse(backlog))
+    });
+    let mut taken: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut with_turns = Vec::from_iter(order.into_iter().map(|node| {
+        let turn = taken.entry(&cluster.nodes[node].zone).or_default();
+        *turn += 1;
+        (*turn, node)
+    }));
+    with_turns.sort_by_key(|(turn, _)| *turn);
+    let mut kept = Vec::from_iter(with_turns.into_iter().take(NODES_MAX).map(|(_, node)| node));
+    kept.sort_unstable();
+    cluster.nodes = kept.iter().map(|&node| cluster.nodes[node].clone()).collect();
+    for topic in &mut cluster.topics {
+        topic.rate *= NODES_MAX as f64 / all as f64;
+        topic.backlog = kept.iter().map(|&node| topic.backlog[node]).collect();
+        topic.replicas = kept.iter().map(|&node| topic.replicas[node]).collect();
+    }
+    cluster.notes.push(format!(
+        "{NODES_MAX} of the {} nodes are simulated, from each zone in turn, with their own \
+         backlogs and their share of the publishes. The figures are those of these nodes.",
+        text::count(all as u64)
+    ));
+}
+
+/// What decides how a topic fares in an outage.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+struct Likeness {
+    replicas: Vec<usize>,
+    has_home: bool,
+    is_ordered: bool,
+    has_once: bool,
+}
+
+/// Keeps the busiest topics, and merges the others into one for each kind.
+fn merge_topics(cluster: &mut Cluster, policies: &Policies) {
+    let load = |topic: &Topic| topic.backlog.iter().fold(topic.rate, |sum, it| sum + *it as f64);
+    cluster.topics.sort_by(|one, other| load(other).total_cmp(&load(one)));
+    let rest = cluster.topics.split_off(TOPICS_MAX.min(cluster.topics.len()));
+    let mut kinds: BTreeMap<Likeness, Topic> = BTreeMap::new();
+    for topic in rest {
+        let likeness = Likeness {
+            replicas: topic.replicas.clone(),
+            has_home: policies.needs_home(&topic.name),
+            is_ordered: topic.channels.iter().any(|it| is_ordered(policies, &topic.name, it)),
+            has_once: rules(policies, &topic.name, None).once.is_some(),
+        };
+        let Some(first) = kinds.get_mut(&likeness) else {
+            kinds.insert(likeness, topic);
+            continue;
+        };
+        first.count += topic.count;
+        first.rate += topic.rate;
+        for (sum, backlog) in first.backlog.iter_mut().zip(topic.backlog) {
+            *sum = sum.saturating_add(backlog);
+        }
+    }
+    for topic in kinds.values().filter(|topic| topic.count > 1) {
+        cluster.notes.push(format!(
+            "{} also stands for {} with the same replicas and ordering, under its own limits.",
+            topic.name,
+            counted(topic.count - 1, "quieter topic")
+        ));
+    }
+    cluster.topics.extend(kinds.into_values());
+}

@@ -1,0 +1,182 @@
+//! The answers of `what-if` follow the table in `docs/guarantees.md`.
+
+use std::time::Duration;
+
+use super::*;
+use crate::plan::Durability;
+use crate::results::Figures;
+
+/// Five nodes, of which n4 and n5 are in zone b, with 500 messages a second.
+fn cluster(replicas: usize, durability: Durability) -> Cluster {
+    let node = |index: usize| Node {
+        name: format!("n{}", index + 1),
+        zone: if index < 3 { "a" } else { "b" }.to_owned(),
+        durability,
+        min_replicas: 1,
+        is_wan: false,
+    };
+    Cluster {
+        nodes: (0..5).map(node).collect(),
+        topics: vec![topic("orders", replicas, 5)],
+        policies: String::new(),
+        settings: Settings {
+            takeover_after: Duration::from_secs(10),
+            repair_after: Duration::from_secs(300),
+            replication_timeout: Duration::from_secs(1),
+            drain_on_stop: Duration::ZERO,
+            mem_queue_size: 10_000,
+        },
+        notes: Vec::new(),
+    }
+}
+
+fn topic(name: &str, replicas: usize, nodes: usize) -> Topic {
+    Topic {
+        name: name.to_owned(),
+        count: 1,
+        rate: 500.0,
+        body_bytes: 100,
+        channels: vec!["billing".to_owned()],
+        backlog: vec![0; nodes],
+        replicas: vec![replicas; nodes],
+    }
+}
+
+fn rehearsal(cluster: &Cluster, name: &str) -> Rehearsal {
+    let outages = Outage::all(cluster, Duration::from_secs(30));
+    Rehearsal::new(cluster, outages.iter().find(|it| it.name() == name).expect(name)).unwrap()
+}
+
+fn play(cluster: &Cluster, name: &str) -> Played {
+    let played = rehearsal(cluster, name).play(None);
+    assert_eq!(played.outcome.violation, None, "{name}");
+    played
+}
+
+fn figures(cluster: &Cluster, name: &str) -> Figures {
+    let figures = play(cluster, name).results().unwrap().total;
+    assert_eq!(figures.unfinished, 0, "{name}");
+    figures
+}
+
+#[test]
+fn losses_are_those_that_the_guarantees_allow() {
+    let outages = ["lose-node-n2", "lose-zone-a", "cut-zone-b", "power-cut", "rolling-restart"];
+    for (replicas, durability, expected) in [
+        (1, Durability::Memory, [true, true, false, true, false]),
+        (1, Durability::Fsync, [true, true, false, false, false]),
+        (2, Durability::Kernel, [false, false, false, true, false]),
+        (2, Durability::Fsync, [false; 5]),
+    ] {
+        let cluster = cluster(replicas, durability);
+        let loses = outages.map(|name| figures(&cluster, name).lost > 0);
+        assert_eq!(loses, expected, "{replicas} {durability:?}");
+    }
+}
+
+#[test]
+fn a_backlog_is_lost_with_its_node_and_the_advice_is_tried() {
+    let mut cluster = cluster(1, Durability::Kernel);
+    cluster.topics[0].rate = 0.0;
+    cluster.topics[0].backlog[1] = 12_400;
+    let played = ["lose-node-n1", "lose-node-n2", "power-cut"].map(|name| play(&cluster, name));
+    assert_eq!(played.each_ref().map(Played::lost), [0, 12_400, 0]);
+    assert_eq!(
+        advice(&cluster, &played)[0],
+        "orders has one replica: 12,400 messages are lost with n2; `replicas = 2` loses none."
+    );
+}
+
+#[test]
+fn one_node_with_weaker_settings_is_found() {
+    let mut cluster = cluster(2, Durability::Fsync);
+    cluster.topics[0].replicas[2] = 1;
+    cluster.nodes[2].durability = Durability::Kernel;
+    let played = ["lose-node-n1", "lose-node-n3", "power-cut"].map(|name| play(&cluster, name));
+    assert_eq!(played.each_ref().map(|it| it.lost() > 0), [false, true, true]);
+    let advice = advice(&cluster, &played);
+    assert!(advice[0].starts_with("orders has one replica at n3: "), "{advice:?}");
+    assert!(
+        advice[1].contains("synced at n3: ") && advice[1].ends_with("loses none."),
+        "{advice:?}"
+    );
+}
+
+#[test]
+fn a_cut_costs_duplicates_and_a_short_wait_and_a_lone_node_refuses_if_it_must() {
+    let mut cluster = cluster(2, Durability::Kernel);
+    let cut = play(&cluster, "cut-zone-b");
+    let results = cut.results().unwrap();
+    assert!(results.total.delivered_twice > 0 && results.total.refused == 0, "{results:?}");
+    assert!((0.5..3.0).contains(&results.total.publisher_wait_s), "{results:?}");
+    assert!(results.takeovers.iter().any(|it| it.is_failover), "{results:?}");
+    cluster.nodes[3].zone = "a".to_owned();
+    cluster.set_min_replicas(2);
+    let alone = figures(&cluster, "cut-zone-b");
+    assert!(alone.refused > 0 && alone.under_replicated == 0, "{alone:?}");
+}
+
+#[test]
+fn each_topic_follows_its_own_policies() {
+    let mut cluster = cluster(2, Durability::Kernel);
+    cluster.policies = "[[policy]]\ntopic = \"ord*\"\nonce = \"1h\"\n\
+                        [[policy]]\ntopic = \"ord*\"\nchannel = \"*\"\nin_order = true\n\
+                        [[policy]]\ntopic = \"logs\"\nmessage_ttl = \"2s\"\n"
+        .to_owned();
+    cluster.topics.push(topic("logs", 1, 5));
+    let restart = play(&cluster, "rolling-restart");
+    let [orders, logs] = [0, 1].map(|index| restart.results().unwrap().topics[index].figures);
+    assert_eq!([orders.lost, orders.out_of_order, orders.dropped, logs.lost], [0; 4]);
+    assert!(logs.dropped > 0, "they expire while their node is down: {logs:?}");
+    let cut = play(&cluster, "cut-zone-b");
+    let [orders, logs] = [0, 1].map(|index| cut.results().unwrap().topics[index].figures);
+    assert!(orders.publisher_wait_s > 2.0, "one side waits for a home: {orders:?}");
+    assert!(logs.publisher_wait_s < 0.1, "{logs:?}");
+}
+
+#[test]
+fn a_large_cluster_keeps_its_zones_its_weakest_node_and_each_kind_of_topic() {
+    let mut large = cluster(2, Durability::Kernel);
+    large.nodes = (0..60)
+        .map(|it| Node {
+            name: format!("n{it}"),
+            zone: format!("z{}", it / 20),
+            ..large.nodes[0].clone()
+        })
+        .collect();
+    large.topics = (0..500).map(|it| topic(&format!("t{it}"), 2, 60)).collect();
+    large.topics[499].replicas[57] = 1;
+    let small = reduce(large).unwrap();
+    assert_eq!(Vec::from_iter(small.zones().values().map(Vec::len)), [3, 3, 3]);
+    assert_eq!(small.topics.iter().map(|it| it.count).sum::<u64>(), 500);
+    assert_eq!((small.topics.len(), small.notes.len()), (6, 2), "{:?}", small.notes);
+    assert!(figures(&small, "lose-node-n57").lost > 0);
+}
+
+#[test]
+fn any_names_make_a_scenario_and_files_of_their_own() {
+    let mut cluster = cluster(2, Durability::Kernel);
+    for (node, name) in cluster.nodes.iter_mut().zip(["any", "a", "../x", "..:x", "\"\n]"]) {
+        node.name = name.to_owned();
+    }
+    let outages = Outage::all(&cluster, Duration::from_secs(30));
+    let names = Vec::from_iter(outages.iter().map(Outage::name));
+    assert_eq!(names[2..4], ["lose-node-..-x", "lose-node-..-x_"]);
+    for (node, name) in names[..5].iter().enumerate() {
+        let faults = rehearsal(&cluster, name).plan.faults;
+        assert_eq!(Vec::from_iter(faults.iter().map(|it| it.fault.node())), [Some(node)]);
+    }
+}
+
+#[test]
+fn a_guard_that_selects_no_outage_is_refused() {
+    let mut cluster = cluster(2, Durability::Kernel);
+    for node in &mut cluster.nodes {
+        node.zone.clear();
+    }
+    let outages = Outage::all(&cluster, Duration::from_secs(30));
+    let refusal = |word: &str| Selection::new("--survive", &[word.to_owned()], &outages).err();
+    assert!(refusal("lose-zone").unwrap().contains("topology_zone"));
+    assert!(refusal("lose-n2").unwrap().contains("lose-node-n2"));
+    assert_eq!(refusal("lose-node"), None);
+}

@@ -1,0 +1,212 @@
+//! Describes a running cluster, or one in config files, for `grapevine simulate what-if`.
+
+mod files;
+mod running;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::ExitCode;
+
+use grapevine_broker::{Pattern, Policies};
+use grapevine_config::{
+    Durability, Options, POLICY_BYTES_MAX, ReplicasRule, parse_policies, read_text,
+};
+use grapevine_format::listed;
+use grapevine_gossip::config::Profile;
+use grapevine_protocol::{TopicName, is_ephemeral};
+use grapevine_simulations::cli::ClusterArgs;
+use grapevine_simulations::plan;
+use grapevine_simulations::what_if::{Cluster, Node, Settings, Topic};
+
+/// Messages per second of a topic whose traffic is not known.
+const UNKNOWN_RATE: f64 = 100.0;
+
+/// Messages per second of a topic without traffic. With none, no setting would lose anything.
+const IDLE_RATE: f64 = 10.0;
+
+/// Size of a message in bytes, if the topic has had none.
+const UNKNOWN_BODY_BYTES: u64 = 100;
+
+/// Most names that a note lists.
+const NAMES_SHOWN_MAX: usize = 5;
+
+/// What nodes or files say about a cluster.
+struct Found {
+    nodes: Vec<FoundNode>,
+    topics: BTreeMap<String, FoundTopic>,
+    policies: String,
+    notes: Vec<String>,
+}
+
+struct FoundNode {
+    name: String,
+    options: Options,
+}
+
+#[derive(Default)]
+struct FoundTopic {
+    /// Messages per second; `None`: not known.
+    rate: Option<f64>,
+    body_bytes: Option<u64>,
+    channels: Vec<String>,
+    /// Unfinished messages, by the index of their node.
+    backlog: BTreeMap<usize, u64>,
+    /// The factor of `POST /topic/replicas`, which overrides policies and flags.
+    requested_replicas: Option<usize>,
+}
+
+/// Runs `grapevine simulate`. `what-if` also takes flags with one dash, as the other commands do
+/// that ask a cluster.
+pub(crate) fn simulate(mut args: Vec<String>) -> ExitCode {
+    if args.first().is_some_and(|command| command == "what-if") {
+        let is_long_flag = |arg: &&mut String| {
+            arg.strip_prefix('-')
+                .is_some_and(|it| it.len() > 1 && it.starts_with(char::is_alphabetic))
+        };
+        for arg in args.iter_mut().filter(is_long_flag) {
+            arg.insert(0, '-');
+        }
+    }
+    grapevine_simulations::cli::main(args, read_cluster)
+}
+
+fn read_cluster(args: &ClusterArgs) -> Result<Cluster, String> {
+    let is_running = args.config.is_empty() && args.nodes.is_none() && args.zones.is_empty();
+    let mut found = if is_running { running::read(args)? } else { files::read(args)? };
+    if let Some(path) = &args.policy_file {
+        found.policies = read_policies(path)?;
+    }
+    let policies = parse_policies(&found.policies)?;
+    for topic in &args.topic {
+        let known = found.topics.entry(topic.name.clone()).or_default();
+        known.rate = topic.rate.or(known.rate);
+    }
+    if found.topics.is_empty() {
+        found.topics = examples(&policies);
+        let names = listed(found.topics.keys(), NAMES_SHOWN_MAX);
+        found.notes.push(format!(
+            "No topic is known, so these stand in: {names}. --topic NAME=RATE names yours."
+        ));
+    }
+    Ok(found.into_cluster(&policies))
+}
+
+fn read_policies(path: &Path) -> Result<String, String> {
+    let text = read_text(path, POLICY_BYTES_MAX as u64);
+    let checked = text.and_then(|text| parse_policies(&text).map(|_| text));
+    checked.map_err(|why| format!("{}: {why}", path.display()))
+}
+
+/// A topic for the pattern of each policy, and one that is likely to match none.
+fn examples(policies: &Policies) -> BTreeMap<String, FoundTopic> {
+    const ANY: &str = "example";
+    let matching = |pattern: &Pattern| {
+        let name = pattern.as_str().replace('*', ANY);
+        (TopicName::new(&name).is_ok() && !is_ephemeral(&name)).then_some(name)
+    };
+    let mut topics = BTreeMap::from([(ANY.to_owned(), FoundTopic::default())]);
+    for policy in policies.iter() {
+        if let Some(topic) = matching(&policy.topic) {
+            topics
+                .entry(topic)
+                .or_default()
+                .channels
+                .extend(policy.channel.iter().flat_map(matching));
+        }
+    }
+    topics
+}
+
+/// The replication factor of a topic at a node, unless a request overrides it.
+fn configured_replicas(policies: &Policies, options: &Options, topic: &str) -> usize {
+    let by_flag = || ReplicasRule::replicas_of(&options.replicas, topic);
+    policies.replicas(topic).unwrap_or_else(by_flag).into()
+}
+
+impl Found {
+    fn into_cluster(mut self, policies: &Policies) -> Cluster {
+        for (rate, assumed, what) in [
+            (None, UNKNOWN_RATE, "No rate is known"),
+            (Some(0.0), IDLE_RATE, "No traffic was seen"),
+        ] {
+            let topics = self.topics.iter_mut().filter(|(_, topic)| topic.rate == rate);
+            let names = Vec::from_iter(topics.map(|(name, topic)| {
+                topic.rate = Some(assumed);
+                name
+            }));
+            if !names.is_empty() {
+                let names = listed(names, NAMES_SHOWN_MAX);
+                self.notes.push(format!(
+                    "{what} for {names}, so {assumed} messages a second are assumed for each topic."
+                ));
+            }
+        }
+        let settings = self.settings();
+        let topics = self.topics.into_iter().map(|(name, topic)| {
+            let replicas = self.nodes.iter().map(|node| {
+                let configured = || configured_replicas(policies, &node.options, &name);
+                topic.requested_replicas.unwrap_or_else(configured)
+            });
+            let backlog =
+                (0..self.nodes.len()).map(|it| topic.backlog.get(&it).copied().unwrap_or(0));
+            Topic {
+                count: 1,
+                rate: topic.rate.unwrap_or(UNKNOWN_RATE),
+                body_bytes: topic.body_bytes.unwrap_or(UNKNOWN_BODY_BYTES),
+                backlog: backlog.collect(),
+                replicas: replicas.collect(),
+                channels: topic.channels,
+                name,
+            }
+        });
+        Cluster {
+            topics: topics.collect(),
+            nodes: self.nodes.iter().map(FoundNode::node).collect(),
+            policies: self.policies,
+            settings,
+            notes: self.notes,
+        }
+    }
+
+    /// The greatest value that any node has for each setting.
+    fn settings(&mut self) -> Settings {
+        Settings {
+            takeover_after: self.greatest("takeover_after", |it| it.takeover_after),
+            repair_after: self.greatest("repair_after", |it| it.repair_after),
+            replication_timeout: self.greatest("replication_timeout", |it| it.replication_timeout),
+            drain_on_stop: self.greatest("drain_on_stop", |it| it.drain_on_stop),
+            mem_queue_size: self.greatest("mem_queue_size", |it| it.mem_queue_size),
+        }
+    }
+
+    fn greatest<T: Copy + Default + Ord>(&mut self, key: &str, value: fn(&Options) -> T) -> T {
+        let values = self.nodes.iter().map(|node| value(&node.options));
+        if values.clone().min() != values.clone().max() {
+            self.notes.push(format!("The nodes differ in {key}, so all get the greatest value."));
+        }
+        values.max().unwrap_or_default()
+    }
+}
+
+impl FoundNode {
+    fn node(&self) -> Node {
+        let options = &self.options;
+        Node {
+            name: self.name.clone(),
+            zone: options.topology_zone.clone(),
+            durability: match options.durability {
+                Durability::Memory => plan::Durability::Memory,
+                Durability::Os => plan::Durability::Kernel,
+                Durability::Fsync => plan::Durability::Fsync,
+            },
+            min_replicas: usize::try_from(options.min_replicas).unwrap_or(usize::MAX),
+            is_wan: options.gossip.profile == Profile::Wan,
+        }
+    }
+}
+
+/// The names, if no two of them are equal and none is empty.
+fn if_distinct(names: Vec<String>) -> Option<Vec<String>> {
+    let distinct = std::collections::BTreeSet::from_iter(names.iter().filter(|it| !it.is_empty()));
+    (distinct.len() == names.len()).then_some(names)
+}

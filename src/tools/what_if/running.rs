@@ -1,0 +1,201 @@
+//! Describes a running cluster. All requests need only the role `read`, and change nothing.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use clap::Parser as _;
+use grapevine_admin_server::remote::patience::{Patience, Replies, side_by_side, split};
+use grapevine_admin_server::remote::servers::{Servers, Unanswered};
+use grapevine_admin_server::remote::survey::STATS;
+use grapevine_broker::Policies;
+use grapevine_config::{Options, go_flags, parse_policies, reads_all_spellings};
+use grapevine_format::listed;
+use grapevine_protocol::documents::{Member, PolicyDocument, StatsDocument, TopicStats};
+use grapevine_protocol::is_ephemeral;
+use grapevine_simulations::cli::ClusterArgs;
+use http::Method;
+
+use super::{Found, FoundNode, FoundTopic, NAMES_SHOWN_MAX, configured_replicas, if_distinct};
+use crate::tools::any_node::{AnyNode, in_one_line};
+
+/// Time over which rates are measured.
+const MEASURED_FOR: Duration = Duration::from_secs(2);
+
+/// The settings that are read from each node, each with the unit of its answer.
+const SETTINGS: [(&str, &str); 8] = [
+    ("durability", ""),
+    ("min_replicas", ""),
+    ("mem_queue_size", ""),
+    ("gossip_profile", ""),
+    ("takeover_after", "ns"),
+    ("repair_after", "ns"),
+    ("replication_timeout", "ns"),
+    ("drain_on_stop", "ns"),
+];
+
+pub(super) fn read(args: &ClusterArgs) -> Result<Found, String> {
+    let addresses = args.nsqd_http_address.iter().map(|it| format!("--nsqd-http-address={it}"));
+    let secret = args.secret_file.iter().map(|path| format!("--secret-file={path}"));
+    let flags = ["what-if".to_owned()].into_iter().chain(addresses).chain(secret);
+    let mut node = AnyNode::try_parse_from(flags).map_err(|error| error.to_string())?;
+    node.check()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| error.to_string())?.block_on(ask(&node))
+}
+
+async fn ask(node: &AnyNode) -> Result<Found, String> {
+    let hint = "; without a running cluster, name its config files with --config";
+    let (servers, mut members) = node.members().await.map_err(|why| why + hint)?;
+    members.retain(|member| member.producer.http_port > 0);
+    members.sort_by_key(Member::name);
+    let mut notes = notes_on(&members);
+    members.retain(|member| !member.is_down());
+    if members.is_empty() {
+        return Err("no node that stores messages is up".to_owned());
+    }
+    let addresses = Vec::from_iter(members.iter().map(Member::name));
+    let began = Instant::now();
+    let before: Vec<StatsDocument> = all(servers.get_all(&addresses, STATS, Patience::Full).await)?;
+    let options = side_by_side(&addresses, Patience::Full, |it| options_of(servers.clone(), it));
+    let options = all(options.await)?;
+    let path = "/config/policy?format=json";
+    let policies = all::<PolicyDocument>(servers.get_all(&addresses, path, Patience::Full).await)?;
+    let policies =
+        policies.into_iter().max_by_key(|it| it.version).map(|it| it.text).unwrap_or_default();
+    tokio::time::sleep(MEASURED_FOR.saturating_sub(began.elapsed())).await;
+    let measured_for = began.elapsed();
+    let after = all(servers.get_all(&addresses, STATS, Patience::Full).await)?;
+
+    let hosts = members.iter().map(|member| member.producer.broadcast_address.clone());
+    let names = if_distinct(hosts.collect()).unwrap_or(addresses);
+    let nodes =
+        names.into_iter().zip(options).zip(&members).map(|((name, mut options), member)| {
+            options.topology_zone.clone_from(&member.producer.topology_zone);
+            FoundNode { name, options }
+        });
+    let nodes = Vec::from_iter(nodes);
+    let mut topics = topics(&nodes, &parse_policies(&policies)?, &after);
+    add_rates(&mut topics, &before, &after, measured_for);
+    notes.extend(notes_on_topics(&after));
+    Ok(Found { nodes, topics, policies, notes })
+}
+
+/// The answers of all nodes. Without one of them the result could be wrong, so that is an error.
+fn all<T>(replies: Replies<T>) -> Result<Vec<T>, String> {
+    let (answers, refused) = split(replies);
+    match refused.is_empty() {
+        true => Ok(answers.into_iter().map(|(_, answer)| answer).collect()),
+        false => Err(format!("not every node has answered: {}", in_one_line(&refused))),
+    }
+}
+
+/// The options of a node, as far as they matter in an outage.
+async fn options_of(servers: Servers, address: String) -> Result<Options, Unanswered> {
+    let rules: Vec<String> = servers.get(&address, "/config/replicas").await?;
+    let mut flags = Vec::from_iter(rules.into_iter().map(|rule| ("replicas".to_owned(), rule)));
+    for (key, unit) in SETTINGS {
+        let path = format!("/config/{key}");
+        let answer = servers.send(Method::GET, &address, &path, Bytes::new()).await?;
+        let value = String::from_utf8_lossy(&answer.body);
+        flags.push((key.replace('_', "-"), format!("{}{unit}", value.trim())));
+    }
+    go_flags::values(&flags).map_err(|error| Unanswered {
+        address,
+        reason: format!("its settings cannot be read: {error}"),
+        status: Some(200),
+    })
+}
+
+fn notes_on(members: &[Member]) -> Vec<String> {
+    let note = |has: fn(&Member) -> bool, what: &str| {
+        let names = Vec::from_iter(members.iter().filter(|it| has(it)).map(Member::name));
+        (!names.is_empty()).then(|| format!("{what}: {}.", listed(&names, NAMES_SHOWN_MAX)))
+    };
+    let notes = [
+        note(Member::is_down, "Nodes that are down are left out, with their messages"),
+        note(
+            |it| it.draining && !it.is_down(),
+            "Nodes that drain are simulated as if they did not",
+        ),
+        note(
+            |it| !reads_all_spellings(&it.producer.version) && !it.is_down(),
+            "Nodes of an older version are simulated as if they had this one",
+        ),
+    ];
+    notes.into_iter().flatten().collect()
+}
+
+/// The topics of a node that outlive a restart.
+fn durable(stats: &StatsDocument) -> impl Iterator<Item = &TopicStats> {
+    stats.topics.iter().flatten().filter(|topic| !is_ephemeral(&topic.topic_name))
+}
+
+/// Number of unfinished messages in the channel that is furthest behind.
+fn backlog(topic: &TopicStats) -> u64 {
+    let channels = topic.channels.iter().filter(|channel| !is_ephemeral(&channel.channel_name));
+    let unfinished = channels
+        .map(|it| it.depth.saturating_add(it.in_flight_count).saturating_add(it.deferred_count));
+    u64::try_from(topic.depth.saturating_add(unfinished.max().unwrap_or(0))).unwrap_or(0)
+}
+
+/// The topics of all nodes, without their rates. `stats` has those of each node.
+fn topics(
+    nodes: &[FoundNode],
+    policies: &Policies,
+    stats: &[StatsDocument],
+) -> BTreeMap<String, FoundTopic> {
+    let mut topics: BTreeMap<String, FoundTopic> = BTreeMap::new();
+    for (index, (node, stats)) in nodes.iter().zip(stats).enumerate() {
+        for topic in durable(stats) {
+            let found = topics.entry(topic.topic_name.clone()).or_default();
+            let channels = topic.channels.iter().map(|channel| channel.channel_name.clone());
+            found.channels.extend(channels.filter(|name| !is_ephemeral(name)));
+            found.channels.sort_unstable();
+            found.channels.dedup();
+            found.backlog.insert(index, backlog(topic));
+            let body_bytes = topic.message_bytes.checked_div(topic.message_count);
+            found.body_bytes = found.body_bytes.max(body_bytes.filter(|bytes| *bytes > 0));
+            let replicas = topic.replication.as_ref().map_or(1, |it| it.replicas as usize);
+            if replicas != configured_replicas(policies, &node.options, &topic.topic_name) {
+                found.requested_replicas = Some(replicas);
+            }
+        }
+    }
+    topics
+}
+
+/// Sets the rates from two readings of each node's statistics.
+fn add_rates(
+    topics: &mut BTreeMap<String, FoundTopic>,
+    before: &[StatsDocument],
+    after: &[StatsDocument],
+    between: Duration,
+) {
+    for (before, after) in before.iter().zip(after) {
+        let counts =
+            BTreeMap::from_iter(durable(before).map(|it| (&it.topic_name, it.message_count)));
+        for topic in durable(after) {
+            let earlier = counts.get(&topic.topic_name).copied().unwrap_or(0);
+            let rate = topic.message_count.saturating_sub(earlier) as f64 / between.as_secs_f64();
+            if let Some(found) = topics.get_mut(&topic.topic_name) {
+                *found.rate.get_or_insert(0.0) += rate;
+            }
+        }
+    }
+}
+
+fn notes_on_topics(stats: &[StatsDocument]) -> Option<String> {
+    let is_short = |topic: &&TopicStats| {
+        topic.replication.as_ref().is_some_and(|it| it.copies_min < it.replicas)
+    };
+    let short = stats.iter().flat_map(durable).filter(is_short).map(|topic| &topic.topic_name);
+    let names = std::collections::BTreeSet::from_iter(short);
+    (!names.is_empty()).then(|| {
+        format!(
+            "Some messages of {} lack replicas at present. They are simulated with all of them, so \
+             an outage now could lose more.",
+            listed(names, NAMES_SHOWN_MAX)
+        )
+    })
+}
