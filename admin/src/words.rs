@@ -1,6 +1,7 @@
 //! Numbers, names and times as people read them. `grapevine-format` has the numbers.
 
 pub use grapevine_format::{count, counted, lasted, latency, listed, rate, size};
+use jiff::civil::Time;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -33,6 +34,30 @@ impl Clock {
     /// The second of a time in Unix nanoseconds, as a log has it.
     pub fn time(&self, nanos: i64) -> String {
         self.with_day(&Self::new(nanos, self.0.time_zone().clone()).0, "%H:%M:%S %Z")
+    }
+
+    /// The same for Unix seconds.
+    pub fn second(&self, seconds: i64) -> String {
+        self.with_day(&self.at(seconds), "%H:%M:%S %Z")
+    }
+
+    /// The minute of a time in Unix seconds, without day and zone, for an axis.
+    pub fn minute(&self, seconds: i64) -> String {
+        self.at(seconds).strftime("%H:%M").to_string()
+    }
+
+    /// The seconds from local midnight to a time in Unix seconds, as a wall clock shows them.
+    pub fn second_of_day(&self, seconds: i64) -> i64 {
+        self.at(seconds).time().duration_since(Time::midnight()).as_secs()
+    }
+
+    /// The short name of the zone.
+    pub fn zone(&self) -> String {
+        self.0.strftime("%Z").to_string()
+    }
+
+    fn at(&self, seconds: i64) -> Zoned {
+        Timestamp::from_second(seconds).unwrap_or_default().to_zoned(self.0.time_zone().clone())
     }
 
     fn with_day(&self, time: &Zoned, format: &str) -> String {

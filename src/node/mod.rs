@@ -1,12 +1,13 @@
 //! The node: sockets, clocks and tasks around the cores, with their start and their ordered stop.
 //!
-//! It has seven areas. `tcp` and `http` serve clients, `lookup` tells them where topics are,
+//! It has eight areas. `tcp` and `http` serve clients, `lookup` tells them where topics are,
 //! `gateway` reaches the other nodes for them, `forward` takes their publishes to a topic's home,
-//! `replication` keeps replicas elsewhere, and `upkeep` does the regular work. All reach the topics
-//! through the [`Registry`].
+//! `replication` keeps replicas elsewhere, `history` records the last day, and `upkeep` does the
+//! regular work. All reach the topics through the [`Registry`].
 
 mod forward;
 mod gateway;
+mod history;
 pub(crate) mod http;
 mod listener;
 mod listeners;

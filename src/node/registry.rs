@@ -21,6 +21,7 @@ use tokio::sync::{Notify, Semaphore};
 use tracing::info;
 
 use super::forward::Forwarder;
+use super::history::History;
 use super::lookup::cluster::ClusterLink;
 use super::replication::{Replication, ReplicationOptions};
 use super::tcp::client::Client;
@@ -100,6 +101,7 @@ pub struct Registry {
     pub(crate) neighbours: Neighbours,
     pub(crate) stops: Stops,
     pub(crate) crashes: Crashes,
+    pub(crate) history: History,
 }
 
 impl Registry {
@@ -142,6 +144,7 @@ impl Registry {
             neighbours: Neighbours::default(),
             stops: Stops::default(),
             crashes: Crashes::default(),
+            history: History::new(clock.now()),
             replication: Replication::new(me, epoch, options.replication.clone()),
             timer_task: Arc::default(),
             cluster,

@@ -332,6 +332,7 @@ fn serve(
         info!(address = options.statsd_address, "statsd: pushing");
         tasks.spawn(statsd::run(Arc::clone(node), stopped.clone()));
     }
+    node.registry.history.note_start(node.name());
     node.registry.startup.finish();
     systemd::notify_ready();
 }

@@ -170,6 +170,15 @@ class Browser:
         """Keys for what has the focus."""
         ActionChains(self.driver, duration=0).send_keys(*keys).perform()
 
+    def point(self, x, y):
+        """Moves the mouse to a place in the window."""
+        self._tell("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
+
+    def touch(self, x, y):
+        """Puts a finger on a place in the window, and lifts it."""
+        self._tell("Input.dispatchTouchEvent", type="touchStart", touchPoints=[{"x": x, "y": y}])
+        self._tell("Input.dispatchTouchEvent", type="touchEnd", touchPoints=[])
+
     def controls(self):
         """Role and name of everything that can be used, as a screen reader has them."""
         nodes = self._tell("Accessibility.getFullAXTree")["nodes"]

@@ -3,6 +3,7 @@
 import ctypes
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -58,12 +59,49 @@ def _end_with_parent():
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
-class Node:
+class Server:
+    """A process that logs to a file."""
+
+    def __init__(self, command, log_file):
+        self._log = log_file
+        with open(self._log, "wb") as log:
+            self._process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, preexec_fn=_end_with_parent)
+
+    def _logged(self, find, what):
+        """What `find` returns for the first line of the log in which it finds something."""
+        def look():
+            assert self._process.poll() is None, f"the server has ended:\n{self._log.read_text()}"
+            *whole_lines, _ = self._log.read_text().split("\n")
+            return next(filter(None, map(find, whole_lines)), None)
+        return wait(look, f"{what} in {self._log}", START_SECONDS)
+
+    def kill(self):
+        """Ends it as a crash would."""
+        self._process.kill()
+        self._process.wait()
+
+
+class Admin(Server):
+    """A standalone nsqadmin at `http`, which asks `nodes`. It has its pages where a node has them."""
+
+    def __init__(self, nodes):
+        self._folder = Path(tempfile.mkdtemp(prefix="grapevine-browser-"))
+        command = [PROGRAM, "nsqadmin", "-http-address=127.0.0.1:0", "-base-path=/admin",
+                   *(f"-nsqd-http-address={node.http}" for node in nodes)]
+        super().__init__(command, self._folder / "log")
+        self.http = self._logged(re.compile(r"HTTP: listening.*?([\d.]+:\d+)").search, "the address")[1]
+
+    def close(self):
+        self.kill()
+        shutil.rmtree(self._folder)
+
+
+class Node(Server):
     """A node. `http`, `tcp` and `gossip` are its addresses, `host:port`."""
 
     def __init__(self, folder, seed=None, host="127.0.0.1", ports=None, wrap=(), auth_file=None):
         """The system chooses the ports that `ports` does not name. `wrap` is a command that starts another."""
-        self._log = folder / "log"
         folder.mkdir()
         ports = dict.fromkeys(("tcp", "http", "lookup-http", "lookup-tcp", "gossip"), 0) | (ports or {})
         command = [
@@ -76,21 +114,17 @@ class Node:
             command += ["-http-auth", f"-auth-file={auth_file}"]
         if seed:
             command.append(f"-gossip-seed-address={seed.gossip}")
-        with open(self._log, "wb") as log:
-            self._process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, preexec_fn=_end_with_parent)
+        super().__init__(command, folder / "log")
         self.gossip = self._told("gossip", "bound")
         self.http = self._told("HTTP: listening", "address")
         self.tcp = self._told("TCP: listening", "address")
 
     def _told(self, message, field):
         """What the log says about a port."""
-        def look():
-            assert self._process.poll() is None, f"the node has ended:\n{self._log.read_text()}"
-            for line in self._log.read_text().splitlines(keepends=True):
-                if line.endswith("\n") and json.loads(line).get("message") == message:
-                    return json.loads(line)[field]
-        return wait(look, f"{message} in {self._log}", START_SECONDS)
+        def find(line):
+            entry = json.loads(line)
+            return entry.get("message") == message and entry[field]
+        return self._logged(find, message)
 
     def ask(self, path, body=None, method=None, **query):
         """The answer to GET, or to POST if there is a body."""
@@ -124,11 +158,6 @@ class Node:
 
     def publish(self, topic, *messages):
         self.ask("/mpub", "\n".join(messages).encode(), topic=topic)
-
-    def kill(self):
-        """Ends it as a crash would."""
-        self._process.kill()
-        self._process.wait()
 
 
 class Cluster:

@@ -22,6 +22,7 @@ ALIKE_PAGES = {
     "messages of such a channel": ("/topics/orders/none/messages", "There is no such channel", "Topics"),
     "node that does not exist": ("/nodes/nowhere:1", "There is no such node", "Topics"),
     "page that does not exist": ("/nothing", "Find a topic or channel", "Topics"),
+    "history": ("/history", "Oldest message", "Nodes"),
     "cluster": ("/cluster", "All 3 members see each other", "Nodes"),
     "copies": ("/copies", "No replicated messages", "Nodes"),
 }
@@ -45,6 +46,15 @@ def test_page(busy, browser, page):
     assert "Delete" not in browser.text()
     if page in PAGES:
         checks.all_hold(browser)
+
+
+def test_the_page_of_nodes_leads_to_the_simulator_and_each_page_to_the_manual(busy, browser):
+    browser.open(busy.nodes[0], "/nodes")
+    assert "manual" in browser.names()
+    browser.press("grapevine simulate what-if")
+    browser.shows("docs/simulation.md")
+    assert browser.all(":target pre")[0].rpartition(" --nsqd-http-address ")[2] in [node.http for node in busy.nodes]
+    checks.all_hold(browser)
 
 
 def test_one_of_many_channels_is_found(busy, browser):

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use axum::body::Body;
 use axum::extract::Path;
 use axum::response::{IntoResponse as _, Response};
+use grapevine_admin::history;
 use grapevine_admin::pages::{Action, Content, Wanted};
 use grapevine_admin::sums::{self, TopicSums};
 use grapevine_clock::wall_ns;
@@ -18,6 +19,7 @@ use super::Admin;
 use super::caller::Caller;
 use super::changes::{Change, Report};
 use super::failure::Failure;
+use super::history::HistoryOf;
 use super::on_behalf::OnBehalf;
 use super::subject::Subject;
 use super::upstreams::{Answers, Host, hosts};
@@ -226,6 +228,15 @@ pub(super) async fn channels(OnBehalf(admin): OnBehalf, query: Query) -> Answer 
         return Err(ApiError::INTERNAL_ERROR.into());
     };
     Ok(with_warning(serde_json::json!({ "channels": rows, "cut": is_truncated }), &found.missing))
+}
+
+/// `GET /api/history`: the last hour or day, summed over all nodes or of one.
+pub(super) async fn history(OnBehalf(admin): OnBehalf, query: Query) -> Answer {
+    let node = query.first("node").map(str::to_owned);
+    let subject = Subject::History(HistoryOf::new(history::Request::of(&query)?, node));
+    let poll = admin.polls.at(&subject, &admin).await;
+    poll.found.as_ref().as_ref().map_err(Failure::clone)?;
+    Ok(json(&*poll.timeline().unwrap_or_default()))
 }
 
 /// `GET /api/health`: what is wrong in the cluster.

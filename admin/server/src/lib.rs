@@ -14,6 +14,7 @@ mod failure;
 mod flags;
 mod forms;
 mod graphite;
+mod history;
 mod live;
 mod login;
 mod notify;
@@ -241,9 +242,11 @@ fn page_routes(base: &str) -> Routes<Arc<Admin>> {
         .get(at("/nodes/{node}"), web::node)
         .get(at("/cluster"), |visit| web::show(visit, Subject::Cluster))
         .get(at("/copies"), |visit| web::show(visit, Subject::Replicas))
+        .get(at("/history"), web::history)
         .get(at("/counter"), |visit| web::show(visit, Subject::Counter))
         .get(at("/lookup"), |visit| web::show(visit, Subject::Lookup))
         .get(at("/policies"), web::policies)
+        .get(at("/manual"), web::manual)
         .all_single_valued()
 }
 
@@ -270,6 +273,8 @@ fn routes(admin: Arc<Admin>) -> Api {
         .get(at("/api/nodes"), api::nodes)
         .get(at("/api/nodes/{node}"), api::node)
         .get(at("/api/channels"), api::channels)
+        .single_valued(SingleValued::ALL)
+        .get(at("/api/history"), api::history)
         .single_valued(SingleValued::ALL)
         .get(at("/api/health"), api::health)
         .get(at("/api/cluster"), api::cluster)

@@ -75,7 +75,7 @@ async fn serve(visit: Visit, subject: Subject, events: Events, _place: OwnedSema
         }
         shown = text;
         let next = poll.asked + PERIOD.max(poll.took * REST);
-        // The next poll adds to `history`, which is copied if this poll still holds it.
+        // The next poll adds to `recent`, which is copied if this poll still holds it.
         drop(poll);
         tokio::select! {
             () = sleep_until(next) => {}

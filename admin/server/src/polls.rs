@@ -8,8 +8,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use grapevine_admin::health::Health;
+use grapevine_admin::history::Timeline;
 use grapevine_admin::pages::Content;
-use grapevine_admin::sums::History;
+use grapevine_admin::sums::Recent;
 use grapevine_net::task;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -28,12 +29,15 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(120);
 /// Maximum age of the metrics on a page.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
+/// The same for charts, which get a new sample only every ten seconds.
+const HISTORY_AGE_MAX: Duration = Duration::from_secs(3);
+
 /// The answers from one time.
 #[derive(Clone, Debug)]
 pub(super) struct Poll {
     pub(super) found: Arc<Result<Found, Failure>>,
     /// The metrics of this poll and of earlier ones.
-    pub(super) history: Arc<History>,
+    pub(super) recent: Arc<Recent>,
     /// When the servers were asked.
     pub(super) asked: Instant,
     /// How long the servers took.
@@ -45,6 +49,14 @@ impl Poll {
     pub(super) fn health(&self) -> Option<Arc<Health>> {
         match &*self.found {
             Ok(Found { content: Content::Nodes { health, .. }, .. }) => Some(Arc::clone(health)),
+            _ => None,
+        }
+    }
+
+    /// The sums, if this is a poll of [`Subject::History`] and a server has answered.
+    pub(super) fn timeline(&self) -> Option<Arc<Timeline>> {
+        match &*self.found {
+            Ok(Found { content: Content::History(timeline), .. }) => Some(Arc::clone(timeline)),
             _ => None,
         }
     }
@@ -89,20 +101,22 @@ impl PollCache {
         let wanted = Instant::now();
         let latest = self.remembered(subject);
         let mut latest = latest.lock().await;
+        let age_max =
+            if matches!(subject, Subject::History(_)) { HISTORY_AGE_MAX } else { AGE_MAX };
         let is_fresh =
-            |poll: &&Poll| poll.asked + AGE_MAX >= wanted && poll.asked >= *self.changed.lock();
+            |poll: &&Poll| poll.asked + age_max >= wanted && poll.asked >= *self.changed.lock();
         if let Some(poll) = latest.as_ref().filter(is_fresh) {
             return poll.clone();
         }
         let asked = Instant::now();
         let found = subject.find(admin).await;
-        let mut history = latest.take().map(|poll| poll.history).unwrap_or_default();
+        let mut recent = latest.take().map(|poll| poll.recent).unwrap_or_default();
         if let Ok(found) = &found {
             let at = asked - self.started;
             let metrics = found.content.metrics();
-            Arc::make_mut(&mut history).add(at, found.answered, metrics);
+            Arc::make_mut(&mut recent).add(at, found.answered, metrics);
         }
-        let poll = Poll { found: Arc::new(found), history, asked, took: asked.elapsed() };
+        let poll = Poll { found: Arc::new(found), recent, asked, took: asked.elapsed() };
         *latest = Some(poll.clone());
         poll
     }

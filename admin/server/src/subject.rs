@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use grapevine_admin::SortOrder;
 use grapevine_admin::health::{Health, Queue, Selection, SurveyedNode, channel_rows};
+use grapevine_admin::history::{Request, Scope, Span};
 use grapevine_admin::pages::{ChannelPage, Content, TopicList, TopicPage, Wanted};
 use grapevine_admin::sums::{self, Cluster, HostStats, MetricSource, TopicRow};
 use grapevine_clock::wall_ns;
@@ -14,6 +15,7 @@ use http::StatusCode;
 
 use super::Admin;
 use super::failure::Failure;
+use super::history::HistoryOf;
 use super::upstreams::{Answers, Host, hosts};
 use crate::remote::patience::Patience;
 use crate::remote::servers::{Unanswered, escaped};
@@ -45,6 +47,7 @@ pub(super) enum Subject {
     Node(String),
     Cluster,
     Replicas,
+    History(HistoryOf),
     Counter,
     Lookup,
 }
@@ -90,10 +93,24 @@ impl Subject {
             Self::Nodes => "/api/health".to_owned(),
             Self::Node(address) => format!("/api/nodes/{}", escaped(address)),
             Self::Cluster => "/api/cluster".to_owned(),
+            Self::History(of) => format!("/api/history?{}", of.query()),
             Self::Counter => "/api/counter".to_owned(),
             Self::Lookup => "/api/topics?inactive=true".to_owned(),
             Self::Replicas => return None,
         })
+    }
+
+    /// The subject of its charts, if its page has any besides other content.
+    pub(super) fn history(&self, span: Span) -> Option<Self> {
+        let (scope, node) = match self {
+            Self::Topic(name) => (Scope::Topic(name.clone()), None),
+            Self::Channel(topic, name) => {
+                (Scope::Channel { topic: topic.clone(), channel: name.clone() }, None)
+            }
+            Self::Node(address) => (Scope::All, Some(address.clone())),
+            _ => return None,
+        };
+        Some(Self::History(HistoryOf::new(Request { scope, span }, node)))
     }
 
     /// Asks all servers that know the subject.
@@ -111,6 +128,10 @@ impl Subject {
                 let answers = admin.upstreams.replicas(&nodes.value).await.after(nodes.missing);
                 let content = answers.map(|found| Content::Replicas(sums::replicas(&found)));
                 Ok(Found::plain(content))
+            }
+            Self::History(of) => {
+                // The timeline itself names the nodes that it lacks.
+                Ok(Found::plain(Answers { value: admin.history(of).await?, missing: Vec::new() }))
             }
             Self::Counter => admin.counter().await,
             Self::Lookup => {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
+use grapevine_admin::history::{Request, Scope};
 use grapevine_admin::pages::{self, Action, Filter, Frame, Wanted};
 use grapevine_http::{ApiError, EVENT_STREAM, Presence, Query, forwarded_prefix, plain};
 use grapevine_protocol::documents::SeekDocument;
@@ -16,6 +17,7 @@ use super::advice::advice_on;
 use super::api::Names;
 use super::caller::Caller;
 use super::failure::Failure;
+use super::history::HistoryOf;
 use super::login::user;
 use super::polls::Poll;
 use super::subject::Subject;
@@ -67,13 +69,17 @@ impl axum::extract::FromRequestParts<Arc<Admin>> for Visit {
 impl Visit {
     /// The metrics of a page, and its frame.
     pub(super) async fn poll(&self, subject: &Subject) -> (Poll, Frame) {
-        let (poll, frame) =
-            tokio::join!(self.admin.polls.at(subject, &self.admin), self.frame(&[]));
+        let admin = &self.admin;
+        let timeline = async {
+            let history = subject.history(self.wanted().span)?;
+            admin.polls.at(&history, admin).await.timeline()
+        };
+        let (poll, frame, timeline) =
+            tokio::join!(admin.polls.at(subject, admin), self.frame(&[]), timeline);
         let missing = poll.found.iter().flat_map(|found| &found.missing);
         let missing = missing.map(ToString::to_string).collect();
-        let frame =
-            Frame { missing, history: Arc::clone(&poll.history), json: subject.json(), ..frame };
-        (poll, frame)
+        let recent = Arc::clone(&poll.recent);
+        (poll, Frame { missing, recent, timeline, json: subject.json(), ..frame })
     }
 
     /// What a page has around its content.
@@ -190,6 +196,12 @@ pub(super) async fn topics(visit: Visit) -> Response {
     show(visit, Subject::Topics(wanted)).await
 }
 
+/// `GET /history`
+pub(super) async fn history(visit: Visit) -> Response {
+    let request = Request { scope: Scope::All, span: visit.wanted().span };
+    show(visit, Subject::History(HistoryOf::new(request, None))).await
+}
+
 /// `GET /topics/<topic>`
 pub(super) async fn topic(Path(name): Path<String>, visit: Visit) -> Response {
     show(visit, Subject::Topic(name)).await
@@ -271,6 +283,11 @@ pub(super) async fn policies(visit: Visit) -> Response {
             Ok(html(StatusCode::OK, pages::policies(&frame, &found.value, None)))
         })
         .await
+}
+
+/// `GET /manual`
+pub(super) async fn manual(visit: Visit) -> Response {
+    html(StatusCode::OK, pages::manual(&visit.frame(&[]).await))
 }
 
 /// `GET /static/<asset>`

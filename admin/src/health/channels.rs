@@ -98,7 +98,7 @@ impl Queue {
             "empty_in" => self.time_to_empty().unwrap_or(u64::MAX),
             "in_flight" => self.in_flight,
             "deferred" => self.deferred,
-            "consumers" => self.consumers,
+            "connections" | "consumers" => self.consumers,
             "dead_letters" => self.dead,
             _ => return None,
         })

@@ -8,6 +8,7 @@ use super::consumers::{self, consumers};
 use super::form::{confirm, pause, paused};
 use super::frame::{Frame, Tab};
 use super::graphs::{Kind as Graph, graphs};
+use super::history::history;
 use super::list::{Listed, Wanted};
 use super::numbers::{cells, columns, head_with, row_head, text};
 use super::outcome::unknown;
@@ -89,6 +90,7 @@ fn found(frame: &Frame, sums: &ChannelSums, queue: Option<&Queue>, wanted: &Want
         (frame.left_out())
         div { (latencies(&sums.e2e_processing_latency)) (settings(frame, queue)) }
         div { (blocking(frame, queue)) }
+        (history(frame, wanted))
         (consumers(frame, &sums.clients, wanted))
         section {
             h2 { (counted(sums.nodes.len(), "node")) }

@@ -46,7 +46,7 @@ pub(super) fn channels(
         ),
     ];
     columns.extend(FLOW);
-    columns.extend(["In flight", "Deferred", "Consumers", "Dead letters"].map(number));
+    columns.extend(["In flight", "Deferred", "Connections", "Dead letters"].map(number));
     let body = html! {
         h1 {
             @if is_truncated { "More than " } (headline(rows.len(), "channel"))

@@ -48,7 +48,7 @@ pub(super) fn moving(clients: &[ClientRow]) -> Vec<(Key, i64)> {
 /// The section about the consumers of a channel.
 pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -> Markup {
     let rows = processes(clients).into_iter().map(|process| {
-        let lately = frame.history.rate(&process.name(), Metric::Finished);
+        let lately = frame.recent.rate(&process.name(), Metric::Finished);
         let per_second = lately.unwrap_or_else(|| process.mean_rate());
         Row { process, per_second }
     });
@@ -80,7 +80,10 @@ pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -
         } }
     };
     html! { section {
-        h2 { (headline(rows.len(), "consumer")) }
+        h2 {
+            (headline(rows.len(), "consumer"))
+            @if clients.len() > rows.len() { " with " (counted(clients.len(), "connection")) }
+        }
         @if rows.is_empty() { p { "Nothing is delivered until a consumer subscribes." } }
         @else {
             (wanted.list("consumer", &columns, &rows, draw))
@@ -129,8 +132,8 @@ fn settings(client: &ClientRow) -> Markup {
         (stats.deflate, "deflate".to_owned()),
         (stats.sample_rate > 0, format!("{} % sample", stats.sample_rate)),
         (client.authed, if who.is_empty() { "authorized".to_owned() } else { format!("as {who}") }),
-        (!stats.topology_region.is_empty(), stats.topology_region.clone()),
-        (!stats.topology_zone.is_empty(), stats.topology_zone.clone()),
+        (!stats.topology_region.is_empty(), format!("region {}", stats.topology_region)),
+        (!stats.topology_zone.is_empty(), format!("zone {}", stats.topology_zone)),
     ];
     html! { @for (is_so, word) in words { @if is_so { span class="tag" { (word) } " " } } }
 }

@@ -7,10 +7,11 @@ use grapevine_protocol::documents::StatsTotals;
 use super::frame::Frame;
 use super::list::Wanted;
 use super::{
-    ChannelPage, TopicPage, channel, channels, cluster, counter, lookup, node, nodes, replicas,
-    topic, topics,
+    ChannelPage, TopicPage, channel, channels, cluster, counter, history, lookup, node, nodes,
+    replicas, topic, topics,
 };
 use crate::health::{ChannelRow, Health};
+use crate::history::Timeline;
 use crate::sums::{Cluster, Key, NodeRow, Replicas, TopicRow, TopicSums};
 
 /// The content of one page.
@@ -47,6 +48,8 @@ pub enum Content {
     Cluster(Cluster),
     /// Where the replicas of messages are.
     Replicas(Replicas),
+    /// The last hour or day.
+    History(Arc<Timeline>),
     /// How many messages all channels have received.
     Counter {
         /// `None` if there are too many topics to ask for.
@@ -96,6 +99,7 @@ impl Content {
             Self::Node { row, own } => node::node(frame, row, own.as_ref(), wanted),
             Self::Cluster(found) => cluster::cluster(frame, found, wanted),
             Self::Replicas(found) => replicas::replicas(frame, found, wanted),
+            Self::History(timeline) => history::of_cluster(frame, timeline, wanted),
             Self::Counter { totals, nodes } => counter::counter(frame, totals.as_ref(), *nodes),
             Self::Lookup { lookups, is_gossip, inactive } => {
                 lookup::lookup(frame, lookups, *is_gossip, inactive, wanted)

@@ -11,7 +11,8 @@ use super::graphs::Graphs;
 use super::login::User;
 use super::troubles::About;
 use crate::health::Health;
-use crate::sums::History;
+use crate::history::Timeline;
+use crate::sums::Recent;
 use crate::words::{Clock, counted, escaped};
 
 /// Most servers that are named because they did not answer; more are only counted.
@@ -33,7 +34,9 @@ pub struct Frame {
     /// Graphite's pictures of the last day, if there are any.
     pub graphs: Option<Graphs>,
     /// The recent values of this page's metrics.
-    pub history: Arc<History>,
+    pub recent: Arc<Recent>,
+    /// The last hour or day of the page's topic, channel or node.
+    pub timeline: Option<Arc<Timeline>>,
     /// Whether only the part that changes is wanted, to refresh an open page.
     pub is_refresh: bool,
     /// The visitor; `None` if this server has no login.
@@ -81,9 +84,14 @@ impl Frame {
         }
     }
 
-    /// Links to the three views of the nodes. `current`: the path of this one.
+    /// Links to the views of the nodes. `current`: the path of this one.
     pub(super) fn views_of_nodes(&self, current: &str) -> Markup {
-        let views = [("nodes", "All nodes"), ("cluster", "Who sees whom"), ("copies", "Replicas")];
+        let views = [
+            ("nodes", "All nodes"),
+            ("cluster", "Who sees whom"),
+            ("copies", "Replicas"),
+            ("history", "History"),
+        ];
         html! {
             nav class="looks" aria-label="Views of the nodes" {
                 @for (path, name) in views {
@@ -130,7 +138,9 @@ impl Frame {
                     title { (title) " \u{b7} Grapevine" }
                     link rel="icon" href=(self.link(&["static", "favicon.svg"]));
                     link rel="stylesheet" href=(self.link(&["static", "admin.css"]));
+                    link rel="stylesheet" href=(self.link(&["static", "charts.css"]));
                     script defer src=(self.link(&["static", "admin.js"])) {}
+                    script defer src=(self.link(&["static", "charts.js"])) {}
                 }
                 body {
                     a class="skip" href="#main" { "Skip to the content" }
@@ -155,17 +165,21 @@ impl Frame {
                         (self.done())
                         (body)
                     }
-                    footer {
-                        "nsqadmin v" (VERSION)
-                        @if let Some(json) = &self.json {
-                            " \u{b7} "
-                            a href=(format!("{}{json}", self.base)) { "this page as JSON" }
-                        }
-                    }
+                    (self.footer())
                 }
             }
         };
         page.into_string()
+    }
+
+    fn footer(&self) -> Markup {
+        html! { footer {
+            "nsqadmin v" (VERSION) " \u{b7} "
+            @if let Some(json) = &self.json {
+                a href=(format!("{}{json}", self.base)) { "this page as JSON" } " \u{b7} "
+            }
+            a href=(self.link(&["manual"])) { "manual" }
+        } }
     }
 
     /// A notice about the action that the visitor has just done.
@@ -224,6 +238,8 @@ pub fn asset(name: &str) -> Option<Asset> {
     let (content_type, text) = match name {
         "admin.css" => ("text/css; charset=utf-8", include_str!("assets/admin.css")),
         "admin.js" => ("text/javascript; charset=utf-8", include_str!("assets/admin.js")),
+        "charts.css" => ("text/css; charset=utf-8", include_str!("assets/charts.css")),
+        "charts.js" => ("text/javascript; charset=utf-8", include_str!("assets/charts.js")),
         "favicon.svg" => ("image/svg+xml", include_str!("assets/favicon.svg")),
         _ => return None,
     };

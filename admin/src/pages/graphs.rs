@@ -60,7 +60,7 @@ pub(super) fn graphs(frame: &Frame, key: &str, metrics: &[(&str, &str, Kind)]) -
     let Some(graphs) = &frame.graphs else { return html! {} };
     html! {
         section {
-            h2 { "The last day" }
+            h2 { "The last day in Graphite" }
             div class="graphs" {
                 @for (title, name, kind) in metrics {
                     @let picture = graphs.picture(title, &format!("{key}.{name}"), *kind);

@@ -7,12 +7,13 @@ use maud::{Markup, html};
 
 use super::numbers::{Column, headed_table};
 use crate::SortOrder;
+use crate::history::Span;
 use crate::words::{count, escaped, matches};
 
 /// Most rows of a table on one page.
 const ROWS_MAX: usize = 100;
 
-/// The requested part of a list, from the query of a page's address.
+/// The requested part of a list and of history, from the query of a page's address.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Wanted {
     /// The number of the page, from 1.
@@ -21,6 +22,8 @@ pub struct Wanted {
     pub search: String,
     /// The order of the rows.
     pub sort: SortOrder,
+    /// How far the charts reach back.
+    pub span: Span,
 }
 
 /// A row of a list.
@@ -40,6 +43,7 @@ impl Wanted {
             page: usize::max(page, 1),
             search: query.first("q").unwrap_or_default().trim_start().to_owned(),
             sort: SortOrder::parse(if sort == "depth" { "waiting" } else { sort }),
+            span: query.first("span").and_then(Span::named).unwrap_or_default(),
         }
     }
 
@@ -77,7 +81,7 @@ impl Wanted {
         rows: impl IntoIterator<Item = Markup>,
     ) -> Markup {
         html! { div {
-            (search(what, &self.search, self.sort.as_str()))
+            (self.search_form(what))
             @if len == 0 {
                 p { "No " (what) " matches " b { (self.search) } ". " a href="?" { "Show all" } }
             } @else {
@@ -144,23 +148,35 @@ impl Wanted {
 
     /// The link to a page of the same search.
     fn link(&self, page: usize, sort: &SortOrder) -> String {
-        let given = [("q", self.search.as_str()), ("sort", sort.as_str())].into_iter();
-        let given = given.filter(|(_, value)| !value.is_empty());
+        let given = [("q", &*self.search), ("sort", sort.as_str()), ("span", self.chosen_span())];
+        let given = given.into_iter().filter(|(_, value)| !value.is_empty());
         given.fold(format!("?page={page}"), |link, (key, it)| {
             format!("{link}&{key}={}", escaped(it))
         })
     }
-}
 
-/// The form that searches a list, and keeps its order.
-fn search(what: &str, words: &str, sort: &str) -> Markup {
-    html! {
-        form class="search" method="get" role="search" {
-            label for="q" { "Find a " (what) }
-            input id="q" name="q" type="search" value=(words) autocomplete="off"
-                aria-keyshortcuts="/" placeholder="press /";
-            @if !sort.is_empty() { input type="hidden" name="sort" value=(sort); }
-            button type="submit" { "Find" }
+    /// The link to the same page with charts of another span.
+    pub(super) fn link_to_span(&self, span: Span) -> String {
+        Self { span, ..self.clone() }.link(self.page.max(1), &self.sort)
+    }
+
+    /// The span for an address; empty for the default.
+    fn chosen_span(&self) -> &'static str {
+        if self.span == Span::default() { "" } else { self.span.name() }
+    }
+
+    /// The form that searches a list, and keeps its order and the span of the charts.
+    fn search_form(&self, what: &str) -> Markup {
+        html! {
+            form class="search" method="get" role="search" {
+                label for="q" { "Find a " (what) }
+                input id="q" name="q" type="search" value=(self.search) autocomplete="off"
+                    aria-keyshortcuts="/" placeholder="press /";
+                @for (name, value) in [("sort", self.sort.as_str()), ("span", self.chosen_span())] {
+                    @if !value.is_empty() { input type="hidden" name=(name) value=(value); }
+                }
+                button type="submit" { "Find" }
+            }
         }
     }
 }

@@ -5,8 +5,9 @@ use maud::{Markup, html};
 
 use super::form::paused;
 use super::frame::{Frame, Tab, headline};
+use super::history::history;
 use super::list::{Listed, Wanted};
-use super::nodes::{actions, facts, state};
+use super::nodes::{actions, facts, place, state};
 use super::numbers::{ACTION, TOTALS, cells, columns, head, text};
 use super::topic::{CHANNEL, tombstone};
 use super::troubles::About;
@@ -55,8 +56,8 @@ pub(super) fn node(
         h1 { (row.address) @if let Some(health) = health { (state(health)) } }
         p class="small" {
             @if producer.tcp_port != 0 {
-                "On " (producer.hostname) ", version " (producer.version) ". Clients connect to "
-                (producer.tcp_address()) ". "
+                "On " (producer.hostname) (place(producer)) ", version " (producer.version)
+                ". Clients connect to " (producer.tcp_address()) ". "
             }
             @if let Some(health) = health {
                 @let [_, _, disk, up] = facts(health);
@@ -73,12 +74,13 @@ pub(super) fn node(
         @match own {
             Some((topics, totals)) => {
                 (head(frame, &TOTALS, totals))
+                (history(frame, wanted))
                 section {
                     h2 { (headline(topics.len(), "topic")) }
                     @if !topics.is_empty() { (queues(frame, &row.address, topics, wanted)) }
                 }
             }
-            None => p { "Its topics are shown when it answers." }
+            None => p { "Its topics and its history are shown when it answers." }
         }
     };
     frame.page(Tab::Nodes, About::Node(&row.address), &row.address, &body)

@@ -1,5 +1,6 @@
 //! All members, those that are down, draining or cut off included.
 
+use grapevine_protocol::documents::Producer;
 use maud::{Markup, html};
 
 use super::form::{button, confirm};
@@ -71,6 +72,11 @@ pub(super) fn nodes(frame: &Frame, health: &Health, lookups: usize, wanted: &Wan
         @if rows.is_empty() {
             p { "No nsqd is registered. Each node registers by itself when it starts." }
         } @else { (wanted.list("node", &columns, rows, |it| row(frame, it, lookups))) }
+        p class="small" {
+            "What would the loss of a node or a zone cost? "
+            a href={ (frame.link(&["manual"])) "#what-if" } { "grapevine simulate what-if" }
+            " tells you, without touching the cluster."
+        }
     };
     frame.page(Tab::Nodes, About::Nodes, "Nodes", &body)
 }
@@ -86,9 +92,7 @@ fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {
     html! { tr data-row=(row.address) {
         th scope="row" {
             a href=(frame.link(&["nodes", &row.address])) { (row.address) } (state(node))
-            div class="small" {
-                (producer.hostname) " " (producer.topology_region) " " (producer.topology_zone)
-            }
+            div class="small" { (producer.hostname) (place(producer)) }
         }
         (past_cell(frame, &row.address, Metric::Waiting, &unfinished))
         (numbers(others))
@@ -100,6 +104,14 @@ fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {
         td { (producer.version) @if row.out_of_date { " " span class="tag warning" { "old" } } }
         @if frame.may_change { td { (actions(frame, node)) } }
     } }
+}
+
+/// The zone and region of a node, to follow the name of its host.
+pub(super) fn place(producer: &Producer) -> Markup {
+    html! {
+        @if !producer.topology_zone.is_empty() { ", zone " (producer.topology_zone) }
+        @if !producer.topology_region.is_empty() { ", region " (producer.topology_region) }
+    }
 }
 
 /// Unfinished messages, those without a replica, free disk space, and time since the start.
@@ -164,8 +176,6 @@ pub(super) fn actions(frame: &Frame, node: &NodeHealth) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use grapevine_protocol::documents::Producer;
-
     use super::*;
     use crate::health::{Report, SurveyedNode};
     use crate::sums::NodeRow;

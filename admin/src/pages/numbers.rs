@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::frame::{Frame, term};
 use super::list::Wanted;
-use crate::sums::{Metric, MetricSource};
+use crate::sums::{Metric, MetricSource, Point};
 use crate::words::{column_key, count, rate};
 
 /// The size of a curve in its units.
@@ -136,7 +136,7 @@ pub(super) fn row_head(frame: &Frame, path: &[&str], tags: Markup) -> Markup {
     html! { th scope="row" { a href=(frame.link(path)) { (name) } (tags) } }
 }
 
-/// The metrics of one row, as cells. `row` is the row's name in `frame.history`.
+/// The metrics of one row, as cells. `row` is the row's name in `frame.recent`.
 pub(super) fn cells(
     frame: &Frame,
     row: &str,
@@ -165,18 +165,19 @@ pub(super) fn numbers<const N: usize>(values: [String; N]) -> Markup {
 
 /// The rate of a total. A table leaves out a rate of 0.
 fn shown_rate(frame: &Frame, row: &str, metric: Metric) -> Option<String> {
-    let found = frame.history.rate(row, metric).filter(|_| metric.is_total())?;
+    let found = frame.recent.rate(row, metric).filter(|_| metric.is_total())?;
     (found > 0.0 || row.is_empty()).then(|| format!("{}/s", rate(found)))
 }
 
 /// The recent values of a metric. One that did not change has no curve, or an empty one.
 fn curve(frame: &Frame, row: &str, metric: Metric, reserves_space: bool) -> Markup {
-    let values = Vec::from_iter(frame.history.curve(row, metric).into_iter().flatten());
-    let low = values.iter().copied().fold(f64::MAX, f64::min);
-    let top = values.iter().copied().fold(0.0, f64::max);
+    let points = frame.recent.curve(row, metric);
+    let values = points.iter().filter_map(|point| point.value);
+    let low = values.clone().fold(f64::MAX, f64::min);
+    let top = values.fold(0.0, f64::max);
     // A level shows its change, however high it is. A rate is seen against 0.
     let bottom = if metric.is_total() { 0.0 } else { low };
-    let line = if low < top { path(&values, bottom, top) } else { String::new() };
+    let line = if low < top { path(&points, bottom, top) } else { String::new() };
     html! {
         @if low < top || reserves_space {
             svg class="curve" viewBox=(format!("0 0 {CURVE_WIDTH} {CURVE_HEIGHT}"))
@@ -185,14 +186,22 @@ fn curve(frame: &Frame, row: &str, metric: Metric, reserves_space: bool) -> Mark
     }
 }
 
-/// Draws two or more values over the whole width.
-fn path(values: &[f64], low: f64, top: f64) -> String {
+/// Draws two or more points over the whole width. They are placed by time, because samples are
+/// taken only while somebody looks. The line breaks at an unknown value.
+fn path(points: &[Point], low: f64, top: f64) -> String {
     let mut path = String::new();
-    for (index, value) in values.iter().enumerate() {
-        let x = CURVE_WIDTH * index as f64 / (values.len() - 1) as f64;
+    let [first, .., last] = points else { return path };
+    let mut command = 'M';
+    for point in points {
+        let Some(value) = point.value else {
+            command = 'M';
+            continue;
+        };
+        let x = CURVE_WIDTH * (point.at - first.at).div_duration_f64(last.at - first.at);
         let y = (CURVE_HEIGHT - 1.0) * (top - value) / (top - low) + 0.5;
         // Writing to a string does not fail.
-        let _ = write!(path, "{}{x:.0} {y:.1}", if index == 0 { 'M' } else { 'L' });
+        let _ = write!(path, "{command}{x:.1} {y:.1}");
+        command = 'L';
     }
     path
 }
@@ -205,29 +214,40 @@ mod tests {
     use grapevine_protocol::documents::StatsTotals;
 
     use super::*;
-    use crate::sums::{History, row};
+    use crate::sums::{Recent, row};
 
     #[test]
     fn a_metric_that_moves_has_a_rate_and_a_curve_and_one_at_rest_neither() {
-        let mut history = History::default();
+        let mut recent = Recent::default();
         let metrics = [Metric::Messages, Metric::Waiting];
         let at =
             |messages| StatsTotals { message_count: messages, depth: 3, ..StatsTotals::default() };
         for second in 0..5 {
             let metrics = row("t", &at(second * second), &metrics);
-            history.add(Duration::from_secs(second), 0, metrics);
+            recent.add(Duration::from_secs(second), 0, metrics);
         }
-        let frame = Frame { history: Arc::new(history), ..Frame::default() };
+        let frame = Frame { recent: Arc::new(recent), ..Frame::default() };
         let text = cells(&frame, "t", &metrics, &at(16)).into_string();
         let expected = "<td class=\"n\">16<div class=\"past\">\
             <svg class=\"curve\" viewBox=\"0 0 60 12\" preserveAspectRatio=\"none\" \
-            aria-hidden=\"true\"><path d=\"M0 9.9L20 6.8L40 3.6L60 0.5\"></path></svg>\
+            aria-hidden=\"true\"><path d=\"M0.0 9.9L20.0 6.8L40.0 3.6L60.0 0.5\"></path></svg>\
             4/s</div></td><td class=\"n\">3</td>";
         assert_eq!(text, expected);
     }
 
+    fn point(seconds: u64, value: f64) -> Point {
+        Point { at: Duration::from_secs(seconds), value: Some(value) }
+    }
+
+    #[test]
+    fn steady_growth_is_a_straight_line_also_if_nobody_looked_for_a_while() {
+        let points = [point(0, 0.0), point(6, 60.0), point(54, 540.0), point(60, 600.0)];
+        assert_eq!(path(&points, 0.0, 600.0), "M0.0 11.5L6.0 10.4L54.0 1.6L60.0 0.5");
+    }
+
     #[test]
     fn a_large_backlog_that_grows_a_little_is_no_flat_line() {
-        assert_eq!(path(&[9_000.0, 9_010.0], 9_000.0, 9_010.0), "M0 11.5L60 0.5");
+        let points = [point(0, 9_000.0), point(2, 9_010.0)];
+        assert_eq!(path(&points, 9_000.0, 9_010.0), "M0.0 11.5L60.0 0.5");
     }
 }

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use super::form::{Question, confirm, folded, name_field, pause, paused};
 use super::frame::{Frame, Tab, headline};
 use super::graphs::{Kind, graphs};
+use super::history::history;
 use super::list::{Listed, Wanted};
 use super::numbers::{ACTION, cells, columns, head, row_head, text};
 use super::outcome::unknown;
@@ -113,6 +114,7 @@ fn found(
                 }
             }
         }
+        (history(frame, wanted))
         section {
             h2 { (headline(sums.channels.len(), "channel")) }
             @if sums.channels.is_empty() {

@@ -54,7 +54,7 @@ pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> String
 }
 
 /// A node that takes messages.
-fn any_node(frame: &Frame) -> &str {
+pub(super) fn any_node(frame: &Frame) -> &str {
     let mut nodes = frame.health.iter().flat_map(|health| &health.nodes);
     nodes.find(|it| it.state == NodeState::Ok).map_or("127.0.0.1:4151", |it| &it.row.address)
 }

@@ -61,7 +61,7 @@ impl Metric {
                 ("Timed out", "messages that were not acknowledged in time since the nodes started")
             }
             Self::Consumers => {
-                ("Consumers", "subscribed connections; one process may have several")
+                ("Connections", "subscribed connections; one consumer may have several")
             }
             Self::Channels => ("Channels", "each channel receives every message of the topic"),
         }
@@ -79,7 +79,9 @@ impl Metric {
         };
         let all =
             [Messages, Waiting, Held, InFlight, Deferred, Requeued, TimedOut, Consumers, Channels];
-        all.into_iter().find(|metric| column_key(metric.label()) == column)
+        let found = all.into_iter().find(|metric| column_key(metric.label()) == column);
+        // The JSON of channels has this name, so addresses may have it too.
+        found.or((column == "consumers").then_some(Consumers))
     }
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod config;
 mod dead_letters;
 mod drain;
 pub(super) mod gateway;
+mod history;
 mod homes;
 mod lookup;
 mod message;
@@ -153,6 +154,8 @@ fn own_routes() -> Routes<Arc<Node>> {
         .open()
         .probe("/health/troubles", status::troubles)
         .probe("/health/report", report::show)
+        .probe("/history", history::show)
+        .get("/history/usage", history::usage)
         .post("/members/forget", replicas::forget_member)
         .post("/cluster/pause", pauses::pause)
         .post("/cluster/unpause", pauses::unpause)

@@ -15,6 +15,7 @@ use http_body_util::BodyExt as _;
 
 mod access;
 mod dead;
+mod history;
 mod metrics;
 mod page;
 mod receipts;

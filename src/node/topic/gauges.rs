@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use super::rates::Rates;
+use crate::node::history::{Meter, Reading};
 
 /// After messages have waited for so long, a burst counts as growth too: it may be one of many.
 const BURST_TIME_MAX: Duration = Duration::from_secs(60);
@@ -62,6 +63,7 @@ struct Watched {
     /// The last round that found none in flight after one that did.
     answered_at: Option<Moment>,
     rates: Rates,
+    meter: Meter,
     /// Since when each of `gauge.blocked` has held its key.
     blocking_since: Vec<Moment>,
     /// The last blocking message in the log, and the time of that line.
@@ -81,6 +83,7 @@ impl Watched {
             has_retried: false,
             answered_at: None,
             rates,
+            meter: Meter::default(),
             blocking_since,
             logged: None,
         }
@@ -152,6 +155,7 @@ impl Watched {
             self.answered_at = Some(now);
         }
         self.rates.update(&before, &self.gauge, now);
+        self.meter.update(&before, &self.gauge, now);
         self
     }
 
@@ -249,6 +253,14 @@ impl Gauges {
         }));
         measured.has_key_queues = measured.queues.iter().any(|it| it.gauge.behind > 0);
         measured.is_still = measured.queues.iter().all(|it| it.rates.is_still());
+    }
+
+    /// What has happened to the topic's backlog and to each channel since the last call.
+    pub(crate) fn readings(&self, now: Now) -> Vec<Reading> {
+        let read = |it: &mut Watched| {
+            it.meter.read(&it.gauge, it.gauge.oldest.map_or(0, |at| age(at, now)))
+        };
+        self.0.lock().queues.iter_mut().map(read).collect()
     }
 
     /// Whether measuring again would change nothing and log nothing.

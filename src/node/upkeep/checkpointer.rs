@@ -52,7 +52,11 @@ async fn run_checkpoints(registry: &Arc<Registry>) {
         tokio::time::sleep(ROUND).await;
         let registry = Arc::clone(registry);
         let checks_ages = number.is_multiple_of(EXPIRY_ROUNDS);
-        if let Err(error) = task::blocking(move || round(&registry, checks_ages)).await {
+        let done = task::blocking(move || {
+            round(&registry, checks_ages);
+            registry.history.sample(&registry, registry.clock.now());
+        });
+        if let Err(error) = done.await {
             error!(%error, "checkpoint round failed");
         }
     }

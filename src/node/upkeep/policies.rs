@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use grapevine_admin::history::{Event, EventKind};
 use grapevine_broker::Policies;
 use grapevine_clock::wall_ns;
 use grapevine_config::{
@@ -207,6 +208,9 @@ impl Registry {
         let bytes = document.encode();
         if !is_same {
             info!(origin = document.origin, version = document.version, "policies changed");
+            let at = (document.version / 1_000).cast_signed();
+            let name = document.origin.clone();
+            self.history.note(Event { at, kind: EventKind::Policies, name }, self.clock.now());
         }
         let snapshot = Snapshot { document, policies: Arc::clone(&policies) };
         self.policies.current.store(Arc::new(snapshot));

@@ -38,7 +38,7 @@ const REQUEST_TIMEOUT: &str = "-http-client-request-timeout=60s";
 const TRIES: usize = 5;
 
 /// Every page, and a text that must be on it.
-const PAGES: [(&str, &str); 10] = [
+const PAGES: [(&str, &str); 11] = [
     ("/channels", "topics/t0099/c"),
     ("/", "1,000 topics on 100 nodes"),
     ("/?q=t09", "topics/t0999"),
@@ -47,6 +47,7 @@ const PAGES: [(&str, &str); 10] = [
     ("/nodes", "100 nodes"),
     ("/nodes/NODE", "1,000 topics"),
     ("/cluster", "All 100 members see each other"),
+    ("/history", "|100|100|"),
     ("/counter", "data-n=\"700000\""),
     ("/lookup", "Topics without a node: 0"),
 ];

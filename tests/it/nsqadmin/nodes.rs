@@ -1,6 +1,7 @@
 //! Fake nodes: this process answers for all of them.
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -194,6 +195,7 @@ async fn converse(
             "/members" => &answers.members,
             "/health/report" if query.starts_with("count=") => &answers.channels,
             "/health/report" => &answers.report,
+            "/history" => HISTORY.as_bytes(),
             "/stats" => {
                 asked.fetch_add(1, Ordering::Relaxed);
                 let mut known = answers.stats.lock().expect("no panic");
@@ -209,6 +211,16 @@ async fn converse(
         request.clear();
     }
 }
+
+/// `/history` with a whole hour of samples, each with one waiting message.
+static HISTORY: LazyLock<String> = LazyLock::new(|| {
+    let rates = Vec::from_iter(1_000..1_360);
+    let samples = serde_json::json!({
+        "waiting": vec![1; 360], "oldest": rates, "published": rates, "finished": rates,
+        "dropped": vec![0; 360],
+    });
+    serde_json::json!({ "step": 10, "samples": samples }).to_string()
+});
 
 /// `/stats` as a node of Grapevine answers it.
 fn stats_of(query: &str) -> Vec<u8> {

@@ -14,6 +14,7 @@
   const closeQuestions = (but) => document.querySelectorAll(".ask[open]").forEach((one) => (one.open = one === but));
   document.addEventListener("click", ({ target }) => {
     if (target.matches(".ask > summary")) closeQuestions(target.parentElement);
+    else if (!target.closest(".ask")) closeQuestions();
   });
   document.addEventListener("keydown", (event) => {
     const search = document.getElementById("q");
@@ -65,6 +66,11 @@
     }
   }
 
+  function refresh(fresh) {
+    patch(live, fresh);
+    document.dispatchEvent(new Event("refreshed"));
+  }
+
   const RETRY_MS = 10_000;
   const button = document.createElement("button");
   let source = null, retry = 0, is_wanted = sessionStorage.getItem("live") !== "no";
@@ -86,7 +92,7 @@
       say("Stop updates", "Live updates are on.");
       const fresh = live.cloneNode(false);
       fresh.innerHTML = event.data;
-      patch(live, fresh);
+      refresh(fresh);
     });
     source.addEventListener("failure", (event) => say("Reconnecting", event.data));
     source.addEventListener("error", () => {
@@ -109,7 +115,7 @@
       const text = await fetch(here).then((answer) => answer.text(), () => "");
       if (asked !== typing) return;
       const fresh = new DOMParser().parseFromString(text, "text/html").getElementById("live");
-      if (fresh) patch(live, fresh);
+      if (fresh) refresh(fresh);
       start();
     }, TYPING_MS));
   });
