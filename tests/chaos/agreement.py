@@ -1,0 +1,77 @@
+"""The results of one outage, real and simulated, and whether they agree."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from steady_load import Message
+
+FACTOR = 2
+# Seconds. Two waits below this are equal: they depend on the processor, which the simulator does not model.
+FLOOR = 0.5
+
+
+@dataclass
+class Results:
+    """The fields have their names from the simulator's JSON."""
+
+    lost: int
+    delivered_twice: int
+    publisher_wait_s: float
+    message_wait_s: float
+
+
+def observed(messages: Sequence[Message]) -> Results:
+    results = Results(lost=0, delivered_twice=0, publisher_wait_s=0, message_wait_s=0)
+    for message in messages:
+        assert message.acknowledged is not None
+        results.publisher_wait_s = max(results.publisher_wait_s, message.acknowledged - message.first_attempt)
+        if message.deliveries:
+            results.message_wait_s = max(results.message_wait_s, message.deliveries[0] - message.acknowledged)
+        if len(message.deliveries) > 1:
+            results.delivered_twice += 1
+        if message.fins == 0:
+            results.lost += 1
+    return results
+
+
+def waits_agree(one: float, other: float) -> bool:
+    longer = max(one, other)
+    return longer < FLOOR or longer <= FACTOR * min(one, other)
+
+
+@dataclass
+class Comparison:
+    title: str
+    real: Results
+    simulated: Results
+
+    def disagreements(self) -> list[str]:
+        found = []
+        if (self.real.lost > 0) != (self.simulated.lost > 0):
+            found.append("loss")
+        if not waits_agree(self.real.publisher_wait_s, self.simulated.publisher_wait_s):
+            found.append("publisher's wait")
+        if not waits_agree(self.real.message_wait_s, self.simulated.message_wait_s):
+            found.append("message's wait")
+        return found
+
+    def row(self) -> str:
+        real, simulated = self.real, self.simulated
+        return table_row(
+            self.title,
+            f"{real.lost} / {simulated.lost}",
+            f"{real.delivered_twice} / {simulated.delivered_twice}",
+            f"{real.publisher_wait_s:.1f} / {simulated.publisher_wait_s:.1f} s",
+            f"{real.message_wait_s:.1f} / {simulated.message_wait_s:.1f} s",
+            "no" if self.disagreements() else "yes",
+        )
+
+
+def table_row(title: str, *cells: str) -> str:
+    return f"| {title:<42} | {' | '.join(f'{cell:>16}' for cell in cells)} |"
+
+
+def table_head() -> str:
+    titles = ["Lost", "Delivered twice", "Publisher's wait", "Message's wait", "Agree"]
+    rule = table_row("-" * 42, *["-" * 15 + ":"] * len(titles))
+    return f"{table_row('Outage (real / simulated)', *titles)}\n{rule}"
