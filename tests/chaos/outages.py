@@ -26,9 +26,14 @@ class Outage:
 
 
 def lose_node(cluster: Cluster) -> Outage:
-    """The node is in the smaller zone, whose nodes have most of the replicas."""
-    node = cluster.zone("b")[0]
+    """Loses the node with the most replicas of others. Node ids are random, so a fixed one sometimes has none."""
+    node = max(cluster.nodes, key=replicas_for_others)
     return Outage(f"lose-node-{node.host}", partial(lose, [node]))
+
+
+def replicas_for_others(node: Node) -> int:
+    answer = node.get("/replicas")
+    return len({chapter["writer"] for chapter in answer["chapters"]} - {answer["node"]})
 
 
 def lose_home(cluster: Cluster) -> Outage:
