@@ -8,10 +8,9 @@ import itertools
 import random
 import threading
 import time
-from collections import deque
-from collections.abc import Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -22,6 +21,8 @@ from wire import ERROR, MESSAGE, RESPONSE, sized
 CHANNEL = "billing"
 PUBLISHES_PER_SECOND = 50
 BODY_BYTES = 100
+# For the publishes to one node. It stays below the usual limit of 1,024 open files.
+CONNECTIONS_MAX = 100
 
 # All in seconds.
 RETRY_DELAY = 0.1
@@ -56,41 +57,44 @@ class Stream:
             self.writer.write(b"NOP\n")
 
 
+@asynccontextmanager
+async def connect(host: str) -> AsyncIterator[Stream]:
+    stream = Stream(*await asyncio.open_connection(host, TCP))
+    with closing(stream.writer):
+        yield stream
+
+
 class Producer:
-    """Pipelines publishes on one connection to one node."""
+    """Sends each publish to one node on a connection of its own.
+
+    A node answers the commands of a connection one by one. A publish behind another would wait for both, which says
+    more about the client than about the outage.
+    """
 
     def __init__(self, host: str) -> None:
         self.host = host
-        self.stream: Stream | None = None
-        self.answers: deque[asyncio.Future[bool]] = deque()
+        self.is_up = False
+        self.connections = asyncio.Semaphore(CONNECTIONS_MAX)
 
     async def run(self) -> None:
+        """Watches the node, so that publishes need not each find out that it is down."""
         while True:
             with suppress(OSError, EOFError):
-                await self.read_answers(Stream(*await asyncio.open_connection(self.host, TCP)))
+                async with connect(self.host) as stream:
+                    self.is_up = True
+                    await stream.frame()
+            self.is_up = False
             await asyncio.sleep(RETRY_DELAY)
 
-    async def read_answers(self, stream: Stream) -> None:
-        self.stream = stream
-        try:
-            while (await stream.frame())[0] == RESPONSE:
-                self.answers.popleft().set_result(True)
-        finally:
-            # A node closes the connection after an error, so all that wait behind it fail too.
-            self.stream = None
-            stream.writer.close()
-            for answer in self.answers:
-                if not answer.cancelled():
-                    answer.set_result(False)
-            self.answers.clear()
-
     async def publish(self, body: bytes) -> bool:
-        if self.stream is None:
+        if not self.is_up:
             return False
-        answer: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-        self.answers.append(answer)
-        self.stream.writer.write(f"PUB {TOPIC}\n".encode() + sized(body))
-        return await answer
+        try:
+            async with self.connections, connect(self.host) as stream:
+                stream.writer.write(f"PUB {TOPIC}\n".encode() + sized(body))
+                return await stream.frame() == (RESPONSE, b"OK")
+        except (OSError, EOFError):
+            return False
 
 
 class Consumer:
@@ -103,7 +107,8 @@ class Consumer:
     async def run(self) -> None:
         while True:
             with suppress(OSError, EOFError):
-                await self.consume(Stream(*await asyncio.open_connection(self.host, TCP)))
+                async with connect(self.host) as stream:
+                    await self.consume(stream)
             await asyncio.sleep(CONSUMER_RECONNECT_DELAY)
 
     async def consume(self, stream: Stream) -> None:
@@ -115,19 +120,16 @@ class Consumer:
                 finished[message_id] = message
                 message.fins += 1
 
-        try:
-            stream.writer.write(f"SUB {TOPIC} {CHANNEL}\nRDY 1\n".encode())
-            while True:
-                kind, content = await stream.frame()
-                if kind == MESSAGE:
-                    message = self.messages[int(content[26:])]
-                    message.deliveries.append(time.monotonic())
-                    age = time.time() - int.from_bytes(content[:8]) / 1e9
-                    asyncio.get_running_loop().call_later(CONSUMER_LAG - age, finish, content[10:26], message)
-                elif kind == ERROR and content.startswith(b"E_FIN_FAILED"):
-                    finished[content.split()[2]].fins -= 1
-        finally:
-            stream.writer.close()
+        stream.writer.write(f"SUB {TOPIC} {CHANNEL}\nRDY 1\n".encode())
+        while True:
+            kind, content = await stream.frame()
+            if kind == MESSAGE:
+                message = self.messages[int(content[26:])]
+                message.deliveries.append(time.monotonic())
+                age = time.time() - int.from_bytes(content[:8]) / 1e9
+                asyncio.get_running_loop().call_later(CONSUMER_LAG - age, finish, content[10:26], message)
+            elif kind == ERROR and content.startswith(b"E_FIN_FAILED"):
+                finished[content.split()[2]].fins -= 1
 
 
 class Load:
@@ -151,7 +153,7 @@ class Load:
                 spawn(producer.run())
             for consumer in self.consumers:
                 spawn(consumer.run())
-            while not all(producer.stream for producer in self.producers) and not self.stop.is_set():
+            while not all(producer.is_up for producer in self.producers) and not self.stop.is_set():
                 await asyncio.sleep(0.01)
             due = time.monotonic()
             while not self.stop.is_set():
