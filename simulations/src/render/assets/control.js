@@ -27,7 +27,7 @@ function draw() {
 function drawNeedle() {
   if (!L) return;
   const px = num(x(cursor)), inside = cursor >= view.a && cursor <= view.b, c = columnAt(cursor);
-  let out = '';
+  let out = '', isUnderFlag = () => false;
   if (inside) {
     const label = clock(cursor, view.b - view.a < 5000 ? 3 : 1), half = label.length * 3.4 + 7, at = clamp(px, L.left + half, L.left + L.inner - half);
     out = `<path class="needle" d="M${px} ${L.axisTop + 16}V${L.axisBottom - 8}"/><rect class="flag" x="${num(at - half)}" y="${L.axisTop - 3}" width="${num(half * 2)}" height="19" rx="9.5"/><text class="flag" x="${num(at)}" y="${L.axisTop + 10.5}" text-anchor="middle">${label}</text>`;
@@ -35,11 +35,13 @@ function drawNeedle() {
       const text = FLOWS[lane.key].now(stepAt(cursor));
       out += `<text class="value" x="${num(clamp(px + 6, L.left, L.left + L.inner - text.length * 7 - 4))}" y="${lane.top + 14}">${text}</text>`;
     }
+    isUnderFlag = box => box.x < at + half + 2 && box.x + box.width > at - half - 2;
     if (heat.cols) for (const curve of L.curves) {
       const text = CURVES[curve.key].now(c);
       if (text) out += `<text class="value" x="${num(clamp(px + 6, L.left, L.left + L.inner - text.length * 7 - 4))}" y="${curve.top + 14}">${text}</text>`;
     }
   }
+  for (const tick of svg.querySelectorAll('.tick .upper')) tick.classList.toggle('covered', isUnderFlag(tick.getBBox()));
   const needle = $('needle');
   if (needle) needle.innerHTML = out;
   scrub.value = cursor;
@@ -186,6 +188,7 @@ function picture() {
   copy.prepend(ground, image);
   copy.prepend(sheet);
   copy.querySelector('#needle').remove();
+  copy.querySelectorAll('.covered').forEach(tick => tick.classList.remove('covered'));
   copy.setAttribute('xmlns', svg.namespaceURI);
   return new XMLSerializer().serializeToString(copy);
 }
@@ -196,6 +199,16 @@ $('export').addEventListener('click', () => {
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 1000);
 });
+
+// A tooltip begins at its term, unless it would then leave the window.
+function placeTooltip({ currentTarget: term }) {
+  const tooltip = term.lastElementChild, room = document.querySelector('header').getBoundingClientRect().right - term.getBoundingClientRect().left;
+  tooltip.style.left = Math.min(0, room - tooltip.offsetWidth) + 'px';
+}
+for (const term of document.querySelectorAll('.term')) {
+  term.addEventListener('focus', placeTooltip);
+  term.addEventListener('pointerenter', placeTooltip);
+}
 
 matchMedia('(prefers-color-scheme: dark)').addEventListener('change', later);
 window.addEventListener('beforeprint', draw);

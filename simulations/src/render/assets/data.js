@@ -56,7 +56,19 @@ const sightAt = (node, t) => { const it = segmentAt(sights[node], t); return it 
 const lifeAt = (node, t) => segmentAt(lives[node], t);
 const sightClass = k => k === DARK ? 'dark' : k === RIGHT ? 'right' : k === CHANGING ? 'changing' : k === 2 ? 'other' : 'view' + (k - 3);
 
-const nameOf = node => D.names[node] ?? '' + node;
+// A domain that all nodes share is left out. The end of an IP address is no domain.
+const domain = D.names[0]?.match(/\.[a-z].*/i)?.[0];
+const sharesDomain = domain && D.names.every(name => name.endsWith(domain));
+const names = D.names.map(name => sharesDomain ? name.slice(0, -domain.length) : name);
+const nameOf = node => names[node] ?? '' + node;
+// Where a name first differs from all others, and the word around that: the 2 of nsq-2.east.
+const distinctWord = (name, others) => {
+  let at = 0;
+  while (at < name.length - 1 && others.some(other => other !== name && other.startsWith(name.slice(0, at + 1)))) at++;
+  const start = name.slice(0, at).search(/[a-z0-9]*$/i);
+  const end = at + 1 + name.slice(at + 1).search(/[^a-z0-9]|$/i);
+  return { start, at, end };
+};
 
 // Numbers as people say them. These texts are HTML.
 const RUNS_MAX = 6, RUNS_SHOWN = 3;

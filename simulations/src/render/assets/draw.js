@@ -12,12 +12,18 @@ const num = v => Math.round(v * 10) / 10;
 
 const faultRows = D.faults.reduce((rows, fault) => Math.max(rows, fault.row + 1), 0);
 
+// Names can have any characters and fonts differ, so labels are measured.
+const ruler = document.createElement('canvas').getContext('2d');
+ruler.font = '550 12.5px ' + getComputedStyle(document.body).fontFamily;
+const labelWidth = text => ruler.measureText(text).width;
+
 function layout(width) {
   const narrow = width < 600, n = D.n;
-  const lanes = D.grouped ? (n > 400 && D.groups.length < 2 ? [] : D.groups) : D.order.map(node => ({ label: D.names[node] ?? (narrow || n > 24 ? '' : 'node ') + node, nodes: [node] }));
+  const lanes = D.grouped ? (n > 400 && D.groups.length < 2 ? [] : D.groups) : D.order.map(node => ({ label: names[node] ?? (narrow || n > 24 ? '' : 'node ') + node, nodes: [node] }));
   const pitch = D.grouped ? 66 : n <= 6 ? (narrow ? 42 : 50) : n <= 12 ? 36 : n <= 24 ? 24 : 14;
-  const longest = Math.max(...lanes.map(lane => lane.label.length), ...D.places.map(place => place.length), 1);
-  const left = D.grouped ? clamp(longest * 6.6 + 16, narrow ? 62 : 78, narrow ? 62 : 130) : clamp(longest * 7 + 14, narrow ? 44 : 62, narrow ? 84 : 170);
+  const longest = Math.max(...lanes.map(lane => lane.label.length), 1);
+  const widest = Math.max(...[...lanes.map(lane => lane.label), ...D.places].map(labelWidth));
+  const left = D.grouped ? clamp(longest * 6.6 + 16, narrow ? 62 : 78, narrow ? 62 : 130) : clamp(Math.ceil(widest) + 12, narrow ? 44 : 62, narrow ? 92 : 170);
   const right = narrow ? 6 : 14;
   const rowHeight = faultRows > 8 ? 7 : faultRows > 4 ? 16 : 21;
   const shownRows = Math.min(faultRows, 40);
@@ -46,10 +52,15 @@ const laneLabel = lane => {
   const cut = lane.label.lastIndexOf(',', most - 2);
   return (cut > 2 ? lane.label.slice(0, cut) : lane.label.slice(0, most - 2)) + ', \u2026';
 };
-// The end of a name, as far as it fits left of the lanes. Hosts and ports mostly differ there.
-const fitted = name => {
-  const most = Math.floor((L.left - 14) / 7);
-  return name.length > most ? `\u2026${esc(name.slice(1 - most))}<title>${esc(name)}</title>` : esc(name);
+// A name as far as it fits left of the lanes, with the part that tells it from the `others`.
+const fitted = (name, others = names) => {
+  const fits = text => labelWidth(text) <= L.left - 12;
+  if (fits(name)) return esc(name);
+  const { end } = distinctWord(name, others);
+  const shortened = length => end <= length ? name.slice(0, length) + '\u2026' : '\u2026' + name.slice(end - length, end);
+  let length = name.length - 1;
+  while (length > 1 && !fits(shortened(length))) length--;
+  return `${esc(shortened(length))}<title>${esc(name)}</title>`;
 };
 const laneY = row => L.laneTop + row * L.pitch + L.pitch / 2;
 
@@ -68,7 +79,7 @@ function drawAxes() {
     const px = num(x(tick.t));
     grid += `M${px} ${L.laneTop - 4}V${L.axisBottom - 8}`;
     const anchor = px > L.left + L.inner - 18 ? 'end' : px < L.left + 8 ? 'start' : 'middle';
-    text += `<text x="${px}" y="${L.axisTop + 11}" text-anchor="${anchor}">${tick.text}</text><text x="${px}" y="${L.axisBottom + 8}" text-anchor="${anchor}">${tick.text}</text>`;
+    text += `<text class="upper" x="${px}" y="${L.axisTop + 11}" text-anchor="${anchor}">${tick.text}</text><text x="${px}" y="${L.axisBottom + 8}" text-anchor="${anchor}">${tick.text}</text>`;
   }
   return `<path class="grid" d="${grid}"/><g class="tick">${text}</g>`;
 }
@@ -87,7 +98,8 @@ function drawFaults() {
       const long = label + (lasts && fault.times === 1 ? ' \u00b7 ' + brief(fault.b - fault.a) : ''), key = 'row' + fault.row;
       const text = width > long.length * 6.6 + 12 ? long : label, room = text.length * 6.4 + 10;
       const inside = width > room, xText = inside ? from + 7 : from + w + 5;
-      if (inside || xText + room < L.left + L.inner && !(busy[key] > xText)) {
+      const isCovered = D.faults.some(other => other.row === fault.row && other.a > fault.a && x(other.a) < xText + room);
+      if (inside || xText + room < L.left + L.inner && !isCovered && !(busy[key] > xText)) {
         labels += `<text class="${inside ? 'in' : 'out'}" x="${num(xText)}" y="${y + h / 2 + 4}">${esc(text)}</text>`;
         busy[key] = xText + room;
       }
@@ -219,7 +231,7 @@ function drawLanes() {
     const node = lane.nodes[0];
     const place = L.pitch >= 36 && D.places[node];
     out += `<text class="lane" x="${L.left - 10}" y="${place ? y - 1 : y + 4}" text-anchor="end">${fitted(lane.label)}</text>`;
-    if (place) out += `<text class="sub" x="${L.left - 10}" y="${y + 12}" text-anchor="end">${fitted(place)}</text>`;
+    if (place) out += `<text class="sub" x="${L.left - 10}" y="${y + 12}" text-anchor="end">${fitted(place, D.places)}</text>`;
     out += drawBar(node, y);
   });
   return out;

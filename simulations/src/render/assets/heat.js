@@ -64,11 +64,12 @@ function drawHeatFrame() {
 
 // A heading, what it means, and two coloured words where they fit.
 function heading(y, text, note, keys = []) {
-  let out = `<text class="heading" x="${L.left}" y="${y}">${text}<tspan class="sub" dx="9">${note}</tspan></text>`;
+  const fits = text.length * 7.6 + 9 + note.length * 6 < L.inner;
+  let out = `<text class="heading" x="${L.left}" y="${y}">${text}${fits ? `<tspan class="sub" dx="9">${note}</tspan>` : ''}</text>`;
   if (L.narrow) return out;
   let at = L.left + L.inner;
   for (const [word, kind] of [...keys].reverse()) {
-    at -= word.length * 5.9 + 16;
+    at -= word.length * 6.4 + 16;
     out += `<rect class="key ${kind}" x="${num(at)}" y="${y - 9}" width="10" height="10" rx="2"/><text class="sub" x="${num(at + 15)}" y="${y}">${word}</text>`;
     at -= 18;
   }

@@ -11,6 +11,14 @@ const cutAt = t => {
   return (from, to) => sets.some(set => set[from].has(to));
 };
 
+// A dot has room for three characters.
+function dotLabel(node) {
+  const name = nameOf(node), { start, at, end } = distinctWord(name, names);
+  if (name.length <= 3) return name;
+  const from = Math.max(start, at - 2);
+  return name.slice(from, Math.min(from + 3, end));
+}
+
 function ring(t, state) {
   const n = D.n, size = 220, c = size / 2, r = n > 14 ? 88 : 80, dot = n <= 9 ? 15 : n <= 16 ? 11 : 7;
   const at = D.order.map((_, row) => { const angle = -Math.PI / 2 + 2 * Math.PI * (row + 0.5) / n; return [c + r * Math.cos(angle), c + r * Math.sin(angle)]; });
@@ -26,7 +34,7 @@ function ring(t, state) {
   }
   for (let node = 0; node < n; node++) {
     const [px, py] = spot(node), life = lifeAt(node, t), k = life && life.k === 3 ? 'paused' : sightClass(sightAt(node, t));
-    dots += `<g class="dot ${k}"><circle cx="${num(px)}" cy="${num(py)}" r="${dot}"/>` + (dot > 8 ? `<text x="${num(px)}" y="${num(py + 4)}" text-anchor="middle">${esc(nameOf(node).slice(-3))}</text>` : '') + '</g>';
+    dots += `<g class="dot ${k}"><title>${esc(nameOf(node))}</title><circle cx="${num(px)}" cy="${num(py)}" r="${dot}"/>` + (dot > 8 ? `<text x="${num(px)}" y="${num(py + 4)}" text-anchor="middle">${esc(dotLabel(node))}</text>` : '') + '</g>';
   }
   return `<svg viewBox="0 0 ${size} ${size}" class="ring" role="img" aria-label="Who lists whom">${lines}${dots}</svg><p class="small">Solid: both nodes list each other. Dotted: listed, but unreachable. Dashed: only one lists the other.</p>`;
 }
