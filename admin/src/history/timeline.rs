@@ -58,6 +58,9 @@ pub struct NodeAnswer {
 pub struct Timeline {
     #[serde(skip)]
     request: Request,
+    /// The time that its samples cover.
+    #[serde(skip)]
+    seconds: i64,
     step: i64,
     end: i64,
     samples: Samples,
@@ -74,7 +77,8 @@ impl Timeline {
             correct_clock(history, now);
         }
         let end = common_end(&answers, span, now);
-        let mut timeline = Self { request, step: span.step(), end, ..Self::default() };
+        let mut timeline =
+            Self { request, seconds: span.seconds(), step: span.step(), end, ..Self::default() };
         let histories = answers.iter().filter_map(|it| it.history.as_ref().ok());
         let sum = |time: i64| {
             let samples = histories.clone().filter_map(|it| sample_at(it, span, time));
@@ -147,6 +151,25 @@ impl Timeline {
         }
     }
 
+    /// The shortest of its last `lengths`, in seconds, that has all samples and events. The first
+    /// minutes of a cluster would be a sliver in a chart of the whole span.
+    pub fn zoomed(&self, lengths: &[i64]) -> Self {
+        let first_sample = self.times().zip(self.samples()).find(|(_, sample)| sample.is_some());
+        let first_sample = first_sample.map_or(self.end, |(time, _)| time);
+        let first = self.events.first().map_or(first_sample, |event| event.at.min(first_sample));
+        let fitting =
+            lengths.iter().copied().filter(|length| self.end - length + self.step <= first);
+        let seconds = fitting.fold(self.seconds, i64::min);
+        let skipped = usize::try_from((self.seconds - seconds) / self.step).unwrap_or(0);
+        let samples = self.samples().iter().skip(skipped).copied().collect();
+        Self { seconds, samples, ..self.clone() }
+    }
+
+    /// The time that its samples cover.
+    pub const fn seconds(&self) -> i64 {
+        self.seconds
+    }
+
     /// What it is about.
     pub const fn request(&self) -> &Request {
         &self.request
@@ -154,7 +177,7 @@ impl Timeline {
 
     /// The time of the first sample, in Unix seconds.
     pub const fn start(&self) -> i64 {
-        self.end - self.request.span.seconds() + self.step
+        self.end - self.seconds + self.step
     }
 
     /// The time of the last sample.
@@ -166,7 +189,7 @@ impl Timeline {
     pub fn times(&self) -> impl Iterator<Item = i64> + use<> {
         let start = self.start();
         let step = self.step;
-        (0..self.request.span.samples_max() as i64).map(move |index| start + index * step)
+        (0..self.seconds / step).map(move |index| start + index * step)
     }
 
     /// The sums of the nodes that have a sample; `None` where none has.
@@ -231,7 +254,7 @@ fn merged_events(answers: &[NodeAnswer], start: i64) -> Vec<Event> {
         reports.extend(known.map(|event| (event, reporter)));
     }
     reports.reverse();
-    reports.sort_by_key(|(event, _)| event.at);
+    reports.sort_by_key(|(event, _)| (event.at, event.kind == EventKind::Up));
     // The time and the reporters of the last event of each kind and name.
     let mut last: BTreeMap<(EventKind, &str), (i64, BTreeSet<usize>)> = BTreeMap::new();
     let mut events = Vec::new();
@@ -312,6 +335,17 @@ mod tests {
         let timeline = sum(vec![node("a", &[Some(1), Some(2)]), late]);
         assert_eq!((timeline.end(), timeline.gaps()), (END - 10, &[][..]));
         assert_eq!(last_waiting(&timeline), [None, None, Some(6)]);
+    }
+
+    #[test]
+    fn zooming_hides_no_sample_and_no_event() {
+        let young = node("a", &[Some(1); 36]);
+        let zoomed = sum(vec![young.clone()]).zoomed(&[360, 720]);
+        assert_eq!((zoomed.start(), zoomed.samples().len()), (END - 350, 36));
+        let started =
+            changed(young, |it| it.events = vec![event(END - 355, EventKind::Started, "a")]);
+        assert_eq!(sum(vec![started]).zoomed(&[360, 720]).seconds(), 720);
+        assert_eq!(sum(vec![node("a", &[Some(1); 73])]).zoomed(&[360, 720]).seconds(), 3_600);
     }
 
     #[test]

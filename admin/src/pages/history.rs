@@ -63,6 +63,7 @@ pub(super) fn history(frame: &Frame, wanted: &Wanted) -> Markup {
 
 fn charts(timeline: &Timeline, clock: &Clock, wanted: &Wanted) -> Markup {
     let span = timeline.request().span;
+    let timeline = &timeline.zoomed(shorter_lengths(span));
     let has_samples = timeline.samples().iter().any(Option::is_some);
     let has_charts = has_samples || timeline.gaps().is_empty();
     let times = Vec::from_iter(timeline.times().map(|time| clock.second(time)));
@@ -86,6 +87,11 @@ fn charts(timeline: &Timeline, clock: &Clock, wanted: &Wanted) -> Markup {
         div {
             @if has_charts && !has_samples {
                 p class="small" { "The first values appear within " (span.step_in_words()) "." }
+            } @else if has_charts && timeline.seconds() < span.seconds() {
+                p class="small" {
+                    "No node has earlier values, so the charts show only a part of the "
+                    (span.name()) "."
+                }
             }
             (gaps(timeline, clock))
             @for (node, names) in timeline.left_out().iter().take(NAMED_MAX) {
@@ -98,6 +104,15 @@ fn charts(timeline: &Timeline, clock: &Clock, wanted: &Wanted) -> Markup {
         (marks::list(timeline.events(), clock))
         @if has_charts { (legend(span, clock)) }
     } }
+}
+
+/// The lengths of a time axis while history is shorter than its span, in seconds. Each has a round
+/// time between its labels.
+const fn shorter_lengths(span: Span) -> &'static [i64] {
+    match span {
+        Span::Hour => &[6 * 60, 12 * 60, 30 * 60],
+        Span::Day => &[3_600, 3 * 3_600, 6 * 3_600, 12 * 3_600],
+    }
 }
 
 /// Says which nodes the sums lack, and why.
@@ -198,8 +213,8 @@ mod tests {
     fn a_line_breaks_where_data_is_missing_and_is_dashed_where_a_node_is() {
         let a = node("a", &[Some(1), None, Some(1), Some(2), Some(2), Some(3)]);
         let page = show(vec![a, node("b", &[Some(1), Some(1)])]);
-        assert!(page.contains(r#"class="line first" d="M358 125h0L359 0""#), "{page}");
-        let partial = r#"class="line partial first" d="M354 375h0M356 375h0L357 250""#;
+        assert!(page.contains(r#"class="line first" d="M34 125h0L35 0""#), "{page}");
+        let partial = r#"class="line partial first" d="M30 375h0M32 375h0L33 250""#;
         assert!(page.contains(partial) && page.contains(r#"||1||1|2|3|4""#), "{page}");
         assert!(page.contains("b is missing from "), "{page}");
     }

@@ -43,6 +43,15 @@ const fn class(level: Level) -> &'static str {
     }
 }
 
+/// A text whose commands are between backticks.
+fn with_code(text: &str) -> Markup {
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (part) }
+        }
+    }
+}
+
 /// A tag beside a name. A pause has a tag of its own.
 pub(super) fn tag(kind: Option<Kind>) -> Markup {
     html! {
@@ -101,7 +110,7 @@ impl Frame {
                 @for trouble in shown {
                     li class=(class(trouble.level)) {
                         a href=(self.link_of(trouble)) { (trouble.text) }
-                        @if trouble.level < Level::Notice { small { (trouble.advice) } }
+                        @if trouble.level < Level::Notice { small { (with_code(trouble.advice)) } }
                     }
                 }
                 @if more > 0 {

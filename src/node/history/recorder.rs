@@ -13,8 +13,9 @@ use serde::Serialize;
 use super::series::Series;
 use super::tick::Tick;
 
-/// Most bytes that the series of topics and channels have after a sample.
-pub(super) const HISTORY_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Most bytes that the series of topics and channels have after a sample. Their buffers grow in
+/// small steps, for which the allocator needs up to three quarters as much again.
+pub(super) const HISTORY_BYTES_MAX: usize = 12 * 1024 * 1024;
 
 /// Most names of queues without history that a node lists. It counts the others.
 const LEFT_OUT_NAMES_MAX: usize = 10_000;
@@ -243,6 +244,10 @@ fn for_whole_step(sample: Sample, ticks: usize, span: Span) -> Sample {
 mod tests {
     use super::*;
     use crate::node::http::statistics::memory;
+
+    /// The program's own, because the measurement below depends on it.
+    #[global_allocator]
+    static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
     /// Both spans have a step that ends here.
     const START: i64 = 1_800_000_000;

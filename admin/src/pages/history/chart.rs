@@ -18,6 +18,9 @@ const HEIGHT: f64 = 500.0;
 /// A time without data has a label if it takes this part of the width.
 const LABELLED_PART_MIN: f64 = 0.25;
 
+/// As many labels of the time axis as fit a phone.
+const TIME_LABELS: i64 = 6;
+
 /// What stands for a value that no node has.
 const NO_DATA: &str = "no data";
 
@@ -87,8 +90,8 @@ impl<'a> Canvas<'a> {
         self.timeline.request().span
     }
 
-    const fn last_index(&self) -> usize {
-        self.span().samples_max() - 1
+    fn last_index(&self) -> usize {
+        self.timeline.samples().len() - 1
     }
 
     /// The place of a time, in percent of the width.
@@ -193,10 +196,7 @@ impl<'a> Canvas<'a> {
     }
 
     fn time_axis(&self) -> Markup {
-        let interval = match self.span() {
-            Span::Hour => 600,
-            Span::Day => 4 * 3_600,
-        };
+        let interval = self.timeline.seconds() / TIME_LABELS;
         let is_round = |time: &i64| self.clock.second_of_day(*time) % interval == 0;
         html! { g {
             @for time in self.timeline.times().filter(is_round) {
