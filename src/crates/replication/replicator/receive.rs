@@ -407,7 +407,9 @@ impl Replicator {
         self.apply_updates(now, chapter, &updates, Some(from));
         let Some(replica) = self.replicas.get(chapter) else { return };
         let term = replica.state.term;
-        if term > before && replica.role == Role::Primary && self.is_home(&chapter.topic) {
+        // An older build begins one term after the other until it has its own chapters back.
+        let may_outbid = || self.is_home(&chapter.topic) && !self.is_older_member(term.primary);
+        if term > before && replica.role == Role::Primary && may_outbid() {
             // All chapters belong to the home. A pause in their delivery would break the order.
             return self.renew_term(now, chapter);
         }

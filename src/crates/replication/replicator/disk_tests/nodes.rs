@@ -281,6 +281,7 @@ impl Nodes {
         let files = &mut self.nodes[index].files;
         match output {
             Output::Send { to, frame } => {
+                let frame = self.as_received(frame, index, to.0 as usize);
                 self.tell(
                     to.0 as usize,
                     Input::Frame { from: NodeId(index as u64), bytes: &frame },

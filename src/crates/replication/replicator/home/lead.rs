@@ -296,11 +296,14 @@ impl Replicator {
         !self.chapters_of(topic).any(|(_, replica)| self.is_pending(replica, now))
     }
 
-    /// Whether the home must wait for a chapter. An older build delivers its own chapters itself.
+    /// Whether the home must wait for a chapter.
     fn is_pending(&self, replica: &Replica, now: Moment) -> bool {
-        let is_of_older_build =
-            self.is_older_member(replica.state.term.primary) && self.has_other_primary(replica);
-        is_undelivered(replica, now) && !is_of_older_build
+        is_undelivered(replica, now) && !self.is_with_older_build(replica)
+    }
+
+    /// Whether an older build is the primary of a chapter. It delivers that chapter itself.
+    fn is_with_older_build(&self, replica: &Replica) -> bool {
+        self.is_older_member(replica.state.term.primary) && self.has_other_primary(replica)
     }
 
     /// Each frame may cause a review, so this must not ask sooner than a round would. The answer
@@ -324,7 +327,9 @@ impl Replicator {
         let Some(home) = self.homes.get(&chapter.topic) else { return false };
         let Stance::Leading(leader) = &home.stance else { return false };
         let primary = replica.state.term.primary;
-        let is_given_up = home.missing.contains_key(&primary) && !leader.wait.is_awaited(primary);
+        let is_given_up = home.missing.contains_key(&primary)
+            && !leader.wait.is_awaited(primary)
+            && !self.is_with_older_build(replica);
         leader.wait.are_all_heard() && (is_given_up || !self.has_other_primary(replica))
     }
 
