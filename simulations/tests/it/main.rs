@@ -2,6 +2,7 @@
 
 mod brokers;
 mod gossip;
+mod operators;
 mod page;
 mod plans;
 mod scenarios;

@@ -50,7 +50,10 @@ impl Replicator {
                 && oldest.is_complete_at(*node)
         };
         let healthy = oldest.in_sync.iter().copied().filter(is_healthy);
-        healthy.take(factor.saturating_sub(1)).collect()
+        let followed = Vec::from_iter(healthy.take(factor.saturating_sub(1)));
+        // A new home collects the chapters from any nodes, so another zone is worth more to it.
+        let prefers_zone = self.has_home(&chapter.topic) && self.lack_other_zone(now, &followed);
+        if prefers_zone { Vec::new() } else { followed }
     }
 
     /// Whether the in-sync replicas of a chapter lack one that it should follow.
