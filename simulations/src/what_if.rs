@@ -17,7 +17,7 @@ mod reduce;
 mod scenario_file;
 
 pub(crate) use self::advice::advice;
-pub use self::cluster::{Cluster, Node, Settings, Topic};
+pub use self::cluster::{Backlog, Cluster, Node, Settings, Topic};
 pub(crate) use self::outage::{Outage, Selection};
 pub(crate) use self::reduce::reduce;
 pub(crate) use self::scenario_file::durability_name;

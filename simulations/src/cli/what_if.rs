@@ -72,17 +72,20 @@ fn overview(cluster: &Cluster) -> String {
         zones => format!("in {}", counted(zones, "zone")),
     };
     let factors = cluster.topics.iter().flat_map(|topic| &topic.replicas);
-    let backlogs = cluster.topics.iter().flat_map(|topic| &topic.backlog);
+    let backlog =
+        match cluster.topics.iter().fold(0_u64, |sum, it| sum.saturating_add(it.unfinished())) {
+            0 => "no backlog".to_owned(),
+            messages => format!("a backlog of {}", text::count(messages)),
+        };
     format!(
         "{} {zones}: replicas {}, min_replicas {}, durability {}. {} with {} messages a second \
-         and a backlog of {}.",
+         and {backlog}.",
         counted(cluster.nodes.len(), "node"),
         or(factors.map(usize::to_string).collect()),
         or(nodes.clone().map(|it| it.min_replicas.to_string()).collect()),
         or(nodes.map(|it| what_if::durability_name(it.durability).to_owned()).collect()),
         counted(cluster.topics.len(), "topic"),
         figures::rate(cluster.topics.iter().map(|topic| topic.rate).sum()),
-        text::count(backlogs.fold(0, |sum, it| sum.saturating_add(*it))),
     )
 }
 

@@ -100,6 +100,9 @@ fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -
         header {
             p class="eyebrow" {
                 @match &outcome.violation {
+                    None if outcome.stats.results.as_ref().is_some_and(|it| it.total.lost > 0) => {
+                        span class="verdict broken" { "Messages were lost, as the settings allow" }
+                    }
                     None => span class="verdict" { "All rules held" },
                     Some(violation) => {
                         @let what = if violation.is_promise() { "Expectation" } else { "Rule" };
@@ -207,7 +210,7 @@ fn stage(scene: &Scene, classes: BTreeSet<Class>) -> Markup {
                     }
                     noscript { p { "The diagram needs JavaScript. The timeline below does not." } }
                 }
-                aside class="now" aria-label="At the chosen time" {
+                div class="now" role="group" aria-label="At the chosen time" {
                     p class="big" {
                         span id="clock" {}
                         span class="small" { span id="share" {} " agreement" }
@@ -300,7 +303,7 @@ fn traffic(recording: &Recording) -> Markup {
         @if !kinds.is_empty() {
             section {
                 h2 { "Gossip traffic" }
-                div class="scroll" { table {
+                div class="scroll" tabindex="0" role="group" aria-label="Gossip traffic" { table {
                     thead { tr {
                         th { "Packet type" } th class="n" { "Count" } th class="n" { "Bytes" }
                     } }
@@ -390,7 +393,7 @@ fn two_views(recording: &Recording, plan: &Plan, node: usize, fields: &[(&str, &
     let more = rows.len().saturating_sub(ROWS_MAX);
     html! {
         h2 { "The view of node " (node) " and the actual state" }
-        div class="scroll" { table {
+        div class="scroll" tabindex="0" role="group" aria-label="View of the node" { table {
             thead { tr {
                 th { "Node" } th { "Node " (node) " saw it as" } th { "Actual state" }
                 th class="n" { "Version held" } th class="n" { "Version written" }
@@ -436,7 +439,7 @@ fn why(recording: &Recording, plan: &Plan) -> Markup {
             "These are the last events that may have contributed, oldest first. Their packets are \
              drawn thick in the diagram."
         }
-        div class="scroll" { table {
+        div class="scroll" tabindex="0" role="group" aria-label="Events" { table {
             thead { tr { th { "Time" } th { "Node" } th { "Event" } } }
             tbody {
                 @for record in &history.why {

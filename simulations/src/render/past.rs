@@ -100,15 +100,16 @@ fn repeated(recording: &Recording, plan: &Plan, outcome: &Outcome, cause: &Cause
     let end = recording.healed.unwrap_or(cause.to);
     let ending = ending(recording, plan, outcome, end, "it ended");
     if let Some(nodes) = killed(plan, cause).filter(|_| cause.is_at_once(plan)) {
+        if cause.is_for_good(plan) {
+            let nodes = sentence(&the_nodes(plan, &nodes));
+            return format!("{nodes} went down for good at {}, with all disks.", time(cause.from));
+        }
         let nodes = if nodes.len() == plan.nodes {
             format!("All {}", some_nodes(plan, &nodes))
         } else {
             sentence(&some_nodes(plan, &nodes))
         };
         return match first.fault {
-            Fault::Crash { disk: DiskFate::Destroyed, .. } => {
-                format!("{nodes} went down for good at {}.", time(cause.from))
-            }
             Fault::Crash { disk: DiskFate::PowerLoss, .. } => {
                 format!("{nodes} lost power at {}. {ending}", time(cause.from))
             }
@@ -222,7 +223,12 @@ pub(super) fn begin(plan: &Plan, cause: &Cause) -> String {
     if cause.faults.len() > 1 {
         return match killed(plan, cause) {
             Some(nodes) if cause.is_at_once(plan) => {
-                format!("{} are killed.", some_nodes(plan, &nodes))
+                let fate = match first.fault {
+                    Fault::Crash { disk: DiskFate::Destroyed, .. } => "are lost for good",
+                    Fault::Crash { disk: DiskFate::PowerLoss, .. } => "lose power",
+                    _ => "are killed",
+                };
+                format!("{} {fate}.", some_nodes(plan, &nodes))
             }
             _ => {
                 format!(

@@ -9,7 +9,7 @@ use std::time::Duration;
 use grapevine_engine::BlockedLinks;
 
 use crate::outcome::Violation;
-use crate::plan::{Fault, Partition, Plan};
+use crate::plan::{DiskFate, Fault, Partition, Plan};
 use crate::render::heat::Heat;
 use crate::render::partitions;
 use crate::render::traffic::{Traffic, push_recent};
@@ -123,7 +123,9 @@ impl Recording {
             (Fault::Clock { rate, .. }, None) if (*rate - 1.0).abs() < f64::EPSILON => from,
             (_, None) => self.healed.unwrap_or(self.end),
         };
-        let to = span.to.filter(|to| *to > from).unwrap_or(planned);
+        // The healing does not bring a destroyed machine back.
+        let is_for_good = matches!(timed.fault, Fault::Crash { disk: DiskFate::Destroyed, .. });
+        let to = span.to.filter(|to| *to > from && !is_for_good).unwrap_or(planned);
         Some((from, to.min(self.end).max(from)))
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::outcome::Outcome;
-use crate::plan::{Class, Fault, Plan};
+use crate::plan::{Class, DiskFate, Fault, Plan};
 use crate::render::describe::{self, sentence, time};
 use crate::render::past;
 use crate::render::recording::{Notice, Recording};
@@ -44,6 +44,11 @@ pub(super) struct Cause {
 }
 
 impl Cause {
+    /// Whether it destroys machines, so that nothing heals.
+    pub(super) fn is_for_good(&self, plan: &Plan) -> bool {
+        matches!(plan.faults[self.faults[0]].fault, Fault::Crash { disk: DiskFate::Destroyed, .. })
+    }
+
     /// Whether all faults begin at the same instant.
     pub(super) fn is_at_once(&self, plan: &Plan) -> bool {
         self.faults.iter().all(|&index| plan.faults[index].at == plan.faults[self.faults[0]].at)
@@ -193,7 +198,7 @@ pub(super) fn metrics(
         ));
     }
     let causes = causes(recording, plan);
-    if !causes.is_empty() && outcome.violation.is_none() {
+    if causes.iter().any(|cause| !cause.is_for_good(plan)) && outcome.violation.is_none() {
         let from = last_end(recording, &causes);
         let after = past::agreed_after(recording, plan, outcome, from);
         metrics.push((
@@ -302,7 +307,7 @@ pub(super) fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) 
             format!("Rule {} breaks{}.", violation.rule, node.unwrap_or_default())
         };
         add(t, "broken", text, false);
-    } else if !causes.is_empty() {
+    } else if causes.iter().any(|cause| !cause.is_for_good(plan)) {
         let from = last_end(recording, &causes);
         if let Some(at) = recording.views.agreed_from(from, recording.end) {
             let again = match at - from {

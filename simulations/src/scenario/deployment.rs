@@ -77,9 +77,9 @@ fn topic(
         true => channels.items().filter_map(|it| it.string().map(str::to_owned)).collect(),
         false => vec!["consumers".to_owned()],
     };
-    let nodes = node_set.nodes as u64;
-    let all: u64 = table.get("backlog").exact().unwrap_or(0);
-    let spread = (0..nodes).map(|node| all / nodes + u64::from(node < all % nodes));
+    let home = table.get("home");
+    let homes = node_set.select_some(&home)?.unwrap_or_default();
+    home.only_if(policies.needs_home(name), "no policy gives this topic a home")?;
     let replicas = policies.replicas(name).map_or(replicas, usize::from);
     let replicas = vec![table.get("replicas").exact().unwrap_or(replicas); node_set.nodes];
     Ok(NamedTopic {
@@ -88,9 +88,19 @@ fn topic(
         count: table.or("count", 1),
         rate: table.or("rate", 20.0),
         body_bytes: table.or("body_bytes", 100),
-        backlog: by_node(&table.get("backlog"), node_set, spread.collect())?,
+        backlog: spread(&table.get("backlog"), node_set)?,
+        unreplicated: spread(&table.get("unreplicated"), node_set)?,
+        home: homes.first().copied(),
         replicas: by_node(&table.get("replicas"), node_set, replicas)?,
     })
+}
+
+/// A number of messages for each node: from a table, or an even share of one number.
+fn spread(key: &Key<'_>, node_set: &NodeSet) -> Checked<Vec<u64>> {
+    let nodes = node_set.nodes as u64;
+    let all: u64 = key.exact().unwrap_or(0);
+    let shares = (0..nodes).map(|node| all / nodes + u64::from(node < all % nodes));
+    by_node(key, node_set, shares.collect())
 }
 
 /// Replaces the `values` of those nodes that `key` names, if it is a table.

@@ -119,6 +119,8 @@ fn renumbered(plan: &Plan, new: Renumber<'_>, count: usize) -> Plan {
             deployment.nodes = kept(&deployment.nodes, new);
             for topic in &mut deployment.topics {
                 topic.backlog = kept(&topic.backlog, new);
+                topic.unreplicated = kept(&topic.unreplicated, new);
+                topic.home = topic.home.and_then(new);
                 topic.replicas = kept(&topic.replicas, new);
             }
         }

@@ -3,7 +3,7 @@
 
 use grapevine_format::{counted, listed};
 
-use super::cluster::{Cluster, Topic};
+use super::cluster::{Backlog, Cluster, NEW_MESSAGES_ONLY, Topic};
 use super::outage::Kind;
 use super::{Played, Rehearsal};
 use crate::plan::Durability;
@@ -28,8 +28,17 @@ pub(crate) fn advice(cluster: &Cluster, played: &[Played]) -> Vec<String> {
         let of_kind = played.iter().rev().filter(|it| it.outage.kind() == kind && it.lost() > 0);
         advice.extend(of_kind.max_by_key(|it| it.lost()).map(|worst| of_loss(cluster, worst)));
     }
+    let has_one_replica = |topic: &Topic| topic.replicas.contains(&1) && topic.unfinished() > 0;
+    let destroying =
+        played.iter().filter(|it| matches!(it.outage.kind(), Kind::LoseNode | Kind::LoseZone));
+    if cluster.nodes.len() > 1 && destroying.flat_map(|it| losing(cluster, it)).any(has_one_replica)
+    {
+        advice.push(NEW_MESSAGES_ONLY.to_owned());
+    }
+    // After a power cut, what counts is the loss.
+    let others = played.iter().rev().filter(|it| it.outage.kind() != Kind::PowerCut);
     let worst = |figure: fn(&Figures) -> u64| {
-        let all = played.iter().rev().filter_map(|it| Some((figure(&it.results()?.total), it)));
+        let all = others.clone().filter_map(|it| Some((figure(&it.results()?.total), it)));
         let (count, worst) = all.max_by_key(|(count, _)| *count).filter(|(count, _)| *count > 0)?;
         Some((count, worst.outage.circumstance()))
     };
@@ -75,7 +84,12 @@ fn of_loss(cluster: &Cluster, played: &Played) -> String {
         };
     }
     let remedy = if is_destroyed { more_replicas(cluster, played) } else { fsync(cluster) };
-    let Some(Remedy { cause, setting, changed }) = remedy else { return format!("{loss}.") };
+    let Some(Remedy { cause, setting, changed }) = remedy else {
+        return match lacking_replicas(cluster, played).filter(|_| is_destroyed) {
+            Some(cause) => format!("{cause}: {loss}; that ends once it is consumed."),
+            None => format!("{loss}."),
+        };
+    };
     let again = Rehearsal::new(&changed, outage).map(|rehearsal| rehearsal.play(None));
     match again.ok().as_ref().and_then(Played::results).map(|results| results.total.lost) {
         Some(0) => format!("{cause}: {loss}; `{setting}` loses none."),
@@ -84,10 +98,26 @@ fn of_loss(cluster: &Cluster, played: &Played) -> String {
     }
 }
 
+/// The topics that lose messages in an outage.
+fn losing<'a>(cluster: &'a Cluster, played: &'a Played) -> impl Iterator<Item = &'a Topic> {
+    let results = played.results().into_iter().flat_map(|results| &results.topics);
+    cluster.topics.iter().zip(results).filter(|(_, it)| it.figures.lost > 0).map(|(topic, _)| topic)
+}
+
+/// Names the topics whose present backlog is less safe than their new messages.
+fn lacking_replicas(cluster: &Cluster, played: &Played) -> Option<String> {
+    let topics =
+        losing(cluster, played).filter(|it| it.backlog.iter().any(Backlog::lacks_replicas));
+    let names = Vec::from_iter(topics.map(Topic::label));
+    let place =
+        if played.outage.kind() == Kind::LoseZone { "in another zone" } else { "at another node" };
+    let names = (!names.is_empty()).then(|| listed(&names, TOPICS_SHOWN_MAX))?;
+    Some(format!("The present backlog of {names} lacks replicas {place}"))
+}
+
 fn more_replicas(cluster: &Cluster, played: &Played) -> Option<Remedy> {
-    let results = cluster.topics.iter().zip(&played.results()?.topics);
-    let losing = results.filter(|(_, it)| it.figures.lost > 0).map(|(topic, _)| topic);
-    let single: Vec<&Topic> = losing.filter(|topic| topic.replicas.contains(&1)).collect();
+    let single =
+        Vec::from_iter(losing(cluster, played).filter(|topic| topic.replicas.contains(&1)));
     let names = Vec::from_iter(single.iter().map(|topic| topic.label()));
     let verb = match names.len() {
         0 => return None,

@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use crate::plan::Durability;
 
+/// Simulated backlogs are published with the replication factor that is tried.
+pub(super) const NEW_MESSAGES_ONLY: &str = "A new replication factor applies only to new messages, \
+    so it helps as shown once the present backlog is consumed.";
+
 /// A cluster with its load.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Cluster {
@@ -49,9 +53,35 @@ pub struct Topic {
     /// The names of its channels; may be empty.
     pub channels: Vec<String>,
     /// Unfinished messages at each node.
-    pub backlog: Vec<u64>,
+    pub backlog: Vec<Backlog>,
+    /// The index of its home, if it has one.
+    pub home: Option<usize>,
     /// The replication factor at each node.
     pub replicas: Vec<usize>,
+}
+
+/// The unfinished messages of a topic at one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Backlog {
+    /// All of them.
+    pub messages: u64,
+    /// Those that no other node has, although new messages get replicas.
+    pub unreplicated: u64,
+    /// Those that have replicas, but none outside this node's zone.
+    pub in_one_zone: u64,
+}
+
+impl Backlog {
+    pub(super) const fn add(&mut self, other: Self) {
+        self.messages = self.messages.saturating_add(other.messages);
+        self.unreplicated = self.unreplicated.saturating_add(other.unreplicated);
+        self.in_one_zone = self.in_one_zone.saturating_add(other.in_one_zone);
+    }
+
+    /// Whether any of them are less safe than new messages.
+    pub(super) const fn lacks_replicas(&self) -> bool {
+        self.unreplicated > 0 || self.in_one_zone > 0
+    }
 }
 
 /// The flags of nodes with the same names.
@@ -84,6 +114,9 @@ impl Cluster {
         for factor in self.topics.iter_mut().flat_map(|topic| &mut topic.replicas) {
             *factor = change(*factor);
         }
+        if self.topics.iter().any(|topic| topic.unfinished() > 0) {
+            self.notes.push(NEW_MESSAGES_ONLY.to_owned());
+        }
     }
 
     pub(crate) fn set_durability(&mut self, durability: Durability) {
@@ -100,6 +133,11 @@ impl Cluster {
 }
 
 impl Topic {
+    /// Number of unfinished messages at all nodes.
+    pub(crate) fn unfinished(&self) -> u64 {
+        self.backlog.iter().fold(0, |sum, it| sum.saturating_add(it.messages))
+    }
+
     /// `orders`, or `orders (with 41 similar topics)`.
     pub(crate) fn label(&self) -> String {
         match self.count {

@@ -6,8 +6,9 @@ use super::cluster::Cluster;
 use crate::scenario::span;
 use crate::text;
 
-/// When each outage begins: shortly before a background sync, when a power cut loses most.
-const BEGINS: Duration = Duration::from_millis(15_900);
+/// When each outage begins: about 0.7 s after a background sync. Each node then has unfinished
+/// messages that a power cut loses, and there are others that wait until the power is back.
+const BEGINS: Duration = Duration::from_millis(14_800);
 
 /// Time for which publishers go on when an outage is over, or its failovers are.
 const AFTERWARDS: Duration = Duration::from_secs(20);
@@ -141,7 +142,9 @@ impl Outage {
         let gap = down + RESTART_GAP;
         let (fault, lasts) = match self.kind {
             Kind::LoseNode | Kind::LoseZone => (
-                format!("label = \"lost\"\ncrash = {{ node = {nodes}, disk = \"destroyed\" }}"),
+                format!(
+                    "label = \"destroyed\"\ncrash = {{ node = {nodes}, disk = \"destroyed\" }}"
+                ),
                 cluster.settings.takeover_after.min(FAILOVER_MAX),
             ),
             Kind::CutZone => {

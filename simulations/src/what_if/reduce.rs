@@ -7,7 +7,7 @@ use grapevine_broker::{Policies, Rules};
 use grapevine_format::counted;
 use grapevine_protocol::{ChannelName, TopicName};
 
-use super::cluster::{Cluster, Topic};
+use super::cluster::{Backlog, Cluster, Topic};
 use crate::scenario::CONSUMER_LAG;
 use crate::text;
 
@@ -33,9 +33,9 @@ pub(crate) fn reduce(mut cluster: Cluster) -> Result<Cluster, String> {
     for topic in &mut cluster.topics {
         keep_distinct_channels(topic, &policies);
         // Simulated consumers are behind anyway.
-        let backlog = topic.backlog.iter().fold(0.0, |sum, it| sum + *it as f64);
-        if backlog <= topic.rate * CONSUMER_LAG.as_secs_f64() {
-            topic.backlog.fill(0);
+        let is_small = topic.unfinished() as f64 <= topic.rate * CONSUMER_LAG.as_secs_f64();
+        if is_small && !topic.backlog.iter().any(Backlog::lacks_replicas) {
+            topic.backlog.fill(Backlog::default());
         }
     }
     keep_few_nodes(&mut cluster);
@@ -76,9 +76,12 @@ fn keep_few_nodes(cluster: &mut Cluster) {
     order.sort_by_cached_key(|&node| {
         let topics = cluster.topics.iter();
         let replicas: usize = topics.clone().map(|it| it.replicas[node]).sum();
-        let backlog = topics.fold(0, |sum: u64, it| sum.saturating_add(it.backlog[node]));
+        let mut backlog = Backlog::default();
+        for topic in topics {
+            backlog.add(topic.backlog[node]);
+        }
         let is_synced = cluster.nodes[node].durability == crate::plan::Durability::Fsync;
-        (replicas, is_synced, std::cmp::Reverse(backlog))
+        (replicas, !backlog.lacks_replicas(), is_synced, std::cmp::Reverse(backlog.messages))
     });
     let mut taken: BTreeMap<&str, usize> = BTreeMap::new();
     let mut with_turns = Vec::from_iter(order.into_iter().map(|node| {
@@ -93,6 +96,7 @@ fn keep_few_nodes(cluster: &mut Cluster) {
     for topic in &mut cluster.topics {
         topic.rate *= NODES_MAX as f64 / all as f64;
         topic.backlog = kept.iter().map(|&node| topic.backlog[node]).collect();
+        topic.home = kept.iter().position(|node| Some(*node) == topic.home);
         topic.replicas = kept.iter().map(|&node| topic.replicas[node]).collect();
     }
     cluster.notes.push(format!(
@@ -113,7 +117,7 @@ struct Likeness {
 
 /// Keeps the busiest topics, and merges the others into one for each kind.
 fn merge_topics(cluster: &mut Cluster, policies: &Policies) {
-    let load = |topic: &Topic| topic.backlog.iter().fold(topic.rate, |sum, it| sum + *it as f64);
+    let load = |topic: &Topic| topic.rate + topic.unfinished() as f64;
     cluster.topics.sort_by(|one, other| load(other).total_cmp(&load(one)));
     let rest = cluster.topics.split_off(TOPICS_MAX.min(cluster.topics.len()));
     let mut kinds: BTreeMap<Likeness, Topic> = BTreeMap::new();
@@ -131,7 +135,7 @@ fn merge_topics(cluster: &mut Cluster, policies: &Policies) {
         first.count += topic.count;
         first.rate += topic.rate;
         for (sum, backlog) in first.backlog.iter_mut().zip(topic.backlog) {
-            *sum = sum.saturating_add(backlog);
+            sum.add(backlog);
         }
     }
     for topic in kinds.values().filter(|topic| topic.count > 1) {

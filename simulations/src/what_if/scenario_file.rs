@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use toml::Value;
 
-use super::cluster::{Cluster, Topic};
-use super::outage::Outage;
+use super::cluster::{Backlog, Cluster, Topic};
+use super::outage::{Kind, Outage};
 use crate::plan::Durability;
 use crate::scenario::span;
 
@@ -15,7 +15,7 @@ pub(super) fn text(cluster: &Cluster, outage: &Outage) -> String {
     let mut text = format!("schema = 2\ndescription = {description}\n\n");
     text += &of_nodes(cluster);
     text += "[workload]\nchurn = 0\nlookups = 1\ninitial = 0\n\n";
-    text += &of_broker(cluster);
+    text += &of_broker(cluster, outage);
     text + &outage.tables(cluster, &selection(cluster, outage.nodes()).to_string())
 }
 
@@ -67,7 +67,7 @@ fn most_common<T: Copy + PartialEq>(values: &[T]) -> T {
     *values.iter().rev().max_by_key(count).expect("a cluster has a node and a topic")
 }
 
-fn of_broker(cluster: &Cluster) -> String {
+fn of_broker(cluster: &Cluster, outage: &Outage) -> String {
     let nodes = cluster.nodes.iter();
     let durability = most_common(&Vec::from_iter(nodes.clone().map(|it| it.durability)));
     let min_replicas = most_common(&Vec::from_iter(nodes.clone().map(|it| it.min_replicas)));
@@ -102,13 +102,13 @@ fn of_broker(cluster: &Cluster) -> String {
     let policies = grapevine_syntax::parse_policies(&cluster.policies).unwrap_or_default();
     for topic in &cluster.topics {
         let usual = policies.replicas(&topic.name).map_or(replicas, usize::from);
-        text += &of_topic(cluster, topic, usual);
+        text += &of_topic(cluster, topic, usual, outage);
     }
     text + "\n"
 }
 
 /// `replicas`: the replication factor that the topic gets without a key of its own.
-fn of_topic(cluster: &Cluster, topic: &Topic, replicas: usize) -> String {
+fn of_topic(cluster: &Cluster, topic: &Topic, replicas: usize, outage: &Outage) -> String {
     let mut text = "\n[[broker.topic]]\n".to_owned();
     let mut add = |key: &str, value: Value| text += &format!("{key} = {value}\n");
     add("name", topic.name.as_str().into());
@@ -120,8 +120,19 @@ fn of_topic(cluster: &Cluster, topic: &Topic, replicas: usize) -> String {
     if topic.count > 1 {
         add("count", number(topic.count));
     }
-    if topic.backlog.iter().any(|messages| *messages > 0) {
-        add("backlog", by_node(cluster, &topic.backlog, 0));
+    if topic.unfinished() > 0 {
+        let backlog = Vec::from_iter(topic.backlog.iter().map(|it| it.messages));
+        add("backlog", by_node(cluster, &backlog, 0));
+    }
+    // A run would put replicas into another zone. Those that go with their zone are as good as none.
+    let in_zone = |it: &Backlog| if outage.kind() == Kind::LoseZone { it.in_one_zone } else { 0 };
+    let unreplicated =
+        topic.backlog.iter().map(|it| it.unreplicated.saturating_add(in_zone(it)).min(it.messages));
+    if unreplicated.clone().any(|messages| messages > 0) {
+        add("unreplicated", by_node(cluster, &Vec::from_iter(unreplicated), 0));
+    }
+    if let Some(home) = topic.home {
+        add("home", selection(cluster, &[home]));
     }
     let first = topic.replicas[0];
     if topic.replicas.iter().any(|factor| *factor != first) {

@@ -37,7 +37,8 @@ fn topic(name: &str, replicas: usize, nodes: usize) -> Topic {
         rate: 500.0,
         body_bytes: 100,
         channels: vec!["billing".to_owned()],
-        backlog: vec![0; nodes],
+        backlog: vec![Backlog::default(); nodes],
+        home: None,
         replicas: vec![replicas; nodes],
     }
 }
@@ -78,13 +79,36 @@ fn losses_are_those_that_the_guarantees_allow() {
 fn a_backlog_is_lost_with_its_node_and_the_advice_is_tried() {
     let mut cluster = cluster(1, Durability::Kernel);
     cluster.topics[0].rate = 0.0;
-    cluster.topics[0].backlog[1] = 12_400;
+    cluster.topics[0].backlog[1].messages = 12_400;
     let played = ["lose-node-n1", "lose-node-n2", "power-cut"].map(|name| play(&cluster, name));
     assert_eq!(played.each_ref().map(Played::lost), [0, 12_400, 0]);
     assert_eq!(
         advice(&cluster, &played)[0],
         "orders has one replica: 12,400 messages are lost with n2; `replicas = 2` loses none."
     );
+}
+
+#[test]
+fn a_backlog_is_only_as_safe_as_the_replicas_that_it_really_has() {
+    let mut cluster = cluster(2, Durability::Kernel);
+    cluster.topics[0].backlog[0] = Backlog { messages: 9_000, unreplicated: 5_000, in_one_zone: 7 };
+    let played = ["lose-node-n1", "lose-node-n2", "lose-zone-a"].map(|name| play(&cluster, name));
+    assert_eq!(played.each_ref().map(Played::lost), [5_000, 0, 5_007]);
+    let advice = advice(&cluster, &played);
+    assert!(advice[0].starts_with("The present backlog of orders lacks replicas at"), "{advice:?}");
+}
+
+#[test]
+fn publishers_wait_for_the_node_that_is_the_real_home() {
+    let mut cluster = cluster(2, Durability::Kernel);
+    cluster.policies = "[[policy]]\ntopic = \"orders\"\nonce = \"1h\"\n".to_owned();
+    for home in 0..5 {
+        cluster.topics[0].home = Some(home);
+        let wait = |node: usize| {
+            figures(&cluster, &format!("lose-node-n{}", node % 5 + 1)).publisher_wait_s
+        };
+        assert!(wait(home) > 3.0 && wait(home + 1) < 3.0, "{home}");
+    }
 }
 
 #[test]

@@ -40,6 +40,13 @@ impl ReplicasRule {
         rules.iter().find(fits).or_else(others).map_or(1, |rule| rule.replicas)
     }
 
+    /// The smallest number for any topic.
+    pub fn fewest_replicas(rules: &[Self]) -> u8 {
+        let others = rules.iter().rev().find(|rule| rule.pattern.is_none());
+        let patterns = rules.iter().filter(|rule| rule.pattern.is_some());
+        patterns.map(|rule| rule.replicas).fold(others.map_or(1, |rule| rule.replicas), u8::min)
+    }
+
     /// The greatest number for any topic.
     pub fn most_replicas(rules: &[Self]) -> u8 {
         rules.iter().map(|rule| rule.replicas).max().unwrap_or(1)

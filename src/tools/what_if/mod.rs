@@ -1,11 +1,13 @@
 //! Describes a running cluster, or one in config files, for `grapevine simulate what-if`.
 
+mod backlogs;
 mod files;
 mod running;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use grapevine_broker::{Pattern, Policies};
 use grapevine_config::{
@@ -16,7 +18,7 @@ use grapevine_gossip::config::Profile;
 use grapevine_protocol::{TopicName, is_ephemeral};
 use grapevine_simulations::cli::ClusterArgs;
 use grapevine_simulations::plan;
-use grapevine_simulations::what_if::{Cluster, Node, Settings, Topic};
+use grapevine_simulations::what_if::{Backlog, Cluster, Node, Settings, Topic};
 
 /// Messages per second of a topic whose traffic is not known.
 const UNKNOWN_RATE: f64 = 100.0;
@@ -26,6 +28,9 @@ const IDLE_RATE: f64 = 10.0;
 
 /// Size of a message in bytes, if the topic has had none.
 const UNKNOWN_BODY_BYTES: u64 = 100;
+
+/// The default of `-sync-timeout`.
+const SIMULATED_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Most names that a note lists.
 const NAMES_SHOWN_MAX: usize = 5;
@@ -50,7 +55,9 @@ struct FoundTopic {
     body_bytes: Option<u64>,
     channels: Vec<String>,
     /// Unfinished messages, by the index of their node.
-    backlog: BTreeMap<usize, u64>,
+    backlog: BTreeMap<usize, Backlog>,
+    /// The index of its home.
+    home: Option<usize>,
     /// The factor of `POST /topic/replicas`, which overrides policies and flags.
     requested_replicas: Option<usize>,
 }
@@ -82,7 +89,7 @@ fn read_cluster(args: &ClusterArgs) -> Result<Cluster, String> {
         known.rate = topic.rate.or(known.rate);
     }
     if found.topics.is_empty() {
-        found.topics = examples(&policies);
+        found.topics = examples(&policies, &found.nodes);
         let names = listed(found.topics.keys(), NAMES_SHOWN_MAX);
         found.notes.push(format!(
             "No topic is known, so these stand in: {names}. --topic NAME=RATE names yours."
@@ -97,9 +104,11 @@ fn read_policies(path: &Path) -> Result<String, String> {
     checked.map_err(|why| format!("{}: {why}", path.display()))
 }
 
-/// A topic for the pattern of each policy, and one that is likely to match none.
-fn examples(policies: &Policies) -> BTreeMap<String, FoundTopic> {
+/// A topic for the pattern of each policy, one that is likely to match none, and one for the
+/// lowest factor in `-replicas`.
+fn examples(policies: &Policies, nodes: &[FoundNode]) -> BTreeMap<String, FoundTopic> {
     const ANY: &str = "example";
+    const FEWEST: &str = "example_with_fewest_replicas";
     let matching = |pattern: &Pattern| {
         let name = pattern.as_str().replace('*', ANY);
         (TopicName::new(&name).is_ok() && !is_ephemeral(&name)).then_some(name)
@@ -113,6 +122,14 @@ fn examples(policies: &Policies) -> BTreeMap<String, FoundTopic> {
                 .channels
                 .extend(policy.channel.iter().flat_map(matching));
         }
+    }
+    let lower = nodes.iter().filter_map(|node| {
+        let fewest = usize::from(ReplicasRule::fewest_replicas(&node.options.replicas));
+        (fewest < configured_replicas(policies, &node.options, ANY)).then_some(fewest)
+    });
+    if let Some(fewest) = lower.min().filter(|_| policies.replicas(FEWEST).is_none()) {
+        let topic = FoundTopic { requested_replicas: Some(fewest), ..FoundTopic::default() };
+        topics.insert(FEWEST.to_owned(), topic);
     }
     topics
 }
@@ -141,6 +158,13 @@ impl Found {
                 ));
             }
         }
+        if self.nodes.iter().any(|node| node.options.sync_timeout != SIMULATED_SYNC_TIMEOUT) {
+            self.notes.push(format!(
+                "Simulated nodes sync every {} s, whatever sync_timeout is. With a longer time, a \
+                 power cut loses more.",
+                SIMULATED_SYNC_TIMEOUT.as_secs()
+            ));
+        }
         let settings = self.settings();
         let topics = self.topics.into_iter().map(|(name, topic)| {
             let replicas = self.nodes.iter().map(|node| {
@@ -148,12 +172,13 @@ impl Found {
                 topic.requested_replicas.unwrap_or_else(configured)
             });
             let backlog =
-                (0..self.nodes.len()).map(|it| topic.backlog.get(&it).copied().unwrap_or(0));
+                (0..self.nodes.len()).map(|it| topic.backlog.get(&it).copied().unwrap_or_default());
             Topic {
                 count: 1,
                 rate: topic.rate.unwrap_or(UNKNOWN_RATE),
                 body_bytes: topic.body_bytes.unwrap_or(UNKNOWN_BODY_BYTES),
                 backlog: backlog.collect(),
+                home: topic.home.filter(|_| policies.needs_home(&name)),
                 replicas: replicas.collect(),
                 channels: topic.channels,
                 name,

@@ -5,29 +5,35 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Parser as _;
+use grapevine_admin::health::Report;
 use grapevine_admin_server::remote::patience::{Patience, Replies, side_by_side, split};
 use grapevine_admin_server::remote::servers::{Servers, Unanswered};
 use grapevine_admin_server::remote::survey::STATS;
 use grapevine_broker::Policies;
 use grapevine_config::{Options, go_flags, parse_policies, reads_all_spellings};
 use grapevine_format::listed;
-use grapevine_protocol::documents::{Member, PolicyDocument, StatsDocument, TopicStats};
+use grapevine_protocol::documents::{Member, PolicyDocument};
 use grapevine_protocol::is_ephemeral;
 use grapevine_simulations::cli::ClusterArgs;
 use http::Method;
+use serde::de::DeserializeOwned;
 
+use super::backlogs::{self, Reading};
 use super::{Found, FoundNode, FoundTopic, NAMES_SHOWN_MAX, configured_replicas, if_distinct};
 use crate::tools::any_node::{AnyNode, in_one_line};
 
 /// Time over which rates are measured.
 const MEASURED_FOR: Duration = Duration::from_secs(2);
 
+const REPLICAS: &str = "/replicas";
+
 /// The settings that are read from each node, each with the unit of its answer.
-const SETTINGS: [(&str, &str); 8] = [
+const SETTINGS: [(&str, &str); 9] = [
     ("durability", ""),
     ("min_replicas", ""),
     ("mem_queue_size", ""),
     ("gossip_profile", ""),
+    ("sync_timeout", "ns"),
     ("takeover_after", "ns"),
     ("repair_after", "ns"),
     ("replication_timeout", "ns"),
@@ -49,23 +55,28 @@ async fn ask(node: &AnyNode) -> Result<Found, String> {
     let (servers, mut members) = node.members().await.map_err(|why| why + hint)?;
     members.retain(|member| member.producer.http_port > 0);
     members.sort_by_key(Member::name);
-    let mut notes = notes_on(&members);
+    let notes = notes_on(&members);
     members.retain(|member| !member.is_down());
     if members.is_empty() {
         return Err("no node that stores messages is up".to_owned());
     }
     let addresses = Vec::from_iter(members.iter().map(Member::name));
+    // The two readings ask in opposite orders; see `backlogs`.
+    let replicas_before = get_all(&servers, &addresses, REPLICAS).await?;
     let began = Instant::now();
-    let before: Vec<StatsDocument> = all(servers.get_all(&addresses, STATS, Patience::Full).await)?;
+    let stats_before = get_all(&servers, &addresses, STATS).await?;
+    let before = Reading::of_nodes(stats_before, replicas_before);
     let options = side_by_side(&addresses, Patience::Full, |it| options_of(servers.clone(), it));
     let options = all(options.await)?;
-    let path = "/config/policy?format=json";
-    let policies = all::<PolicyDocument>(servers.get_all(&addresses, path, Patience::Full).await)?;
+    let reports: Vec<Report> = get_all(&servers, &addresses, "/health/report").await?;
+    let policies: Vec<PolicyDocument> =
+        get_all(&servers, &addresses, "/config/policy?format=json").await?;
     let policies =
         policies.into_iter().max_by_key(|it| it.version).map(|it| it.text).unwrap_or_default();
     tokio::time::sleep(MEASURED_FOR.saturating_sub(began.elapsed())).await;
     let measured_for = began.elapsed();
-    let after = all(servers.get_all(&addresses, STATS, Patience::Full).await)?;
+    let stats_after = get_all(&servers, &addresses, STATS).await?;
+    let after = Reading::of_nodes(stats_after, get_all(&servers, &addresses, REPLICAS).await?);
 
     let hosts = members.iter().map(|member| member.producer.broadcast_address.clone());
     let names = if_distinct(hosts.collect()).unwrap_or(addresses);
@@ -77,8 +88,23 @@ async fn ask(node: &AnyNode) -> Result<Found, String> {
     let nodes = Vec::from_iter(nodes);
     let mut topics = topics(&nodes, &parse_policies(&policies)?, &after);
     add_rates(&mut topics, &before, &after, measured_for);
-    notes.extend(notes_on_topics(&after));
+    for (index, report) in reports.iter().enumerate() {
+        for (name, backlog) in backlogs::of_node(&members, index, &before[index], &after[index]) {
+            topics.entry(name).and_modify(|topic| _ = topic.backlog.insert(index, backlog));
+        }
+        for name in &report.home_of {
+            topics.entry(name.clone()).and_modify(|topic| topic.home = Some(index));
+        }
+    }
     Ok(Found { nodes, topics, policies, notes })
+}
+
+async fn get_all<T: DeserializeOwned + Send + 'static>(
+    servers: &Servers,
+    addresses: &[String],
+    path: &str,
+) -> Result<Vec<T>, String> {
+    all(servers.get_all(addresses, path, Patience::Full).await)
 }
 
 /// The answers of all nodes. Without one of them the result could be wrong, so that is an error.
@@ -126,34 +152,21 @@ fn notes_on(members: &[Member]) -> Vec<String> {
     notes.into_iter().flatten().collect()
 }
 
-/// The topics of a node that outlive a restart.
-fn durable(stats: &StatsDocument) -> impl Iterator<Item = &TopicStats> {
-    stats.topics.iter().flatten().filter(|topic| !is_ephemeral(&topic.topic_name))
-}
-
-/// Number of unfinished messages in the channel that is furthest behind.
-fn backlog(topic: &TopicStats) -> u64 {
-    let channels = topic.channels.iter().filter(|channel| !is_ephemeral(&channel.channel_name));
-    let unfinished = channels
-        .map(|it| it.depth.saturating_add(it.in_flight_count).saturating_add(it.deferred_count));
-    u64::try_from(topic.depth.saturating_add(unfinished.max().unwrap_or(0))).unwrap_or(0)
-}
-
-/// The topics of all nodes, without their rates. `stats` has those of each node.
+/// The topics of all nodes, without their rates and backlogs.
 fn topics(
     nodes: &[FoundNode],
     policies: &Policies,
-    stats: &[StatsDocument],
+    readings: &[Reading],
 ) -> BTreeMap<String, FoundTopic> {
     let mut topics: BTreeMap<String, FoundTopic> = BTreeMap::new();
-    for (index, (node, stats)) in nodes.iter().zip(stats).enumerate() {
-        for topic in durable(stats) {
+    for (node, reading) in nodes.iter().zip(readings) {
+        for topic in reading.topics() {
             let found = topics.entry(topic.topic_name.clone()).or_default();
             let channels = topic.channels.iter().map(|channel| channel.channel_name.clone());
             found.channels.extend(channels.filter(|name| !is_ephemeral(name)));
             found.channels.sort_unstable();
             found.channels.dedup();
-            found.backlog.insert(index, backlog(topic));
+
             let body_bytes = topic.message_bytes.checked_div(topic.message_count);
             found.body_bytes = found.body_bytes.max(body_bytes.filter(|bytes| *bytes > 0));
             let replicas = topic.replication.as_ref().map_or(1, |it| it.replicas as usize);
@@ -168,14 +181,14 @@ fn topics(
 /// Sets the rates from two readings of each node's statistics.
 fn add_rates(
     topics: &mut BTreeMap<String, FoundTopic>,
-    before: &[StatsDocument],
-    after: &[StatsDocument],
+    before: &[Reading],
+    after: &[Reading],
     between: Duration,
 ) {
     for (before, after) in before.iter().zip(after) {
         let counts =
-            BTreeMap::from_iter(durable(before).map(|it| (&it.topic_name, it.message_count)));
-        for topic in durable(after) {
+            BTreeMap::from_iter(before.topics().map(|it| (&it.topic_name, it.message_count)));
+        for topic in after.topics() {
             let earlier = counts.get(&topic.topic_name).copied().unwrap_or(0);
             let rate = topic.message_count.saturating_sub(earlier) as f64 / between.as_secs_f64();
             if let Some(found) = topics.get_mut(&topic.topic_name) {
@@ -183,19 +196,4 @@ fn add_rates(
             }
         }
     }
-}
-
-fn notes_on_topics(stats: &[StatsDocument]) -> Option<String> {
-    let is_short = |topic: &&TopicStats| {
-        topic.replication.as_ref().is_some_and(|it| it.copies_min < it.replicas)
-    };
-    let short = stats.iter().flat_map(durable).filter(is_short).map(|topic| &topic.topic_name);
-    let names = std::collections::BTreeSet::from_iter(short);
-    (!names.is_empty()).then(|| {
-        format!(
-            "Some messages of {} lack replicas at present. They are simulated with all of them, so \
-             an outage now could lose more.",
-            listed(names, NAMES_SHOWN_MAX)
-        )
-    })
 }

@@ -39,6 +39,8 @@ struct Made {
     publisher: u32,
     /// When its publisher had it (ns of the run).
     at: u64,
+    /// Whether it is stored without replicas, whatever its topic's replication factor is.
+    is_unreplicated: bool,
 }
 
 /// All named topics of a run. Publishers are numbered through all topics, and messages from 0.
@@ -149,9 +151,25 @@ impl NamedTopics {
     /// Gives a publisher a new message. Returns the number of that.
     pub(crate) fn make(&mut self, publisher: u32, now: u64) -> u64 {
         let number = self.messages.len() as u64;
-        self.messages.push(Made { publisher, at: now });
+        self.messages.push(Made { publisher, at: now, is_unreplicated: false });
         self.publishers[publisher as usize].queue.push_back(number);
         number
+    }
+
+    /// Lets a message be stored as if it were older than its topic's replication factor.
+    pub(crate) fn set_unreplicated(&mut self, number: u64) {
+        self.messages[number as usize].is_unreplicated = true;
+    }
+
+    pub(crate) fn is_unreplicated(&self, number: u64) -> bool {
+        self.messages[number as usize].is_unreplicated
+    }
+
+    /// Whether a node may have a topic at `now` (ns of the run). The first node that has a topic
+    /// becomes its home, so the others wait for the one that the plan names.
+    pub(crate) fn may_create(&self, at: LocalTopic, now: u64) -> bool {
+        self.topic(at.topic).home.is_none_or(|home| home == at.node)
+            || now >= nanos(PUBLISHERS_BEGIN)
     }
 
     /// The ordering key of a message.

@@ -281,7 +281,14 @@ fn unusable(deployment: &Deployment, nodes: usize) -> Option<Problem> {
         if let Some((key, _)) = least.iter().find(|(_, number)| *number == 0) {
             return at_key(key, "there must be at least one".to_owned());
         }
-        let is_whole = topic.backlog.len() == nodes && topic.replicas.len() == nodes;
+        if topic.unreplicated.iter().zip(&topic.backlog).any(|(part, all)| part > all) {
+            return at_key(
+                "unreplicated",
+                "it is a part of the backlog, and cannot be more".to_owned(),
+            );
+        }
+        let is_whole =
+            [topic.backlog.len(), topic.unreplicated.len(), topic.replicas.len()] == [nodes; 3];
         at_key("backlog", format!("it needs a number for each of {nodes} nodes"))
             .filter(|_| !is_whole)
     })

@@ -61,6 +61,11 @@ pub struct NamedTopic {
     pub body_bytes: u64,
     /// Messages that wait at each node when the first fault begins.
     pub backlog: Vec<u64>,
+    /// How many of those have no replica, because they are older than the replication factor.
+    pub unreplicated: Vec<u64>,
+    /// The node that is its home at first, if it needs one. `None`: any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<usize>,
     /// The replication factor at each node.
     pub replicas: Vec<usize>,
 }
@@ -133,6 +138,8 @@ mod tests {
             rate,
             body_bytes: 100,
             backlog: vec![0, backlog, 0],
+            unreplicated: vec![0; 3],
+            home: None,
             replicas: vec![1; 3],
         };
         let deployment = Deployment {

@@ -114,7 +114,7 @@ impl World<'_> {
                 self.publish_next_of_key(b, number)?
             }
             BrokerEvent::Publish { number } => self.publish_some(b, number)?,
-            BrokerEvent::Backlogs => self.make_backlogs(b),
+            BrokerEvent::Backlogs => self.make_backlogs(b)?,
             BrokerEvent::NewMessage { topic, turn } => self.make_message(b, topic, turn),
             BrokerEvent::Send { publisher } => self.send_next(b, publisher),
             BrokerEvent::Poll { consumer, number } => self.poll(b, consumer, number),

@@ -240,12 +240,14 @@ impl World<'_> {
         let part_len = if mutant!(SplitsBatch) { 1 } else { messages.len() };
         let mut publish = Publish::of_attempt(topic, number, self.now);
         for (place, part) in messages.chunks(part_len).enumerate() {
+            let is_unreplicated =
+                b.named.as_ref().is_some_and(|it| it.is_unreplicated(part[0].number));
             let mut part = Messages::of_keys(b, at, part);
             let stored = self.on_topic(b, index, topic, |machine, topic| {
                 if place > 0 {
                     Executor::new(machine).end_chapters(topic);
                 }
-                store(machine, topic, &mut part.batch)
+                store(machine, topic, &mut part.batch, is_unreplicated)
             });
             let answer = match stored.unwrap_or(Err(PublishError::Exiting)) {
                 Ok(published) => {

@@ -23,17 +23,20 @@ impl World<'_> {
         let Some(named) = self.brokers.as_ref().and_then(|b| b.named.as_ref()) else { return };
         let topics = 0..named.deployment().topics.len() as u32;
         let busy = topics.filter(|topic| named.scale(*topic).rate() > 0.0);
-        for (topic, at) in Vec::from_iter(busy.map(|it| (it, named.traffic_begins(it)))) {
+        let begins = Vec::from_iter(busy.map(|topic| (topic, named.traffic_begins(topic))));
+        self.broker_after(NamedTopics::backlog_begins(), BrokerEvent::Backlogs);
+        for (topic, at) in begins {
             self.broker_after(at, BrokerEvent::NewMessage { topic, turn: 0 });
         }
-        self.broker_after(NamedTopics::backlog_begins(), BrokerEvent::Backlogs);
     }
 
     /// Gives a node all named topics and their channels, as clients would.
     pub(super) fn create_named_topics(&mut self, b: &mut Brokers, index: usize) -> Result {
         for topic in 0..b.topics {
-            let Some(channels) = b.named.as_ref().map(|it| it.channels(topic)) else { break };
-            if self.has_or_creates_topic(b, LocalTopic { node: index, topic })? {
+            let Some(named) = &b.named else { break };
+            let at = LocalTopic { node: index, topic };
+            let channels = named.channels(topic);
+            if named.may_create(at, self.now) && self.has_or_creates_topic(b, at)? {
                 for channel in channels {
                     self.create_channel(b, index, topic, channel);
                 }
@@ -43,16 +46,31 @@ impl World<'_> {
     }
 
     /// Gives the publishers of each node the backlogs of that node.
-    pub(super) fn make_backlogs(&mut self, b: &mut Brokers) {
-        let nodes = self.nodes.len();
-        for topic in 0..b.topics {
-            let Some(backlog) = b.named.as_ref().map(|it| it.topic(topic).backlog.clone()) else {
-                return;
-            };
-            for (node, real) in backlog.into_iter().enumerate() {
-                let simulated = Scale::of_backlog(real);
-                for round in 0..simulated as usize {
-                    self.make(b, topic, node + round * nodes, real as f64 / simulated as f64);
+    pub(super) fn make_backlogs(&mut self, b: &mut Brokers) -> Result {
+        for node in 0..self.nodes.len() {
+            self.create_named_topics(b, node)?;
+            for topic in 0..b.topics {
+                self.make_backlog(b, LocalTopic { node, topic });
+            }
+        }
+        Ok(())
+    }
+
+    fn make_backlog(&mut self, b: &mut Brokers, at: LocalTopic) {
+        let Some(topic) = b.named.as_ref().map(|it| it.topic(at.topic)) else { return };
+        let all = topic.backlog[at.node];
+        let unreplicated = topic.unreplicated[at.node];
+        // Both parts together take about as many simulated messages as one would.
+        let share = Scale::of_backlog(all) as f64 / all.max(1) as f64;
+        for (real, is_unreplicated) in [(unreplicated, true), (all - unreplicated, false)] {
+            let simulated = Scale::of_backlog((real as f64 * share).ceil() as u64);
+            for round in 0..simulated as usize {
+                let turn = at.node + round * self.nodes.len();
+                let number = self.make(b, at.topic, turn, real as f64 / simulated as f64);
+                if let Some((named, number)) =
+                    b.named.as_mut().zip(number).filter(|_| is_unreplicated)
+                {
+                    named.set_unreplicated(number);
                 }
             }
         }
@@ -67,8 +85,9 @@ impl World<'_> {
         self.make(b, topic, turn as usize, scale.weight());
     }
 
-    fn make(&mut self, b: &mut Brokers, topic: u32, turn: usize, weight: f64) {
-        let Some(named) = &mut b.named else { return };
+    /// Gives a publisher a new message, and returns its number.
+    fn make(&mut self, b: &mut Brokers, topic: u32, turn: usize, weight: f64) -> Option<u64> {
+        let named = b.named.as_mut()?;
         let publisher = named.publisher(topic, turn);
         let number = named.make(publisher, self.now);
         let key = Some(u64::from(publisher));
@@ -79,6 +98,7 @@ impl World<'_> {
         if named.queue(publisher).len() == 1 {
             self.broker_after(Duration::ZERO, BrokerEvent::Send { publisher });
         }
+        Some(number)
     }
 
     /// Lets a publisher send its oldest message to a node that takes publishes.

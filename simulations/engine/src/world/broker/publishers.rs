@@ -34,7 +34,7 @@ impl World<'_> {
         let now = self.broker_now(index);
         let is_refused = is_draining(b, index);
         let published = self.on_topic(b, index, topic, |machine, topic| {
-            if is_refused { None } else { store(machine, topic, batch).ok() }
+            if is_refused { None } else { store(machine, topic, batch, false).ok() }
         });
         let Some(Published { at, chapter, waiters, is_synced }) = published.flatten() else {
             b.counters.refused += numbers.len() as u64;
@@ -228,15 +228,16 @@ impl Publish {
     }
 }
 
-/// Stores a batch in a chapter, or in the own log if the topic has one replica.
+/// Stores a batch in a chapter, or in the own log if it or its topic gets no replicas.
 pub(super) fn store(
     machine: &Machine<'_>,
     topic: &Arc<SimulatedTopic>,
     batch: &mut Batch,
+    is_unreplicated: bool,
 ) -> std::result::Result<Published, PublishError> {
     let now = machine.now();
     let mut handle = Executor::new(machine).replication_handle(topic, now);
-    let (at, chapter) = if machine.replica_target(topic.name()).factor > 1 {
+    let (at, chapter) = if machine.replica_target(topic.name()).factor > 1 && !is_unreplicated {
         let at = topic.with(|core, wakes| handle.publish(core, batch, wakes))?;
         (at, handle.chapter().cloned())
     } else {
