@@ -35,6 +35,8 @@ pub(crate) struct ChannelCursor {
     /// node.
     pub(crate) is_handed_over: bool,
     age: Age,
+    /// Where the own log ended when the channel got this log.
+    own_end: Option<u64>,
 }
 
 impl ChannelCursor {
@@ -178,6 +180,7 @@ impl ChannelCursors {
             self.own = cursor;
             return;
         }
+        cursor.own_end.get_or_insert(self.own.end.seq);
         if cursor.has_unread() {
             self.unread.insert((cursor.age, log_id));
         }
@@ -241,6 +244,20 @@ impl ChannelCursors {
     /// The first of [`readable`](Self::readable).
     pub(crate) fn first_readable(&self) -> Option<LogId> {
         if self.stalled.is_empty() { self.first_unread() } else { self.readable().next() }
+    }
+
+    /// The log to deliver from. A chapter comes before the messages that the own log got after it.
+    /// Otherwise it would wait for as long as the consumers are behind the publishers.
+    pub(crate) fn next_to_read(&self) -> Option<LogId> {
+        let first = self.first_readable();
+        if first != Some(LogId::OWN) || self.unread.is_empty() {
+            return first;
+        }
+        let is_due = |log_id: &LogId| {
+            let own_end = self.others.get(log_id).and_then(|cursor| cursor.own_end);
+            log_id.is_chapter() && own_end.is_some_and(|end| end <= self.own.next.seq)
+        };
+        self.readable().nth(1).filter(is_due).or(first)
     }
 
     /// Those of [`depth`](Self::depth) that cannot be read now.

@@ -470,7 +470,7 @@ impl Filling<'_> {
         Ok(())
     }
 
-    /// Delivers up to `count` new messages: from the own log, then from the oldest other log.
+    /// Delivers up to `count` new messages, from one log after the other.
     fn fill_new<D: Disk>(
         &mut self,
         channel: &mut Channel,
@@ -481,7 +481,7 @@ impl Filling<'_> {
         let stop_at = self.left.saturating_sub(count);
         while self.wants_more()
             && self.left > stop_at
-            && let Some(id) = channel.cursors.first_readable()
+            && let Some(id) = channel.cursors.next_to_read()
             && self.read_log(channel, logs, id, stop_at, deliver)?
         {}
         Ok(())
