@@ -55,7 +55,6 @@ fn a_drained_node_stays_in_sight_and_pub_goes_to_another() {
     );
     assert_says(node, "pub t hello", 0, &format!("{other}: published: 5 bytes"));
     assert_says(node, &format!("drain {other}"), 1, "all publishers will be refused; -yes");
-    node.consumer("t", "c", 1).take();
     assert_says(node, &format!("drain -wait {name}"), 0, ": empty");
     assert_says(node, &format!("drain -undo {name}"), 0, "taking messages");
     assert_says(node, "pub t hello", 0, &format!("{name}: published"));
