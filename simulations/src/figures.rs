@@ -44,7 +44,7 @@ pub(crate) const MAIN: [Figure; 7] = [
         value: |it| text::count(it.refused),
     },
     Figure {
-        label: "longest wait of a publisher",
+        label: PUBLISHER_WAIT,
         meaning: "The time from a publisher's first attempt to its last answer.",
         value: |it| seconds(it.publisher_wait_s),
     },
@@ -74,6 +74,7 @@ const RARE: [Figure; 3] = [
     },
 ];
 
+pub(crate) const PUBLISHER_WAIT: &str = "longest wait of a publisher";
 pub(crate) const SINGLE_REPLICA: &str = "time with one replica";
 
 fn seconds(seconds: f64) -> String {
@@ -126,21 +127,20 @@ pub(crate) fn scaling(plan: &Plan) -> Option<String> {
     let mut parts = Vec::new();
     if deployment.topics.iter().any(|topic| deployment.scale(topic).weight() != 1.0) {
         let [simulated, real] = [simulated, real].map(rate);
-        parts.push(format!("{simulated} messages a second stand for {real}"));
+        parts.push(format!("publishes {simulated} messages a second in place of {real}"));
     }
     if backlogs.any(|messages| *messages > most) {
-        parts.push(format!("{most} messages stand for a topic's backlog at a node"));
+        parts.push(format!("has at most {most} messages for a topic's backlog at a node"));
     }
-    (!parts.is_empty()).then(|| {
-        format!("In the simulation, {}. The figures are scaled back.", parts.join(", and "))
-    })
+    (!parts.is_empty())
+        .then(|| format!("The simulation {}. The figures are scaled back.", parts.join(", and ")))
 }
 
 /// A rate with few digits: `0.5`, `12,400`.
 pub(crate) fn rate(per_second: f64) -> String {
-    if per_second < 100.0 {
-        text::trimmed(per_second)
-    } else {
-        text::count(per_second.round() as u64)
+    match per_second {
+        ..0.1 => format!("{per_second:.2}"),
+        ..100.0 => text::trimmed(per_second),
+        _ => text::count(per_second.round() as u64),
     }
 }

@@ -49,4 +49,5 @@ mod tools;
 mod troubles;
 mod upgrade;
 mod watch;
+mod what_if;
 mod wire;

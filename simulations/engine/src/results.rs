@@ -44,6 +44,8 @@ pub struct Figures {
     pub out_of_order: u64,
     /// Messages whose publisher got an error or no answer, also if a later attempt succeeded.
     pub refused: u64,
+    /// Those of them that had no `OK` by the end of the run.
+    pub never_acknowledged: u64,
     /// Acknowledged messages that a policy has dropped.
     pub dropped: u64,
     /// Acknowledged messages that are unfinished and still stored at the end.

@@ -94,7 +94,7 @@ pub(super) fn of_messages(plan: &Plan, results: &Results) -> String {
     for (label, value, _) in figures::of_run(results) {
         all.add_row(row(label, [value]));
     }
-    let mut text = format!("{all}\n");
+    let mut text = format!("{}\n{all}\n", figures::sentence(results));
     let has_names = plan.broker.as_ref().is_some_and(|broker| broker.deployment.is_some());
     if has_names && results.topics.len() > 1 {
         let mut topics = table();
@@ -152,9 +152,7 @@ fn listed(texts: impl Iterator<Item = String>) -> String {
 /// Describes a run without a broken rule in one to three sentences.
 pub(super) fn sentence(plan: &Plan, outcome: &Outcome) -> String {
     let mut text = held(plan, outcome);
-    if let Some(results) = &outcome.stats.results {
-        text = format!("{} {text}", figures::sentence(results));
-    }
+
     let off = rules_off(plan);
     if !off.is_empty() {
         text.push_str(&format!(

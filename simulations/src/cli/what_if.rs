@@ -13,6 +13,7 @@ use super::source::quoted;
 use super::what_if_args::{ReadCluster, WhatIfArgs};
 use super::{Ending, Verdict, summary};
 use crate::render::{self, Recording};
+use crate::results::Figures;
 use crate::scenario::CONSUMER_LAG;
 use crate::swarm::in_threads;
 use crate::what_if::{self, Cluster, Outage, Played, Rehearsal, Selection};
@@ -24,7 +25,8 @@ const LINE_CHARS_MAX: usize = 100;
 pub(super) fn run(args: &WhatIfArgs, read_cluster: ReadCluster, answer: &mut Answer) -> Ending {
     let real = with_changes(read_cluster(&args.cluster)?, args);
     let overview = overview(&real);
-    let cluster = what_if::reduce(real)?;
+    let named = Outage::nodes_named(&real, args.outage.iter().chain(&args.survive));
+    let cluster = what_if::reduce(real, &named)?;
     let mut outages = Outage::all(&cluster, args.cut_for);
     let wanted = Selection::new("--outage", &args.outage, &outages)?;
     let to_survive = Selection::new("--survive", &args.survive, &outages)?;
@@ -137,7 +139,12 @@ fn table(played: &[Played]) -> comfy_table::Table {
     table.set_header(summary::header("outage", labels));
     for it in played {
         let values = it.results().map(|results| {
-            let values = figures::MAIN.iter().map(|figure| (figure.value)(&results.total));
+            let values = figures::MAIN.iter().map(|figure| match figure.label {
+                figures::PUBLISHER_WAIT if results.total.never_acknowledged > 0 => {
+                    "for good".to_owned()
+                }
+                _ => (figure.value)(&results.total),
+            });
             Vec::from_iter(values.chain([figures::single_replica(results)]))
         });
         let unknown = || vec!["?".to_owned(); figures::MAIN.len() + 1];
@@ -158,18 +165,24 @@ fn notes(cluster: &Cluster, first: &Rehearsal, played: &[Played]) -> Vec<String>
     if cluster.zones().is_empty() {
         notes.push("No node has a topology_zone, so no outage of a zone was played.".to_owned());
     }
-    for (it, results) in played.iter().filter_map(|it| Some((it, it.results()?))) {
-        let name = it.outage.name();
-        if results.total.dropped > 0 {
-            let dropped = counted(results.total.dropped, "message");
-            notes.push(format!("In {name}, policies drop {dropped}. That does not count as lost."));
-        }
-        if results.total.unfinished > 0 {
-            let unfinished = counted(results.total.unfinished, "unfinished message");
-            notes.push(format!("{name} ends with {unfinished} in the cluster."));
-        }
-    }
+    notes.extend(greatest(played, |it| it.dropped).map(|(count, name)| {
+        format!("Policies drop up to {count} in an outage ({name}). That does not count as lost.")
+    }));
+    notes.extend(greatest(played, |it| it.unfinished).map(|(count, name)| {
+        format!("A run ends with up to {count} unfinished in the cluster ({name}).")
+    }));
     notes
+}
+
+/// The greatest number of messages that a figure has, unless it is 0, and the name of its outage.
+fn greatest<'a>(
+    played: impl IntoIterator<Item = &'a Played>,
+    figure: fn(&Figures) -> u64,
+) -> Option<(String, &'a str)> {
+    let all =
+        played.into_iter().filter_map(|it| Some((figure(&it.results()?.total), it.outage.name())));
+    let (count, name) = all.max().filter(|(count, _)| *count > 0)?;
+    Some((counted(count, "message"), name))
 }
 
 fn json_of(played: &Played, to_survive: &Selection<'_>) -> Value {
@@ -207,8 +220,11 @@ fn verdict(played: &[Played], to_survive: &Selection<'_>, answer: &mut Answer) -
     }
     if !guarded.is_empty() && verdict == Verdict::Pass {
         let outages = counted(guarded.len(), "outage");
-        answer
-            .say(&format!("\nPASS No acknowledged message is lost in the {outages} to survive.\n"));
+        let mut sentence = format!("No acknowledged message is lost in the {outages} to survive.");
+        if let Some((count, name)) = greatest(guarded, |it| it.dropped) {
+            sentence += &format!(" Policies drop {count} in {name}.");
+        }
+        answer.say(&format!("\n{}", wrapped("PASS ", &sentence)));
     }
     verdict
 }

@@ -134,9 +134,11 @@ fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -
 /// Figures, each with its label, its value and its explanation.
 fn list(class: &str, figures: Vec<(&str, String, &str)>) -> Markup {
     html! {
-        dl class=(class) {
-            @for (label, value, meaning) in figures {
-                div { dt { (term(label, meaning)) } dd { (value) } }
+        @if !figures.is_empty() {
+            dl class=(class) {
+                @for (label, value, meaning) in figures {
+                    div { dt { (term(label, meaning)) } dd { (value) } }
+                }
             }
         }
     }

@@ -197,6 +197,10 @@ pub(super) fn metrics(
             "The time until every node had marked all unreachable nodes as down.",
         ));
     }
+    // An operator's page is about messages.
+    if plan.broker.as_ref().is_some_and(|broker| broker.deployment.is_some()) {
+        return metrics;
+    }
     let causes = causes(recording, plan);
     if causes.iter().any(|cause| !cause.is_for_good(plan)) && outcome.violation.is_none() {
         let from = last_end(recording, &causes);
@@ -230,6 +234,12 @@ pub(super) fn metrics(
             "The gossip traffic of an idle cluster, including headers and encryption.",
         ));
     }
+    metrics.extend(packet_metrics(recording));
+    metrics
+}
+
+fn packet_metrics(recording: &Recording) -> Vec<(&'static str, String, &'static str)> {
+    let mut metrics = Vec::new();
     let sent: u64 = recording.traffic.kinds.values().map(|(messages, _)| messages).sum();
     let lost: u64 = recording.traffic.reasons.values().sum();
     if sent > 0 {

@@ -51,6 +51,12 @@ pub(crate) fn advice(cluster: &Cluster, played: &[Played]) -> Vec<String> {
             messages_are(count)
         ));
     }
+    if let Some((_, when)) = worst(|it| it.never_acknowledged) {
+        advice.push(format!(
+            "Publishers are refused for good {when}. Add nodes, so that at least `min_replicas` of \
+             them remain."
+        ));
+    }
     if let Some((count, when)) = worst(|it| it.out_of_order) {
         advice.push(format!(
             "{} out of order {when}. Order holds only among the nodes that a topic's home can \
@@ -75,7 +81,7 @@ fn messages_are(count: u64) -> String {
 
 fn of_loss(cluster: &Cluster, played: &Played) -> String {
     let outage = &played.outage;
-    let loss = format!("{} lost {}", messages_are(played.lost()), outage.circumstance());
+    let loss = format!("{} lost {}", messages_are(played.lost()), outage.cause_of_loss());
     let is_destroyed = matches!(outage.kind(), Kind::LoseNode | Kind::LoseZone);
     if is_destroyed && outage.nodes().len() == cluster.nodes.len() {
         return match outage.kind() {
@@ -127,7 +133,8 @@ fn more_replicas(cluster: &Cluster, played: &Played) -> Option<Remedy> {
     let mut cause = format!("{} {verb} one replica", listed(&names, TOPICS_SHOWN_MAX));
     let has_one = |node: &usize| single.iter().any(|topic| topic.replicas[*node] == 1);
     let nodes = Vec::from_iter((0..cluster.nodes.len()).filter(has_one));
-    if nodes.len() < cluster.nodes.len() {
+    let are_alike = single.iter().all(|topic| nodes.iter().all(|node| topic.replicas[*node] == 1));
+    if are_alike && nodes.len() < cluster.nodes.len() {
         let names = nodes.iter().map(|node| &cluster.nodes[*node].name);
         cause += &format!(" at {}", listed(names, nodes.len()));
     }

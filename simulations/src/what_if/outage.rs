@@ -1,5 +1,6 @@
 //! The outages that are played, and how the command line names them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::cluster::Cluster;
@@ -70,11 +71,12 @@ impl Outage {
     /// All outages of a cluster.
     pub(crate) fn all(cluster: &Cluster, cut_for: Duration) -> Vec<Self> {
         let everyone = Vec::from_iter(0..cluster.nodes.len());
-        let mut all: Vec<Self> = Vec::new();
+        let mut all = Vec::new();
+        let mut names = BTreeSet::new();
         let mut add = |kind: Kind, target: &str, nodes: &[usize]| {
             let plain = target.replace(|c: char| !c.is_alphanumeric() && !"._".contains(c), "-");
             let mut name = [kind.name(), &plain].join(if target.is_empty() { "" } else { "-" });
-            while all.iter().any(|other| other.name == name) {
+            while !names.insert(name.clone()) {
                 name.push('_');
             }
             all.push(Self {
@@ -97,6 +99,15 @@ impl Outage {
         add(Kind::PowerCut, "", &everyone);
         add(Kind::RollingRestart, "", &everyone);
         all
+    }
+
+    /// One node of each outage that `words` name by itself, and not by its kind.
+    pub(crate) fn nodes_named<'a>(
+        cluster: &Cluster,
+        words: impl Iterator<Item = &'a String>,
+    ) -> Vec<usize> {
+        let all = Self::all(cluster, Duration::ZERO);
+        words.filter_map(|word| Some(all.iter().find(|it| it.name == *word)?.nodes[0])).collect()
     }
 
     pub(crate) const fn kind(&self) -> Kind {
@@ -125,11 +136,20 @@ impl Outage {
     }
 
     /// The end of a sentence such as "12 messages are lost".
+    pub(super) fn cause_of_loss(&self) -> String {
+        match self.kind {
+            Kind::LoseNode => format!("with {}", self.target),
+            Kind::LoseZone => format!("with zone {}", self.target),
+            Kind::CutZone | Kind::PowerCut | Kind::RollingRestart => self.circumstance(),
+        }
+    }
+
+    /// The end of a sentence such as "12 messages are delivered twice".
     pub(super) fn circumstance(&self) -> String {
         let target = &self.target;
         match self.kind {
-            Kind::LoseNode => format!("with {target}"),
-            Kind::LoseZone => format!("with zone {target}"),
+            Kind::LoseNode => format!("when {target} is lost"),
+            Kind::LoseZone => format!("when zone {target} is lost"),
             Kind::CutZone => format!("when zone {target} is cut off"),
             Kind::PowerCut => "in a power cut".to_owned(),
             Kind::RollingRestart => "in a rolling restart".to_owned(),

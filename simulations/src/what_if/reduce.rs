@@ -27,23 +27,59 @@ const DRAIN_MAX: Duration = Duration::from_secs(5);
 /// Longest `-repair-after` that a plan may have. No outage lasts longer.
 const REPAIR_AFTER_MAX: Duration = Duration::from_secs(3600);
 
-/// Returns the cluster that is simulated.
-pub(crate) fn reduce(mut cluster: Cluster) -> Result<Cluster, String> {
+/// Longest `-takeover-after`. A run lasts longer than it.
+const TAKEOVER_AFTER_MAX: Duration = Duration::from_secs(600);
+
+/// Returns the cluster that is simulated. It keeps the nodes in `wanted`, as far as it has room.
+pub(crate) fn reduce(mut cluster: Cluster, wanted: &[usize]) -> Result<Cluster, String> {
     let policies = grapevine_syntax::parse_policies(&cluster.policies)?;
+    check_min_replicas(&cluster)?;
     for topic in &mut cluster.topics {
         keep_distinct_channels(topic, &policies);
-        // Simulated consumers are behind anyway.
-        let is_small = topic.unfinished() as f64 <= topic.rate * CONSUMER_LAG.as_secs_f64();
-        if is_small && !topic.backlog.iter().any(Backlog::lacks_replicas) {
-            topic.backlog.fill(Backlog::default());
-        }
+        leave_out_lag(topic);
     }
-    keep_few_nodes(&mut cluster);
+    keep_few_nodes(&mut cluster, wanted);
     merge_topics(&mut cluster, &policies);
     let settings = &mut cluster.settings;
+    if settings.takeover_after > TAKEOVER_AFTER_MAX {
+        settings.takeover_after = TAKEOVER_AFTER_MAX;
+        let time = text::time(TAKEOVER_AFTER_MAX);
+        cluster.notes.push(format!("Failovers begin after {time}, so real messages wait longer."));
+    }
     settings.drain_on_stop = settings.drain_on_stop.min(DRAIN_MAX);
     settings.repair_after = settings.repair_after.min(REPAIR_AFTER_MAX);
     Ok(cluster)
+}
+
+/// Refuses a cluster that acknowledges nothing, because it would pass every check.
+fn check_min_replicas(cluster: &Cluster) -> Result<(), String> {
+    let nodes = cluster.nodes.len();
+    for topic in &cluster.topics {
+        let mut needed = cluster
+            .nodes
+            .iter()
+            .zip(&topic.replicas)
+            .map(|(node, factor)| node.min_replicas.min(*factor));
+        if needed.all(|needed| needed > nodes) {
+            return Err(format!(
+                "min_replicas asks for more than {}, so every publish to {} is refused",
+                counted(nodes, "node"),
+                topic.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Takes those messages out of a backlog by which simulated consumers are behind anyway.
+fn leave_out_lag(topic: &mut Topic) {
+    let lag = (topic.rate * CONSUMER_LAG.as_secs_f64()).ceil() as u64;
+    // A home has all messages of its topic.
+    let share = if topic.home.is_some() { lag } else { lag.div_ceil(topic.backlog.len() as u64) };
+    for backlog in &mut topic.backlog {
+        let at_risk = backlog.unreplicated.saturating_add(backlog.in_one_zone);
+        backlog.messages = backlog.messages.saturating_sub(share).max(at_risk);
+    }
 }
 
 fn rules(policies: &Policies, topic: &str, channel: Option<&String>) -> Rules {
@@ -67,7 +103,7 @@ fn keep_distinct_channels(topic: &mut Topic, policies: &Policies) {
 }
 
 /// Keeps some nodes of each zone with their share of the load. Those that can lose most come first.
-fn keep_few_nodes(cluster: &mut Cluster) {
+fn keep_few_nodes(cluster: &mut Cluster, wanted: &[usize]) {
     let all = cluster.nodes.len();
     if all <= NODES_MAX {
         return;
@@ -83,13 +119,14 @@ fn keep_few_nodes(cluster: &mut Cluster) {
         let is_synced = cluster.nodes[node].durability == crate::plan::Durability::Fsync;
         (replicas, !backlog.lacks_replicas(), is_synced, std::cmp::Reverse(backlog.messages))
     });
+    order.sort_by_key(|node| !wanted.contains(node));
     let mut taken: BTreeMap<&str, usize> = BTreeMap::new();
     let mut with_turns = Vec::from_iter(order.into_iter().map(|node| {
         let turn = taken.entry(&cluster.nodes[node].zone).or_default();
         *turn += 1;
         (*turn, node)
     }));
-    with_turns.sort_by_key(|(turn, _)| *turn);
+    with_turns.sort_by_key(|(turn, node)| (!wanted.contains(node), *turn));
     let mut kept = Vec::from_iter(with_turns.into_iter().take(NODES_MAX).map(|(_, node)| node));
     kept.sort_unstable();
     cluster.nodes = kept.iter().map(|&node| cluster.nodes[node].clone()).collect();
@@ -101,7 +138,8 @@ fn keep_few_nodes(cluster: &mut Cluster) {
     }
     cluster.notes.push(format!(
         "{NODES_MAX} of the {} nodes are simulated, from each zone in turn, with their own \
-         backlogs and their share of the publishes. The figures are those of these nodes.",
+         backlogs and their share of the publishes. The figures are those of these nodes, and \
+         --outage or --survive can name others.",
         text::count(all as u64)
     ));
 }

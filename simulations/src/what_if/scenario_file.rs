@@ -124,7 +124,7 @@ fn of_topic(cluster: &Cluster, topic: &Topic, replicas: usize, outage: &Outage) 
         let backlog = Vec::from_iter(topic.backlog.iter().map(|it| it.messages));
         add("backlog", by_node(cluster, &backlog, 0));
     }
-    // A run would put replicas into another zone. Those that go with their zone are as good as none.
+    // A run would put replicas into another zone. Those lost with their zone count as none.
     let in_zone = |it: &Backlog| if outage.kind() == Kind::LoseZone { it.in_one_zone } else { 0 };
     let unreplicated =
         topic.backlog.iter().map(|it| it.unreplicated.saturating_add(in_zone(it)).min(it.messages));

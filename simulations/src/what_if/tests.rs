@@ -112,6 +112,14 @@ fn publishers_wait_for_the_node_that_is_the_real_home() {
 }
 
 #[test]
+fn messages_of_a_lost_node_do_not_wait_until_another_node_has_no_backlog() {
+    let mut cluster = cluster(2, Durability::Kernel);
+    cluster.topics[0].replicas[3..].fill(1);
+    let wait = figures(&cluster, "lose-node-n1").message_wait_s;
+    assert!(wait < 20.0, "{wait} s");
+}
+
+#[test]
 fn one_node_with_weaker_settings_is_found() {
     let mut cluster = cluster(2, Durability::Fsync);
     cluster.topics[0].replicas[2] = 1;
@@ -159,6 +167,28 @@ fn each_topic_follows_its_own_policies() {
 }
 
 #[test]
+fn what_a_policy_drops_afterwards_hides_no_loss() {
+    let mut cluster = cluster(1, Durability::Kernel);
+    cluster.policies =
+        "[[policy]]\ntopic = '*'\nmax_messages = 200\noverflow = 'drop_oldest'".to_owned();
+    let cut = figures(&cluster, "power-cut");
+    assert!(cut.lost > 0 && cut.dropped > 0, "{cut:?}");
+    cluster.set_durability(Durability::Fsync);
+    assert_eq!(figures(&cluster, "power-cut").lost, 0);
+}
+
+#[test]
+fn too_few_nodes_for_min_replicas_are_named_or_refused() {
+    let mut cluster = cluster(3, Durability::Kernel);
+    cluster.set_min_replicas(3);
+    let advice = advice(&cluster, &[play(&cluster, "lose-zone-a")]);
+    assert!(advice[0].starts_with("Publishers are refused for good when zone a"), "{advice:?}");
+    cluster.change_replicas(|_| 6);
+    cluster.set_min_replicas(6);
+    assert!(reduce(cluster, &[]).unwrap_err().contains("every publish to orders is refused"));
+}
+
+#[test]
 fn a_large_cluster_keeps_its_zones_its_weakest_node_and_each_kind_of_topic() {
     let mut large = cluster(2, Durability::Kernel);
     large.nodes = (0..60)
@@ -170,11 +200,12 @@ fn a_large_cluster_keeps_its_zones_its_weakest_node_and_each_kind_of_topic() {
         .collect();
     large.topics = (0..500).map(|it| topic(&format!("t{it}"), 2, 60)).collect();
     large.topics[499].replicas[57] = 1;
-    let small = reduce(large).unwrap();
+    let small = reduce(large, &[33]).unwrap();
     assert_eq!(Vec::from_iter(small.zones().values().map(Vec::len)), [3, 3, 3]);
     assert_eq!(small.topics.iter().map(|it| it.count).sum::<u64>(), 500);
     assert_eq!((small.topics.len(), small.notes.len()), (6, 2), "{:?}", small.notes);
     assert!(figures(&small, "lose-node-n57").lost > 0);
+    assert_eq!(figures(&small, "lose-node-n33").lost, 0);
 }
 
 #[test]

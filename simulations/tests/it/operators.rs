@@ -18,9 +18,9 @@ fn scenario(rest: &str) -> Result<Scenario, String> {
 }
 
 fn results(rest: &str) -> Results {
-    let outcome = execute(&scenario(rest).unwrap().plan(0), None);
+    let outcome = execute(&scenario(rest).expect("the scenario is valid").plan(0), None);
     assert_eq!(outcome.violation, None);
-    outcome.stats.results.unwrap()
+    outcome.stats.results.expect("it has brokers")
 }
 
 fn with_partition(shape: &str) -> Result<Scenario, String> {

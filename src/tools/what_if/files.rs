@@ -8,7 +8,7 @@ use grapevine_config::file::{self, CONFIG_FILE_BYTES_MAX};
 use grapevine_config::{Options, go_flags, read_text};
 use grapevine_simulations::cli::ClusterArgs;
 
-use super::{Found, FoundNode, if_distinct, read_policies};
+use super::{Found, FoundNode, host_names, if_distinct, read_policies};
 use crate::terminal;
 
 /// Number of nodes if one file is for all, and no flag says how many they are.
@@ -30,6 +30,9 @@ pub(super) fn read(args: &ClusterArgs) -> Result<Found, String> {
             count
         }
     };
+    if args.zones.len() > count || args.zones.iter().any(String::is_empty) {
+        return Err(format!("--zones: write up to {count} names, one for each node at most: a,b"));
+    }
     if files.is_empty() {
         files.push(go_flags::values(&[]).map_err(|error| error.to_string())?);
     }
@@ -65,6 +68,9 @@ fn options_of(path: &str) -> Result<Options, String> {
         }
         let flags = file::flags(&Options::command(), &text)?;
         let mut options: Options = go_flags::values(&flags).map_err(|error| error.to_string())?;
+        if flags.iter().any(|(name, value)| name == "gossip-address" && value.is_empty()) {
+            return Err("gossip_address is empty, so this node is in no cluster".to_owned());
+        }
         if flags.iter().all(|(name, _)| name != "broadcast-address") {
             options.broadcast_address.clear();
         }
@@ -78,5 +84,5 @@ fn names(paths: &[String], files: &[Options]) -> Option<Vec<String>> {
     let stem =
         |path: &String| Path::new(path).file_stem().unwrap_or_default().display().to_string();
     let addresses = files.iter().take(paths.len()).map(|it| it.broadcast_address.clone());
-    if_distinct(addresses.collect()).or_else(|| if_distinct(paths.iter().map(stem).collect()))
+    host_names(addresses.collect()).or_else(|| if_distinct(paths.iter().map(stem).collect()))
 }

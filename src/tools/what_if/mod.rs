@@ -3,6 +3,7 @@
 mod backlogs;
 mod files;
 mod running;
+mod settings;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,7 +24,7 @@ use grapevine_simulations::what_if::{Backlog, Cluster, Node, Settings, Topic};
 /// Messages per second of a topic whose traffic is not known.
 const UNKNOWN_RATE: f64 = 100.0;
 
-/// Messages per second of a topic without traffic. With none, no setting would lose anything.
+/// Messages per second of all idle topics together. With none, no setting would lose anything.
 const IDLE_RATE: f64 = 10.0;
 
 /// Size of a message in bytes, if the topic has had none.
@@ -142,21 +143,17 @@ fn configured_replicas(policies: &Policies, options: &Options, topic: &str) -> u
 
 impl Found {
     fn into_cluster(mut self, policies: &Policies) -> Cluster {
-        for (rate, assumed, what) in [
-            (None, UNKNOWN_RATE, "No rate is known"),
-            (Some(0.0), IDLE_RATE, "No traffic was seen"),
-        ] {
-            let topics = self.topics.iter_mut().filter(|(_, topic)| topic.rate == rate);
-            let names = Vec::from_iter(topics.map(|(name, topic)| {
-                topic.rate = Some(assumed);
-                name
-            }));
-            if !names.is_empty() {
-                let names = listed(names, NAMES_SHOWN_MAX);
-                self.notes.push(format!(
-                    "{what} for {names}, so {assumed} messages a second are assumed for each topic."
-                ));
-            }
+        let idle = self.topics.values().filter(|topic| topic.rate == Some(0.0)).count();
+        if let Some(names) = self.replace_rates(Some(0.0), IDLE_RATE / idle as f64) {
+            self.notes.push(format!(
+                "No traffic was seen for {names}, so {IDLE_RATE} messages a second are assumed \
+                 in all."
+            ));
+        }
+        if let Some(names) = self.replace_rates(None, UNKNOWN_RATE) {
+            self.notes.push(format!(
+                "No rate is known for {names}, so each gets {UNKNOWN_RATE} messages a second."
+            ));
         }
         if self.nodes.iter().any(|node| node.options.sync_timeout != SIMULATED_SYNC_TIMEOUT) {
             self.notes.push(format!(
@@ -191,6 +188,16 @@ impl Found {
             settings,
             notes: self.notes,
         }
+    }
+
+    /// Gives the topics with the rate `found` another one. Returns their names, if there are any.
+    fn replace_rates(&mut self, found: Option<f64>, assumed: f64) -> Option<String> {
+        let mut names = Vec::new();
+        for (name, topic) in self.topics.iter_mut().filter(|(_, topic)| topic.rate == found) {
+            topic.rate = Some(assumed);
+            names.push(name);
+        }
+        (!names.is_empty()).then(|| listed(names, NAMES_SHOWN_MAX))
     }
 
     /// The greatest value that any node has for each setting.
@@ -228,6 +235,15 @@ impl FoundNode {
             is_wan: options.gossip.profile == Profile::Wan,
         }
     }
+}
+
+/// The names of hosts, if they tell nodes apart: without their domains, if those do not matter.
+fn host_names(hosts: Vec<String>) -> Option<Vec<String>> {
+    let short = |host: &String| match host.parse::<std::net::IpAddr>() {
+        Ok(_) => host.clone(),
+        Err(_) => host.split('.').next().unwrap_or_default().to_owned(),
+    };
+    if_distinct(hosts.iter().map(short).collect()).or_else(|| if_distinct(hosts))
 }
 
 /// The names, if no two of them are equal and none is empty.

@@ -3,42 +3,29 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use clap::Parser as _;
 use grapevine_admin::health::Report;
 use grapevine_admin_server::remote::patience::{Patience, Replies, side_by_side, split};
-use grapevine_admin_server::remote::servers::{Servers, Unanswered};
+use grapevine_admin_server::remote::servers::Servers;
 use grapevine_admin_server::remote::survey::STATS;
 use grapevine_broker::Policies;
-use grapevine_config::{Options, go_flags, parse_policies, reads_all_spellings};
+use grapevine_config::{parse_policies, reads_all_spellings};
 use grapevine_format::listed;
 use grapevine_protocol::documents::{Member, PolicyDocument};
 use grapevine_protocol::is_ephemeral;
 use grapevine_simulations::cli::ClusterArgs;
-use http::Method;
+
 use serde::de::DeserializeOwned;
 
 use super::backlogs::{self, Reading};
-use super::{Found, FoundNode, FoundTopic, NAMES_SHOWN_MAX, configured_replicas, if_distinct};
+use super::settings::{self, Answers};
+use super::{Found, FoundNode, FoundTopic, NAMES_SHOWN_MAX, configured_replicas, host_names};
 use crate::tools::any_node::{AnyNode, in_one_line};
 
 /// Time over which rates are measured.
 const MEASURED_FOR: Duration = Duration::from_secs(2);
 
 const REPLICAS: &str = "/replicas";
-
-/// The settings that are read from each node, each with the unit of its answer.
-const SETTINGS: [(&str, &str); 9] = [
-    ("durability", ""),
-    ("min_replicas", ""),
-    ("mem_queue_size", ""),
-    ("gossip_profile", ""),
-    ("sync_timeout", "ns"),
-    ("takeover_after", "ns"),
-    ("repair_after", "ns"),
-    ("replication_timeout", "ns"),
-    ("drain_on_stop", "ns"),
-];
 
 pub(super) fn read(args: &ClusterArgs) -> Result<Found, String> {
     let addresses = args.nsqd_http_address.iter().map(|it| format!("--nsqd-http-address={it}"));
@@ -51,11 +38,14 @@ pub(super) fn read(args: &ClusterArgs) -> Result<Found, String> {
 }
 
 async fn ask(node: &AnyNode) -> Result<Found, String> {
-    let hint = "; without a running cluster, name its config files with --config";
-    let (servers, mut members) = node.members().await.map_err(|why| why + hint)?;
+    let with_hint = |why: String| match why.contains("UNAUTHORIZED") {
+        true => why + "; --secret-file names a secret with the role read",
+        false => why + "; without a running cluster, name its config files with --config",
+    };
+    let (servers, mut members) = node.members().await.map_err(with_hint)?;
     members.retain(|member| member.producer.http_port > 0);
     members.sort_by_key(Member::name);
-    let notes = notes_on(&members);
+    let mut notes = notes_on(&members);
     members.retain(|member| !member.is_down());
     if members.is_empty() {
         return Err("no node that stores messages is up".to_owned());
@@ -66,8 +56,8 @@ async fn ask(node: &AnyNode) -> Result<Found, String> {
     let began = Instant::now();
     let stats_before = get_all(&servers, &addresses, STATS).await?;
     let before = Reading::of_nodes(stats_before, replicas_before);
-    let options = side_by_side(&addresses, Patience::Full, |it| options_of(servers.clone(), it));
-    let options = all(options.await)?;
+    let options = side_by_side(&addresses, Patience::Full, |it| Answers::ask(servers.clone(), it));
+    let options = settings::options(&all(options.await)?, &mut notes)?;
     let reports: Vec<Report> = get_all(&servers, &addresses, "/health/report").await?;
     let policies: Vec<PolicyDocument> =
         get_all(&servers, &addresses, "/config/policy?format=json").await?;
@@ -79,7 +69,7 @@ async fn ask(node: &AnyNode) -> Result<Found, String> {
     let after = Reading::of_nodes(stats_after, get_all(&servers, &addresses, REPLICAS).await?);
 
     let hosts = members.iter().map(|member| member.producer.broadcast_address.clone());
-    let names = if_distinct(hosts.collect()).unwrap_or(addresses);
+    let names = host_names(hosts.collect()).unwrap_or(addresses);
     let nodes =
         names.into_iter().zip(options).zip(&members).map(|((name, mut options), member)| {
             options.topology_zone.clone_from(&member.producer.topology_zone);
@@ -114,23 +104,6 @@ fn all<T>(replies: Replies<T>) -> Result<Vec<T>, String> {
         true => Ok(answers.into_iter().map(|(_, answer)| answer).collect()),
         false => Err(format!("not every node has answered: {}", in_one_line(&refused))),
     }
-}
-
-/// The options of a node, as far as they matter in an outage.
-async fn options_of(servers: Servers, address: String) -> Result<Options, Unanswered> {
-    let rules: Vec<String> = servers.get(&address, "/config/replicas").await?;
-    let mut flags = Vec::from_iter(rules.into_iter().map(|rule| ("replicas".to_owned(), rule)));
-    for (key, unit) in SETTINGS {
-        let path = format!("/config/{key}");
-        let answer = servers.send(Method::GET, &address, &path, Bytes::new()).await?;
-        let value = String::from_utf8_lossy(&answer.body);
-        flags.push((key.replace('_', "-"), format!("{}{unit}", value.trim())));
-    }
-    go_flags::values(&flags).map_err(|error| Unanswered {
-        address,
-        reason: format!("its settings cannot be read: {error}"),
-        status: Some(200),
-    })
 }
 
 fn notes_on(members: &[Member]) -> Vec<String> {

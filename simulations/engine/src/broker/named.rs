@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::{Fields, Pattern, Pointer, Policies, Policy, Rules, Scope};
+use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::HomeRole;
+use grapevine_replication::{HomeRole, SavedHomes, Term};
 
 use super::{LocalTopic, names};
 use crate::plan::{Deployment, NamedTopic, Plan, Scale};
@@ -165,11 +166,14 @@ impl NamedTopics {
         self.messages[number as usize].is_unreplicated
     }
 
-    /// Whether a node may have a topic at `now` (ns of the run). The first node that has a topic
-    /// becomes its home, so the others wait for the one that the plan names.
-    pub(crate) fn may_create(&self, at: LocalTopic, now: u64) -> bool {
-        self.topic(at.topic).home.is_none_or(|home| home == at.node)
-            || now >= nanos(PUBLISHERS_BEGIN)
+    /// What a node that starts at `now` (ns of the run) remembers of homes from before the run. Its
+    /// claims outrank the first ones of other nodes, so it becomes the home that the plan names.
+    pub(crate) fn earlier_homes(&self, index: usize, id: NodeId, now: u64) -> Option<SavedHomes> {
+        let topics = (0..).zip(&self.deployment.topics).filter(|(_, it)| it.home == Some(index));
+        let claim = Term { number: 2, primary: id, epoch: 0 };
+        let claims = BTreeMap::from_iter(topics.map(|(topic, _)| (names::topic(topic), claim)));
+        let applies = !claims.is_empty() && now < nanos(PUBLISHERS_BEGIN);
+        applies.then(|| SavedHomes { claims, ..SavedHomes::default() })
     }
 
     /// The ordering key of a message.

@@ -3,7 +3,7 @@
 //! The ledgers know what brokers are allowed to do. This only counts what they did, so it works for
 //! any mix of policies and settings. Times are in ns of the run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
 
@@ -82,6 +82,8 @@ struct Message {
     finished_at: u64,
     /// Whether it must reach consumers. A repeat that `once` has discarded need not.
     is_stored: bool,
+    /// Whether a fault has taken it from a queue and left it on no disk.
+    is_destroyed: bool,
     is_under_replicated: bool,
     is_duplicated: bool,
     is_out_of_order: bool,
@@ -122,6 +124,7 @@ struct Sums {
     duplicated: f64,
     out_of_order: f64,
     refused: f64,
+    never_acknowledged: f64,
     dropped: f64,
     unfinished: f64,
     under_replicated: f64,
@@ -138,6 +141,7 @@ impl Sums {
         self.duplicated += weight_if(message.is_duplicated);
         self.out_of_order += weight_if(message.is_out_of_order);
         self.refused += weight_if(message.refused_at.is_some() || !is_acknowledged);
+        self.never_acknowledged += weight_if(!is_acknowledged);
         self.dropped += weight_if(fate == Fate::Dropped);
         self.unfinished += weight_if(fate == Fate::Unfinished);
         self.under_replicated += weight_if(message.is_under_replicated && is_acknowledged);
@@ -154,6 +158,7 @@ impl Sums {
             delivered_twice: whole(self.duplicated),
             out_of_order: whole(self.out_of_order),
             refused: whole(self.refused),
+            never_acknowledged: whole(self.never_acknowledged),
             dropped: whole(self.dropped),
             unfinished: whole(self.unfinished),
             under_replicated: whole(self.under_replicated),
@@ -180,6 +185,8 @@ pub(crate) struct Observer {
     dropped: BTreeMap<(u32, Option<u32>), u64>,
     /// When processes have ended.
     ends: Vec<u64>,
+    /// Messages that were in the queues of such a process, until the disks are searched for them.
+    at_risk: BTreeSet<u64>,
 }
 
 impl Observer {
@@ -198,6 +205,7 @@ impl Observer {
             refused_at: None,
             finished_at: now,
             is_stored: false,
+            is_destroyed: false,
             is_under_replicated: false,
             is_duplicated: false,
             is_out_of_order: false,
@@ -301,6 +309,24 @@ impl Observer {
         self.ends.push(now);
     }
 
+    /// Notes the messages that a process has in its queues when it ends.
+    pub(crate) fn add_at_risk(&mut self, numbers: BTreeSet<u64>) {
+        self.at_risk.extend(numbers);
+    }
+
+    /// Finds out which of them are destroyed, so that no drop by a policy can explain their
+    /// absence. `on_disks` returns all messages in all files.
+    pub(crate) fn find_destroyed(&mut self, on_disks: impl FnOnce() -> BTreeSet<u64>) {
+        if self.at_risk.is_empty() {
+            return;
+        }
+        for &number in std::mem::take(&mut self.at_risk).difference(&on_disks()) {
+            if let Some(message) = self.message(number) {
+                message.is_destroyed = true;
+            }
+        }
+    }
+
     /// Counts those messages as finished that operators have deleted from a channel.
     pub(crate) fn excuse(&mut self, is_deleted: impl Fn(u64, Option<u32>) -> bool) {
         for message in &mut self.messages {
@@ -340,7 +366,7 @@ impl Observer {
             let fates = message.missing_channels().into_iter().map(|channel| {
                 if message.is_queued_for(channel) {
                     Fate::Unfinished
-                } else if take_drop(message.new.topic, channel) {
+                } else if !message.is_destroyed && take_drop(message.new.topic, channel) {
                     Fate::Dropped
                 } else if message.places.contains(&Place::Disk) {
                     Fate::Unfinished

@@ -186,8 +186,8 @@ impl Replicator {
         member.is_some_and(|member| member.is_same_zone)
     }
 
-    /// Whether all of `nodes` are in this node's zone, although a healthy node of another zone could
-    /// have a replica.
+    /// Whether all of `nodes` are in this node's zone, although a healthy node of another zone
+    /// could have a replica.
     pub(super) fn lack_other_zone(&self, now: Moment, nodes: &[NodeId]) -> bool {
         let is_better = |node: &NodeId| {
             let member = self.members.as_ref().and_then(|members| members.get(node));

@@ -302,7 +302,7 @@ impl World<'_> {
 }
 
 /// The name of a role in a trace.
-const fn role_name(role: HomeRole) -> &'static str {
+pub(super) const fn role_name(role: HomeRole) -> &'static str {
     match role {
         HomeRole::NoHome => "none",
         HomeRole::Unknown => "unknown",

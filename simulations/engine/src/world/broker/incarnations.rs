@@ -194,14 +194,8 @@ impl World<'_> {
     pub(in crate::world) fn end_broker(&mut self, index: usize) {
         let Some(mut brokers) = self.brokers.take() else { return };
         let b = &mut *brokers;
-        for topic in (0..b.topics).filter(|_| b.plan.deployment.is_some()) {
-            let counts = b.hosts[index].process.iter_mut().flat_map(|it| it.count_dropped(topic));
-            for (channel, count) in counts {
-                b.observer.dropped(topic, channel, count);
-            }
-        }
-        if let Some(process) = b.hosts[index].process.take() {
-            b.observer.process_ended(self.now);
+        if let Some(mut process) = b.hosts[index].process.take() {
+            self.observe_end(b, index, &mut process);
             for consumer in process.waiting_consumers() {
                 b.clients.consumers[consumer as usize].links.remove(&index);
             }

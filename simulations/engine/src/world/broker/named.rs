@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use grapevine_replication::{HomeReport, HomeRole};
 
+use super::homes::role_name;
 use super::{BrokerEvent, Result};
 use crate::broker::forwarding::SentBatch;
 use crate::broker::homes::{Outcome, Sent};
@@ -13,6 +14,7 @@ use crate::broker::named::NamedTopics;
 use crate::broker::observer::NewMessage;
 use crate::broker::{Brokers, LocalTopic};
 use crate::plan::Scale;
+use crate::trace::What;
 use crate::world::{World, pause};
 
 /// Pause before a publisher sends a message again.
@@ -24,6 +26,7 @@ impl World<'_> {
         let topics = 0..named.deployment().topics.len() as u32;
         let busy = topics.filter(|topic| named.scale(*topic).rate() > 0.0);
         let begins = Vec::from_iter(busy.map(|topic| (topic, named.traffic_begins(topic))));
+
         self.broker_after(NamedTopics::backlog_begins(), BrokerEvent::Backlogs);
         for (topic, at) in begins {
             self.broker_after(at, BrokerEvent::NewMessage { topic, turn: 0 });
@@ -36,7 +39,7 @@ impl World<'_> {
             let Some(named) = &b.named else { break };
             let at = LocalTopic { node: index, topic };
             let channels = named.channels(topic);
-            if named.may_create(at, self.now) && self.has_or_creates_topic(b, at)? {
+            if self.has_or_creates_topic(b, at)? {
                 for channel in channels {
                     self.create_channel(b, index, topic, channel);
                 }
@@ -49,6 +52,7 @@ impl World<'_> {
     pub(super) fn make_backlogs(&mut self, b: &mut Brokers) -> Result {
         for node in 0..self.nodes.len() {
             self.create_named_topics(b, node)?;
+
             for topic in 0..b.topics {
                 self.make_backlog(b, LocalTopic { node, topic });
             }
@@ -153,6 +157,7 @@ impl World<'_> {
         if !named.set_role(at, report.role) {
             return;
         }
+        self.record(Some(at.node), What::Home { topic: at.topic, role: role_name(report.role) });
         if report.role == HomeRole::Serves
             && let Some(before) = named.replace_home(at)
         {

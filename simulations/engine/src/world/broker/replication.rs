@@ -72,10 +72,14 @@ impl World<'_> {
             process.start_replication(node.id, node.epoch);
         }
         let home_policies = b.plan.may_have_homes().then(|| b.options(index).policies);
+        let earlier = b.named.as_ref().and_then(|it| it.earlier_homes(index, node.id, self.now));
         let loaded = self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
             executor.load_settings()?;
             executor.load_chapters()?;
+            if let Some(homes) = earlier {
+                machine.replicator().restore_homes(homes);
+            }
             if let Some(policies) = home_policies {
                 executor.set_home_policies(policies);
             }

@@ -10,11 +10,19 @@ use crate::broker::order::key_of;
 use crate::broker::policies::on_disk;
 use crate::broker::process::Process;
 use crate::broker::replication::readable;
+use crate::broker::store::Store;
 use crate::broker::{Brokers, LocalTopic, names};
 use crate::oracle::violation;
 use crate::plan::{DiskFate, Durability, Fault};
 use crate::results::{Results, Takeover};
 use crate::world::{CHECK_PERIOD, World, nanos};
+
+/// The numbers of the messages in a node's own logs and chapters, finished ones too.
+fn stored(store: &Store) -> impl Iterator<Item = u64> {
+    let own =
+        store.topics().into_iter().flat_map(|topic| on_disk(store, topic).unwrap_or_default());
+    own.chain(readable(store).into_iter().map(|(_, number)| number))
+}
 
 impl World<'_> {
     /// Notes a publish of the random load. Its messages are in order at their node, unless they are
@@ -33,9 +41,26 @@ impl World<'_> {
         }
     }
 
-    /// Counts the replicas of all chapters. This is called every [`CHECK_PERIOD`].
+    /// Notes what a process that ends has dropped, and what it still has.
+    pub(super) fn observe_end(&self, b: &mut Brokers, index: usize, process: &mut Process) {
+        b.observer.process_ended(self.now);
+        if b.named.is_none() {
+            return;
+        }
+        for topic in 0..b.topics {
+            for (channel, count) in process.count_dropped(topic) {
+                b.observer.dropped(topic, channel, count);
+            }
+        }
+        for (_, numbers) in process.unfinished(self.broker_now(index)) {
+            b.observer.add_at_risk(numbers);
+        }
+    }
+
+    /// Counts the replicas of all messages. This is called every [`CHECK_PERIOD`].
     pub(in crate::world) fn sample_replicas(&mut self) {
         let Some(b) = self.brokers.as_deref_mut() else { return };
+        b.observer.find_destroyed(|| b.hosts.iter().flat_map(|host| stored(&host.store)).collect());
         let replicators =
             b.hosts.iter().flat_map(|host| &host.process).flat_map(Process::replicator);
         let reports = Vec::from_iter(replicators.flat_map(|replicator| replicator.report()));
@@ -85,11 +110,7 @@ impl World<'_> {
             if !may_deliver_more || self.nodes[index].fate == Some(DiskFate::Lose) {
                 continue;
             }
-            for topic in host.store.topics() {
-                b.observer.found(on_disk(&host.store, topic).unwrap_or_default(), Place::Disk);
-            }
-            let in_chapters = readable(&host.store).into_iter().map(|(_, number)| number);
-            b.observer.found(in_chapters, Place::Disk);
+            b.observer.found(stored(&host.store), Place::Disk);
         }
     }
 
