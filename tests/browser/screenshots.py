@@ -28,10 +28,12 @@ PICTURES = [
 ]
 
 SIMULATIONS = [
-    # File, scenario, size of the window, the moment in milliseconds, whether to zoom in on it.
-    ("split-brain", "split-brain", (1400, 1060), 25_000, False),
-    ("split-brain-messages", "split-brain", (1400, 830), 15_000, True),
-    ("hundred", "hundred", (1400, 1080), 30_000, False),
+    # File, command that writes a page, size of the window, the moment in milliseconds, whether to zoom in on it.
+    ("split-brain", "run split-brain --html page.html", (1400, 1060), 25_000, False),
+    ("split-brain-messages", "run split-brain --html page.html", (1400, 830), 15_000, True),
+    ("hundred", "run hundred --html page.html", (1400, 1080), 30_000, False),
+    ("what-if", "what-if --nodes 5 --zones a,b --replicas 2 --topic orders=500 --outage lose-zone-b --html .",
+     (1400, 1300), 25_000, False),
 ]
 # Uses the page's controls, and returns when it has drawn the result.
 SHOW_MOMENT = """
@@ -115,12 +117,12 @@ def take(browser, name, path, size, scheme):
     save(browser, name)
 
 
-def take_simulation(browser, name, scenario, size, moment, zoom):
+def take_simulation(browser, name, arguments, size, moment, zoom):
     """A picture of the top of the simulator's report."""
     with tempfile.TemporaryDirectory() as directory:
-        page = f"{directory}/page.html"
-        command = [os.environ["GRAPEVINE"], "simulate", "run", scenario, "--html", page]
-        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        command = [os.environ["GRAPEVINE"], "simulate", *arguments.split()]
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL, cwd=directory)
+        (page,) = Path(directory).glob("*.html")
         browser.look(size)
         browser.driver.get(f"file://{page}")
         browser.driver.execute_async_script(SHOW_MOMENT, moment, zoom)
