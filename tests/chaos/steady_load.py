@@ -21,6 +21,8 @@ from wire import ERROR, MESSAGE, RESPONSE, sized
 CHANNEL = "billing"
 PUBLISHES_PER_SECOND = 50
 BODY_BYTES = 100
+# With one key, an ordered topic delivers one message per round trip, and falls behind on a busy machine.
+KEYS = 100
 # For the publishes to one node. It stays below the usual limit of 1,024 open files.
 CONNECTIONS_MAX = 100
 
@@ -86,12 +88,13 @@ class Producer:
             self.is_up = False
             await asyncio.sleep(RETRY_DELAY)
 
-    async def publish(self, body: bytes) -> bool:
+    async def publish(self, number: int) -> bool:
         if not self.is_up:
             return False
         try:
             async with self.connections, connect(self.host) as stream:
-                stream.writer.write(f"PUB {TOPIC}\n".encode() + sized(body))
+                command = f"PUB {TOPIC} key={number % KEYS}\n"
+                stream.writer.write(command.encode() + sized(b"%0*d" % (BODY_BYTES, number)))
                 return await stream.frame() == (RESPONSE, b"OK")
         except (OSError, EOFError):
             return False
@@ -167,9 +170,8 @@ class Load:
                 task.cancel()
 
     async def publish(self, number: int) -> None:
-        body = b"%0*d" % (BODY_BYTES, number)
         for turn in itertools.count(number):
-            if await self.producers[turn % len(self.producers)].publish(body):
+            if await self.producers[turn % len(self.producers)].publish(number):
                 self.messages[number].acknowledged = time.monotonic()
                 return
             await asyncio.sleep(RETRY_DELAY)
