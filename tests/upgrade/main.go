@@ -73,7 +73,7 @@ func thereAndBack(last, present string, replicas int) {
 	var longestStop time.Duration
 	replace := func(node *node, program string) {
 		began := time.Now()
-		node.stop()
+		ordered.excuseStop(node)
 		node.start(program)
 		longestStop = longer(longestStop, time.Since(began))
 		eventually(nodes.agree)

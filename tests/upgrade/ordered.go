@@ -53,7 +53,10 @@ type orderedLoad struct {
 
 	sync.Mutex
 	// A downgrade ends the promises of order and of `once`.
-	isChecked    bool
+	isChecked bool
+	// The TCP address of a node of the last release that is being replaced. Version 0.1.0 can deliver a new message
+	// while it hands an older one of that key over.
+	stoppingAt   string
 	acknowledged []payment
 	// The message id of each finished delivery. A repeat that is stored has another.
 	finished       map[delivery]nsq.MessageID
@@ -128,7 +131,7 @@ func (l *orderedLoad) receive(channel string, m *nsq.Message) {
 	before := delivery{channel, payment{it.Key, it.Number - 1}}
 	l.Lock()
 	_, isInTurn := l.finished[before]
-	if l.isChecked && it.Number > 0 && !isInTurn {
+	if l.isChecked && it.Number > 0 && !isInTurn && m.NSQDAddress != l.stoppingAt {
 		fail("%+v has come from %s before its predecessor was finished", it, m.NSQDAddress)
 	}
 	if id, isKnown := l.finished[it]; l.isChecked && isKnown && id != m.ID {
@@ -144,6 +147,18 @@ func (l *orderedLoad) receive(channel string, m *nsq.Message) {
 	l.Lock()
 	defer l.Unlock()
 	l.finished[it] = m.ID
+}
+
+// Stops a node, whose deliveries meanwhile need not be in turn.
+func (l *orderedLoad) excuseStop(n *node) {
+	excuse := func(address string) {
+		l.Lock()
+		defer l.Unlock()
+		l.stoppingAt = address
+	}
+	excuse(n.host + ":4150")
+	defer excuse("")
+	n.stop()
 }
 
 // Waits until further messages are acknowledged, and the channels have finished them and all earlier ones.
