@@ -84,6 +84,22 @@ crash = { node = "a", disk = "destroyed" }
 }
 
 #[test]
+fn a_backlog_gets_its_replica_in_the_other_zone_back() {
+    let faults = r#"
+[[fault]]
+at = "3s"
+for = "12s"
+partition = { cut_off = "b" }
+[[fault]]
+at = "40s"
+crash = { node = "a", disk = "destroyed" }
+"#;
+    let broker = "[broker]\nreplicas = 2\nconsumer_lag = \"1m\"\n";
+    let total = results(&format!("{broker}{ORDERS}{faults}")).total;
+    assert_eq!([total.lost, total.unfinished], [0, 0]);
+}
+
+#[test]
 fn the_timeline_adds_up_to_the_figures() {
     let fault = "[[fault]]\nat = \"10s\"\ncrash = { node = \"all\", restart = \"5s\" }\n";
     let Results { total, timeline, single_replica_s, .. } =

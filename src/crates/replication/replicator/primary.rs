@@ -158,6 +158,7 @@ impl Replicator {
             let has = replica.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
             replica.end.offset.saturating_sub(has.offset)
         };
+        let available = all.clone();
         let mut followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, replica));
         followed.retain(|node| all.contains(node));
         all.sort_by_key(|&node| {
@@ -189,6 +190,13 @@ impl Replicator {
         // These come in addition until they have caught up, and then replace the others.
         followed.retain(|node| !all.contains(node));
         all.extend(followed);
+        if self.leaving == Leaving::No && self.should_leave_zone(now, chapter, &all) {
+            let elsewhere = available.into_iter().filter(|node| self.is_healthy_elsewhere(*node));
+            let order = |&node: &NodeId| {
+                (missing(node), !replica_nodes.contains(&node), rank(writer_seed(chapter), node))
+            };
+            all.extend(elsewhere.min_by_key(order));
+        }
         all
     }
 

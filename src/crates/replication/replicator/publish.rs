@@ -186,22 +186,29 @@ impl Replicator {
         member.is_some_and(|member| member.is_same_zone)
     }
 
+    /// Whether `node` is in another zone, and seems to work.
+    pub(super) fn is_healthy_elsewhere(&self, node: NodeId) -> bool {
+        let member = self.members.as_ref().and_then(|members| members.get(&node));
+        member.is_some_and(|it| !it.is_same_zone && !it.is_suspect) && !self.is_silent(node)
+    }
+
     /// Whether all of `nodes` are in this node's zone, although a healthy node of another zone
     /// could have a replica.
     pub(super) fn lack_other_zone(&self, now: Moment, nodes: &[NodeId]) -> bool {
-        let is_better = |node: &NodeId| {
-            let member = self.members.as_ref().and_then(|members| members.get(node));
-            member.is_some_and(|it| !it.is_same_zone && !it.is_suspect) && !self.is_silent(*node)
-        };
         !nodes.is_empty()
             && nodes.iter().all(|node| self.is_same_zone(*node))
-            && self.available_nodes(now).iter().any(is_better)
+            && self.available_nodes(now).iter().any(|node| self.is_healthy_elsewhere(*node))
     }
 
-    /// Whether an open chapter began while no other zone was within reach, and the next one would
-    /// get a replica there. Without a home, the chapters of an ordered topic must stay together.
-    fn should_leave_zone(&self, now: Moment, chapter: &Chapter, replica: &Replica) -> bool {
-        self.lack_other_zone(now, &replica.in_sync)
+    /// Whether a chapter with the other replicas `nodes` should get one in another zone. Without a
+    /// home, the chapters of an ordered topic must stay together instead.
+    pub(super) fn should_leave_zone(
+        &self,
+        now: Moment,
+        chapter: &Chapter,
+        nodes: &[NodeId],
+    ) -> bool {
+        self.lack_other_zone(now, nodes)
             && (!self.ordered_topics.contains(&chapter.topic) || self.has_home(&chapter.topic))
     }
 
@@ -336,7 +343,7 @@ impl Replicator {
             && (is_short
                 || is_left
                 || self.breaks_colocation(now, chapter, replica)
-                || self.should_leave_zone(now, chapter, replica)
+                || self.should_leave_zone(now, chapter, &replica.in_sync)
                 || lost.len() > late
                 || there.len() + 1 < usize::from(replica.min));
         let ends = ends || replica.is_open && !replica.is_ending && leaving != Leaving::No;
