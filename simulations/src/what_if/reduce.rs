@@ -14,6 +14,9 @@ use crate::text;
 /// Most nodes of a simulated cluster: three zones of three, and more than any replication factor.
 const NODES_MAX: usize = 9;
 
+/// Most zones. Each keeps a node, also beyond `NODES_MAX`, so that its loss can be played.
+const ZONES_MAX: usize = 32;
+
 /// Most topics that are simulated by themselves. The others are merged with similar ones.
 const TOPICS_MAX: usize = 4;
 
@@ -34,6 +37,12 @@ const TAKEOVER_AFTER_MAX: Duration = Duration::from_secs(600);
 pub(crate) fn reduce(mut cluster: Cluster, wanted: &[usize]) -> Result<Cluster, String> {
     let policies = grapevine_syntax::parse_policies(&cluster.policies)?;
     check_min_replicas(&cluster)?;
+    let zones = cluster.zones().len();
+    if zones > ZONES_MAX {
+        return Err(format!(
+            "the cluster has {zones} zones, and at most {ZONES_MAX} are simulated"
+        ));
+    }
     for topic in &mut cluster.topics {
         keep_distinct_channels(topic, &policies);
         leave_out_lag(topic);
@@ -105,7 +114,8 @@ fn keep_distinct_channels(topic: &mut Topic, policies: &Policies) {
 /// Keeps some nodes of each zone with their share of the load. Those that can lose most come first.
 fn keep_few_nodes(cluster: &mut Cluster, wanted: &[usize]) {
     let all = cluster.nodes.len();
-    if all <= NODES_MAX {
+    let room = NODES_MAX.max(cluster.zones().len());
+    if all <= room {
         return;
     }
     let mut order = Vec::from_iter(0..all);
@@ -126,18 +136,18 @@ fn keep_few_nodes(cluster: &mut Cluster, wanted: &[usize]) {
         *turn += 1;
         (*turn, node)
     }));
-    with_turns.sort_by_key(|(turn, node)| (!wanted.contains(node), *turn));
-    let mut kept = Vec::from_iter(with_turns.into_iter().take(NODES_MAX).map(|(_, node)| node));
+    with_turns.sort_by_key(|(turn, node)| (*turn > 1, !wanted.contains(node), *turn));
+    let mut kept = Vec::from_iter(with_turns.into_iter().take(room).map(|(_, node)| node));
     kept.sort_unstable();
     cluster.nodes = kept.iter().map(|&node| cluster.nodes[node].clone()).collect();
     for topic in &mut cluster.topics {
-        topic.rate *= NODES_MAX as f64 / all as f64;
+        topic.rate *= room as f64 / all as f64;
         topic.backlog = kept.iter().map(|&node| topic.backlog[node]).collect();
         topic.home = kept.iter().position(|node| Some(*node) == topic.home);
         topic.replicas = kept.iter().map(|&node| topic.replicas[node]).collect();
     }
     cluster.notes.push(format!(
-        "{NODES_MAX} of the {} nodes are simulated, from each zone in turn, with their own \
+        "{room} of the {} nodes are simulated, from each zone in turn, with their own \
          backlogs and their share of the publishes. The figures are those of these nodes, and \
          --outage or --survive can name others.",
         text::count(all as u64)

@@ -209,6 +209,23 @@ fn a_large_cluster_keeps_its_zones_its_weakest_node_and_each_kind_of_topic() {
 }
 
 #[test]
+fn every_zone_is_simulated() {
+    let in_zones = |zones: usize| {
+        let mut large = cluster(2, Durability::Kernel);
+        let node = |it| Node {
+            name: format!("n{it}"),
+            zone: format!("z{}", it % zones),
+            ..large.nodes[0].clone()
+        };
+        large.nodes = (0..40).map(node).collect();
+        large.topics = vec![topic("orders", 2, 40)];
+        reduce(large, &[]).map(|small| small.zones().len())
+    };
+    assert_eq!(in_zones(12), Ok(12));
+    assert!(in_zones(40).unwrap_err().contains("at most 32"));
+}
+
+#[test]
 fn any_names_make_a_scenario_and_files_of_their_own() {
     let mut cluster = cluster(2, Durability::Kernel);
     for (node, name) in cluster.nodes.iter_mut().zip(["any", "a", "../x", "..:x", "\"\n]"]) {

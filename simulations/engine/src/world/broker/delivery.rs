@@ -13,6 +13,9 @@ use crate::world::{STANDSTILL, World};
 /// Longest time between two polls of `/lookup`. Real clients take a minute, but runs are short.
 const POLL_SECONDS: f64 = 4.0;
 
+/// The same with named topics, whose waits shall be those of the cluster and not of its clients.
+const NAMED_POLL_SECONDS: f64 = 1.0;
+
 /// Pause before a consumer retries a node that was down. After `ATTEMPTS_MAX` attempts only a
 /// new poll can name the node again.
 const RECONNECT: Duration = Duration::from_secs(1);
@@ -40,7 +43,8 @@ impl World<'_> {
     /// A consumer asks a random node for its topic, and connects to the listed nodes.
     pub(super) fn poll(&mut self, b: &mut Brokers, number: u32, poll: u32) {
         let draw = b.rng.draw(&[POLL, u64::from(number), u64::from(poll)]);
-        let pause = Duration::from_secs_f64(POLL_SECONDS * (0.25 + 0.75 * draw.unit(0)));
+        let longest = if b.named.is_some() { NAMED_POLL_SECONDS } else { POLL_SECONDS };
+        let pause = Duration::from_secs_f64(longest * (0.25 + 0.75 * draw.unit(0)));
         self.broker_after(pause, BrokerEvent::Poll { consumer: number, number: poll + 1 });
         let asked = draw.pick(1, self.nodes.len());
         let node = &self.nodes[asked];
