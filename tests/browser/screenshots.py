@@ -2,7 +2,7 @@
 
     .ci/run pictures
 
-The nodes are a small shop's, busy for a minute and a half. They live in a network of their own with names of their
+The nodes are a small shop's, busy for six minutes. They live in a network of their own with names of their
 own, so that the pictures show what a user sees.
 """
 
@@ -45,7 +45,8 @@ if (zoom) document.getElementById("near").click();
 requestAnimationFrame(done);
 """
 
-BUSY_SECONDS = 90
+# The charts get one value every ten seconds.
+BUSY_SECONDS = 370
 STEP_SECONDS = 0.5
 
 # Messages per second of each topic, and of each channel how many consumers it has and how long one takes for a message.
