@@ -33,7 +33,7 @@ const REPAIR_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// Longest `-takeover-after`. A run lasts longer than it.
 const TAKEOVER_AFTER_MAX: Duration = Duration::from_secs(600);
 
-/// Returns the cluster that is simulated. It keeps the nodes in `wanted`, as far as it has room.
+/// Returns the cluster that is simulated. It keeps the nodes in `wanted`, up to its size limit.
 pub(crate) fn reduce(mut cluster: Cluster, wanted: &[usize]) -> Result<Cluster, String> {
     let policies = grapevine_syntax::parse_policies(&cluster.policies)?;
     check_min_replicas(&cluster)?;

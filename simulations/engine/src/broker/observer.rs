@@ -11,7 +11,7 @@ use crate::results::{Figures, Results, Timeline, TopicResults};
 
 const NS_PER_S: u64 = 1_000_000_000;
 
-/// Most steps of a timeline. A page has no room for more.
+/// Most steps of a timeline. A page cannot show more.
 const STEPS_MAX: u64 = 600;
 
 /// Errors of sums must not turn a whole number into the next one.
