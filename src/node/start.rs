@@ -251,8 +251,8 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
     let loaded = tokio::select! {
         loaded = &mut loaded => loaded,
         reason = stopping.wait() => {
-            info!(reason, "stopping during startup");
             registry.startup.cancel();
+            info!(reason, "stopping during startup");
             loaded.await
         }
     };

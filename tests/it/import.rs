@@ -5,10 +5,13 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use rustix::fs::{Mode, OFlags};
+use rustix::process::Signal;
+
 use crate::support::nsqd_files::{
     QueueMessage, write_data, write_meta, write_metadata, write_queue,
 };
-use crate::support::{Frame, Nsqd, eventually, get, is_reference, run_to_exit};
+use crate::support::{Frame, Nsqd, eventually, get, is_reference, put_pipe, run_to_exit};
 
 /// An id that nsqd gives in 2026. Grapevine's own ids stay below it for years.
 const NSQD_ID: u64 = 0x18a2_e4b1_0000_0000;
@@ -235,7 +238,7 @@ fn killed_in_the_middle_of_an_import_nothing_is_lost_and_nothing_comes_twice() {
 
 #[test]
 fn a_long_import_answers_probes_and_goes_on_after_a_stop() {
-    const EACH: u64 = 5_000;
+    const EACH: u64 = 50;
     if is_reference() {
         return;
     }
@@ -246,16 +249,32 @@ fn a_long_import_answers_probes_and_goes_on_after_a_stop() {
     for n in 0..TOPICS {
         write_queue(&dir, &format!("t{n}"), &messages(n * EACH, (n + 1) * EACH));
     }
+    // The import looks for the progress of an earlier one, and lasts until this pipe is closed.
+    let progress = dir.join("importing/finished");
+    fs::create_dir_all(dir.join("importing/topics")).expect("a staging directory");
+    fs::write(&progress, b"").expect("a file");
+    put_pipe(&progress);
     node.launch_without_waiting();
+    let mut pipe = None;
+    eventually(Duration::from_secs(10), "the import begins", || {
+        pipe = rustix::fs::open(
+            &progress,
+            OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC,
+            Mode::empty(),
+        )
+        .ok();
+        pipe.is_some()
+    });
     let ask = |path: &str| get(&node.http(), path).map_or(0, |answer| answer.status);
-    eventually(Duration::from_secs(10), "a probe is answered", || ask("/ping") == 200);
+    assert_eq!(ask("/ping"), 200);
     let ready = node.get("/ready");
     assert_eq!(ready.status, 503, "{}", ready.text());
     assert!(ready.text().starts_with("STARTING"), "{}", ready.text());
     assert_eq!((ask("/info"), ask("/health/live"), ask("/health/ready")), (200, 200, 503));
-    let staged = dir.join("importing/topics");
-    let is_under_way = || fs::read_dir(&staged).is_ok_and(|topics| topics.count() > 3);
-    eventually(Duration::from_secs(10), "some topics are written", is_under_way);
+    node.signal(Signal::TERM);
+    let is_stopping = || node.log().contains("stopping during startup");
+    eventually(Duration::from_secs(10), "the signal has arrived", is_stopping);
+    drop(pipe);
     let status = node.terminate();
     assert!(status.success(), "{status}");
     assert!(node.log().contains("continues at the next startup"), "it ended before the import did");
