@@ -37,6 +37,7 @@ use self::budgets::Budgets;
 use self::links::Links;
 
 pub(crate) use self::channel::{ChannelError, ChannelStart, Created, create_channel};
+pub(crate) use self::outcome::Outcome;
 pub(crate) use self::publish::publish;
 pub(crate) use self::receive::run;
 

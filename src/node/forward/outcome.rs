@@ -37,7 +37,7 @@ pub(crate) struct Outcome {
 
 impl Outcome {
     /// No message may get `OK`.
-    pub(super) fn failed(error: impl Into<StoreError>) -> Self {
+    pub(crate) fn failed(error: impl Into<StoreError>) -> Self {
         Self { error: Some(error.into()), ..Self::default() }
     }
 

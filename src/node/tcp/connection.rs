@@ -78,11 +78,27 @@ impl Connection {
     async fn serve(&mut self, mut sleep: Pin<&mut Sleep>) -> io::Result<()> {
         let clock = self.session.clock();
         let mut armed: Option<Moment> = None;
+        // Ends the connection after the earlier commands are answered. A TLS client that only
+        // closes its half of the socket causes such an error, and still reads.
+        let mut failed_read: Option<io::Error> = None;
         self.heartbeat_at = self.session.heartbeat_after(clock.moment());
         loop {
             let is_over = self.turn().await?;
             if is_over || self.session.client().wake.is_closed() {
-                return Ok(());
+                return Box::pin(self.answer_forwarded()).await;
+            }
+            if self.session.awaits_home() {
+                if failed_read.is_none() {
+                    failed_read = self.read_ahead().await.err();
+                }
+                self.has_input = true;
+                if self.timers(clock.moment()).await? {
+                    return Box::pin(self.answer_forwarded()).await;
+                }
+                continue;
+            }
+            if let Some(error) = failed_read.take_if(|_| !self.has_input) {
+                return Err(error);
             }
             if self.session.has_more() || self.has_input {
                 tokio::task::yield_now().await;
@@ -149,6 +165,27 @@ impl Connection {
             self.take_transport_back().await?;
         }
         Ok(is_over)
+    }
+
+    /// Lets the request to the home leave, then reads the publishes for the next one.
+    async fn read_ahead(&mut self) -> io::Result<()> {
+        tokio::task::yield_now().await;
+        // What a full request has left in the input may be too little for the next one.
+        if !self.has_input || self.input.len() < self.read_bytes {
+            self.read_what_is_there().await?;
+        }
+        Ok(())
+    }
+
+    /// Answers the publishes that their home is storing, so that the client of a stopping node
+    /// does not send them again.
+    async fn answer_forwarded(&mut self) -> io::Result<()> {
+        if !self.session.awaits_home() {
+            return Ok(());
+        }
+        let (heartbeats, session, _) = self.split();
+        heartbeats.during(pin!(session.answer_earlier())).await;
+        self.flush().await
     }
 
     /// Separates what sends heartbeats from the rest, so that they can go on while the session

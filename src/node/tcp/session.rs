@@ -16,6 +16,7 @@ use tracing::debug;
 use self::auth::SessionAuth;
 pub(crate) use self::delivery::Answer;
 use self::delivery::Subscription;
+use self::forward::UnderWay;
 use self::publish::PendingPublish;
 use super::auth::Authenticator;
 use super::client::Client;
@@ -105,6 +106,10 @@ pub(crate) struct Session {
     answers: Vec<Answer>,
     batch: Batch,
     pending: Option<PendingPublish>,
+    /// The publishes of the last turn, while their home has not answered.
+    under_way: Option<Box<UnderWay>>,
+    /// Whether the pending publishes fill a request to their home.
+    must_end_turn: bool,
     /// The topic of the last publish.
     recent: Option<Arc<Topic>>,
     /// Publishes that are acknowledged once they are synced, or have their replicas.
@@ -145,6 +150,8 @@ impl Session {
             answers: Vec::new(),
             batch: Batch::new(),
             pending: None,
+            under_way: None,
+            must_end_turn: false,
             recent: None,
             awaiting_durability: Vec::new(),
             output: BytesMut::new(),
@@ -235,7 +242,8 @@ impl Session {
         let mut consumed = 0;
         let mut commands = 0;
         let progress = loop {
-            if commands >= COMMANDS_PER_TURN_MAX && !self.may_extend_turn(commands) {
+            let is_long = commands >= COMMANDS_PER_TURN_MAX && !self.may_extend_turn(commands);
+            if is_long || self.must_end_turn {
                 break Progress::MayContinue;
             }
             self.command_at = consumed;
@@ -245,7 +253,7 @@ impl Session {
                     consumed += length;
                     commands += 1;
                     if let Err(error) = result
-                        && self.fail(&error)
+                        && self.fail_in_order(error).await
                     {
                         break Progress::Over;
                     }
@@ -255,7 +263,7 @@ impl Session {
                 }
                 Ok(Decoded::MpubStarted { topic }) => {
                     if let Err(error) = self.mpub_started(topic).await
-                        && self.fail(&error)
+                        && self.fail_in_order(error).await
                     {
                         break Progress::Over;
                     }
@@ -283,8 +291,13 @@ impl Session {
     }
 
     async fn end_of_turn(&mut self, progress: Progress) -> Progress {
-        if progress != Progress::Over
-            && let Err(error) = self.store_batch().await
+        self.must_end_turn = false;
+        let stored = match progress {
+            Progress::Over => Box::pin(self.await_home()).await,
+            _ if self.may_read_ahead() => Box::pin(self.begin_forward()).await,
+            _ => self.store_batch().await,
+        };
+        if let Err(error) = stored
             && self.fail(&error)
         {
             return Progress::Over;
@@ -297,6 +310,13 @@ impl Session {
             return Progress::Over;
         }
         progress
+    }
+
+    /// As [`fail`](Self::fail), after the answers to the publishes that are under way. If one of
+    /// those fails, the client gets that error.
+    async fn fail_in_order(&mut self, error: ClientError) -> bool {
+        let earlier = Box::pin(self.await_home()).await.err();
+        self.fail(&earlier.unwrap_or(error))
     }
 
     /// Writes an error frame. Returns `true` if the error ends the connection.
@@ -316,7 +336,7 @@ impl Session {
     }
 
     /// Answers everything before a refused command first.
-    async fn answer_earlier(&mut self) {
+    pub(super) async fn answer_earlier(&mut self) {
         if let Err(error) = self.store_batch().await {
             self.fail(&error);
         }
@@ -345,14 +365,14 @@ impl Session {
             }
             Command::Nop => return Ok(()),
             other => {
-                if !(is_publish && self.may_forward_more()) {
+                if !is_publish || self.has_unsent_publishes() && !self.may_forward_more() {
                     self.store_batch().await?;
                 }
                 self.apply_answers();
                 return self.execute_rarely(other).await;
             }
         };
-        if self.pending.is_some() || self.has_relayed_publishes() {
+        if self.has_unsent_publishes() {
             self.store_batch().await?;
         }
         // The next pull applies it under the same lock.

@@ -1,6 +1,10 @@
 //! Publishes that are forwarded to the home.
 
+use std::net::{Shutdown, TcpStream};
+use std::ops::Range;
 use std::time::Duration;
+
+use rustls::version::TLS13;
 
 use super::{GatewayPorts, Homed, SOON};
 use crate::support::{
@@ -12,6 +16,24 @@ const UNCLEAR: &str = "E_PUB_FAILED PUB failed the topic's home has not answered
 
 fn publishes(bodies: &[&str]) -> Vec<u8> {
     bodies.iter().flat_map(|body| command("PUB t", Some(body.as_bytes()))).collect()
+}
+
+/// Bodies of 1 kB. A few hundred take several turns, so that the node reads some of them while
+/// earlier ones are on their way to the home.
+fn numbered(numbers: Range<usize>) -> Vec<String> {
+    numbers.map(|number| format!("{number:01000}")).collect()
+}
+
+fn many_publishes(numbers: Range<usize>) -> Vec<u8> {
+    publishes(&Vec::from_iter(numbered(numbers).iter().map(String::as_str)))
+}
+
+fn assert_has_in_order(home: &Nsqd, numbers: Range<usize>) {
+    assert_eq!(home.channel_stats("t", "c")["depth"], numbers.len());
+    let mut consumer = home.consumer("t", "c", 2_500);
+    for body in numbered(numbers) {
+        assert!(consumer.take() == body, "expected {}", body.trim_start_matches('0'));
+    }
 }
 
 /// A client that has sent a publish to a home that stands still, and has got a heartbeat since.
@@ -53,6 +75,131 @@ fn pipelined_publishes_of_all_kinds_reach_the_home_in_order_and_once() {
     }
     homed.node(2).post_ok("/pub?topic=t&defer=600000", b"later");
     homed.node(0).wait_for_stat("t", "c", "deferred_count", 1);
+}
+
+#[test]
+fn whatever_follows_a_long_pipeline_is_answered_after_it() {
+    const COUNT: usize = 500;
+    let homed = Homed::with(1, &[]);
+    let endings = [
+        (Vec::new(), None),
+        (command("PUB other", Some(b"stored here")), Some("OK")),
+        (command("SUB other c", None), Some("OK")),
+        (command("PUB not!valid", Some(b"x")), Some("E_BAD_TOPIC")),
+        (command("MPUB t id=1", Some(&mpub_body(&["x"]))), Some("E_MPUB_FAILED")),
+        (command("NONSENSE", None), Some("E_INVALID")),
+    ];
+    let mut sent = 0;
+    for (ending, answer) in endings {
+        let mut client = homed.node(1).client();
+        client.send(&[many_publishes(sent..sent + COUNT), ending].concat());
+        sent += COUNT;
+        for _ in 0..COUNT {
+            client.expect_ok();
+        }
+        match answer {
+            None => {}
+            Some("OK") => client.expect_ok(),
+            Some(code) => {
+                let frame = client.frame();
+                assert!(
+                    matches!(&frame, Frame::Error(text) if text.starts_with(code)),
+                    "{frame:?}"
+                );
+            }
+        }
+    }
+    assert_has_in_order(homed.node(0), 0..sent);
+}
+
+#[test]
+fn batches_that_fill_several_requests_are_all_answered_after_the_client_has_stopped_sending() {
+    const BATCHES: usize = 30;
+    const EACH: usize = 150;
+    let homed = Homed::with(1, &[]);
+    let mut client = homed.node(1).client();
+    for batch in 0..BATCHES {
+        let bodies = numbered(batch * EACH..(batch + 1) * EACH);
+        let bodies = Vec::from_iter(bodies.iter().map(String::as_str));
+        client.command("MPUB t", Some(&mpub_body(&bodies)));
+    }
+    for _ in 0..BATCHES {
+        client.expect_ok();
+    }
+    assert_has_in_order(homed.node(0), 0..BATCHES * EACH);
+}
+
+#[test]
+fn a_tls_client_that_closes_its_half_of_the_socket_gets_its_answer() {
+    let certificates = Certificates::new();
+    let mut homed = Homed::with(0, &[]);
+    let cert = certificates.flag("tls-cert", "server.pem");
+    let key = certificates.flag("tls-key", "server.key");
+    homed.join(&[&cert, &key, "-https-address=127.0.0.1:0"]);
+    let socket = TcpStream::connect(homed.node(1).tcp()).expect("the node listens");
+    socket.set_read_timeout(Some(SOON)).expect("read timeout");
+    let handle = || socket.try_clone().expect("another handle");
+    let mut plain = RawClient::over(handle());
+    plain.send(b"  V2");
+    plain.command("IDENTIFY", Some(br#"{"feature_negotiation":true,"tls_v1":true}"#));
+    assert!(matches!(plain.frame(), Frame::Response(_)));
+    let mut client = RawClient::over(certificates.client(handle(), &TLS13, false));
+    client.expect_ok();
+    client.command("PUB t", Some(&[b'x'; 100_000]));
+    socket.shutdown(Shutdown::Write).expect("half is closed");
+    client.expect_ok();
+}
+
+#[test]
+fn the_answer_to_an_earlier_publish_does_not_wait_for_a_home_that_stands_still() {
+    let homed = Homed::with(1, &["-takeover-after=1m"]);
+    let mut client = homed.node(1).client();
+    homed.node(0).freeze();
+    client.send(&[command("PUB own#ephemeral", Some(b"x")), publishes(&["waiting"])].concat());
+    client.expect_ok();
+    homed.node(0).thaw();
+    client.expect_ok();
+}
+
+#[test]
+fn publishes_that_were_read_while_an_earlier_request_failed_are_not_stored() {
+    let mut homed = Homed::around("max_messages = 400", |policy| Nsqd::start(&[policy]));
+    homed.join(&[]);
+    let mut client = homed.node(1).client();
+    // The node reads more at once when it sees that the client has much to send.
+    client.send(&many_publishes(0..300));
+    for _ in 0..300 {
+        client.expect_ok();
+    }
+    homed.node(0).freeze();
+    let too_many = numbered(300..401);
+    let too_many = mpub_body(&Vec::from_iter(too_many.iter().map(String::as_str)));
+    client.send(&[command("MPUB t", Some(&too_many)), many_publishes(401..450)].concat());
+    homed.node(0).thaw();
+    client.expect_fatal("E_MPUB_FAILED MPUB failed channel c is full");
+    assert_has_in_order(homed.node(0), 0..300);
+}
+
+#[test]
+fn a_long_pipeline_keeps_its_order_while_the_home_moves() {
+    const COUNT: usize = 400;
+    let homed = Homed::with(1, &[]);
+    let mut client = homed.node(1).client();
+    let mut sent = 0;
+    let mut publish = || {
+        client.send(&many_publishes(sent..sent + COUNT));
+        sent += COUNT;
+    };
+    publish();
+    homed.node(0).post_ok("/drain", b"");
+    for _ in 0..5 {
+        publish();
+    }
+    for _ in 0..sent {
+        client.expect_ok();
+    }
+    homed.node(1).wait_for_stat("t", "c", "depth", sent as u64);
+    assert_has_in_order(homed.node(1), 0..sent);
 }
 
 #[test]

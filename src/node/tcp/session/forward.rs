@@ -1,20 +1,27 @@
 //! Publishes to a topic whose home is another node.
 //!
-//! The commands for one topic that have arrived together go to the home together. The session runs
-//! no later command until they are answered, so nothing passes a batch that is tried again.
+//! The commands for one topic that have arrived together go to the home together. Until they are
+//! answered, the session at most collects the next publishes. It stores, sends and answers nothing,
+//! so nothing passes a batch that is tried again.
 
 use std::sync::Arc;
 
+use grapevine_net::task::Tasks;
 use grapevine_protocol::{ClientError, Verb, frame};
 use grapevine_storage::Batch;
 
 use super::Session;
 use super::publish::{Commands, PendingPublish};
+use crate::node::forward::{self, Outcome};
 use crate::node::topic::Topic;
-use crate::node::{StoreError, forward};
+use crate::node::{Registry, StoreError};
 
 /// Maximum number of commands in a turn whose publishes are forwarded.
 const FORWARDED_COMMANDS_MAX: usize = 8_192;
+
+/// Size in bytes from which a request stays under way while the next publishes are read. For a
+/// smaller one, the extra task would cost more than it saves.
+const READ_AHEAD_BYTES_MIN: usize = 32 * 1024;
 
 /// Complete batches that wait to be forwarded with the next one, and the commands of each.
 #[derive(Default)]
@@ -43,6 +50,24 @@ impl EarlierBatches {
     }
 }
 
+/// What is needed to answer the commands of one request to a home.
+struct Unanswered {
+    topic: Arc<Topic>,
+    /// Those of each batch.
+    commands: Vec<Commands>,
+    /// The number of messages in each batch.
+    lengths: Vec<usize>,
+    /// Those of the last batch.
+    last: Commands,
+}
+
+/// A request to a home that has outlasted the turn of its commands.
+pub(super) struct UnderWay {
+    unanswered: Unanswered,
+    /// One task, which ends with the session.
+    task: Tasks<Outcome>,
+}
+
 impl Session {
     /// Whether the last publish went to another node. Each turn then costs a round trip, so the
     /// connection reads more at once.
@@ -55,18 +80,85 @@ impl Session {
         commands < FORWARDED_COMMANDS_MAX && self.may_forward_more()
     }
 
+    /// Whether a request is still under way. The next turn must then not wait for input.
+    pub(crate) const fn awaits_home(&self) -> bool {
+        self.under_way.is_some()
+    }
+
     /// Stores the pending batches at their home, and acknowledges their commands.
     pub(super) async fn forward(&mut self, pending: PendingPublish) -> Result<(), ClientError> {
+        let (registry, unanswered, mut batches) = self.take_request(pending).await?;
+        let outcome = forward::publish(&registry, &unanswered.topic, &mut batches).await;
+        self.batch = batches.pop().unwrap_or_default();
+        self.batch.clear();
+        self.acknowledge(&unanswered, outcome)
+    }
+
+    /// Whether the pending publishes may stay under way after this turn.
+    ///
+    /// Not at a gateway, which needs the commands of a refused publish to be still in the input.
+    /// Not for a consumer either, which may get an error between two turns.
+    pub(super) fn may_read_ahead(&self) -> bool {
+        let Some(pending) = &self.pending else { return false };
+        let is_large = pending.earlier.bytes() + self.batch.bytes() >= READ_AHEAD_BYTES_MIN;
+        // The answers to earlier commands need not wait for this home.
+        let has_earlier = self.has_responses || self.awaits_home();
+        (is_large || has_earlier)
+            && pending.is_forwarded()
+            && self.port.gateway.is_none()
+            && self.subscription.is_none()
+            && !self.is_input_ended
+            && !self.client.wake.is_closed()
+    }
+
+    /// Sends the pending batches to their home without waiting for the answer, so that this node
+    /// reads the next publishes while the home stores these.
+    pub(super) async fn begin_forward(&mut self) -> Result<(), ClientError> {
+        self.await_home().await?;
+        let Some(pending) = self.pending.take() else { return Ok(()) };
+        let (registry, unanswered, mut batches) = self.take_request(pending).await?;
+        // The next batch is likely to be as large, give or take a message.
+        let bytes = batches.last().map_or(0, Batch::bytes);
+        self.batch = Batch::with_capacity(bytes + bytes / 8);
+        let topic = Arc::clone(&unanswered.topic);
+        let mut task = Tasks::default();
+        task.spawn(async move { forward::publish(&registry, &topic, &mut batches).await });
+        self.under_way = Some(Box::new(UnderWay { unanswered, task }));
+        Ok(())
+    }
+
+    /// Waits for the request that is under way, if any, and acknowledges its commands. If it fails,
+    /// the publishes that were collected meanwhile are dropped.
+    pub(super) async fn await_home(&mut self) -> Result<(), ClientError> {
+        let Some(mut under_way) = self.under_way.take() else { return Ok(()) };
+        let outcome = under_way.task.join_next().await.and_then(Result::ok);
+        let outcome = outcome.unwrap_or_else(|| Outcome::failed(StoreError::NoAnswer));
+        self.acknowledge(&under_way.unanswered, outcome).inspect_err(|_| {
+            self.pending = None;
+            self.batch.clear();
+        })
+    }
+
+    /// Completes the pending batches, once all that must come before them is settled.
+    async fn take_request(
+        &mut self,
+        pending: PendingPublish,
+    ) -> Result<(Arc<Registry>, Unanswered, Vec<Batch>), ClientError> {
         let PendingPublish { topic, commands: last, mut earlier, .. } = pending;
         earlier.push(std::mem::take(&mut self.batch), last);
-        let EarlierBatches { mut batches, commands, .. } = earlier;
+        let EarlierBatches { batches, commands, .. } = earlier;
         self.settle_own_publishes(&topic).await?;
         let Some(registry) = self.port.registry.clone() else {
             return Err(self.refused(last.verb, &StoreError::Draining, last.from));
         };
         let lengths = Vec::from_iter(batches.iter().map(Batch::len));
-        let outcome = forward::publish(&registry, &topic, &mut batches).await;
-        let first_failed = commands.get(outcome.batches).copied().unwrap_or(last);
+        Ok((registry, Unanswered { topic, commands, lengths, last }, batches))
+    }
+
+    /// Answers the commands of a request, up to the first one that has failed.
+    fn acknowledge(&mut self, request: &Unanswered, outcome: Outcome) -> Result<(), ClientError> {
+        let Unanswered { topic, commands, lengths, last } = request;
+        let first_failed = commands.get(outcome.batches).unwrap_or(last);
         // Only a batch of PUBs is stored in part, and there each message is a command.
         let in_part = outcome.messages.min(first_failed.count - 1);
         let whole = commands.iter().take(outcome.batches).map(|it| it.count).sum::<usize>();
@@ -78,8 +170,6 @@ impl Session {
         if messages > 0 {
             self.client.count_published(topic.name(), messages as u64);
         }
-        self.batch = batches.pop().unwrap_or_default();
-        self.batch.clear();
         match outcome.error {
             None => Ok(()),
             Some(error) => Err(self.refused(first_failed.verb, &error, first_failed.from)),

@@ -34,7 +34,7 @@ pub(super) struct Commands {
 }
 
 impl PendingPublish {
-    fn is_forwarded(&self) -> bool {
+    pub(super) fn is_forwarded(&self) -> bool {
         !self.earlier.is_empty() || !self.topic.stores_here()
     }
 }
@@ -66,7 +66,7 @@ impl Session {
             }
         }
         match self.batch.bytes() > BATCH_BYTES_MAX {
-            true => self.store_batch().await,
+            true => self.store_full_batch().await,
             false => Ok(()),
         }
     }
@@ -95,7 +95,14 @@ impl Session {
         for body in messages {
             push_with_keys(&mut self.batch, body, 0, extractor, named);
         }
-        if self.may_forward_more() { Ok(()) } else { self.store_batch().await }
+        if self.may_forward_more() { Ok(()) } else { self.store_full_batch().await }
+    }
+
+    /// Stores a batch that takes no more messages, or leaves it to the end of the turn, which then
+    /// comes at once.
+    async fn store_full_batch(&mut self) -> Result<(), ClientError> {
+        self.must_end_turn = self.may_read_ahead();
+        if self.must_end_turn { Ok(()) } else { self.store_batch().await }
     }
 
     /// Whether the pending publishes go to another node, and may wait for more to go with them.
@@ -175,7 +182,7 @@ impl Session {
         // An MPUB goes to another node together with the publishes before it.
         let is_same_topic = self.pending.as_ref().is_some_and(|it| **it.topic.name() == *topic);
         let joins_earlier = self.relay.is_some() || is_same_topic && self.may_forward_more();
-        if !joins_earlier {
+        if !joins_earlier && self.has_unsent_publishes() {
             self.store_batch().await?;
         }
         if !self.is_permitted(Verb::Mpub, topic) {
@@ -187,8 +194,17 @@ impl Session {
         Ok(())
     }
 
-    /// Stores the batch, here, at its home or through the relay, and acknowledges its commands.
+    /// Whether publishes were collected that are neither stored nor on their way.
+    pub(super) fn has_unsent_publishes(&self) -> bool {
+        self.pending.is_some() || self.has_relayed_publishes()
+    }
+
+    /// Stores the batch, here, at its home or through the relay, and acknowledges its commands and
+    /// all publishes before them.
     pub(super) async fn store_batch(&mut self) -> Result<(), ClientError> {
+        if self.awaits_home() {
+            Box::pin(self.await_home()).await?;
+        }
         let Some(pending) = self.pending.take() else {
             if self.has_relayed_publishes() {
                 return Box::pin(self.flush_relay()).await;
@@ -249,6 +265,8 @@ impl Session {
     /// Drops the acknowledgements: the client must see its publishes as failed.
     pub(crate) fn fail_publishes(&mut self, error: &ClientError) {
         self.output.clear();
+        // A later `OK` would be taken for the answer to a publish that has failed.
+        self.under_way = None;
         self.fail(error);
         grapevine_broker::Signal::close(&*self.client.wake);
     }
