@@ -26,8 +26,9 @@ const FIRST_ATTEMPT_BLOCKS_AFTER: Duration = Duration::from_secs(60);
 /// The same for a message that has had a second attempt.
 const RETRY_BLOCKS_AFTER: Duration = Duration::from_secs(3);
 
-/// Jobs count as long if fewer are finished in a second.
-const LONG_JOBS_PER_SECOND_MAX: f64 = 0.5;
+/// Jobs count as long if no more were finished in the last ten seconds. A rate would not do: after
+/// a quiet time, it takes one finished job for one in each second.
+const LONG_JOBS_LATELY_MAX: u64 = 4;
 
 /// A consumer's next job may be at another node, whose round shows it up to this time later.
 const NEXT_JOB_WITHIN: Duration = Duration::from_secs(2);
@@ -163,7 +164,7 @@ impl Watched {
     fn has_long_job(&self, now: Moment) -> bool {
         let has_just_ended = self.answered_at.is_some_and(|at| now.since(at) < NEXT_JOB_WITHIN);
         let is_at_work = self.gauge.in_flight > 0 && !self.has_retried;
-        (is_at_work || has_just_ended) && self.rates.finished() < LONG_JOBS_PER_SECOND_MAX
+        (is_at_work || has_just_ended) && self.rates.finished_lately() <= LONG_JOBS_LATELY_MAX
     }
 
     fn queue(&self, topic: &str, now: Now) -> Queue {
@@ -352,6 +353,18 @@ mod tests {
     fn what_has_expired_at_the_start_is_reported() {
         let watched = Watched::new(Gauge { expired: 20, ..gauge(0, 0) }, at(5).mono);
         assert_eq!(watched.queue("t", at(5)).expired, 20.0);
+    }
+
+    #[test]
+    fn the_end_of_one_long_job_is_not_taken_for_a_job_each_second() {
+        let held = || Gauge { in_flight: 1, waiting: 0, ..gauge(1, 0) };
+        let mut watched = Watched::new(held(), at(0).mono).update(held(), at(20).mono);
+        assert!(watched.has_long_job(at(80).mono));
+        watched = watched.update(gauge(1, 1), at(90).mono);
+        assert!(watched.has_long_job(at(91).mono), "the next job may be at another node");
+        assert!(!watched.has_long_job(at(92).mono));
+        let busy = Gauge { in_flight: 1, ..gauge(20, 10) };
+        assert!(!watched.update(busy, at(93).mono).has_long_job(at(93).mono));
     }
 
     #[test]

@@ -74,6 +74,12 @@ impl Rates {
         self.since_round(0, |it| it.finished)
     }
 
+    /// The number of messages that were finished within [`RATE_OVER`].
+    pub(super) fn finished_lately(&self) -> u64 {
+        let ends = self.past.front().zip(self.past.back());
+        ends.map_or(0, |((_, first), (_, last))| last.finished.saturating_sub(first.finished))
+    }
+
     pub(super) fn overflowed(&self) -> f64 {
         self.since_round(0, |it| it.overflowed)
     }
