@@ -235,7 +235,14 @@ fn a_node_that_knows_no_members_yet_stores_keys_and_ids() {
     let [seed, node] = &mut cluster.nodes[..] else { unreachable!() };
     set_policy(node, RULES);
     node.create_channel("t", "c");
+    let last_change = |node: &Nsqd| {
+        let log = node.log();
+        log.rsplit_once("replication stream ").map_or(String::new(), |(_, rest)| rest.to_owned())
+    };
+    eventually(WAIT_MAX, "the nodes are connected", || last_change(node).starts_with("open"));
     seed.kill();
+    // Until then a stop would move the home to the seed, and publishes would wait for it.
+    eventually(WAIT_MAX, "the death is noticed", || last_change(node).starts_with("lost"));
     node.restart();
     node.post_ok("/pub?topic=t&id=e1", b"a");
     assert_eq!(node.post("/pub?topic=t&id=e1", b"a").header("x-nsq-repeats"), Some("1"));
