@@ -5,7 +5,6 @@ use std::fs;
 use std::io::Read as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use flate2::read::MultiGzDecoder;
 use rustix::process::{Pid, Signal, kill_process};
@@ -85,7 +84,7 @@ fn archive_and_kill(flags: &[&str]) {
     for _ in 0..5 {
         let before = size(&out) + size(&work);
         let mut run = start();
-        eventually(Duration::from_secs(20), "it writes", || size(&out) + size(&work) > before);
+        eventually("it writes", || size(&out) + size(&work) > before);
         run.kill().expect("killed");
         run.wait().expect("reaped");
     }
@@ -94,7 +93,7 @@ fn archive_and_kill(flags: &[&str]) {
     let depth = || node.channel_stats("t", "nsq_to_file")["depth"].as_u64().expect("a number");
     let mut left = depth();
     while left > 0 {
-        eventually(Duration::from_secs(10), "it takes more", || depth() < left);
+        eventually("it takes more", || depth() < left);
         left = depth();
     }
     node.wait_for_stat("t", "nsq_to_file", "in_flight_count", 0);

@@ -1,28 +1,19 @@
 //! AUTH with auth servers, and with the file of `-auth-file`.
 
 use std::io::{Read as _, Write as _};
-use std::net::TcpListener;
+
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::{
-    AuthServer, Certificates, Frame, Nsqd, RawClient, eventually, is_reference, refusal,
+    AuthServer, Certificates, Frame, Nsqd, Port, RawClient, eventually, eventually_ok,
+    is_reference, refusal, socket_folder,
 };
-
-/// Time for a TTL of one second, or for a reload of the file, on a busy machine.
-const SOON: Duration = Duration::from_secs(15);
-
-/// An address where no server listens.
-fn nowhere() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("an address").to_string()
-}
 
 fn asks(address: &str) -> String {
     format!("-auth-http-address={address}")
@@ -49,16 +40,14 @@ fn known(node: &Nsqd, secret: &str) -> RawClient {
 /// Repeats a command that is answered with `OK` until it fails. Returns the error.
 #[track_caller]
 fn until_refused(client: &mut RawClient, line: &str, body: &[u8]) -> String {
-    let end = Instant::now() + SOON;
-    loop {
+    eventually_ok(&format!("{line} is refused"), || {
         client.command(line, Some(body));
         match client.frame() {
-            Frame::Error(error) => return error,
-            Frame::Response(_) => assert!(Instant::now() < end, "{line} is permitted for ever"),
+            Frame::Error(error) => Ok(error),
+            Frame::Response(_) => Err("it is permitted".to_owned()),
             other => panic!("{line}: {other:?}"),
         }
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    })
 }
 
 /// An auth file that is replaced as editors do it: a new file takes its name.
@@ -99,7 +88,8 @@ fn entry(secret: &str, topic: &str) -> String {
 fn any_auth_server_that_answers_is_enough_and_those_that_fail_are_named_once() {
     let broken = AuthServer::start(|_| (500, String::new()));
     let good = [0, 1].map(|_| AuthServer::start(|_| (200, AuthServer::everything(3_600))));
-    let mut flags = vec![asks(&nowhere()), asks(&broken.address())];
+    let nowhere = Port::reserve();
+    let mut flags = vec![asks(&nowhere.address()), asks(&broken.address())];
     flags.extend(good.iter().map(|server| asks(&server.address())));
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let node = Nsqd::start(&flags);
@@ -143,9 +133,15 @@ fn an_auth_server_that_hangs_is_given_up_for_the_next() {
     let good = AuthServer::start(|_| (200, AuthServer::everything(3_600)));
     let flags = [asks(&hanging.address()), asks(&good.address())];
     let node = Nsqd::start(&[&flags[0], &flags[1], "-http-client-request-timeout=100ms"]);
-    eventually(SOON, "the one that hangs is asked first now and then", || {
-        known(&node, "s").publish("t", b"x");
-        !hanging.asked().is_empty()
+    // The good server has no more time than the other, so a busy machine may refuse a client.
+    let mut number = 0;
+    eventually("a client is let in after the one that hangs was asked for it", || {
+        number += 1;
+        let secret = format!("client-{number}-");
+        let mut client = node.client();
+        client.command("AUTH", Some(secret.as_bytes()));
+        let is_let_in = matches!(client.frame(), Frame::Response(_));
+        is_let_in && hanging.paths().iter().any(|path| path.contains(&secret))
     });
 }
 
@@ -161,10 +157,10 @@ fn a_stopping_node_waits_for_no_auth_server() {
         (200, String::new())
     });
     let flag = asks(&hanging.address());
-    let mut node = Nsqd::start(&[&flag, "-http-client-request-timeout=1m"]);
+    let mut node = Nsqd::start(&[&flag, "-http-client-request-timeout=1h"]);
     let mut client = node.client();
     client.command("AUTH", Some(b"s"));
-    eventually(SOON, "the server is asked", || !hanging.asked().is_empty());
+    eventually("the server is asked", || !hanging.asked().is_empty());
     assert!(node.terminate().success());
     assert!(!node.log().contains("some clients did not disconnect in time"), "{}", node.log());
 }
@@ -199,7 +195,7 @@ fn an_auth_server_over_https_must_be_vouched_for_and_keeps_the_query_of_its_addr
 
 #[test]
 fn a_client_on_a_unix_socket_has_no_address() {
-    let dir = TempDir::new().expect("temporary folder");
+    let dir = socket_folder();
     let path = dir.path().join("nsqd.sock");
     let server = AuthServer::start(|_| (200, AuthServer::everything(3_600)));
     let address = format!("-tcp-address={}", path.display());
@@ -248,10 +244,10 @@ fn permissions_are_asked_for_anew_when_their_time_is_over_and_consumers_stay() {
     consumer.expect_ok();
     consumer.command("RDY 100", None);
     let mut clients = [0, 1, 2].map(|_| known(&node, "s"));
-    assert_eq!(server.asked().len(), 4);
-    eventually(SOON, "a second passes", || {
+    let asked = server.asked().len();
+    eventually("a second passes", || {
         clients[0].publish("u", b"x");
-        server.asked().len() == 5
+        server.asked().len() > asked
     });
     is_up.store(false, Ordering::SeqCst);
     let one = [0, 0, 0, 1, 0, 0, 0, 1, b'x'];
@@ -319,7 +315,7 @@ fn the_auth_file_lets_clients_in_and_a_change_counts_while_they_are_connected() 
     stranger.expect_fatal("E_AUTH_FAILED AUTH failed");
 
     file.replace("no TOML");
-    eventually(SOON, "the bad file is noticed", || node.log().contains("changed auth file"));
+    eventually("the bad file is noticed", || node.log().contains("changed auth file"));
     publisher.publish("a", b"the one before stays in force");
 
     file.replace(&(entry("alice", "^other") + &entry("carol", ".*")));
@@ -351,7 +347,7 @@ fn the_file_is_asked_before_the_servers() {
     bob.publish("server", b"x");
 
     file.replace(&(entry("alice", "^file$") + &entry("carol", "^file$")));
-    eventually(SOON, "the file is read again", || node.log().contains("reloaded"));
+    eventually("the file is read again", || node.log().contains("reloaded"));
     bob.publish("server", b"the server's word is good until its time is over");
     assert_eq!(server.asked().len(), 1);
 

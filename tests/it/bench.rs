@@ -1,7 +1,6 @@
 //! `grapevine bench` against nodes of its own.
 
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -106,9 +105,7 @@ fn bench_that_is_stopped_shows_what_it_has_and_leaves_no_topic_behind() {
     let mut command = bench(&node, &["-only=single", "-duration=1h", "-messages=1000000000"]);
     command.stdout(Stdio::piped());
     let running = command.spawn().expect("it starts");
-    eventually(Duration::from_secs(20), "messages come", || {
-        topics(&node)[0]["message_count"].as_u64() > Some(0)
-    });
+    eventually("messages come", || topics(&node)[0]["message_count"].as_u64() > Some(0));
     kill_process(Pid::from_child(&running), Signal::INT).expect("SIGINT sent");
     let output = running.wait_with_output().expect("it ends");
     let seen: Value = serde_json::from_slice(&output.stdout).expect("JSON");

@@ -1,16 +1,11 @@
 //! The client library on real nodes.
 
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
 use grapevine_client::{Consumer, Delivery, Options, Producer, Subscription};
 use grapevine_protocol::{ChannelName, TopicName};
 use tokio::time::timeout;
 
-use crate::support::{AuthServer, Certificates, Cluster, Nsqd};
-
-/// How long an expected message may take on a busy machine.
-const MESSAGE_MAX: Duration = Duration::from_secs(20);
+use crate::support::{AuthServer, Certificates, Cluster, LIMIT, Nsqd};
 
 fn topic(name: &str) -> TopicName {
     TopicName::new(name).expect("a name")
@@ -40,21 +35,22 @@ async fn publish(node: &Nsqd, name: &str, body: &'static str) {
 
 /// Finishes the next message and returns its body.
 async fn take(consumer: &mut Consumer) -> String {
-    let next = timeout(MESSAGE_MAX, consumer.next()).await.expect("a message in time");
+    let next = timeout(LIMIT, consumer.next()).await.expect("a message in time");
     let delivery = next.expect("no end");
     let body = String::from_utf8_lossy(delivery.body()).into_owned();
     delivery.finish();
     body
 }
 
-/// Without being told of changes, the consumer would ask both lookups only once a minute.
+/// Without being told of changes, the consumer would ask both lookups only every five minutes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_producer_is_found_at_once_through_any_node() {
     let cluster = Cluster::of(3);
-    let mut wanted = subscription("t", Options { max_in_flight: 2, ..Options::default() });
+    let rare_polls = options(&["lookupd_poll_interval,5m"]);
+    let mut wanted = subscription("t", Options { max_in_flight: 2, ..rare_polls });
     wanted.lookups = vec![cluster.nodes[0].lookup_http(), cluster.nodes[1].http()];
     let mut consumer = Consumer::start(wanted).await.unwrap();
-    let begun = Instant::now();
+
     for (node, body) in cluster.nodes.iter().zip(["a", "b", "c"]) {
         publish(node, "t", body).await;
         assert_eq!(take(&mut consumer).await, body);
@@ -64,7 +60,6 @@ async fn a_new_producer_is_found_at_once_through_any_node() {
         publish(node, "t", body).await;
         assert_eq!(take(&mut consumer).await, body);
     }
-    assert!(begun.elapsed() < MESSAGE_MAX, "{:?}", begun.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -111,7 +106,7 @@ async fn every_layer_and_a_secret_are_negotiated() {
         wanted.nodes = vec![node.tcp()];
         wanted.must_reach_nodes = true;
         let mut consumer = Consumer::start(wanted).await.unwrap();
-        let delivery = timeout(MESSAGE_MAX, consumer.next()).await.unwrap().unwrap();
+        let delivery = timeout(LIMIT, consumer.next()).await.unwrap().unwrap();
         assert_eq!(delivery.body(), &body);
         let shown = &node.channel_stats(packing, "c")["clients"][0];
         assert_eq!((&shown["tls"], &shown[packing]), (&true.into(), &true.into()), "{shown}");
@@ -138,7 +133,7 @@ async fn consumers_that_follow_each_other_lose_and_repeat_nothing() {
         let mut consumer = Consumer::start(wanted).await.unwrap();
         let mut batch = Vec::new();
         let end = taken.len() + 1_500;
-        while timeout(MESSAGE_MAX, consumer.next_batch(&mut batch, 50)).await.unwrap() > 0 {
+        while timeout(LIMIT, consumer.next_batch(&mut batch, 50)).await.unwrap() > 0 {
             taken.extend(batch.iter().map(|delivery: &Delivery| delivery.body().clone()));
             for delivery in batch.drain(..) {
                 delivery.finish();

@@ -7,12 +7,9 @@ use std::io::Write;
 use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
-use crate::support::{Cluster, Nsqd, eventually, for_a_while, get, is_reference, put_pipe};
-
-/// Longest time until a change is everywhere; usually it is well under half a second.
-const SPREAD_MAX: Duration = Duration::from_secs(5);
-/// Longest time until a killed node is out of every answer.
-const DETECT_MAX: Duration = Duration::from_secs(15);
+use crate::support::{
+    Cluster, FixedPorts, Nsqd, eventually, for_a_while, get, is_reference, put_pipe,
+};
 
 #[test]
 fn any_node_answers_lookup_for_topics_of_all_nodes() {
@@ -24,12 +21,12 @@ fn any_node_answers_lookup_for_topics_of_all_nodes() {
         cluster.nodes[index].create_channel("shared", &format!("c{index}"));
         cluster.nodes[index].create_channel(&format!("only{index}"), "c");
     }
-    cluster.wait_for_lookup(SPREAD_MAX, "shared", &[0, 1, 2], &[0, 1, 2]);
+    cluster.wait_for_lookup("shared", &[0, 1, 2], &[0, 1, 2]);
     for index in 0..3 {
-        cluster.wait_for_lookup(SPREAD_MAX, &format!("only{index}"), &[0, 1, 2], &[index]);
+        cluster.wait_for_lookup(&format!("only{index}"), &[0, 1, 2], &[index]);
     }
     for node in &cluster.nodes {
-        eventually(SPREAD_MAX, "the channels of all nodes are in one answer", || {
+        eventually("the channels of all nodes are in one answer", || {
             let lookup = node.get("/lookup?topic=shared").json();
             lookup["channels"] == serde_json::json!(["c0", "c1", "c2"])
         });
@@ -43,9 +40,9 @@ fn a_deleted_topic_is_gone_everywhere_and_stays_gone() {
     }
     let cluster = Cluster::of(3);
     cluster.nodes[1].create_channel("t", "c");
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[1]);
+    cluster.wait_for_lookup("t", &[0, 1, 2], &[1]);
     cluster.nodes[1].post_ok("/topic/delete?topic=t", b"");
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[]);
+    cluster.wait_for_lookup("t", &[0, 1, 2], &[]);
     for_a_while(Duration::from_secs(3), "the topic stays away", || {
         cluster.nodes.iter().all(|node| {
             let lookup = node.get("/lookup?topic=t");
@@ -63,14 +60,14 @@ fn a_killed_node_leaves_the_answers_and_comes_back_once() {
     for index in [0, 2] {
         cluster.nodes[index].create_channel("t", "c");
     }
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[0, 2]);
+    cluster.wait_for_lookup("t", &[0, 1, 2], &[0, 2]);
     cluster.nodes[2].kill();
-    cluster.wait_for_lookup(DETECT_MAX, "t", &[0, 1], &[0]);
-    cluster.wait_until_known(DETECT_MAX, &[0, 1]);
+    cluster.wait_for_lookup("t", &[0, 1], &[0]);
+    cluster.wait_until_known(&[0, 1]);
 
     cluster.nodes[2].launch();
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[0, 2]);
-    cluster.wait_until_known(SPREAD_MAX, &[0, 1, 2]);
+    cluster.wait_for_lookup("t", &[0, 1, 2], &[0, 2]);
+    cluster.wait_until_known(&[0, 1, 2]);
 }
 
 #[test]
@@ -80,10 +77,17 @@ fn a_node_that_is_stopped_says_goodbye() {
     }
     let mut cluster = Cluster::of(3);
     cluster.nodes[1].create_channel("t", "c");
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[1]);
+    cluster.wait_for_lookup("t", &[0, 1, 2], &[1]);
     assert!(cluster.nodes[1].terminate().success());
-    cluster.wait_for_lookup(Duration::from_secs(2), "t", &[0, 2], &[]);
-    cluster.wait_until_known(Duration::from_secs(2), &[0, 2]);
+    cluster.wait_for_lookup("t", &[0, 2], &[]);
+    cluster.wait_until_known(&[0, 2]);
+    // Without a goodbye, the others would take it for down.
+    for index in [0, 2] {
+        eventually("the node has left", || {
+            let metrics = cluster.nodes[index].get("/metrics").text();
+            metrics.contains("grapevine_gossip_members{state=\"left\"} 1\n")
+        });
+    }
 }
 
 #[test]
@@ -95,17 +99,17 @@ fn a_cluster_works_on_without_its_seed() {
     let dead = cluster.nodes[0].gossip();
     cluster.nodes[0].kill();
     cluster.nodes[1].create_channel("t", "c");
-    cluster.wait_for_lookup(DETECT_MAX, "t", &[1, 2], &[1]);
+    cluster.wait_for_lookup("t", &[1, 2], &[1]);
 
     // A new node with one dead and one living seed, and a restart whose only seed is dead.
     let mut joining = Nsqd::prepare(&[]);
     joining.set_seeds(vec![dead, cluster.nodes[2].gossip()]);
     joining.launch();
     cluster.nodes.push(joining);
-    cluster.wait_until_known(DETECT_MAX, &[1, 2, 3]);
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[1, 2, 3], &[1]);
+    cluster.wait_until_known(&[1, 2, 3]);
+    cluster.wait_for_lookup("t", &[1, 2, 3], &[1]);
     cluster.nodes[1].restart();
-    cluster.wait_for_lookup(DETECT_MAX, "t", &[1, 2, 3], &[1]);
+    cluster.wait_for_lookup("t", &[1, 2, 3], &[1]);
 }
 
 #[test]
@@ -120,11 +124,12 @@ fn a_seed_that_starts_last_is_found() {
     assert_eq!(second.get("/ping").text(), "OK", "a dead seed does not keep a node from starting");
     first.launch();
     let cluster = Cluster { nodes: vec![first, second] };
-    cluster.wait_until_known(DETECT_MAX, &[0, 1]);
+    cluster.wait_until_known(&[0, 1]);
 }
 
 #[test]
 fn nodes_on_nsqds_flags_alone_share_a_machine() {
+    let _ports = FixedPorts::wait_for_turn();
     let nodes = [Nsqd::start_like_nsqd(), Nsqd::start_like_nsqd()];
     for node in &nodes {
         node.post_ok("/pub?topic=t", b"taken");
@@ -177,8 +182,8 @@ fn garbage_from_strangers_does_no_harm() {
             }
         }
     }
-    cluster.wait_until_known(SPREAD_MAX, &[0, 1, 2]);
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[1]);
+    cluster.wait_until_known(&[0, 1, 2]);
+    cluster.wait_for_lookup("t", &[0, 1, 2], &[1]);
     for node in &mut cluster.nodes {
         assert!(node.is_running());
         assert!(!node.log().contains("panicked"), "{}", node.log());
@@ -218,8 +223,8 @@ fn the_first_message_of_a_topic_reaches_every_channel_the_cluster_knows() {
     cluster.nodes[0].create_channel("t", "a");
     cluster.nodes[1].create_channel("t", "b");
     cluster.nodes[1].create_channel("t", "e%23ephemeral");
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[2], &[0, 1]);
-    eventually(SPREAD_MAX, "node 2 knows the channels", || {
+    cluster.wait_for_lookup("t", &[2], &[0, 1]);
+    eventually("node 2 knows the channels", || {
         cluster.nodes[2].get("/channels?topic=t").json()["channels"].as_array().map(Vec::len)
             == Some(3)
     });
@@ -245,7 +250,7 @@ fn a_message_published_the_moment_a_node_is_up_reaches_the_channels_of_the_clust
     }
     let mut cluster = Cluster::of(2);
     cluster.nodes[0].create_channel("t", "a");
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[1], &[0]);
+    cluster.wait_for_lookup("t", &[1], &[0]);
     for _ in 0..3 {
         let mut joining = Nsqd::prepare(&[]);
         joining.set_seeds(vec![cluster.nodes[1].gossip()]);
@@ -266,7 +271,7 @@ fn names_made_through_the_lookup_api_are_known_everywhere_without_a_producer() {
     let path = "/channel/create?topic=named&channel=c";
     assert_eq!(crate::support::post(&address, path, b"").expect("an answer").status, 200);
     for node in &cluster.nodes {
-        eventually(SPREAD_MAX, "the name is known", || {
+        eventually("the name is known", || {
             get(&node.lookup_http(), "/channels?topic=named")
                 .is_ok_and(|answer| answer.json()["channels"] == serde_json::json!(["c"]))
         });
@@ -285,9 +290,9 @@ fn a_channel_deleted_at_every_lookup_address_is_there_for_each_of_them_once() {
     let cluster = Cluster::of(3);
     cluster.nodes[1].create_channel("t", "c");
     cluster.nodes[2].create_channel("t", "c");
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[1, 2]);
+    cluster.wait_for_lookup("t", &[0, 1, 2], &[1, 2]);
     // A topic may be known before its channel is.
-    cluster.wait_until_agreed(SPREAD_MAX);
+    cluster.wait_until_agreed();
     let channels = |node: &Nsqd| node.get("/lookup?topic=t").json()["channels"].clone();
     let path = "/channel/delete?topic=t&channel=c";
     for node in &cluster.nodes {
@@ -297,7 +302,7 @@ fn a_channel_deleted_at_every_lookup_address_is_there_for_each_of_them_once() {
         assert_eq!((again.status, &*again.text()), (404, r#"{"message":"CHANNEL_NOT_FOUND"}"#));
         // All nodes know of it before the next one is asked.
         for other in &cluster.nodes {
-            eventually(SPREAD_MAX, "it is gone", || channels(other) == serde_json::json!([]));
+            eventually("it is gone", || channels(other) == serde_json::json!([]));
         }
     }
     let path = "/channel/delete?topic=t&channel=never";
@@ -313,25 +318,23 @@ fn a_starting_node_is_found_when_it_serves_and_not_before() {
     let mut cluster = Cluster::of(2);
     cluster.nodes[1].create_channel("t", "c");
     assert!(cluster.nodes[1].terminate().success());
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0], &[]);
+    cluster.wait_for_lookup("t", &[0], &[]);
     // The node joins the others, but cannot load its topic yet.
     let file = cluster.nodes[1].data_path().join("topics/t.topic/journal");
     let state = std::fs::read(&file).expect("the topic's state");
     let joined = cluster.nodes[0].log().matches("member up").count();
     put_pipe(&file);
     cluster.nodes[1].launch_without_waiting();
-    eventually(SPREAD_MAX, "it joins", || {
-        cluster.nodes[0].log().matches("member up").count() > joined
-    });
+    eventually("it joins", || cluster.nodes[0].log().matches("member up").count() > joined);
     for_a_while(Duration::from_secs(1), "nobody finds it", || {
         let nodes = cluster.nodes[0].get("/nodes").json();
         nodes["producers"].as_array().is_some_and(|producers| producers.len() == 1)
     });
     assert!(cluster.nodes[1].is_running());
     std::fs::write(&file, state).expect("read at last");
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0], &[1]);
+    cluster.wait_for_lookup("t", &[0], &[1]);
     assert_eq!(cluster.nodes[1].get("/ping").text(), "OK", "who finds it is served");
-    cluster.wait_until_known(SPREAD_MAX, &[0, 1]);
+    cluster.wait_until_known(&[0, 1]);
 }
 
 #[test]
@@ -350,7 +353,7 @@ fn a_seed_leads_a_node_to_another_cluster_only_if_it_has_no_topics() {
     comes.set_seeds(vec![there.gossip()]);
     comes.restart();
     for node in [&there, &comes] {
-        eventually(SPREAD_MAX, "the log has both ids", || {
+        eventually("the log has both ids", || {
             let log = node.log();
             let told = log.lines().find(|line| line.contains("which stay apart"));
             told.is_some_and(|line| ids.iter().all(|id| line.contains(id)))
@@ -359,7 +362,7 @@ fn a_seed_leads_a_node_to_another_cluster_only_if_it_has_no_topics() {
     }
     comes.post_ok("/topic/delete?topic=t", b"");
     comes.restart();
-    eventually(SPREAD_MAX, "without topics it joins", || {
+    eventually("without topics it joins", || {
         let members = there.get("/members").json()["members"].as_array().map(Vec::len);
         members == Some(2) && comes.get("/members").json()["cluster"] == ids[0]
     });

@@ -7,9 +7,6 @@ use crate::support::{
     run_to_exit, set_policy, tool,
 };
 
-/// Longest time until a change is on all nodes. Usually it takes a second or two.
-const SPREAD_MAX: Duration = Duration::from_secs(30);
-
 /// Two nodes, each with these messages in `t/c`.
 fn two_with(messages: &[u8]) -> Cluster {
     let cluster = Cluster::of(2);
@@ -17,7 +14,7 @@ fn two_with(messages: &[u8]) -> Cluster {
         node.create_channel("t", "c");
         node.post_ok("/mpub?topic=t", messages);
     }
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0], &[0, 1]);
+    cluster.wait_for_lookup("t", &[0], &[0, 1]);
     cluster
 }
 
@@ -65,7 +62,7 @@ fn policies_are_set_edited_and_removed_for_all_nodes() {
     let cluster = Cluster::of(2);
     let file = tempfile::NamedTempFile::new().expect("a file");
     let node = &cluster.nodes[0];
-    let set = format!("policy set {}", file.path().display());
+    let set = format!("policy set \"{}\"", file.path().display());
     assert_says(node, &set, 1, "it is empty");
     std::fs::write(&file, policy("max_mesages = 5")).expect("written");
     assert_says(node, &set, 1, "line 3");
@@ -92,7 +89,7 @@ fn policies_that_drop_messages_are_saved_only_after_a_question() {
     let cluster = two_with(b"1\n2");
     let node = &cluster.nodes[0];
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let set = format!("policy set {}", file.path().display());
+    let set = format!("policy set \"{}\"", file.path().display());
     let exception = "[[policy]]\ntopic = 't'\nmessage_ttl = '168h'\n";
     let general = policy("message_ttl = '1h'\noverflow = 'drop_oldest'");
     std::fs::write(&file, format!("{exception}{general}")).expect("written");
@@ -165,13 +162,13 @@ fn dead_letters_outlast_nsq_tail_and_keep_their_ids_also_with_replicas() {
         cluster.nodes[0].restart();
         // With replicas, the other node may have taken the letters over.
         let has_them = |node: &Nsqd| letters(node) == listed;
-        eventually(SPREAD_MAX, "the letters are back", || cluster.nodes.iter().any(has_them));
+        eventually("the letters are back", || cluster.nodes.iter().any(has_them));
         if !flags.is_empty() {
             let primary = cluster.nodes.iter().position(has_them).expect("a primary");
             assert_eq!(tail(&cluster.nodes[primary], "t.c.dead").0, "a\n");
             cluster.nodes[primary].kill();
             let other = &cluster.nodes[1 - primary];
-            eventually(SPREAD_MAX, "the replica has them", || has_them(other));
+            eventually("the replica has them", || has_them(other));
         }
     }
 }
@@ -184,12 +181,12 @@ fn another_node_passes_on_the_timeout_of_a_touch() {
     let receipt = taken["messages"][0]["receipt"].as_str().expect("a receipt");
     let due = || {
         let shown = cluster.nodes[0].get("/channel/peek?topic=t&channel=c").json();
-        Duration::from_nanos(shown["messages"][0]["due"].as_u64().expect("a time"))
+        Duration::from_nanos(shown["messages"][0]["due"].as_u64().expect("a time")).as_secs()
     };
     let before = due();
     let touched = cluster.nodes[1].post("/message/touch?timeout=10m", receipt.as_bytes());
     assert_eq!(touched.text(), r#"{"done":1,"refused":[]}"#);
-    assert!(due() > before + Duration::from_secs(500));
+    assert!(due() > before + 500);
 }
 
 /// Lets all `count` messages of `t/c` fail.
@@ -200,9 +197,7 @@ fn bury(node: &Nsqd, count: u64) {
         let (id, ..) = consumer.message();
         consumer.send(&command(&format!("REQ {id} 0"), None));
     }
-    eventually(SPREAD_MAX, "all are dead", || {
-        node.get("/dead?topic=t&channel=c").json()["count"] == count
-    });
+    eventually("all are dead", || node.get("/dead?topic=t&channel=c").json()["count"] == count);
 }
 
 #[test]
@@ -267,19 +262,17 @@ fn a_renewed_certificate_is_taken_and_a_bad_one_is_not() {
     };
     let renew = |name| std::fs::copy(new.path(name), old.path(name)).expect("a copy");
     renew("server.pem");
-    eventually(SPREAD_MAX, "the key does not fit", || {
-        node.log().contains("certificate is invalid")
-    });
+    eventually("the key does not fit", || node.log().contains("certificate is invalid"));
     assert!(is_signed_by(&old) && !is_signed_by(&new));
     renew("server.key");
-    eventually(SPREAD_MAX, "the new one is shown", || is_signed_by(&new));
+    eventually("the new one is shown", || is_signed_by(&new));
 }
 
 #[test]
 fn a_setting_that_is_lost_without_a_lost_line_is_shown_and_asked_for() {
     let node = Nsqd::start(&[]);
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let set = format!("policy set {}", file.path().display());
+    let set = format!("policy set \"{}\"", file.path().display());
     let of = |topic: &str, rules: &str| format!("[[policy]]\ntopic = '{topic}'\n{rules}\n");
     let reordered = [of("*", "replicas = 1"), of("t", "replicas = 3"), of("q", "replicas = 2")];
     let moved = [of("t", "once = '1m'"), of("u", "once = '1m'\nid = '/e'")];

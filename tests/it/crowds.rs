@@ -1,19 +1,19 @@
 //! Many clients of one topic cost no threads and little memory. These tests count, and do not time.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use crate::support::{Frame, Nsqd, RawClient, Trouble, eventually};
-
-const WAIT_MAX: Duration = Duration::from_secs(20);
-
-const CLIENTS: usize = 256;
+use crate::support::{Frame, Nsqd, RawClient, Trouble, eventually, raise_file_limit};
 
 /// Threads that a node may have besides one for each core.
 const THREADS_MAX: usize = 28;
 
 /// Growth of the node's resident memory for each client, in KiB. A thread would take 500.
 const CLIENT_KIB_MAX: usize = 100;
+
+/// The size of a crowd. These tests have five crowds at once, and need a file for each client.
+fn crowd() -> usize {
+    if raise_file_limit() >= 2_048 { 256 } else { 112 }
+}
 
 /// A number from the status of the node's process.
 fn status(node: &Nsqd, field: &str) -> usize {
@@ -32,7 +32,7 @@ fn assert_small(node: &Nsqd, resident_before: usize, clients: usize) {
 }
 
 fn connect(node: &Nsqd) -> Vec<RawClient> {
-    (0..CLIENTS).map(|_| node.client()).collect()
+    (0..crowd()).map(|_| node.client()).collect()
 }
 
 fn send_from_each(publishers: &mut [RawClient], topic: &str, round: usize) {
@@ -53,11 +53,11 @@ fn many_publishers_need_no_threads_and_keep_their_order() {
             publisher.expect_ok();
         }
     }
-    assert_small(&node, resident, CLIENTS);
+    assert_small(&node, resident, crowd());
 
     let mut consumer = node.consumer("t", "c", 500);
     let mut rounds: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    for _ in 0..CLIENTS * ROUNDS {
+    for _ in 0..crowd() * ROUNDS {
         let body = consumer.take();
         let (publisher, round) = body.split_once(' ').expect("our own text");
         rounds.entry(publisher.to_owned()).or_default().push(round.parse().expect("a number"));
@@ -70,12 +70,12 @@ fn clients_of_a_topic_whose_disk_hangs_wait_without_threads() {
     let disk = Trouble::new("HANGS=\".seg\"");
     let node = disk.node();
     let resident = status(&node, "VmRSS");
-    let mut consumers = Vec::from_iter((0..CLIENTS).map(|_| node.consumer("t", "c", 0)));
+    let mut consumers = Vec::from_iter((0..crowd()).map(|_| node.consumer("t", "c", 0)));
     let mut publishers = connect(&node);
     node.client().publish("t", b"first");
     disk.begin();
     send_from_each(&mut publishers, "t", 0);
-    eventually(WAIT_MAX, "the disk is slow", || node.log().contains("the disk is slow"));
+    eventually("the disk is slow", || node.log().contains("the disk is slow"));
     for consumer in &mut consumers {
         consumer.command("RDY 1", None);
     }
@@ -85,13 +85,13 @@ fn clients_of_a_topic_whose_disk_hangs_wait_without_threads() {
     }
     // Its answer shows that the node has got to the commands above.
     node.client().publish("other#ephemeral", b"x");
-    assert_small(&node, resident, 3 * CLIENTS);
+    assert_small(&node, resident, 3 * crowd());
 
     disk.end();
     for publisher in publishers.iter_mut().chain(&mut late) {
         publisher.expect_ok();
     }
-    node.wait_for_stat("t", "c", "in_flight_count", CLIENTS as u64);
+    node.wait_for_stat("t", "c", "in_flight_count", crowd() as u64);
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn each_of_many_publishers_hears_whether_a_full_queue_took_its_message() {
     // So that the publishes wait together.
     disk.begin();
     send_from_each(&mut publishers, "t", 0);
-    eventually(WAIT_MAX, "the disk is slow", || node.log().contains("the disk is slow"));
+    eventually("the disk is slow", || node.log().contains("the disk is slow"));
     disk.end();
     let answers = publishers.iter_mut().map(RawClient::frame);
     assert_eq!(answers.filter(|it| matches!(it, Frame::Response(_))).count(), 100);

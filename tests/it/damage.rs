@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use crate::replication::{take_all_of_channel, wait_for_replicas};
 use crate::support::{Cluster, Nsqd, Trouble, eventually, is_reference};
@@ -23,8 +22,8 @@ fn pair() -> Cluster {
         writer.create_channel("t", channel);
     }
     writer.post_ok("/mpub?topic=t", Vec::from_iter(bodies()).join("\n").as_bytes());
-    cluster.wait_until_agreed(Duration::from_secs(10));
-    eventually(Duration::from_secs(10), "both nodes have the messages", || {
+    cluster.wait_until_agreed();
+    eventually("both nodes have the messages", || {
         let chapters = cluster.nodes[1].get("/replicas?topic=t").json();
         chapters["chapters"][0]["messages"] == 50
     });
@@ -115,7 +114,7 @@ fn the_scrub_repairs_a_replica_that_nobody_reads() {
     let cluster = pair();
     let replica = &cluster.nodes[1];
     damage(replica, "message 07");
-    eventually(Duration::from_secs(30), "the message is repaired", || {
+    eventually("the message is repaired", || {
         replica.get("/metrics").text().contains("grapevine_replica_repaired_messages_total 1")
     });
     assert!(position(replica, "message 07").is_some());
@@ -130,9 +129,9 @@ fn damage_that_only_an_absent_node_can_repair_is_a_trouble_until_that_node_retur
     cluster.nodes[1].kill();
     damage(&cluster.nodes[0], "message 07");
     let is_reported = |node: &Nsqd| node.get("/health/report").text().contains("1 damaged message");
-    eventually(Duration::from_secs(30), "it is reported", || is_reported(&cluster.nodes[0]));
+    eventually("it is reported", || is_reported(&cluster.nodes[0]));
     cluster.nodes[1].launch();
-    eventually(Duration::from_secs(30), "it is repaired", || !is_reported(&cluster.nodes[0]));
+    eventually("it is repaired", || !is_reported(&cluster.nodes[0]));
     assert!(position(&cluster.nodes[0], "message 07").is_some());
 }
 
@@ -146,16 +145,16 @@ fn a_return_of_dead_letters_keeps_a_damaged_one_for_the_absent_node_that_has_it(
     wait_for_replicas(writer, "first");
     writer.create_channel("t", "c");
     writer.post_ok("/mpub?topic=t.c.dead", Vec::from_iter(bodies()).join("\n").as_bytes());
-    eventually(Duration::from_secs(10), "both nodes have the letters", || {
+    eventually("both nodes have the letters", || {
         replica.get("/replicas?topic=t.c.dead").json()["chapters"][0]["messages"] == 50
     });
     replica.kill();
     damage(writer, "message 07");
     let says = |text| writer.get("/health/report").text().contains(text);
-    eventually(Duration::from_secs(30), "it is skipped", || says("wait for an absent node"));
+    eventually("it is skipped", || says("wait for an absent node"));
     assert_eq!(writer.post("/dead/return?topic=t&channel=c", b"").status, 200);
     replica.launch();
-    eventually(Duration::from_secs(30), "it is repaired", || !says("damaged message"));
+    eventually("it is repaired", || !says("damaged message"));
     assert_eq!(writer.post("/dead/return?topic=t&channel=c", b"").status, 200);
     take_all_of_channel("t", "c", &[writer, replica], bodies());
 }
@@ -170,7 +169,7 @@ fn no_file_is_replaced_by_one_that_is_not_synced() {
     node.create_channel("t", "c");
     let mut consumer = node.consumer("t", "c", 1);
     let files = ["chapter.state", "message-ids", "pauses-and-deletions"];
-    eventually(Duration::from_secs(20), "each file was replaced", || {
+    eventually("each file was replaced", || {
         node.post_ok("/pub?topic=t", b"x");
         consumer.take();
         node.post_ok("/channel/pause?topic=t&channel=c", b"");

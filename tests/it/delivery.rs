@@ -1,13 +1,10 @@
 //! Delivery: sampling, nearness, the limit of consumers, and clients that do not read.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::support::{Frame, Nsqd, RawClient, eventually, is_reference, mpub_body};
-
-/// How long something may take on a busy machine.
-const WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// A node in zone z1 of region r1 that prefers near consumers.
 fn aware(flags: &[&str]) -> Nsqd {
@@ -53,7 +50,7 @@ fn subscribe(node: &Nsqd, client: &mut RawClient, rdy: u32) {
     };
     let before = ready(node);
     client.command(&format!("RDY {rdy}"), None);
-    eventually(WAIT_MAX, "RDY", || ready(node) == before + u64::from(rdy));
+    eventually("RDY", || ready(node) == before + u64::from(rdy));
 }
 
 #[track_caller]
@@ -63,13 +60,13 @@ fn publish(node: &Nsqd, count: usize) {
     producer.expect_ok();
 }
 
-/// Counts the messages that a client gets until none comes for a moment. Answers none of them.
-fn received(client: &mut RawClient) -> usize {
-    let mut count = 0;
-    while let Frame::Message { .. } = client.frame_or_silence(Duration::from_millis(300)) {
-        count += 1;
+/// Reads exactly `count` messages, and answers none of them.
+#[track_caller]
+fn expect_messages(client: &mut RawClient, count: u64) {
+    for _ in 0..count {
+        client.message();
     }
-    count
+    assert_eq!(client.frame_or_silence(Duration::from_millis(100)), Frame::Silence);
 }
 
 /// Deliveries to the zone, to the region, and elsewhere. A missing counter is 0.
@@ -85,12 +82,12 @@ fn a_sampled_consumer_gets_its_share_and_the_rest_is_gone() {
     let node = Nsqd::start(&[]);
     let mut sampled = consumer(&node, &json!({"sample_rate": 20}), 2_500);
     publish(&node, 1_000);
-    let share = received(&mut sampled);
+    node.wait_for_stat("t", "c", "depth", 0);
+    let stats = node.channel_stats("t", "c");
+    let share = stats["in_flight_count"].as_u64().expect("a number");
     // Of 100 draws 21 deliver, so 210 are expected. Six standard deviations are 77.
     assert!((133..=287).contains(&share), "{share} of 1,000");
-    let stats = node.channel_stats("t", "c");
-    assert_eq!(stats["depth"], 0);
-    assert_eq!(stats["in_flight_count"], share as u64);
+    expect_messages(&mut sampled, share);
     assert_eq!(stats["message_count"], 1_000);
 }
 
@@ -100,16 +97,15 @@ fn the_last_identify_before_sub_rules_delivery() {
         return; // nsqd keeps the first one's settings
     }
     let node = Nsqd::start(&[]);
-    let mut client = identified(&node, &json!({"sample_rate": 1, "msg_timeout": 60_000}));
+    let mut client = identified(&node, &json!({"sample_rate": 1, "msg_timeout": 900_000}));
     identify(&mut client, &json!({"sample_rate": 0, "msg_timeout": 1_000}));
     subscribe(&node, &mut client, 100);
     publish(&node, 100);
-    let start = Instant::now();
+
     for _ in 0..100 {
         client.message();
     }
     assert_eq!(client.message().1, 2, "the second one's timeout is over");
-    assert!(start.elapsed() < WAIT_MAX, "{:?}", start.elapsed());
 }
 
 #[test]
@@ -128,13 +124,16 @@ fn messages_go_to_the_zone_then_to_the_region_then_anywhere() {
         for count in 1..=20 {
             producer.publish("t", b"x");
             let all = |node: &Nsqd| localities(node).iter().sum::<u64>();
-            eventually(WAIT_MAX, "a delivery", || all(&node) == count);
+            eventually("a delivery", || all(&node) == count);
         }
         // A consumer is preferred only while it is ready, which takes a moment after a delivery.
-        let got = received(&mut chosen);
-        assert!(got >= 16, "{got} of 20");
-        assert_eq!(localities(&node)[index], got as u64);
-        assert_eq!(others.iter_mut().map(received).sum::<usize>(), 20 - got);
+        let counts = localities(&node);
+        assert!(counts[index] >= 16, "{counts:?} of 20");
+        expect_messages(&mut chosen, counts[index]);
+        // The others are in the order of `counts`, from its end.
+        for (other, count) in others.iter_mut().zip(counts.into_iter().rev()) {
+            expect_messages(other, count);
+        }
     }
 }
 
@@ -167,9 +166,7 @@ fn a_client_that_does_not_say_where_it_is_is_far() {
     silent.take();
     let mut nameless = consumer(&node, &json!({"topology_region": "", "topology_zone": ""}), 1);
     drop(silent);
-    eventually(WAIT_MAX, "the first one is gone", || {
-        node.channel_stats("t", "c")["client_count"] == 1
-    });
+    eventually("the first one is gone", || node.channel_stats("t", "c")["client_count"] == 1);
     publish(&node, 1);
     nameless.take();
     assert_eq!(localities(&node), [0, 0, 2]);
@@ -196,9 +193,7 @@ fn a_channel_takes_no_more_consumers_than_it_may() {
     third.expect_fatal("E_SUB_FAILED SUB failed consumers for t:c exceeds limit of 2");
     let _other = node.consumer("t", "other", 1);
     drop(first);
-    eventually(WAIT_MAX, "the first one is gone", || {
-        node.channel_stats("t", "c")["client_count"] == 1
-    });
+    eventually("the first one is gone", || node.channel_stats("t", "c")["client_count"] == 1);
     let _third = node.consumer("t", "c", 1);
     assert_eq!(node.channel_stats("t", "c")["client_count"], 2);
 }
@@ -209,13 +204,17 @@ fn a_client_that_writes_but_does_not_read_loses_its_connection_and_what_it_held(
         return; // nsqd keeps the connection, without messages or heartbeats, while it writes
     }
     let node = Nsqd::start(&[]);
-    let mut stuck = identified(&node, &json!({"heartbeat_interval": 1_000}));
-    subscribe(&node, &mut stuck, 2_500);
+    node.create_channel("t", "c");
     let mut producer = node.client();
     for _ in 0..40 {
         producer.publish("t", &vec![b'x'; 1_000_000]); // more than both sockets' buffers hold
     }
-    eventually(WAIT_MAX, "the connection ends", || {
+    // The client comes last, so that its short heartbeat does not run during the publishes.
+    let mut stuck = identified(&node, &json!({"heartbeat_interval": 1_000}));
+    stuck.send(b"SUB t c\nRDY 2500\n");
+    stuck.expect_ok();
+    stuck.message();
+    eventually("the connection ends", || {
         let _ = stuck.try_send(b"NOP\n");
         node.channel_stats("t", "c")["client_count"] == 0
     });

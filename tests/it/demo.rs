@@ -3,16 +3,18 @@
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
-use std::time::Duration;
 
-use crate::support::eventually;
+use crate::support::{FixedPorts, eventually};
+
+/// Waits until no other test runs a cluster, because two may choose the same ports. The listener
+/// makes the cluster leave the usual ports to whatever else runs on this machine.
+fn take_turn() -> (Option<TcpListener>, FixedPorts) {
+    let turn = FixedPorts::wait_for_turn();
+    (TcpListener::bind("127.0.0.1:4150").ok(), turn)
+}
 
 /// The command for a cluster that keeps its files in `folder`.
 fn cluster(folder: &tempfile::TempDir, flags: &[&str]) -> Command {
-    // Clusters that start side by side would all take the usual ports, if those were free.
-    static USUAL_PORT: OnceLock<Option<TcpListener>> = OnceLock::new();
-    USUAL_PORT.get_or_init(|| TcpListener::bind("127.0.0.1:4150").ok());
     let mut command = Command::new(env!("CARGO_BIN_EXE_grapevine"));
     command.arg("cluster").args(flags).env("TMPDIR", folder.path()).stdin(Stdio::null());
     command
@@ -47,6 +49,7 @@ fn answers(address: &str) -> bool {
 
 #[test]
 fn the_demo_loses_nothing_ends_by_itself_and_leaves_nothing_behind() {
+    let _turn = take_turn();
     let folder = tempfile::tempdir().unwrap();
     let output = cluster(&folder, &["--nodes", "3", "--demo", "--duration=3s"]).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -58,6 +61,7 @@ fn the_demo_loses_nothing_ends_by_itself_and_leaves_nothing_behind() {
 
 #[test]
 fn a_cluster_ends_with_ctrl_c_and_leaves_nothing_behind() {
+    let _turn = take_turn();
     let folder = tempfile::tempdir().unwrap();
     let (mut child, addresses) = formed(cluster(&folder, &["-nodes=2"]));
     let pid = rustix::process::Pid::from_child(&child);
@@ -69,11 +73,10 @@ fn a_cluster_ends_with_ctrl_c_and_leaves_nothing_behind() {
 
 #[test]
 fn the_nodes_of_a_cluster_do_not_outlive_it_even_if_it_is_killed() {
+    let _turn = take_turn();
     let folder = tempfile::tempdir().unwrap();
     let (mut child, addresses) = formed(cluster(&folder, &["-nodes=2"]));
     child.kill().unwrap();
     child.wait().unwrap();
-    eventually(Duration::from_secs(10), "the nodes end", || {
-        !addresses.iter().any(|address| answers(address))
-    });
+    eventually("the nodes end", || !addresses.iter().any(|address| answers(address)));
 }

@@ -12,18 +12,12 @@ fn what_a_lost_consumer_held_is_given_out_at_once() {
     if is_reference() {
         return;
     }
-    let node = Nsqd::start(&[]);
+    let node = Nsqd::start(&["-msg-timeout=15m"]);
     let mut lost = node.consumer("t", "c", 1);
     node.client().publish("t", b"held");
     lost.message();
-    let start = Instant::now();
     drop(lost);
     assert_eq!(node.consumer("t", "c", 1).message().1, 2);
-    assert!(
-        start.elapsed() < Duration::from_secs(30),
-        "the timeout is 60 s: {:?}",
-        start.elapsed()
-    );
 }
 
 #[test]
@@ -33,11 +27,16 @@ fn the_timeout_of_a_message_on_a_new_channel_is_kept_to_the_second() {
     }
     let node = Nsqd::start(&["-msg-timeout=1s"]);
     let mut consumer = node.consumer("t", "c", 1);
+    let published = Instant::now();
     node.client().publish("t", b"slow");
     consumer.message();
-    let start = Instant::now();
+    // Nothing but the timeout wakes this consumer.
     assert_eq!(consumer.message().1, 2);
-    assert!(start.elapsed() < Duration::from_secs(4), "{:?}", start.elapsed());
+    assert!(published.elapsed() >= Duration::from_secs(1), "{:?}", published.elapsed());
+    // nsqd scans a new channel only after five seconds, however often it is asked.
+    consumer.command("RDY 0", None);
+    std::thread::sleep(Duration::from_millis(1_100));
+    assert!(node.channel_stats("t", "c")["timeout_count"].as_u64() >= Some(2));
 }
 
 #[test]
@@ -47,17 +46,22 @@ fn a_deferral_starts_when_it_is_published_even_if_no_channel_is_there() {
     }
     let node = Nsqd::start(&[]);
     let mut producer = node.client();
-    // The delay begins before the node answers.
-    let published = Instant::now();
-    producer.command("DPUB t 1500", Some(b"later"));
-    producer.expect_ok();
-    // The first channel is created when most of the delay is over.
-    std::thread::sleep(Duration::from_millis(1_200).saturating_sub(published.elapsed()));
-    let mut consumer = node.consumer("t", "c", 1);
-    let subscribed = Instant::now();
-    consumer.message();
-    assert!(published.elapsed() >= Duration::from_millis(1_490), "{:?}", published.elapsed());
-    assert!(subscribed.elapsed() < Duration::from_millis(1_400), "{:?}", subscribed.elapsed());
+    for line in ["DPUB over 500", "DPUB running 3600000"] {
+        producer.command(line, Some(b"later"));
+        producer.expect_ok();
+    }
+    // The first channels are created when the shorter delay is over.
+    std::thread::sleep(Duration::from_millis(600));
+    for (topic, deferred) in [("over", 0), ("running", 1)] {
+        node.create_channel(topic, "c");
+        let stats = node.channel_stats(topic, "c");
+        assert_eq!(
+            [&stats["deferred_count"], &stats["depth"]],
+            [deferred, 1 - deferred],
+            "{stats}"
+        );
+    }
+    assert_eq!(node.consumer("over", "c", 1).take(), "later");
 }
 
 #[test]
@@ -170,7 +174,7 @@ fn sighup_does_not_end_a_node() {
     node.client().publish("t", b"in memory");
     node.signal(Signal::HUP);
     let told = || node.log().contains("SIGHUP has no effect");
-    eventually(Duration::from_secs(10), "a line in the log", told);
+    eventually("a line in the log", told);
     node.restart();
     assert_eq!(node.consumer("t", "c", 1).take(), "in memory");
 }

@@ -10,9 +10,6 @@ use crate::support::{
     put_pipe, request,
 };
 
-/// Longest time until a change is everywhere; usually it is well under half a second.
-const SPREAD_MAX: Duration = Duration::from_secs(5);
-
 /// The answer of `DELETE /drain`.
 fn undrain(node: &Nsqd) -> Value {
     request(&node.http(), "DELETE", "/drain", &[], b"").expect("an answer").json()
@@ -59,7 +56,7 @@ fn a_draining_node_refuses_publishes_and_is_found_by_consumers_but_not_by_publis
     let both = listed(stays);
     drains.create_channel("t", "c");
     drains.client().publish("t", b"before");
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1], &[1]);
+    cluster.wait_for_lookup("t", &[0, 1], &[1]);
     // A message that a consumer has stays at its node.
     let mut consumer = drains.consumer("t", "c", 1);
     let (id, ..) = consumer.message();
@@ -69,19 +66,15 @@ fn a_draining_node_refuses_publishes_and_is_found_by_consumers_but_not_by_publis
     let want = json!({ "draining": true, "exit_when_empty": false, "unfinished": 1, "left": left });
     assert_eq!(state, want);
     assert_refuses_publishes(drains);
-    eventually(SPREAD_MAX, "publishers do not find it", || {
-        listed(stays) == one && listed(drains) == one
-    });
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1], &[1]);
+    eventually("publishers do not find it", || listed(stays) == one && listed(drains) == one);
+    cluster.wait_for_lookup("t", &[0, 1], &[1]);
     consumer.command(&format!("FIN {id}"), None);
-    eventually(SPREAD_MAX, "consumers are served", || {
-        drains.get("/drain").json()["unfinished"] == 0
-    });
+    eventually("consumers are served", || drains.get("/drain").json()["unfinished"] == 0);
     assert_eq!(drains.get("/ping").text(), "OK", "it is well");
 
     assert_eq!(undrain(drains)["draining"], false);
     drains.client().publish("t", b"after");
-    eventually(SPREAD_MAX, "publishers find it again", || listed(stays) == both);
+    eventually("publishers find it again", || listed(stays) == both);
 }
 
 #[test]
@@ -99,7 +92,7 @@ fn a_drained_node_exits_when_its_last_message_is_finished_and_starts_as_usual() 
     // While a consumer has the message, the node does not exit.
     for_a_while(Duration::from_secs(2), "the node stays", || node.is_running());
     consumer.command(&format!("FIN {id}"), None);
-    eventually(Duration::from_secs(15), "the node exits", || !node.is_running());
+    eventually("the node exits", || !node.is_running());
     assert_eq!(node.wait().code(), Some(0), "{}", node.log());
 
     node.launch();
@@ -112,18 +105,18 @@ fn a_stop_waits_for_consumers_if_it_was_told_to_and_the_next_start_is_ordinary()
     if is_reference() {
         return;
     }
-    let mut node = Nsqd::start(&["-drain-on-stop=1m"]);
+    let mut node = Nsqd::start(&["-drain-on-stop=1h"]);
     node.create_channel("t", "c");
     node.create_channel("t", "nobody");
     node.client().publish("t", b"last");
     let mut consumer = node.consumer("t", "c", 1);
     let (id, _, _) = consumer.message();
     node.signal(Signal::TERM);
-    eventually(SPREAD_MAX, "it drains", || node.get("/drain").json()["draining"] == true);
+    eventually("it drains", || node.get("/drain").json()["draining"] == true);
     assert_refuses_publishes(&node);
     for_a_while(Duration::from_secs(2), "the node stays", || node.is_running());
     consumer.command(&format!("FIN {id}"), None);
-    eventually(Duration::from_secs(15), "the node exits", || !node.is_running());
+    eventually("the node exits", || !node.is_running());
     assert_eq!(node.wait().code(), Some(0), "{}", node.log());
 
     node.launch();
@@ -132,7 +125,7 @@ fn a_stop_waits_for_consumers_if_it_was_told_to_and_the_next_start_is_ordinary()
     let mut consumer = node.consumer("t", "nobody", 1);
     consumer.message();
     node.signal(Signal::TERM);
-    eventually(SPREAD_MAX, "it drains", || node.get("/drain").json()["draining"] == true);
+    eventually("it drains", || node.get("/drain").json()["draining"] == true);
     assert_eq!(node.terminate().code(), Some(0), "the second signal stops it at once");
 }
 
@@ -163,7 +156,7 @@ fn messages_that_wait_for_a_channel_or_for_their_time_keep_a_node_from_exiting()
     let node = Nsqd::start(&[]);
     node.create_channel("deferred", "c");
     let mut client = node.client();
-    client.command("DPUB deferred 60000", Some(b"later"));
+    client.command("DPUB deferred 3600000", Some(b"later"));
     client.expect_ok();
     client.publish("channelless", b"x");
     let left = node.post("/drain?exit_when_empty=1", b"").json()["left"].clone();
@@ -187,7 +180,7 @@ fn a_request_whose_body_comes_when_the_node_drains_already_is_refused() {
     let node = Nsqd::start(&[]);
     let mut slow = RawClient::connect(&node.http());
     slow.send(b"POST /mpub?topic=t HTTP/1.1\r\nHost: x\r\nContent-Length: 11\r\n\r\nhello");
-    eventually(SPREAD_MAX, "the request is let in", || {
+    eventually("the request is let in", || {
         node.get("/stats?format=json").json()["topics"][0]["topic_name"] == "t"
     });
     assert_eq!(node.post("/drain", b"").json()["unfinished"], 0);
@@ -202,16 +195,17 @@ fn a_publish_that_waits_for_the_cluster_when_the_node_drains_is_refused() {
     if is_reference() {
         return;
     }
-    let mut node = Nsqd::prepare(&["-init-grace=5s"]);
-    node.set_seeds(vec!["127.0.0.1:1".to_owned()]);
+    let mut seed = Nsqd::prepare(&[]);
+    let mut node = Nsqd::prepare(&["-init-grace=1h"]);
+    node.set_seeds(vec![seed.gossip()]);
     node.launch();
     let address = node.http();
     let waiting = std::thread::spawn(move || post(&address, "/pub?topic=new", b"x"));
     let mut client = node.client();
     client.command("PUB other", Some(b"x"));
-    // The result does not depend on this wait: later publishes are refused as well.
-    std::thread::sleep(Duration::from_millis(300));
+    for_a_while(Duration::from_millis(300), "the publish waits", || !waiting.is_finished());
     node.post_ok("/drain", b"");
+    seed.launch();
     client.expect_fatal("E_PUB_FAILED PUB failed draining: this node accepts no new messages");
     let answer = waiting.join().expect("no panic").expect("an answer");
     assert_eq!((answer.status, answer.json()), (503, json!({ "message": "DRAINING" })));
@@ -269,20 +263,22 @@ fn publishers_never_find_a_restarting_node_that_drains() {
     cluster.nodes[1].create_channel("t", "c");
     cluster.nodes[1].post_ok("/drain", b"");
     let one = vec![u64::from(cluster.nodes[0].tcp_port())];
-    eventually(SPREAD_MAX, "publishers do not find it", || listed(&cluster.nodes[0]) == one);
+    eventually("publishers do not find it", || listed(&cluster.nodes[0]) == one);
     assert!(cluster.nodes[1].terminate().success());
     // The node joins the others, but cannot read yet that it drains.
     let file = cluster.nodes[1].data_path().join("drain");
     let joined = cluster.nodes[0].log().matches("member up").count();
     put_pipe(&file);
     cluster.nodes[1].launch_without_waiting();
-    eventually(SPREAD_MAX, "it joins", || {
-        cluster.nodes[0].log().matches("member up").count() > joined
+    eventually("it joins", || cluster.nodes[0].log().matches("member up").count() > joined);
+
+    for_a_while(Duration::from_secs(1), "publishers do not find it", || {
+        listed(&cluster.nodes[0]) == one
     });
-    let second = Duration::from_secs(1);
-    for_a_while(second, "publishers do not find it", || listed(&cluster.nodes[0]) == one);
     assert!(cluster.nodes[1].is_running());
     std::fs::write(&file, "stay").expect("read at last");
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0], &[1]);
-    for_a_while(second, "publishers do not find it", || listed(&cluster.nodes[0]) == one);
+    cluster.wait_for_lookup("t", &[0], &[1]);
+    for_a_while(Duration::from_secs(1), "publishers do not find it", || {
+        listed(&cluster.nodes[0]) == one
+    });
 }

@@ -1,16 +1,11 @@
 //! A draining node hands its unreplicated messages to other nodes, so it needs no consumers.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
 use crate::support::{Cluster, Nsqd, eventually, is_reference, set_policy};
 
-/// Longest time until a draining node has handed a few messages over.
-const DRAIN_MAX: Duration = Duration::from_secs(30);
-
 fn wait_until_empty(node: &Nsqd) {
-    eventually(DRAIN_MAX, "the node is empty", || node.get("/drain").json()["unfinished"] == 0);
+    eventually("the node is empty", || node.get("/drain").json()["unfinished"] == 0);
 }
 
 fn topic_stats(node: &Nsqd, topic: &str) -> Value {
@@ -19,7 +14,7 @@ fn topic_stats(node: &Nsqd, topic: &str) -> Value {
 
 /// Waits until a channel that the node may not have yet has `depth` waiting messages.
 fn wait_for_depth(node: &Nsqd, channel: &str, depth: u64) {
-    eventually(DRAIN_MAX, "the messages have arrived", || {
+    eventually("the messages have arrived", || {
         let channels = topic_stats(node, "t")["channels"].as_array().cloned().unwrap_or_default();
         channels.iter().any(|it| it["channel_name"] == channel && it["depth"] == depth)
     });
@@ -47,7 +42,7 @@ fn a_node_without_consumers_leaves_and_each_channel_keeps_what_it_had_not_finish
     drop(consumer);
 
     leaves.post_ok("/drain?exit_when_empty=true", b"");
-    eventually(DRAIN_MAX, "the node exits", || !leaves.is_running());
+    eventually("the node exits", || !leaves.is_running());
     assert_eq!(leaves.wait().code(), Some(0), "{}", leaves.log());
 
     for (channel, depth) in [("a", 2), ("b", 3)] {
@@ -59,7 +54,7 @@ fn a_node_without_consumers_leaves_and_each_channel_keeps_what_it_had_not_finish
     got.sort();
     assert_eq!(got[0], (requeued, 2, "requeued".to_owned()), "its id and its attempts go along");
     assert_eq!(got[1].2, "unread");
-    eventually(DRAIN_MAX, "the backlog waits", || topic_stats(stays, "channelless")["depth"] == 1);
+    eventually("the backlog waits", || topic_stats(stays, "channelless")["depth"] == 1);
     assert_eq!(stays.consumer("channelless", "first", 1).take(), "backlog");
 }
 
@@ -77,7 +72,7 @@ fn an_ordered_topic_moves_after_its_consumer_has_answered_and_keeps_its_order() 
     let (held, ..) = consumer.message();
     consumer.command("RDY 0", None);
     leaves.post_ok("/drain", b"");
-    eventually(DRAIN_MAX, "a stream is open", || leaves.log().contains("replication stream open"));
+    eventually("a stream is open", || leaves.log().contains("replication stream open"));
     assert_eq!(leaves.get("/drain").json()["unfinished"], 4);
     consumer.command(&format!("REQ {held} 0"), None);
     wait_until_empty(leaves);
@@ -106,17 +101,17 @@ fn a_stop_with_a_drain_hands_over_and_the_next_start_delivers_nothing_again() {
     if is_reference() {
         return;
     }
-    let mut cluster = Cluster::with(2, &["-drain-on-stop=1m"]);
+    let mut cluster = Cluster::with(2, &["-drain-on-stop=1h"]);
     let [leaves, stays] = &mut cluster.nodes[..] else { panic!("two nodes") };
     leaves.create_channel("t", "c");
     leaves.post_ok("/mpub?topic=t", b"1\n2");
     leaves.signal(rustix::process::Signal::TERM);
-    eventually(DRAIN_MAX, "the node exits", || !leaves.is_running());
+    eventually("the node exits", || !leaves.is_running());
     assert_eq!(leaves.wait().code(), Some(0), "{}", leaves.log());
     wait_for_depth(stays, "c", 2);
 
     leaves.launch();
-    eventually(DRAIN_MAX, "its copy is dropped", || {
+    eventually("its copy is dropped", || {
         leaves.get("/replicas").json()["chapters"].as_array().is_some_and(Vec::is_empty)
     });
     assert_eq!(leaves.channel_stats("t", "c")["depth"], 0);
@@ -146,14 +141,14 @@ fn a_node_takes_no_backlog_beyond_the_limit_of_its_disk() {
     let leaves = Nsqd::start(&[]);
     let seed = format!("-gossip-seed-address={}", leaves.gossip());
     let cluster = Cluster { nodes: vec![leaves, Nsqd::start(&["-max-disk-bytes=1000000", &seed])] };
-    cluster.wait_until_known(DRAIN_MAX, &[0, 1]);
+    cluster.wait_until_known(&[0, 1]);
     let [leaves, small] = &cluster.nodes[..] else { panic!("two nodes") };
     leaves.create_channel("t", "c");
     for _ in 0..30 {
         leaves.post_ok("/pub?topic=t", &[b'x'; 100_000]);
     }
     leaves.post_ok("/drain", b"");
-    eventually(DRAIN_MAX, "the small node has got some", || {
+    eventually("the small node has got some", || {
         small.get("/replicas").json()["chapters"][0]["messages"].as_u64() > Some(0)
     });
     let large = Nsqd::start(&[&seed]);
@@ -176,9 +171,9 @@ fn dead_letters_move_with_their_origin() {
     let (id, ..) = consumer.message();
     consumer.command(&format!("REQ {id} 0"), None);
     let letter = |node: &Nsqd| node.get("/dead?topic=t&channel=c").json()["letters"][0].clone();
-    eventually(DRAIN_MAX, "it is a dead letter", || letter(leaves)["body"] == "poison");
+    eventually("it is a dead letter", || letter(leaves)["body"] == "poison");
     let before = letter(leaves);
     leaves.post_ok("/drain", b"");
     wait_until_empty(leaves);
-    eventually(DRAIN_MAX, "the letter has arrived", || letter(stays) == before);
+    eventually("the letter has arrived", || letter(stays) == before);
 }

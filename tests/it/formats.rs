@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::replication::FAILOVER_MAX;
 use crate::support::{Nsqd, command_of, eventually, is_reference, run_to_exit};
 
 /// A node on a copy of the stored data path `name`, not started yet.
@@ -32,7 +31,7 @@ fn open(name: &str) -> Nsqd {
 /// Waits until channel `c` of topic `t` has `depth` waiting messages, and one deferred.
 #[track_caller]
 fn wait_for(node: &Nsqd, depth: u64) {
-    eventually(FAILOVER_MAX, "the messages are there", || {
+    eventually("the messages are there", || {
         let channel = node.channel_stats("t", "c");
         channel["depth"] == depth && channel["deferred_count"] == 1
     });
@@ -57,7 +56,11 @@ fn copy(from: &Path, to: &Path) {
         let to = to.join(entry.file_name());
         match entry.file_type().expect("stored data").is_dir() {
             true => copy(&entry.path(), &to),
-            false => drop(std::fs::copy(entry.path(), to).expect("a copy")),
+            // `fs::copy` would keep the permissions, and the checkout may be read-only.
+            false => {
+                let bytes = std::fs::read(entry.path()).expect("stored data");
+                std::fs::write(to, bytes).expect("a copy");
+            }
         }
     }
 }
@@ -152,7 +155,7 @@ fn replicas_of_format_1_are_delivered_by_their_writer_and_by_their_replica() {
             wait_for(&node, 6);
             node.post_ok("/topic/unpause?topic=p", b"");
         }
-        eventually(FAILOVER_MAX, "the backlog", || node.channel_stats("p", "c")["depth"] == 10);
+        eventually("the backlog", || node.channel_stats("p", "c")["depth"] == 10);
         has(&node, "p", "c", (0..10).map(|number| number.to_string()), 0);
         // An in-sync replica has the delay of a requeued message only in memory.
         let left = (4..10).chain((!is_writer).then_some(0));

@@ -13,17 +13,16 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Certificates, Cluster, Frame, Nsqd, RawClient, command, command_of, eventually, for_a_while,
-    free_port, is_reference, post, request, set_policy,
+    Certificates, Cluster, Frame, LIMIT, Nsqd, Port, RawClient, command, command_of, eventually,
+    for_a_while, is_reference, post, request, set_policy,
 };
 
-const SOON: Duration = Duration::from_secs(10);
 const PORTS: [&str; 2] = ["-gateway-tcp-address=127.0.0.1:0", "-gateway-http-address=127.0.0.1:0"];
 
 /// The address of the gateway's port of this kind, from the node's log.
 fn gateway(node: &Nsqd, kind: &str) -> String {
     let start = format!("gateway {kind}: listening");
-    eventually(SOON, "the gateway listens", || node.log().contains(&start));
+    eventually("the gateway listens", || node.log().contains(&start));
     let log = node.log();
     let rest = &log[log.rfind(&start).expect("it is there")..];
     let port = rest.split("127.0.0.1:").nth(1).expect("an address");
@@ -48,7 +47,7 @@ fn cluster(count: usize, flags: &[&str]) -> Cluster {
     }
     let has_all =
         |node: &Nsqd| node.get("/lookup?topic=t").json()["producers"][count - 1].is_object();
-    eventually(SOON, "all know the topic's nodes", || cluster.nodes.iter().all(has_all));
+    eventually("all know the topic's nodes", || cluster.nodes.iter().all(has_all));
     cluster
 }
 
@@ -69,7 +68,7 @@ fn add_node_at(cluster: &mut Cluster, tcp_port: u16, http_port: u16) {
     let count = cluster.nodes.len();
     cluster.nodes.push(node);
     let has_it = |node: &Nsqd| node.get("/lookup?topic=t").json()["producers"][count].is_object();
-    eventually(SOON, "all know the new node", || cluster.nodes.iter().all(has_it));
+    eventually("all know the new node", || cluster.nodes.iter().all(has_it));
 }
 
 /// A standalone gateway in front of the cluster of `node`, and its HTTP address.
@@ -84,11 +83,14 @@ fn taken(node: &Nsqd, query: &str) -> Vec<Value> {
 }
 
 /// `grapevine gateway`, until it is dropped.
-struct Program(Child);
+struct Program {
+    process: Child,
+    _ports: [Port; 2],
+}
 
 impl Drop for Program {
     fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
+        let _ = (self.process.kill(), self.process.wait());
     }
 }
 
@@ -98,12 +100,13 @@ fn program(flag: &str) -> (Program, [String; 2]) {
 }
 
 fn program_with(flags: &[&str]) -> (Program, [String; 2]) {
-    let [tcp, http] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let ports = [Port::reserve(), Port::reserve()];
+    let [tcp, http] = ports.each_ref().map(Port::address);
     let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
     command.arg("gateway").args(flags).arg(format!("-gateway-tcp-address={tcp}"));
     command.arg(format!("-gateway-http-address={http}")).stderr(Stdio::null());
-    let program = Program(command.spawn().expect("it starts"));
-    eventually(SOON, "the gateway listens", || crate::support::get(&http, "/ping").is_ok());
+    let program = Program { process: command.spawn().expect("it starts"), _ports: ports };
+    eventually("the gateway listens", || crate::support::get(&http, "/ping").is_ok());
     (program, [tcp, http])
 }
 
@@ -151,7 +154,7 @@ fn the_own_node_shows_the_compression_of_the_client_and_others_that_of_the_leg()
     }
     let cluster = cluster(2, &[]);
     let stream = TcpStream::connect(gateway(&cluster.nodes[0], "TCP")).unwrap();
-    stream.set_read_timeout(Some(SOON)).unwrap();
+    stream.set_read_timeout(Some(LIMIT)).unwrap();
     let mut plain = RawClient::over(stream.try_clone().unwrap());
     plain.send(b"  V2");
     plain.command("IDENTIFY", Some(br#"{"feature_negotiation":true,"snappy":true}"#));
@@ -178,7 +181,7 @@ fn a_message_of_a_dead_node_keeps_its_credit_until_it_is_answered() {
     cluster.nodes[1].kill();
     cluster.nodes[0].post_ok("/pub?topic=t", b"next");
     let has_one_leg = || cluster.nodes[0].get("/metrics").text().contains("gateway_legs 1\n");
-    eventually(SOON, "the leg has ended", has_one_leg);
+    eventually("the leg has ended", has_one_leg);
     assert_eq!(client.frame_or_silence(Duration::from_millis(200)), Frame::Silence);
     client.command(&format!("FIN {id}"), None);
     client.expect_error(&format!("E_FIN_FAILED FIN {id} failed ID not in flight"));
@@ -204,15 +207,15 @@ fn a_stopping_gateway_waits_for_answers() {
     if is_reference() {
         return;
     }
-    let mut cluster = cluster(2, &[]);
+    let mut cluster = cluster(2, &["-drain-on-stop=1h"]);
     let address = gateway(&cluster.nodes[0], "TCP");
     let mut client = consumer(&cluster.nodes[0], 1);
     cluster.nodes[1].post_ok("/mpub?topic=t", b"a\nb");
     let (id, ..) = client.message();
     cluster.nodes[0].signal(Signal::TERM);
-    eventually(SOON, "the port is closed", || std::net::TcpStream::connect(&address).is_err());
+    eventually("the port is closed", || std::net::TcpStream::connect(&address).is_err());
     let state = || cluster.nodes[1].channel_stats("t", "c")["clients"][0]["state"] == 4;
-    eventually(SOON, "the leg is closing", state);
+    eventually("the leg is closing", state);
     client.command(&format!("FIN {id}"), None);
     assert_eq!(client.frame(), Frame::Closed);
     assert!(cluster.nodes[0].wait().success());
@@ -322,9 +325,9 @@ fn a_receipt_answers_one_delivery_at_any_node() {
     let near = &cluster.nodes[0];
     let far = &cluster.nodes[1];
     far.post_ok("/pub?topic=t", b"\xff");
-    let old = taken(near, "timeout=100ms").remove(0);
+    let old = taken(near, "timeout=100ms&wait=1m").remove(0);
     assert_eq!((&old["encoding"], &old["body"]), (&json!("base64"), &json!("/w==")));
-    let new = near.post("/message/take?topic=t&channel=c&wait=9s&format=raw", b"");
+    let new = near.post("/message/take?topic=t&channel=c&wait=1m&format=raw", b"");
     assert_eq!(new.header("x-nsq-attempts"), Some("2"));
     let old = old["receipt"].as_str().unwrap();
     let new = new.header("x-nsq-receipt").unwrap();
@@ -396,7 +399,7 @@ fn a_client_has_its_own_rights_at_each_node() {
     assert_eq!(cluster.nodes[0].post("/message/take?topic=t&channel=c", b"").status, 401);
     assert_eq!(ask(0, "/message/take?topic=t&channel=other").status, 403);
     assert_eq!(
-        ask(0, "/message/take?topic=t&channel=c&wait=9s").json()["messages"][0]["body"],
+        ask(0, "/message/take?topic=t&channel=c&wait=1m").json()["messages"][0]["body"],
         "x"
     );
 
@@ -418,7 +421,7 @@ fn a_gateway_without_a_node_serves_both_ports_and_is_no_node_to_another() {
     let (_first, [tcp, http]) =
         program(&format!("-lookupd-http-address={}", cluster.nodes[0].http()));
     assert_eq!(post(&http, "/pub?topic=t", b"a").expect("an answer").text(), "OK");
-    let answer = post(&http, "/message/take?topic=t&channel=c&wait=9s&format=raw", b"");
+    let answer = post(&http, "/message/take?topic=t&channel=c&wait=1m&format=raw", b"");
     assert_eq!(answer.expect("an answer").text(), "a");
     RawClient::v2(&tcp).publish("t", b"b");
     assert_eq!(subscribed(RawClient::v2(&tcp), 1).take(), "b");

@@ -14,12 +14,6 @@ use crate::support::{Cluster, command_of, eventually, eventually_ok, is_referenc
 
 const NODES: usize = 5;
 
-/// Maximum time of a step. Nodes read the file within 1 s, and the change spreads within another.
-const STEP_MAX: Duration = Duration::from_secs(20);
-
-/// Pause between two messages.
-const PACE: Duration = Duration::from_millis(2);
-
 fn entry(id: u8, role: &str) -> String {
     format!("[[key]]\nid = {id}\nkey = \"{}\"\n{role} = true\n", format!("{id:02x}").repeat(32))
 }
@@ -39,7 +33,7 @@ async fn publish(nodes: Vec<String>, topic: TopicName, is_over: Arc<AtomicBool>)
         let body = Bytes::from(count.to_string());
         producers[count % NODES].publish(&topic, body).await.expect("an OK");
         count += 1;
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(Duration::from_millis(2)).await;
     }
     count
 }
@@ -90,7 +84,7 @@ async fn five_nodes_change_their_key_under_load_and_lose_no_member_and_no_messag
     ] {
         write(&file, &keys);
         for node in &cluster.nodes {
-            eventually_ok(STEP_MAX, said, || {
+            eventually_ok(said, || {
                 let status = status(&node.http());
                 let is_done =
                     status.contains(said) && status.contains("key 1") == keys.contains("id = 1");
@@ -100,7 +94,7 @@ async fn five_nodes_change_their_key_under_load_and_lose_no_member_and_no_messag
     }
     is_over.store(true, Ordering::Relaxed);
     let count = publishing.await.expect("no panic");
-    eventually(STEP_MAX, "each message comes", || seen.lock().expect("a set").len() == count);
+    eventually("each message comes", || seen.lock().expect("a set").len() == count);
     consuming.abort();
     for node in &cluster.nodes {
         let members = node.get("/members").json();

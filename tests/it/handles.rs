@@ -1,7 +1,6 @@
 //! More topics and clients than the process has file handles.
 
 use std::net::TcpStream;
-use std::time::Duration;
 
 use crate::support::{Frame, Nsqd, eventually, is_reference};
 
@@ -45,7 +44,7 @@ fn clients_beyond_the_limit_wait_and_the_others_are_served() {
         clients.push(TcpStream::connect(node.tcp()).expect("the system accepts it"));
     }
     let line = "no file descriptor is left for another client";
-    eventually(Duration::from_secs(5), "it is told", || node.log().contains(line));
+    eventually("it is told", || node.log().contains(line));
     for number in 0..150 {
         first.command(&format!("PUB t{number}"), Some(b"y"));
         first.expect_ok();

@@ -4,13 +4,9 @@ mod consumers;
 mod moves;
 mod publishers;
 
-use std::time::Duration;
-
 use tempfile::TempDir;
 
-use crate::support::{Cluster, Nsqd, RawClient, eventually, policy};
-
-const SOON: Duration = Duration::from_secs(30);
+use crate::support::{Cluster, Nsqd, Port, RawClient, eventually, policy};
 
 const RULES: &str = "once = '10m'\n[[policy]]\ntopic = '*'\nchannel = 'c'\nin_order = true\n";
 
@@ -51,14 +47,14 @@ impl Homed {
         node.launch();
         self.cluster.nodes.push(node);
         let count = self.cluster.nodes.len();
-        self.cluster.wait_until_known(SOON, &Vec::from_iter(0..count));
+        self.cluster.wait_until_known(&Vec::from_iter(0..count));
         self.pass_one_through(count - 1);
     }
 
     /// Returns when new messages get their replicas. A node that has joined gets none at first.
     fn wait_for_replicas(&self) {
         let mut number = 0;
-        eventually(SOON, "a message has a replica", || {
+        eventually("a message has a replica", || {
             number += 1;
             let body = format!("replicated {number}");
             self.node(0).post_ok("/pub?topic=t", body.as_bytes());
@@ -100,14 +96,16 @@ struct GatewayPorts {
     tcp: String,
     http: String,
     flags: [String; 2],
+    _ports: [Port; 2],
 }
 
 impl GatewayPorts {
     fn new() -> Self {
-        let [tcp, http] = [(); 2].map(|()| format!("127.0.0.1:{}", crate::support::free_port()));
+        let ports = [Port::reserve(), Port::reserve()];
+        let [tcp, http] = ports.each_ref().map(Port::address);
         let flags =
             [format!("-gateway-tcp-address={tcp}"), format!("-gateway-http-address={http}")];
-        Self { tcp, http, flags }
+        Self { tcp, http, flags, _ports: ports }
     }
 
     fn flags(&self) -> [&str; 2] {
@@ -115,7 +113,7 @@ impl GatewayPorts {
     }
 
     fn client(&self) -> RawClient {
-        eventually(SOON, "the gateway listens", || std::net::TcpStream::connect(&self.tcp).is_ok());
+        eventually("the gateway listens", || std::net::TcpStream::connect(&self.tcp).is_ok());
         RawClient::v2(&self.tcp)
     }
 }

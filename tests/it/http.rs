@@ -156,7 +156,7 @@ fn stats_have_nsqd_s_keys_in_nsqd_s_order() {
 
 #[test]
 fn info_names_the_ports_that_are_really_open() {
-    let node = Nsqd::start(&[]);
+    let node = Nsqd::start(&["-max-heartbeat-interval=1m"]);
     let info = node.get("/info").json();
     assert_eq!(info["tcp_port"], node.tcp_port());
     assert_eq!(info["broadcast_address"], "127.0.0.1");

@@ -2,14 +2,10 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::support::{Cluster, Nsqd, Response, eventually, is_reference, request};
-
-/// Longest time until a change is everywhere; usually it is well under half a second.
-const SPREAD_MAX: Duration = Duration::from_secs(10);
 
 /// The header that a browser sends with a form.
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
@@ -50,7 +46,7 @@ impl Bench {
                 assert_eq!(bench.ask(index, "chief's", "POST", path).status, 200, "{path}");
             }
         }
-        bench.cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[0, 1, 2]);
+        bench.cluster.wait_for_lookup("t", &[0, 1, 2], &[0, 1, 2]);
         Some(bench)
     }
 
@@ -164,7 +160,7 @@ fn who_guesses_secrets_has_to_wait() {
     let Some(bench) = Bench::start() else { return };
     let node = &bench.cluster.nodes[0];
     let guess = || send(node, "POST", "/admin/login", &[FORM, PAGE], "secret=guess");
-    eventually(SPREAD_MAX, "guesses are refused unseen", || guess().status == 429);
+    eventually("guesses are refused unseen", || guess().status == 429);
     let answer = send(node, "POST", "/admin/login", &[FORM], "secret=chief%27s");
     assert_eq!((answer.status, answer.header("set-cookie")), (429, None), "{}", answer.text());
     assert!(answer.header("retry-after").is_some());

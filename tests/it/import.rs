@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use crate::support::nsqd_files::{
     QueueMessage, write_data, write_meta, write_metadata, write_queue,
 };
-use crate::support::{Frame, Nsqd, eventually, get, is_reference, put_pipe, run_to_exit};
+use crate::support::{Deadline, Frame, Nsqd, eventually, get, is_reference, put_pipe, run_to_exit};
 
 /// An id that nsqd gives in 2026. Grapevine's own ids stay below it for years.
 const NSQD_ID: u64 = 0x18a2_e4b1_0000_0000;
@@ -186,7 +186,7 @@ fn write_many_topics(dir: &Path) {
 fn kill_when(node: &mut Nsqd, is_time: impl Fn(&Path) -> bool) -> bool {
     let dir = node.data_path();
     node.launch_without_waiting();
-    let end = Instant::now() + Duration::from_secs(30);
+    let deadline = Deadline::start();
     loop {
         if is_time(&dir) {
             node.kill();
@@ -196,7 +196,7 @@ fn kill_when(node: &mut Nsqd, is_time: impl Fn(&Path) -> bool) -> bool {
             node.kill();
             return false;
         }
-        assert!(Instant::now() < end, "neither ready nor importing:\n{}", node.log());
+        assert!(!deadline.is_over(), "neither ready nor importing:\n{}", node.log());
         std::thread::yield_now();
     }
 }
@@ -256,7 +256,7 @@ fn a_long_import_answers_probes_and_goes_on_after_a_stop() {
     put_pipe(&progress);
     node.launch_without_waiting();
     let mut pipe = None;
-    eventually(Duration::from_secs(10), "the import begins", || {
+    eventually("the import begins", || {
         pipe = rustix::fs::open(
             &progress,
             OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC,
@@ -273,7 +273,7 @@ fn a_long_import_answers_probes_and_goes_on_after_a_stop() {
     assert_eq!((ask("/info"), ask("/health/live"), ask("/health/ready")), (200, 200, 503));
     node.signal(Signal::TERM);
     let is_stopping = || node.log().contains("stopping during startup");
-    eventually(Duration::from_secs(10), "the signal has arrived", is_stopping);
+    eventually("the signal has arrived", is_stopping);
     drop(pipe);
     let status = node.terminate();
     assert!(status.success(), "{status}");
@@ -281,7 +281,7 @@ fn a_long_import_answers_probes_and_goes_on_after_a_stop() {
 
     node.launch();
     let is_ready = || get(&node.http(), "/ready").is_ok_and(|answer| answer.status == 200);
-    eventually(Duration::from_secs(30), "the import ends", is_ready);
+    eventually("the import ends", is_ready);
     assert!(node.log().contains("was interrupted; continuing"), "{}", node.log());
     let stats = node.get("/stats?format=json").json();
     let topics = stats["topics"].as_array().expect("topics");
@@ -316,14 +316,14 @@ fn rolling_back_is_moving_the_old_files_back() {
     let mut consumer = node.consumer("t", "c", 10);
     assert_eq!([consumer.take(), consumer.take()], ["m0", "m1"]);
     let is_aside = || files(&dir.join("nsqd-files-imported-2")) == before;
-    eventually(Duration::from_secs(5), "the second import has its own directory", is_aside);
+    eventually("the second import has its own directory", is_aside);
 }
 
 /// For docs/benchmarks.md: `GRAPEVINE_TEST_SERVER="target/release/grapevine nsqd" cargo test
 /// --profile quick --test it a_million_messages -- --ignored --nocapture`.
 #[test]
 #[ignore = "a measurement, of a release build"]
-fn a_million_messages_are_imported_within_ten_seconds_and_200_mb() {
+fn measurement_a_million_messages_are_imported_within_ten_seconds_and_200_mb() {
     const COUNT: u64 = 1_000_000;
     const FILES: u64 = 3; // each has at most 100 MiB, as in nsqd
     const TRIED_OF: u64 = 1_000; // one message of this many was in flight when nsqd stopped

@@ -4,13 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Cluster, FakeLookupd, Manner, Nsqd, eventually, for_a_while, is_reference, request,
+    Cluster, Deadline, FakeLookupd, LIMIT, Manner, Nsqd, eventually, for_a_while, is_reference,
+    request,
 };
-
-/// Longest time for a step without a timeout, on a busy machine.
-const AT_ONCE: Duration = Duration::from_secs(5);
-/// Longest time until a member that does not answer is out of every answer.
-const DETECT_MAX: Duration = Duration::from_secs(15);
 
 /// Changes the nsqlookupds that a running node registers with.
 #[track_caller]
@@ -72,13 +68,13 @@ fn an_nsqlookupd_that_hangs_keeps_no_update_from_another_and_no_publisher_waitin
     let node = Nsqd::start(&[&hangs.flag(), &works.flag()]);
     works.wait_for(&[]);
     works.wait_for_identities(1);
-    let begun = Instant::now();
-    publish_to(&node, (0..40).map(|number| format!("t{number}")));
-    let want: Vec<String> = (0..40).map(|number| format!("t{number}")).collect();
-    works.wait_for(&want.iter().map(String::as_str).collect::<Vec<_>>());
     // Contacted in turn, the nsqlookupd that hangs would cost a second for each topic.
-    assert!(begun.elapsed() < Duration::from_secs(20), "40 topics took {:?}", begun.elapsed());
-    assert!(!hangs.identities().is_empty(), "it was there and it was tried");
+    let topics = Vec::from_iter((0..LIMIT.as_secs() + 30).map(|number| format!("t{number}")));
+    let deadline = Deadline::start();
+    publish_to(&node, topics.iter().cloned());
+    works.wait_for(&Vec::from_iter(topics.iter().map(String::as_str)));
+    assert!(!deadline.is_over(), "the topics have waited for the nsqlookupd that hangs");
+    hangs.wait_for_identities(1);
 }
 
 #[test]
@@ -97,23 +93,27 @@ fn an_nsqlookupd_that_stops_answering_over_http_delays_a_new_topic_so_long_and_n
         lookupd.wait_for_identities(1);
     }
     // The first topics may come before the node has read the answers to IDENTIFY.
-    let asked = eventually_asked(&node, &hangs);
-    let begun = Instant::now();
-    node.post_ok(&format!("/pub?topic={asked}"), b"x");
-    assert!(begun.elapsed() < Duration::from_secs(15), "it took {:?}", begun.elapsed());
-    node.wait_for_stat(&asked, "known", "depth", 1);
+    eventually_asked(&node, &hangs);
+    // The one that works has no more time than the other, so a busy machine may miss its answer.
+    let mut number = 0;
+    eventually("a new topic has the channel of the nsqlookupd that works", || {
+        number += 1;
+        let topic = format!("t{number}");
+        node.post_ok(&format!("/pub?topic={topic}"), b"x");
+        !node.channel_stats(&topic, "known").is_null()
+    });
+    node.wait_for_stat(&format!("t{number}"), "known", "depth", 1);
 }
 
-/// Creates topics until the nsqlookupd is asked for channels. Returns a new topic's name.
+/// Creates topics until the nsqlookupd is asked for channels.
 #[track_caller]
-fn eventually_asked(node: &Nsqd, lookupd: &FakeLookupd) -> String {
+fn eventually_asked(node: &Nsqd, lookupd: &FakeLookupd) {
     let mut number = 0;
-    eventually(Duration::from_secs(20), "an nsqlookupd is asked", || {
+    eventually("an nsqlookupd is asked", || {
         number += 1;
         node.post_ok(&format!("/topic/create?topic=probe{number}"), b"");
         !lookupd.questions().is_empty()
     });
-    "next".to_owned()
 }
 
 #[test]
@@ -133,9 +133,9 @@ fn an_nsqlookupd_that_is_out_of_reach_is_not_asked_for_channels() {
         node.post_ok(&format!("/topic/create?topic=later{number}"), b"");
         lookupd.questions().len() > asked
     };
-    eventually(AT_ONCE, "it is left alone", || !is_asked());
+    eventually("it is left alone", || !is_asked());
     lookupd.set_manner(Manner::Good);
-    eventually(Duration::from_secs(20), "it is asked again", is_asked);
+    eventually("it is asked again", is_asked);
 }
 
 #[test]
@@ -184,10 +184,10 @@ fn a_first_message_waits_for_an_nsqlookupd_that_starts_late() {
     let lookupd = FakeLookupd::start();
     lookupd.set_manner(Manner::Closes);
     lookupd.set_channels(&["archive"]);
-    let node = Nsqd::start(&[&lookupd.flag(), "-init-grace=20s"]);
+    let node = Nsqd::start(&[&lookupd.flag(), "-init-grace=1h"]);
     std::thread::scope(|scope| {
         scope.spawn(|| node.post_ok("/pub?topic=orders", b"the first"));
-        eventually(AT_ONCE, "it is out of reach", || node.log().contains("not registered with"));
+        eventually("it is out of reach", || node.log().contains("not registered with"));
         lookupd.set_manner(Manner::Good);
     });
     node.wait_for_stat("orders", "archive", "depth", 1);
@@ -310,14 +310,14 @@ fn the_nsqlookupds_change_while_the_node_runs() {
     second.wait_for(&["t", "t c"]);
     assert_eq!((first.identities().len(), second.identities().len()), (1, 1), "first is kept");
     set_lookupds(&node, &[second.address()]);
-    eventually(AT_ONCE, "the connection to the first is closed", || first.connections() == 0);
+    eventually("the connection to the first is closed", || first.connections() == 0);
     let heard = first.lines().len();
     let asked = first.questions().len();
     node.create_channel("t2", "c");
     second.wait_for(&["t", "t c", "t2", "t2 c"]);
     assert_eq!((first.lines().len(), first.questions().len()), (heard, asked));
     set_lookupds(&node, &[]);
-    eventually(AT_ONCE, "the other connection is closed", || second.connections() == 0);
+    eventually("the other connection is closed", || second.connections() == 0);
     set_lookupds(&node, &[first.address()]);
     first.wait_for(&["t", "t c", "t2", "t2 c"]);
 }
@@ -325,14 +325,10 @@ fn the_nsqlookupds_change_while_the_node_runs() {
 #[test]
 fn a_sign_of_life_comes_every_fifteen_seconds() {
     let lookupd = FakeLookupd::start();
-    let _node = Nsqd::start(&[&lookupd.flag()]);
-    lookupd.wait_for_identities(1);
     let begun = Instant::now();
-    eventually(Duration::from_secs(25), "a PING comes", || {
-        lookupd.lines().iter().any(|line| line == "PING")
-    });
-    let waited = begun.elapsed();
-    assert!(waited > Duration::from_secs(12), "{waited:?}");
+    let _node = Nsqd::start(&[&lookupd.flag()]);
+    eventually("a PING comes", || lookupd.lines().iter().any(|line| line == "PING"));
+    assert!(begun.elapsed() > Duration::from_secs(14), "{:?}", begun.elapsed());
     assert_eq!(lookupd.identities().len(), 1, "in the same connection");
 }
 
@@ -361,12 +357,10 @@ fn a_node_that_registers_with_its_own_cluster_is_there_once_drains_and_dies_as_w
     set_lookupds(second, &[&first.lookup_tcp(), &second.lookup_tcp(), &third.lookup_tcp()]);
     second.create_channel("t", "c");
     for node in &cluster.nodes {
-        eventually(AT_ONCE, "the node registers", || {
-            node.log().contains("producer is a cluster member")
-        });
+        eventually("the node registers", || node.log().contains("producer is a cluster member"));
     }
-    cluster.wait_for_lookup(AT_ONCE, "t", &[0, 1, 2], &[1]);
-    cluster.wait_until_known(AT_ONCE, &[0, 1, 2]);
+    cluster.wait_for_lookup("t", &[0, 1, 2], &[1]);
+    cluster.wait_until_known(&[0, 1, 2]);
 
     second.post_ok("/drain", b"");
     let listed = |asked: &Nsqd| {
@@ -375,22 +369,20 @@ fn a_node_that_registers_with_its_own_cluster_is_there_once_drains_and_dies_as_w
         producers.iter().any(|producer| producer["tcp_port"] == second.tcp_port())
     };
     for node in [first, third] {
-        eventually(AT_ONCE, "publishers do not find it", || !listed(node));
+        eventually("publishers do not find it", || !listed(node));
     }
     second.post_ok("/undrain", b"");
-    eventually(AT_ONCE, "publishers find it again", || listed(first));
+    eventually("publishers find it again", || listed(first));
 
     // Its connections stay open, but `/lookup` no longer names it.
     second.freeze();
-    cluster.wait_for_lookup(DETECT_MAX, "t", &[0, 2], &[]);
-    cluster.wait_until_known(DETECT_MAX, &[0, 2]);
+    cluster.wait_for_lookup("t", &[0, 2], &[]);
+    cluster.wait_until_known(&[0, 2]);
     second.thaw();
-    cluster.wait_for_lookup(DETECT_MAX, "t", &[0, 1, 2], &[1]);
+    cluster.wait_for_lookup("t", &[0, 1, 2], &[1]);
     second.post_ok("/topic/delete?topic=t", b"");
-    cluster.wait_for_lookup(AT_ONCE, "t", &[0, 1, 2], &[]);
+    cluster.wait_for_lookup("t", &[0, 1, 2], &[]);
     for node in [first, third] {
-        eventually(AT_ONCE, "not even its name is left", || {
-            node.get("/lookup?topic=t").status == 404
-        });
+        eventually("not even its name is left", || node.get("/lookup?topic=t").status == 404);
     }
 }

@@ -1,17 +1,12 @@
 //! A mistake of an operator or of the surroundings costs no message and no setting, and is named.
 
-use std::time::Duration;
-
 use crate::support::{
-    Cluster, Nsqd, Trouble, assert_says, command, eventually, free_port, policy, post, set_policy,
+    Cluster, Nsqd, Port, Trouble, assert_says, command, eventually, policy, post, set_policy,
 };
-
-/// Longest time until a change is on all nodes. Usually it takes a second or two.
-const SPREAD_MAX: Duration = Duration::from_secs(30);
 
 #[track_caller]
 fn wait_for_metric(node: &Nsqd, line: &str) {
-    eventually(SPREAD_MAX, line, || node.get("/metrics").text().lines().any(|it| it == line));
+    eventually(line, || node.get("/metrics").text().lines().any(|it| it == line));
 }
 
 #[test]
@@ -21,7 +16,7 @@ fn commands_count_before_they_drop() {
         node.create_channel("t", "c");
         node.post_ok("/mpub?topic=t", b"1\n2\n3");
     }
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0], &[0, 1]);
+    cluster.wait_for_lookup("t", &[0], &[0, 1]);
     let node = &cluster.nodes[0];
     let shown = cluster.nodes[1].get("/channel/peek?topic=t&channel=c").json();
     let id = shown["messages"][1]["id"].as_str().expect("an id");
@@ -70,7 +65,7 @@ fn pipelined_publishes_fill_a_queue_and_counters_begin_at_zero() {
 fn a_name_outlives_the_node_that_was_asked() {
     let mut cluster = Cluster::of(2);
     post(&cluster.nodes[1].lookup_http(), "/channel/create?topic=t&channel=c", b"").expect("made");
-    cluster.wait_until_agreed(SPREAD_MAX);
+    cluster.wait_until_agreed();
     cluster.nodes[1].terminate();
     let node = &mut cluster.nodes[0];
     wait_for_metric(node, r#"grapevine_gossip_members{state="left"} 1"#);
@@ -82,7 +77,7 @@ fn a_name_outlives_the_node_that_was_asked() {
 fn a_killed_member_is_down_until_it_is_forgotten() {
     let mut cluster = Cluster::of(3);
     cluster.nodes[2].restart();
-    cluster.wait_until_known(SPREAD_MAX, &[0, 1, 2]);
+    cluster.wait_until_known(&[0, 1, 2]);
     let view = cluster.nodes[2].get("/members").json();
     let forget = format!("/members/forget?node={}", view["node"].as_str().expect("an id"));
     assert_eq!(cluster.nodes[0].post(&forget, b"").status, 400);
@@ -98,7 +93,8 @@ fn a_killed_member_is_down_until_it_is_forgotten() {
 fn status_names_seeds_and_replicas_that_are_missing() {
     let other = Nsqd::start(&["-cluster-name=other"]);
     let mut node = Nsqd::prepare(&["-replicas=2", "-init-grace=1ms"]);
-    node.set_seeds(vec![other.gossip(), format!("127.0.0.1:{}", free_port())]);
+    let nowhere = Port::reserve();
+    node.set_seeds(vec![other.gossip(), nowhere.address()]);
     node.launch();
     node.post_ok("/pub?topic=t", b"x");
     wait_for_metric(&node, "grapevine_gossip_troubles 2");
@@ -143,7 +139,7 @@ fn with_replicas_an_ephemeral_channel_keeps_what_others_have_finished() {
     wait_for_metric(&node, r#"grapevine_replica_chapters{role="serving"} 0"#);
     tail.command("RDY 1", None);
     assert_eq!(tail.take(), "x");
-    eventually(SPREAD_MAX, "the files go", || !node.data_path().join("chapters/t.topic").exists());
+    eventually("the files go", || !node.data_path().join("chapters/t.topic").exists());
 }
 
 #[test]
@@ -189,14 +185,12 @@ fn the_messages_of_a_pause_reach_all_channels_after_a_failover() {
         first.create_channel("t", channel);
     }
     first.post_ok("/topic/pause?topic=t", b"");
-    eventually(SPREAD_MAX, "a replica", || first.post("/pub?topic=t", b"x").status == 200);
-    eventually(SPREAD_MAX, "both channels", || {
-        heir.get("/channels?topic=t").text().contains(r#""a","b""#)
-    });
+    eventually("a replica", || first.post("/pub?topic=t", b"x").status == 200);
+    eventually("both channels", || heir.get("/channels?topic=t").text().contains(r#""a","b""#));
     first.kill();
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[1], &[1]);
+    cluster.wait_for_lookup("t", &[1], &[1]);
     let topic = || cluster.nodes[1].get("/stats?format=json&topic=t").json()["topics"][0].clone();
-    eventually(SPREAD_MAX, "the backlog", || topic()["depth"] == 1 && topic()["paused"] == true);
+    eventually("the backlog", || topic()["depth"] == 1 && topic()["paused"] == true);
     cluster.nodes[1].post_ok("/topic/unpause?topic=t", b"");
     for channel in ["a", "b"] {
         assert_eq!(cluster.nodes[1].consumer("t", channel, 1).take(), "x");

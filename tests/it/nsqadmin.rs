@@ -15,9 +15,6 @@ use crate::support::{
     stock_program,
 };
 
-/// Longest time until a change is everywhere; usually it is well under half a second.
-const SPREAD_MAX: Duration = Duration::from_secs(5);
-
 /// Three nodes, `t/c` on two of them, and an nsqadmin that asks all three.
 struct Bench {
     cluster: Cluster,
@@ -26,13 +23,16 @@ struct Bench {
 
 impl Bench {
     #[track_caller]
-    fn start(test: &str, flags: &[&str]) -> Option<Self> {
-        let program = stock_program("nsqadmin", test).filter(|_| !is_reference())?;
+    fn start(flags: &[&str]) -> Option<Self> {
+        if is_reference() {
+            return None;
+        }
+        let program = stock_program("nsqadmin");
         let cluster = Cluster::with(3, flags);
         for index in [0, 2] {
             cluster.nodes[index].create_channel("t", "c");
         }
-        cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[0, 2]);
+        cluster.wait_for_lookup("t", &[0, 1, 2], &[0, 2]);
         let lookups: Vec<String> = cluster.nodes.iter().map(|node| node.lookup_http()).collect();
         Some(Self { admin: Stock::nsqadmin(&program, &lookups), cluster })
     }
@@ -81,7 +81,7 @@ impl Bench {
                     && has_no_topic(node, topic)
             })
         };
-        eventually(SPREAD_MAX, "the topic is gone", is_gone);
+        eventually("the topic is gone", is_gone);
         for_a_while(Duration::from_secs(3), "it does not come back by gossip", is_gone);
     }
 }
@@ -93,9 +93,9 @@ fn has_no_topic(node: &Nsqd, topic: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn nsqadmin_shows_every_node_topic_and_channel_once() {
-    let test = "nsqadmin_shows_every_node_topic_and_channel_once";
-    let Some(bench) = Bench::start(test, &[]) else { return };
+    let Some(bench) = Bench::start(&[]) else { return };
     bench.publish();
     assert_eq!(bench.topics(""), json!(["t"]));
     let nodes = bench.stats("/api/nodes")["nodes"].clone();
@@ -126,9 +126,9 @@ fn nsqadmin_shows_every_node_topic_and_channel_once() {
 }
 
 #[test]
+#[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn nsqadmin_pauses_resumes_and_empties_topics_and_channels_on_every_node() {
-    let test = "nsqadmin_pauses_resumes_and_empties_topics_and_channels_on_every_node";
-    let Some(bench) = Bench::start(test, &[]) else { return };
+    let Some(bench) = Bench::start(&[]) else { return };
     let topic_of = |index: usize| {
         let stats = bench.cluster.nodes[index].get("/stats?format=json&topic=t").json();
         stats["topics"][0].clone()
@@ -157,9 +157,9 @@ fn nsqadmin_pauses_resumes_and_empties_topics_and_channels_on_every_node() {
 }
 
 #[test]
+#[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn nsqadmin_creates_and_deletes_topics_and_channels_for_good() {
-    let test = "nsqadmin_creates_and_deletes_topics_and_channels_for_good";
-    let Some(bench) = Bench::start(test, &[]) else { return };
+    let Some(bench) = Bench::start(&[]) else { return };
     bench.act("POST", "/api/topics", &json!({ "topic": "named" }));
     assert_eq!(bench.topics(""), json!(["named", "t"]));
     bench.act("POST", "/api/topics", &json!({ "topic": "named", "channel": "ch" }));
@@ -177,7 +177,7 @@ fn nsqadmin_creates_and_deletes_topics_and_channels_for_good() {
         let nodes = bench.cluster.nodes.iter();
         nodes.map(|node| node.get("/lookup?topic=t").json()["channels"].clone()).collect()
     };
-    eventually_ok(SPREAD_MAX, "the channel is gone", || {
+    eventually_ok("the channel is gone", || {
         let channels = channels();
         if channels.iter().all(|names| *names == json!(["new"])) {
             Ok(())
@@ -196,11 +196,11 @@ fn nsqadmin_creates_and_deletes_topics_and_channels_for_good() {
 }
 
 #[test]
+#[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn nsqadmin_takes_a_topic_off_one_node_by_a_tombstone() {
-    let test = "nsqadmin_takes_a_topic_off_one_node_by_a_tombstone";
-    let Some(bench) = Bench::start(test, &["-tombstone-lifetime=4s"]) else { return };
+    let Some(bench) = Bench::start(&["-tombstone-lifetime=4s"]) else { return };
     bench.act("DELETE", &format!("/api/nodes/{}", bench.node(0)), &json!({ "topic": "t" }));
-    bench.cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[2]);
+    bench.cluster.wait_for_lookup("t", &[0, 1, 2], &[2]);
     assert!(has_no_topic(&bench.cluster.nodes[0], "t"), "the node has deleted it");
     let nodes = bench.stats("/api/nodes");
     assert_eq!(nodes["nodes"].as_array().expect("nodes").len(), 3, "the node itself stays");
@@ -212,5 +212,5 @@ fn nsqadmin_takes_a_topic_off_one_node_by_a_tombstone() {
     });
     // A new topic of this name is found again, tombstone or not.
     bench.cluster.nodes[0].post_ok("/pub?topic=t", b"x");
-    bench.cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[0, 2]);
+    bench.cluster.wait_for_lookup("t", &[0, 1, 2], &[0, 2]);
 }

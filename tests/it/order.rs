@@ -7,8 +7,6 @@ use crate::support::{
     set_policy, tool,
 };
 
-const WAIT_MAX: Duration = Duration::from_secs(30);
-
 const RULES: &str =
     "key = '/customer'\nonce = '10m'\n[[policy]]\ntopic = '*'\nchannel = 'c'\nin_order = true";
 
@@ -83,7 +81,7 @@ fn a_blocked_key_is_named_with_what_unblocks_it() {
     assert_eq!(consumer.take(), "no JSON");
     consumer.command(&format!("REQ {id} 0"), None);
     let words = format!("t/c: message {id} (2 attempts) blocks 1 more with key \"7\"");
-    eventually_ok(WAIT_MAX, "the key is named", || {
+    eventually_ok("the key is named", || {
         let status = tool(&node, "status").1;
         let log = node.log();
         let is_logged = log.contains("blocks its key") && log.contains("lack the key");
@@ -110,9 +108,7 @@ fn order_and_ids_survive_a_kill_with_and_without_replicas() {
         node.launch();
         let mut consumer = node.consumer("t", "c", 10);
         for step in ["paid", "created", "sent"] {
-            eventually(WAIT_MAX, step, || {
-                node.post("/pub?topic=t", order(7, step).as_bytes()).status == 200
-            });
+            eventually(step, || node.post("/pub?topic=t", order(7, step).as_bytes()).status == 200);
         }
         for step in ["created", "paid", "sent"] {
             assert_eq!(consumer.take(), order(7, step), "{flags:?}");
@@ -126,9 +122,7 @@ fn a_node_takes_back_what_it_handed_over_before_it_delivers_new_messages() {
     let mut cluster = Cluster::with(2, &["-replicas=2", "-min-replicas=2"]);
     let [node, other] = &mut cluster.nodes[..] else { unreachable!() };
     let publish = |node: &Nsqd, step| {
-        eventually(WAIT_MAX, step, || {
-            node.post("/pub?topic=t", order(7, step).as_bytes()).status == 200
-        });
+        eventually(step, || node.post("/pub?topic=t", order(7, step).as_bytes()).status == 200);
     };
     set_policy(node, RULES);
     node.create_channel("t", "c");
@@ -150,7 +144,7 @@ fn a_slow_consumer_of_a_channel_without_order_does_not_keep_a_writer_from_its_me
     for channel in ["c", "archive"] {
         node.create_channel("t", channel);
     }
-    eventually(WAIT_MAX, "a publish", || {
+    eventually("a publish", || {
         node.post("/pub?topic=t", order(7, "created").as_bytes()).status == 200
     });
     assert!(node.terminate().success());
@@ -239,10 +233,10 @@ fn a_node_that_knows_no_members_yet_stores_keys_and_ids() {
         let log = node.log();
         log.rsplit_once("replication stream ").map_or(String::new(), |(_, rest)| rest.to_owned())
     };
-    eventually(WAIT_MAX, "the nodes are connected", || last_change(node).starts_with("open"));
+    eventually("the nodes are connected", || last_change(node).starts_with("open"));
     seed.kill();
     // Until then a stop would move the home to the seed, and publishes would wait for it.
-    eventually(WAIT_MAX, "the death is noticed", || last_change(node).starts_with("lost"));
+    eventually("the death is noticed", || last_change(node).starts_with("lost"));
     node.restart();
     node.post_ok("/pub?topic=t&id=e1", b"a");
     assert_eq!(node.post("/pub?topic=t&id=e1", b"a").header("x-nsq-repeats"), Some("1"));
@@ -298,7 +292,7 @@ fn a_repeat_waits_for_the_replicas_of_its_own_message_only() {
     set_policy(node, "once = '10m'");
     node.create_channel("t", "c");
     let status = |node: &Nsqd, id: &str| node.post(&format!("/pub?topic=t&id={id}"), b"x").status;
-    eventually(WAIT_MAX, "a publish gets its replica", || status(node, "replicated") == 200);
+    eventually("a publish gets its replica", || status(node, "replicated") == 200);
     replica.freeze();
     let mut publisher = node.client();
     let lines = ["PUB t id=finished", "PUB t id=unfinished"];

@@ -8,23 +8,20 @@ use std::fs::File;
 use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::{
-    Frame, RawClient, command_of, eventually, eventually_ok, get, is_reference, policy, post,
-    request, run_to_exit,
+    Deadline, Frame, RawClient, command_of, eventually, eventually_ok, get, is_reference, policy,
+    post, request, run_to_exit,
 };
 
 /// Set in the process that has a namespace of its own.
 const INSIDE: &str = "GRAPEVINE_TEST_SPLIT";
 
 const NODES: usize = 4;
-
-/// Longest time until nodes agree on who is there, and until messages come.
-const WAIT_MAX: Duration = Duration::from_secs(60);
 
 fn in_own_namespace(program: &str) -> Command {
     let mut command = command_of("unshare");
@@ -81,14 +78,14 @@ impl Node {
         let mut stdin = child.stdin.take().expect("a pipe");
         stdin.write_all(b"go\n").expect("it waits");
         let node = Self { number, child, dir };
-        eventually(WAIT_MAX, "the node answers", || get(&node.http(), "/ping").is_ok());
+        eventually("the node answers", || get(&node.http(), "/ping").is_ok());
         node
     }
 
     /// Gives the namespace of process `pid` its two links.
     fn link(number: usize, pid: u32) {
         let namespace = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
-        eventually(WAIT_MAX, "the process has a namespace", || {
+        eventually("the process has a namespace", || {
             let own = namespace(&pid.to_string());
             own.is_some() && own != namespace("self")
         });
@@ -144,7 +141,7 @@ impl Node {
 /// Waits until each of these nodes lists `count` nodes.
 fn wait_for_members(nodes: &[Node], count: usize) {
     for node in nodes {
-        eventually_ok(WAIT_MAX, &format!("node {} lists {count}", node.number), || {
+        eventually_ok(&format!("node {} lists {count}", node.number), || {
             let listed = node.json("/nodes");
             let found = listed["producers"].as_array().map_or(0, Vec::len);
             if found == count { Ok(()) } else { Err(listed.to_string()) }
@@ -169,14 +166,14 @@ fn publish(nodes: &[Node], prefix: &str) -> BTreeSet<String> {
 /// Finishes what consumers at these nodes get, until all `wanted` messages were seen somewhere.
 fn consume(nodes: &[Node], wanted: &BTreeSet<String>, seen: &Mutex<BTreeSet<String>>) {
     let mut consumers: Vec<RawClient> = nodes.iter().map(Node::consumer).collect();
-    let end = Instant::now() + WAIT_MAX;
+    let deadline = Deadline::start();
     loop {
         let missing = {
             let seen = seen.lock().expect("no test has failed");
             wanted.difference(&seen).next().cloned()
         };
         let Some(missing) = missing else { return };
-        assert!(Instant::now() < end, "{missing} does not come");
+        assert!(!deadline.is_over(), "{missing} does not come");
         for consumer in &mut consumers {
             while let Frame::Message { id, body, .. } =
                 consumer.frame_or_silence(Duration::from_millis(20))
@@ -205,8 +202,8 @@ fn delivered_chapters(nodes: &[Node]) -> Vec<String> {
     delivered
 }
 
-/// Runs the test `name` again in a namespace of its own, where it runs `test`.
-fn in_own_network(name: &str, test: fn()) {
+/// Runs the test function `caller` again in a namespace of its own, where it runs `test`.
+fn in_own_network(caller: impl Fn(), test: fn()) {
     if is_reference() {
         return;
     }
@@ -218,26 +215,24 @@ fn in_own_network(name: &str, test: fn()) {
         }
         return test();
     }
-    let mut bridge = in_own_namespace("ip");
-    bridge.args(["link", "add", "bridge", "type", "bridge"]);
-    if !bridge.output().is_ok_and(|output| output.status.success()) {
-        // The test runner captures `eprintln!`.
-        let _ = writeln!(std::io::stderr(), "SKIPPED: a split network: no namespaces here");
-        return;
-    }
+    let (_crate, name) = std::any::type_name_of_val(&caller).split_once("::").expect("a path");
     let program = std::env::current_exe().expect("this program");
     let mut again = in_own_namespace(program.to_str().expect("a path in UTF-8"));
-    again.args(["--exact", &format!("partition::{name}"), "--nocapture"]).env(INSIDE, "1");
+    again.args(["--exact", name, "--ignored", "--nocapture"]).env(INSIDE, "1");
     let output = again.output().expect("unshare runs");
     let text =
         [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
     assert!(output.status.success(), "{}", text.join("\n"));
+    assert!(text[0].contains(" 1 passed;"), "{name} has not run: {}", text[0]);
 }
 
 #[test]
+#[ignore = "needs user and network namespaces, with unshare, nsenter and ip"]
 fn a_publish_goes_through_a_third_node_while_the_link_to_its_home_is_cut() {
-    let name = "a_publish_goes_through_a_third_node_while_the_link_to_its_home_is_cut";
-    in_own_network(name, cut_one_link);
+    in_own_network(
+        a_publish_goes_through_a_third_node_while_the_link_to_its_home_is_cut,
+        cut_one_link,
+    );
 }
 
 fn cut_one_link() {
@@ -253,15 +248,16 @@ fn cut_one_link() {
     for port in ["c1", "c2"] {
         ip(&format!("link set {port} type bridge_slave isolated on"));
     }
-    eventually(WAIT_MAX, "a publish gets OK", || {
+    eventually("a publish gets OK", || {
         post(&nodes[1].http(), "/pub?topic=t", b"around").is_ok_and(|it| it.status == 200)
     });
     assert_eq!(nodes[0].json("/stats?format=json&topic=t")["topics"][0]["depth"], 3);
 }
 
 #[test]
+#[ignore = "needs user and network namespaces, with unshare, nsenter and ip"]
 fn both_sides_of_a_partition_go_on_and_lose_nothing() {
-    in_own_network("both_sides_of_a_partition_go_on_and_lose_nothing", split_and_heal);
+    in_own_network(both_sides_of_a_partition_go_on_and_lose_nothing, split_and_heal);
 }
 
 fn split_and_heal() {
@@ -273,7 +269,7 @@ fn split_and_heal() {
     }
     let before = publish(&nodes, "before");
     for node in &nodes {
-        eventually_ok(WAIT_MAX, &format!("messages of node {} have replicas", node.number), || {
+        eventually_ok(&format!("messages of node {} have replicas", node.number), || {
             let replicas = node.json("/replicas?topic=t");
             if replicas["copies_missing"] == 0 { Ok(()) } else { Err(replicas.to_string()) }
         });
@@ -310,13 +306,13 @@ fn split_and_heal() {
         ip(&format!("link set c{} master whole", node.number));
     }
     wait_for_members(&nodes, NODES);
-    eventually_ok(WAIT_MAX, "one node delivers each chapter of the topic", || {
+    eventually_ok("one node delivers each chapter of the topic", || {
         let chapters = delivered_chapters(&nodes);
         let is_once = chapters.windows(2).all(|two| two[0] != two[1]);
         if is_once { Ok(()) } else { Err(format!("{chapters:?}")) }
     });
     consume(&nodes, &before.union(&during).cloned().collect(), &seen);
-    eventually_ok(WAIT_MAX, "nothing is left", || {
+    eventually_ok("nothing is left", || {
         let left = delivered_chapters(&nodes);
         if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
     });

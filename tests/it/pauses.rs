@@ -6,15 +6,13 @@ use serde_json::Value;
 
 use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, request};
 
-const SOON: Duration = Duration::from_secs(30);
-
 /// A cluster in which the first `hosts` nodes have `t/c`.
 fn cluster(count: usize, hosts: usize, flags: &[&str]) -> Cluster {
     let cluster = Cluster::with(count, flags);
     for node in &cluster.nodes[..hosts] {
         node.create_channel("t", "c");
     }
-    cluster.wait_until_agreed(SOON);
+    cluster.wait_until_agreed();
     cluster
 }
 
@@ -37,7 +35,7 @@ fn kill(cluster: &mut Cluster, index: usize) {
     cluster.nodes[index].kill();
     let other = &cluster.nodes[usize::from(index == 0)];
     let is_down = || other.get("/members").text().contains(r#""state":"down""#);
-    eventually(SOON, "the node is down", is_down);
+    eventually("the node is down", is_down);
 }
 
 fn admin(node: &Nsqd, method: &str, body: &str) -> String {
@@ -61,7 +59,7 @@ fn a_node_that_gets_the_topic_or_joins_during_a_pause_begins_paused() {
         assert!(is_paused(node) && topic_stats(node)["paused"] == true);
     }
     assert_says(&cluster.nodes[1], "resume t/c", 0, "resumed");
-    eventually(SOON, "the channel is resumed", || !is_paused(&joined));
+    eventually("the channel is resumed", || !is_paused(&joined));
     assert_eq!(topic_stats(&joined)["paused"], true);
 }
 
@@ -79,11 +77,11 @@ fn a_node_that_comes_back_follows_the_pause_and_the_resume_that_it_has_missed() 
             assert_says(&cluster.nodes[1 - away], command, 1, &format!("{name}: the node is down"));
             cluster.nodes[away].launch();
             if away == 0 {
-                cluster.wait_until_known(SOON, &[0, 1]);
+                cluster.wait_until_known(&[0, 1]);
             }
             let _consumer = cluster.nodes[away].consumer("t", "c", 1);
             assert_eq!(is_paused(&cluster.nodes[away]), is_to_pause, "before the first consumer");
-            cluster.wait_until_known(SOON, &[0, 1]);
+            cluster.wait_until_known(&[0, 1]);
         }
     }
 }
@@ -95,14 +93,14 @@ fn a_pause_outlives_a_restart_of_all_nodes_and_reaches_a_queue_without_a_running
     }
     let mut cluster = cluster(2, 1, &[]);
     assert!(cluster.nodes[0].terminate().success());
-    cluster.wait_until_known(SOON, &[1]);
+    cluster.wait_until_known(&[1]);
     assert_says(&cluster.nodes[1], "pause t/c", 0, "no running node has t/c");
     assert_says(&cluster.nodes[1], "pause t/c", 0, &cluster.nodes[0].gossip());
     cluster.nodes[1].kill();
     cluster.nodes[0].launch();
     cluster.nodes[1].launch();
     assert!(begins_paused(&cluster.nodes[1]));
-    eventually(SOON, "the first node follows", || is_paused(&cluster.nodes[0]));
+    eventually("the first node follows", || is_paused(&cluster.nodes[0]));
 }
 
 #[test]
@@ -116,7 +114,7 @@ fn the_routes_of_nsqd_change_one_node() {
     assert!(!cluster.nodes[0].data_path().join("cluster-pauses").exists());
 
     cluster.nodes[3].post_ok("/cluster/pause?topic=t&channel=c", b"");
-    eventually(SOON, "all are paused", || cluster.nodes[..3].iter().all(is_paused));
+    eventually("all are paused", || cluster.nodes[..3].iter().all(is_paused));
     cluster.nodes[1].post_ok("/channel/unpause?topic=t&channel=c", b"");
     cluster.nodes[1].restart();
     assert!(is_paused(&cluster.nodes[0]) && !is_paused(&cluster.nodes[1]));
@@ -134,20 +132,18 @@ fn a_pause_ends_with_the_name_of_its_queue() {
     second.post_ok("/topic/delete?topic=t", b"");
     assert!(begins_paused(second), "the first node still had the channel");
     for deletion in ["delete t/c", "delete t"] {
-        cluster.wait_until_agreed(SOON);
+        cluster.wait_until_agreed();
         assert_says(first, "pause t/c", 0, "paused");
         assert_says(first, deletion, 0, "deleted");
         assert!(!begins_paused(first) && !begins_paused(second), "{deletion}");
     }
-    cluster.wait_until_agreed(SOON);
+    cluster.wait_until_agreed();
     assert_says(first, "pause t/c", 0, "paused");
     for node in [first, second] {
         node.post_ok("/channel/delete?topic=t&channel=c", b"");
     }
     let file = first.data_path().join("cluster-pauses");
-    eventually(SOON, "the pause ends", || {
-        std::fs::read_to_string(&file).unwrap().contains("released")
-    });
+    eventually("the pause ends", || std::fs::read_to_string(&file).unwrap().contains("released"));
     assert!(!begins_paused(first));
 }
 
@@ -157,14 +153,12 @@ fn a_failover_follows_the_pause_of_the_cluster() {
         return;
     }
     let mut cluster = cluster(2, 1, &["-replicas=2", "-min-replicas=2"]);
-    eventually(SOON, "a replica", || cluster.nodes[0].post("/pub?topic=t", b"x").status == 200);
+    eventually("a replica", || cluster.nodes[0].post("/pub?topic=t", b"x").status == 200);
     assert_says(&cluster.nodes[0], "pause t", 0, "paused");
     assert_says(&cluster.nodes[0], "pause t/c", 0, "paused");
     cluster.nodes[0].kill();
     let heir = &cluster.nodes[1];
-    eventually(SOON, "the failover", || {
-        topic_stats(heir)["channels"][0]["depth"].as_u64() > Some(0)
-    });
+    eventually("the failover", || topic_stats(heir)["channels"][0]["depth"].as_u64() > Some(0));
     assert!(is_paused(heir) && topic_stats(heir)["paused"] == true);
 }
 
@@ -265,15 +259,15 @@ fn a_pause_from_an_earlier_drain_does_not_come_back_with_the_next_one() {
             std::fs::write(file, "t c 17 00000000000000a1 true\n").unwrap();
             node.restart();
         }
-        cluster.wait_until_agreed(SOON);
+        cluster.wait_until_agreed();
         cluster.nodes[at].post_ok(ending, b"");
         cluster.nodes[0].restart();
-        cluster.wait_until_known(SOON, &[0, 1]);
+        cluster.wait_until_known(&[0, 1]);
         let [leaves, stays] = &cluster.nodes[..] else { unreachable!() };
         leaves.create_channel("t", "c");
         leaves.post_ok("/pub?topic=t", b"x");
         leaves.post_ok("/drain", b"");
-        eventually(SOON, "the message moves", || topic_stats(stays)["channels"][0]["depth"] == 1);
+        eventually("the message moves", || topic_stats(stays)["channels"][0]["depth"] == 1);
         assert!(!is_paused(stays), "{ending}");
     }
 }
@@ -304,10 +298,10 @@ fn an_old_resume_ends_only_the_pause_of_the_cluster_once_nodes_were_paused_one_b
     let [first, upgraded, away] = &mut cluster.nodes[..] else { unreachable!() };
     let file = |node: &Nsqd| node.data_path().join("cluster-pauses");
     first.post_ok("/cluster/pause?topic=t&channel=c", b"");
-    eventually(SOON, "the pause arrives", || is_paused(away) && is_paused(upgraded));
+    eventually("the pause arrives", || is_paused(away) && is_paused(upgraded));
     assert!(away.terminate().success());
     first.post_ok("/cluster/unpause?topic=t&channel=c", b"");
-    eventually(SOON, "the resume arrives", || !is_paused(upgraded));
+    eventually("the resume arrives", || !is_paused(upgraded));
     for node in [&*first, &*upgraded] {
         node.post_ok("/channel/pause?topic=t&channel=c", b"");
     }
@@ -316,6 +310,6 @@ fn an_old_resume_ends_only_the_pause_of_the_cluster_once_nodes_were_paused_one_b
     std::fs::remove_file(file(upgraded)).unwrap();
     upgraded.launch();
     away.launch();
-    eventually(SOON, "both have learned", || file(upgraded).exists() && !is_paused(away));
+    eventually("both have learned", || file(upgraded).exists() && !is_paused(away));
     assert!(is_paused(first) && is_paused(upgraded));
 }

@@ -6,9 +6,6 @@ use serde_json::json;
 
 use crate::support::{Cluster, Frame, Nsqd, eventually, eventually_ok, is_reference, request};
 
-/// Longest time until a change is on all nodes. Usually it takes some seconds.
-const SPREAD_MAX: Duration = Duration::from_secs(30);
-
 /// Bodies of the messages that a channel shows.
 fn shown(node: &Nsqd, topic: &str, channel: &str) -> Vec<String> {
     let answer = node.get(&format!("/channel/peek?topic={topic}&channel={channel}")).json();
@@ -49,11 +46,9 @@ fn a_policy_reaches_all_nodes_and_one_that_comes_later() {
     assert_eq!(changed.expect("an answer").status, 200);
     cluster.nodes[2].launch();
     for node in &cluster.nodes {
-        eventually_ok(SPREAD_MAX, "the policy is there", || {
-            match node.get("/config/policy").body == text {
-                true => Ok(()),
-                false => Err(node.get("/config/policy").text()),
-            }
+        eventually_ok("the policy is there", || match node.get("/config/policy").body == text {
+            true => Ok(()),
+            false => Err(node.get("/config/policy").text()),
         });
         node.create_channel("t", "c");
         let mut producer = node.client();
@@ -85,7 +80,7 @@ fn a_message_that_always_fails_is_a_dead_letter_and_can_be_sent_back() {
         consumer.command(&format!("REQ {id} 0"), None);
     }
     let letters = || node.get("/dead?topic=t&channel=c").json();
-    let letter = eventually_ok(SPREAD_MAX, "there is a dead letter", || {
+    let letter = eventually_ok("there is a dead letter", || {
         let letter = letters()["letters"][0].clone();
         if letter.is_object() { Ok(letter) } else { Err(letters().to_string()) }
     });
@@ -117,13 +112,13 @@ fn a_draining_node_moves_dead_letters_and_is_empty_once_they_are_taken() {
     node.post_ok("/drain", b"");
     consumer.command(&format!("REQ {id} 0"), None);
     let left = json!([{ "topic": "t.c.dead", "channel": null, "messages": 1 }]);
-    eventually_ok(SPREAD_MAX, "the letter is moved", || match node.get("/drain").json() {
+    eventually_ok("the letter is moved", || match node.get("/drain").json() {
         state if state["left"] == left => Ok(()),
         state => Err(state.to_string()),
     });
     node.create_channel("t.c.dead", "look");
     assert_eq!(node.consumer("t.c.dead", "look", 1).take(), "poison");
-    eventually_ok(SPREAD_MAX, "it is empty", || match node.get("/drain").json() {
+    eventually_ok("it is empty", || match node.get("/drain").json() {
         state if state["unfinished"] == 0 => Ok(()),
         state => Err(state.to_string()),
     });
@@ -150,7 +145,7 @@ fn a_full_topic_of_dead_letters_takes_what_fits_and_keeps_back_no_others() {
         }
     }
     for channel in ["a", "b"] {
-        eventually_ok(SPREAD_MAX, "one letter fits", || {
+        eventually_ok("one letter fits", || {
             let letters = node.get(&format!("/dead?topic=t&channel={channel}")).json();
             match letters["letters"].as_array().map(Vec::len) {
                 Some(1) => Ok(()),
@@ -181,7 +176,7 @@ fn a_new_channel_gets_what_a_policy_has_retained_of_the_past() {
         shown(&node, topic, channel)
     };
 
-    eventually_ok(SPREAD_MAX, "finished messages go", || {
+    eventually_ok("finished messages go", || {
         let left = past("plain", "new");
         // The channel would keep what it has found.
         node.post_ok("/channel/delete?topic=plain&channel=new", b"");
@@ -199,7 +194,7 @@ fn a_node_at_its_limit_refuses_publishes_until_consumers_free_space() {
     let node = Nsqd::start(&["-max-disk-bytes=500000"]);
     node.create_channel("t", "c");
     let publish = || node.post("/pub?topic=t", &[b'x'; 50_000]);
-    let refused = eventually_ok(SPREAD_MAX, "the limit is reached", || match publish() {
+    let refused = eventually_ok("the limit is reached", || match publish() {
         refused if refused.status == 503 => Ok(refused.json()),
         answer => Err(answer.text()),
     });
@@ -212,7 +207,7 @@ fn a_node_at_its_limit_refuses_publishes_until_consumers_free_space() {
         assert!(metrics.contains(line), "{metrics}");
     }
     let mut consumer = node.consumer("t", "c", 100);
-    eventually_ok(SPREAD_MAX, "there is space again", || {
+    eventually_ok("there is space again", || {
         while let Frame::Message { id, .. } = consumer.frame_or_silence(Duration::from_millis(20)) {
             consumer.command(&format!("FIN {id}"), None);
         }
@@ -247,7 +242,7 @@ fn what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node() {
     let (id, ..) = consumer.message();
     consumer.command(&format!("REQ {id} 0"), None);
     drop(consumer);
-    eventually_ok(SPREAD_MAX, "there is a dead letter", || {
+    eventually_ok("there is a dead letter", || {
         match node.get("/dead?topic=t&channel=c").json()["letters"][0]["body"].clone() {
             body if body == "poison" => Ok(()),
             body => Err(body.to_string()),
@@ -259,7 +254,7 @@ fn what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node() {
         node.client().publish("t", body.as_bytes());
     }
     assert_eq!(shown(node, "t", "c"), ["three", "four"]);
-    eventually_ok(SPREAD_MAX, "the other node knows", || match known() {
+    eventually_ok("the other node knows", || match known() {
         (2, 2..) => Ok(()),
         known => Err(format!("{known:?}")),
     });
@@ -269,5 +264,5 @@ fn what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node() {
     got.sort();
     assert_eq!(got, ["four", "three"]);
     let node = &cluster.nodes[1];
-    eventually(SPREAD_MAX, "nothing else waits there", || shown(node, "t", "c").is_empty());
+    eventually("nothing else waits there", || shown(node, "t", "c").is_empty());
 }

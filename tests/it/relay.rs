@@ -3,30 +3,29 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Stdio};
-use std::time::Duration;
 
 use crate::support::{
-    Cluster, Frame, Nsqd, RawClient, Trouble, assert_says, command, command_of, eventually,
-    free_port, is_reference, mpub_body, post, set_policy,
+    Cluster, Frame, LIMIT, Nsqd, Port, RawClient, Trouble, assert_says, command, command_of,
+    eventually, is_reference, mpub_body, post, set_policy,
 };
-
-const SOON: Duration = Duration::from_secs(20);
 
 /// `grapevine gateway` in front of some nodes, until it is dropped.
 struct Gateway {
     process: Child,
     address: String,
+    _port: Port,
 }
 
 impl Gateway {
     fn before(nodes: &[String]) -> Self {
-        let address = format!("127.0.0.1:{}", free_port());
+        let port = Port::reserve();
+        let address = port.address();
         let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
         command.args(["gateway", &format!("-gateway-tcp-address={address}")]);
         command.arg("-gateway-http-address=127.0.0.1:0").stderr(Stdio::null());
         command.args(nodes.iter().map(|node| format!("-nsqd-tcp-address={node}")));
-        let gateway = Self { process: command.spawn().expect("it starts"), address };
-        eventually(SOON, "the gateway listens", || TcpStream::connect(&gateway.address).is_ok());
+        let gateway = Self { process: command.spawn().expect("it starts"), address, _port: port };
+        eventually("the gateway listens", || TcpStream::connect(&gateway.address).is_ok());
         gateway
     }
 }
@@ -45,12 +44,12 @@ impl Played {
     /// Takes the next connection at any of the `listeners`, and answers its IDENTIFY.
     fn accept(listeners: &[TcpListener]) -> Self {
         let mut stream = None;
-        eventually(SOON, "the gateway connects", || {
+        eventually("the gateway connects", || {
             stream = listeners.iter().find_map(|listener| listener.accept().ok());
             stream.is_some()
         });
         let (stream, _) = stream.expect("a connection");
-        stream.set_read_timeout(Some(SOON)).expect("the socket works");
+        stream.set_read_timeout(Some(LIMIT)).expect("the socket works");
         let mut played = Self(BufReader::new(stream));
         played.body();
         played.answer(0, "OK");
@@ -154,7 +153,8 @@ fn a_failed_sync_is_no_reason_to_publish_at_another_node() {
     }
     let other = Nsqd::start(&[]);
     let trouble = Trouble::new("SYNCS_FAIL");
-    let outside = format!("127.0.0.1:{}", free_port());
+    let port = Port::reserve();
+    let outside = port.address();
     let node = trouble.node_with(&[
         "-durability=fsync",
         &format!("-gossip-seed-address={}", other.gossip()),
@@ -164,7 +164,7 @@ fn a_failed_sync_is_no_reason_to_publish_at_another_node() {
         node.create_channel(topic, "c");
     }
     let cluster = Cluster { nodes: vec![other, node] };
-    cluster.wait_until_known(SOON, &[0, 1]);
+    cluster.wait_until_known(&[0, 1]);
     trouble.begin();
     let answer = post(&outside, "/pub?topic=t", b"x").expect("an answer");
     assert_eq!(answer.json()["message"], "MAY_BE_STORED");
@@ -196,10 +196,8 @@ fn pub_leaves_a_node_at_the_limit_of_its_disk() {
     let other = Nsqd::start(&[]);
     let seed = format!("-gossip-seed-address={}", other.gossip());
     let cluster = Cluster { nodes: vec![other, Nsqd::start(&["-max-disk-bytes=100000", &seed])] };
-    cluster.wait_until_known(SOON, &[0, 1]);
+    cluster.wait_until_known(&[0, 1]);
     let full = &cluster.nodes[1];
-    eventually(SOON, "the limit is reached", || {
-        full.post("/pub?topic=t", &[b'x'; 50_000]).status == 503
-    });
+    eventually("the limit is reached", || full.post("/pub?topic=t", &[b'x'; 50_000]).status == 503);
     assert_says(full, "pub t a", 0, &format!("{}: published", cluster.nodes[0].http()));
 }

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::replication::{FAILOVER_MAX, wait_for_replicas};
+use crate::replication::wait_for_replicas;
 use crate::support::{Cluster, Nsqd, eventually, is_reference, request};
 
 /// Two nodes with this policy. The first has topic `t` with channel `c`.
@@ -40,7 +40,7 @@ fn retention_keeps_for_a_replay_what_the_replicas_have_forgotten() {
     assert_eq!(take(node, "c", 3), ["1", "2", "3"]);
     node.create_channel("t", "ends-the-part");
     node.post_ok("/channel/delete?topic=t&channel=ends-the-part", b"");
-    eventually(FAILOVER_MAX, "the chapter is forgotten", || chapters(node, "t").is_empty());
+    eventually("the chapter is forgotten", || chapters(node, "t").is_empty());
     node.kill();
     node.launch();
     assert_eq!(node.post("/channel/seek?topic=t&channel=c&to=oldest", b"").json()["again"], 3);
@@ -62,14 +62,14 @@ fn a_dead_letter_outlives_its_node_with_its_reason() {
     let (id, ..) = consumer.message();
     consumer.command(&format!("REQ {id} 0"), None);
     let letter = |node: &Nsqd| node.get("/dead?topic=t&channel=c").json()["letters"][0].clone();
-    eventually(FAILOVER_MAX, "the letter has a replica, and the message is finished", || {
+    eventually("the letter has a replica, and the message is finished", || {
         let is_finished = chapters(heir, "t").iter().all(|it| it["finished"] == it["messages"]);
         is_finished && chapters(heir, "t.c.dead").iter().any(|it| it["messages"] == 1)
     });
     let before = letter(first);
     assert_eq!((&before["body"], &before["attempts"]), (&"poison".into(), &1.into()));
     first.kill();
-    eventually(FAILOVER_MAX, "the letter is there", || letter(heir) == before);
+    eventually("the letter is there", || letter(heir) == before);
     heir.create_channel("t", "c");
     heir.post_ok("/dead/return?topic=t&channel=c", b"");
     assert_eq!(take(heir, "c", 1), ["poison"]);
@@ -85,7 +85,7 @@ fn a_failover_keeps_the_pause_of_a_channel() {
     first.post_ok("/channel/pause?topic=t&channel=c", b"");
     first.post_ok("/pub?topic=t", b"waits");
     first.kill();
-    eventually(FAILOVER_MAX, "the failover", || heir.channel_stats("t", "c")["depth"] == 1);
+    eventually("the failover", || heir.channel_stats("t", "c")["depth"] == 1);
     assert_eq!(heir.channel_stats("t", "c")["paused"], true);
 }
 
@@ -101,13 +101,13 @@ fn a_deleted_topic_comes_back_only_on_request() {
     heir.post_ok("/topic/create?topic=t", b"");
     heir.post_ok("/topic/delete?topic=t", b"");
     first.kill();
-    eventually(FAILOVER_MAX, "it is listed", || {
+    eventually("it is listed", || {
         chapters(heir, "t").iter().any(|chapter| chapter["deleted"] == true)
     });
     assert!(heir.channel_stats("t", "c").is_null());
     let writer = chapters(heir, "t")[0]["writer"].as_str().expect("an id").to_owned();
     assert_eq!(heir.post(&format!("/replicas/serve?node={writer}"), b"").status, 200);
-    eventually(FAILOVER_MAX, "it is served", || heir.channel_stats("t", "c")["depth"] == 1);
+    eventually("it is served", || heir.channel_stats("t", "c")["depth"] == 1);
 }
 
 #[test]
@@ -123,11 +123,9 @@ fn a_long_delay_keeps_no_old_files_and_its_replica() {
         first.post_ok("/mpub?topic=t", format!("{}\n", "x".repeat(200)).repeat(50).as_bytes());
         take(first, "c", 50);
     }
-    eventually(FAILOVER_MAX, "the old chapter is gone", || {
+    eventually("the old chapter is gone", || {
         chapters(heir, "t").iter().all(|chapter| chapter["number"] != old)
     });
     first.kill();
-    eventually(FAILOVER_MAX, "the failover", || {
-        heir.channel_stats("t", "c")["deferred_count"] == 1
-    });
+    eventually("the failover", || heir.channel_stats("t", "c")["deferred_count"] == 1);
 }

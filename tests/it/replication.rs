@@ -1,19 +1,15 @@
 //! Replicas on other nodes: messages outlive their node and its disk.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+
+use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::support::{
-    Cluster, FakeLookupd, Frame, Nsqd, RawClient, eventually, eventually_ok, is_reference,
-    publish_until_killed,
+    Cluster, Deadline, FakeLookupd, Frame, Nsqd, RawClient, eventually, eventually_ok,
+    is_reference, kill_while_publishing,
 };
-
-/// Longest time until other nodes serve the messages of a killed node. They notice after 1 to 2 s,
-/// and wait for `-takeover-after`.
-pub(crate) const FAILOVER_MAX: Duration = Duration::from_secs(20);
 
 const FLAGS: [&str; 2] = ["-replicas=2", "-takeover-after=1s"];
 
@@ -32,7 +28,7 @@ fn cluster(flags: &[&str]) -> Cluster {
 
 /// Publishes to a topic until another node has a message of it.
 pub(crate) fn wait_for_replicas(node: &Nsqd, topic: &str) {
-    eventually(Duration::from_secs(10), "a message has a replica", || {
+    eventually("a message has a replica", || {
         node.post_ok(&format!("/pub?topic={topic}"), b"x");
         let replicas = node.get(&format!("/replicas?topic={topic}")).json();
         let chapters = replicas["chapters"].as_array().cloned().unwrap_or_default();
@@ -62,10 +58,10 @@ pub(crate) fn take_all_of_channel(
 ) -> usize {
     let mut consumers: Vec<RawClient> =
         nodes.iter().map(|node| node.consumer(topic, channel, 100)).collect();
-    let end = Instant::now() + FAILOVER_MAX;
+    let deadline = Deadline::start();
     let mut again = 0;
     while !missing.is_empty() {
-        assert!(Instant::now() < end, "{} are missing, e.g. {:?}", missing.len(), missing.first());
+        assert!(!deadline.is_over(), "{} are missing, e.g. {:?}", missing.len(), missing.first());
         for consumer in &mut consumers {
             while let Frame::Message { id, body, .. } =
                 consumer.frame_or_silence(Duration::from_millis(20))
@@ -85,25 +81,8 @@ fn every_acknowledged_message_comes_although_its_node_and_the_disk_are_gone() {
         return;
     }
     let mut cluster = cluster(&FLAGS);
-    let killed = AtomicBool::new(false);
-    let address = cluster.nodes[0].tcp();
-    let acknowledged = std::thread::scope(|scope| {
-        let publishers: Vec<_> = (0..3)
-            .map(|number| {
-                let address = &address;
-                let killed = &killed;
-                let client = RawClient::v2(address);
-                scope.spawn(move || publish_until_killed(client, &number.to_string(), killed))
-            })
-            .collect();
-        std::thread::sleep(Duration::from_millis(1500));
-        killed.store(true, Ordering::SeqCst);
-        cluster.nodes[0].kill();
-        std::fs::remove_dir_all(cluster.nodes[0].data_path()).expect("the disk is gone");
-        publishers.into_iter().flat_map(|publisher| publisher.join().expect("publishes")).collect()
-    });
-    let acknowledged: BTreeSet<String> = acknowledged;
-    assert!(acknowledged.len() > 1_000, "only {} were published", acknowledged.len());
+    let acknowledged = kill_while_publishing(&mut cluster.nodes[0], "m", 3, 3_000);
+    std::fs::remove_dir_all(cluster.nodes[0].data_path()).expect("the disk is gone");
     take_all(&[&cluster.nodes[1], &cluster.nodes[2]], acknowledged);
 }
 
@@ -112,28 +91,6 @@ fn every_acknowledged_message_comes_although_its_node_and_the_disk_are_gone() {
 fn kills() -> usize {
     let wanted = std::env::var("GRAPEVINE_TEST_KILLS").ok();
     wanted.map_or(2, |number| number.parse().expect("GRAPEVINE_TEST_KILLS is a number"))
-}
-
-/// Publishes at a node until it is killed and its disk removed. Returns what was acknowledged.
-fn kill_under_load(victim: &mut Nsqd, round: usize) -> BTreeSet<String> {
-    let address = victim.tcp();
-    let killed = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let publishers: Vec<_> = (0..2)
-            .map(|number| {
-                let address = &address;
-                let killed = &killed;
-                let client = RawClient::v2(address);
-                let prefix = format!("{round}-{number}");
-                scope.spawn(move || publish_until_killed(client, &prefix, killed))
-            })
-            .collect();
-        std::thread::sleep(Duration::from_millis(700));
-        killed.store(true, Ordering::SeqCst);
-        victim.kill();
-        std::fs::remove_dir_all(victim.data_path()).expect("the disk is gone");
-        publishers.into_iter().flat_map(|publisher| publisher.join().expect("publishes")).collect()
-    })
 }
 
 #[test]
@@ -155,8 +112,9 @@ fn node_after_node_may_die_with_its_disk_under_load() {
         cluster.nodes[victim].post_ok("/mpub?topic=backlog", bodies.join("\n").as_bytes());
         backlog.extend(bodies);
 
-        let acknowledged = kill_under_load(&mut cluster.nodes[victim], round);
-        assert!(acknowledged.len() > 100, "only {} were published", acknowledged.len());
+        let node = &mut cluster.nodes[victim];
+        let acknowledged = kill_while_publishing(node, &round.to_string(), 2, 1_000);
+        std::fs::remove_dir_all(node.data_path()).expect("the disk is gone");
         take_all(&[&cluster.nodes[next], &cluster.nodes[last]], acknowledged);
 
         let seed = cluster.nodes[next].gossip();
@@ -164,10 +122,10 @@ fn node_after_node_may_die_with_its_disk_under_load() {
         std::fs::create_dir(node.data_path()).expect("a new disk");
         node.set_seeds(vec![seed]);
         node.launch();
-        cluster.wait_until_known(FAILOVER_MAX, &[0, 1, 2]);
+        cluster.wait_until_known(&[0, 1, 2]);
         wait_for_replicas(&cluster.nodes[victim], "first");
         for node in &cluster.nodes {
-            eventually_ok(Duration::from_secs(60), "all messages are on two nodes again", || {
+            eventually_ok("all messages are on two nodes again", || {
                 let replicas = node.get("/replicas").json();
                 if replicas["copies_missing"] == 0 { Ok(()) } else { Err(replicas.to_string()) }
             });
@@ -188,7 +146,7 @@ fn a_message_survives_its_node_and_comes_to_whoever_asks_first() {
     cluster.nodes[0].kill();
     std::fs::remove_dir_all(cluster.nodes[0].data_path()).expect("the disk is gone");
     let mut tail = cluster.nodes[1].consumer("orders", "tail#ephemeral", 100);
-    eventually(FAILOVER_MAX, "the message comes", || {
+    eventually("the message comes", || {
         let frame = tail.frame_or_silence(Duration::from_millis(100));
         matches!(frame, Frame::Message { body, .. } if body == b"still here")
     });
@@ -209,7 +167,7 @@ fn new_channels_share_a_chapter_and_get_only_later_messages_from_its_replica() {
     assert_eq!(chapters.expect("the topic has replicas").count(), 1);
     cluster.nodes[0].kill();
     for number in 0..5 {
-        eventually(FAILOVER_MAX, "each channel has its messages", || {
+        eventually("each channel has its messages", || {
             cluster.nodes[1].channel_stats("t", &format!("c{number}"))["depth"] == 5 - number
         });
     }
@@ -221,7 +179,8 @@ fn no_message_waits_for_an_nsqlookupd_in_a_failover() {
         return;
     }
     let hangs = FakeLookupd::start();
-    let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s", &hangs.flag()]);
+    let flags = [&hangs.flag(), "-http-client-request-timeout=1h"];
+    let mut cluster = Cluster::with(2, &[FLAGS, flags].concat());
     wait_for_replicas(&cluster.nodes[0], "first");
     let topics: Vec<String> = (0..10).map(|number| format!("t{number}")).collect();
     for topic in &topics {
@@ -230,8 +189,8 @@ fn no_message_waits_for_an_nsqlookupd_in_a_failover() {
     }
     hangs.set_http_answer(None);
     cluster.nodes[0].kill();
-    // Asked one after another, the nsqlookupd that hangs would cost seconds for each topic.
-    eventually(FAILOVER_MAX, "the other node has all messages", || {
+    // A failover that asked the nsqlookupd would take an hour.
+    eventually("the other node has all messages", || {
         let stats = cluster.nodes[1].get("/stats?format=json").json();
         let served = stats["topics"].as_array().cloned().unwrap_or_default();
         let waits = |topic: &Value| topic["channels"][0]["depth"] == 1;
@@ -250,10 +209,10 @@ fn an_operator_has_the_messages_of_a_dead_node_served_at_once() {
     let path = format!("/replicas/serve?node={node}");
     assert_eq!(cluster.nodes[1].post(&path, b"").status, 400, "it is alive");
     cluster.nodes[0].kill();
-    cluster.wait_until_known(FAILOVER_MAX, &[1, 2]);
+    cluster.wait_until_known(&[1, 2]);
     for number in [1, 2] {
         let node = &cluster.nodes[number];
-        eventually_ok(FAILOVER_MAX, "the node counts as gone", || {
+        eventually_ok("the node counts as gone", || {
             let answer = node.post(&path, b"");
             if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
         });
@@ -268,20 +227,28 @@ fn what_was_finished_does_not_come_again() {
         return;
     }
     let mut cluster = cluster(&FLAGS);
-    let bodies: Vec<String> = (0..500).map(|i| format!("m{i}")).collect();
-    cluster.nodes[0].post_ok("/mpub?topic=t", bodies.join("\n").as_bytes());
-    assert_eq!(take_all(&[&cluster.nodes[0]], bodies.into_iter().collect()), 0);
-    for node in &cluster.nodes {
-        eventually(Duration::from_secs(20), "the node knows what was finished", || {
-            let replicas = node.get("/replicas?topic=t").json();
-            let chapters = replicas["chapters"].as_array().cloned().unwrap_or_default();
-            chapters.iter().all(|chapter| chapter["finished"] == chapter["messages"])
-        });
+    let finished = Vec::from_iter((0..500).map(|i| format!("m{i}\n")));
+    cluster.nodes[0].post_ok("/mpub?topic=t", (finished.concat() + "unfinished").as_bytes());
+    let mut consumer = cluster.nodes[0].consumer("t", "c", 100);
+    for body in &finished {
+        assert_eq!(consumer.take(), body.trim_end());
     }
+    let unfinished = |node: &Nsqd| -> u64 {
+        let replicas = node.get("/replicas?topic=t").json();
+        let chapters = replicas["chapters"].as_array().cloned().unwrap_or_default();
+        let sum = |field| chapters.iter().filter_map(|it| it[field].as_u64()).sum::<u64>();
+        sum("messages") - sum("finished")
+    };
+    eventually("the replica knows what was finished", || {
+        cluster.nodes[1..].iter().map(unfinished).sum::<u64>() == 1
+    });
+
     cluster.nodes[0].kill();
-    cluster.wait_until_known(FAILOVER_MAX, &[1, 2]);
-    std::thread::sleep(Duration::from_secs(3)); // longer than -takeover-after
-    for node in &cluster.nodes[1..] {
+    // The last message shows that the failover has happened.
+    let others = [&cluster.nodes[1], &cluster.nodes[2]];
+    assert_eq!(take_all(&others, ["unfinished".to_owned()].into()), 0);
+    for node in others {
+        node.wait_for_stat("t", "c", "in_flight_count", 0);
         assert_eq!(node.channel_stats("t", "c")["depth"], 0);
     }
 }
@@ -291,7 +258,7 @@ fn a_node_that_restarts_delivers_its_messages_itself_and_once() {
     if is_reference() {
         return;
     }
-    let mut cluster = cluster(&["-replicas=2", "-takeover-after=1m"]);
+    let mut cluster = cluster(&["-replicas=2", "-takeover-after=1h"]);
     let bodies: Vec<String> = (0..100).map(|i| format!("m{i}")).collect();
     cluster.nodes[0].post_ok("/mpub?topic=t", bodies.join("\n").as_bytes());
     cluster.nodes[0].kill();
@@ -343,7 +310,7 @@ fn messages_that_only_an_ephemeral_channel_had_are_gone_once_it_has_read_them() 
     node.create_channel("tailed", "late");
     assert_eq!(node.channel_stats("tailed", "late")["depth"], 0);
     for node in &cluster.nodes {
-        eventually(FAILOVER_MAX, "no replica is left", || {
+        eventually("no replica is left", || {
             let replicas = node.get("/replicas?topic=tailed").json();
             replicas["chapters"].as_array().is_none_or(Vec::is_empty)
         });
@@ -362,7 +329,7 @@ fn too_few_nodes_are_a_clean_refusal_if_the_operator_wants_it() {
     assert!(refused.text().contains("NOT_ENOUGH_REPLICAS"), "{}", refused.text());
     let mut client = node.client();
     client.command("PUB t", Some(b"x"));
-    let error = client.frame_or_silence(Duration::from_secs(5));
+    let error = client.frame();
     assert_eq!(error, Frame::Error("E_PUB_FAILED PUB failed not enough replicas".to_owned()));
     assert_eq!(node.channel_stats("t", "c")["depth"], 0);
     let metrics = node.get("/metrics").text();
@@ -385,13 +352,13 @@ fn a_topic_gets_replicas_when_an_operator_asks_any_node() {
     }
     cluster.nodes[2].post_ok("/topic/replicas?topic=t&n=2", b"");
     for node in &cluster.nodes {
-        eventually(FAILOVER_MAX, "every node has heard of it", || {
+        eventually("every node has heard of it", || {
             node.get("/topic/replicas?topic=t").json()["replicas"] == 2
         });
     }
     wait_for_replicas(&cluster.nodes[0], "t");
     cluster.nodes[0].post_ok("/mpub?topic=t", b"1\n2\n3");
-    eventually(FAILOVER_MAX, "the admin tells of the replicas", || {
+    eventually("the admin tells of the replicas", || {
         let page = cluster.nodes[1].get("/admin/copies").text();
         page.contains("All messages are fully replicated") && page.contains("/admin/topics/t\"")
     });
@@ -412,7 +379,7 @@ fn a_policy_gives_topics_replicas_and_a_request_wins_over_it() {
     cluster.nodes[2].post_ok("/topic/replicas?topic=three&n=3", b"");
     cluster.nodes[0].restart();
     for (topic, replicas, by) in [("t", 2, "policy"), ("three", 3, "request"), ("u", 1, "flag")] {
-        eventually(FAILOVER_MAX, "the first node has heard of it", || {
+        eventually("the first node has heard of it", || {
             let found = cluster.nodes[0].get(&format!("/topic/replicas?topic={topic}")).json();
             found["replicas"] == replicas && found["by"] == by
         });

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+
 use std::time::{Duration, Instant};
 
 use grapevine_storage::{DirDisk, Journal, LogId};
 use rustix::process::Signal;
 
-use crate::support::{Frame, Nsqd, RawClient, eventually, is_reference, publish_until_killed};
+use crate::support::{Frame, Nsqd, eventually, is_reference, kill_while_publishing};
 
 #[test]
 fn a_clean_stop_keeps_what_was_in_flight_with_its_attempts() {
@@ -111,28 +111,16 @@ fn every_acknowledged_message_is_there_after_twenty_kills_in_the_middle_of_publi
     }
     let mut node = Nsqd::start(&["-max-bytes-per-file=65536"]);
     node.create_channel("t", "c");
-    let mut acknowledged = Vec::new();
-    for round in 0..20_u64 {
-        let killed = AtomicBool::new(false);
-        // Connected before the clock of the kill starts, or a busy machine kills the node first.
-        let client = RawClient::v2(&node.tcp());
-        acknowledged.extend(std::thread::scope(|scope| {
-            let publisher =
-                scope.spawn(|| publish_until_killed(client, &format!("{round}"), &killed));
-            // The kills come at different points of the work, from the first message on.
-            std::thread::sleep(Duration::from_millis(5 + round * 7 % 60));
-            killed.store(true, Ordering::SeqCst);
-            node.kill();
-            publisher.join().expect("the publisher")
-        }));
+    let mut missing = BTreeSet::new();
+    for round in 0..20 {
+        // The kills come at different points of the work, from the first message on.
+        missing.extend(kill_while_publishing(&mut node, &round.to_string(), 1, round * 30));
         node.launch();
     }
-    assert!(acknowledged.len() > 1_000, "only {} were published", acknowledged.len());
 
-    let mut missing: BTreeSet<String> = acknowledged.into_iter().collect();
     let mut consumer = node.consumer("t", "c", 1_000);
     while !missing.is_empty() {
-        match consumer.frame_or_silence(Duration::from_secs(10)) {
+        match consumer.frame() {
             Frame::Message { id, body, .. } => {
                 missing.remove(&String::from_utf8(body).expect("our own text"));
                 consumer.command(&format!("FIN {id}"), None);
@@ -156,7 +144,7 @@ fn messages_finished_well_before_a_kill_do_not_come_again() {
     }
     node.wait_for_stat("t", "c", "in_flight_count", 0);
     let folder = node.data_path().join("topics/t.topic");
-    eventually(Duration::from_secs(10), "the checkpoint knows that all is finished", || {
+    eventually("the checkpoint knows that all is finished", || {
         let found = Journal::open(DirDisk::new(folder.clone())).map(|(_, found)| found);
         let saved = found.ok().and_then(|mut found| found.channels.remove("c")?.state);
         saved.is_some_and(|it| it.cursors[&LogId::OWN].next.seq == 3 && it.pending.is_empty())
@@ -229,7 +217,7 @@ fn a_damaged_record_costs_that_message_only_and_is_reported() {
     want.remove("message-5");
     assert_eq!(take_all(&node, 9), want);
     let says_so = || node.log().to_lowercase().contains("damage");
-    eventually(Duration::from_secs(5), "the log speaks of the damage", says_so);
+    eventually("the log speaks of the damage", says_so);
     node.wait_for_stat("t", "c", "depth", 0);
 }
 
@@ -308,7 +296,7 @@ fn killed_while_it_stops_a_node_keeps_what_was_in_memory() {
     }
     node.signal(Signal::TERM);
     let is_written = || node.log().contains("everything is written");
-    eventually(Duration::from_secs(10), "it writes before it syncs", is_written);
+    eventually("it writes before it syncs", is_written);
     node.kill();
     node.launch();
     let stats = node.get("/stats?format=json").json();

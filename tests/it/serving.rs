@@ -1,10 +1,6 @@
 //! `/health/serving`, the readiness of a pod on Kubernetes.
 
-use std::time::Duration;
-
 use crate::support::{Cluster, Nsqd, eventually, is_reference};
-
-const SOON: Duration = Duration::from_secs(30);
 
 fn serving(node: &Nsqd) -> String {
     node.get("/health/serving").text()
@@ -12,10 +8,24 @@ fn serving(node: &Nsqd) -> String {
 
 fn fill(node: &Nsqd) {
     node.create_channel("t", "c");
-    eventually(SOON, "the node is full", || {
+    eventually("the node is full", || {
         node.post("/pub?topic=t", &[b'x'; 500_000]);
         node.get("/health/ready").status == 503
     });
+}
+
+/// A node that waits for others in vain. After a minute it serves anyway, as each node does.
+fn waiting_in_vain() -> Nsqd {
+    let mut node = Nsqd::prepare(&["-replicas=2"]);
+    node.set_seeds(vec![node.gossip()]);
+    node.launch();
+    node
+}
+
+/// Shows that nodes which have started after `earlier` do not serve because their minute is over.
+#[track_caller]
+fn assert_still_waits(earlier: &Nsqd) {
+    assert!(serving(earlier).starts_with("JOINING: "), "{}", serving(earlier));
 }
 
 #[test]
@@ -25,14 +35,14 @@ fn a_full_node_gets_clients_only_if_no_other_node_takes_publishes() {
     }
     let cluster = Cluster::with(2, &["-max-disk-bytes=8000000"]);
     let all_serve = || cluster.nodes.iter().all(|node| serving(node) == "OK");
-    eventually(SOON, "both serve", all_serve);
+    eventually("both serve", all_serve);
     fill(&cluster.nodes[0]);
-    eventually(SOON, "publishers go to the other node", || {
+    eventually("publishers go to the other node", || {
         serving(&cluster.nodes[0]).contains("-max-disk-bytes is reached")
     });
     assert_eq!(serving(&cluster.nodes[1]), "OK");
     fill(&cluster.nodes[1]);
-    eventually(SOON, "consumers can get in", all_serve);
+    eventually("consumers can get in", all_serve);
 }
 
 #[test]
@@ -40,14 +50,16 @@ fn a_node_does_not_serve_before_its_seed_answers() {
     if is_reference() {
         return;
     }
+    let earlier = waiting_in_vain();
     let mut seed = Nsqd::prepare(&[]);
     let mut node = Nsqd::prepare(&[]);
     node.set_seeds(vec![seed.gossip()]);
     node.launch();
-    eventually(SOON, "it takes publishes", || node.get("/health/ready").status == 200);
+    eventually("it takes publishes", || node.get("/health/ready").status == 200);
     assert!(serving(&node).starts_with("JOINING: "), "{}", serving(&node));
     seed.launch();
-    eventually(SOON, "it has joined", || serving(&node) == "OK");
+    eventually("it has joined", || serving(&node) == "OK");
+    assert_still_waits(&earlier);
 }
 
 #[test]
@@ -55,6 +67,7 @@ fn a_node_that_is_its_own_seed_serves_at_once_unless_it_needs_replicas() {
     if is_reference() {
         return;
     }
+    let earlier = waiting_in_vain();
     let own_seed = |flags: &[&str]| {
         let mut node = Nsqd::prepare(flags);
         node.set_seeds(vec![node.gossip()]);
@@ -62,10 +75,11 @@ fn a_node_that_is_its_own_seed_serves_at_once_unless_it_needs_replicas() {
         node
     };
     let single = own_seed(&[]);
-    eventually(SOON, "it serves", || serving(&single) == "OK");
+    eventually("it serves", || serving(&single) == "OK");
 
     let first = own_seed(&["-replicas=2"]);
-    eventually(SOON, "it waits", || serving(&first).starts_with("JOINING: this node is alone"));
+    eventually("it waits", || serving(&first).starts_with("JOINING: this node is alone"));
     let _second = Nsqd::start(&[&format!("-gossip-seed-address={}", first.gossip())]);
-    eventually(SOON, "it serves", || serving(&first) == "OK");
+    eventually("it serves", || serving(&first) == "OK");
+    assert_still_waits(&earlier);
 }

@@ -83,6 +83,7 @@ fn a_failure_is_three_lines_that_can_be_used() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_failure_is_told_though_nothing_can_be_written() {
     let dir = TempDir::new().unwrap();
     let nowhere = dir.path().join("file");
@@ -155,6 +156,7 @@ fn a_case_is_replayed_bit_for_bit_and_looked_into() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_page_of_a_case_says_the_command_that_makes_it_again() {
     let dir = TempDir::new().unwrap();
     failing(dir.path());
@@ -170,6 +172,7 @@ fn a_page_of_a_case_says_the_command_that_makes_it_again() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn what_is_not_in_a_run_is_not_looked_for_in_silence() {
     let dir = TempDir::new().unwrap();
     failing(dir.path());
@@ -234,6 +237,7 @@ fn mistakes_end_with_two_and_say_what_would_be_right() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_swarm_comes_to_the_same_digest_whatever_the_threads_and_the_surroundings() {
     let dir = TempDir::new().unwrap();
     let words = ["swarm", "partition-5", "--seeds", "0..12", "--check", "twice=1.0", "--json"];
@@ -247,6 +251,16 @@ fn a_swarm_comes_to_the_same_digest_whatever_the_threads_and_the_surroundings() 
     assert_eq!(first["repeated"], 12);
     assert_eq!(first["mismatches"], 0);
     assert_eq!(first["verdict"], "pass");
+}
+
+#[test]
+fn a_swarm_runs_each_of_its_seeds() {
+    let dir = TempDir::new().unwrap();
+    let words = ["swarm", "partition-5", "--seeds", "0..2", "--check", "twice=1.0", "--json"];
+    let swarm = json(&simulate(dir.path(), &words));
+    assert_eq!(swarm["repeated"], 2, "{swarm}");
+    assert_eq!(swarm["mismatches"], 0, "{swarm}");
+    assert_eq!(swarm["verdict"], "pass", "{swarm}");
 }
 
 #[test]
@@ -301,6 +315,7 @@ fn what_there_is_to_know_is_printed() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn the_simulator_tests_itself() {
     let dir = TempDir::new().unwrap();
     // A few seeds show that each check works. `.ci/run` runs the usual number on a release build.
@@ -329,6 +344,7 @@ fn a_run_is_drawn_in_every_format_there_is() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn what_the_protocol_promises_is_measured_beside_its_targets() {
     let dir = TempDir::new().unwrap();
     let words = ["report", "--nodes", "5", "--runs", "2", "--only", "change,hang,idle"];
@@ -373,6 +389,7 @@ fn a_scenario_is_reported_along_the_axis_it_names() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_swarm_is_compared_with_an_earlier_one() {
     let dir = TempDir::new().unwrap();
     let write = ["swarm", "partition-5", "--seeds", "0..10", "--write-baseline", "b.json", "-q"];

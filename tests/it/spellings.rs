@@ -1,13 +1,8 @@
 //! The command line accepts what people type, and says what it accepts when it cannot.
 
-use std::time::Duration;
-
 use crate::support::{
     Cluster, Nsqd, assert_says, command_of, eventually, request, run_to_exit, set_policy, tool,
 };
-
-/// Longest time until a change is on all nodes. Usually it takes a second or two.
-const SPREAD_MAX: Duration = Duration::from_secs(30);
 
 /// Exit code, stdout and stderr of a command that needs no node.
 fn run(words: &[&str]) -> (Option<i32>, String, String) {
@@ -27,7 +22,7 @@ fn a_created_channel_gets_what_is_published_next_at_any_node() {
         assert_says(first, &format!("create orders/{channel}"), 0, ": created orders/");
     }
     assert_says(second, "pub orders one", 0, &format!("{}: published", second.http()));
-    cluster.wait_for_lookup(SPREAD_MAX, "orders", &[0], &[0, 1]);
+    cluster.wait_for_lookup("orders", &[0], &[0, 1]);
     let listed: serde_json::Value = serde_json::from_str(&tool(first, "topics -json").1).unwrap();
     assert_eq!(listed[2]["channel"], "email", "{listed}");
     assert_eq!([&listed[2]["depth"], &listed[2]["nodes"]], [1, 2], "{listed}");
@@ -45,7 +40,7 @@ fn sub_takes_no_more_messages_than_it_prints() {
         node.create_channel("t", "c");
         node.post_ok("/mpub?topic=t", &b"message\n".repeat(300));
     }
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0], &[0, 1, 2]);
+    cluster.wait_for_lookup("t", &[0], &[0, 1, 2]);
     assert_eq!(tool(&cluster.nodes[0], "sub t/c -n=40"), (Some(0), "message\n".repeat(40)));
     let requeued =
         cluster.nodes.iter().map(|it| it.channel_stats("t", "c")["requeue_count"].as_u64());
@@ -58,13 +53,13 @@ fn sub_takes_no_more_messages_than_it_prints() {
 fn create_and_topics_say_what_a_dead_node_may_have() {
     let mut cluster = Cluster::of(2);
     cluster.nodes[1].create_channel("t", "c");
-    cluster.wait_for_lookup(SPREAD_MAX, "t", &[0], &[1]);
-    eventually(SPREAD_MAX, "the channel is known", || {
+    cluster.wait_for_lookup("t", &[0], &[1]);
+    eventually("the channel is known", || {
         tool(&cluster.nodes[0], "lookup t").1.contains("channels c")
     });
     cluster.nodes[1].kill();
     let node = &cluster.nodes[0];
-    eventually(SPREAD_MAX, "the node is down", || tool(node, "members").1.contains("down"));
+    eventually("the node is down", || tool(node, "members").1.contains("down"));
     let listed = tool(node, "topics").1;
     assert!(
         listed.lines().any(|it| it.starts_with("t/c ") && it.ends_with("on no running node")),
@@ -79,7 +74,7 @@ fn sub_creates_its_channel_before_the_first_publish() {
     let node = Nsqd::start(&[]);
     std::thread::scope(|scope| {
         let consumer = scope.spawn(|| tool(&node, "sub t/c -n=1"));
-        eventually(SPREAD_MAX, "the channel exists", || {
+        eventually("the channel exists", || {
             node.get("/stats?format=json").text().contains(r#""channel_name":"c""#)
         });
         node.post_ok("/pub?topic=t", b"first");
@@ -118,7 +113,7 @@ fn days_and_sizes_are_read_and_a_refusal_names_its_limit() {
 fn all_nodes_get_a_policy_as_it_was_written() {
     let cluster = Cluster::of(2);
     set_policy(&cluster.nodes[0], "retention = '7d'\nmax_bytes = '1GB'");
-    eventually(SPREAD_MAX, "the other node has the text", || {
+    eventually("the other node has the text", || {
         let answer = request(&cluster.nodes[1].http(), "GET", "/config/policy", &[], b"");
         answer.is_ok_and(|it| it.text().ends_with("retention = '7d'\nmax_bytes = '1GB'\n"))
     });
@@ -169,8 +164,8 @@ fn the_lines_that_test_setups_parse_are_those_of_nsqd() {
         format!("TCP: listening on {}\n", node.tcp()),
         format!("HTTP: listening on {}\n", node.http()),
     ] {
-        eventually(SPREAD_MAX, &line, || node.log().contains(&format!("INFO: {line}")));
+        eventually(&line, || node.log().contains(&format!("INFO: {line}")));
     }
-    eventually(SPREAD_MAX, "the last port", || node.log().contains("lookup TCP: listening"));
+    eventually("the last port", || node.log().contains("lookup TCP: listening"));
     assert_eq!(node.log().matches("listening on").count(), 2, "{}", node.log());
 }

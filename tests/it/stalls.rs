@@ -1,11 +1,8 @@
 //! What waits for a device holds up only those who asked for it.
 
 use std::process::Stdio;
-use std::time::Duration;
 
 use crate::support::{Nsqd, Trouble, eventually, get};
-
-const WAIT_MAX: Duration = Duration::from_secs(20);
 
 #[test]
 fn files_that_hang_hold_up_neither_probes_nor_heartbeats_nor_other_topics() {
@@ -22,7 +19,7 @@ fn files_that_hang_hold_up_neither_probes_nor_heartbeats_nor_other_topics() {
     for (client, topic) in publishers.iter_mut().zip(&topics) {
         client.command(&format!("PUB {topic}"), Some(b"x"));
     }
-    eventually(WAIT_MAX, "the disk is slow", || node.log().contains("the disk is slow"));
+    eventually("the disk is slow", || node.log().contains("the disk is slow"));
     assert!(node.get("/metrics").text().contains("grapevine_disk_slow 1"));
     for path in ["/ping", "/health/ready", "/health/troubles", "/lookup?topic=hangs0"] {
         assert_eq!(node.get(path).status, 200, "{path}");
@@ -52,7 +49,7 @@ fn the_first_scrape_has_the_series_of_a_topic_whose_files_hang() {
     publisher.publish("t", b"x");
     disk.begin();
     publisher.command("PUB t", Some(b"x"));
-    eventually(WAIT_MAX, "the disk is slow", || node.log().contains("the disk is slow"));
+    eventually("the disk is slow", || node.log().contains("the disk is slow"));
     let metrics = node.get("/metrics").text();
     for series in ["topic_messages_total{topic=\"t\"}", "channel_depth_messages{topic=\"t\""] {
         assert!(metrics.contains(&format!("grapevine_{series}")), "{series} in {metrics}");
@@ -84,7 +81,7 @@ fn a_publisher_gets_heartbeats_when_a_fast_device_stops_syncing() {
 fn a_log_that_is_not_read_holds_up_no_client() {
     let node = Nsqd::prepare(&[]);
     let mut child = node.command().stderr(Stdio::piped()).spawn().expect("the program starts");
-    eventually(WAIT_MAX, "it runs", || get(&node.http(), "/ping").is_ok());
+    eventually("it runs", || get(&node.http(), "/ping").is_ok());
     // Each request is a line, and a pipe takes 64 KiB.
     let path = format!("/info?{}", "x".repeat(200));
     for _ in 0..500 {
@@ -108,7 +105,7 @@ fn a_quiet_replicated_topic_whose_write_hangs_holds_up_no_other() {
     waits.publish("hangs", b"x");
     disk.begin();
     waits.command("PUB hangs", Some(b"x"));
-    eventually(WAIT_MAX, "the disk is slow", || node.log().contains("the disk is slow"));
+    eventually("the disk is slow", || node.log().contains("the disk is slow"));
     let healthy = || node.get("/stats?format=json&topic=healthy").json()["topics"][0].take();
     let before = healthy()["replication"]["degraded"].clone();
     node.client().publish("healthy", b"x");

@@ -3,10 +3,7 @@
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
-use crate::support::{Nsqd, eventually, is_reference};
-
-/// How long a line may take beyond its interval on a busy machine.
-const LINE_MAX: Duration = Duration::from_secs(15);
+use crate::support::{Deadline, LIMIT, Nsqd, Port, eventually, for_a_while, is_reference};
 
 /// The last line of every report.
 const LAST: &str = "mem.gc_runs:0|c";
@@ -23,7 +20,7 @@ struct Statsd {
 impl Statsd {
     fn listen(address: &str) -> Self {
         let socket = UdpSocket::bind(address).expect("a UDP port");
-        socket.set_read_timeout(Some(LINE_MAX)).expect("read timeout");
+        socket.set_read_timeout(Some(LIMIT)).expect("read timeout");
         Self { socket, lines: Vec::new(), arrivals: Vec::new() }
     }
 
@@ -51,11 +48,28 @@ impl Statsd {
     /// Takes datagrams until this line has come.
     #[track_caller]
     fn wait_for(&mut self, line: &str) {
-        let end = Instant::now() + LINE_MAX;
+        let deadline = Deadline::start();
         while !self.lines.iter().any(|have| have == line) {
-            assert!(Instant::now() < end, "no {line} among {:?}", self.lines);
+            assert!(!deadline.is_over(), "no {line} among {:?}", self.lines);
             self.datagram();
         }
+    }
+
+    /// Takes datagrams until the increments of the counter with this name add up to `want`.
+    #[track_caller]
+    fn wait_for_sum(&mut self, name: &str, want: i64) {
+        let deadline = Deadline::start();
+        while self.sum(name) < want {
+            assert!(!deadline.is_over(), "{name} is not {want}: {:?}", self.lines);
+            self.datagram();
+        }
+        assert_eq!(self.sum(name), want, "{:?}", self.lines);
+    }
+
+    fn sum(&self, name: &str) -> i64 {
+        let values = self.lines.iter().filter_map(|line| line.strip_prefix(name));
+        let values = values.filter_map(|rest| rest.strip_prefix(':')?.strip_suffix("|c"));
+        values.map(|value| value.parse::<i64>().expect("a whole number")).sum()
     }
 
     /// The last value of the gauge with this name.
@@ -80,15 +94,20 @@ fn the_first_report_comes_an_interval_after_the_start_with_latencies_in_nanoseco
     statsd.datagram();
     assert!(start.elapsed() >= Duration::from_millis(1_500), "{:?}", start.elapsed());
     statsd.wait_for("topic.t.channel.c.clients:1|g");
-    statsd.wait_for(LAST);
+    // The report with the channel may be a later one, and ends with the memory.
+    while statsd.lines.last().is_none_or(|line| line != LAST) {
+        statsd.datagram();
+    }
     for of in ["topic.t", "topic.t.channel.c"] {
         // The message may be finished between two reports, so the second one may be needed.
         let name = format!("{of}.e2e_processing_latency_100");
+        let deadline = Deadline::start();
         while statsd.gauge(&name) == 0 {
             statsd.datagram();
-            assert!(start.elapsed() < LINE_MAX, "{:?}", statsd.lines);
+            assert!(!deadline.is_over(), "{:?}", statsd.lines);
         }
-        assert!(statsd.gauge(&name) < 10_000_000_000, "not in microseconds, nor too large");
+        let latency = Duration::from_nanos(statsd.gauge(&name));
+        assert!(start.elapsed() > latency, "{latency:?} is too large");
         statsd.gauge(&format!("{of}.e2e_processing_latency_95"));
     }
     assert!(statsd.gauge("mem.heap_in_use_bytes") > 1_000_000);
@@ -102,12 +121,12 @@ fn a_topic_that_was_deleted_and_made_again_is_reported_from_zero() {
     for _ in 0..5 {
         producer.publish("t", b"x");
     }
-    statsd.wait_for("topic.t.message_count:5|c");
+    statsd.wait_for_sum("topic.t.message_count", 5);
     node.post_ok("/topic/delete?topic=t", b"");
     for _ in 0..7 {
         producer.publish("t", b"x");
     }
-    statsd.wait_for("topic.t.message_count:7|c");
+    statsd.wait_for_sum("topic.t.message_count", 5 + 7);
     let is_memory = |line: &String| line.starts_with("mem.");
     assert!(!statsd.lines.iter().any(is_memory), "switched off: {:?}", statsd.lines);
 }
@@ -130,21 +149,23 @@ fn the_datagrams_of_a_report_are_spread_over_its_interval_but_not_when_the_node_
         return;
     }
     let mut statsd = Statsd::listen("127.0.0.1:0");
-    let mut node = statsd.node("4s", &["-statsd-udp-packet-size=60"]);
+    let interval = Duration::from_secs(10);
+    let spread = Duration::from_secs(9);
+    let launching = Instant::now();
+    let mut node = statsd.node("10s", &["-statsd-udp-packet-size=60"]);
     node.create_channel("t", "c");
-    statsd.wait_for(LAST);
-    let of_first = &statsd.arrivals;
-    let spread = of_first[of_first.len() - 1] - of_first[0];
-    assert!(of_first.len() >= 10, "{} datagrams", of_first.len());
-    assert!(spread > Duration::from_millis(1_500), "{spread:?}, and 3 s are to be filled");
-    assert!(spread < Duration::from_secs(4), "{spread:?}");
-
-    statsd.lines.clear();
-    statsd.datagram();
-    let stopped = Instant::now();
+    for _ in 0..3 {
+        statsd.datagram();
+    }
     assert!(node.terminate().success());
     statsd.wait_for(LAST);
-    assert!(stopped.elapsed() < Duration::from_millis(1_500), "{:?}", stopped.elapsed());
+
+    let count = statsd.arrivals.len() as u32;
+    assert!(count >= 10, "{count} datagrams");
+    let third = statsd.arrivals[2] - launching;
+    assert!(third >= interval + spread * 2 / count, "the third of {count} came after {third:?}");
+    let rest = statsd.arrivals[count as usize - 1] - statsd.arrivals[2];
+    assert!(rest < spread * (count - 4) / count, "the rest of {count} took {rest:?}");
 }
 
 #[test]
@@ -152,7 +173,8 @@ fn statsd_that_is_not_there_is_one_warning_and_is_found_when_it_comes() {
     if is_reference() {
         return;
     }
-    let address = Statsd::listen("127.0.0.1:0").address();
+    let port = Port::reserve();
+    let address = port.address();
     let node = Nsqd::start(&[
         &format!("-statsd-address={address}"),
         "-statsd-interval=1100ms",
@@ -160,12 +182,10 @@ fn statsd_that_is_not_there_is_one_warning_and_is_found_when_it_comes() {
         "-statsd-prefix=",
     ]);
     let warned = |node: &Nsqd| node.log().matches("cannot push to statsd").count();
-    eventually(LINE_MAX, "a warning", || warned(&node) > 0);
-    let since = Instant::now();
-    eventually(LINE_MAX, "two more rounds", || since.elapsed() > Duration::from_millis(2_500));
-    assert_eq!(warned(&node), 1, "once, not each round");
+    eventually("a warning", || warned(&node) > 0);
+    for_a_while(Duration::from_millis(2_500), "once, not each round", || warned(&node) == 1);
 
     let mut statsd = Statsd::listen(&address);
     statsd.wait_for(LAST);
-    eventually(LINE_MAX, "the end of it", || node.log().contains("statsd can be reached again"));
+    eventually("the end of it", || node.log().contains("statsd can be reached again"));
 }

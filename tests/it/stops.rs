@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use crate::replication::{take_all_of_channel, wait_for_replicas};
-use crate::support::{Cluster, Nsqd, eventually, is_reference};
+use crate::support::{Cluster, Nsqd, Port, eventually, is_reference};
 
 fn has_replica(node: &Nsqd) -> bool {
     node.data_path().join("chapters/t.topic").exists()
@@ -19,7 +19,7 @@ fn publish_backlog(cluster: &Cluster) -> BTreeSet<String> {
     writer.create_channel("t", "c");
     let bodies = Vec::from_iter((0..40).map(|number| format!("{number}{}", "x".repeat(100_000))));
     writer.post_ok("/mpub?topic=t", bodies.join("\n").as_bytes());
-    eventually(Duration::from_secs(10), "a replica", || cluster.nodes[1..].iter().any(has_replica));
+    eventually("a replica", || cluster.nodes[1..].iter().any(has_replica));
     bodies.into_iter().collect()
 }
 
@@ -28,8 +28,8 @@ fn partners_that_stop_together_leave_their_backlog_to_the_node_that_stays() {
     if is_reference() {
         return;
     }
-    // At this rate an ordinary repair would take longer than the drain.
-    let flags = ["-replicas=2", "-drain-on-stop=60s", "-repair-rate=10000", "-takeover-after=1s"];
+    // At this rate an ordinary repair would take longer than a test waits.
+    let flags = ["-replicas=2", "-drain-on-stop=1h", "-repair-rate=10000", "-takeover-after=1s"];
     let mut cluster = Cluster::with(3, &flags);
     let bodies = publish_backlog(&cluster);
     let (partner, staying) = if has_replica(&cluster.nodes[1]) { (1, 2) } else { (2, 1) };
@@ -38,7 +38,7 @@ fn partners_that_stop_together_leave_their_backlog_to_the_node_that_stays() {
     }
     for index in [0, partner] {
         let node = &mut cluster.nodes[index];
-        eventually(Duration::from_secs(30), "the node has ended", || !node.is_running());
+        eventually("the node has ended", || !node.is_running());
         assert!(!node.log().contains("could not be handed over"), "{}", node.log());
     }
     take_all_of_channel("t", "c", &[&cluster.nodes[staying]], bodies);
@@ -63,10 +63,10 @@ fn the_drain_and_the_gateway_share_one_deadline() {
     if is_reference() {
         return;
     }
-    const DRAIN: Duration = Duration::from_secs(6);
-    let port = crate::support::free_port();
+    const DRAIN: Duration = Duration::from_secs(10);
+    let port = Port::reserve();
     let gateway = format!("-gateway-tcp-address=127.0.0.1:{port}");
-    let mut node = Nsqd::start(&["-drain-on-stop=6s", &gateway]);
+    let mut node = Nsqd::start(&["-drain-on-stop=10s", &gateway]);
     node.create_channel("t", "c");
     node.post_ok("/pub?topic=t", b"never answered");
     let mut consumer = crate::support::RawClient::v2(&format!("127.0.0.1:{port}"));
@@ -77,7 +77,7 @@ fn the_drain_and_the_gateway_share_one_deadline() {
     let began = Instant::now();
     node.signal(Signal::TERM);
     // The sync that follows the waits has no deadline.
-    eventually(3 * DRAIN, "the waits have ended", || node.log().contains("everything is written"));
+    eventually("the waits have ended", || node.log().contains("everything is written"));
     let took = began.elapsed();
     assert!((DRAIN..2 * DRAIN).contains(&took), "{took:?}");
     assert!(node.wait().success());

@@ -3,23 +3,20 @@
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixDatagram;
-use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::support::{Nsqd, get, is_reference, run_to_exit};
-
-const START_MAX: Duration = Duration::from_secs(20);
+use crate::support::{LIMIT, Nsqd, get, is_reference, run_to_exit, socket_folder};
 
 #[test]
 fn systemd_is_notified_when_clients_are_served() {
     if is_reference() {
         return;
     }
-    let folder = TempDir::new().expect("a folder");
+    let folder = socket_folder();
     let path = folder.path().join("notify");
     let systemd = UnixDatagram::bind(&path).expect("a socket");
-    systemd.set_read_timeout(Some(START_MAX)).expect("a timeout");
+    systemd.set_read_timeout(Some(LIMIT)).expect("a timeout");
     let node = Nsqd::prepare(&["-log-level=fatal"]);
     let mut child = node.command().env("NOTIFY_SOCKET", &path).spawn().expect("it starts");
     let mut message = [0; 64];
@@ -36,7 +33,7 @@ fn under_systemd_only_a_bad_config_file_has_the_exit_code_that_prevents_a_restar
     if is_reference() {
         return;
     }
-    let folder = TempDir::new().expect("a folder");
+    let folder = socket_folder();
     let path = folder.path().join("grapevine.toml");
     let exit_code = |text: &str, is_under_systemd: bool| {
         std::fs::write(&path, text).expect("written");

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -10,9 +9,6 @@ use tempfile::TempDir;
 use crate::support::{
     Cluster, Nsqd, Outcome, Stock, eventually_ok, get, is_reference, run_to_exit,
 };
-
-/// Longest time until a change is everywhere; usually it is well under half a second.
-const SPREAD_MAX: Duration = Duration::from_secs(10);
 
 fn run(program: &str, args: &[&str]) -> Outcome {
     let mut command = Command::new(program);
@@ -44,7 +40,7 @@ impl Links {
 /// Waits until `/lookup?topic=t` at `address` names `count` nodes.
 #[track_caller]
 fn wait_for_nodes(address: &str, count: usize) {
-    eventually_ok(SPREAD_MAX, &format!("{address} knows {count} nodes of the topic"), || {
+    eventually_ok(&format!("{address} knows {count} nodes of the topic"), || {
         let answer = get(address, "/lookup?topic=t").map_err(|error| error.to_string())?;
         let found = answer.json()["producers"].as_array().map_or(0, Vec::len);
         if found == count { Ok(()) } else { Err(answer.text()) }
@@ -121,7 +117,7 @@ fn lookup_names_the_nodes_of_a_topic_or_says_in_one_line_why_not() {
     if is_reference() {
         return;
     }
-    let node = Nsqd::start(&[]);
+    let mut node = Nsqd::start(&[]);
     node.create_channel("orders", "c");
     let asked = format!("-nsqd-http-address={}", node.http());
     let found = grapevine(&["lookup", "orders", "-json", &asked]);
@@ -133,7 +129,7 @@ fn lookup_names_the_nodes_of_a_topic_or_says_in_one_line_why_not() {
     let missing = grapevine(&["lookup", "ordres", &asked]);
     let line = "grapevine lookup: no node has topic ordres; there is orders\n";
     assert_eq!((missing.code, &*missing.stdout, &*missing.stderr), (Some(1), "", line));
-    drop(node);
+    node.kill();
     let nobody = grapevine(&["lookup", "orders", &asked]);
     assert_eq!((nobody.code, nobody.stderr.lines().count()), (Some(1), 1), "{}", nobody.stderr);
     assert!(nobody.stderr.contains("refused"), "{}", nobody.stderr);

@@ -10,19 +10,21 @@ use serde_json::Value;
 
 use crate::support::{
     Cluster, Nsqd, Trouble, assert_says, command, eventually, eventually_ok, for_a_while, put_pipe,
-    set_policy, tool,
+    repeat_during, set_policy, tool,
 };
-
-/// A limit for a debug build beside other tests. On a quiet machine all take less than 5 s.
-const NAMED_MAX: Duration = Duration::from_secs(30);
 
 /// Waits until `node` names a trouble of this `kind` with all these `words`. `meanwhile` keeps the
 /// trouble going.
 #[track_caller]
-fn named_while(node: &Nsqd, kind: &str, words: &[&str], mut meanwhile: impl FnMut()) {
+fn named_while(node: &Nsqd, kind: &str, words: &[&str], meanwhile: impl FnMut() + Send) {
+    repeat_during(meanwhile, || named(node, kind, words));
+}
+
+/// The same for a trouble that lasts by itself.
+#[track_caller]
+fn named(node: &Nsqd, kind: &str, words: &[&str]) {
     let started = Instant::now();
-    let line = eventually_ok(NAMED_MAX, kind, || {
-        meanwhile();
+    let line = eventually_ok(kind, || {
         let (code, text) = tool(node, "status");
         let line = text.lines().next().unwrap_or_default().to_owned();
         let page = node.get("/admin").text();
@@ -32,11 +34,6 @@ fn named_while(node: &Nsqd, kind: &str, words: &[&str], mut meanwhile: impl FnMu
         if code == Some(1) && is_said && is_first { Ok(line) } else { Err(text + &probe.text()) }
     });
     eprintln!("{:.1?}: {line}", started.elapsed());
-}
-
-#[track_caller]
-fn named(node: &Nsqd, kind: &str, words: &[&str]) {
-    named_while(node, kind, words, || {});
 }
 
 fn with_channel() -> Nsqd {
@@ -73,7 +70,7 @@ fn a_dead_node_is_named_with_its_backlog_and_can_be_forgotten() {
     let mut cluster = Cluster::of(2);
     let dead = cluster.nodes[1].http();
     cluster.nodes[1].post_ok("/mpub?topic=t", b"1\n2\n3");
-    eventually_ok(NAMED_MAX, "the neighbour knows the backlog", || {
+    eventually_ok("the neighbour knows the backlog", || {
         let report = cluster.nodes[0].get("/health/report").json();
         let is_told = report["neighbours"][0]["backlog"]["only_here"] == 3;
         if is_told { Ok(()) } else { Err(report.to_string()) }
@@ -105,10 +102,10 @@ fn the_messages_of_a_stopped_node_are_named_until_it_is_back_or_forgotten() {
     for messages in [3, 6] {
         second.post_ok("/mpub?topic=t", b"1\n2\n3");
         assert!(second.terminate().success());
-        eventually(NAMED_MAX, "it is named", || trouble(first, "restart")["messages"] == messages);
+        eventually("it is named", || trouble(first, "restart")["messages"] == messages);
         if messages == 3 {
             second.launch();
-            eventually(NAMED_MAX, "it is back", || trouble(first, "restart").is_null());
+            eventually("it is back", || trouble(first, "restart").is_null());
         }
     }
     first.restart();
@@ -125,10 +122,10 @@ fn a_node_with_messages_waits_for_a_slow_one_to_hear_of_its_stop() {
     stopping.post_ok("/pub?topic=t", b"stays");
     slow.freeze();
     stopping.signal(Signal::TERM);
-    eventually(NAMED_MAX, "its files are written", || stopping.log().contains("is written"));
+    eventually("its files are written", || stopping.log().contains("is written"));
     for_a_while(Duration::from_millis(500), "it waits", || stopping.is_running());
     slow.thaw();
-    eventually(NAMED_MAX, "it is named", || trouble(slow, "restart")["messages"] == 1);
+    eventually("it is named", || trouble(slow, "restart")["messages"] == 1);
 }
 
 #[test]
@@ -138,9 +135,9 @@ fn a_node_that_stops_passes_on_what_it_knows_of_other_stops() {
     stopped.post_ok("/pub?topic=t", b"stays");
     assert!(stopped.terminate().success());
     let new = Nsqd::start(&[&format!("-gossip-seed-address={}", witness.gossip())]);
-    eventually(NAMED_MAX, "they meet", || witness.get("/nodes").json()["producers"][1].is_object());
+    eventually("they meet", || witness.get("/nodes").json()["producers"][1].is_object());
     assert!(witness.terminate().success());
-    eventually(NAMED_MAX, "it is named", || trouble(&new, "restart")["messages"] == 1);
+    eventually("it is named", || trouble(&new, "restart")["messages"] == 1);
 }
 
 #[test]
@@ -149,11 +146,11 @@ fn the_messages_of_a_dead_node_are_still_named_after_a_restart_of_the_other() {
     let [first, dead] = &mut cluster.nodes[..] else { panic!("two nodes") };
     dead.post_ok("/mpub?topic=t", b"1\n2\n3");
     let report = |node: &Nsqd| node.get("/health/report").json();
-    eventually(NAMED_MAX, "the backlog is known", || {
+    eventually("the backlog is known", || {
         report(first)["neighbours"][0]["backlog"]["only_here"] == 3
     });
     dead.kill();
-    eventually(NAMED_MAX, "the death is noted", || report(first)["stops"][0].is_object());
+    eventually("the death is noted", || report(first)["stops"][0].is_object());
     first.restart();
     named(first, "stopped", &[&dead.http(), "3 messages"]);
 }
@@ -166,9 +163,7 @@ fn a_node_that_loads_its_topics_is_not_taken_for_a_lookup() {
     assert!(slow.terminate().success());
     put_pipe(&slow.data_path().join("format"));
     slow.launch_without_waiting();
-    eventually(NAMED_MAX, "it is starting", || {
-        trouble(first, "starting")["nodes"][0] == slow.http()
-    });
+    eventually("it is starting", || trouble(first, "starting")["nodes"][0] == slow.http());
     assert_eq!(first.get("/health/report").json()["stops"][0]["stage"], "ended");
 }
 
@@ -209,9 +204,9 @@ fn a_restart_of_a_node_with_replicas_is_no_trouble() {
     let [first, second] = &mut cluster.nodes[..] else { panic!("two nodes") };
     first.create_channel("t", "c");
     first.post_ok("/pub?topic=t&defer=600000", b"waits");
-    eventually(NAMED_MAX, "all is well", || tool(first, "status").0 == Some(0));
+    eventually("all is well", || tool(first, "status").0 == Some(0));
     assert!(second.terminate().success());
-    eventually(NAMED_MAX, "the missing replica is a notice", || {
+    eventually("the missing replica is a notice", || {
         let health = first.get("/health/cluster");
         assert_eq!(health.status, 200, "{}", health.text());
         health.text().contains("1 message with fewer replicas")
@@ -223,7 +218,7 @@ fn a_worker_that_polls_is_no_trouble() {
     let node = with_channel();
     node.post_ok("/message/take?topic=t&channel=c&wait=0s", b"");
     node.post_ok("/mpub?topic=t", &b"x\n".repeat(20));
-    eventually(NAMED_MAX, "the messages have waited", || {
+    eventually("the messages have waited", || {
         let report = node.get("/health/report?topic=t&channel=c").json();
         report["queues"][0]["standstill"].as_u64() >= Some(3)
     });
@@ -274,9 +269,9 @@ fn a_node_that_wants_replicas_says_that_it_is_alone_until_another_one_joins() {
     for flag in ["-replicas=2", "-replicas=^orders=2"] {
         let first = Nsqd::start(&[flag]);
         named(&first, "alone", &["is alone", "1 replica instead of 2"]);
-        eventually(NAMED_MAX, "a warning", || first.log().contains("this node is alone"));
+        eventually("a warning", || first.log().contains("this node is alone"));
         let _second = Nsqd::start(&[&format!("-gossip-seed-address={}", first.gossip())]);
-        eventually(NAMED_MAX, "all is well", || tool(&first, "status").0 == Some(0));
+        eventually("all is well", || tool(&first, "status").0 == Some(0));
     }
 }
 
@@ -306,7 +301,7 @@ fn a_seed_with_a_port_for_clients_is_named_as_such() {
 fn nodes_with_different_profiles_are_one_cluster() {
     let first = Nsqd::start(&["-gossip-profile=wan"]);
     let _second = Nsqd::start(&[&format!("-gossip-seed-address={}", first.gossip())]);
-    eventually(NAMED_MAX, "two nodes", || tool(&first, "status").1.contains("2 nodes, all well"));
+    eventually("two nodes", || tool(&first, "status").1.contains("2 nodes, all well"));
 }
 
 #[test]

@@ -8,11 +8,9 @@ use rustls::version::{TLS12, TLS13};
 use serde_json::Value;
 
 use crate::support::{
-    AuthServer, Certificates, Frame, Nsqd, RawClient, command, eventually, is_reference, refusal,
+    AuthServer, Certificates, Frame, LIMIT, Nsqd, RawClient, command, eventually, is_reference,
+    refusal,
 };
-
-/// How long an expected answer may take on a busy machine.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// Publishes `body` and receives it as a consumer.
 #[track_caller]
@@ -45,7 +43,7 @@ fn identify(features: &[&str]) -> Vec<u8> {
 #[track_caller]
 fn negotiate(node: &Nsqd, features: &[&str]) -> TcpStream {
     let stream = TcpStream::connect(node.tcp()).expect("the server listens");
-    stream.set_read_timeout(Some(ANSWER_MAX)).expect("read timeout");
+    stream.set_read_timeout(Some(LIMIT)).expect("read timeout");
     let mut plain = RawClient::over(stream.try_clone().expect("another handle"));
     plain.send(&[b"  V2", &identify(features)[..]].concat());
     let answer = settled(&mut plain);
@@ -120,7 +118,7 @@ fn what_comes_with_the_identify_is_the_front_of_the_new_layer() {
     early.write_all(&command("PUB t", Some(b"early"))).unwrap();
     let early = early.into_inner().unwrap();
     let mut stream = TcpStream::connect(node.tcp()).unwrap();
-    stream.set_read_timeout(Some(ANSWER_MAX)).unwrap();
+    stream.set_read_timeout(Some(LIMIT)).unwrap();
     stream.write_all(&[b"  V2", &identify(&["snappy"])[..], &early].concat()).unwrap();
     RawClient::over(stream.try_clone().unwrap()).frame();
     let mut client = RawClient::packed(stream, "snappy");
@@ -149,11 +147,11 @@ fn https_answers_the_same_api() {
     let certificates = Certificates::new();
     let node = certificates.node(&[]);
     let listening = || node.log().lines().find(|line| line.contains("HTTPS: ")).map(str::to_owned);
-    eventually(ANSWER_MAX, "the log names the HTTPS port", || listening().is_some());
+    eventually("the log names the HTTPS port", || listening().is_some());
     let line = listening().unwrap();
     let port: u16 = line.rsplit_once(':').unwrap().1.trim().parse().unwrap();
     let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(ANSWER_MAX)).unwrap();
+    stream.set_read_timeout(Some(LIMIT)).unwrap();
     let mut tls = certificates.client(stream, &TLS13, false);
     tls.write_all(b"GET /ping HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
     let mut answer = String::new();
@@ -199,8 +197,8 @@ fn the_common_name_of_a_client_s_certificate_reaches_the_auth_server() {
 fn a_handshake_that_never_comes_ends_after_five_seconds() {
     let certificates = Certificates::new();
     let node = certificates.node(&[]);
-    let stream = negotiate(&node, &["tls_v1"]);
     let begun = Instant::now();
+    let stream = negotiate(&node, &["tls_v1"]);
     let Frame::Error(text) = RawClient::over(stream).frame() else { panic!("no error") };
     assert!(text.starts_with("E_IDENTIFY_FAILED IDENTIFY failed "), "{text}");
     assert!(text.ends_with("i/o timeout"), "{text}");

@@ -3,13 +3,18 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::support::{Cluster, Nsqd, eventually, get, is_reference};
+use crate::support::{Cluster, LIMIT, Nsqd, eventually, get, is_reference};
 
-/// Longer than every step here. A watch that ends earlier was woken.
-const WAIT: &str = "15s";
-const WOKEN_WITHIN: Duration = Duration::from_secs(12);
+/// Longer than a test waits, so a watch that ends was woken.
+const WAIT: &str = "5m";
+
+#[track_caller]
+fn wait_for_watches(node: &Nsqd, count: usize) {
+    let line = format!("\ngrapevine_lookup_watches {count}\n");
+    eventually(&line, || node.get("/metrics").text().contains(&line));
+}
 
 /// Index of an answer of `/lookup`.
 fn index(address: &str, topic: &str) -> String {
@@ -29,15 +34,11 @@ fn a_consumer_that_watches_learns_of_a_producer_on_another_node_at_once() {
         let topic = format!("t{round}");
         assert_eq!(index(&address, &topic), "0", "there is no such topic yet");
         let path = format!("/lookup?topic={topic}&wait={WAIT}&index=0");
-        let watching = thread::spawn(move || {
-            let started = Instant::now();
-            (get(&address, &path).expect("an answer"), started.elapsed())
-        });
-        // The result does not depend on this wait: a change before the watch begins is seen too.
-        thread::sleep(Duration::from_millis(300));
+        wait_for_watches(&cluster.nodes[1], 0);
+        let watching = thread::spawn(move || get(&address, &path).expect("an answer"));
+        wait_for_watches(&cluster.nodes[1], 1);
         cluster.nodes[0].create_channel(&topic, "c");
-        let (answer, took) = watching.join().expect("no panic");
-        assert!(took < WOKEN_WITHIN, "woken after {took:?}");
+        let answer = watching.join().expect("no panic");
         assert_eq!(answer.json()["producers"][0]["tcp_port"], cluster.nodes[0].tcp_port());
     }
 }
@@ -49,8 +50,8 @@ fn nodes_agree_on_the_index_of_an_answer_and_a_watch_ends_when_a_producer_leaves
     }
     let mut cluster = Cluster::of(3);
     cluster.nodes[2].create_channel("t", "c");
-    cluster.wait_for_lookup(WOKEN_WITHIN, "t", &[0, 1, 2], &[2]);
-    eventually(WOKEN_WITHIN, "the index is the same everywhere", || {
+    cluster.wait_for_lookup("t", &[0, 1, 2], &[2]);
+    eventually("the index is the same everywhere", || {
         let indexes = cluster.nodes.iter().map(|node| index(&node.http(), "t"));
         let indexes: std::collections::BTreeSet<String> = indexes.collect();
         indexes.len() == 1
@@ -72,10 +73,9 @@ fn a_stopping_node_answers_its_watches() {
     let address = node.lookup_http();
     let path = "/lookup?topic=t&wait=5m&index=0";
     let watching = thread::spawn(move || get(&address, path).map(|answer| answer.status));
-    thread::sleep(Duration::from_millis(300));
-    let stopping = Instant::now();
+    wait_for_watches(&node, 1);
     assert!(node.terminate().success());
-    assert!(stopping.elapsed() < Duration::from_secs(10), "{:?}", stopping.elapsed());
+
     assert_eq!(watching.join().expect("no panic").expect("an answer"), 404);
     assert!(!node.log().contains("did not disconnect in time"), "{}", node.log());
 }
@@ -95,13 +95,11 @@ fn the_age_of_answers_grows_only_while_a_node_is_alone() {
         answer.header("x-nsq-gossip-age").and_then(|age| age.parse::<u64>().ok())
     };
     for path in ["/lookup?topic=none", "/topics", "/channels?topic=none", "/nodes"] {
-        eventually(WOKEN_WITHIN, path, || age(&cluster, path).is_some_and(|age| age < 5_000));
+        eventually(path, || age(&cluster, path).is_some_and(|age| age < 5_000));
     }
     cluster.nodes[1].kill();
     let killed = age(&cluster, "/nodes").expect("an age");
-    eventually(WOKEN_WITHIN, "the age grows", || {
-        age(&cluster, "/nodes").is_some_and(|age| age > killed + 3_000)
-    });
+    eventually("the age grows", || age(&cluster, "/nodes").is_some_and(|age| age > killed + 3_000));
 }
 
 /// A connection with a watch that only its client can end soon.
@@ -119,10 +117,11 @@ fn a_watch_is_answered_at_once_when_its_client_closes_its_side() {
     }
     let node = Nsqd::start(&[]);
     for address in [node.http(), node.lookup_http()] {
+        wait_for_watches(&node, 0);
         let mut stream = watching(&address);
-        thread::sleep(Duration::from_millis(100));
+        wait_for_watches(&node, 1);
         stream.shutdown(Shutdown::Write).expect("half closed");
-        stream.set_read_timeout(Some(WOKEN_WITHIN)).expect("a timeout");
+        stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
         let mut answer = String::new();
         stream.read_to_string(&mut answer).expect("an answer");
         assert!(answer.starts_with("HTTP/1.1 404 "), "{answer}");
@@ -145,7 +144,7 @@ fn clients_that_are_gone_take_no_place_from_those_that_watch() {
         drop(stream);
     }
     for address in [node.http(), node.lookup_http()] {
-        eventually(WOKEN_WITHIN, "there is a place", || {
+        eventually("there is a place", || {
             let path = "/lookup?topic=none&wait=10ms&index=0";
             get(&address, path).is_ok_and(|answer| answer.status == 404)
         });

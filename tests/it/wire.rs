@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::{Frame, Nsqd, RawClient, is_reference, message_body_of, mpub_body};
+use crate::support::{
+    Deadline, Frame, LIMIT, Nsqd, RawClient, is_reference, message_body_of, mpub_body,
+};
 
 const OK_FRAME: &[u8] = b"\0\0\0\x06\0\0\0\0OK";
 
@@ -33,7 +35,7 @@ fn a_message_has_timestamp_attempts_id_and_body_in_this_layout() {
 
     assert_eq!(&frame[..8], b"\0\0\0\x23\0\0\0\x02");
     let timestamp = i64::from_be_bytes(frame[8..16].try_into().unwrap());
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos() as i64;
+    let now = jiff::Timestamp::now().as_nanosecond() as i64;
     assert!((now - 60_000_000_000..=now).contains(&timestamp), "{timestamp} is not about {now}");
     assert_eq!(&frame[16..18], b"\0\x01", "the first attempt");
     let is_id = |byte: &u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(byte);
@@ -174,13 +176,15 @@ fn a_deferred_message_comes_when_its_time_has_come() {
     let node = Nsqd::start(&[]);
     let mut consumer = node.consumer("t", "c", 5);
     let mut producer = node.client();
+    producer.command("DPUB t 3600000", Some(b"in an hour"));
+    producer.expect_ok();
+    producer.publish("t", b"now");
+    assert_eq!(consumer.take(), "now");
+    node.wait_for_stat("t", "c", "deferred_count", 1);
+
     let start = Instant::now();
     producer.command("DPUB t 700", Some(b"later"));
     producer.expect_ok();
-    producer.publish("t", b"now");
-
-    assert_eq!(consumer.take(), "now");
-    node.wait_for_stat("t", "c", "deferred_count", 1);
     let (_, attempts, body) = consumer.message();
     assert_eq!((attempts, body.as_str()), (1, "later"));
     assert!(start.elapsed() >= Duration::from_millis(690), "{:?}", start.elapsed());
@@ -200,18 +204,18 @@ fn a_requeued_message_comes_back_with_one_more_attempt() {
 
 #[test]
 fn an_unanswered_message_comes_back_after_its_timeout_and_touch_postpones_it() {
-    let node = Nsqd::start(&["-msg-timeout=3s"]);
+    let node = Nsqd::start(&["-msg-timeout=6s"]);
     let mut consumer = node.consumer("t", "c", 1);
     node.client().publish("t", b"slow");
     let (id, _, _) = consumer.message();
-    let start = Instant::now();
-    // Part of the timeout has to pass. Two seconds are left for a slow machine.
-    std::thread::sleep(Duration::from_millis(1_000));
+    // Part of the timeout has to pass. The rest is for a busy machine.
+    assert_eq!(consumer.frame_or_silence(Duration::from_millis(500)), Frame::Silence);
+    let touched = Instant::now();
     consumer.command(&format!("TOUCH {id}"), None);
     let (again, attempts, _) = consumer.message();
 
     assert_eq!((again, attempts), (id.clone(), 2));
-    assert!(start.elapsed() >= Duration::from_millis(3_990), "{:?}", start.elapsed());
+    assert!(touched.elapsed() >= Duration::from_millis(5_990), "{:?}", touched.elapsed());
     node.wait_for_stat("t", "c", "timeout_count", 1);
     consumer.command(&format!("FIN {id}"), None);
     node.wait_for_stat("t", "c", "in_flight_count", 0);
@@ -249,23 +253,27 @@ fn rdy_is_a_level_and_not_a_credit() {
 #[test]
 fn heartbeats_come_at_the_interval_asked_for_and_silence_ends_the_connection() {
     let node = Nsqd::start(&[]);
+    let mut usual = node.client();
     let mut client = node.client();
+    let start = Instant::now();
     client.command("IDENTIFY", Some(br#"{"heartbeat_interval":1000}"#));
     client.expect_ok();
-    let start = Instant::now();
     let heartbeat = Frame::Response(b"_heartbeat_".to_vec());
-    assert_eq!(client.frame_within(Duration::from_secs(5)), heartbeat);
+    assert_eq!(client.frame_within(LIMIT), heartbeat);
     client.send(b"NOP\n");
-    assert_eq!(client.frame_within(Duration::from_secs(5)), heartbeat);
+    assert_eq!(client.frame_within(LIMIT), heartbeat);
     assert!(start.elapsed() >= Duration::from_millis(1_400), "{:?}", start.elapsed());
     // Without further answers, the server closes after twice the interval.
+    let deadline = Deadline::start();
     let last = loop {
-        match client.frame_within(Duration::from_secs(8)) {
+        match client.frame_within(deadline.left()) {
             frame if frame == heartbeat => {}
             frame => break frame,
         }
     };
     assert_eq!(last, Frame::Closed);
+    let frame = usual.frame_within(Duration::ZERO);
+    assert_eq!(frame, Frame::Silence, "all this was over before the usual interval");
 }
 
 #[test]
@@ -361,7 +369,7 @@ fn ephemeral_channels_and_topics_end_with_their_last_client() {
     let topics = || node.get("/stats?format=json").json()["topics"].clone();
     assert_eq!(topics()[0]["topic_name"], "t#ephemeral");
     drop(consumer);
-    crate::support::eventually(Duration::from_secs(5), "the topic is gone", || {
+    crate::support::eventually("the topic is gone", || {
         topics().as_array().is_none_or(Vec::is_empty)
     });
 }
@@ -373,7 +381,6 @@ fn a_client_that_never_sends_its_magic_does_not_delay_a_clean_stop() {
     }
     let mut node = Nsqd::start(&[]);
     let _silent = RawClient::connect(&node.tcp());
-    let start = Instant::now();
     assert!(node.terminate().success());
-    assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
+    assert!(!node.log().contains("did not disconnect in time"), "{}", node.log());
 }

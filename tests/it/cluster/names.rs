@@ -8,9 +8,6 @@ use crate::support::{
     Cluster, Nsqd, assert_says, eventually, for_a_while, is_reference, set_policy,
 };
 
-/// Longest time until a change is everywhere; usually it is well under half a second.
-const SPREAD_MAX: Duration = Duration::from_secs(10);
-
 /// The channels of `orders` in a node's `/lookup`; null if it does not know the topic.
 fn channels(node: &Nsqd) -> Value {
     node.get("/lookup?topic=orders").json()["channels"].clone()
@@ -18,18 +15,19 @@ fn channels(node: &Nsqd) -> Value {
 
 #[track_caller]
 fn wait_for_channels(nodes: &[Nsqd], want: &Value) {
-    eventually(SPREAD_MAX, "the channels", || nodes.iter().all(|node| channels(node) == *want));
+    eventually("the channels", || nodes.iter().all(|node| channels(node) == *want));
 }
 
-/// A cluster whose last node had `orders` with two channels, and was stopped.
-fn without_the_node_of_orders(count: usize) -> Cluster {
+/// A cluster whose last node had `orders` with two channels, and was stopped. That node is
+/// returned too, because it keeps its ports from other tests while the cluster remembers them.
+fn without_the_node_of_orders(count: usize) -> (Cluster, Nsqd) {
     let mut cluster = Cluster::of(count);
     let mut last = cluster.nodes.pop().expect("a node");
     last.create_channel("orders", "audit");
     last.create_channel("orders", "billing");
     last.terminate();
-    cluster.wait_until_known(SPREAD_MAX, &Vec::from_iter(0..count - 1));
-    cluster
+    cluster.wait_until_known(&Vec::from_iter(0..count - 1));
+    (cluster, last)
 }
 
 #[test]
@@ -37,7 +35,7 @@ fn all_channels_get_messages_after_the_only_node_of_their_topic_is_stopped() {
     if is_reference() {
         return;
     }
-    let mut cluster = without_the_node_of_orders(2);
+    let (mut cluster, _stopped) = without_the_node_of_orders(2);
     let node = &mut cluster.nodes[0];
     node.terminate();
     node.launch();
@@ -52,15 +50,15 @@ fn a_name_without_a_node_can_be_deleted_and_does_not_come_back() {
     if is_reference() {
         return;
     }
-    let mut cluster = without_the_node_of_orders(3);
+    let (mut cluster, _stopped) = without_the_node_of_orders(3);
     cluster.nodes[1].terminate();
     assert_says(&cluster.nodes[0], "delete orders audit", 0, "only its name was left");
     cluster.nodes[1].launch();
-    cluster.wait_until_known(SPREAD_MAX, &[0, 1]);
+    cluster.wait_until_known(&[0, 1]);
     wait_for_channels(&cluster.nodes, &json!(["billing"]));
 
     cluster.nodes[1].post_ok("/topic/create?topic=orders", b"");
-    cluster.wait_for_lookup(SPREAD_MAX, "orders", &[0, 1], &[1]);
+    cluster.wait_for_lookup("orders", &[0, 1], &[1]);
     assert_says(&cluster.nodes[0], "delete orders", 0, "deleted");
     wait_for_channels(&cluster.nodes, &Value::Null);
     for_a_while(Duration::from_secs(3), "the topic stays away", || {
@@ -98,11 +96,11 @@ fn dead_letters_of_a_node_that_is_stopped_can_be_returned_at_another() {
     consumer.command(&format!("REQ {id} 0"), None);
     let has_letter =
         |node: &Nsqd| node.get("/dead?topic=orders&channel=billing").json()["count"] == 1;
-    eventually(SPREAD_MAX, "a dead letter", || has_letter(first));
+    eventually("a dead letter", || has_letter(first));
     drop(consumer);
     cluster.nodes[1].terminate();
     let second = &cluster.nodes[0];
-    eventually(3 * SPREAD_MAX, "the other node has the letter", || has_letter(second));
+    eventually("the other node has the letter", || has_letter(second));
     second.post_ok("/dead/return?topic=orders&channel=billing", b"");
     assert_eq!(second.consumer("orders", "billing", 1).take(), "order");
 }

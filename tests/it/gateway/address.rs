@@ -1,7 +1,5 @@
 //! What load balancers, proxies and lookups do to the one address.
 
-use std::time::Instant;
-
 use super::*;
 use crate::support::get;
 
@@ -36,8 +34,8 @@ fn a_lookup_that_hangs_delays_nothing() {
     let hanging = format!("-lookupd-http-address=127.0.0.1:{port}");
     let working = format!("-lookupd-http-address={}", cluster.nodes[0].http());
     let (_program, [tcp, http]) =
-        program_with(&[&hanging, &working, "-http-client-request-timeout=60s"]);
-    let began = Instant::now();
+        program_with(&[&hanging, &working, "-http-client-request-timeout=1h"]);
+
     assert_eq!(post(&http, "/pub?topic=t", b"a").unwrap().text(), "OK");
     RawClient::v2(&tcp).publish("t", b"b");
     assert_eq!(get(&http, "/lookup?topic=t").unwrap().json()["channels"], json!(["c"]));
@@ -45,7 +43,6 @@ fn a_lookup_that_hangs_delays_nothing() {
         assert_eq!(get(&http, path).unwrap().status, 200, "{path}");
     }
     assert_eq!(subscribed(RawClient::v2(&tcp), 1).take(), "a");
-    assert!(began.elapsed() < SOON, "{:?}", began.elapsed());
 }
 
 #[test]
@@ -56,14 +53,14 @@ fn a_gateway_outlives_its_only_lookup_and_is_ready_while_it_has_a_node() {
     let mut node = Nsqd::start(&[]);
     let lookup = TcpListener::bind("127.0.0.1:0").unwrap();
     let flag = format!("-lookupd-http-address={}", lookup.local_addr().unwrap());
-    let (_program, [_, http]) = program_with(&[&flag, "-http-client-request-timeout=60s"]);
+    let (_program, [_, http]) = program_with(&[&flag, "-http-client-request-timeout=1h"]);
     let nodes = node.get("/nodes").text();
     std::thread::scope(|scope| {
         // The lookup answers until a publish is through, and then hangs.
         let publish = scope.spawn(|| post(&http, "/pub?topic=t", b"a").unwrap().status);
         lookup.set_nonblocking(true).unwrap();
         let mut open = Vec::new();
-        eventually(SOON, "the first publish", || {
+        eventually("the first publish", || {
             if let Ok((mut stream, _)) = lookup.accept() {
                 let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", nodes.len());
                 let _ = std::io::Read::read(&mut stream, &mut [0; 1024]);
@@ -78,7 +75,7 @@ fn a_gateway_outlives_its_only_lookup_and_is_ready_while_it_has_a_node() {
         post(&http, "/pub?topic=t", b"a").is_ok_and(|answer| answer.status == 200)
             && get(&http, "/lookup?topic=t").is_ok_and(|answer| answer.status == 200)
     });
-    eventually(SOON, "the gateway is ready", || readiness(&http) == 200);
+    eventually("the gateway is ready", || readiness(&http) == 200);
     node.kill();
     assert_eq!(readiness(&http), 503);
 }
@@ -91,7 +88,7 @@ fn a_gateway_is_ready_on_a_full_node_and_on_a_draining_one_only_if_it_is_the_las
     let cluster = cluster(2, &["-max-disk-bytes=8000000"]);
     let near = &cluster.nodes[0];
     let outside = gateway(near, "HTTP");
-    eventually(SOON * 2, "the node is full", || {
+    eventually("the node is full", || {
         near.post("/pub?topic=t", &[b'x'; 500_000]);
         readiness(&near.http()) == 503
     });
@@ -107,7 +104,7 @@ fn a_gateway_is_ready_on_a_full_node_and_on_a_draining_one_only_if_it_is_the_las
     near.post_ok("/drain", b"");
     assert_eq!(readiness(&outside), 503);
     cluster.nodes[1].post_ok("/drain", b"");
-    eventually(SOON, "consumers can get in", || readiness(&outside) == 200);
+    eventually("consumers can get in", || readiness(&outside) == 200);
     let (_program, alone) = standalone(near);
     assert_eq!(post(&alone, "/pub?topic=t", b"x").unwrap().json()["message"], "DRAINING");
 }
@@ -120,8 +117,8 @@ fn a_publish_leaves_another_node_that_is_at_the_limit_of_its_disk() {
     let other = Nsqd::start(&[]);
     let seed = format!("-gossip-seed-address={}", other.gossip());
     let cluster = Cluster { nodes: vec![other, Nsqd::start(&["-max-disk-bytes=100000", &seed])] };
-    cluster.wait_until_known(SOON, &[0, 1]);
-    eventually(SOON, "the limit is reached", || {
+    cluster.wait_until_known(&[0, 1]);
+    eventually("the limit is reached", || {
         cluster.nodes[1].post("/pub?topic=t", &[b'x'; 50_000]).status == 503
     });
     let (_program, outside) = standalone(&cluster.nodes[0]);
@@ -145,7 +142,7 @@ fn a_node_whose_name_is_not_in_dns_yet_is_reached_at_its_gossip_address() {
     let far = Nsqd::start(&[&seed, &format!("-broadcast-address={name}")]);
     far.create_channel("t", "c");
     far.post_ok("/pub?topic=t", b"over HTTP");
-    eventually(SOON, "a take gets the message", || taken(near, "wait=1s").len() == 1);
+    eventually("a take gets the message", || taken(near, "wait=1s").len() == 1);
     far.post_ok("/pub?topic=t", b"over TCP");
     assert_eq!(consumer(near, 1).take(), "over TCP");
 }

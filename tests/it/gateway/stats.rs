@@ -28,10 +28,10 @@ fn the_sums_have_all_nodes_also_one_that_drains_and_no_clients() {
     cluster.nodes[2].post_ok("/drain", b"");
     cluster.nodes[0].post_ok("/pub?topic=other", b"x");
     let is_unlisted = || cluster.nodes[0].get("/nodes").json()["producers"][2].is_null();
-    eventually(SOON, "the drain is known", is_unlisted);
+    eventually("the drain is known", is_unlisted);
     let (_program, outside) = standalone(&cluster.nodes[0]);
     for address in [gateway(&cluster.nodes[0], "HTTP"), outside] {
-        eventually(SOON, "the depth of all nodes", || depth(&stats(&address)) == 6);
+        eventually("the depth of all nodes", || depth(&stats(&address)) == 6);
         let all = get(&address, "/stats?format=json").unwrap().json();
         assert_eq!((&all["health"], &all["missing_nodes"]), (&json!("OK"), &json!([])));
         assert_eq!(all["topics"][0]["topic_name"], "other");
@@ -39,7 +39,7 @@ fn the_sums_have_all_nodes_also_one_that_drains_and_no_clients() {
         assert_eq!((&channel["client_count"], &channel["clients"]), (&json!(1), &json!([])));
         assert_eq!(all["topics"][2]["topic_name"], "unmoved#ephemeral");
         // While the backlog moves, the two nodes may both count it.
-        eventually(SOON, "the sum as text", || {
+        eventually("the sum as text", || {
             get(&address, "/stats?topic=t").unwrap().text().contains("depth: 6 ")
         });
         let unknown = get(&address, "/stats?format=json&topic=a%26b").unwrap();
@@ -48,11 +48,12 @@ fn the_sums_have_all_nodes_also_one_that_drains_and_no_clients() {
 }
 
 #[test]
+#[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn nsqs_own_nsq_stat_reads_the_sums() {
-    let test = "nsqs_own_nsq_stat_reads_the_sums";
-    let Some(nsq_stat) = stock_program("nsq_stat", test).filter(|_| !is_reference()) else {
+    if is_reference() {
         return;
-    };
+    }
+    let nsq_stat = stock_program("nsq_stat");
     let cluster = cluster(2, &[]);
     for node in &cluster.nodes {
         node.post_ok("/mpub?topic=t", &b"x\n".repeat(111));
@@ -97,7 +98,7 @@ fn sums_name_a_node_that_is_down() {
     cluster.nodes[1].kill();
     let health = format!("NOK - the sums lack {}: it is down", cluster.nodes[1].http());
     for address in [gateway(&cluster.nodes[0], "HTTP"), outside] {
-        eventually(SOON * 2, "the node is named", || {
+        eventually("the node is named", || {
             let answer = stats(&address);
             answer.status == 200 && answer.json()["health"] == health
         });
@@ -138,7 +139,8 @@ fn a_gateway_without_a_lookup_has_no_sums() {
     if is_reference() {
         return;
     }
-    let nowhere = format!("127.0.0.1:{}", free_port());
+    let port = Port::reserve();
+    let nowhere = port.address();
     for (flag, error) in [("nsqd-tcp", "NEEDS_LOOKUP"), ("lookupd-http", "LOOKUP_UNREACHABLE")] {
         let (_program, [_, http]) = program(&format!("-{flag}-address={nowhere}"));
         assert_eq!(stats(&http).json()["message"], error);

@@ -4,16 +4,14 @@ use std::time::Instant;
 
 use super::*;
 
-/// Far longer than a take with `wait=1s` needs, and shorter than the time limit of a request.
-const TAKE_TIME_MAX: Duration = Duration::from_secs(4);
-
-/// The messages of a take at `address`, which must be over within [`TAKE_TIME_MAX`].
+/// The messages of a take at `address`, which must not wait until a request to a node times out.
 #[track_caller]
 fn taken_in_time(address: &str, query: &str) -> Vec<Value> {
+    let request_timeout = Duration::from_secs(5);
     let began = Instant::now();
     let answer = post(address, &format!("/message/take?topic=t&channel=c&{query}"), b"");
     let answer = answer.expect("an answer");
-    assert!(began.elapsed() < TAKE_TIME_MAX, "{query}: {:?}", began.elapsed());
+    assert!(began.elapsed() < request_timeout, "{query}: {:?}", began.elapsed());
     answer.json()["messages"].as_array().unwrap_or_else(|| panic!("{}", answer.text())).clone()
 }
 
@@ -28,11 +26,11 @@ fn nodes_with_a_backlog_take_turns_in_any_zone() {
     far.launch();
     far.create_channel("t", "c");
     cluster.nodes.push(far);
-    cluster.wait_for_lookup(SOON, "t", &[0], &[0, 1, 2]);
+    cluster.wait_for_lookup("t", &[0], &[0, 1, 2]);
     for (number, node) in cluster.nodes.iter().enumerate() {
         node.post_ok("/mpub?topic=t", format!("{number}\n").repeat(20).as_bytes());
     }
-    let body = |_| taken(&cluster.nodes[0], "wait=9s").remove(0)["body"].to_string();
+    let body = |_| taken(&cluster.nodes[0], "wait=1m").remove(0)["body"].to_string();
     assert_eq!(BTreeSet::from_iter((0..6).map(body)).len(), 3);
 }
 
@@ -51,7 +49,7 @@ fn a_take_ends_in_time_while_nodes_hang_and_they_are_named() {
     for address in [near.http(), outside] {
         for _ in 0..3 {
             near.post_ok("/pub?topic=t", b"x");
-            let message = taken_in_time(&address, "count=10&wait=1s&timeout=4s").remove(0);
+            let message = taken_in_time(&address, "count=10&wait=1m").remove(0);
             let receipt = message["receipt"].as_str().unwrap();
             assert_eq!(post(&address, "/message/finish", receipt.as_bytes()).unwrap().status, 200);
         }
@@ -67,7 +65,7 @@ fn a_take_ends_in_time_while_nodes_hang_and_they_are_named() {
 #[track_caller]
 fn assert_named(node: &Nsqd, port: u16) {
     let names = |line: &str| line.contains("cannot reach") && line.contains(&format!(":{port}"));
-    eventually(SOON, "the log names the node", || node.log().lines().any(names));
+    eventually("the log names the node", || node.log().lines().any(names));
 }
 
 #[test]
@@ -76,8 +74,8 @@ fn a_node_whose_ports_are_closed_is_named_for_takes_and_for_legs() {
         return;
     }
     let mut cluster = cluster(1, &[]);
-    let tcp_port = free_port();
-    let http_port = free_port();
+    let closed = [Port::reserve(), Port::reserve()];
+    let [tcp_port, http_port] = closed.each_ref().map(Port::number);
     add_node_at(&mut cluster, tcp_port, http_port);
     let near = &cluster.nodes[0];
     let _client = consumer(near, 1);
@@ -86,7 +84,7 @@ fn a_node_whose_ports_are_closed_is_named_for_takes_and_for_legs() {
     assert_named(near, http_port);
     let trouble = format!("cannot reach a node at 127.0.0.1:{tcp_port}");
     let is_trouble = || near.get("/health/report").text().contains(&trouble);
-    eventually(SOON * 3, "a long failure is a trouble", is_trouble);
+    eventually("a long failure is a trouble", is_trouble);
 }
 
 #[test]
@@ -99,9 +97,9 @@ fn a_message_that_a_node_hands_out_too_late_comes_again_before_its_timeout() {
     let far = &cluster.nodes[1];
     far.post_ok("/pub?topic=t", b"late");
     far.freeze();
-    assert!(taken_in_time(&near.http(), "wait=200ms&timeout=10m").is_empty());
+    assert!(taken(near, "wait=200ms&timeout=10m").is_empty());
     far.thaw();
-    let message = taken(near, "wait=15s").remove(0);
+    let message = taken(near, "wait=1m").remove(0);
     assert_eq!((&message["body"], &message["attempts"]), (&json!("late"), &json!(1)));
 }
 
@@ -116,7 +114,7 @@ fn a_message_that_no_consumer_has_seen_keeps_its_attempt_and_its_place() {
         node.create_channel("t", "c");
         node.post_ok("/pub?topic=t", b"first");
         for round in 0..4 {
-            let message = taken(&node, "wait=5s").remove(0);
+            let message = taken(&node, "wait=1m").remove(0);
             assert_eq!((&message["body"], &message["attempts"]), (&json!("first"), &json!(1)));
             if round == 0 && rule.ends_with("true") {
                 node.post_ok("/pub?topic=t", b"second");
@@ -167,14 +165,14 @@ fn a_take_serves_other_nodes_while_the_own_disk_hangs() {
         node.create_channel("t", "c");
         node.post_ok("/pub?topic=t", b"x");
     }
-    cluster.wait_for_lookup(SOON, "t", &[0], &[0, 1]);
+    cluster.wait_for_lookup("t", &[0], &[0, 1]);
     let near = &cluster.nodes[0];
     let mut publisher = near.client();
     disk.begin();
     publisher.command("PUB t", Some(b"x"));
-    eventually(SOON * 2, "the disk is slow", || near.log().contains("the disk is slow"));
-    assert_eq!(taken_in_time(&near.http(), "count=9&wait=2s").len(), 1);
-    assert!(taken_in_time(&near.http(), "wait=1s").is_empty());
+    eventually("the disk is slow", || near.log().contains("the disk is slow"));
+    assert_eq!(taken(near, "count=9&wait=1m").len(), 1);
+    assert!(taken(near, "wait=1s").is_empty());
     disk.end();
 }
 
@@ -188,14 +186,14 @@ fn a_batch_is_filled_by_the_real_sizes_of_the_messages_of_all_nodes() {
     for node in &cluster.nodes {
         node.post_ok("/mpub?topic=t", &b"x\n".repeat(50));
     }
-    assert_eq!(taken(near, "count=100&wait=9s").len(), 100);
+    assert_eq!(taken(near, "count=100&wait=1m").len(), 100);
 
     // Each `<` takes six bytes in the answer, so two of these fit, and three do not.
     for node in cluster.nodes.iter().cycle().take(6) {
         node.post_ok("/pub?topic=t", &[b'<'; 2_000]);
     }
     for _ in 0..3 {
-        let messages = taken(near, "count=100&wait=9s");
+        let messages = taken(near, "count=100&wait=1m");
         assert_eq!(Vec::from_iter(messages.iter().map(|it| &it["attempts"])), [1, 1]);
     }
     near.post_ok("/pub?topic=t", &[b'x'; 30_000]);

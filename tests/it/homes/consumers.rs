@@ -6,13 +6,10 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{GatewayPorts, Homed, SOON};
+use super::{GatewayPorts, Homed};
 use crate::support::{
-    Certificates, Frame, Nsqd, RawClient, command_of, eventually, free_port, post, request,
-    set_policy,
+    Certificates, Frame, Nsqd, Port, RawClient, command_of, eventually, post, request, set_policy,
 };
-
-const MOMENT: Duration = Duration::from_millis(200);
 
 fn subscribed(mut client: RawClient, rdy: u32) -> RawClient {
     client.command("SUB t c", None);
@@ -67,7 +64,7 @@ fn consumers_keep_their_connections_and_their_rdy_while_the_home_moves_and_retur
     let mut pass_until_home_is = |index: usize| {
         let stored = || homed.node(index).channel_stats("t", "c")["message_count"].as_u64();
         let mut in_a_row = 0;
-        eventually(SOON, "the home has moved", || {
+        eventually("the home has moved", || {
             let before = stored();
             count += 1;
             publish(homed.node(index), &count.to_string());
@@ -92,10 +89,10 @@ fn a_leg_follows_the_home_that_replaces_a_dead_one() {
     homed.cluster.nodes[0].kill();
     // An ephemeral channel begins at the new home when the leg arrives there.
     let mut number = 0;
-    eventually(SOON, "the ephemeral channel gets messages again", || {
+    eventually("the ephemeral channel gets messages again", || {
         number += 1;
         homed.node(2).post(&format!("/pub?topic=t&id={number}"), b"after");
-        matches!(first.frame_or_silence(MOMENT), Frame::Message { .. })
+        matches!(first.frame_or_silence(Duration::from_millis(200)), Frame::Message { .. })
     });
     while second.take() != "after" {}
 }
@@ -105,7 +102,8 @@ fn a_leg_depends_on_no_setting_of_the_tcp_port_of_the_home() {
     let certificates = Certificates::new();
     let cert = certificates.flag("tls-cert", "server.pem");
     let key = certificates.flag("tls-key", "server.key");
-    let closed_port = format!("-broadcast-tcp-port={}", free_port());
+    let port = Port::reserve();
+    let closed_port = format!("-broadcast-tcp-port={port}");
     let flags = [&*cert, &key, "-https-address=127.0.0.1:0", "-tls-required=tcp-https"];
     let home = Nsqd::start(&[&flags[..], &[&closed_port, "-max-heartbeat-interval=40s"]].concat());
     set_policy(&home, super::RULES);
@@ -122,7 +120,8 @@ fn a_leg_depends_on_no_setting_of_the_tcp_port_of_the_home() {
 
 #[test]
 fn legs_find_the_home_among_nodes_that_announce_one_tcp_address() {
-    let shared = format!("-broadcast-tcp-port={}", free_port());
+    let port = Port::reserve();
+    let shared = format!("-broadcast-tcp-port={port}");
     let home = Nsqd::start(&[&shared]);
     let seed = format!("-gossip-seed-address={}", home.gossip());
     let mut nodes = [Nsqd::start(&[&shared, &seed]), Nsqd::start(&[&shared, &seed]), home];
@@ -146,7 +145,7 @@ fn the_home_takes_its_messages_back_from_the_leg_of_a_node_that_is_down() {
     publish(homed.node(0), "held");
     cut_off.message();
     homed.node(1).freeze();
-    eventually(SOON, "the leg is closed", || homed.depth(0) == 1);
+    eventually("the leg is closed", || homed.depth(0) == 1);
     assert_eq!(homed.node(0).channel_stats("t", "c")["timeout_count"], 0);
 }
 
@@ -173,7 +172,7 @@ fn a_consumer_goes_back_to_its_own_node_when_the_topic_needs_no_home() {
     let (id, ..) = consumer.message();
     let answer = request(&home.http(), "DELETE", "/config/policy", &[], b"");
     assert_eq!(answer.expect("an answer").status, 200);
-    eventually(SOON, "the policy is gone", || !other.get("/config/policy").text().contains("once"));
+    eventually("the policy is gone", || !other.get("/config/policy").text().contains("once"));
     consumer.command(&format!("FIN {id}"), None);
     home.wait_for_stat("t", "c", "client_count", 0);
     assert_eq!(home.channel_stats("t", "c")["depth"], 0);
@@ -216,7 +215,7 @@ fn takes_and_their_answers_work_at_any_port() {
     let addresses = [homed.node(1).http(), gateway.http.clone(), homed.node(0).http()];
     homed.node(2).post_ok("/mpub?topic=t", b"0\n1\n2");
     for (number, address) in addresses.iter().enumerate() {
-        let taken = post(address, "/message/take?topic=t&channel=c&count=9&wait=10s", b"");
+        let taken = post(address, "/message/take?topic=t&channel=c&count=9&wait=1m", b"");
         let messages = taken.expect("an answer").json()["messages"].clone();
         assert_eq!(messages[0]["body"], number.to_string());
         assert_eq!(messages[1], Value::Null);
@@ -228,12 +227,12 @@ fn takes_and_their_answers_work_at_any_port() {
 
 #[test]
 fn a_node_that_stops_lets_its_consumers_answer_the_home_first() {
-    let mut homed = Homed::with(1, &["-drain-on-stop=20s"]);
+    let mut homed = Homed::with(1, &["-drain-on-stop=1h"]);
     let mut consumer = homed.node(1).consumer("t", "c", 1);
     publish(homed.node(0), "held");
     let (id, ..) = consumer.message();
     homed.node(1).signal(Signal::TERM);
-    eventually(SOON, "the leg is closing", || {
+    eventually("the leg is closing", || {
         homed.node(0).channel_stats("t", "c")["clients"][0]["state"] == 4
     });
     consumer.command(&format!("FIN {id}"), None);
@@ -245,18 +244,20 @@ fn a_node_that_stops_lets_its_consumers_answer_the_home_first() {
 #[test]
 fn a_consumer_that_does_not_read_is_closed_and_the_home_gets_its_messages_back() {
     let homed = Homed::with(1, &[]);
-    let mut stuck = homed.node(1).client();
-    stuck.command("IDENTIFY", Some(br#"{"heartbeat_interval":1000}"#));
-    stuck.expect_ok();
-    let mut stuck = subscribed(stuck, 0);
+
     let mut publisher = homed.node(1).client();
     for key in 0..40 {
         publisher.command(&format!("PUB t key={key}"), Some(&vec![b'x'; 500_000]));
         publisher.expect_ok();
-        stuck.command("NOP", None);
     }
-    stuck.command("RDY 100", None);
-    eventually(SOON, "the connection ends", || stuck.try_send(b"NOP\n").is_err());
+    // The consumer comes last, so that its short heartbeat does not run during the publishes.
+    let mut stuck = homed.node(1).client();
+    stuck.command("IDENTIFY", Some(br#"{"heartbeat_interval":1000}"#));
+    stuck.send(b"SUB t c\nRDY 100\n");
+    stuck.expect_ok();
+    stuck.expect_ok();
+    stuck.message();
+    eventually("the connection ends", || stuck.try_send(b"NOP\n").is_err());
     homed.node(0).wait_for_stat("t", "c", "depth", 40);
-    assert_eq!(publisher.frame_or_silence(MOMENT), Frame::Silence);
+    assert_eq!(publisher.frame_or_silence(Duration::from_millis(200)), Frame::Silence);
 }

@@ -1,9 +1,11 @@
 //! What holds while a topic gets its home, and while that moves or is lost.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::{Homed, RULES, SOON};
-use crate::support::{Cluster, Frame, Nsqd, assert_says, eventually, set_policy, tool};
+use super::{Homed, RULES};
+use crate::support::{
+    Cluster, Frame, Nsqd, assert_says, eventually, eventually_ok, set_policy, tool,
+};
 
 const WARNING: &str = "WARNING: in_order and once do not cover a node out of reach topic=t";
 
@@ -14,7 +16,7 @@ fn is_home(node: &Nsqd) -> bool {
 /// Waits until one of these nodes is the home, and returns its index.
 fn home_among(cluster: &Cluster, indexes: &[usize]) -> usize {
     let mut homes = Vec::new();
-    eventually(SOON, "one node is the home", || {
+    eventually("one node is the home", || {
         homes = Vec::from_iter(indexes.iter().copied().filter(|&it| is_home(&cluster.nodes[it])));
         homes.len() == 1
     });
@@ -49,7 +51,8 @@ fn the_id_of_a_finished_message_survives_the_death_of_its_home() {
 
 #[test]
 fn a_backlog_and_its_ids_move_on_with_each_stop_of_a_rolling_restart() {
-    let mut homed = Homed::with(2, &[]);
+    // Without a drain, a stop gives up the handover after a few seconds.
+    let mut homed = Homed::with(2, &["-drain-on-stop=1h"]);
     let bodies = ["a", "b", "c"];
     for body in bodies {
         let home = home_among(&homed.cluster, &[0, 1, 2]);
@@ -61,7 +64,7 @@ fn a_backlog_and_its_ids_move_on_with_each_stop_of_a_rolling_restart() {
         homed.cluster.nodes[home].set_seeds(vec![seed]);
 
         homed.cluster.nodes[home].launch();
-        homed.cluster.wait_until_known(SOON, &[0, 1, 2]);
+        homed.cluster.wait_until_known(&[0, 1, 2]);
         assert!(is_repeat(homed.node(home), body));
     }
     assert_delivers(homed.node(0), &bodies);
@@ -70,11 +73,11 @@ fn a_backlog_and_its_ids_move_on_with_each_stop_of_a_rolling_restart() {
 
 #[test]
 fn a_home_that_is_back_in_time_goes_on_with_its_messages_and_ids() {
-    let mut homed = Homed::with(1, &["-takeover-after=1m"]);
+    let mut homed = Homed::with(1, &["-takeover-after=1h"]);
     assert!(!is_repeat(homed.node(1), "first"));
     homed.cluster.nodes[0].kill();
     homed.cluster.nodes[0].launch();
-    homed.cluster.wait_until_known(SOON, &[0, 1]);
+    homed.cluster.wait_until_known(&[0, 1]);
     assert!(is_repeat(homed.node(0), "first") && is_home(homed.node(0)));
     assert!(!homed.node(1).log().contains(WARNING));
 }
@@ -101,7 +104,7 @@ fn the_operator_is_told_of_a_node_out_of_reach_and_of_its_late_messages() {
     let metrics = homed.node(1).get("/metrics").text();
     let late = metrics.lines().find_map(|it| it.strip_prefix("grapevine_late_messages_total "));
     assert!(late.is_some_and(|count| count != "0"), "{late:?}");
-    eventually(SOON, "all is well", || tool(homed.node(1), "status").0 == Some(0));
+    eventually("all is well", || tool(homed.node(1), "status").0 == Some(0));
 }
 
 #[test]
@@ -113,14 +116,20 @@ fn a_new_policy_brings_all_backlogs_to_one_node_and_scope_node_ends_that() {
         assert!(!is_repeat(node, body));
     }
     set_policy(&cluster.nodes[0], RULES);
-    eventually(SOON, "one node has all messages", || depths().contains(&3.into()));
+    eventually("one node has all messages", || depths().contains(&3.into()));
     let home = &cluster.nodes[home_among(&cluster, &[0, 1, 2])];
-    assert_says(&cluster.nodes[0], "status", 0, &format!("t      {}", home.http()));
+    // Otherwise the lack of a consumer is a trouble.
+    home.post_ok("/channel/pause?topic=t&channel=c", b"");
+    eventually_ok("the status names the home", || match tool(&cluster.nodes[0], "status") {
+        (Some(0), text) if text.contains(&format!("t      {}", home.http())) => Ok(()),
+        (_, text) => Err(text),
+    });
+    home.post_ok("/channel/unpause?topic=t&channel=c", b"");
     assert!(!is_repeat(&cluster.nodes[1], "d") && is_repeat(&cluster.nodes[2], "d"));
 
     set_policy(home, &format!("scope = 'node'\n{RULES}"));
     let mut number = 0;
-    eventually(SOON, "each node stores its own messages", || {
+    eventually("each node stores its own messages", || {
         number += 1;
         cluster.nodes.iter().all(|node| !is_repeat(node, &number.to_string()))
     });
@@ -143,7 +152,7 @@ fn a_deletion_at_another_node_does_not_hold_back_what_the_home_hands_over() {
 fn a_pause_at_any_node_holds_at_the_home_and_at_its_successor() {
     let mut homed = Homed::with(1, &[]);
     let becomes = |node: &Nsqd, is_paused: bool| {
-        eventually(SOON, "the pause", || node.channel_stats("t", "c")["paused"] == is_paused);
+        eventually("the pause", || node.channel_stats("t", "c")["paused"] == is_paused);
     };
     homed.node(1).post_ok("/channel/pause?topic=t&channel=c", b"");
     becomes(homed.node(0), true);
@@ -153,6 +162,7 @@ fn a_pause_at_any_node_holds_at_the_home_and_at_its_successor() {
     assert!(!is_repeat(homed.node(1), "waits"));
     assert!(homed.cluster.nodes[0].terminate().success());
     homed.node(1).wait_for_stat("t", "c", "depth", 1);
+    assert!(is_repeat(homed.node(1), "waits"));
     assert_delivers(homed.node(1), &[]);
     homed.node(1).post_ok("/channel/unpause?topic=t&channel=c", b"");
     assert_delivers(homed.node(1), &["waits"]);
@@ -160,10 +170,13 @@ fn a_pause_at_any_node_holds_at_the_home_and_at_its_successor() {
 
 #[test]
 fn a_node_that_starts_alone_waits_only_once_for_the_last_home() {
-    let patience = Duration::from_secs(6);
-    let mut homed = Homed::with(1, &["-takeover-after=6s", "-init-grace=0s"]);
+    let patience = Duration::from_secs(15);
+    let mut homed = Homed::with(1, &["-takeover-after=15s", "-init-grace=0s"]);
     assert!(homed.cluster.nodes[1].terminate().success());
     assert!(homed.cluster.nodes[0].terminate().success());
     homed.cluster.nodes[1].launch();
-    eventually(2 * patience - Duration::from_secs(1), "it is the home", || is_home(homed.node(1)));
+    let launched = Instant::now();
+    eventually("it is the home", || is_home(homed.node(1)));
+    let took = launched.elapsed();
+    assert!(took < 2 * patience - Duration::from_secs(1), "{took:?}");
 }

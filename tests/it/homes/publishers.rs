@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use rustls::version::TLS13;
 
-use super::{GatewayPorts, Homed, SOON};
+use super::{GatewayPorts, Homed};
 use crate::support::{
-    Certificates, Frame, Nsqd, RawClient, Trouble, command, eventually, mpub_body, post,
+    Certificates, Frame, LIMIT, Nsqd, RawClient, Trouble, command, eventually, mpub_body, post,
 };
 
 const UNCLEAR: &str = "E_PUB_FAILED PUB failed the topic's home has not answered; the message may \
@@ -36,15 +36,28 @@ fn assert_has_in_order(home: &Nsqd, numbers: Range<usize>) {
     }
 }
 
+/// The same for a home that has not moved. A new channel reads its log from the start: unlike the
+/// ordered one, it needs no round trip for each of thousands of messages.
+fn assert_has_logged_in_order(home: &Nsqd, numbers: Range<usize>) {
+    assert_eq!(home.channel_stats("t", "c")["depth"], numbers.len());
+    home.post_ok("/channel/create?topic=t&channel=log&from=oldest", b"");
+    let mut consumer = home.consumer("t", "log", 2_500);
+    let bodies = std::iter::repeat_with(|| consumer.take());
+    let bodies = bodies.filter(|body| !body.starts_with("through"));
+    for (want, body) in numbered(numbers).into_iter().zip(bodies) {
+        assert!(body == want, "expected {}", want.trim_start_matches('0'));
+    }
+}
+
 /// A client that has sent a publish to a home that stands still, and has got a heartbeat since.
 fn waiting_client(homed: &Homed) -> RawClient {
     let mut client = homed.node(1).client();
-    client.command("IDENTIFY", Some(br#"{"heartbeat_interval":1000}"#));
-    client.expect_ok();
     client.publish("t", b"before");
     homed.node(0).freeze();
+    client.command("IDENTIFY", Some(br#"{"heartbeat_interval":1000}"#));
+    client.expect_ok();
     client.send(&publishes(&["waiting"]));
-    assert_eq!(client.frame_within(SOON), Frame::Response(b"_heartbeat_".to_vec()));
+    assert_eq!(client.frame_within(LIMIT), Frame::Response(b"_heartbeat_".to_vec()));
     client
 }
 
@@ -109,7 +122,7 @@ fn whatever_follows_a_long_pipeline_is_answered_after_it() {
             }
         }
     }
-    assert_has_in_order(homed.node(0), 0..sent);
+    assert_has_logged_in_order(homed.node(0), 0..sent);
 }
 
 #[test]
@@ -126,7 +139,7 @@ fn batches_that_fill_several_requests_are_all_answered_after_the_client_has_stop
     for _ in 0..BATCHES {
         client.expect_ok();
     }
-    assert_has_in_order(homed.node(0), 0..BATCHES * EACH);
+    assert_has_logged_in_order(homed.node(0), 0..BATCHES * EACH);
 }
 
 #[test]
@@ -137,7 +150,7 @@ fn a_tls_client_that_closes_its_half_of_the_socket_gets_its_answer() {
     let key = certificates.flag("tls-key", "server.key");
     homed.join(&[&cert, &key, "-https-address=127.0.0.1:0"]);
     let socket = TcpStream::connect(homed.node(1).tcp()).expect("the node listens");
-    socket.set_read_timeout(Some(SOON)).expect("read timeout");
+    socket.set_read_timeout(Some(LIMIT)).expect("read timeout");
     let handle = || socket.try_clone().expect("another handle");
     let mut plain = RawClient::over(handle());
     plain.send(b"  V2");
@@ -152,7 +165,7 @@ fn a_tls_client_that_closes_its_half_of_the_socket_gets_its_answer() {
 
 #[test]
 fn the_answer_to_an_earlier_publish_does_not_wait_for_a_home_that_stands_still() {
-    let homed = Homed::with(1, &["-takeover-after=1m"]);
+    let homed = Homed::with(1, &["-takeover-after=1h"]);
     let mut client = homed.node(1).client();
     homed.node(0).freeze();
     client.send(&[command("PUB own#ephemeral", Some(b"x")), publishes(&["waiting"])].concat());
@@ -232,12 +245,12 @@ fn only_the_disk_of_the_home_counts_and_no_gateway_looks_for_another() {
     let mut homed = Homed::around("", start);
     homed.join(&["-max-disk-bytes=100000"]);
     let follower = homed.node(1);
-    eventually(SOON, "the follower is full", || {
+    eventually("the follower is full", || {
         follower.post("/pub?topic=own.dead", &[b'x'; 50_000]).status == 503
     });
     follower.client().publish("t", b"forwarded");
     let mut number = 0;
-    eventually(SOON, "the home is full", || {
+    eventually("the home is full", || {
         number += 1;
         follower.post(&format!("/pub?topic=t&id={number}"), &[b'x'; 50_000]).status == 503
     });
@@ -265,7 +278,7 @@ fn a_failed_sync_at_the_home_gets_no_ok() {
 
 #[test]
 fn a_client_gets_heartbeats_while_the_home_is_slow_and_then_its_ok() {
-    let homed = Homed::with(1, &["-takeover-after=1m"]);
+    let homed = Homed::with(1, &["-takeover-after=1h"]);
     let mut client = waiting_client(&homed);
     homed.node(1).post_ok("/pub?topic=other%23ephemeral", b"is not held up");
     homed.node(0).thaw();
@@ -292,7 +305,7 @@ fn a_batch_whose_home_is_killed_is_unclear_and_is_not_sent_again() {
 fn a_batch_whose_home_stays_silent_is_unclear_and_the_next_goes_to_its_successor() {
     let homed = Homed::with(1, &["-takeover-after=2s"]);
     let mut client = waiting_client(&homed);
-    assert_eq!(client.frame_or_silence(SOON), Frame::Error(UNCLEAR.to_owned()));
+    assert_eq!(client.frame(), Frame::Error(UNCLEAR.to_owned()));
     homed.node(1).post_ok("/pub?topic=t", b"after");
     assert_eq!(homed.depth(1), 1);
 }
@@ -311,7 +324,7 @@ fn publishers_at_other_nodes_see_no_error_while_the_home_drains() {
     };
     publish();
     homed.node(0).post_ok("/drain", b"");
-    eventually(SOON, "the home moves", || {
+    eventually("the home moves", || {
         publish();
         homed.depth(0) == 0 && homed.depth(1) > 0
     });

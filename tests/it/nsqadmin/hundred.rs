@@ -9,15 +9,15 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::nodes::Nodes;
-use crate::support::{Stock, request};
+use crate::support::{LIMIT, Stock, eventually_ok, request};
 
 const NODES: usize = 100;
 /// Nodes that accept a connection and do not answer.
 const HANGING: usize = 10;
 
-/// The limits for one page.
+/// What one page takes, or may take.
 #[derive(Clone, Copy)]
-struct Limit {
+struct Cost {
     /// Until the page has come.
     time: Duration,
     /// CPU time of the program that makes the page. Other programs do not slow it down.
@@ -25,15 +25,16 @@ struct Limit {
 }
 
 /// Limits for a release build on a quiet machine.
-const RELEASE: [Limit; 2] = [
-    Limit { time: Duration::from_millis(300), cpu: Duration::from_secs(1) },
-    Limit { time: Duration::from_secs(2), cpu: Duration::from_secs(1) },
+const RELEASE: [Cost; 2] = [
+    Cost { time: Duration::from_millis(300), cpu: Duration::from_secs(1) },
+    Cost { time: Duration::from_secs(2), cpu: Duration::from_secs(1) },
 ];
 /// Limits for a debug build beside other tests. A page exceeds them if it waits for a node that
 /// hangs, or grows with data that it does not show.
-const DEBUG: [Limit; 2] = [Limit { time: Duration::from_secs(30), cpu: Duration::from_secs(3) }; 2];
-/// Pages must not wait for nodes that hang, so this timeout is longer than every limit.
-const REQUEST_TIMEOUT: &str = "-http-client-request-timeout=60s";
+const DEBUG: [Cost; 2] = [Cost { time: LIMIT, cpu: Duration::from_secs(3) }; 2];
+
+/// Pages must not wait for nodes that hang, so these timeouts are longer than every limit.
+const TIMEOUTS: [&str; 2] = ["-http-client-connect-timeout=1h", "-http-client-request-timeout=1h"];
 /// A measurement takes the fastest of this many tries.
 const TRIES: usize = 5;
 
@@ -52,26 +53,35 @@ const PAGES: [(&str, &str); 11] = [
     ("/lookup", "Topics without a node: 0"),
 ];
 
+/// Requests a page, for which the admin has to ask all nodes.
+fn load(admin: &Stock, path: &str) -> (String, Cost) {
+    // A change outdates the cache.
+    let form = ["Content-Type: application/x-www-form-urlencoded"];
+    let made = request(admin.http(), "POST", "/lookup", &form, b"action=create&topic=t0000");
+    assert!(made.expect("an answer").status < 400);
+    let before = admin.cpu();
+    let started = Instant::now();
+    let page = request(admin.http(), "GET", path, &[], b"").expect("an answer");
+    let cost = Cost { time: started.elapsed(), cpu: admin.cpu() - before };
+    assert_eq!(page.status, 200, "{path}");
+    (page.text(), cost)
+}
+
 /// Requests every page. Returns one line of results for each.
-fn measure(admin: &Stock, node: &str, limit: Limit, tries: usize, is_whole: bool) -> String {
+fn measure(admin: &Stock, node: &str, limit: Cost, tries: usize, is_whole: bool) -> String {
     let mut report = String::new();
     for (path, content) in PAGES {
         let path = path.replace("NODE", node);
         let mut took = Duration::MAX;
         let mut cpu = Duration::MAX;
         for _ in 0..tries {
-            // A change outdates the cache, so that each page asks all nodes again.
-            let form = ["Content-Type: application/x-www-form-urlencoded"];
-            let made = b"action=create&topic=t0000";
-            let made = request(admin.http(), "POST", "/lookup", &form, made);
-            assert!(made.expect("an answer").status < 400);
-            let before = admin.cpu();
-            let started = Instant::now();
-            let page = request(admin.http(), "GET", &path, &[], b"").expect("an answer");
-            took = took.min(started.elapsed());
-            cpu = cpu.min(admin.cpu() - before);
-            assert_eq!(page.status, 200, "{path}");
-            assert!(!is_whole || page.text().contains(content), "{path}: {}", page.text());
+            // A page leaves out the nodes that are late, and on a busy machine any node may be.
+            let cost = eventually_ok(&format!("{path} has {content}"), || {
+                let (page, cost) = load(admin, &path);
+                if !is_whole || page.contains(content) { Ok(cost) } else { Err(page) }
+            });
+            took = took.min(cost.time);
+            cpu = cpu.min(cost.cpu);
         }
         assert!(took <= limit.time && cpu <= limit.cpu, "{path} took {took:?}, CPU {cpu:?}");
         let _ = writeln!(report, "{path:24} {took:>10.1?}   CPU {cpu:?}");
@@ -89,7 +99,7 @@ fn a_hundred_nodes_with_a_thousand_topics_make_quick_pages() {
         Err(_) => (env!("CARGO_BIN_EXE_grapevine").to_owned(), DEBUG, 1),
     };
     symlink(own, &program).expect("a link");
-    let admin = Stock::nsqadmin_with(&program, &nodes.addresses[..1], &[REQUEST_TIMEOUT]);
+    let admin = Stock::nsqadmin_with(&program, &nodes.addresses[..1], &TIMEOUTS);
     let all = measure(&admin, &nodes.addresses[5], all, tries, true);
     nodes.hanging.store(HANGING, Ordering::Relaxed);
     let some = measure(&admin, &nodes.addresses[NODES - 1], some, tries, false);

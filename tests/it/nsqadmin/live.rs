@@ -7,10 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::nodes::Nodes;
-use crate::support::{Cluster, Nsqd, Stock, eventually, is_reference, request};
-
-/// Longest time until an open page shows a change; usually it is two seconds.
-const FRESH_MAX: Duration = Duration::from_secs(20);
+use crate::support::{Cluster, Deadline, LIMIT, Nsqd, Stock, eventually, is_reference, request};
 
 /// A browser with an open page.
 struct Viewer(BufReader<TcpStream>);
@@ -19,7 +16,7 @@ impl Viewer {
     #[track_caller]
     fn of(address: &str, path: &str) -> Self {
         let mut stream = TcpStream::connect(address).expect("a connection");
-        stream.set_read_timeout(Some(FRESH_MAX)).expect("a timeout");
+        stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
         let request = format!(
             "GET {path} HTTP/1.1\r\nHost: {address}\r\nAccept: text/event-stream\r\n\
              Accept-Encoding: gzip\r\n\r\n"
@@ -31,12 +28,12 @@ impl Viewer {
     /// Reads until `text` comes.
     #[track_caller]
     fn wait_for(&mut self, text: &str) {
-        let started = Instant::now();
+        let deadline = Deadline::start();
         let mut line = String::new();
         while !line.contains(text) {
             line.clear();
             let len = self.0.read_line(&mut line).expect("the stream goes on");
-            assert!(len > 0 && started.elapsed() < FRESH_MAX, "no {text}");
+            assert!(len > 0 && !deadline.is_over(), "no {text}");
         }
     }
 }
@@ -55,9 +52,9 @@ fn an_open_page_hears_of_new_messages_and_ends_with_its_node() {
     viewer.wait_for("data-key=\"Messages\" data-n=\"0\"");
     node.post_ok("/pub?topic=t", b"x");
     viewer.wait_for("data-key=\"Messages\" data-n=\"1\"");
-    let started = Instant::now();
-    cluster.nodes[0].terminate();
-    assert!(started.elapsed() < Duration::from_secs(2), "an open page holds the node up");
+    assert!(cluster.nodes[0].terminate().success());
+    let log = cluster.nodes[0].log();
+    assert!(!log.contains("did not disconnect in time"), "an open page holds the node up: {log}");
 }
 
 #[test]
@@ -77,13 +74,14 @@ fn ten_viewers_cost_what_one_costs_and_none_costs_nothing() {
             viewer.wait_for(sign);
         }
     }
-    // One poll every two seconds, and one more for late viewers.
-    let polls = started.elapsed().as_secs() as usize / 2 + 2;
-    assert!((3..=polls).contains(&asked()), "{} for {polls} polls", asked());
+    // Viewers share an answer for a second, however far they drift apart.
+    let polls = asked();
+    let seconds = started.elapsed().as_secs() as usize;
+    assert!((3..=seconds + 1).contains(&polls), "{polls} polls in {seconds} s");
     drop(viewers);
     // Requests have stopped if none comes for a while.
     let mut last = (asked(), Instant::now());
-    eventually(FRESH_MAX, "nobody asks", || {
+    eventually("nobody asks", || {
         if asked() != last.0 {
             last = (asked(), Instant::now());
         }

@@ -15,6 +15,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 
+use crate::support::raise_file_limit;
+
 /// Topics of each node.
 const TOPICS: usize = 1_000;
 /// Consumers of each channel on each node.
@@ -62,6 +64,7 @@ impl Nodes {
     }
 
     fn start_with(count: usize, change: impl Fn(&mut [Answers])) -> Self {
+        raise_file_limit();
         let runtime = Runtime::new().expect("a runtime");
         let hanging = Arc::new(AtomicUsize::new(0));
         let asked = Arc::new(AtomicUsize::new(0));

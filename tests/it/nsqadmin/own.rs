@@ -1,19 +1,12 @@
 //! Grapevine's nsqadmin on a cluster: its pages and forms, as a browser uses them.
 
 use std::os::unix::fs::symlink;
-use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::nodes::Nodes;
 use crate::support::{Cluster, Response, Stock, eventually, is_reference, request};
-
-/// Longest time until a change is everywhere; usually it is well under half a second.
-const SPREAD_MAX: Duration = Duration::from_secs(10);
-
-/// Longest time until a killed node is noticed; usually it is five seconds.
-const NOTICED_MAX: Duration = Duration::from_secs(30);
 
 /// The header that a browser sends with a form.
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
@@ -22,7 +15,7 @@ const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
 struct Bench {
     cluster: Cluster,
     admin: Stock,
-    _link: TempDir,
+    link: TempDir,
 }
 
 impl Bench {
@@ -35,13 +28,13 @@ impl Bench {
         for node in &cluster.nodes {
             node.create_channel("t", "c");
         }
-        cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[0, 1, 2]);
+        cluster.wait_for_lookup("t", &[0, 1, 2], &[0, 1, 2]);
         let link = tempfile::tempdir().expect("temporary folder");
         let program = link.path().join("nsqadmin");
         symlink(env!("CARGO_BIN_EXE_grapevine"), &program).expect("a link");
         // nsqadmin accepts the HTTP address of any node as a lookup.
         let lookups: Vec<String> = cluster.nodes.iter().map(|node| node.http()).collect();
-        Some(Self { admin: Stock::nsqadmin(&program, &lookups), cluster, _link: link })
+        Some(Self { admin: Stock::nsqadmin(&program, &lookups), cluster, link })
     }
 
     #[track_caller]
@@ -101,9 +94,9 @@ fn every_button_of_the_pages_does_what_it_says_on_all_nodes() {
     let node = bench.cluster.nodes[2].http();
     let back = format!("/nodes/{}?done=tombstone", node.replace('.', "%2E").replace(':', "%3A"));
     bench.send(&format!("/nodes/{node}"), "action=tombstone&topic=t", &back);
-    bench.cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1, 2], &[0, 1]);
+    bench.cluster.wait_for_lookup("t", &[0, 1, 2], &[0, 1]);
     bench.send("/topics/t", "action=delete", "/?done=delete");
-    eventually(SPREAD_MAX, "the topic is gone", || !bench.page("/").contains("/topics/t\""));
+    eventually("the topic is gone", || !bench.page("/").contains("/topics/t\""));
 }
 
 #[test]
@@ -121,7 +114,7 @@ fn any_node_shows_and_changes_the_whole_cluster() {
         topics.contains("1 topic on 3 nodes") && topics.contains("/admin/topics/t\""),
         "{topics}"
     );
-    eventually(SPREAD_MAX, "all members see each other", || {
+    eventually("all members see each other", || {
         ask("GET", "/admin/cluster", &[], "").text().contains("All 3 members see each other")
     });
     let paused = ask("POST", "/admin/topics/t/c", &[FORM], "action=pause");
@@ -132,7 +125,7 @@ fn any_node_shows_and_changes_the_whole_cluster() {
     assert_eq!(ask("POST", "/admin/lookup", &[FORM], "action=create&topic=new").status, 303);
     assert!(ask("GET", "/admin/lookup", &[], "").text().contains("/admin/topics/new"));
     assert_eq!(ask("POST", "/admin/topics/t", &[FORM], "action=delete").status, 303);
-    eventually(SPREAD_MAX, "the topic is gone everywhere", || {
+    eventually("the topic is gone everywhere", || {
         bench.cluster.nodes.iter().all(|node| {
             let found = request(&node.http(), "GET", "/lookup?topic=t", &[], b"");
             found.is_ok_and(|found| found.status == 404)
@@ -157,14 +150,16 @@ fn another_sites_page_cannot_press_a_button() {
 #[test]
 fn a_node_that_hangs_costs_its_own_row() {
     let Some(bench) = Bench::start() else { return };
+    // A page that waited for the timeout of its requests would never come.
+    let lookups = Vec::from_iter(bench.cluster.nodes.iter().map(|node| node.http()));
+    let timeouts = ["-http-client-connect-timeout=1h", "-http-client-request-timeout=1h"];
+    let patient = Stock::nsqadmin_with(&bench.link.path().join("nsqadmin"), &lookups, &timeouts);
     let hanging = &bench.cluster.nodes[1];
     hanging.freeze();
     for path in ["/", "/topics/t", "/topics/t/c", "/nodes", "/counter", "/lookup"] {
-        let started = Instant::now();
-        let page = bench.page(path);
-        let took = started.elapsed();
-        // NSQ's nsqadmin waits 5 s for each request.
-        assert!(took < Duration::from_secs(4), "{path} took {took:?}");
+        let answer = request(patient.http(), "GET", path, &[], b"").expect("an answer");
+        let page = answer.text();
+        assert_eq!(answer.status, 200, "{path}: {page}");
         assert!(page.contains(&hanging.http()) && page.contains("no answer"), "{path}: {page}");
     }
     let answer = bench.ask("POST", "/topics/t/c", &[FORM], "action=pause");
@@ -194,7 +189,7 @@ fn the_cluster_remembers_who_came_and_went() {
         return;
     }
     let mut cluster = Cluster::of(3);
-    cluster.wait_until_known(SPREAD_MAX, &[0, 1, 2]);
+    cluster.wait_until_known(&[0, 1, 2]);
     // Of a node that has left, only the gossip address is known.
     let killed = cluster.nodes[1].http();
     let stopped = cluster.nodes[2].gossip();
@@ -204,7 +199,7 @@ fn the_cluster_remembers_who_came_and_went() {
         let mut moves = found["moves"].as_array().expect("moves").iter();
         moves.any(|one| one["member"] == member && one["what"] == what)
     };
-    eventually(NOTICED_MAX, "both are told", || {
+    eventually("both are told", || {
         let found = cluster.nodes[0].get("/admin/api/cluster").json();
         is_told(&found, &killed, "down") && is_told(&found, &stopped, "left")
     });

@@ -3,12 +3,10 @@
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-/// Longest time for a request to arrive. Then its connection is closed.
-const REQUEST_MAX: Duration = Duration::from_secs(20);
+use super::wait::LIMIT;
 
 /// One request.
 #[derive(Clone, Debug, Default)]
@@ -57,7 +55,7 @@ impl AuthServer {
                         all.lock().expect("nobody panicked").push(request.clone());
                         answer(request)
                     };
-                    stream.set_read_timeout(Some(REQUEST_MAX)).expect("read timeout");
+                    stream.set_read_timeout(Some(LIMIT)).expect("read timeout");
                     // The caller may give up or refuse the certificate. Neither is an error here.
                     let _ = match tls {
                         Some(config) => serve_tls(config, stream, answer),

@@ -2,12 +2,11 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicBool, Ordering};
+
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// How long an expected frame may take on a busy machine.
-const FRAME_MAX: Duration = Duration::from_secs(10);
+use super::wait::LIMIT;
 
 /// The result of reading from a connection.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -78,10 +77,29 @@ impl Write for Shared {
     }
 }
 
+/// A socket with several owners. Unlike a clone of the stream, it takes no second file descriptor.
+struct Socket(Arc<TcpStream>);
+
+impl Read for Socket {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        self.0.as_ref().read(buffer)
+    }
+}
+
+impl Write for Socket {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.as_ref().write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        self.0.as_ref().flush()
+    }
+}
+
 /// A connection to a node.
 pub(crate) struct RawClient {
     /// Sets timeouts; `None` if the stream already has one.
-    socket: Option<TcpStream>,
+    socket: Option<Arc<TcpStream>>,
     reader: Box<dyn Read + Send>,
     writer: Box<dyn Write + Send>,
     buffer: Vec<u8>,
@@ -94,9 +112,9 @@ impl RawClient {
         let stream = TcpStream::connect(address)
             .unwrap_or_else(|error| panic!("cannot connect to {address}: {error}"));
         stream.set_nodelay(true).expect("no delay");
-        stream.set_write_timeout(Some(FRAME_MAX)).expect("write timeout");
-        let socket = stream.try_clone().expect("another handle");
-        Self { socket: Some(socket), ..Self::over(stream) }
+        stream.set_write_timeout(Some(LIMIT)).expect("write timeout");
+        let socket = Arc::new(stream);
+        Self { socket: Some(Arc::clone(&socket)), ..Self::over(Socket(socket)) }
     }
 
     /// Uses a connected stream that already has a timeout.
@@ -220,7 +238,7 @@ impl RawClient {
     /// The next frame that is not a heartbeat; heartbeats are answered.
     #[track_caller]
     pub(crate) fn frame(&mut self) -> Frame {
-        self.frame_or_silence(FRAME_MAX)
+        self.frame_or_silence(LIMIT)
     }
 
     /// As [`frame`](Self::frame), but waits only `limit` for a frame.
@@ -232,14 +250,15 @@ impl RawClient {
             if frame != Frame::Response(b"_heartbeat_".to_vec()) {
                 return frame;
             }
-            self.send(b"NOP\n");
+            // If the server has closed the connection since, the next read says so.
+            let _ = self.try_send(b"NOP\n");
         }
     }
 
     /// Exactly `count` bytes from the wire.
     #[track_caller]
     pub(crate) fn bytes(&mut self, count: usize) -> Vec<u8> {
-        self.set_timeout(FRAME_MAX);
+        self.set_timeout(LIMIT);
         while self.buffer.len() < count {
             let mut chunk = [0; 4_096];
             let len = self.reader.read(&mut chunk).expect("the server answers");
@@ -286,38 +305,4 @@ impl RawClient {
         self.command(&format!("FIN {id}"), None);
         body
     }
-}
-
-/// Publishes numbered messages, alternately alone and in batches, until the connection ends.
-/// Returns the bodies that were acknowledged.
-pub(crate) fn publish_until_killed(
-    mut client: RawClient,
-    prefix: &str,
-    is_killed: &AtomicBool,
-) -> Vec<String> {
-    let mut acknowledged = Vec::new();
-    for turn in 0.. {
-        let alone = turn % 2 == 0;
-        let count = if alone { 1 } else { 20 };
-        let bodies: Vec<String> = (0..count).map(|i| format!("{prefix}-{turn}-{i}")).collect();
-        let (line, body) = if alone {
-            ("PUB t\n", bodies[0].clone().into_bytes())
-        } else {
-            ("MPUB t\n", mpub_body(&bodies))
-        };
-        let mut bytes = line.as_bytes().to_vec();
-        bytes.extend_from_slice(&(body.len() as u32).to_be_bytes());
-        bytes.extend_from_slice(&body);
-        let answered = client.try_send(&bytes).is_ok()
-            && client.frame_or_silence(FRAME_MAX) == Frame::Response(b"OK".to_vec());
-        if !answered {
-            assert!(
-                is_killed.load(Ordering::SeqCst),
-                "a publish failed before the node was killed"
-            );
-            break;
-        }
-        acknowledged.extend(bodies);
-    }
-    acknowledged
 }

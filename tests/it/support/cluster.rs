@@ -1,14 +1,10 @@
 //! Several nodes that gossip.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use super::http::get;
 use super::node::Nsqd;
 use super::wait::{eventually, eventually_ok};
-
-/// Longest time to join; usually it is well under a second.
-const JOIN_MAX: Duration = Duration::from_secs(20);
 
 /// Nodes of one cluster; node 0 is the seed of all others.
 pub(crate) struct Cluster {
@@ -36,17 +32,17 @@ impl Cluster {
             cluster.nodes.push(node);
         }
         let everyone: Vec<usize> = (0..count).collect();
-        cluster.wait_until_known(JOIN_MAX, &everyone);
+        cluster.wait_until_known(&everyone);
         cluster
     }
 
     /// Waits until each of these nodes lists exactly these nodes.
     #[track_caller]
-    pub(crate) fn wait_until_known(&self, limit: Duration, indexes: &[usize]) {
+    pub(crate) fn wait_until_known(&self, indexes: &[usize]) {
         let want: BTreeSet<u64> =
             indexes.iter().map(|&i| self.nodes[i].tcp_port().into()).collect();
         for &index in indexes {
-            eventually_ok(limit, &format!("node {index} lists nodes {indexes:?}"), || {
+            eventually_ok(&format!("node {index} lists nodes {indexes:?}"), || {
                 let listed = listed(&self.nodes[index].http(), "/nodes")?;
                 if listed == want { Ok(()) } else { Err(format!("{listed:?}, not {want:?}")) }
             });
@@ -55,13 +51,13 @@ impl Cluster {
 
     /// Waits until all nodes know the same topics and channels of each member.
     #[track_caller]
-    pub(crate) fn wait_until_agreed(&self, limit: Duration) {
+    pub(crate) fn wait_until_agreed(&self) {
         let known = |node: &Nsqd| -> BTreeSet<String> {
             let view = node.get("/members").json();
             let members = view["members"].as_array().expect("a list of members").iter();
             members.map(|it| format!("{} {} {}", it["node"], it["epoch"], it["revision"])).collect()
         };
-        eventually(limit, "all nodes know the same of each member", || {
+        eventually("all nodes know the same of each member", || {
             let first = known(&self.nodes[0]);
             self.nodes.iter().all(|node| known(node) == first)
         });
@@ -71,20 +67,14 @@ impl Cluster {
     ///
     /// Both addresses of each node are asked: nsqd's and nsqlookupd's.
     #[track_caller]
-    pub(crate) fn wait_for_lookup(
-        &self,
-        limit: Duration,
-        topic: &str,
-        asked: &[usize],
-        producers: &[usize],
-    ) {
+    pub(crate) fn wait_for_lookup(&self, topic: &str, asked: &[usize], producers: &[usize]) {
         let want: BTreeSet<u64> =
             producers.iter().map(|&i| self.nodes[i].tcp_port().into()).collect();
         let path = format!("/lookup?topic={topic}");
         for &index in asked {
             for address in [self.nodes[index].http(), self.nodes[index].lookup_http()] {
                 let what = format!("/lookup of {topic} on node {index} names {producers:?}");
-                eventually_ok(limit, &what, || {
+                eventually_ok(&what, || {
                     let listed = listed(&address, &path)?;
                     if listed == want { Ok(()) } else { Err(format!("{listed:?}, not {want:?}")) }
                 });

@@ -12,10 +12,23 @@ pub(crate) fn set_policy(node: &Nsqd, rules: &str) {
     assert_eq!(answer.expect("an answer").status, 200);
 }
 
+/// Splits a command line at its spaces, except between double quotes. A path needs those.
+fn split(line: &str) -> Vec<&str> {
+    let mut words = Vec::new();
+    for (index, part) in line.split('"').enumerate() {
+        if index % 2 == 1 {
+            words.push(part);
+        } else {
+            words.extend(part.split_whitespace());
+        }
+    }
+    words
+}
+
 /// Exit code and output of one of our commands.
 pub(crate) fn tool(node: &Nsqd, words: &str) -> (Option<i32>, String) {
     let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
-    command.args(words.split(' ')).arg(format!("-nsqd-http-address={}", node.http()));
+    command.args(split(words)).arg(format!("-nsqd-http-address={}", node.http()));
     let outcome = run_to_exit(command);
     (outcome.code, outcome.stdout + &outcome.stderr)
 }

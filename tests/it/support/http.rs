@@ -2,12 +2,10 @@
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use serde_json::Value;
 
-/// Longest time for an answer.
-const TIMEOUT: Duration = Duration::from_secs(20);
+use super::wait::LIMIT;
 
 /// One answer. Header names are lower case.
 #[derive(Clone, Debug)]
@@ -57,8 +55,8 @@ pub(crate) fn request(
     body: &[u8],
 ) -> io::Result<Response> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
+    stream.set_read_timeout(Some(LIMIT))?;
+    stream.set_write_timeout(Some(LIMIT))?;
     let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n");
     if method != "GET" {
         head.push_str(&format!("Content-Length: {}\r\n", body.len()));

@@ -4,15 +4,10 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::wait::eventually_ok;
-
-/// The registration of a topic takes milliseconds. The rest is for a busy machine, and for a node
-/// that waits some seconds between two attempts to connect.
-const REGISTRATION_MAX: Duration = Duration::from_secs(20);
 
 /// How the fake nsqlookupd answers.
 #[derive(Clone, Debug)]
@@ -147,7 +142,7 @@ impl FakeLookupd {
     #[track_caller]
     pub(crate) fn wait_for(&self, entries: &[&str]) {
         let want: BTreeSet<String> = entries.iter().map(|&entry| entry.to_owned()).collect();
-        eventually_ok(REGISTRATION_MAX, "the nsqlookupd knows what there is", || {
+        eventually_ok("the nsqlookupd knows what there is", || {
             let table = self.registered();
             if table == want { Ok(()) } else { Err(format!("{table:?}, not {want:?}")) }
         });
@@ -156,7 +151,7 @@ impl FakeLookupd {
     /// Waits until it has received `count` IDENTIFYs.
     #[track_caller]
     pub(crate) fn wait_for_identities(&self, count: usize) {
-        eventually_ok(REGISTRATION_MAX, "a node introduces itself", || {
+        eventually_ok("a node introduces itself", || {
             let identities = self.identities();
             if identities.len() >= count { Ok(()) } else { Err(format!("{identities:?}")) }
         });

@@ -9,27 +9,31 @@ mod client;
 mod cluster;
 mod commands;
 mod http;
+mod load;
 mod lookupd;
 mod node;
 pub(crate) mod nsqd_files;
 mod ports;
 mod stock;
+mod system;
 mod trouble;
 mod wait;
 
 pub(crate) use auth_server::AuthServer;
 pub(crate) use certificates::Certificates;
-pub(crate) use client::{
-    Frame, RawClient, command, message_body_of, mpub_body, publish_until_killed,
-};
+pub(crate) use client::{Frame, RawClient, command, message_body_of, mpub_body};
 pub(crate) use cluster::Cluster;
 pub(crate) use commands::{assert_says, policy, set_policy, tool};
 pub(crate) use http::{Response, get, post, request};
+pub(crate) use load::kill_while_publishing;
 pub(crate) use lookupd::{FakeLookupd, Manner};
 pub(crate) use node::{
     Nsqd, Outcome, command_of, is_reference, refusal, run_to_exit, server_command,
 };
-pub(crate) use ports::free_port;
+pub(crate) use ports::{FixedPorts, Port};
 pub(crate) use stock::{Stock, stock_program};
+pub(crate) use system::{raise_file_limit, socket_folder};
 pub(crate) use trouble::Trouble;
-pub(crate) use wait::{eventually, eventually_ok, for_a_while, put_pipe};
+pub(crate) use wait::{
+    Deadline, LIMIT, eventually, eventually_ok, for_a_while, put_pipe, repeat_during,
+};

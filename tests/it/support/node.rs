@@ -4,7 +4,6 @@ use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
@@ -12,13 +11,12 @@ use tempfile::TempDir;
 
 use super::client::RawClient;
 use super::http::{Response, get, post};
-use super::ports::free_port;
-use super::wait::{eventually, eventually_ok};
+use super::ports::Port;
+use super::wait::{eventually, eventually_ok, poll};
 
-/// Starting takes milliseconds; the rest is for a busy machine.
-const START_MAX: Duration = Duration::from_secs(20);
-/// A clean stop takes well under two seconds, gossip's goodbye included.
-const STOP_MAX: Duration = Duration::from_secs(15);
+/// Timers that would hide a fault within the limit of a wait. A heartbeat wakes a consumer that the
+/// node has forgotten, and a timeout returns a message that the node should have taken back.
+const SLOW_TIMERS: [&str; 2] = ["-max-heartbeat-interval=1h", "-msg-timeout=15m"];
 
 /// Sends SIGSTOP, and waits until all threads have stopped. They run on until the first of them
 /// gets a processor for the signal, which is long enough to answer a request.
@@ -27,7 +25,7 @@ pub(super) fn freeze(child: &Child) {
     let pid = Pid::from_child(child);
     kill_process(pid, Signal::STOP).expect("SIGSTOP sent");
     let stopped = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
-    eventually(STOP_MAX, "the process has stopped", || {
+    eventually("the process has stopped", || {
         waitid(WaitId::Pid(pid), stopped).expect("a child").is_some()
     });
 }
@@ -88,7 +86,7 @@ pub(crate) fn run_to_exit(mut command: Command) -> Outcome {
     let text = |path: &Path| {
         String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
     };
-    let Some(status) = wait_for_exit(&mut child, STOP_MAX) else {
+    let Some(status) = wait_for_exit(&mut child) else {
         child.kill().expect("killed");
         child.wait().expect("reaped");
         panic!("still running; it said:\n{}{}", text(&out), text(&err));
@@ -104,17 +102,8 @@ pub(crate) fn refusal(flags: &[&str]) -> String {
     outcome.stderr.lines().last().unwrap_or_default().to_owned()
 }
 
-fn wait_for_exit(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
-    let end = Instant::now() + limit;
-    loop {
-        if let Some(status) = child.try_wait().expect("a child can be waited for") {
-            return Some(status);
-        }
-        if Instant::now() > end {
-            return None;
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
+fn wait_for_exit(child: &mut Child) -> Option<ExitStatus> {
+    poll(|| child.try_wait().expect("a child can be waited for"))
 }
 
 /// A node with its own folder and ports, which it keeps over restarts.
@@ -127,15 +116,15 @@ pub(crate) struct Nsqd {
     child: Option<Child>,
     handles_max: Option<u32>,
     preloaded: Option<PathBuf>,
-    tcp_port: u16,
-    http_port: u16,
-    gossip_port: u16,
-    lookup_http_port: u16,
-    lookup_tcp_port: u16,
+    tcp_port: Port,
+    http_port: Port,
+    gossip_port: Port,
+    lookup_http_port: Port,
+    lookup_tcp_port: Port,
 }
 
 impl Nsqd {
-    /// A running node with nsqd's own defaults and these flags.
+    /// A running node with these flags, which override [`SLOW_TIMERS`].
     #[track_caller]
     pub(crate) fn start(flags: &[&str]) -> Self {
         let mut node = Self::prepare(flags);
@@ -155,11 +144,11 @@ impl Nsqd {
             child: None,
             handles_max: None,
             preloaded: None,
-            tcp_port: free_port(),
-            http_port: free_port(),
-            gossip_port: free_port(),
-            lookup_http_port: free_port(),
-            lookup_tcp_port: free_port(),
+            tcp_port: Port::reserve(),
+            http_port: Port::reserve(),
+            gossip_port: Port::reserve(),
+            lookup_http_port: Port::reserve(),
+            lookup_tcp_port: Port::reserve(),
         }
     }
 
@@ -202,7 +191,16 @@ impl Nsqd {
                 .arg(format!("-lookup-tcp-address={}", self.lookup_tcp()));
             command.args(self.seeds.iter().map(|seed| format!("-gossip-seed-address={seed}")));
         }
-        command.args(&self.flags).envs(self.preloaded.iter().map(|it| ("LD_PRELOAD", it)));
+        // A flag would override the config file of a test.
+        if !self.flags.iter().any(|flag| flag.starts_with("-config=")) {
+            command.args(SLOW_TIMERS);
+        }
+        command.args(&self.flags);
+        if let Some(library) = &self.preloaded {
+            // The loader splits LD_PRELOAD at spaces, but not its search path.
+            command.env("LD_LIBRARY_PATH", library.parent().expect("a folder"));
+            command.env("LD_PRELOAD", library.file_name().expect("a name"));
+        }
         let Some(max) = self.handles_max else { return command };
         let mut limited = Command::new("/bin/sh");
         limited.arg("-c").arg(format!("ulimit -n {max} && exec \"$0\" \"$@\""));
@@ -217,14 +215,18 @@ impl Nsqd {
         let http = self.http();
         let child = self.child.as_mut().expect("just started");
         let mut ended = None;
-        let mut ready = false;
-        let end = Instant::now() + START_MAX;
-        while !ready && ended.is_none() && Instant::now() < end {
+        let is_ready = poll(|| {
             ended = child.try_wait().expect("a child can be waited for");
-            ready = get(&http, "/ping").is_ok_and(|answer| answer.status == 200);
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        assert!(ready, "the node did not start ({ended:?}); its log:\n{}", self.log());
+            if ended.is_some() {
+                return Some(false);
+            }
+            get(&http, "/ping").is_ok_and(|answer| answer.status == 200).then_some(true)
+        });
+        assert!(
+            is_ready == Some(true),
+            "the node did not start ({ended:?}); its log:\n{}",
+            self.log()
+        );
     }
 
     /// Starts the process and does not wait for it.
@@ -264,7 +266,7 @@ impl Nsqd {
     pub(crate) fn terminate(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("it is running");
         kill_process(Pid::from_child(&child), Signal::TERM).expect("SIGTERM sent");
-        let Some(status) = wait_for_exit(&mut child, STOP_MAX) else {
+        let Some(status) = wait_for_exit(&mut child) else {
             child.kill().expect("killed");
             child.wait().expect("reaped");
             panic!("the node ignores SIGTERM; its log:\n{}", self.log());
@@ -301,7 +303,7 @@ impl Nsqd {
     #[track_caller]
     pub(crate) fn wait(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("it was started");
-        let Some(status) = wait_for_exit(&mut child, STOP_MAX) else {
+        let Some(status) = wait_for_exit(&mut child) else {
             child.kill().expect("killed");
             child.wait().expect("reaped");
             panic!("the node does not end; its log:\n{}", self.log());
@@ -327,10 +329,7 @@ impl Nsqd {
             let mut states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("stat")));
             states.any(|state| state.contains("(log) R") || state.contains("(log) D"))
         };
-        let end = Instant::now() + STOP_MAX;
-        while is_writing() && Instant::now() < end {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        poll(|| (!is_writing()).then_some(()));
     }
 
     fn log_path(&self) -> PathBuf {
@@ -344,32 +343,32 @@ impl Nsqd {
 
     /// The address for TCP clients.
     pub(crate) fn tcp(&self) -> String {
-        format!("127.0.0.1:{}", self.tcp_port)
+        self.tcp_port.address()
     }
 
     /// The port of [`tcp`](Self::tcp), which identifies the node in `/lookup` answers.
     pub(crate) fn tcp_port(&self) -> u16 {
-        self.tcp_port
+        self.tcp_port.number()
     }
 
     /// The address of nsqd's HTTP API.
     pub(crate) fn http(&self) -> String {
-        format!("127.0.0.1:{}", self.http_port)
+        self.http_port.address()
     }
 
     /// The address of nsqlookupd's HTTP API.
     pub(crate) fn lookup_http(&self) -> String {
-        format!("127.0.0.1:{}", self.lookup_http_port)
+        self.lookup_http_port.address()
     }
 
     /// The address of nsqlookupd's TCP protocol.
     pub(crate) fn lookup_tcp(&self) -> String {
-        format!("127.0.0.1:{}", self.lookup_tcp_port)
+        self.lookup_tcp_port.address()
     }
 
     /// The address for the gossip of other nodes.
     pub(crate) fn gossip(&self) -> String {
-        format!("127.0.0.1:{}", self.gossip_port)
+        self.gossip_port.address()
     }
 
     /// A V2 client that has sent the magic and nothing else.
@@ -378,10 +377,12 @@ impl Nsqd {
         RawClient::v2(&self.tcp())
     }
 
-    /// A V2 client that is subscribed and ready for `rdy` messages.
+    /// A V2 client that is subscribed and ready for `rdy` messages. It gets no heartbeats.
     #[track_caller]
     pub(crate) fn consumer(&self, topic: &str, channel: &str, rdy: u32) -> RawClient {
         let mut client = self.client();
+        client.command("IDENTIFY", Some(br#"{"heartbeat_interval":3600000}"#));
+        client.expect_ok();
         client.command(&format!("SUB {topic} {channel}"), None);
         client.expect_ok();
         client.command(&format!("RDY {rdy}"), None);
@@ -424,7 +425,7 @@ impl Nsqd {
     /// Waits until a counter of a channel has this value.
     #[track_caller]
     pub(crate) fn wait_for_stat(&self, topic: &str, channel: &str, counter: &str, want: u64) {
-        eventually_ok(Duration::from_secs(10), &format!("{counter} of {topic}/{channel}"), || {
+        eventually_ok(&format!("{counter} of {topic}/{channel}"), || {
             let stats = self.channel_stats(topic, channel);
             if stats[counter] == want { Ok(()) } else { Err(format!("{stats}, want {want}")) }
         });

@@ -1,8 +1,8 @@
-//! NSQ's own programs, from the folder that `NSQ_BIN_DIR` names. Without them, a test prints that
-//! it is skipped, and passes.
+//! NSQ's own programs, from the folder that `NSQ_BIN_DIR` names. The tests that need them are
+//! ignored unless they are asked for.
 
 use std::fs::File;
-use std::io::Write;
+
 use std::path::PathBuf;
 use std::process::Child;
 use std::time::Duration;
@@ -13,29 +13,25 @@ use tempfile::TempDir;
 
 use super::http::{get, post};
 use super::node::{command_of, freeze};
-use super::ports::free_port;
+use super::ports::Port;
 use super::wait::eventually;
 
-/// Longest time to start; usually it is well under a second.
-const START_MAX: Duration = Duration::from_secs(20);
-
-/// The path of one of NSQ's programs. If it is missing, reports that `test` is skipped.
-pub(crate) fn stock_program(program: &str, test: &str) -> Option<PathBuf> {
-    let found = std::env::var_os("NSQ_BIN_DIR").map(|folder| PathBuf::from(folder).join(program));
-    let found = found.filter(|path| path.is_file());
-    if found.is_none() {
-        // The test runner captures `eprintln!`, but not this.
-        let reason = format!("no stock {program}: NSQ_BIN_DIR names no folder with it");
-        let _ = writeln!(std::io::stderr(), "SKIPPED: {test}: {reason}");
-    }
-    found
+/// The path of one of NSQ's programs. Panics if it is missing.
+#[track_caller]
+pub(crate) fn stock_program(program: &str) -> PathBuf {
+    let folder = std::env::var_os("NSQ_BIN_DIR").expect("NSQ_BIN_DIR names NSQ 1.3.0's programs");
+    let path = PathBuf::from(folder).join(program);
+    assert!(path.is_file(), "NSQ_BIN_DIR has no {}", path.display());
+    path
 }
 
 /// One of NSQ's programs, running.
 pub(crate) struct Stock {
     child: Child,
     http: String,
-    tcp_port: u16,
+    _http_port: Port,
+    /// `None` for an nsqadmin.
+    tcp_port: Option<Port>,
     dir: TempDir,
 }
 
@@ -43,13 +39,13 @@ impl Stock {
     /// An nsqd that registers at these addresses.
     #[track_caller]
     pub(crate) fn nsqd(program: &PathBuf, lookupds: &[String]) -> Self {
-        let tcp_port = free_port();
+        let tcp_port = Port::reserve();
         let lookupds = lookupds.iter().map(|address| format!("-lookupd-tcp-address={address}"));
         let flags = [
             format!("-tcp-address=127.0.0.1:{tcp_port}"),
             "-broadcast-address=127.0.0.1".to_owned(),
         ];
-        Self::start(program, tcp_port, |dir| {
+        Self::start(program, Some(tcp_port), |dir| {
             let data = format!("-data-path={}", dir.path().display());
             flags.into_iter().chain(lookupds).chain([data]).collect()
         })
@@ -58,9 +54,11 @@ impl Stock {
     /// An nsqlookupd. Its gossip uses any free port.
     #[track_caller]
     pub(crate) fn nsqlookupd(program: &PathBuf) -> Self {
-        let tcp_port = free_port();
+        let tcp_port = Port::reserve();
         let tcp = format!("-tcp-address=127.0.0.1:{tcp_port}");
-        Self::start(program, tcp_port, |_| vec![tcp, "-broadcast-address=127.0.0.1".to_owned()])
+        Self::start(program, Some(tcp_port), |_| {
+            vec![tcp, "-broadcast-address=127.0.0.1".to_owned()]
+        })
     }
 
     /// An nsqadmin over these lookup HTTP addresses.
@@ -74,17 +72,18 @@ impl Stock {
     pub(crate) fn nsqadmin_with(program: &PathBuf, lookupds: &[String], flags: &[&str]) -> Self {
         let lookupds = lookupds.iter().map(|address| format!("-lookupd-http-address={address}"));
         let flags = flags.iter().map(ToString::to_string);
-        Self::start(program, 0, |_| lookupds.chain(flags).collect())
+        Self::start(program, None, |_| lookupds.chain(flags).collect())
     }
 
     #[track_caller]
     fn start(
         program: &PathBuf,
-        tcp_port: u16,
+        tcp_port: Option<Port>,
         flags: impl FnOnce(&TempDir) -> Vec<String>,
     ) -> Self {
         let dir = TempDir::new().expect("temporary folder");
-        let http = format!("127.0.0.1:{}", free_port());
+        let http_port = Port::reserve();
+        let http = http_port.address();
         let log = File::create(dir.path().join("log")).expect("log file");
         let child = command_of(program)
             .arg(format!("-http-address={http}"))
@@ -93,8 +92,8 @@ impl Stock {
             .stderr(log)
             .spawn()
             .expect("the program starts");
-        let stock = Self { child, http, tcp_port, dir };
-        eventually(START_MAX, "the stock program answers", || {
+        let stock = Self { child, http, _http_port: http_port, tcp_port, dir };
+        eventually("the stock program answers", || {
             get(&stock.http, "/ping").is_ok_and(|answer| answer.status == 200)
         });
         stock
@@ -107,7 +106,7 @@ impl Stock {
 
     /// Its TCP port, which identifies it in `/lookup` answers.
     pub(crate) fn tcp_port(&self) -> u16 {
-        self.tcp_port
+        self.tcp_port.as_ref().expect("it has a TCP port").number()
     }
 
     /// Sends a GET and returns the JSON of the answer.
