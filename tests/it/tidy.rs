@@ -375,3 +375,82 @@ fn pages_name_tests_that_exist() {
     assert!(named > 10, "the page names tests");
     assert_none(&unknown, "every test named in docs/compatibility.md and docs/security.md exists");
 }
+
+/// The functions of `tests/it` that may sleep or have a limit of their own: the file, the beginning
+/// of the name, and the reason. An empty name stands for the whole file.
+const MAY_USE_TIME: [(&str, &str, &str); 16] = [
+    ("tidy.rs", "", "it spells what is refused"),
+    ("support/wait.rs", "", "it has the one limit"),
+    ("support/client.rs", "frame_within", "it keeps the time that its caller gives"),
+    ("support/client.rs", "frame_or_silence", "it keeps the time that its caller gives"),
+    ("support/stock.rs", "cpu", "it converts clock ticks"),
+    ("differences.rs", "the_timeout_of_a", "a timer must be over; a longer sleep does no harm"),
+    ("differences.rs", "a_deferral_starts", "a timer must be over; a longer sleep does no harm"),
+    ("gossip_keys.rs", "publish", "the pause only keeps the load light"),
+    ("wire.rs", "bytes_that_arrive_one_by_one", "the pause only keeps the bytes apart"),
+    ("nsqadmin/live.rs", "ten_viewers", "the time only makes more requests acceptable"),
+    ("import.rs", "measurement", "it is a measurement, and is ignored"),
+    ("nsqadmin/hundred.rs", "", "it limits CPU time, and measures a release build on request"),
+    ("gateway/takes.rs", "taken_in_time", "the slow path is a constant of the product"),
+    ("homes/moves.rs", "a_node_that_starts_alone", "the slow path is the same timer twice"),
+    ("stops.rs", "the_drain_and_the_gateway", "the slow path is the same timer twice"),
+    ("statsd.rs", "the_datagrams_of_a_report", "the test has to wait as long as the slow path"),
+];
+
+/// Whether a line of a test sleeps, reads a stopwatch, or has a limit of its own.
+fn depends_on_speed(line: &str) -> bool {
+    let has_any = |words: &[&str]| words.iter().any(|word| line.contains(word));
+    if has_any(&["sleep(", "sleep_until(", "elapsed() <", "Instant::now() +", "Instant::now() <"]) {
+        return true;
+    }
+    // A slow machine cannot break a lower bound, or the check that nothing happens.
+    let is_safe = has_any(&["elapsed() >", "for_a_while(", "frame_or_silence(", "eprintln!("]);
+    let is_span = has_any(&["Duration::from_secs", "Duration::from_mi", "Duration::new"]);
+    (is_span || line.contains(".elapsed()")) && !is_safe
+}
+
+#[test]
+fn sleeps_stopwatches_and_private_limits_are_found() {
+    for line in [
+        "std::thread::sleep(PAUSE);",
+        "assert!(began.elapsed() < SOON);",
+        "let took = began.elapsed();",
+        "const SOON: Duration = Duration::from_secs(5);",
+        "stream.set_read_timeout(Some(Duration::from_millis(500)))",
+    ] {
+        assert!(depends_on_speed(line), "{line}");
+    }
+    assert!(!depends_on_speed("assert!(began.elapsed() >= Duration::from_secs(1));"));
+}
+
+#[test]
+fn tests_do_not_depend_on_the_speed_of_the_machine() {
+    let mut broken = Vec::new();
+    let mut is_needed = [false; MAY_USE_TIME.len()];
+    for source in sources() {
+        let Some(path) = source.path.strip_prefix("tests/it/") else { continue };
+        if path.starts_with("clients/") {
+            continue;
+        }
+        let mut function = "";
+        for (index, line) in source.code().enumerate() {
+            if let Some((_, name)) = line.split_once("fn ") {
+                function = name;
+            } else if line == "}" {
+                function = "";
+            }
+            if !depends_on_speed(line) {
+                continue;
+            }
+            let exception = MAY_USE_TIME
+                .iter()
+                .position(|(file, name, _)| *file == path && function.starts_with(name));
+            match exception {
+                Some(exception) => is_needed[exception] = true,
+                None => broken.push(format!("{}:{}: {}", source.path, index + 1, line.trim())),
+            }
+        }
+    }
+    assert_none(&broken, "tests wait with `eventually` or `LIMIT`, and make the slow path an hour");
+    assert!(!is_needed.contains(&false), "an exception is no longer needed: {is_needed:?}");
+}
