@@ -235,7 +235,7 @@ mod tests {
     use grapevine_config::{Invocation, OptionsError};
 
     fn read(line: &str) -> Result<NsqadminOptions, String> {
-        let words = line.split_whitespace().map(str::to_owned);
+        let words = shlex::split(line).unwrap();
         match NsqadminOptions::parse_like_go(words) {
             Ok(Invocation::Run(options, _)) => Ok(*options),
             Ok(other) => panic!("{line}: {other:?}"),
@@ -259,7 +259,7 @@ mod tests {
         let text = "nsqlookupd_http_addresses = [\"a:1\", \"b:1\"]\nadmin_users = [\"ann\"]\n\
             statsd_interval = \"10s\"\nbase_path = \"/file\"\n";
         std::fs::write(&file, text).unwrap();
-        let options = read(&format!("-config={} -base-path=/flag", file.display())).unwrap();
+        let options = read(&format!("-config={file:?} -base-path=/flag")).unwrap();
         assert_eq!(
             (options.lookupds.len(), options.admin_users.as_slice()),
             (2, &["ann".into()][..])

@@ -92,7 +92,7 @@ mod tests {
     use crate::{Invocation, OptionsError};
 
     fn parse(line: &str) -> Result<Invocation<LookupdOptions>, OptionsError> {
-        LookupdOptions::parse_like_go(line.split_whitespace().map(ToOwned::to_owned))
+        LookupdOptions::parse_like_go(shlex::split(line).unwrap())
     }
 
     #[test]
@@ -104,7 +104,7 @@ mod tests {
             "tcp_address = \"a:1\"\nhttp_address = \"a:2\"\nlog_level = \"warn\"",
         )
         .unwrap();
-        let line = format!("-config {} --tcp-address=b:1 ignored", file.display());
+        let line = format!("-config {file:?} --tcp-address=b:1 ignored");
         let Ok(Invocation::Run(options, _)) = parse(&line) else { panic!("{line}") };
         assert_eq!(options.tcp_address.to_string(), "b:1");
         assert_eq!(options.http_address.to_string(), "a:2");

@@ -50,7 +50,7 @@ const OUR_FLAGS: [&str; 35] = [
 ];
 
 fn parse(line: &str) -> Result<Invocation, OptionsError> {
-    Options::parse_like_go(line.split_whitespace().map(ToOwned::to_owned))
+    Options::parse_like_go(shlex::split(line).unwrap())
 }
 
 fn options(line: &str) -> Options {
@@ -72,7 +72,7 @@ fn with_file(text: &str, line: &str) -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("nsqd.cfg");
     std::fs::write(&path, text).unwrap();
-    let line = format!("-config={} {line}", path.display());
+    let line = format!("-config={path:?} {line}");
     (dir, line)
 }
 
@@ -347,7 +347,7 @@ fn the_replication_factor_is_one_number_or_a_list_by_topic() {
 fn a_file_that_powershell_wrote_loads_and_others_say_what_to_do() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("nsqd.cfg");
-    let line = format!("-config={}", path.display());
+    let line = format!("-config={path:?}");
     let text = "broadcast_address = \"köln.example\"\r\nmax_rdy_count = 7\r\n";
     let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes);
     std::fs::write(&path, [0xff, 0xfe].into_iter().chain(utf16).collect::<Vec<_>>()).unwrap();
