@@ -260,3 +260,20 @@ pub struct Member {
     /// Its nsqd, if that is known.
     pub record: Option<Arc<ProducerRecord>>,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::agent::{Config, start};
+
+    /// Otherwise each stop would take all of [`LEAVE_MAX`].
+    #[tokio::test]
+    async fn the_task_reports_that_it_has_said_goodbye() {
+        let config = Config { bind: ([127, 0, 0, 1], 0).into(), ..Config::default() };
+        let handle = start(config).await.unwrap();
+        handle.leave().await;
+        let mut left = handle.shared.left.subscribe();
+        let reported = left.wait_for(|is_left| *is_left);
+        assert!(tokio::time::timeout(Duration::from_secs(120), reported).await.is_ok());
+    }
+}

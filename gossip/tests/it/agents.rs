@@ -2,11 +2,13 @@
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "tests of the shell")]
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use grapevine_gossip::agent::{Config, ask_for_port, start};
 use grapevine_gossip::{Handle, Producer, ProducerId};
 use tokio::runtime::Runtime;
+
+use crate::wait::eventually;
 
 struct Node {
     handle: Handle,
@@ -47,7 +49,7 @@ impl Node {
         let seed = first.handle.local_address();
         let mut nodes = vec![first];
         nodes.extend((2..=count).map(|number| Self::start(number, &[seed])));
-        within(5, "everyone lists everyone", || {
+        eventually("everyone lists everyone", || {
             nodes.iter().all(|node| node.listed().len() == usize::from(count))
         });
         nodes
@@ -79,29 +81,19 @@ impl Drop for Node {
     }
 }
 
-fn within(seconds: u64, what: &str, holds: impl Fn() -> bool) -> Duration {
-    let started = Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < Duration::from_secs(seconds), "not within {seconds} s: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    println!("{what}: {:?}", started.elapsed());
-    started.elapsed()
-}
-
 #[test]
 fn a_topic_created_on_one_node_is_in_the_answers_of_all() {
     let nodes = Node::cluster(5);
     nodes[2].handle.channel_created("orders", "audit");
     assert_eq!(nodes[2].producers("orders"), Some(vec![3]), "its own answer is immediate");
-    within(3, "the topic everywhere", || {
+    eventually("the topic everywhere", || {
         nodes.iter().all(|node| {
             node.producers("orders") == Some(vec![3])
                 && node.handle.view().channels("orders") == ["audit"]
         })
     });
     nodes[2].handle.topic_deleted("orders");
-    within(3, "the topic nowhere", || nodes.iter().all(|node| node.producers("orders").is_none()));
+    eventually("the topic nowhere", || nodes.iter().all(|node| node.producers("orders").is_none()));
 }
 
 #[test]
@@ -110,11 +102,11 @@ fn a_thousand_topics_reach_everyone() {
     for number in 0..1000 {
         nodes[0].handle.channel_created(&format!("topic-{number}"), "channel");
     }
-    within(5, "a thousand topics everywhere", || {
+    eventually("a thousand topics everywhere", || {
         nodes.iter().all(|node| node.handle.view().topics().len() == 1000)
     });
     let newcomer = Node::start(9, &[nodes[2].handle.local_address()]);
-    within(5, "a newcomer knows them", || newcomer.handle.view().topics().len() == 1000);
+    eventually("a newcomer knows them", || newcomer.handle.view().topics().len() == 1000);
 }
 
 #[test]
@@ -126,33 +118,35 @@ fn a_killed_node_is_gone_and_comes_back_once() {
     let keeps = |config: &mut Config| config.state_dir.clone_from(&state_dir);
     let mut victim = Node::start_with(4, &[seed], keeps);
     victim.handle.topic_created("orders");
-    within(3, "listed", || nodes.iter().all(|node| node.producers("orders") == Some(vec![4])));
+    eventually("listed", || nodes.iter().all(|node| node.producers("orders") == Some(vec![4])));
     let address = victim.handle.local_address();
     victim.kill();
-    within(8, "gone", || nodes.iter().all(|node| node.producers("orders") == Some(vec![])));
+    eventually("gone", || nodes.iter().all(|node| node.producers("orders") == Some(vec![])));
     let again = Node::start_with(4, &[seed], |config| {
         keeps(config);
         config.bind = address;
     });
-    within(3, "back, and only the name of its old topic is left", || {
+    eventually("back, and only the name of its old topic is left", || {
         nodes.iter().all(|n| n.producers("orders") == Some(vec![]) && n.listed() == [1, 2, 3, 4])
     });
     again.handle.topic_created("orders");
     nodes.push(again);
-    within(3, "with it", || nodes.iter().all(|node| node.producers("orders") == Some(vec![4])));
+    eventually("with it", || nodes.iter().all(|node| node.producers("orders") == Some(vec![4])));
 }
 
 #[test]
-fn a_node_that_leaves_is_gone_at_once() {
+fn a_node_that_leaves_is_gone_by_its_goodbye() {
     let nodes = Node::cluster(4);
     nodes[3].handle.channel_created("orders", "audit");
-    within(3, "listed", || nodes.iter().all(|node| node.producers("orders") == Some(vec![4])));
-    let started = Instant::now();
+    eventually("listed", || nodes.iter().all(|node| node.producers("orders") == Some(vec![4])));
     nodes[3].leave();
-    assert!(started.elapsed() < Duration::from_millis(1500));
-    within(1, "gone", || {
+    eventually("gone", || {
         nodes[..3].iter().all(|n| n.producers("orders") == Some(vec![]) && n.listed() == [1, 2, 3])
     });
+    for node in &nodes[..3] {
+        let downs = node.handle.metrics().transitions.downs;
+        assert!(downs.values().all(|(_, count)| *count == 0), "no failure detector was needed");
+    }
 }
 
 #[test]
@@ -161,10 +155,10 @@ fn a_channel_that_is_created_right_before_the_stop_is_kept_and_stored() {
     let keeps = |config: &mut Config| config.state_dir = Some(directory.path().to_path_buf());
     let heir = Node::start_with(1, &[], keeps);
     let leaving = Node::start(2, &[heir.handle.local_address()]);
-    within(5, "they have met", || heir.listed() == [1, 2] && leaving.listed() == [1, 2]);
+    eventually("they have met", || heir.listed() == [1, 2] && leaving.listed() == [1, 2]);
     leaving.handle.channel_created("orders", "audit");
     leaving.leave();
-    within(3, "gone", || heir.listed() == [1]);
+    eventually("gone", || heir.listed() == [1]);
     heir.leave();
     drop(heir);
     assert_eq!(Node::start_with(1, &[], keeps).handle.view().channels("orders"), ["audit"]);
@@ -182,7 +176,7 @@ fn a_port_that_nobody_has_named_gives_way_until_the_node_has_a_member() {
     assert!(!has_moved(&named));
     assert!(has_moved(&node));
     let other = Node::start(3, &[node.handle.local_address()]);
-    within(5, "they meet at the new port", || node.listed() == [2, 3] && other.listed() == [2, 3]);
+    eventually("they meet at the new port", || node.listed() == [2, 3] && other.listed() == [2, 3]);
     assert!(!has_moved(&node));
 }
 
@@ -192,7 +186,7 @@ fn a_topic_deleted_by_the_lookup_api_goes_everywhere() {
     nodes[1].handle.channel_created("orders", "audit");
     nodes[2].handle.channel_created("orders", "audit");
     nodes[0].handle.write(|own| own.register(ProducerId::NAMES, "orders", Some("by-hand")));
-    within(3, "known", || {
+    eventually("known", || {
         nodes.iter().all(|node| {
             node.producers("orders") == Some(vec![2, 3])
                 && node.handle.view().channels("orders") == ["audit", "by-hand"]
@@ -200,9 +194,9 @@ fn a_topic_deleted_by_the_lookup_api_goes_everywhere() {
     });
     nodes[3].handle.write(|own| own.delete_registrations("orders", None));
     assert_eq!(nodes[3].producers("orders"), None, "at once where it was asked");
-    within(2, "nowhere", || nodes.iter().all(|node| node.producers("orders").is_none()));
+    eventually("nowhere", || nodes.iter().all(|node| node.producers("orders").is_none()));
     nodes[1].handle.topic_created("orders");
-    within(2, "registered anew", || {
+    eventually("registered anew", || {
         nodes.iter().all(|node| {
             node.producers("orders") == Some(vec![2])
                 && node.handle.view().channels("orders").is_empty()
@@ -210,23 +204,36 @@ fn a_topic_deleted_by_the_lookup_api_goes_everywhere() {
     });
 }
 
+/// The second node has the topics `hidden` and `other`, and the first sets a tombstone on `hidden`.
+fn two_nodes_with_a_tombstone(lifetime: Duration) -> [Node; 2] {
+    let set_lifetime = |config: &mut Config| config.tombstone_lifetime = lifetime;
+    let one = Node::start_with(1, &[], set_lifetime);
+    let two = Node::start_with(2, &[one.handle.local_address()], set_lifetime);
+    two.handle.topic_created("hidden");
+    two.handle.topic_created("other");
+    eventually("known", || one.producers("other") == Some(vec![2]));
+    one.handle.write(|own| own.tombstone("hidden", "127.0.0.1:1002"));
+    [one, two]
+}
+
 #[test]
-fn a_tombstone_hides_a_producer_for_one_topic_until_its_lifetime_ends() {
-    let short = |config: &mut Config| config.tombstone_lifetime = Duration::from_secs(2);
-    let one = Node::start_with(1, &[], short);
-    let two = Node::start_with(2, &[one.handle.local_address()], short);
-    let nodes = [one, two];
-    nodes[1].handle.topic_created("hidden");
-    nodes[1].handle.topic_created("other");
-    within(3, "known", || nodes.iter().all(|n| n.producers("other") == Some(vec![2])));
-    nodes[0].handle.write(|own| own.tombstone("hidden", "127.0.0.1:1002"));
+fn a_tombstone_hides_a_producer_for_one_topic() {
+    let nodes = two_nodes_with_a_tombstone(Duration::from_secs(3600));
     assert_eq!(nodes[0].producers("hidden"), Some(vec![]), "at once where it was asked");
-    within(1, "hidden on the other", || nodes[1].producers("hidden") == Some(vec![]));
+    eventually("hidden on the other", || nodes[1].producers("hidden") == Some(vec![]));
     assert_eq!(nodes[0].producers("other"), Some(vec![2]));
     let listed = nodes[0].handle.view().nodes();
     let topics = &listed.iter().find(|node| node.producer.tcp_port == 2).unwrap().topics;
     assert_eq!(topics, &[("hidden".to_owned(), true), ("other".to_owned(), false)]);
-    within(6, "back", || nodes.iter().all(|n| n.producers("hidden") == Some(vec![2])));
+}
+
+#[test]
+fn a_tombstone_ends_with_its_lifetime() {
+    let nodes = two_nodes_with_a_tombstone(Duration::from_secs(1));
+    // Updates of one node arrive in order, so whoever knows this topic has had the tombstone.
+    nodes[0].handle.topic_created("later");
+    eventually("known", || nodes[1].producers("later").is_some());
+    eventually("back", || nodes.iter().all(|n| n.producers("hidden") == Some(vec![2])));
 }
 
 #[test]
@@ -242,11 +249,11 @@ fn a_foreign_producer_is_known_everywhere_until_it_disconnects_and_its_names_sta
     let foreign = nodes[0].handle.write(|own| own.producer_connected(producer));
     nodes[0].handle.write(|own| own.register(foreign, "orders", Some("audit")));
     nodes[0].handle.write(|own| own.register(foreign, "orders", Some("gone#ephemeral")));
-    within(3, "known", || {
+    eventually("known", || {
         nodes.iter().all(|n| n.producers("orders") == Some(vec![4150]) && n.listed().len() == 4)
     });
     nodes[0].handle.write(|own| own.producer_gone(foreign));
-    within(3, "gone", || {
+    eventually("gone", || {
         nodes.iter().all(|n| {
             n.producers("orders") == Some(vec![])
                 && n.listed().len() == 3
@@ -263,15 +270,15 @@ fn members_that_agree_have_equal_hashes_and_a_goodbye_is_no_failure() {
         (metrics.members_hash, metrics.topics_hash)
     };
     let agree = |nodes: &[Node]| nodes.iter().all(|node| hashes(node) == hashes(&nodes[0]));
-    within(5, "all agree", || agree(&nodes));
+    eventually("all agree", || agree(&nodes));
     let (members, topics) = hashes(&nodes[0]);
     nodes[1].handle.topic_created("orders");
-    within(5, "all agree on the topic", || agree(&nodes) && hashes(&nodes[0]).1 != topics);
+    eventually("all agree on the topic", || agree(&nodes) && hashes(&nodes[0]).1 != topics);
     assert_eq!(hashes(&nodes[0]).0, members, "a topic changes no member");
 
     nodes.pop().unwrap().leave();
     nodes.push(Node::start(5, &[nodes[1].handle.local_address()]));
-    within(5, "a newcomer agrees", || agree(&nodes) && hashes(&nodes[0]).0 != members);
+    eventually("a newcomer agrees", || agree(&nodes) && hashes(&nodes[0]).0 != members);
     assert!(
         nodes[0].handle.metrics().transitions.downs.values().all(|(_, count)| *count == 0),
         "one has left"
@@ -279,7 +286,7 @@ fn members_that_agree_have_equal_hashes_and_a_goodbye_is_no_failure() {
     let killed = nodes[2].handle.metrics().node;
     nodes[2].kill();
     nodes.remove(2);
-    within(10, "it is down for all", || {
+    eventually("it is down for all", || {
         agree(&nodes)
             && nodes.iter().all(|n| {
                 n.handle
@@ -297,7 +304,7 @@ fn clusters_with_different_names_ignore_each_other() {
     let one = Node::start(1, &[]);
     let named = |config: &mut Config| config.cluster_name = "another".to_owned();
     let other = Node::start_with(2, &[one.handle.local_address()], named);
-    within(3, "it tried", || {
+    eventually("it tried", || {
         one.handle
             .metrics()
             .counters

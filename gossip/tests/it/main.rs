@@ -16,4 +16,5 @@ mod rules;
 mod seeds;
 mod shell;
 mod versions;
+mod wait;
 mod wire;

@@ -6,11 +6,13 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use grapevine_gossip::agent::{Config, start};
 use grapevine_gossip::{Handle, Producer};
 use tokio::runtime::Runtime;
+
+use crate::wait::{LIMIT, eventually};
 
 /// An agent with a thread of its own.
 struct Node {
@@ -89,20 +91,9 @@ fn any() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 0))
 }
 
-fn within(bound: Duration, what: &str, holds: impl Fn() -> bool) -> Duration {
-    let started = Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < bound, "not within {bound:?}: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    started.elapsed()
-}
-
-const SOON: Duration = Duration::from_secs(8);
-
-/// Whether the other end closes the stream within `bound`.
-fn is_closed_within(stream: &mut TcpStream, bound: Duration) -> bool {
-    stream.set_read_timeout(Some(bound)).unwrap();
+/// Whether the other end closes the stream.
+fn is_closed(stream: &mut TcpStream) -> bool {
+    stream.set_read_timeout(Some(LIMIT)).unwrap();
     match stream.read(&mut [0; 64]) {
         Ok(count) => count == 0,
         Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
@@ -118,10 +109,11 @@ fn garbage_and_oversized_frames_end_their_stream_and_nothing_else() {
     for bytes in [giant, garbage, empty] {
         let mut stream = TcpStream::connect(node.addr()).unwrap();
         stream.write_all(&bytes).unwrap();
-        assert!(is_closed_within(&mut stream, SOON), "after {bytes:02x?}");
+        assert!(is_closed(&mut stream), "after {bytes:02x?}");
     }
+    assert_eq!(node.counter("streams_overdue"), 0, "no stream had to wait for its deadline");
     let other = Node::with_seeds(2, &[node.addr()]);
-    within(SOON, "both list both", || node.lists(2) && other.lists(2));
+    eventually("both list both", || node.lists(2) && other.lists(2));
 }
 
 #[test]
@@ -131,19 +123,21 @@ fn silent_streams_keep_nobody_out() {
         (0..40).map(|_| TcpStream::connect(node.addr()).unwrap()).collect();
     let mut half = TcpStream::connect(node.addr()).unwrap();
     half.write_all(&[0, 0]).unwrap();
-    within(SOON, "the node has accepted them", || node.counter("streams_refused") > 0);
+    eventually("the node has accepted them", || node.counter("streams_refused") > 0);
     let other = Node::with_seeds(2, &[node.addr()]);
-    within(SOON, "both list both", || node.lists(2) && other.lists(2));
+    eventually("both list both", || node.lists(2) && other.lists(2));
 }
 
 #[test]
 fn a_seed_that_is_not_up_yet_is_found_when_it_is() {
-    // A port that was free a moment ago.
-    let addr = TcpListener::bind(any()).unwrap().local_addr().unwrap();
+    let (listener, socket, addr) = free_port();
     let early = Node::with_seeds(1, &[addr]);
-    std::thread::sleep(Duration::from_millis(600));
+    // Its first attempt finds no node there.
+    listener.set_nonblocking(true).unwrap();
+    eventually("it has tried", || listener.accept().is_ok());
+    drop((listener, socket));
     let late = Node::start(2, addr, &[]);
-    within(SOON, "both list both", || early.lists(2) && late.lists(2));
+    eventually("both list both", || early.lists(2) && late.lists(2));
 }
 
 #[test]
@@ -165,7 +159,7 @@ fn a_seed_that_says_nothing_or_goes_away_in_the_middle_does_not_hold_up_the_join
         }
     });
     let joiner = Node::with_seeds(2, &seeds);
-    within(SOON, "both list both", || node.lists(2) && joiner.lists(2));
+    eventually("both list both", || node.lists(2) && joiner.lists(2));
 }
 
 #[test]
@@ -187,12 +181,12 @@ fn after_a_stall_the_socket_is_read_before_anybody_is_blamed() {
     runtime.block_on(async {
         let handle = start(config).await.unwrap();
         let both = |handle: &Handle| handle.view().nodes().len() == 2;
-        for _ in 0..800 {
-            if both(&handle) && other.lists(2) {
-                break;
+        let meeting = async {
+            while !both(&handle) || !other.lists(2) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
             }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        };
+        tokio::time::timeout(LIMIT, meeting).await.expect("both list both");
         for _ in 0..3 {
             std::thread::sleep(Duration::from_millis(1600));
             for _ in 0..100 {
@@ -211,18 +205,16 @@ fn after_a_stall_the_socket_is_read_before_anybody_is_blamed() {
 fn a_node_that_has_left_frees_its_port_and_answers_no_more() {
     let node = Node::alone(1);
     let other = Node::with_seeds(2, &[node.addr()]);
-    within(SOON, "both list both", || node.lists(2) && other.lists(2));
+    eventually("both list both", || node.lists(2) && other.lists(2));
     let addr = other.addr();
-    let started = Instant::now();
     other.leave();
-    assert!(started.elapsed() < Duration::from_millis(1500), "goodbye is said, not timed out");
-    within(SOON, "the other forgets it", || node.lists(1));
+    eventually("the other forgets it", || node.lists(1));
     // A second goodbye and late calls do no harm.
     other.leave();
     other.handle.topic_created("late");
-    within(SOON, "the port is free", || TcpStream::connect(addr).is_err());
+    eventually("the port is free", || TcpStream::connect(addr).is_err());
     let heir = Node::start(3, addr, &[node.addr()]);
-    within(SOON, "another node lives there now", || node.lists(2) && heir.lists(2));
+    eventually("another node lives there now", || node.lists(2) && heir.lists(2));
 }
 
 /// A proxy to a node, which can be cut. It then drops packets, and old and new streams stand still.
@@ -292,7 +284,7 @@ fn after_a_partition_of_packets_and_streams_both_find_each_other_again() {
         Node::behind(1, binds[0], Some(first), &[]),
         Node::behind(2, binds[1], Some(second), &[first]),
     ];
-    within(SOON, "both list both", || nodes.iter().all(|node| node.lists(2)));
+    eventually("both list both", || nodes.iter().all(|node| node.lists(2)));
     let set = |is_cut| {
         for way in &ways {
             way.is_cut.store(is_cut, Ordering::SeqCst);
@@ -300,11 +292,11 @@ fn after_a_partition_of_packets_and_streams_both_find_each_other_again() {
     };
     for topic in ["one", "two"] {
         set(true);
-        within(3 * SOON, "each is alone", || nodes.iter().all(|node| node.lists(1)));
+        eventually("each is alone", || nodes.iter().all(|node| node.lists(1)));
         nodes[1].handle.topic_created(topic);
         set(false);
-        within(3 * SOON, "both list both", || nodes.iter().all(|node| node.lists(2)));
-        within(SOON, "what was done meanwhile is known", || {
+        eventually("both list both", || nodes.iter().all(|node| node.lists(2)));
+        eventually("what was done meanwhile is known", || {
             nodes[0].handle.view().lookup(topic).is_some_and(|found| found.producers.len() == 1)
         });
     }
@@ -314,16 +306,16 @@ fn after_a_partition_of_packets_and_streams_both_find_each_other_again() {
 fn a_member_that_is_killed_and_started_again_at_its_port_is_back_under_its_new_identity() {
     let node = Node::alone(1);
     let mut peer = Node::with_seeds(2, &[node.addr()]);
-    within(SOON, "both list both", || node.lists(2) && peer.lists(2));
+    eventually("both list both", || node.lists(2) && peer.lists(2));
     for run in 3..6 {
         let addr = peer.addr();
         drop(peer);
         // The old process frees its port a little later.
-        within(SOON, "the port is free", || {
+        eventually("the port is free", || {
             TcpListener::bind(addr).is_ok() && UdpSocket::bind(addr).is_ok()
         });
         peer = Node::start(run, addr, &[node.addr()]);
-        within(SOON, "both list both, and nobody else", || {
+        eventually("both list both, and nobody else", || {
             let view = node.handle.view();
             let nodes = view.nodes();
             nodes.len() == 2

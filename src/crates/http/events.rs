@@ -104,7 +104,7 @@ mod tests {
         assert_eq!(event("page", ""), "event: page\ndata: \n\n");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn who_sends_learns_that_the_client_has_gone() {
         let (events, response) = Events::open(Presence::default());
         assert!(events.send("page", "x").await);

@@ -164,7 +164,7 @@ mod tests {
         answer
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn something_that_is_not_http_is_told_so_and_closed() {
         let v2 = exchange(b"  V2IDENTIFY\n\0\0\0\x02{}", false).await;
         assert_eq!(v2.as_bytes(), NOT_HTTP);
@@ -175,7 +175,7 @@ mod tests {
         assert_eq!(exchange(b"GE", true).await.as_bytes(), NOT_HTTP);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn pipelined_requests_are_answered_in_order_on_one_connection() {
         let answer = exchange(
             b"GET /ping HTTP/1.1\r\nHost: x\r\n\r\n\
@@ -193,14 +193,14 @@ mod tests {
         assert!(answer.contains("X-Nsq-Content-Type: nsq; version=1.0"), "{answer}");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn http_1_0_closes_after_its_answer() {
         let answer = exchange(b"GET /ping HTTP/1.0\r\n\r\n", false).await;
         assert!(answer.starts_with("HTTP/1.0 200 OK\r\n"), "{answer}");
         assert!(answer.ends_with("\r\n\r\nOK"), "{answer}");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_client_that_expects_100_continue_gets_it_if_the_body_is_wanted() {
         let head = "HTTP/1.1\r\nContent-Length: 2\r\nConnection: close\r\nExpect: 100-continue\r\n";
         let wanted = exchange(format!("POST /pub {head}\r\nhi").as_bytes(), false).await;
@@ -209,7 +209,7 @@ mod tests {
         assert!(unwanted.starts_with("HTTP/1.1 404 Not Found"), "{unwanted}");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_body_beyond_the_limit_is_answered_before_the_connection_closes() {
         let body = "x".repeat(BODY_BYTES_MAX + 1);
         let request = format!("POST /pub HTTP/1.1\r\nContent-Length: 101\r\n\r\n{body}");
@@ -220,7 +220,7 @@ mod tests {
         assert!(answer.contains("Connection: close"), "{answer}");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_head_beyond_the_limit_is_431() {
         let header = format!("X: {}\r\n", "y".repeat(HEADER_BYTES_MAX));
         let request = format!("GET /ping HTTP/1.1\r\n{header}\r\n");
@@ -233,7 +233,7 @@ mod tests {
         assert!(exchange(request.as_bytes(), false).await.starts_with("HTTP/1.1 200 "));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn who_waits_is_answered_when_the_client_closes_its_side_whatever_it_has_sent_before() {
         let answer = exchange(b"GET /wait HTTP/1.1\r\n\r\n", true).await;
         assert!(answer.ends_with("\r\n\r\nwaited"), "{answer}");
@@ -242,7 +242,7 @@ mod tests {
         assert!(answer.contains("waitedHTTP/1.0 200") && answer.ends_with("hi"), "{answer}");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn what_comes_while_a_client_waits_is_answered_after_it() {
         let (mut client, server) = duplex(1 << 10);
         let api = api();
@@ -265,7 +265,7 @@ mod tests {
         assert!(answer.contains("waitedHTTP/1.1 200") && answer.ends_with("OK"), "{answer}");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn who_waits_for_a_client_that_is_gone_altogether_does_not_wait_on() {
         let (mut client, server) = duplex(1 << 10);
         let api = api();
@@ -279,7 +279,7 @@ mod tests {
         both.await.expect("it ends").0.unwrap();
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn stopping_ends_idle_connections_and_lets_the_current_answer_out() {
         let (mut client, server) = duplex(1 << 10);
         let api = api();
@@ -301,7 +301,7 @@ mod tests {
         assert!(answer.starts_with("HTTP/1.1 200 OK") && answer.ends_with("hi"), "{answer}");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn stopping_does_not_wait_for_an_idle_client() {
         let (mut client, server) = duplex(1 << 10);
         let api = api();

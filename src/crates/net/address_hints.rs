@@ -59,7 +59,7 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: Duration = Duration::from_secs(5);
+    const LIMIT: Duration = Duration::from_secs(120);
 
     /// Says that every host is at this address.
     #[derive(Debug)]

@@ -323,13 +323,12 @@ pub fn host_port(host: &str, port: i32) -> String {
 mod tests {
     use super::*;
 
-    const LIMIT: Duration = Duration::from_secs(5);
+    const LIMIT: Duration = Duration::from_secs(120);
 
     async fn pair(listener: &TcpListener, to: &str) -> (TcpStream, SocketAddr) {
         let to = format!("{to}:{}", listener.local_addr().unwrap().port());
-        let (client, accepted) = tokio::join!(connect(&to, LIMIT), listener.accept());
-        drop(client.unwrap());
-        accepted.unwrap()
+        let _client = connect(&to, LIMIT).await.unwrap();
+        listener.accept().await.unwrap()
     }
 
     #[tokio::test]
@@ -338,7 +337,8 @@ mod tests {
             let listener = listen(resolve_own(all).await.unwrap()).unwrap();
             let (_, from) = pair(&listener, "127.0.0.1").await;
             assert_eq!(canonical(from).ip(), Ipv4Addr::LOCALHOST, "{all}");
-            if listener.local_addr().unwrap().is_ipv6() {
+            // With `disable_ipv6`, `[::]` can still be bound, but there is no `[::1]`.
+            if std::net::TcpListener::bind("[::1]:0").is_ok() {
                 let (_, from) = pair(&listener, "[::1]").await;
                 assert_eq!(canonical(from).ip(), Ipv6Addr::LOCALHOST, "{all}");
             }

@@ -144,7 +144,7 @@ mod tests {
         timeout(Duration::from_secs(20), probed).await.expect("the probe ends")
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_server_is_left_out_until_its_probe_is_answered() {
         let times = AnswerTimes::new(Duration::from_secs(4));
         let (thaw, is_thawed) = watch::channel(false);
@@ -158,7 +158,7 @@ mod tests {
         assert_eq!(patience_after_probing(&times).await, Duration::from_secs(4));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_distant_server_gets_the_time_that_it_needs() {
         let times = AnswerTimes::new(PATIENCE);
         times.missed("a", || async {
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(times.pace("a"), Pace::Quick);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_number_of_probes_is_limited() {
         let times = AnswerTimes::new(PATIENCE);
         for number in 0..2 * SERVERS_MAX {

@@ -335,7 +335,7 @@ mod tests {
     /// The figures of `docs/benchmarks.md`. `BUSY` is the number of channels with traffic.
     #[test]
     #[ignore = "a measurement, which takes minutes"]
-    fn memory_of_a_day_with_five_thousand_channels() {
+    fn measurement_of_the_memory_of_a_day_with_five_thousand_channels() {
         let busy_count = std::env::var("BUSY").map_or(5_000, |it| it.parse().unwrap());
         let names =
             Vec::from_iter((0..5_000).map(|it| format!("topic-{:03}/channel-{it}", it / 10)));

@@ -116,10 +116,12 @@ mod tests {
         link.first_sync(grace).await;
         assert!(link.started.elapsed() >= grace, "its seed never answers");
 
+        // From here on, only waiting advances the clock.
+        tokio::time::pause();
         let asked = tokio::time::Instant::now();
         for _ in 0..100 {
             link.first_sync(grace).await;
         }
-        assert!(asked.elapsed() < 20 * grace, "a hundred topics took {:?}", asked.elapsed());
+        assert!(asked.elapsed() < grace, "a hundred topics took {:?}", asked.elapsed());
     }
 }

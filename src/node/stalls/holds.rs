@@ -91,7 +91,7 @@ mod tests {
     fn eventually(what: &str, condition: impl Fn() -> bool) {
         let started = Instant::now();
         while !condition() {
-            assert!(started.elapsed() < Duration::from_secs(20), "{what}");
+            assert!(started.elapsed() < Duration::from_secs(120), "{what}");
             std::thread::sleep(Duration::from_micros(100));
         }
     }

@@ -114,12 +114,12 @@ mod tests {
         answers.iter().filter(|(_, answer)| answer.is_ok()).count()
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_page_does_not_wait_for_nodes_that_hang() {
         assert_eq!(ask(100, 10, Duration::from_secs(600), Patience::Page).await, 90);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn programs_get_every_answer_and_so_does_a_page_if_nobody_is_faster() {
         let time = PATIENCE_MIN + Duration::from_millis(100);
         assert_eq!(ask(300, 10, time, Patience::Full).await, 300);
