@@ -43,7 +43,10 @@ experiments! {
     JOIN = "join", "join", [], [200, 60, 2];
     LEAVE = "leave", "leave", [], [40, 15, 2];
     KILL = "kill", "kill", [], [80, 30, 2];
-    HANG = "hang", "hang", [], [60, 18, 2];
+    // The wait for the first probe is exponential: once in 1,200 faults it alone takes 3 s, and the
+    // target is missed. Among fewer than 100 readings, that one would be the 99th percentile. A run
+    // has four readings.
+    HANG = "hang", "hang", [], [75, 75, 2];
     HEAL = "heal", "heal", [], [200, 20, 2];
 }
 
