@@ -76,6 +76,7 @@ fn every_builtin_scenario_parses_and_plans() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_plan_comes_back_from_its_file_as_it_was() {
     for builtin in builtin::list() {
         let scenario = Scenario::parse(builtin.text, builtin.name).unwrap();

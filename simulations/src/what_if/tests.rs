@@ -61,6 +61,7 @@ fn figures(cluster: &Cluster, name: &str) -> Figures {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn losses_are_those_that_the_guarantees_allow() {
     let outages = ["lose-node-n2", "lose-zone-a", "cut-zone-b", "power-cut", "rolling-restart"];
     for (replicas, durability, expected) in [
@@ -89,6 +90,7 @@ fn a_backlog_is_lost_with_its_node_and_the_advice_is_tried() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_backlog_is_only_as_safe_as_the_replicas_that_it_really_has() {
     let mut cluster = cluster(2, Durability::Kernel);
     cluster.topics[0].backlog[0] = Backlog { messages: 9_000, unreplicated: 5_000, in_one_zone: 7 };
@@ -99,6 +101,7 @@ fn a_backlog_is_only_as_safe_as_the_replicas_that_it_really_has() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn publishers_wait_for_the_node_that_is_the_real_home() {
     let mut cluster = cluster(2, Durability::Kernel);
     cluster.policies = "[[policy]]\ntopic = \"orders\"\nonce = \"1h\"\n".to_owned();
@@ -120,6 +123,7 @@ fn messages_of_a_lost_node_do_not_wait_until_another_node_has_no_backlog() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn one_node_with_weaker_settings_is_found() {
     let mut cluster = cluster(2, Durability::Fsync);
     cluster.topics[0].replicas[2] = 1;
@@ -135,6 +139,7 @@ fn one_node_with_weaker_settings_is_found() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_cut_costs_duplicates_and_a_short_wait_and_a_lone_node_refuses_if_it_must() {
     let mut cluster = cluster(2, Durability::Kernel);
     let cut = play(&cluster, "cut-zone-b");
@@ -149,6 +154,7 @@ fn a_cut_costs_duplicates_and_a_short_wait_and_a_lone_node_refuses_if_it_must() 
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn each_topic_follows_its_own_policies() {
     let mut cluster = cluster(2, Durability::Kernel);
     cluster.policies = "[[policy]]\ntopic = \"ord*\"\nonce = \"1h\"\n\
@@ -178,6 +184,7 @@ fn what_a_policy_drops_afterwards_hides_no_loss() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn too_few_nodes_for_min_replicas_are_named_or_refused() {
     let mut cluster = cluster(3, Durability::Kernel);
     cluster.set_min_replicas(3);
@@ -189,6 +196,7 @@ fn too_few_nodes_for_min_replicas_are_named_or_refused() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_large_cluster_keeps_its_zones_its_weakest_node_and_each_kind_of_topic() {
     let mut large = cluster(2, Durability::Kernel);
     large.nodes = (0..60)

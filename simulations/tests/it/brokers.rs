@@ -15,6 +15,7 @@ fn run(seed: u64) -> Outcome {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn brokers_keep_their_rules_in_200_runs_with_all_kinds_of_trouble() {
     let mut sums = std::collections::BTreeMap::<String, u64>::new();
     for seed in 0..200 {
@@ -32,6 +33,7 @@ fn brokers_keep_their_rules_in_200_runs_with_all_kinds_of_trouble() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_run_with_brokers_is_the_same_run_twice_also_when_it_is_recorded() {
     for seed in 0..5 {
         let mut trace = Trace::default();
@@ -59,6 +61,7 @@ fn run_all(scenario: &str, seeds: std::ops::Range<u64>) -> std::collections::BTr
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn policies_keep_their_rules_and_do_something() {
     let sums = run_all("policies", 0..30);
     for name in ["overflowed", "dropped", "dead_letters"] {
@@ -67,6 +70,7 @@ fn policies_keep_their_rules_and_do_something() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn keys_keep_their_order_and_repeats_are_stored_once() {
     let sums = run_all("order", 0..30);
     for name in ["finished", "repeats", "dead_letters"] {
@@ -75,6 +79,7 @@ fn keys_keep_their_order_and_repeats_are_stored_once() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn what_policies_take_from_messages_with_replicas_is_finished_everywhere() {
     let scenario = builtin::find("copies").expect("it is built in");
     for (seed, policy) in (0..20).zip(QueuePolicy::ANY.into_iter().cycle()) {
@@ -86,6 +91,7 @@ fn what_policies_take_from_messages_with_replicas_is_finished_everywhere() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn no_key_stands_still_when_its_messages_are_taken_over() {
     let scenario = builtin::find("copies").expect("it is built in");
     for seed in 0..6 {
@@ -98,6 +104,7 @@ fn no_key_stands_still_when_its_messages_are_taken_over() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn replicas_keep_their_rules_in_100_runs_with_all_kinds_of_trouble() {
     let sums = run_all("copies", 0..100);
     for name in ["acknowledged", "finished", "degraded", "redelivered"] {
@@ -156,6 +163,7 @@ fn a_finished_chapter_that_grows_again_brings_nothing_that_is_finished() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn replicas_keep_their_rules_on_slow_disks() {
     let scenario = builtin::find("copies").expect("it is built in");
     let scenario = scenario.set("broker.disk_delay", "1ms..30ms").expect("a key");
@@ -166,6 +174,7 @@ fn replicas_keep_their_rules_on_slow_disks() {
 
 /// One after the other, the disk would have more than twice the work that it can do.
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn the_replicas_of_many_topics_do_not_wait_for_each_other() {
     let degraded = |delay: &str| {
         let text = format!(
@@ -205,18 +214,22 @@ run = { heal = "35s", end = "heal + 30s" }
 "#;
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn names_outlive_the_only_node_of_their_topic() {
     let scenario = Scenario::parse(RARE_TOPICS, "rare-topics").expect("a valid scenario");
-    let run = |seed| execute(&scenario.plan(seed), None).violation;
     for seed in 0..10 {
-        assert_eq!(run(seed), None, "seed {seed:#x}");
+        assert_eq!(execute(&scenario.plan(seed), None).violation, None, "seed {seed:#x}");
     }
-    #[cfg(feature = "mutants")]
-    {
-        use grapevine_gossip::mutant::{Mutant, plant};
+}
 
-        let mut found =
-            (0..10).filter_map(|seed| plant(Some(Mutant::DropsNamesWithNode), || run(seed)));
-        assert!(found.any(|it| it.rule == "V10"), "Y12 breaks no V10");
-    }
+#[cfg(feature = "mutants")]
+#[test]
+fn the_planted_bug_that_drops_names_with_their_node_is_found() {
+    use grapevine_gossip::mutant::{Mutant, plant};
+
+    let scenario = Scenario::parse(RARE_TOPICS, "rare-topics").expect("a valid scenario");
+    let run = |seed| execute(&scenario.plan(seed), None).violation;
+    let mut found =
+        (0..10).filter_map(|seed| plant(Some(Mutant::DropsNamesWithNode), || run(seed)));
+    assert!(found.any(|it| it.rule == "V10"), "Y12 breaks no V10");
 }

@@ -52,6 +52,7 @@ fn assert_agreed_within(seconds: u64, plan: &Plan) {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn five_nodes_survive_any_storm_and_agree_afterwards() {
     let seeds = std::env::var("GRAPEVINE_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let scenario = builtin::find("swarm").expect("a scenario that ships");
@@ -80,6 +81,7 @@ fn an_idle_cluster_says_little() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn two_halves_agree_soon_after_a_long_partition() {
     for seed in 0..20 {
         let mut plan = calm(6, 60, seed);

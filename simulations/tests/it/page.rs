@@ -91,6 +91,7 @@ fn the_same_run_gives_the_same_bytes() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_hundred_nodes_for_ten_minutes_fit_into_two_megabytes() {
     let mut feed = split_brain(100, 50, 600, 120..300);
     feed.rate = 9;
@@ -107,6 +108,7 @@ static THOUSAND: LazyLock<String> = LazyLock::new(|| {
 });
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_thousand_nodes_fit_as_well() {
     let page = &*THOUSAND;
     show("thousand.html", page);
@@ -124,6 +126,7 @@ fn the_data_of_the_page_are_json() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn every_scenario_that_comes_with_the_program_has_a_page() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios/builtin");
     let mut files: Vec<_> = std::fs::read_dir(folder)
@@ -203,9 +206,10 @@ fn with_hands(page: &str, script: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_browser_draws_the_run_and_has_nothing_to_complain_about() {
     let page = page(&split_brain(5, 3, 60, 20..50));
-    let Some(opened) = browser::open(&page) else { return };
+    let opened = browser::open(&page);
     assert_eq!(opened.complaints, Vec::<String>::new());
     for part in [
         "class=\"lane\"",
@@ -222,15 +226,17 @@ fn a_browser_draws_the_run_and_has_nothing_to_complain_about() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn single_messages_are_arrows_when_a_reader_zooms_in() {
     let page = page(&split_brain(5, 3, 60, 20..50));
     let page = with_hands(&page, "document.getElementById('near').click();");
-    let Some(opened) = browser::open(&page) else { return };
+    let opened = browser::open(&page);
     assert_eq!(opened.complaints, Vec::<String>::new());
     assert!(opened.dom.contains("class=\"head\" d=\"M"), "heads of arrows");
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn large_clusters_and_broken_runs_open_without_complaint() {
     let mut broken = split_brain(5, 3, 22, 20..50);
     broken.violation = Some(Violation {
@@ -242,11 +248,11 @@ fn large_clusters_and_broken_runs_open_without_complaint() {
         event: 4_711,
     });
     let broken = with_hands(&page(&broken), "document.getElementById('close').click();");
-    let Some(opened) = browser::open(&broken) else { return };
+    let opened = browser::open(&broken);
     assert_eq!(opened.complaints, Vec::<String>::new());
     assert!(opened.dom.contains("S4 breaks here"));
 
-    let opened = browser::open(&THOUSAND).expect("it was there a moment ago");
+    let opened = browser::open(&THOUSAND);
     assert_eq!(opened.complaints, Vec::<String>::new());
     assert!(opened.dom.contains("500 nodes"));
 }

@@ -222,6 +222,7 @@ fn the_cases_are_numbered_and_each_says_what_it_is() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn each_case_does_what_it_says_and_the_cluster_comes_through() {
     let mut failures = Vec::new();
     for (name, text) in files() {
@@ -254,7 +255,22 @@ fn each_case_does_what_it_says_and_the_cluster_comes_through() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
+/// `.ci/run` has many more seeds of each of these scenarios, and `.ci/nightly` has fresh ones.
 #[test]
+fn each_kind_of_simulation_passes_a_short_run() {
+    let of_gossip = ["swarm", "bad-network"];
+    let of_brokers = ["broker", "policies", "order", "copies", "bad-disks", "handovers", "homes"];
+    for name in of_gossip.into_iter().chain(of_brokers) {
+        let scenario = builtin::find(name).expect("it is built in");
+        let (outcome, seen) = play(&scenario.plan(1));
+        assert_eq!(outcome.violation, None, "simulate run --seed 1 {name}");
+        let stores_messages = seen.broker_metric("acknowledged") > 0;
+        assert_eq!(stores_messages, of_brokers.contains(&name), "{name}");
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn what_ships_passes_with_more_seeds_than_one() {
     let small = builtin::list().iter().filter(|builtin| builtin.name != "hundred");
     for builtin in small {
@@ -268,6 +284,7 @@ fn what_ships_passes_with_more_seeds_than_one() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn seeds_with_replicas_that_once_broke_a_rule_pass() {
     let once_broken: [(&str, &[u64]); 8] = [
         ("bad-disks", &[0x15, 0x41, 0xf6, 0x10e, 0x11f]),

@@ -332,6 +332,7 @@ fn what_happens_once_in_ages_happens_in_no_run_and_the_run_goes_on() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn keys_change_under_load_and_during_a_partition_and_nothing_is_lost() {
     let broker = BrokerPlan {
         disk_delay: Duration::ZERO,

@@ -1,4 +1,4 @@
-//! Opens the page in a real browser, if one is installed.
+//! Opens the page in a real browser.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,12 +20,9 @@ pub(crate) struct Opened {
     pub complaints: Vec<String>,
 }
 
-/// Opens a page without network access. Prints a note and returns `None` without a browser.
-pub(crate) fn open(page: &str) -> Option<Opened> {
-    let Some(browser) = browser() else {
-        println!("SKIPPED: no Chromium in PATH");
-        return None;
-    };
+/// Opens a page without network access.
+pub(crate) fn open(page: &str) -> Opened {
+    let browser = browser().expect("Chromium is in PATH");
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("page.html");
     std::fs::write(&file, page).expect("a file");
@@ -49,7 +46,7 @@ pub(crate) fn open(page: &str) -> Option<Opened> {
     let (dom, _) = dom
         .split_once("<script type=\"application/json\"")
         .unwrap_or_else(|| panic!("nothing shown: {console}"));
-    Some(Opened { dom: dom.to_owned(), complaints })
+    Opened { dom: dom.to_owned(), complaints }
 }
 
 fn url(file: &Path) -> String {
