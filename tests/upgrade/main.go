@@ -4,6 +4,8 @@ package main
 import (
 	"fmt"
 	"os"
+	"os/exec"
+	"strings"
 	"time"
 )
 
@@ -49,6 +51,12 @@ func eventually(check func() error) {
 	}
 }
 
+func isFirstRelease(program string) bool {
+	version, err := exec.Command(program, "version").Output()
+	must(err)
+	return strings.HasPrefix(string(version), "grapevine v0.1.0 ")
+}
+
 func thereAndBack(last, present string, replicas int) {
 	var err error
 	folder, err = os.MkdirTemp("", "grapevine-upgrade-")
@@ -73,7 +81,11 @@ func thereAndBack(last, present string, replicas int) {
 	var longestStop time.Duration
 	replace := func(node *node, program string) {
 		began := time.Now()
-		ordered.excuseStop(node)
+		if isFirstRelease(last) {
+			ordered.excuseStop(node)
+		} else {
+			node.stop()
+		}
 		node.start(program)
 		longestStop = longer(longestStop, time.Since(began))
 		eventually(nodes.agree)

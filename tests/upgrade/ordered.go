@@ -48,13 +48,13 @@ type orderedLoad struct {
 	stopping   atomic.Bool
 	publishers sync.WaitGroup
 	consumers  []*nsq.Consumer
-	// Whether publishers change the node with each publish. The last release needs one node for each key.
+	// Whether publishers change the node with each publish. Version 0.1.0 needs one node for each key.
 	roams atomic.Bool
 
 	sync.Mutex
 	// A downgrade ends the promises of order and of `once`.
 	isChecked bool
-	// The TCP address of a node of the last release that is being replaced. Version 0.1.0 can deliver a new message
+	// The TCP address of a node of version 0.1.0 that is being replaced. That version can deliver a new message
 	// while it hands an older one of that key over.
 	stoppingAt   string
 	acknowledged []payment
