@@ -29,6 +29,8 @@ jobs:
       image: golang:1.26-bookworm
       # Tests make namespaces of their own, and some wait for orphans to end.
       options: --privileged --init
+    env:
+      NSQ_BIN_DIR: /opt/nsq
     steps:
       - uses: actions/checkout@v4
         with:
@@ -37,6 +39,7 @@ jobs:
           persist-credentials: false
       # In a container the clone belongs to another user, which git refuses.
       - run: git config --global safe.directory "$PWD"
+      - run: tests/nsq/install "$NSQ_BIN_DIR"
       - run: .ci/run ${{ matrix.parts }}
 
   macos:
