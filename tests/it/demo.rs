@@ -78,5 +78,12 @@ fn the_nodes_of_a_cluster_do_not_outlive_it_even_if_it_is_killed() {
     let (mut child, addresses) = formed(cluster(&folder, &["-nodes=2"]));
     child.kill().unwrap();
     child.wait().unwrap();
-    eventually("the nodes end", || !addresses.iter().any(|address| answers(address)));
+    eventually("the nodes close their ports", || !addresses.iter().any(|address| answers(address)));
+    // A node locks its data path until it ends, and writes there after it has closed its ports.
+    let mut entries = folder.path().read_dir().unwrap();
+    let of_cluster = entries.next().expect("the folder of the cluster").unwrap().path();
+    for name in ["node1", "node2"] {
+        let data_path = std::fs::File::open(of_cluster.join(name)).unwrap();
+        eventually("the node ends", || data_path.try_lock().is_ok());
+    }
 }
