@@ -1,7 +1,6 @@
 //! AUTH with auth servers, and with the file of `-auth-file`.
 
 use std::io::{Read as _, Write as _};
-
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -33,7 +33,7 @@ fn the_timeout_of_a_message_on_a_new_channel_is_kept_to_the_second() {
     // Nothing but the timeout wakes this consumer.
     assert_eq!(consumer.message().1, 2);
     assert!(published.elapsed() >= Duration::from_secs(1), "{:?}", published.elapsed());
-    // nsqd scans a new channel only after five seconds, however often it is asked.
+    // In nsqd, a timeout would not be counted yet: it first scans a channel after five seconds.
     consumer.command("RDY 0", None);
     std::thread::sleep(Duration::from_millis(1_100));
     assert!(node.channel_stats("t", "c")["timeout_count"].as_u64() >= Some(2));

@@ -1,7 +1,6 @@
 //! Replicas on other nodes: messages outlive their node and its disk.
 
 use std::collections::BTreeSet;
-
 use std::time::Duration;
 
 use serde_json::Value;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-
 use std::time::{Duration, Instant};
 
 use grapevine_storage::{DirDisk, Journal, LogId};

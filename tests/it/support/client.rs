@@ -2,7 +2,6 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 

@@ -18,6 +18,10 @@ use super::wait::{eventually, eventually_ok, poll};
 /// node has forgotten, and a timeout returns a message that the node should have taken back.
 const SLOW_TIMERS: [&str; 2] = ["-max-heartbeat-interval=1h", "-msg-timeout=15m"];
 
+/// After this time a node acknowledges a message without its replica, and a kill would lose it. A
+/// busy machine reaches the default of a second. Publishers give up after ten.
+const REPLICATION_TIMEOUT: &str = "-replication-timeout=8s";
+
 /// Sends SIGSTOP, and waits until all threads have stopped. They run on until the first of them
 /// gets a processor for the signal, which is long enough to answer a request.
 #[track_caller]
@@ -186,6 +190,7 @@ impl Nsqd {
             .arg(format!("-data-path={}", self.data_path().display()));
         if !is_reference() && !self.has_nsqds_flags_only {
             command
+                .arg(REPLICATION_TIMEOUT)
                 .arg(format!("-gossip-address={}", self.gossip()))
                 .arg(format!("-lookup-http-address={}", self.lookup_http()))
                 .arg(format!("-lookup-tcp-address={}", self.lookup_tcp()));

@@ -2,7 +2,6 @@
 //! ignored unless they are asked for.
 
 use std::fs::File;
-
 use std::path::PathBuf;
 use std::process::Child;
 use std::time::Duration;
