@@ -106,3 +106,19 @@ async fn drain(node: &Node, deadline: Deadline) {
     };
     tokio::join!(of_node, of_gateway);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_of_the_gateway_get_two_seconds_for_their_answers_or_the_time_of_the_drain() {
+        for (drain_on_stop, seconds) in [(0, 2), (1, 2), (60, 60)] {
+            let deadline = Deadline::begin(Duration::from_secs(drain_on_stop));
+            assert_eq!(deadline.of_answers() - deadline.began, Duration::from_secs(seconds));
+            assert!(deadline.of_deliveries() < deadline.of_answers());
+            assert!(deadline.of_answers() < deadline.of_homes());
+            assert!(deadline.of_homes() < deadline.end());
+        }
+    }
+}

@@ -454,3 +454,22 @@ fn tests_do_not_depend_on_the_speed_of_the_machine() {
     assert_none(&broken, "tests wait with `eventually` or `LIMIT`, and make the slow path an hour");
     assert!(!is_needed.contains(&false), "an exception is no longer needed: {is_needed:?}");
 }
+
+/// `.ci/run ignored` builds only the tests of the program and of the simulator's package.
+#[test]
+fn every_ignored_test_is_run_by_a_script() {
+    let is_run = |path: &str| {
+        let folders = ["src/", "tests/it/", "simulations/src/", "simulations/tests/it/"];
+        folders.iter().any(|folder| path.starts_with(folder)) && !path.starts_with("src/crates/")
+    };
+    let mut broken = Vec::new();
+    for source in sources() {
+        for (index, line) in source.text.lines().enumerate() {
+            let Some(rest) = line.trim_start().strip_prefix("#[ignore") else { continue };
+            if !is_run(&source.path) || !rest.starts_with(" = ") {
+                broken.push(format!("{}:{}", source.path, index + 1));
+            }
+        }
+    }
+    assert_none(&broken, "an ignored test gives a reason, and is where `.ci/run` looks for it");
+}
