@@ -123,6 +123,12 @@ fn node_after_node_may_die_with_its_disk_under_load() {
         node.launch();
         cluster.wait_until_known(&[0, 1, 2]);
         wait_for_replicas(&cluster.nodes[victim], "first");
+        // A node counts the missing replicas of what it serves, so the failover has to come first.
+        eventually_ok("the whole backlog is served", || {
+            let depth = |node: &Nsqd| node.channel_stats("backlog", "c")["depth"].as_u64();
+            let served: u64 = cluster.nodes.iter().filter_map(depth).sum();
+            if served == backlog.len() as u64 { Ok(()) } else { Err(format!("{served} are")) }
+        });
         for node in &cluster.nodes {
             eventually_ok("all messages are on two nodes again", || {
                 let replicas = node.get("/replicas").json();
