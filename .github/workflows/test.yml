@@ -39,7 +39,7 @@ jobs:
           persist-credentials: false
       # In a container the clone belongs to another user, which git refuses.
       - run: git config --global safe.directory "$PWD"
-      - run: tests/nsq/install "$NSQ_BIN_DIR"
+      - run: tests/stock-nsq/install "$NSQ_BIN_DIR"
       - run: .ci/run ${{ matrix.parts }}
 
   macos:

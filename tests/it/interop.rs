@@ -103,7 +103,15 @@ fn loses_nothing(mut command: Command, one_dies: bool) {
     let addresses: Vec<String> = cluster.nodes.iter().map(|node| node.tcp()).collect();
     let lookups: Vec<String> = cluster.nodes.iter().map(|node| node.lookup_http()).collect();
     command.args([addresses.join(","), lookups.join(","), "numbers".into(), COUNT.to_string()]);
-    let mut client = Foreign(command.stdout(Stdio::piped()).spawn().expect("the client starts"));
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut client = Foreign(command.spawn().expect("the client starts"));
+    // The test runner shows this log only if the test fails.
+    let log = BufReader::new(client.0.stderr.take().expect("its log"));
+    std::thread::spawn(move || {
+        for line in log.lines().map_while(Result::ok) {
+            eprintln!("{line}");
+        }
+    });
     let output = BufReader::new(client.0.stdout.take().expect("its output"));
     let (sender, lines) = mpsc::channel();
     std::thread::spawn(move || {

@@ -1,6 +1,6 @@
 // NSQ's own programs, for the tests that compare Grapevine with them; `install` builds them.
 // `go install PACKAGE@VERSION` refuses NSQ because of its `replace` line, which is repeated here.
-module grapevine/tests/nsq
+module grapevine/tests/stock-nsq
 
 go 1.19
 
