@@ -33,6 +33,12 @@ pub struct Producer {
 }
 
 impl Producer {
+    /// Whether it is an nsqd that serves clients, and so stores messages. An nsqlookupd has no
+    /// such ports, and neither has an nsqd that is still loading. One of them may be a Unix socket.
+    pub const fn stores_messages(&self) -> bool {
+        self.tcp_port != 0 || self.http_port != 0
+    }
+
     /// `broadcast_address:tcp_port`. Registrations with the same address are the same nsqd.
     pub fn address(&self) -> String {
         format!("{}:{}", self.broadcast_address, self.tcp_port)

@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use crate::replication::wait_for_replicas;
-use crate::support::{Cluster, Nsqd, eventually, is_reference, request};
+use crate::support::{Cluster, Nsqd, eventually, is_reference, request, socket_folder};
 
 /// Two nodes with this policy. The first has topic `t` with channel `c`.
 fn pair(policy: &str, flags: &[&str]) -> Cluster {
@@ -128,4 +128,22 @@ fn a_long_delay_keeps_no_old_files_and_its_replica() {
     });
     first.kill();
     eventually("the failover", || heir.channel_stats("t", "c")["deferred_count"] == 1);
+}
+
+#[test]
+fn nodes_that_serve_tcp_on_unix_sockets_have_replicas_too() {
+    if is_reference() {
+        return;
+    }
+    let folder = socket_folder();
+    let prepare = |name: &str| {
+        let socket = format!("-tcp-address={}", folder.path().join(name).display());
+        Nsqd::prepare(&["-replicas=2", &socket])
+    };
+    let mut first = prepare("first");
+    first.launch();
+    let mut second = prepare("second");
+    second.set_seeds(vec![first.gossip()]);
+    second.launch();
+    wait_for_replicas(&first, "t");
 }

@@ -173,7 +173,7 @@ impl Handle {
         let shown = cluster.catalogue().remote_states().filter(|(_, remote)| remote.is_shown());
         let mut records =
             shown.filter_map(|(_, remote)| remote.node_state.record(ProducerId::NSQD));
-        records.any(|record| record.producer.tcp_port != 0 || record.producer.http_port != 0)
+        records.any(|record| record.producer.stores_messages())
     }
 
     /// Whether `producer` is the nsqd of a node of this cluster that is alive, this one included.
@@ -259,6 +259,18 @@ pub struct Member {
     pub version: u64,
     /// Its nsqd, if that is known.
     pub record: Option<Arc<ProducerRecord>>,
+}
+
+impl Member {
+    /// See [`Producer::stores_messages`](crate::Producer::stores_messages).
+    pub fn stores_messages(&self) -> bool {
+        self.record.as_ref().is_some_and(|record| record.producer.stores_messages())
+    }
+
+    /// Whether it is known to drain.
+    pub fn is_draining(&self) -> bool {
+        self.record.as_ref().is_some_and(|record| record.draining)
+    }
 }
 
 #[cfg(test)]

@@ -102,7 +102,7 @@ fn record_of(node_state: &NodeState, producer: ProducerId) -> Option<&Arc<Produc
 
 /// Whether a producer is listed. One without ports does not serve clients yet.
 fn is_listed(record: &ProducerRecord) -> bool {
-    record.producer.tcp_port != 0 || record.producer.http_port != 0
+    record.producer.stores_messages()
 }
 
 #[cfg(test)]

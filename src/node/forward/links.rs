@@ -116,8 +116,7 @@ impl<'a> Nodes<'a> {
     fn living(self) -> impl Iterator<Item = Member> {
         let (me, _) = self.registry.replication.identity();
         self.registry.cluster.handle().members().into_iter().filter(move |member| {
-            let is_nsqd = member.record.as_ref().is_some_and(|it| it.producer.tcp_port != 0);
-            member.node != me && member.state != MemberState::Down && is_nsqd
+            member.node != me && member.state != MemberState::Down && member.stores_messages()
         })
     }
 

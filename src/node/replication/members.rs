@@ -26,11 +26,8 @@ pub(super) fn poll(registry: &Arc<Registry>) {
     let own_zone = all.iter().find(|member| member.node == replication.me).map(zone);
     let own_zone = own_zone.unwrap_or_default();
     let others = all.iter().filter(|member| member.node != replication.me);
-    // A member without an nsqd stores nothing.
-    let others = others.filter(|member| {
-        let is_nsqd = member.record.as_ref().is_some_and(|record| record.producer.tcp_port != 0);
-        is_nsqd && member.state != MemberState::Down
-    });
+    let others =
+        others.filter(|member| member.stores_messages() && member.state != MemberState::Down);
     let others: Vec<&agent::Member> = others.collect();
     let own_address = registry.cluster.handle().local_address();
     for member in &others {
@@ -43,7 +40,7 @@ pub(super) fn poll(registry: &Arc<Registry>) {
     let members = others.iter().map(|member| Member {
         node: member.node,
         epoch: replication.state.lock().streams.start_epoch(member),
-        accepts_replicas: member.record.as_ref().is_some_and(|record| !record.draining),
+        accepts_replicas: !member.is_draining(),
         is_suspect: member.state == MemberState::Suspect,
         is_same_zone: !own_zone.is_empty() && zone(member) == own_zone,
         wire: member.record.as_ref().map_or(0, |record| record.wire),

@@ -145,10 +145,10 @@ impl Registry {
     fn has_staying_member(&self) -> bool {
         let (me, _) = self.replication.identity();
         self.cluster().handle().members().iter().any(|member| {
-            let record = member.record.as_ref();
             member.node != me
                 && member.state != MemberState::Down
-                && record.is_some_and(|record| record.producer.tcp_port != 0 && !record.draining)
+                && member.stores_messages()
+                && !member.is_draining()
         })
     }
 

@@ -260,12 +260,7 @@ impl Registry {
         self.stops.note_deaths(&members, only_here, now);
         // A node describes itself when it has loaded its topics. If it is stopped before that, it
         // says no goodbye, and its messages are still there.
-        let has_loaded = |it: &&Member| {
-            it.record
-                .as_ref()
-                .is_some_and(|it| it.producer.tcp_port != 0 || it.producer.http_port != 0)
-        };
-        for member in members.iter().filter(has_loaded) {
+        for member in members.iter().filter(|member| member.stores_messages()) {
             self.stops.note_running(member.node, member.epoch, now);
         }
         self.save_stops();

@@ -178,8 +178,7 @@ impl Arrivals {
         let me = handle.identity().0;
         let mut nodes = handle.members();
         nodes.retain(|member| {
-            let is_nsqd = member.record.as_ref().is_some_and(|it| it.producer.tcp_port != 0);
-            is_nsqd && member.node != me && member.state == MemberState::Alive
+            member.stores_messages() && member.node != me && member.state == MemberState::Alive
         });
         let alive = nodes.iter().map(|member| (member.node, member.epoch)).collect();
         let known = std::mem::replace(&mut self.known, alive);
