@@ -41,8 +41,8 @@ pub(super) fn registry_options(options: &Options) -> RegistryOptions {
         init_grace: options.init_grace,
         replication: ReplicationOptions {
             replicas: options.replicas.clone(),
-            min_replicas: u8::try_from(options.min_replicas).unwrap_or(u8::MAX),
             config: Config {
+                min_replicas: u8::try_from(options.min_replicas).unwrap_or(u8::MAX),
                 replication_timeout: options.replication_timeout,
                 takeover_after: options.takeover_after,
                 repair_after: options.repair_after,

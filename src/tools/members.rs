@@ -177,6 +177,20 @@ async fn forget(
 struct Drain {
     draining: bool,
     unfinished: u64,
+    #[serde(default)]
+    awaiting_replicas: u64,
+    warning: Option<String>,
+}
+
+impl Drain {
+    /// What the drain waits for.
+    fn progress(&self) -> String {
+        let left = format!("{} left", counted(self.unfinished, "message"));
+        match self.awaiting_replicas.min(self.unfinished) {
+            0 => left,
+            count => format!("{left}; {count} of them must first get replicas on other nodes"),
+        }
+    }
 }
 
 /// Begins or ends a drain. Exit code 1 if that fails.
@@ -201,35 +215,37 @@ pub(crate) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
             (false, false) => ("/drain", "draining"),
         };
         let preview = servers.get::<Drain>(&node, "/drain").await;
+        if let Ok(Drain { warning: Some(warning), .. }) = &preview
+            && !flags.undo
+        {
+            terminal::err(&format!("warning: after this drain, {warning}\n"));
+        }
         let preview =
             preview.map(|it| SeekDocument { waiting: it.unfinished, ..SeekDocument::default() });
         let step = Step { node: node.clone(), path: path.to_owned(), preview };
         change_flags.make(&servers, &[step], Wording::Keeping(wording)).await?;
         if flags.wait && !change_flags.dry_run {
-            let end = emptied(&servers, &node, flags.exit_when_empty).await?;
-            change_flags.say(&format!("{node}: {end}\n"));
+            wait_until_empty(&servers, &node).await?;
+            change_flags.say(&format!("{node}: empty\n"));
         }
         Ok(())
     }))
 }
 
-/// Waits until a node is empty, or has stopped if it `exits`.
-async fn emptied(servers: &Servers, node: &str, exits: bool) -> Result<&'static str, String> {
+/// Waits until a node says that it is empty. One that exits then says so for a second first, so a
+/// node that no longer answers may have crashed.
+async fn wait_until_empty(servers: &Servers, node: &str) -> Result<(), String> {
     let mut progress = Progress::new();
-    let mut has_failed = false;
     loop {
         match servers.get::<Drain>(node, "/drain").await {
             Ok(Drain { draining: false, .. }) => {
                 return Err(format!("{node}: the drain was ended"));
             }
-            Ok(Drain { unfinished: 0, .. }) => return Ok("empty"),
-            Ok(left) => progress.say(&format!("{} left", counted(left.unfinished, "message"))),
-            Err(error) if exits && error.status.is_none() && error.is_reached() => {
-                return Ok("stopped");
+            Ok(Drain { unfinished: 0, .. }) => return Ok(()),
+            Ok(drain) => progress.say(&drain.progress()),
+            Err(error) => {
+                return Err(format!("{error}; it was not seen to be empty, so keep its disk"));
             }
-            // A node that stops closes its connections first.
-            Err(_) if exits && !has_failed => has_failed = true,
-            Err(error) => return Err(error.to_string()),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -32,6 +32,7 @@ mod partition;
 mod pauses;
 mod queues;
 mod relay;
+mod removal;
 mod replicated_features;
 mod replication;
 mod restart;

@@ -107,6 +107,9 @@ pub(crate) struct Host {
     pub(crate) known: BTreeSet<(u32, u32)>,
     /// Whether the node hands its chapters over before it leaves.
     pub(crate) leaving: Leaving,
+    /// Whether gossip shows it as draining. That outlasts the drain of a stop, and a plain stop
+    /// does not set it.
+    pub(crate) is_draining: bool,
     /// Whether its process is about to end, and not only drains.
     pub(crate) is_stopping: bool,
     /// The messages that it has stored since the handover of its stop began.
@@ -265,6 +268,7 @@ impl Brokers {
                     wanted: ReplicaTarget { min, ..wanted },
                     config: Config {
                         replication_timeout: deployment.replication_timeout,
+                        min_replicas: min,
                         ..config
                     },
                 }
@@ -298,6 +302,7 @@ impl Brokers {
                 config: Config {
                     takeover_after: self.plan.takeover_after,
                     repair_after: self.plan.repair_after,
+                    min_replicas: u8::try_from(self.plan.min_replicas).unwrap_or(u8::MAX),
                     ..Config::default()
                 },
             }),

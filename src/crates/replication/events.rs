@@ -24,6 +24,8 @@ pub struct Config {
     pub takeover_after: Duration,
     /// `-repair-after`: how long a lost node may take to return before its replicas are replaced.
     pub repair_after: Duration,
+    /// `-min-replicas`: a chapter with fewer replicas does not wait for `repair_after`.
+    pub min_replicas: u8,
     /// `-repair-rate`: most bytes a second that this node sends to make new replicas.
     pub repair_rate: u64,
     /// `-forget-after`: how long finished chapters are remembered for nodes that are gone.
@@ -45,6 +47,7 @@ impl Default for Config {
             replication_timeout: Duration::from_secs(1),
             takeover_after: Duration::from_secs(10),
             repair_after: Duration::from_secs(300),
+            min_replicas: 1,
             repair_rate: 32 * 1024 * 1024,
             forget_after: Duration::from_secs(7 * 24 * 3600),
             asking_max: Duration::from_secs(1),

@@ -41,6 +41,7 @@
 //! | `primary` | which nodes have replicas of it, and when it is forgotten |
 //! | `handover` | making another node the primary, once consumers have answered |
 //! | `home` | the one node that stores and delivers a topic with `in_order` or `once` |
+//! | `expected` | which absent nodes are expected back |
 //! | `leave` | what a node that leaves must still hand over |
 //! | `export` | the chapters that a draining node makes of its unreplicated messages |
 //! | `colocate` | keeping the chapters of an ordered topic on the same nodes |
@@ -64,6 +65,7 @@ pub use self::replicator::home::{
     DedupIds, HOME_MOVE_MAX, HomePolicy, MOVE_REST_BYTES_MAX, SavedHomes,
 };
 pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
+pub use self::replicator::leave::TooFewNodes;
 pub use self::replicator::publish::{ReplicaTarget, TooFew};
 pub use self::replicator::replica::Role;
 pub use self::replicator::replicate::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};

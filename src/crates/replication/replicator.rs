@@ -11,6 +11,7 @@ pub(crate) mod damage;
 #[cfg(test)]
 mod disk_tests;
 pub(crate) mod diverge;
+pub(crate) mod expected;
 pub(crate) mod export;
 pub(crate) mod failover;
 pub(crate) mod handover;
@@ -27,6 +28,8 @@ mod model_tests;
 pub(crate) mod primary;
 pub(crate) mod publish;
 pub(crate) mod receive;
+#[cfg(test)]
+mod removal_tests;
 pub(crate) mod repair;
 pub(crate) mod replica;
 pub(crate) mod replica_map;
@@ -72,6 +75,8 @@ pub struct Replicator {
     members_since: Option<Moment>,
     /// Nodes that never return, according to an operator.
     forgotten_nodes: BTreeSet<NodeId>,
+    /// Members that drain, and nodes that did so when they were last seen.
+    draining_nodes: BTreeSet<NodeId>,
     repair_limiter: RateLimiter,
     streams: BTreeMap<NodeId, Stream>,
     /// Number of unfinished writes of records from closed streams, by sender.
@@ -124,6 +129,7 @@ impl Replicator {
             gone: BTreeMap::new(),
             members_since: None,
             forgotten_nodes: BTreeSet::new(),
+            draining_nodes: BTreeSet::new(),
             repair_limiter: RateLimiter::new(config.repair_rate),
             streams: BTreeMap::new(),
             lost_writes: BTreeMap::new(),
@@ -296,6 +302,7 @@ impl Replicator {
         let is_recent = |since: Moment| now.since(since) < horizon;
         self.gone.retain(|node, since| !is_back(node) && is_recent(*since));
         self.lost_writes.retain(|_, writes| *writes > 0);
+        self.note_drains(&members);
         self.note_members(now, &members);
         if self.members.as_ref() != Some(&members) {
             self.active.insert_all();

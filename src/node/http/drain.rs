@@ -1,5 +1,6 @@
 //! `/drain` and `/undrain`.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -17,6 +18,11 @@ struct DrainDocument {
     exit_when_empty: bool,
     unfinished: u64,
     left: Vec<Unfinished>,
+    /// Messages in this node's replicas that the remaining nodes do not have often enough yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    awaiting_replicas: Option<NonZeroU64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
 /// `GET /drain`: whether the node drains, and what is left.
@@ -47,10 +53,13 @@ fn document(node: &Node) -> Response {
     // Read before the messages are counted: during a drain their number can only shrink.
     let draining = registry.drain.is_on();
     let left = registry.unfinished();
+    let awaiting_replicas = registry.replication.messages_to_hand_over(registry.clock.moment());
     json(&DrainDocument {
         draining,
         exit_when_empty: registry.drain.exits_when_empty(),
         unfinished: left.iter().map(|left| left.messages).sum(),
         left,
+        awaiting_replicas: NonZeroU64::new(awaiting_replicas),
+        warning: registry.drain_warning(),
     })
 }

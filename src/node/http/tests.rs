@@ -55,7 +55,6 @@ impl Bench {
         let registry_options = RegistryOptions {
             replication: crate::node::ReplicationOptions {
                 replicas: options.replicas.clone(),
-                min_replicas: 1,
                 config: Default::default(),
             },
             settings: Settings {

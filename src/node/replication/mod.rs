@@ -24,7 +24,7 @@ use grapevine_protocol::documents::MemberState;
 use grapevine_protocol::{Moment, TopicName, is_ephemeral};
 use grapevine_replication::{
     Config, DamageSummary, HomeReport, Input, Metrics, ReplicaTarget, Replicator, Report, Setting,
-    Shortage, Subject, Summary,
+    Shortage, Subject, Summary, TooFewNodes,
 };
 use grapevine_storage::Lock;
 use parking_lot::Mutex;
@@ -44,8 +44,6 @@ pub(crate) use self::waiters::ChapterWaiters;
 pub struct ReplicationOptions {
     /// `-replicas`, in the order given.
     pub replicas: Vec<ReplicasRule>,
-    /// `-min-replicas`.
-    pub min_replicas: u8,
     /// Periods and limits of the core.
     pub config: Config,
 }
@@ -136,12 +134,12 @@ impl Replication {
 
     /// The wanted and the smallest number of replicas, for a topic with this replication factor.
     pub(crate) fn replica_target(&self, factor: u8) -> ReplicaTarget {
-        ReplicaTarget { factor, min: self.options.min_replicas.min(factor) }
+        ReplicaTarget { factor, min: self.options.config.min_replicas.min(factor) }
     }
 
     /// Whether too few nodes are within reach for `-min-replicas`.
     pub(crate) fn lacks_nodes(&self, now: Moment) -> bool {
-        let min = usize::from(self.options.min_replicas);
+        let min = usize::from(self.options.config.min_replicas);
         min > 1 && self.state.lock().core.available_nodes(now).len() + 1 < min
     }
 
@@ -177,13 +175,18 @@ impl Replication {
     }
 
     /// See [`Replicator::messages_to_hand_over`].
-    pub(crate) fn messages_to_hand_over(&self) -> u64 {
-        self.state.lock().core.messages_to_hand_over()
+    pub(crate) fn messages_to_hand_over(&self, now: Moment) -> u64 {
+        self.state.lock().core.messages_to_hand_over(now)
     }
 
-    /// See [`Replicator::messages_without_primary`].
-    pub(crate) fn messages_without_primary(&self) -> BTreeMap<TopicName, u64> {
-        self.state.lock().core.messages_without_primary()
+    /// See [`Replicator::undelivered_messages`].
+    pub(crate) fn undelivered_messages(&self, now: Moment) -> BTreeMap<TopicName, u64> {
+        self.state.lock().core.undelivered_messages(now)
+    }
+
+    /// See [`Replicator::too_few_nodes`].
+    pub(crate) fn too_few_nodes(&self, now: Moment) -> Option<TooFewNodes> {
+        self.state.lock().core.too_few_nodes(now)
     }
 
     /// A report on each replica of this node.
@@ -313,12 +316,10 @@ impl Registry {
     /// nodes which leave have. A node that is down, and has not said goodbye, may come back.
     pub(crate) fn is_handing_over(&self) -> bool {
         let may_return = self.cluster.handle().members().iter().any(|member| {
-            let record = member.record.as_ref();
-            member.state == MemberState::Down
-                && record.is_some_and(|record| record.producer.tcp_port != 0 && !record.draining)
+            member.state == MemberState::Down && member.stores_messages() && !member.is_draining()
         });
         let core = &self.replication.state.lock().core;
-        (may_return || core.may_hand_over()) && core.messages_to_hand_over() > 0
+        (may_return || core.may_hand_over()) && core.messages_to_hand_over(self.clock.moment()) > 0
     }
 
     /// Number of nodes that should have the messages of a topic.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use grapevine_executor::HostedTopic as _;
 use grapevine_protocol::ChannelName;
+use grapevine_replication::TooFewNodes;
 use grapevine_storage::{DataPath, Lock};
 use serde::Serialize;
 use tokio::sync::Notify;
@@ -70,7 +71,8 @@ impl Drain {
 #[derive(Debug, Serialize)]
 pub(crate) struct Unfinished {
     pub(crate) topic: String,
-    /// `None`: the messages wait for a channel, for the topic to be resumed, or for a failover.
+    /// `None`: the messages wait for a channel, for the topic to be resumed, for a failover, or for
+    /// replicas on other nodes.
     pub(crate) channel: Option<String>,
     /// Number of messages that are queued, deferred or in flight.
     pub(crate) messages: u64,
@@ -87,6 +89,9 @@ impl Registry {
         self.set_drain(true, exits_when_empty);
         drop(changing);
         info!(exit_when_empty = exits_when_empty, "draining; publishes are refused");
+        if let Some(warning) = self.drain_warning() {
+            warn!("after this drain, {warning}");
+        }
     }
 
     /// Accepts publishes again.
@@ -133,11 +138,19 @@ impl Registry {
                 unfinished.push(left(Some(&channel.name), channel.unfinished()));
             }
         }
-        for (topic, messages) in self.replication.messages_without_primary() {
+        for (topic, messages) in self.replication.undelivered_messages(self.clock.moment()) {
             unfinished.push(Unfinished { topic: topic.to_string(), channel: None, messages });
         }
         unfinished.retain(|left| left.messages > 0);
         unfinished
+    }
+
+    /// The warning that the nodes which remain after a drain cannot hold all replicas.
+    pub(crate) fn drain_warning(&self) -> Option<String> {
+        let TooFewNodes { factor, remaining } =
+            self.replication.too_few_nodes(self.clock.moment())?;
+        let nodes = if remaining == 1 { "node remains" } else { "nodes remain" };
+        Some(format!("{remaining} {nodes} for a replication factor of {factor}"))
     }
 
     fn set_drain(&self, is_on: bool, exits_when_empty: bool) {

@@ -4,6 +4,7 @@ pub(super) mod nodes;
 
 use std::time::Duration;
 
+use grapevine_gossip::NodeId;
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _};
 
 use self::nodes::Nodes;
@@ -179,15 +180,15 @@ fn partners_that_leave_together_wait_until_a_node_that_stays_has_everything() {
     let mut nodes = Nodes::new(3, Config { repair_rate: 1_000, ..Config::default() });
     let (_, replica) = nodes.publish(COUNT, 40_000);
     nodes.drain(0);
-    assert_eq!(nodes.core(0).messages_to_hand_over(), 0, "the replica stays");
+    assert_eq!(nodes.left_to_hand_over(0), COUNT, "only one of two replicas stays");
     nodes.drain(replica);
     for index in [0, replica] {
-        assert_eq!(nodes.core(index).messages_to_hand_over(), COUNT);
+        assert_eq!(nodes.left_to_hand_over(index), COUNT);
         assert!(nodes.core(index).may_hand_over());
     }
     nodes.run(Duration::from_secs(3));
     for index in [0, replica] {
-        assert_eq!(nodes.core(index).messages_to_hand_over(), 0);
+        assert_eq!(nodes.left_to_hand_over(index), 0);
         nodes.kill(index);
     }
     nodes.run(A_WHILE);
@@ -200,10 +201,15 @@ fn a_node_that_leaves_with_the_last_replica_passes_it_on() {
     let (chapter, replica) = nodes.publish(COUNT, BODY_BYTES);
     nodes.kill(0);
     nodes.drain(replica);
-    assert_eq!(nodes.core(replica).messages_to_hand_over(), COUNT);
-    assert_eq!(nodes.core(replica).messages_without_primary(), [(chapter.topic, COUNT)].into());
+    assert_eq!(nodes.left_to_hand_over(replica), COUNT);
+    assert_eq!(
+        nodes.core(replica).undelivered_messages(nodes.now()),
+        [(chapter.topic, COUNT)].into()
+    );
     nodes.run(Duration::from_secs(4));
-    assert_eq!(nodes.core(replica).messages_to_hand_over(), 0);
+    assert_eq!(nodes.left_to_hand_over(replica), COUNT, "the dead node may return for a replica");
+    nodes.forget(NodeId(0));
+    assert_eq!(nodes.left_to_hand_over(replica), 0);
     nodes.kill(replica);
     nodes.run(A_WHILE);
     assert_eq!(nodes.consume(), all_but(&[]));

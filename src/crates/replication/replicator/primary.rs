@@ -173,13 +173,13 @@ impl Replicator {
             )
         });
         // A replica that was lost a short time ago may return, so it is not replaced yet.
-        let is_expected = |node: &&NodeId| {
-            let gone = self.gone.get(node);
-            gone.is_some_and(|&since| now.since(since) < self.config.repair_after)
-        };
+        let is_expected = |node: &&NodeId| self.time_to_return(now, **node).is_some();
         let expected = replica_nodes.iter().filter(is_expected).count();
         let there = all.iter().filter(|node| replica_nodes.contains(node)).count();
-        let mut new = if drains { wanted } else { wanted.saturating_sub(there + expected) };
+        // Below the minimum, repeats of a publish are refused, so that repair waits for no node.
+        let minimum = usize::from(self.config.min_replicas).saturating_sub(1).min(wanted);
+        let at_once = wanted.saturating_sub(expected).max(minimum);
+        let mut new = if drains { wanted } else { at_once.saturating_sub(there) };
         all.retain(|node| {
             let is_new = !replica_nodes.contains(node);
             let may_come = !is_new || new > 0;
@@ -201,9 +201,17 @@ impl Replicator {
     }
 
     /// Whether there are enough replicas, and all of them are complete.
-    pub(super) fn is_fully_replicated(&self, chapter: &Chapter, replica: &Replica) -> bool {
-        let own = usize::from(self.leaving_for(&chapter.topic) != Leaving::Drains);
-        replica.in_sync.len() + own >= self.factor_of(chapter, replica)
+    pub(super) fn is_fully_replicated(
+        &self,
+        now: Moment,
+        chapter: &Chapter,
+        replica: &Replica,
+    ) -> bool {
+        let others = match self.leaving_for(&chapter.topic) {
+            Leaving::Drains => self.replicas_after_drain(now, chapter, replica),
+            Leaving::No | Leaving::Stops => self.factor_of(chapter, replica).saturating_sub(1),
+        };
+        replica.in_sync.len() >= others
             && replica.in_sync.iter().all(|&node| replica.is_complete_at(node))
     }
 
@@ -213,7 +221,10 @@ impl Replicator {
         let may_drop = replica.role == Role::Primary && !replica.is_open && !replica.is_finished();
         // Only the home knows which replicas of its chapters it still needs.
         let may_drop = may_drop && (!self.has_home(&chapter.topic) || self.is_home(&chapter.topic));
-        if !may_drop || self.leaving != Leaving::No || !self.is_fully_replicated(chapter, replica) {
+        if !may_drop
+            || self.leaving != Leaving::No
+            || !self.is_fully_replicated(now, chapter, replica)
+        {
             return;
         }
         let is_surplus = |node: &&NodeId| {

@@ -261,9 +261,11 @@ impl Replicator {
             if available + 1 < self.factor_of(chapter, replica) {
                 return Shortage::TooFewNodes;
             }
-            let absent = replica.state.replica_nodes.iter().filter_map(|node| self.gone.get(node));
-            let waits =
-                absent.filter_map(|&since| self.config.repair_after.checked_sub(now.since(since)));
+            if replica.in_sync.len() + 1 >= self.factor_of(chapter, replica) {
+                return Shortage::Copying;
+            }
+            let replica_nodes = replica.state.replica_nodes.iter();
+            let waits = replica_nodes.filter_map(|node| self.time_to_return(now, *node));
             waits.max().map_or(Shortage::Copying, Shortage::RepairIn)
         });
         causes.max()

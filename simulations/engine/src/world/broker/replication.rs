@@ -62,6 +62,7 @@ impl World<'_> {
         let node = &self.nodes[index];
         host.last_id = node.id;
         host.leaving = Leaving::No;
+        host.is_draining = false;
         host.is_stopping = false;
         host.stored_in_stop.clear();
         host.io_batch.clear();

@@ -40,6 +40,7 @@ impl World<'_> {
 
     pub(super) fn set_draining(&mut self, b: &mut Brokers, index: usize, is_on: bool) -> Result {
         b.hosts[index].leaving = if is_on { Leaving::Drains } else { Leaving::No };
+        b.hosts[index].is_draining = is_on;
         self.on_machine(b, index, |machine| Executor::new(machine).set_draining(is_on));
         self.run_replicator(b, index)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::envelope::WIRE_VERSION;
 use grapevine_gossip::message::Liveness;
-use grapevine_replication::{Input, Leaving, Member, answered_chapter};
+use grapevine_replication::{Input, Member, answered_chapter};
 
 use super::{BrokerEvent, Result};
 use crate::broker::process::Process;
@@ -42,7 +42,7 @@ impl World<'_> {
 
         for (&node, identity) in cluster.membership().active() {
             let Some(other) = self.index_of_id(node) else { continue };
-            let accepts_replicas = b.hosts[other].leaving == Leaving::No;
+            let accepts_replicas = !b.hosts[other].is_draining;
             members.push(Member {
                 node,
                 epoch: identity.epoch,

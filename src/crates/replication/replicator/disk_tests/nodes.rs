@@ -123,6 +123,21 @@ impl Nodes {
         self.nodes[index].core.as_ref().unwrap()
     }
 
+    pub(crate) const fn now(&self) -> Moment {
+        self.now
+    }
+
+    pub(crate) fn left_to_hand_over(&self, index: usize) -> u64 {
+        self.core(index).messages_to_hand_over(self.now)
+    }
+
+    /// Does what `grapevine members forget` does.
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        for index in self.running() {
+            self.tell(index, Input::Forget(node));
+        }
+    }
+
     pub(crate) fn disk(&self, index: usize, chapter: &Chapter) -> Option<&MemoryDisk> {
         self.nodes[index].files.disks.get(chapter)
     }
@@ -133,7 +148,7 @@ impl Nodes {
         }
     }
 
-    fn running(&self) -> Vec<usize> {
+    pub(crate) fn running(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|index| self.nodes[*index].core.is_some()).collect()
     }
 

@@ -1,0 +1,75 @@
+//! A node is removed as the manual says. Afterwards any one machine may be lost.
+
+use std::collections::BTreeSet;
+
+use crate::replication::{take_all_of_channel, wait_for_replicas};
+use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, tool};
+
+/// With this rate a repair takes seconds, so a drain that does not wait for it is too early.
+const FLAGS: [&str; 4] =
+    ["-replicas=2", "-takeover-after=1s", "-repair-after=1h", "-repair-rate=64KiB"];
+
+fn has_replica(node: &Nsqd) -> bool {
+    node.get("/replicas?topic=t").json()["chapters"].as_array().is_some_and(|it| !it.is_empty())
+}
+
+#[test]
+fn two_nodes_with_the_replica_are_removed_in_turn_and_then_the_primary_is_lost() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = Cluster::with(4, &FLAGS);
+    let (primary, others) = cluster.nodes.split_first_mut().expect("four nodes");
+    wait_for_replicas(primary, "first");
+    primary.create_channel("t", "c");
+    let bodies = Vec::from_iter((0..100).map(|number| format!("{number:01000}")));
+    primary.post_ok("/mpub?topic=t", bodies.join("\n").as_bytes());
+
+    let mut staying = Vec::from_iter(others);
+    for _ in 0..2 {
+        let index = staying.iter().position(|node| has_replica(node)).expect("a replica");
+        let leaving = staying.remove(index);
+        assert_says(primary, &format!("drain -wait {}", leaving.http()), 0, "empty");
+        leaving.kill();
+    }
+    primary.kill();
+    take_all_of_channel("t", "c", &[staying[0]], BTreeSet::from_iter(bodies));
+}
+
+#[test]
+fn a_drain_among_too_few_nodes_ends_with_a_warning() {
+    if is_reference() {
+        return;
+    }
+    let cluster = Cluster::with(2, &FLAGS);
+    let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
+    leaving.create_channel("t", "c");
+    wait_for_replicas(leaving, "t");
+    let words = format!("drain -wait {}", leaving.http());
+    assert_says(staying, &words, 0, "1 node remains for a replication factor of 2");
+}
+
+#[test]
+fn a_node_that_dies_during_its_drain_is_no_success() {
+    if is_reference() {
+        return;
+    }
+    let cluster = Cluster::of(2);
+    let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
+    leaving.create_channel("t", "c");
+    leaving.post_ok("/pub?topic=t", b"held");
+    let mut worker = leaving.consumer("t", "c", 1);
+    worker.message();
+
+    let words = format!("drain -wait -exit-when-empty {}", leaving.http());
+    let (code, said) = std::thread::scope(|scope| {
+        let command = scope.spawn(|| tool(staying, &words));
+        eventually("the command waits", || {
+            let log = leaving.log();
+            log.split_once("POST /drain").is_some_and(|(_, rest)| rest.contains("GET /drain"))
+        });
+        leaving.signal(rustix::process::Signal::KILL);
+        command.join().expect("the command ends")
+    });
+    assert!(code == Some(1) && said.contains("keep its disk"), "{code:?}: {said}");
+}
