@@ -285,8 +285,12 @@ fn what_ships_passes_with_more_seeds_than_one() {
 
 #[test]
 #[ignore = "slow without optimisation; .ci/run runs it"]
-fn seeds_with_replicas_that_once_broke_a_rule_pass() {
-    let once_broken: [(&str, &[u64]); 8] = [
+fn seeds_with_brokers_that_once_broke_a_rule_pass() {
+    let once_broken: [(&str, &[u64]); 10] = [
+        // The depth after a power cut has destroyed deferred publishes before their sync.
+        ("order", &[0x29b9_39c1]),
+        // Messages that are finished elsewhere during a compaction, which is then aborted.
+        ("copies", &[0x29b9_2802, 0x29b9_29f1, 0x29b9_2bce]),
         ("bad-disks", &[0x15, 0x41, 0xf6, 0x10e, 0x11f]),
         // Order after a power cut, a handover and a repair; attempts behind damage.
         ("bad-disks", &[0x2fa, 0xc83, 0xd0a, 0x131c, 0x132e, 0x21c9]),

@@ -50,6 +50,9 @@ struct Message {
     channels: BTreeSet<u32>,
     got: BTreeSet<u32>,
     finished: BTreeSet<u32>,
+    /// The nodes that have begun to compact the message, each with the channels that have finished
+    /// it there since.
+    compactions: BTreeMap<usize, BTreeSet<u32>>,
 }
 
 impl Message {
@@ -127,14 +130,25 @@ impl ReplicaLedger {
                 channels: channels.iter().copied().collect(),
                 got: BTreeSet::new(),
                 finished: BTreeSet::new(),
+                compactions: BTreeMap::new(),
             };
             self.order.stored(number, &message);
             self.messages.insert(number, message);
         }
     }
 
-    /// Notes the records of a compacted log as new places of their messages.
-    pub(crate) fn compacted(&mut self, places: Vec<((Chapter, u64), u64)>) {
+    /// Notes the records that a node has written in a compaction.
+    pub(crate) fn compacted(&mut self, node: usize, places: Vec<((Chapter, u64), u64)>) {
+        for (_, number) in &places {
+            if let Some(message) = self.messages.get_mut(number) {
+                message.compactions.entry(node).or_default();
+            }
+        }
+        self.moved(places);
+    }
+
+    /// Notes records as new places of their messages.
+    pub(crate) fn moved(&mut self, places: Vec<((Chapter, u64), u64)>) {
         for (place, number) in places {
             if let Some(message) = self.messages.get_mut(&number)
                 && !message.places.contains(&place)
@@ -239,6 +253,14 @@ impl ReplicaLedger {
         let is_answered = |(of, seq): &(Chapter, u64)| {
             self.known.get(&(node, of.clone())).is_some_and(|done| has(done, *seq))
         };
+        // A node that compacts a message does not trust others about its old place, because they
+        // may only know of the same compaction, in a process that has gone back to a snapshot. So
+        // after an aborted compaction, only a FIN at this node counts.
+        let distrusts_others =
+            message.compactions.get(&node).is_some_and(|finished| !finished.contains(&channel));
+        if distrusts_others && !is_calm {
+            return Ok(());
+        }
         if message.places.iter().all(is_known_finished) {
             return Err(violation("R3", "finished-stays", node, what));
         }
@@ -259,9 +281,12 @@ impl ReplicaLedger {
     }
 
     /// Notes a FIN that a broker has accepted.
-    pub(crate) fn finished(&mut self, number: u64, channel: u32) {
+    pub(crate) fn finished(&mut self, node: usize, number: u64, channel: u32) {
         if let Some(message) = self.messages.get_mut(&number) {
             message.finished.insert(channel);
+            if let Some(finished) = message.compactions.get_mut(&node) {
+                finished.insert(channel);
+            }
         }
     }
 

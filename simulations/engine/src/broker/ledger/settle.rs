@@ -6,7 +6,7 @@ use std::time::Duration;
 use grapevine_broker::{ChannelStats, Now};
 
 use super::rules::{self, broken_by};
-use super::{ChannelEntry, EntryState, Ledger};
+use super::{ChannelEntry, EntryState, Ledger, Message};
 use crate::broker::{LocalTopic, names};
 
 use crate::outcome::Violation;
@@ -42,6 +42,10 @@ impl Ledger {
             // check at the end of the run covers such topics.
             return Ok(());
         }
+        // A power failure may destroy deferred publishes that still wait for their sync. A channel
+        // that has saved them leaves them out of its depth until it has read its whole log.
+        let is_lost_deferred = |it: &&Message| it.may_be_gone && it.deliver_at != 0;
+        let lost_deferred = ledger.messages.values().filter(is_lost_deferred).count() as u64;
         for stats in stats {
             let Some(channel) = names::channel_number(&stats.name) else { continue };
             let has = stats.depth + stats.deferred_count + stats.in_flight_count;
@@ -60,7 +64,7 @@ impl Ledger {
                      in-flight={in_flight} owed={least}..{most}"
                 )
             };
-            if has < least {
+            if has + lost_deferred < least {
                 return Err(rules::NOTHING_LOST.broken(node, what()));
             }
             if has > most {

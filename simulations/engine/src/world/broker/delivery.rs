@@ -266,7 +266,7 @@ impl World<'_> {
             }
             Answer::Finish => {
                 b.counters.finished += 1;
-                b.replica_ledger.finished(number, channel);
+                b.replica_ledger.finished(index, number, channel);
                 b.observer.finished(number, channel, self.now);
                 "finish"
             }

@@ -98,7 +98,8 @@ impl World<'_> {
                 topic.compact_chapters(&mut handle, &NoLog);
                 handle.chapter().cloned()
             });
-            b.replica_ledger.compacted(places_in(&b.hosts[index].store, compacted_into.flatten()));
+            let places = places_in(&b.hosts[index].store, compacted_into.flatten());
+            b.replica_ledger.compacted(index, places);
             self.check_dropped(b, index, topic)?;
             if is_saved {
                 b.ledger.saved(index, topic, now);

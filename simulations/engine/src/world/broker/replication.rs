@@ -252,7 +252,7 @@ impl World<'_> {
                 let host = &mut b.hosts[index];
                 let salvaged =
                     host.process.as_mut().map(|process| std::mem::take(&mut process.salvaged));
-                b.replica_ledger.compacted(places_in(&host.store, salvaged.into_iter().flatten()));
+                b.replica_ledger.moved(places_in(&host.store, salvaged.into_iter().flatten()));
                 promotion
                     .map_or(Ok(()), |promotion| self.is_as_after_a_restart(b, index, &promotion))?;
             }
