@@ -89,6 +89,10 @@ impl World<'_> {
         }
         let observed =
             Observed { role: *role, applied, missing: indexes, warns: !missing.is_empty() };
+        // A move that is given up may have taken messages back, and the idle time ends here.
+        if applied == HomeRole::Serves && b.home_ledger.views.idle_since(at).is_some() {
+            self.note_taken_back(b, at.topic);
+        }
         let before = b.home_ledger.views.observe(at, observed, self.now);
         if *role != before {
             self.record(Some(at.node), What::Home { topic: at.topic, role: role_name(*role) });
