@@ -314,7 +314,7 @@ impl HomeLedger {
         let Some(record) = self.records.get(&number) else {
             return Err(REFUSAL.broken(node, format!("message={number} was-never-stored")));
         };
-        let Record { id, batch, is_blind, .. } = *record;
+        let Record { id, batch, is_blind, rank, .. } = *record;
         let has_overtaken = record.has_overtaken.contains(&channel);
         // What arrives late of a backlog goes to all channels that the home has by then.
         let has_come_late =
@@ -338,7 +338,11 @@ impl HomeLedger {
         let came_together = !reach.may_have_damage() && self.records_of(before).any(is_in_batch);
         let is_excused =
             is_blind || has_overtaken || !came_together && self.is_out_of_reach(reach, before);
-        let is_owed = self.records_of(before).any(|it| it.channels.contains(&channel));
+        // A repeat that is stored again after this record has its place behind it.
+        let is_owed = self
+            .records_of(before)
+            .enumerate()
+            .any(|(repeat, it)| (repeat == 0 || it.rank < rank) && it.channels.contains(&channel));
         if is_excused {
             self.records.entry(number).and_modify(|it| it.has_overtaken.extend([channel]));
         }
