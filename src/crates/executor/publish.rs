@@ -112,6 +112,12 @@ impl<H: Host> ReplicationHandle<DiskOf<H>> for TopicReplication<'_, H> {
             .replica_count(&Chapter::of(self.topic.name(), name), end.seq)
     }
 
+    fn replica_count_with_absent(&self, name: ChapterName, end: Position) -> Option<usize> {
+        let chapter = Chapter::of(self.topic.name(), name);
+        let replicator = self.executor.host().replicator();
+        replicator.replica_count_with_absent(self.now.mono, &chapter, end.seq)
+    }
+
     fn is_own(&self, name: ChapterName) -> bool {
         Chapter::of(self.topic.name(), name).writer == self.executor.state().me()
     }

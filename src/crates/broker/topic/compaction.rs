@@ -133,16 +133,16 @@ impl<D: Disk> Topic<D> {
     /// Switches the channels to the new records of a compaction, if these have as many replicas as
     /// the old ones. Returns whether it did.
     pub fn end_compaction(&mut self, replication: &dyn ReplicationHandle<D>) -> bool {
-        let replica_count = |id: LogId, end| {
-            let name = self.logs.get(id)?.chapter.as_ref()?.name;
-            replication.replica_count(name, end)
+        let name = |id: LogId| Some(self.logs.get(id)?.chapter.as_ref()?.name);
+        // An absent replica may hear that the old records are finished before it gets the new ones.
+        let old_count = |old: &Location| {
+            let end = Position { seq: old.position.seq + 1, ..old.position };
+            replication.replica_count_with_absent(name(old.log_id)?, end)
         };
         let is_replicated = |Move { to, places }: &Move| {
             mutant!(FinishesCompactedEarly, return true);
-            let after = |position: Position| Position { seq: position.seq + 1, ..position };
-            let before =
-                places.keys().map(|old| replica_count(old.log_id, after(old.position))).max();
-            replica_count(to.log_id, to.end) >= before.flatten()
+            let new_count = name(to.log_id).and_then(|it| replication.replica_count(it, to.end));
+            new_count >= places.keys().map(old_count).max().flatten()
         };
         let Some(Move { to, mut places }) = self.moves.finish_if(is_replicated) else {
             return false;

@@ -56,6 +56,11 @@ pub trait ReplicationHandle<D: Disk> {
     /// How many nodes have a chapter up to `end`, or `None` if it is finished and forgotten.
     fn replica_count(&self, chapter: ChapterName, end: Position) -> Option<usize>;
 
+    /// The same, with the replicas on absent nodes that are expected to return.
+    fn replica_count_with_absent(&self, chapter: ChapterName, end: Position) -> Option<usize> {
+        self.replica_count(chapter, end)
+    }
+
     /// Whether this node is the writer of a chapter.
     fn is_own(&self, chapter: ChapterName) -> bool;
 }

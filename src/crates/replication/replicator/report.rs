@@ -203,6 +203,22 @@ impl Replicator {
         )
     }
 
+    /// The same, with the replicas on absent nodes that are expected to return. These count only up
+    /// to the replication factor, because the state also names nodes that have dropped theirs.
+    pub fn replica_count_with_absent(
+        &self,
+        now: Moment,
+        chapter: &Chapter,
+        end: u64,
+    ) -> Option<usize> {
+        let known = self.replica_count(chapter, end)?;
+        let replica = self.replicas.get(chapter)?;
+        let absent = replica.state.replica_nodes.iter().filter(|node| {
+            !self.streams.contains_key(node) && self.time_to_return(now, **node).is_some()
+        });
+        Some((known + absent.count()).min(self.factor_of(chapter, replica)).max(known))
+    }
+
     /// The state of a chapter, and what this node does with it; `None` without a replica.
     pub fn state(&self, chapter: &Chapter) -> Option<(&ChapterState, Role)> {
         self.replicas.get(chapter).map(|replica| (&replica.state, replica.role))
