@@ -16,8 +16,8 @@ use grapevine_replication::Chapter;
 
 pub(crate) use self::flights::Flights;
 pub(crate) use self::reach::{HomeViews, Observed, Reach};
-use super::Subscription;
 use super::replication::is_own_logs;
+use super::{LocalTopic, Subscription};
 use crate::oracle::Rule;
 use crate::outcome::Violation;
 
@@ -145,6 +145,8 @@ pub(crate) struct HomeLedger {
     /// By topic, channel and key.
     last_deliveries: BTreeMap<(u32, u32, u32), Delivered>,
     ids_by_hash: BTreeMap<u128, usize>,
+    /// The last compaction that each node has begun: its chapter, and the records in that.
+    compactions: BTreeMap<LocalTopic, (Chapter, Vec<u64>)>,
     stored_batches: BTreeSet<u32>,
     refused_batches: BTreeSet<u32>,
     pub(crate) views: HomeViews,

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use grapevine_replication::Chapter;
 
 use super::{Holder, HomeLedger, IdHolder, Reach, Record};
+use crate::broker::LocalTopic;
 use crate::broker::replication::is_own_logs;
 
 impl HomeLedger {
@@ -35,6 +36,21 @@ impl HomeLedger {
     pub(crate) fn removed(&mut self, node: usize, chapter: &Chapter) {
         for record in self.records.values_mut() {
             record.holders.retain(|it| it.node != node || it.chapter != *chapter);
+        }
+    }
+
+    /// Notes that a node has begun to compact records into a chapter.
+    pub(crate) fn compaction_begun(&mut self, at: LocalTopic, into: Chapter, numbers: Vec<u64>) {
+        self.compactions.insert(at, (into, numbers));
+    }
+
+    /// Notes that this compaction has ended. The old records at nodes out of reach no longer count:
+    /// a third node may tell them that these are finished, and has no new ones for them.
+    pub(crate) fn compaction_ended(&mut self, at: LocalTopic, has_stream: impl Fn(usize) -> bool) {
+        let Some((into, numbers)) = self.compactions.remove(&at) else { return };
+        let counts = |it: &Holder| it.node == at.node || has_stream(it.node) || it.chapter == into;
+        for number in numbers {
+            self.records.entry(number).and_modify(|record| record.holders.retain(counts));
         }
     }
 

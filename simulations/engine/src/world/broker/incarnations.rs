@@ -81,6 +81,28 @@ impl World<'_> {
         }
     }
 
+    /// Ends one compaction of a topic's chapters and begins the next, and tells the ledgers.
+    fn compact_chapters(&self, b: &mut Brokers, at: LocalTopic) {
+        let now = self.broker_now(at.node);
+        let step = self.on_topic(b, at.node, at.topic, |machine, topic| {
+            let was_compacting = topic.lock().is_compacting();
+            let mut handle = Executor::new(machine).replication_handle(topic, now);
+            topic.compact_chapters(&mut handle, &NoLog);
+            let begun = handle.chapter().cloned();
+            (was_compacting && (begun.is_some() || !topic.lock().is_compacting()), begun)
+        });
+        let Some((has_ended, begun)) = step else { return };
+        if has_ended {
+            b.home_ledger.compaction_ended(at, |other| b.streams.is_open(at.node, other));
+        }
+        let places = places_in(&b.hosts[at.node].store, begun.clone());
+        if let Some(chapter) = begun {
+            let numbers = places.iter().map(|(_, number)| *number).collect();
+            b.home_ledger.compaction_begun(at, chapter, numbers);
+        }
+        b.replica_ledger.compacted(at.node, places);
+    }
+
     /// Writes checkpoints of all that changed, and checks the counts of channels.
     pub(super) fn broker_round(&mut self, b: &mut Brokers, index: usize) -> Result {
         self.broker_later(ROUND, index, BrokerEvent::Round);
@@ -93,13 +115,7 @@ impl World<'_> {
             let host = &mut b.hosts[index];
             let Some(process) = &mut host.process else { return Ok(()) };
             let is_saved = process.round(topic, now) == Some(true);
-            let compacted_into = self.on_topic(b, index, topic, |machine, topic| {
-                let mut handle = Executor::new(machine).replication_handle(topic, now);
-                topic.compact_chapters(&mut handle, &NoLog);
-                handle.chapter().cloned()
-            });
-            let places = places_in(&b.hosts[index].store, compacted_into.flatten());
-            b.replica_ledger.compacted(index, places);
+            self.compact_chapters(b, LocalTopic { node: index, topic });
             self.check_dropped(b, index, topic)?;
             if is_saved {
                 b.ledger.saved(index, topic, now);
