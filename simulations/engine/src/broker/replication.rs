@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_replication::{Chapter, Report, Role};
 
-pub(crate) use self::records::{Readable, Records, places_in, readable, readable_in, records};
+pub(crate) use self::records::{
+    Readable, Records, id_in, places_in, readable, readable_in, records,
+};
 use super::homes::HomeLedger;
 use super::ledger::Deliveries;
 use super::store::Store;
@@ -393,16 +395,26 @@ impl ReplicaLedger {
 
     /// R2: every message has reached all channels, unless faults have destroyed as many replicas as
     /// it was promised, and have left no readable one. A slow key may still be on its way at `now`.
-    pub(crate) fn all_delivered(&self, homes: &HomeLedger, now: u64) -> Result {
+    /// `waits_at_primary`: whether a message, in this place, awaits its turn in a channel.
+    pub(crate) fn all_delivered(
+        &self,
+        homes: &HomeLedger,
+        now: u64,
+        waits_at_primary: impl Fn(u64, &(Chapter, u64), u32) -> bool,
+    ) -> Result {
         for (number, message) in &self.messages {
             let is_owed =
                 message.promised > message.lost || message.promised > 0 && !message.was_unreadable;
+            if !is_owed {
+                continue;
+            }
             let missing = message.channels.iter().find(|&&channel| {
                 !message.got.contains(&channel)
                     && !self.order.is_behind(message.local, channel, *number, now)
                     && !homes.is_on_its_way(*number, channel, now)
+                    && !message.places.iter().any(|it| waits_at_primary(*number, it, channel))
             });
-            if let Some(channel) = missing.filter(|_| is_owed) {
+            if let Some(channel) = missing {
                 let Message { promised, lost, .. } = message;
                 let (chapter, seq) = &message.places[0];
                 let what = format!(

@@ -10,7 +10,7 @@ use grapevine_replication::Chapter;
 
 use super::{Message, ReplicaLedger, Result};
 use crate::broker::order::{WINDOW, key_of};
-use crate::broker::process::Answer;
+use crate::broker::process::{Answer, Delivered};
 use crate::broker::{LocalTopic, Subscription};
 use crate::oracle::violation;
 use crate::world::nanos;
@@ -27,6 +27,8 @@ pub(super) struct KeyOrder {
     in_flight: BTreeMap<(LocalTopic, u32, u32), InFlight>,
     /// The last message that each key and channel has delivered, and when (ns of the run).
     last_deliveries: BTreeMap<(LocalTopic, u32, u32), (u64, u64)>,
+    /// The same by the node that delivers, whichever node got the message, and with its message id.
+    last_delivered_ids: BTreeMap<(LocalTopic, u32, u32), (u64, u64)>,
     /// The last message that was stored with each id.
     firsts: BTreeMap<(LocalTopic, u64), First>,
 }
@@ -79,6 +81,28 @@ fn sure(timeout: Duration) -> u64 {
 }
 
 impl ReplicaLedger {
+    /// Notes how far a node has got with a key.
+    pub(crate) fn key_advanced(&mut self, to: Subscription, message: Delivered, now: u64) {
+        let Subscription { node, topic, channel, .. } = to;
+        let key = (LocalTopic { node, topic }, channel, key_of(message.number));
+        self.order.last_delivered_ids.insert(key, (message.id, now));
+    }
+
+    /// Whether a channel at `primary` is still delivering messages with ids below `id`. It reads
+    /// the chapters of all writers merged by id, and ids of different writers need not be in the
+    /// order of their publishes.
+    pub(crate) fn is_behind_at(
+        &self,
+        primary: LocalTopic,
+        channel: u32,
+        id: u64,
+        now: u64,
+    ) -> bool {
+        let of_channel = (primary, channel, 0)..=(primary, channel, u32::MAX);
+        let mut keys = self.order.last_delivered_ids.range(of_channel);
+        keys.any(|(_, &(lower, at))| lower < id && now - at < nanos(DELIVERY_GAP_MAX))
+    }
+
     /// Q5: checks that no other message of the key is in flight, and notes this one. `counts`:
     /// whether one that is in flight at another node counts.
     pub(crate) fn takes_key(

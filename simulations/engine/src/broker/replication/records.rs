@@ -47,6 +47,20 @@ pub(crate) fn readable_in(store: &Store, chapters: impl IntoIterator<Item = Chap
     all.map(|((chapter, _), number)| (chapter, number)).collect()
 }
 
+/// The id of a message, if the log of `chapter` has a good record of it.
+pub(crate) fn id_in(store: &Store, chapter: &Chapter, message: u64) -> Option<u64> {
+    let mut log = open_to_read(store.chapter_dir(chapter)?.main.snapshot()).ok()?;
+    let mut id = None;
+    drop(log.read(log.start(), u64::MAX, &mut |record| {
+        if number(record.body) != Some(message) {
+            return ControlFlow::Continue(());
+        }
+        id = Some(record.id);
+        ControlFlow::Break(())
+    }));
+    id
+}
+
 /// Passes each good record to `visit`: its seq, and the number of its message.
 fn visit_messages(store: &Store, chapter: &Chapter, mut visit: impl FnMut(u64, u64)) {
     let Some(dir) = store.chapter_dir(chapter) else { return };

@@ -48,6 +48,7 @@ impl World<'_> {
         if has_homes {
             self.is_next_in_cluster(b, subscription, message.number)?;
         } else if b.rules.in_order.is_some() {
+            b.replica_ledger.key_advanced(subscription, message, self.now);
             self.is_next_of_key(b, subscription, message.number)?;
         }
         if b.rules.max_attempts.is_some_and(|max| message.attempts > max) {
@@ -195,6 +196,31 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Whether a primary has a readable and unfinished record of a message, and its channel with
+    /// `in_order` is still delivering the messages before it.
+    fn waits_at_primary(
+        &self,
+        b: &Brokers,
+        number: u64,
+        place: &(Chapter, u64),
+        channel: u32,
+    ) -> bool {
+        let (chapter, seq) = place;
+        let Some(topic) = names::topic_number(&chapter.topic) else { return false };
+        b.hosts.iter().enumerate().any(|(node, host)| {
+            let Some(process) = &host.process else { return false };
+            let finished = process.finished(chapter).unwrap_or_default();
+            let is_unfinished =
+                finished.get(&names::channel(channel)).is_some_and(|done| !done.contains(*seq));
+            if !is_unfinished || !process.primary_chapters(topic).contains_key(chapter) {
+                return false;
+            }
+            replication::id_in(&host.store, chapter, number).is_some_and(|id| {
+                b.replica_ledger.is_behind_at(LocalTopic { node, topic }, channel, id, self.now)
+            })
+        })
+    }
+
     /// Checks the rules for all brokers with replicas, at the end of the run.
     pub(super) fn finish_replication(&self, b: &mut Brokers) -> Result {
         let is_reused = |chapter: &Chapter| b.reused_ids.contains(&chapter.writer);
@@ -213,7 +239,11 @@ impl World<'_> {
             return Ok(());
         }
         if b.plan.consumers > 0 && b.plan.requeue < 0.9 {
-            b.replica_ledger.all_delivered(&b.home_ledger, self.now)?;
+            b.replica_ledger.all_delivered(
+                &b.home_ledger,
+                self.now,
+                |number, place, channel| self.waits_at_primary(b, number, place, channel),
+            )?;
         }
         let mut reports = Vec::new();
         let mut replicas = Vec::new();
