@@ -286,7 +286,11 @@ fn what_ships_passes_with_more_seeds_than_one() {
 #[test]
 #[ignore = "slow without optimisation; .ci/run runs it"]
 fn seeds_with_brokers_that_once_broke_a_rule_pass() {
-    let once_broken: [(&str, &[u64]); 10] = [
+    let once_broken: [(&str, &[u64]); 12] = [
+        // A compaction in a partition; a repeat that is stored late; a move that is given up.
+        ("homes", &[0x2a51_bf75, 0x2a51_c48a, 0x2a51_c90a]),
+        // A message that waits behind the slow key of another writer.
+        ("bad-disks", &[0x2a51_c180]),
         // The depth after a power cut has destroyed deferred publishes before their sync.
         ("order", &[0x29b9_39c1]),
         // Messages that are finished elsewhere during a compaction, which is then aborted.

@@ -43,6 +43,8 @@ struct Stream {
 pub(crate) struct Streams {
     by_pair: BTreeMap<(usize, usize), Stream>,
     opened: u32,
+    /// When each pair was last seen to have a stream (ns of the run).
+    seen_at: BTreeMap<(usize, usize), u64>,
 }
 
 const fn pair(one: usize, other: usize) -> (usize, usize) {
@@ -59,6 +61,18 @@ impl Streams {
 
     pub(crate) fn is_open(&self, one: usize, other: usize) -> bool {
         self.by_pair.contains_key(&pair(one, other))
+    }
+
+    /// Notes which streams `node` has at this time.
+    pub(crate) fn note_open(&mut self, node: usize, now: u64) {
+        for other in self.of(node) {
+            self.seen_at.insert(pair(node, other), now);
+        }
+    }
+
+    /// Whether two nodes were seen to have a stream at `since` or later.
+    pub(crate) fn was_open_since(&self, one: usize, other: usize, since: u64) -> bool {
+        self.seen_at.get(&pair(one, other)).is_some_and(|at| *at >= since)
     }
 
     /// The present stream between two nodes. Forwarded batches have their own, which ends with it.

@@ -90,6 +90,8 @@ fn a_lost_replica_is_awaited_unless_its_node_is_forgotten() {
     assert_eq!(complete_replicas(&nodes, &chapter), [0]);
     let shortage = nodes.core(0).why_under_replicated(nodes.now());
     assert!(matches!(shortage, Some(Shortage::RepairIn(_))), "{shortage:?}");
+    let for_compaction = nodes.core(0).replica_count_with_absent(nodes.now(), &chapter, COUNT);
+    assert_eq!((nodes.core(0).replica_count(&chapter, COUNT), for_compaction), (Some(1), Some(2)));
 
     nodes.forget(NodeId(replica as u64));
     nodes.run(A_WHILE);

@@ -44,11 +44,11 @@ impl HomeLedger {
         self.compactions.insert(at, (into, numbers));
     }
 
-    /// Notes that this compaction has ended. The old records at nodes out of reach no longer count:
-    /// a third node may tell them that these are finished, and has no new ones for them.
-    pub(crate) fn compaction_ended(&mut self, at: LocalTopic, has_stream: impl Fn(usize) -> bool) {
+    /// Notes that this compaction has ended. Old records no longer count at nodes that it has given
+    /// up on: a third node may tell them that these are finished, and has no new ones for them.
+    pub(crate) fn compaction_ended(&mut self, at: LocalTopic, is_awaited: impl Fn(usize) -> bool) {
         let Some((into, numbers)) = self.compactions.remove(&at) else { return };
-        let counts = |it: &Holder| it.node == at.node || has_stream(it.node) || it.chapter == into;
+        let counts = |it: &Holder| it.node == at.node || is_awaited(it.node) || it.chapter == into;
         for number in numbers {
             self.records.entry(number).and_modify(|record| record.holders.retain(counts));
         }

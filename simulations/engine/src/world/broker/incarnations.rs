@@ -92,8 +92,13 @@ impl World<'_> {
             (was_compacting && (begun.is_some() || !topic.lock().is_compacting()), begun)
         });
         let Some((has_ended, begun)) = step else { return };
+        b.streams.note_open(at.node, self.now);
         if has_ended {
-            b.home_ledger.compaction_ended(at, |other| b.streams.is_open(at.node, other));
+            // A process waits `repair_after` for the replicas that it has had in reach.
+            let since = self.now.saturating_sub(nanos(b.plan.repair_after));
+            let since = since.max(b.hosts[at.node].up_since);
+            let is_awaited = |other| b.streams.was_open_since(at.node, other, since);
+            b.home_ledger.compaction_ended(at, is_awaited);
         }
         let places = places_in(&b.hosts[at.node].store, begun.clone());
         if let Some(chapter) = begun {
