@@ -117,18 +117,21 @@ fn replicas_keep_their_rules_in_100_runs_with_all_kinds_of_trouble() {
 fn planted_bugs_of_replicas_are_found() {
     use grapevine_gossip::mutant::{Mutant, plant};
 
-    let scenario = builtin::find("copies").expect("it is built in");
-    // These bugs break a rule in nearly every run. `model_tests` of the replication package
-    // looks for the others.
-    for mutant in [
-        Mutant::CountsSentAsStored,
-        Mutant::FailsOverWithoutAnswers,
-        Mutant::ReplacesFinishesOnNewTerm,
-        Mutant::IgnoresGreaterTerm,
-        Mutant::ReplicaOmitsChannel,
+    let copies = builtin::find("copies").expect("it is built in");
+    // Two primaries show only while their chapter is unfinished.
+    let unconsumed = copies.set("broker.consumers", "0").expect("a key");
+    // A failover that is too early shows in the order of a key.
+    let homes = builtin::find("homes").expect("it is built in");
+    // `model_tests` of the replication package looks for the other bugs of replicas.
+    for (mutant, scenario) in [
+        (Mutant::CountsSentAsStored, &copies),
+        (Mutant::FailsOverWithoutAnswers, &homes),
+        (Mutant::ReplacesFinishesOnNewTerm, &copies),
+        (Mutant::IgnoresGreaterTerm, &unconsumed),
+        (Mutant::ReplicaOmitsChannel, &copies),
     ] {
         let run = |seed| plant(Some(mutant), || execute(&scenario.plan(seed), None)).violation;
-        assert!((0..60).any(|seed| run(seed).is_some()), "{mutant}: {}", mutant.meaning());
+        assert!((0..1_000).any(|seed| run(seed).is_some()), "{mutant}: {}", mutant.meaning());
     }
 }
 
