@@ -29,7 +29,7 @@ pub(crate) struct DrainFlags {
     /// end the drain: the node accepts publishes again
     #[arg(long)]
     undo: bool,
-    /// return when consumers have emptied the node
+    /// return when the node is empty
     #[arg(long)]
     wait: bool,
     /// the node stops when it is empty
@@ -215,33 +215,42 @@ pub(crate) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
             (false, false) => ("/drain", "draining"),
         };
         let preview = servers.get::<Drain>(&node, "/drain").await;
-        if let Ok(Drain { warning: Some(warning), .. }) = &preview
-            && !flags.undo
-        {
-            terminal::err(&format!("warning: after this drain, {warning}\n"));
+        let first_warning = preview.as_ref().ok().and_then(|drain| drain.warning.clone());
+        if !flags.undo {
+            warn(first_warning.as_deref());
         }
         let preview =
             preview.map(|it| SeekDocument { waiting: it.unfinished, ..SeekDocument::default() });
         let step = Step { node: node.clone(), path: path.to_owned(), preview };
         change_flags.make(&servers, &[step], Wording::Keeping(wording)).await?;
         if flags.wait && !change_flags.dry_run {
-            wait_until_empty(&servers, &node).await?;
+            // Another node may have failed meanwhile.
+            let last_warning = wait_until_empty(&servers, &node).await?.warning;
+            if last_warning != first_warning {
+                warn(last_warning.as_deref());
+            }
             change_flags.say(&format!("{node}: empty\n"));
         }
         Ok(())
     }))
 }
 
+fn warn(warning: Option<&str>) {
+    if let Some(warning) = warning {
+        terminal::err(&format!("warning: after this drain, {warning}\n"));
+    }
+}
+
 /// Waits until a node says that it is empty. One that exits then says so for a second first, so a
 /// node that no longer answers may have crashed.
-async fn wait_until_empty(servers: &Servers, node: &str) -> Result<(), String> {
+async fn wait_until_empty(servers: &Servers, node: &str) -> Result<Drain, String> {
     let mut progress = Progress::new();
     loop {
         match servers.get::<Drain>(node, "/drain").await {
             Ok(Drain { draining: false, .. }) => {
                 return Err(format!("{node}: the drain was ended"));
             }
-            Ok(Drain { unfinished: 0, .. }) => return Ok(()),
+            Ok(drain) if drain.unfinished == 0 => return Ok(drain),
             Ok(drain) => progress.say(&drain.progress()),
             Err(error) => {
                 return Err(format!("{error}; it was not seen to be empty, so keep its disk"));

@@ -53,7 +53,7 @@ fn document(node: &Node) -> Response {
     // Read before the messages are counted: during a drain their number can only shrink.
     let draining = registry.drain.is_on();
     let left = registry.unfinished();
-    let awaiting_replicas = registry.replication.messages_to_hand_over(registry.clock.moment());
+    let awaiting_replicas = registry.replication.messages_to_hand_over();
     json(&DrainDocument {
         draining,
         exit_when_empty: registry.drain.exits_when_empty(),

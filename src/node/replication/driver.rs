@@ -79,7 +79,7 @@ pub(crate) async fn hand_over(registry: &Arc<Registry>, deadline: Instant) {
     // The node stops even after a timeout.
     let _ =
         tokio::time::timeout_at(deadline.min(Instant::now() + HAND_OVER_MAX), handed_over).await;
-    let messages = registry.replication.messages_to_hand_over(registry.clock.moment());
+    let messages = registry.replication.messages_to_hand_over();
     if messages > 0 {
         warn!(messages, "messages could not be handed over to a remaining node; keep this disk");
     }

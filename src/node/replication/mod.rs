@@ -175,18 +175,18 @@ impl Replication {
     }
 
     /// See [`Replicator::messages_to_hand_over`].
-    pub(crate) fn messages_to_hand_over(&self, now: Moment) -> u64 {
-        self.state.lock().core.messages_to_hand_over(now)
+    pub(crate) fn messages_to_hand_over(&self) -> u64 {
+        self.state.lock().core.messages_to_hand_over()
     }
 
     /// See [`Replicator::undelivered_messages`].
-    pub(crate) fn undelivered_messages(&self, now: Moment) -> BTreeMap<TopicName, u64> {
-        self.state.lock().core.undelivered_messages(now)
+    pub(crate) fn undelivered_messages(&self) -> BTreeMap<TopicName, u64> {
+        self.state.lock().core.undelivered_messages()
     }
 
     /// See [`Replicator::too_few_nodes`].
-    pub(crate) fn too_few_nodes(&self, now: Moment) -> Option<TooFewNodes> {
-        self.state.lock().core.too_few_nodes(now)
+    pub(crate) fn too_few_nodes(&self) -> Option<TooFewNodes> {
+        self.state.lock().core.too_few_nodes()
     }
 
     /// A report on each replica of this node.
@@ -319,7 +319,7 @@ impl Registry {
             member.state == MemberState::Down && member.stores_messages() && !member.is_draining()
         });
         let core = &self.replication.state.lock().core;
-        (may_return || core.may_hand_over()) && core.messages_to_hand_over(self.clock.moment()) > 0
+        (may_return || core.may_hand_over()) && core.messages_to_hand_over() > 0
     }
 
     /// Number of nodes that should have the messages of a topic.

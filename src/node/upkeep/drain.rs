@@ -138,7 +138,7 @@ impl Registry {
                 unfinished.push(left(Some(&channel.name), channel.unfinished()));
             }
         }
-        for (topic, messages) in self.replication.undelivered_messages(self.clock.moment()) {
+        for (topic, messages) in self.replication.undelivered_messages() {
             unfinished.push(Unfinished { topic: topic.to_string(), channel: None, messages });
         }
         unfinished.retain(|left| left.messages > 0);
@@ -147,8 +147,7 @@ impl Registry {
 
     /// The warning that the nodes which remain after a drain cannot hold all replicas.
     pub(crate) fn drain_warning(&self) -> Option<String> {
-        let TooFewNodes { factor, remaining } =
-            self.replication.too_few_nodes(self.clock.moment())?;
+        let TooFewNodes { factor, remaining } = self.replication.too_few_nodes()?;
         let nodes = if remaining == 1 { "node remains" } else { "nodes remain" };
         Some(format!("{remaining} {nodes} for a replication factor of {factor}"))
     }

@@ -4,7 +4,6 @@ pub(super) mod nodes;
 
 use std::time::Duration;
 
-use grapevine_gossip::NodeId;
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _};
 
 use self::nodes::Nodes;
@@ -202,13 +201,8 @@ fn a_node_that_leaves_with_the_last_replica_passes_it_on() {
     nodes.kill(0);
     nodes.drain(replica);
     assert_eq!(nodes.left_to_hand_over(replica), COUNT);
-    assert_eq!(
-        nodes.core(replica).undelivered_messages(nodes.now()),
-        [(chapter.topic, COUNT)].into()
-    );
+    assert_eq!(nodes.core(replica).undelivered_messages(), [(chapter.topic, COUNT)].into());
     nodes.run(Duration::from_secs(4));
-    assert_eq!(nodes.left_to_hand_over(replica), COUNT, "the dead node may return for a replica");
-    nodes.forget(NodeId(0));
     assert_eq!(nodes.left_to_hand_over(replica), 0);
     nodes.kill(replica);
     nodes.run(A_WHILE);

@@ -20,16 +20,6 @@ impl Replicator {
         self.config.repair_after.checked_sub(absent_for).filter(|left| !left.is_zero())
     }
 
-    /// Number of other nodes that remain if this one leaves: members that do not drain, and absent
-    /// nodes that are expected back.
-    pub(super) fn remaining_nodes(&self, now: Moment) -> usize {
-        let Some(members) = &self.members else { return 0 };
-        let present = members.values().filter(|member| member.accepts_replicas);
-        let absent = self.gone.keys().filter(|node| !members.contains_key(node));
-        let expected = absent.filter(|node| self.time_to_return(now, **node).is_some());
-        present.count() + expected.count()
-    }
-
     /// Notes which of `members` drain. For a node that is gone, its last state stays.
     pub(super) fn note_drains(&mut self, members: &BTreeMap<NodeId, Member>) {
         let gone = &self.gone;

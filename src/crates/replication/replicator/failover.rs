@@ -104,8 +104,7 @@ impl Replicator {
         if self.has_other_primary(replica) {
             let mut asked = BTreeSet::from([term.primary]);
             // The primary may leave too. Then this node must learn that another one has it all.
-            let is_needed =
-                self.leaving != Leaving::No && self.to_hand_over(now, chapter, replica) > 0;
+            let is_needed = self.leaving != Leaving::No && self.to_hand_over(chapter, replica) > 0;
             if let Some(replica) = self.replicas.get_mut(chapter) {
                 replica.gone_since = None;
                 if is_needed {

@@ -267,7 +267,7 @@ impl Replicator {
             }
             // Earlier chapters that are on their way back must go together with this one.
             Leaving::Drains
-                if self.is_fully_replicated(now, chapter, replica)
+                if self.is_fully_replicated(chapter, replica)
                     && !self.awaits_earlier_failback(chapter)
                     && !self.awaits_export(chapter) =>
             {

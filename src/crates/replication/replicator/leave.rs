@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use grapevine_gossip::NodeId;
-use grapevine_protocol::{Moment, TopicName};
+use grapevine_protocol::TopicName;
 
 use super::Replicator;
 use super::replica::{Replica, Role};
@@ -24,8 +24,8 @@ impl Replicator {
     /// Number of unfinished messages in this node's replicas that too few of the nodes which stay
     /// are known to have: none at a stop, or fewer than the factor in a drain. A node stays unless
     /// it drains.
-    pub fn messages_to_hand_over(&self, now: Moment) -> u64 {
-        self.replicas.iter().map(|(chapter, it)| self.to_hand_over(now, chapter, it)).sum()
+    pub fn messages_to_hand_over(&self) -> u64 {
+        self.replicas.iter().map(|(chapter, it)| self.to_hand_over(chapter, it)).sum()
     }
 
     /// Whether any other node may stay, so that waiting for it makes sense.
@@ -39,7 +39,7 @@ impl Replicator {
     /// Unfinished messages for which this node is needed although no topic here delivers them, by
     /// topic. Their primary is gone, so that they are about to fail over to this node. Or this node
     /// drains, and the nodes that stay do not have enough replicas yet.
-    pub fn undelivered_messages(&self, now: Moment) -> BTreeMap<TopicName, u64> {
+    pub fn undelivered_messages(&self) -> BTreeMap<TopicName, u64> {
         let mut all = BTreeMap::new();
         for (chapter, replica) in self.replicas.iter() {
             let messages = match replica.role {
@@ -47,7 +47,7 @@ impl Replicator {
                     replica.state.count_needed(replica.end.seq, replica.end_with_salvage())
                 }
                 Role::Secondary | Role::Candidate if self.leaving == Leaving::Drains => {
-                    self.to_hand_over(now, chapter, replica)
+                    self.to_hand_over(chapter, replica)
                 }
                 Role::Secondary | Role::Candidate => {
                     lacking(chapter, replica, 1, |node| self.streams.contains_key(&node))
@@ -61,27 +61,27 @@ impl Replicator {
     }
 
     /// Whether the removal of this node would leave its unfinished messages below their factor.
-    pub fn too_few_nodes(&self, now: Moment) -> Option<TooFewNodes> {
+    pub fn too_few_nodes(&self) -> Option<TooFewNodes> {
         let unfinished = self.replicas.iter().filter(|(_, it)| !it.is_stale && !it.is_finished());
         let factor = unfinished.map(|(chapter, it)| self.factor_of(chapter, it)).max()?;
-        let remaining = self.remaining_nodes(now);
+        let remaining = self.remaining_nodes();
         (remaining < factor).then_some(TooFewNodes { factor, remaining })
+    }
+
+    /// Number of other members that run and do not drain.
+    fn remaining_nodes(&self) -> usize {
+        self.members.iter().flatten().filter(|(_, member)| member.accepts_replicas).count()
     }
 
     /// Number of other nodes that must have a chapter before a drain ends: the factor, or else all
     /// nodes that remain. Without any such node, only consumers can end the drain.
-    pub(super) fn replicas_after_drain(
-        &self,
-        now: Moment,
-        chapter: &Chapter,
-        replica: &Replica,
-    ) -> usize {
-        self.factor_of(chapter, replica).min(self.remaining_nodes(now)).max(1)
+    pub(super) fn replicas_after_drain(&self, chapter: &Chapter, replica: &Replica) -> usize {
+        self.factor_of(chapter, replica).min(self.remaining_nodes()).max(1)
     }
 
-    pub(super) fn to_hand_over(&self, now: Moment, chapter: &Chapter, replica: &Replica) -> u64 {
+    pub(super) fn to_hand_over(&self, chapter: &Chapter, replica: &Replica) -> u64 {
         let wanted = match self.leaving {
-            Leaving::Drains => self.replicas_after_drain(now, chapter, replica),
+            Leaving::Drains => self.replicas_after_drain(chapter, replica),
             // A node that only stops brings its replica back.
             Leaving::No | Leaving::Stops => 1,
         };

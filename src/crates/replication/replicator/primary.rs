@@ -201,14 +201,9 @@ impl Replicator {
     }
 
     /// Whether there are enough replicas, and all of them are complete.
-    pub(super) fn is_fully_replicated(
-        &self,
-        now: Moment,
-        chapter: &Chapter,
-        replica: &Replica,
-    ) -> bool {
+    pub(super) fn is_fully_replicated(&self, chapter: &Chapter, replica: &Replica) -> bool {
         let others = match self.leaving_for(&chapter.topic) {
-            Leaving::Drains => self.replicas_after_drain(now, chapter, replica),
+            Leaving::Drains => self.replicas_after_drain(chapter, replica),
             Leaving::No | Leaving::Stops => self.factor_of(chapter, replica).saturating_sub(1),
         };
         replica.in_sync.len() >= others
@@ -221,10 +216,7 @@ impl Replicator {
         let may_drop = replica.role == Role::Primary && !replica.is_open && !replica.is_finished();
         // Only the home knows which replicas of its chapters it still needs.
         let may_drop = may_drop && (!self.has_home(&chapter.topic) || self.is_home(&chapter.topic));
-        if !may_drop
-            || self.leaving != Leaving::No
-            || !self.is_fully_replicated(now, chapter, replica)
-        {
+        if !may_drop || self.leaving != Leaving::No || !self.is_fully_replicated(chapter, replica) {
             return;
         }
         let is_surplus = |node: &&NodeId| {

@@ -58,7 +58,7 @@ fn a_drain_among_too_few_nodes_warns_and_ends_when_each_of_them_has_everything()
     for leaving in 0..3 {
         let mut nodes = Nodes::new(3, Config::default());
         let chapter = nodes.write_chapter(COUNT, 10, 3);
-        let warning = nodes.core(leaving).too_few_nodes(nodes.now());
+        let warning = nodes.core(leaving).too_few_nodes();
         assert_eq!(warning, Some(TooFewNodes { factor: 3, remaining: 2 }));
         remove(&mut nodes, leaving);
         assert_eq!(complete_replicas(&nodes, &chapter).len(), 2);
@@ -68,17 +68,14 @@ fn a_drain_among_too_few_nodes_warns_and_ends_when_each_of_them_has_everything()
 }
 
 #[test]
-fn a_drain_waits_for_a_node_that_is_expected_back() {
+fn a_stopped_node_holds_up_no_drain_but_causes_the_warning() {
     let mut nodes = Nodes::new(3, Config::default());
-    let (chapter, replica) = nodes.publish(COUNT, 10);
-    let third = 3 - replica;
-    nodes.kill(third);
-    nodes.drain(replica);
-    nodes.run(A_WHILE);
-    assert_eq!(nodes.left_to_hand_over(replica), COUNT);
-    nodes.start(third);
+    let (_, replica) = nodes.publish(COUNT, 10);
+    assert_eq!(nodes.core(replica).too_few_nodes(), None);
+    nodes.kill(3 - replica);
+    assert_eq!(nodes.core(replica).too_few_nodes(), Some(TooFewNodes { factor: 2, remaining: 1 }));
     remove(&mut nodes, replica);
-    assert_eq!(complete_replicas(&nodes, &chapter), [0, third]);
+    assert_eq!(nodes.consume().len() as u64, COUNT);
 }
 
 #[test]

@@ -128,7 +128,7 @@ impl Nodes {
     }
 
     pub(crate) fn left_to_hand_over(&self, index: usize) -> u64 {
-        self.core(index).messages_to_hand_over(self.now)
+        self.core(index).messages_to_hand_over()
     }
 
     /// Does what `grapevine members forget` does.
@@ -325,6 +325,7 @@ impl Nodes {
             Output::StartDelivery { chapter, .. } => {
                 self.ends_at_delivery.push(files.log(&chapter).end().seq)
             }
+            Output::Suspend(chapter) => self.tell(index, Input::Suspended(&chapter)),
             Output::Verify(chapter) => self.tell(index, Input::Verified(&chapter)),
             Output::Free { below, .. } => self.freed_below = self.freed_below.max(below),
             Output::Remove(chapter) | Output::Forget(chapter) => files.discard(&chapter),
