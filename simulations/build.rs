@@ -7,8 +7,9 @@ use std::path::Path;
 use std::process::Command;
 
 /// Files that can change a run, relative to the root of the repository.
-const SOURCES: [&str; 10] = [
+const SOURCES: [&str; 11] = [
     "src/crates/executor",
+    "src/crates/hooks",
     "src/crates/syntax",
     "simulations/src",
     "simulations/engine/src",

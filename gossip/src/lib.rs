@@ -56,9 +56,7 @@
 //! | stranger | a sender that is not a member | `membership/guard.rs` |
 
 #[macro_use]
-pub mod coverage;
-#[macro_use]
-pub mod mutant;
+extern crate grapevine_hooks;
 
 #[cfg(feature = "agent")]
 #[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "the shell")]

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use grapevine_gossip::mutant::Mutant;
+use grapevine_hooks::mutant::Mutant;
 use serde::Serialize;
 
 use crate::outcome::Outcome;

@@ -408,7 +408,11 @@ impl Cluster {
 
     /// Up to `count` different active members, at random.
     pub(super) fn some_members(&mut self, count: usize) -> Vec<Identity> {
-        mutant!(SeedsRngPerProcess, self.rng = crate::mutant::rng_of_the_process());
+        mutant!(
+            SeedsRngPerProcess,
+            self.rng =
+                rand::SeedableRng::seed_from_u64(grapevine_hooks::mutant::seed_of_the_process())
+        );
         let mut members: Vec<Identity> = self.membership.active().values().copied().collect();
         members.partial_shuffle(&mut self.rng, count).0.to_vec()
     }

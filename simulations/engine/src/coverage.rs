@@ -1,13 +1,13 @@
 //! Coverage points that runs reach.
 //!
-//! The cores mark their own points ([`grapevine_gossip::coverage`]). This module adds pairs of a
+//! The cores mark their own points ([`grapevine_hooks::coverage`]). This module adds pairs of a
 //! fault and a membership change. `partition*member_down`: a node declared a member down while a
 //! partition was active.
 
 use std::collections::BTreeSet;
 
 use grapevine_gossip::cluster::ClusterEvent;
-use grapevine_gossip::coverage::POINTS;
+use grapevine_hooks::coverage::POINTS;
 
 use crate::plan::Fault;
 

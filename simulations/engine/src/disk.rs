@@ -6,8 +6,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use grapevine_gossip::NodeId;
 use grapevine_gossip::identity::ClusterId;
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_hooks::mutant;
 
 use crate::plan::{DiskFate, DiskTrouble};
 use crate::rng::Draw;

@@ -31,7 +31,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use grapevine_gossip::cluster::{Cluster, Input};
-use grapevine_gossip::coverage::watch;
+use grapevine_hooks::coverage::watch;
 use grapevine_protocol::Moment;
 
 use crate::broker::Brokers;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use comfy_table::Table;
-use grapevine_gossip::mutant::{IS_AVAILABLE, Mutant, Set, plant};
+use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, Set, plant};
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -115,7 +115,7 @@ fn replicas_keep_their_rules_in_100_runs_with_all_kinds_of_trouble() {
 #[cfg(feature = "mutants")]
 #[test]
 fn planted_bugs_of_replicas_are_found() {
-    use grapevine_gossip::mutant::{Mutant, plant};
+    use grapevine_hooks::mutant::{Mutant, plant};
 
     let copies = builtin::find("copies").expect("it is built in");
     // Two primaries show only while their chapter is unfinished.
@@ -138,7 +138,7 @@ fn planted_bugs_of_replicas_are_found() {
 #[cfg(feature = "mutants")]
 #[test]
 fn each_planted_bug_breaks_its_rule() {
-    use grapevine_gossip::mutant::{Mutant, Set, plant};
+    use grapevine_hooks::mutant::{Mutant, Set, plant};
 
     let of_brokers = ["M1", "M1", "M2", "M3", "M6", "M6", "M5", "M4", "M7", "M1", "M1"];
     let of_policies = ["Q1", "Q2", "Q2", "Q3", "Q4"];
@@ -228,7 +228,7 @@ fn names_outlive_the_only_node_of_their_topic() {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_planted_bug_that_drops_names_with_their_node_is_found() {
-    use grapevine_gossip::mutant::{Mutant, plant};
+    use grapevine_hooks::mutant::{Mutant, plant};
 
     let scenario = Scenario::parse(RARE_TOPICS, "rare-topics").expect("a valid scenario");
     let run = |seed| execute(&scenario.plan(seed), None).violation;

@@ -96,7 +96,6 @@ impl<D: Disk> StoredTopic<D> {
     }
 
     /// Implements the planted bug `RetriesFailedSync`.
-    #[cfg(feature = "mutants")]
     fn sync_twice(&self, log_id: LogId, syncing: Syncing<D>) -> Synced {
         let synced = syncing.run();
         let again = self.lock().begin_sync(log_id);

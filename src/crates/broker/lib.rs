@@ -6,13 +6,8 @@
 //! trait. Nothing here awaits, reads a clock or starts a task, so the simulator runs the same code.
 //! Start reading at [`Topic`]; [`StoredTopic`] adds its files.
 
-/// A planted bug, as in `grapevine_gossip::mutant`. Empty without the feature `mutants`.
-macro_rules! mutant {
-    ($($bug:tt)+) => {
-        #[cfg(feature = "mutants")]
-        grapevine_gossip::mutant!($($bug)+);
-    };
-}
+#[macro_use]
+extern crate grapevine_hooks;
 
 mod catch_up;
 mod channel;

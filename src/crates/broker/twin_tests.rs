@@ -348,7 +348,7 @@ fn replays_bring_the_same_messages() {
 #[cfg(feature = "mutants")]
 #[test]
 fn each_planted_bug_is_found() {
-    use grapevine_gossip::mutant::{Mutant, Set, plant};
+    use grapevine_hooks::mutant::{Mutant, Set, plant};
 
     let tests: [fn(); 6] = [
         cases::all_durable_channels_get_a_chapter_whose_state_is_lost,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::Role as PartRole;
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_replication::{Chapter, HomeRole, Role};
 
 use crate::{Executor, Host, HostedTopic as _};

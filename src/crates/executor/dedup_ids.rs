@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use grapevine_broker::{IdSet, RecordIds};
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, DedupIds};
 use grapevine_storage::Position;

@@ -9,7 +9,8 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{KnownChapter, ReplicaLog, Role};
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_replication::{Chapter, Input, Report};
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Ranges};
 use tracing::{error, info, warn};

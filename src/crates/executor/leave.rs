@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_replication::{Input, Leaving, RemoteReplica, Role};
 
 use crate::{Executor, Host, HostedTopic as _};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::{KnownChapter, ReplicaLog};
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_replication::{Chapter, ChapterState, Input, Leaving};
 use grapevine_storage::{Disk as _, Salvage, format_1, has_records, read_chapter_state};
 use tracing::{debug, error, warn};

@@ -4,7 +4,8 @@
 use std::io;
 
 use grapevine_broker::KnownChapter;
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_replication::{Chapter, Input, Output, SPAN_BYTES_MAX};
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Span};
 use tracing::{error, info, warn};

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use grapevine_broker::{NewChapter, Now, PublishError, ReplicationHandle, Stored, Topic, Wakes};
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, TooFew};
 use grapevine_storage::{Batch, ChapterName, Log, Position};

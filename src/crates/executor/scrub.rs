@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
 use grapevine_replication::{Chapter, ChapterState, Input};
 use grapevine_storage::{Disk as _, Position, read_chapter_state};

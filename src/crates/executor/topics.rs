@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{ChapterUpdates, Handover, KnownChapter, Now, Topic, Wakes};
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, HomeRole, Input, Leaving, Subject};
 use grapevine_storage::{Log, Position, Ranges, Span};

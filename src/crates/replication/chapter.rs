@@ -18,7 +18,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{ChapterName, Ranges};
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_storage::{
     Batch, CHAPTER_STATE_FILE, Disk, Log, Position, Ranges, Salvage, Span, has_file_without_header,
     readable_records, set_aside_behind_hole,

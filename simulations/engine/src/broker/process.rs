@@ -10,7 +10,7 @@ use grapevine_broker::{
     ConsumerId, ConsumerSettings, DeadLetter, IdSource, Locality, Now, OrderLimits, PublishError,
     PullLimits, Pulled, Settings, Signal, StoredTopic, Topic, Unanswered, Waited, Wakes,
 };
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_replication::Chapter;
 use grapevine_storage::{Batch, CacheBudget, LogId, MemoryDisk, Mode, Position, Syncing};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::Chapter;
 use grapevine_storage::Ranges;

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use grapevine_broker::{Now, PublishError};
 use grapevine_executor::{Executor, Host as _};
+use grapevine_gossip::ProducerId;
 use grapevine_gossip::cluster::Cluster;
-use grapevine_gossip::{ProducerId, mutant};
+use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
 use grapevine_storage::Position;
 

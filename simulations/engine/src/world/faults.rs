@@ -14,9 +14,9 @@ use crate::trace::{ProcessChange, What};
 use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::encode;
 use grapevine_gossip::config::ADDRESS_CHECK_PERIOD;
-use grapevine_gossip::coverage;
 use grapevine_gossip::envelope::{EnvelopeCodec, Sender};
 use grapevine_gossip::message::Datagram;
+use grapevine_hooks::coverage;
 
 /// Longest random datagram, in bytes. It is longer than any that a node sends.
 const JUNK_BYTES_MAX: usize = 1500;

@@ -209,8 +209,7 @@ impl Channel {
 
     /// Keeps a message until it is stored as a dead letter. Its key stays busy until then.
     pub(super) fn set_aside(&mut self, pending: PendingMessage) {
-        #[cfg(feature = "mutants")]
-        let pending = if grapevine_gossip::mutant!(FreesKeyBeforeDeadLetter) {
+        let pending = if mutant!(FreesKeyBeforeDeadLetter) {
             PendingMessage { turn: Turn::Waits, ..pending }
         } else {
             pending

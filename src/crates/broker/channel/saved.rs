@@ -58,7 +58,6 @@ impl Channel {
     }
 
     /// For a planted bug.
-    #[cfg(feature = "mutants")]
     pub(crate) fn forget_attempts(&mut self) {
         for slot in Vec::from_iter(self.pending.iter().map(|(slot, _)| slot)) {
             if let Some(pending) = self.pending.get_mut(slot) {

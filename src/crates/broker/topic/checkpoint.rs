@@ -72,7 +72,6 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Implements the planted bug `ForgetsAttemptsOnStop`.
-    #[cfg(feature = "mutants")]
     pub(crate) fn forget_attempts(&mut self) {
         for channel in self.channels.values_mut() {
             channel.forget_attempts();

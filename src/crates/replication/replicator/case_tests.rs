@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_gossip::mutant::{IS_AVAILABLE, Mutant, plant};
+use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, plant};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Attempt, BACKLOG, Position, PriorAttempts, Ranges, Span};
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Position, PriorAttempts};
 

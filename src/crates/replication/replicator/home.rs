@@ -35,7 +35,8 @@ mod wait;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
 
 use self::follow::Follower;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_gossip::mutant::{IS_AVAILABLE, Mutant, plant};
+use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, plant};
 
 use super::disk_tests::nodes::Nodes;
 use crate::{Config, HomeRole, Role};

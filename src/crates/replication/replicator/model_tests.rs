@@ -22,7 +22,7 @@ mod faults;
 mod machine;
 mod world;
 
-use grapevine_gossip::mutant::{Mutant, plant};
+use grapevine_hooks::mutant::{Mutant, plant};
 
 use self::world::World;
 
@@ -82,7 +82,7 @@ fn the_runs_have_enough_of_everything() {
 #[cfg(feature = "mutants")]
 #[test]
 fn each_planted_bug_breaks_its_rule() {
-    use grapevine_gossip::mutant::Set;
+    use grapevine_hooks::mutant::Set;
 
     // Random runs seldom or never find the bugs in `rare`. Each has a test in `case_tests`.
     let runs = number("GRAPEVINE_COPIES_RUNS").unwrap_or(RUNS);

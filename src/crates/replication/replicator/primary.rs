@@ -7,7 +7,8 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
 
 use super::Replicator;

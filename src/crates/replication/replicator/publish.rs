@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Position, Ranges};
 

@@ -4,7 +4,8 @@
 //! Parts of a state come first and wait for the frame that they belong to. Records may come in
 //! several pieces, and are written once all have arrived.
 
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::{Fingerprint, Position, RECORD_HEADER_BYTES, Span};
 

@@ -4,7 +4,8 @@
 //! through [`Output::Read`] and sent in groups, of which few are on their way at a time. Records
 //! that restore a missing replica go last, and no faster than `-repair-rate`.
 
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
 use grapevine_storage::{Position, Span};
 

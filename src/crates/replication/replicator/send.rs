@@ -1,7 +1,8 @@
 //! Sends frames to other nodes: single ones, and the status of a replica with the updates of its
 //! state. Records are sent by `replicate`.
 
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;

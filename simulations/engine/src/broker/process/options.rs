@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::{FileOptions, Policies};
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_storage::{LogOptions, Mode};
 
 use super::Process;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use grapevine_broker::PublishError;
 use grapevine_executor::Executor;
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_replication::{Arrival, Forward, ForwardAnswer, ForwardStep, Peers};
 
 use super::publishers::{Published, store};

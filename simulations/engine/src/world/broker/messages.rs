@@ -1,7 +1,7 @@
 //! Makes the messages of a publish: their bodies, ordering keys and dedup ids.
 
 use grapevine_broker::Named;
-use grapevine_gossip::mutant;
+use grapevine_hooks::mutant;
 use grapevine_storage::{Batch, MessageKeys};
 
 use super::order;

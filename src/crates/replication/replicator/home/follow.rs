@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::lead::Missing;

@@ -7,7 +7,8 @@
 //!  the home                  Confirms ->  a node whose answer it has saved; that node may leave
 //! ```
 
-use grapevine_gossip::{NodeId, mutant};
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::{Stance, about, is_greater};

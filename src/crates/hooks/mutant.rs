@@ -421,11 +421,11 @@ macro_rules! mutant {
     };
 }
 
-/// For the bug `SeedsRngPerProcess`: a random generator with another seed in each process.
-pub(crate) fn rng_of_the_process<R: rand::SeedableRng>() -> R {
+/// For the bug `SeedsRngPerProcess`: a seed that is another one in each process.
+pub fn seed_of_the_process() -> u64 {
     #[allow(clippy::disallowed_types, reason = "the bug")]
     let state = std::hash::RandomState::new();
-    R::seed_from_u64(std::hash::BuildHasher::hash_one(&state, 0))
+    std::hash::BuildHasher::hash_one(&state, 0)
 }
 
 #[cfg(test)]
