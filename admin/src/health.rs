@@ -24,7 +24,7 @@ pub use self::homes::TopicHome;
 pub use self::kind::{Kind, Level};
 pub use self::nodes::{NoReport, NodeHealth, NodeState, SurveyedNode};
 pub use self::report::{
-    Backlog, Blocking, Disk, Down, Failing, HomeState, Loading, OwnTrouble, Queue,
+    Absent, Backlog, Blocking, Disk, Down, Failing, HomeState, Loading, OwnTrouble, Queue,
     ReplicationFactors, Report, ReportedBacklog,
 };
 pub use self::stops::{RESTART_SECONDS_MAX, Stop, StopStage};

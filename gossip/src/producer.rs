@@ -33,10 +33,12 @@ pub struct Producer {
 }
 
 impl Producer {
-    /// Whether it is an nsqd that serves clients, and so stores messages. An nsqlookupd has no
-    /// such ports, and neither has an nsqd that is still loading. One of them may be a Unix socket.
+    /// See [`documents::Producer::stores_messages`](grapevine_protocol::documents::Producer).
     pub const fn stores_messages(&self) -> bool {
-        self.tcp_port != 0 || self.http_port != 0
+        grapevine_protocol::documents::Producer::has_ports_of_nsqd(
+            self.tcp_port as i32,
+            self.http_port as i32,
+        )
     }
 
     /// `broadcast_address:tcp_port`. Registrations with the same address are the same nsqd.

@@ -8,6 +8,7 @@ use grapevine_auth::http_auth::HttpAuth;
 use grapevine_broker::IdSource;
 use grapevine_clock::Clock;
 use grapevine_config::Options;
+use grapevine_executor::{Stop, StopStep};
 use grapevine_gossip::Producer;
 use grapevine_net::sockets::host_port;
 use grapevine_net::task::{self, Tasks};
@@ -26,7 +27,7 @@ use super::lookup::lookupd::Lookupds;
 use super::lookup::{LookupServer, gossip, tcp};
 use super::registry::Registry;
 use super::settings::{import_limits, registry_options, session_options};
-use super::stop::Deadline;
+
 use super::tcp::auth::Authenticator;
 use super::tcp::client::Client;
 use super::tcp::upgrade::Tls;
@@ -127,6 +128,18 @@ impl Node {
         host_port(&self.options.broadcast_address, self.options.advertised_http_port().into())
     }
 
+    /// The addresses by which a successor is recognised. If a node announces only the IP address of
+    /// its machine, its hostname counts too: a pod that is replaced keeps that, and gets another
+    /// address.
+    fn addresses(&self) -> Vec<String> {
+        let mut addresses = vec![self.name()];
+        let ip = self.options.broadcast_address.parse::<std::net::IpAddr>();
+        if ip.is_ok_and(|ip| !ip.is_loopback()) && !self.hostname.is_empty() {
+            addresses.push(host_port(&self.hostname, self.options.advertised_http_port().into()));
+        }
+        addresses
+    }
+
     /// Connected clients, by id.
     pub fn clients(&self) -> Vec<Arc<Client>> {
         self.registry.all_clients()
@@ -214,9 +227,9 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
     let upkeep = start_upkeep(&registry, auth, policy_file, options.sync_timeout);
-    let (deadline, announcer) = super::stop::wait(&node, &mut stopping).await;
+    let (steps, announcer) = super::stop::wait(&node, &mut stopping).await;
     stop.send_replace(true);
-    shut_down(&registry, &mut serving, upkeep, deadline, announcer).await;
+    shut_down(&registry, &mut serving, upkeep, steps, announcer).await;
     info!("stopped");
     Ok(())
 }
@@ -234,6 +247,7 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
     let mut reporting = Tasks::default();
     reporting.spawn(neighbours::report_loading(Arc::clone(node)));
     let loading = Arc::clone(registry);
+    let addresses = node.addresses();
     let loaded = task::blocking(move || {
         loading.data_path().check_format().map_err(StartError::Load)?;
         loading.crashes.note_start(loading.data_path(), unix_seconds());
@@ -241,6 +255,7 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
         import::import_data_path(loading.data_path(), &loading.ids, &limits, &loading.startup)?;
         // On a full disk the node starts all the same. The first journal tries again.
         drop(loading.mark_format());
+        loading.executor().load_nodes(addresses).map_err(StartError::Load)?;
         loading.executor().load_settings().map_err(StartError::Load)?;
         let highest_id = loading.load().map_err(StartError::Load)?;
         loading.load_chapters().map_err(StartError::Load)?;
@@ -374,10 +389,10 @@ async fn shut_down(
     registry: &Arc<Registry>,
     serving: &mut Tasks<()>,
     mut upkeep: Tasks<()>,
-    deadline: Deadline,
+    mut steps: Stop,
     mut announcer: Announcer,
 ) {
-    replication::hand_over(registry, deadline.end()).await;
+    super::stop::advance(registry, &mut steps, StopStep::Exit).await;
     announcer.note_handover();
     registry.exit();
     let leaving = registry.cluster().handle().leave();
@@ -386,7 +401,8 @@ async fn shut_down(
     let closing = async {
         // Not after the clients: the node may be killed while it waits for them.
         let written = task::blocking(move || writing.write_logs());
-        let closed_by = deadline.end().min(tokio::time::Instant::now() + CLOSE_TIME_MAX);
+        let closed_by =
+            registry.clock.instant(steps.end()).min(tokio::time::Instant::now() + CLOSE_TIME_MAX);
         let closed = tokio::time::timeout_at(closed_by, async {
             while serving.join_next().await.is_some() {}
             while registry.client_count() > 0 {

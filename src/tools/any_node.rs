@@ -182,11 +182,17 @@ pub(super) fn name_those_that_left(view: &MembersDocument) {
 /// Time after which progress is shown.
 const SHOWN_AFTER: Duration = Duration::from_millis(300);
 
+/// When a wait says what it waits for in a log: first after a moment, and then seldom.
+const FIRST_REPORT_AFTER: Duration = Duration::from_secs(3);
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The progress of long work, as one line on a terminal. The line disappears at the end.
 pub(super) struct Progress {
     shown_from: Instant,
     is_terminal: bool,
     is_shown: bool,
+    /// When to [report](Self::report) again, where there is no terminal.
+    report_at: Instant,
 }
 
 impl Progress {
@@ -197,7 +203,23 @@ impl Progress {
     /// Progress that is shown at once, for work that always takes long.
     pub(super) fn of_long_work() -> Self {
         let is_terminal = std::io::stderr().is_terminal();
-        Self { shown_from: Instant::now(), is_terminal, is_shown: false }
+        Self {
+            shown_from: Instant::now(),
+            is_terminal,
+            is_shown: false,
+            report_at: Instant::now() + FIRST_REPORT_AFTER,
+        }
+    }
+
+    /// As [`say`](Self::say), for a wait that may need the operator. The log of a script gets it too.
+    pub(super) fn report(&mut self, what: &str) {
+        if self.is_terminal {
+            return self.say(what);
+        }
+        if Instant::now() >= self.report_at {
+            self.report_at = Instant::now() + REPORT_INTERVAL;
+            terminal::err(&format!("{what}\n"));
+        }
     }
 
     pub(super) fn say(&mut self, what: &str) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Parser;
-use grapevine_admin::health::{Backlog, Health, Selection};
+use grapevine_admin::health::{Absent, Backlog, Health, Selection, SurveyedNode};
 use grapevine_admin::words::{counted, escaped};
 use grapevine_admin_server::remote::patience::Patience;
 use grapevine_admin_server::remote::servers::Servers;
@@ -16,6 +16,7 @@ use serde::Deserialize;
 use super::any_node::{Progress, nodes_up};
 use super::command_line::{Started, json_line, run};
 use super::plan::{ChangeFlags, Wording, verb};
+use super::replicated::wait_for_repairs;
 use super::table::table;
 use crate::terminal;
 
@@ -65,7 +66,9 @@ fn find<'a>(members: &'a [Member], name: &str, is_down: bool) -> Result<&'a Memb
             let possible = members.iter().filter(|it| it.is_down() == is_down);
             let mut hint = did_you_mean(name, &Vec::from_iter(possible.map(Member::name)));
             if is_down && hint.is_empty() {
-                hint = "; a node that was shut down cleanly has left by itself".to_owned();
+                hint =
+                    "; a node that was drained, or had no replicas, leaves by itself when it stops"
+                        .to_owned();
             }
             Err(format!("there is no member {name:?}{hint}"))
         }
@@ -113,21 +116,31 @@ struct Gone {
 }
 
 impl Gone {
-    /// The member with this name that is down, or else the node that was stopped with messages.
-    fn find(health: &Health, members: &[Member], name: &str) -> Result<Self, String> {
-        let stop = health.stopped.iter().find(|it| it.node == name || it.name == name);
-        match (find(members, name, true), stop) {
-            (Ok(down), _) => {
+    /// The member with this name that is down, or else the node that was stopped without a drain.
+    fn find(heard: &[SurveyedNode], members: &[Member], name: &str) -> Result<Self, String> {
+        let health = Health::of(heard, &survey::clock());
+        let error = match find(members, name, true) {
+            Ok(down) => {
                 let backlog =
                     health.nodes.iter().find(|it| it.id == down.node).and_then(|it| it.backlog);
-                Ok(Self { id: down.node.clone(), name: down.name(), backlog })
+                return Ok(Self { id: down.node.clone(), name: down.name(), backlog });
             }
-            (Err(_), Some(stop)) => {
-                let backlog = Backlog { unfinished: stop.only_here, only_here: stop.only_here };
-                Ok(Self { id: stop.node.clone(), name: stop.name.clone(), backlog: Some(backlog) })
-            }
-            (Err(error), None) => Err(error),
+            Err(error) => error,
+        };
+        if let Some(stop) = health.stopped.iter().find(|it| it.node == name || it.name == name) {
+            let backlog = Backlog { unfinished: stop.only_here, only_here: stop.only_here };
+            return Ok(Self {
+                id: stop.node.clone(),
+                name: stop.name.clone(),
+                backlog: Some(backlog),
+            });
         }
+        let is_member = |absent: &Absent| members.iter().any(|it| it.node == absent.node);
+        let mut absent = heard.iter().filter_map(SurveyedNode::report).flat_map(|it| &it.absent);
+        let stopped = absent
+            .find(|it| (it.node == name || it.name_or_id() == name) && !is_member(it))
+            .ok_or(error)?;
+        Ok(Self { id: stopped.node.clone(), name: stopped.name_or_id().to_owned(), backlog: None })
     }
 }
 
@@ -139,8 +152,7 @@ async fn forget(
 ) -> Result<(), String> {
     let mut heard = survey::all_nodes(Vec::new(), members);
     survey::ask(servers, &mut heard, &Selection::Troubled, Patience::Page).await;
-    let health = Health::of(&heard, &survey::clock());
-    let Gone { id, name, backlog } = Gone::find(&health, members, name)?;
+    let Gone { id, name, backlog } = Gone::find(&heard, members, name)?;
     let cost = backlog.map_or(
         "its messages are not known".to_owned(),
         |Backlog { unfinished, only_here }| {
@@ -169,6 +181,12 @@ async fn forget(
     let would = if change_flags.dry_run { "would be " } else { "" };
     change_flags
         .say(&format!("{name}: {would}forgotten by {}; {cost}\n", counted(changed.len(), "node")));
+    if !change_flags.dry_run
+        && !changed.is_empty()
+        && let Some(warning) = wait_for_repairs(&change_flags.node, &name).await?
+    {
+        terminal::err(&format!("warning: {warning}\n"));
+    }
     change_flags.end(&changed, &refused)
 }
 
@@ -176,20 +194,38 @@ async fn forget(
 #[derive(Deserialize)]
 struct Drain {
     draining: bool,
+    /// `None`: the node is an older build, and empty when nothing is unfinished.
+    drained: Option<bool>,
     unfinished: u64,
     #[serde(default)]
     awaiting_replicas: u64,
     warning: Option<String>,
+    #[serde(default)]
+    waits_for: Vec<String>,
+    #[serde(default)]
+    retained: Vec<Retained>,
+}
+
+#[derive(Deserialize)]
+struct Retained {
+    topic: String,
+    messages: u64,
 }
 
 impl Drain {
     /// What the drain waits for.
     fn progress(&self) -> String {
         let left = format!("{} left", counted(self.unfinished, "message"));
-        match self.awaiting_replicas.min(self.unfinished) {
-            0 => left,
-            count => format!("{left}; {count} of them must first get replicas on other nodes"),
-        }
+        Vec::from_iter([left].into_iter().chain(self.waits_for.iter().cloned())).join("; ")
+    }
+
+    /// What the removal of the node costs.
+    fn warnings(&self) -> Vec<String> {
+        let too_few = self.warning.iter().map(|warning| format!("after this drain, {warning}"));
+        let retained = self.retained.iter().map(|Retained { topic, messages }| {
+let messages = counted(*messages, "finished message");
+format!("topic {topic} retains {messages} for replays at this node, which a drain does not move") });
+        too_few.chain(retained).collect()
     }
 }
 
@@ -215,29 +251,30 @@ pub(crate) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
             (false, false) => ("/drain", "draining"),
         };
         let preview = servers.get::<Drain>(&node, "/drain").await;
-        let first_warning = preview.as_ref().ok().and_then(|drain| drain.warning.clone());
+        let first_warnings = preview.as_ref().map(Drain::warnings).unwrap_or_default();
         if !flags.undo {
-            warn(first_warning.as_deref());
+            warn(&first_warnings);
         }
-        let preview =
-            preview.map(|it| SeekDocument { waiting: it.unfinished, ..SeekDocument::default() });
+        let preview = preview.map(|it| SeekDocument {
+            waiting: it.unfinished.max(it.awaiting_replicas),
+            ..SeekDocument::default()
+        });
         let step = Step { node: node.clone(), path: path.to_owned(), preview };
         change_flags.make(&servers, &[step], Wording::Keeping(wording)).await?;
         if flags.wait && !change_flags.dry_run {
-            // Another node may have failed meanwhile.
-            let last_warning = wait_until_empty(&servers, &node).await?.warning;
-            if last_warning != first_warning {
-                warn(last_warning.as_deref());
-            }
+            // Another node may have been forgotten meanwhile, and consumers finish messages.
+            let mut warnings = wait_until_empty(&servers, &node).await?.warnings();
+            warnings.retain(|warning| !first_warnings.contains(warning));
+            warn(&warnings);
             change_flags.say(&format!("{node}: empty\n"));
         }
         Ok(())
     }))
 }
 
-fn warn(warning: Option<&str>) {
-    if let Some(warning) = warning {
-        terminal::err(&format!("warning: after this drain, {warning}\n"));
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        terminal::err(&format!("warning: {warning}\n"));
     }
 }
 
@@ -250,8 +287,8 @@ async fn wait_until_empty(servers: &Servers, node: &str) -> Result<Drain, String
             Ok(Drain { draining: false, .. }) => {
                 return Err(format!("{node}: the drain was ended"));
             }
-            Ok(drain) if drain.unfinished == 0 => return Ok(drain),
-            Ok(drain) => progress.say(&drain.progress()),
+            Ok(drain) if drain.drained.unwrap_or(drain.unfinished == 0) => return Ok(drain),
+            Ok(drain) => progress.report(&drain.progress()),
             Err(error) => {
                 return Err(format!("{error}; it was not seen to be empty, so keep its disk"));
             }

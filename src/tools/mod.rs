@@ -25,6 +25,7 @@ mod policy_matches;
 mod printer;
 pub(crate) mod publish;
 mod queue;
+mod replicated;
 pub(crate) mod status;
 pub(crate) mod subscribe;
 mod table;

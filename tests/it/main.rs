@@ -33,6 +33,7 @@ mod pauses;
 mod queues;
 mod relay;
 mod removal;
+mod replicated_backlog;
 mod replicated_features;
 mod replication;
 mod restart;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::replication::{take_all_of_channel, wait_for_replicas};
-use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, tool};
+use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, set_policy, tool};
 
 /// With this rate a repair takes seconds, so a drain that does not wait for it is too early.
 const FLAGS: [&str; 4] =
@@ -72,4 +72,66 @@ fn a_node_that_dies_during_its_drain_is_no_success() {
         command.join().expect("the command ends")
     });
     assert!(code == Some(1) && said.contains("keep its disk"), "{code:?}: {said}");
+}
+
+#[test]
+fn a_drain_names_a_stopped_node_that_it_waits_for_and_ends_when_that_is_forgotten() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = Cluster::with(3, &FLAGS);
+    let [leaving, staying, stopped] = &mut cluster.nodes[..] else { panic!("three nodes") };
+    leaving.create_channel("t", "c");
+    wait_for_replicas(leaving, "t");
+    assert_says(staying, "status -wait", 0, "3 nodes");
+    let name = stopped.http();
+    stopped.terminate();
+
+    leaving.post_ok("/drain", b"");
+    eventually("the drain names the node", || leaving.get("/drain").text().contains(&name));
+    assert_eq!(leaving.get("/drain").json()["drained"], false);
+    assert_says(staying, &format!("members forget -yes {name}"), 0, "forgotten by 2 nodes");
+    assert_says(staying, &format!("drain -wait {}", leaving.http()), 0, "empty");
+}
+
+#[test]
+fn a_drain_names_the_retained_messages_that_it_leaves_behind() {
+    if is_reference() {
+        return;
+    }
+    let cluster = Cluster::of(2);
+    let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
+    set_policy(leaving, "retention = \"1h\"");
+    leaving.create_channel("t", "c");
+    leaving.post_ok("/mpub?topic=t", b"1\n2\n3");
+    take_all_of_channel("t", "c", &[leaving], ["1", "2", "3"].map(str::to_owned).into());
+    eventually("they are retained", || {
+        leaving.get("/drain").json()["retained"][0]["messages"] == 3
+    });
+    let words = format!("drain -wait {}", leaving.http());
+    assert_says(staying, &words, 0, "topic t retains 3 finished messages");
+}
+
+#[test]
+fn a_node_returns_with_an_empty_disk_and_then_the_other_one_is_lost() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1h", "-repair-after=1h"]);
+    let [other, wiped] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    wait_for_replicas(wiped, "first");
+    wiped.create_channel("t", "c");
+    wiped.post_ok("/pub?topic=t", b"kept");
+    wiped.kill();
+    std::fs::remove_dir_all(wiped.data_path()).expect("the disk is wiped");
+    std::fs::create_dir(wiped.data_path()).expect("an empty data path");
+    wiped.launch();
+    tool(other, "status -wait");
+
+    let name = other.http();
+    other.kill();
+    eventually("it can be forgotten", || {
+        tool(wiped, &format!("members forget -yes {name}")).0 == Some(0)
+    });
+    take_all_of_channel("t", "c", &[wiped], ["kept".to_owned()].into());
 }

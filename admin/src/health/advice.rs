@@ -40,6 +40,9 @@ impl Kind {
             Self::ReplicasDiffer => {
                 "Give all nodes the same -replicas, or set the number in a policy."
             }
+            Self::HeldBack => {
+                "Have them delivered. If nobody needs them, delete the topic again then."
+            }
             Self::OlderBuild => "Upgrade the named nodes.",
             Self::Expiring => "Add consumers, or raise message_ttl with `grapevine policy`.",
             Self::Blocked => {

@@ -64,6 +64,7 @@ kinds! {
     Damaged "damaged" Warning "damaged replica";
     Replicas "copies" Warning "under-replicated";
     ReplicasDiffer "replicas_differ" Warning "replicas differ";
+    HeldBack "held_back" Warning "messages held back";
     Alone "alone" Warning "alone";
     HomeIncomplete "home_incomplete" Warning "home lacks a node";
     OlderBuild "older_build" Warning "older build";

@@ -25,6 +25,12 @@ pub struct Report {
     pub disk: Option<Disk>,
     /// Its messages.
     pub backlog: Backlog,
+    /// Its messages with fewer replicas than configured.
+    pub under_replicated: u64,
+    /// Whether they lack nodes for their replicas, so that waiting does not help.
+    pub lacks_nodes: bool,
+    /// The nodes that it expects back, and has no replication stream to.
+    pub absent: Vec<Absent>,
     /// The members that it regards as down.
     pub down: Vec<Down>,
     /// The last backlogs of some other members.
@@ -100,6 +106,23 @@ pub struct Backlog {
     pub unfinished: u64,
     /// Those that no other node has.
     pub only_here: u64,
+}
+
+/// A node that was neither drained, replaced nor forgotten, and is away.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Absent {
+    /// Its id.
+    pub node: String,
+    /// Its HTTP address; empty if that is not known.
+    pub name: String,
+}
+
+impl Absent {
+    /// What an operator knows it by.
+    pub fn name_or_id(&self) -> &str {
+        if self.name.is_empty() { &self.node } else { &self.name }
+    }
 }
 
 /// A member that is down.

@@ -138,7 +138,7 @@ fn members(views: &[View], newest: &BTreeMap<&str, &Member>) -> Vec<MemberRow> {
             name: member.name(),
             hostname: member.producer.hostname.clone(),
             version: member.producer.version.clone(),
-            is_node: member.producer.http_port != 0 || member.producer.tcp_port != 0,
+            is_node: member.producer.stores_messages(),
             is_draining: member.draining,
             left: None,
             age: view.and_then(|view| view.age),

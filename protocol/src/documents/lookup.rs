@@ -67,6 +67,17 @@ pub struct Producer {
 }
 
 impl Producer {
+    /// Whether it is an nsqd that serves clients, and so stores messages. An nsqlookupd has no
+    /// such ports, and neither has an nsqd that is still loading. One of them may be a Unix socket.
+    pub const fn stores_messages(&self) -> bool {
+        Self::has_ports_of_nsqd(self.tcp_port, self.http_port)
+    }
+
+    /// The same for a record that has these ports.
+    pub const fn has_ports_of_nsqd(tcp_port: i32, http_port: i32) -> bool {
+        tcp_port != 0 || http_port != 0
+    }
+
     /// `host:port` of its HTTP.
     pub fn http_address(&self) -> String {
         self.at(self.http_port)
@@ -199,6 +210,11 @@ impl Member {
     /// Whether the node that lists it knows its ports and keys. If not, these fields are empty.
     pub fn is_described(&self) -> bool {
         !self.accepts_keys.is_empty() || self.producer.http_port != 0
+    }
+
+    /// Whether it stores messages, or is not known well enough to rule that out.
+    pub fn may_store_messages(&self) -> bool {
+        !self.is_described() || self.producer.stores_messages()
     }
 
     /// `host:port` of its HTTP; of its gossip if it has no HTTP or has been down for long.

@@ -13,6 +13,7 @@
 //! | `replication`, `streams` | with `replicas`: the rules R1 to R11, and the brokers' streams |
 //! | `homes`, `forwarding` | with `homes`: the rules H1 to H7, and batches on their way to a home |
 //! | `publishers` | with `replicas`: publishers that wait for their answers |
+//! | `procedures` | with `procedures`: the operator's steps |
 //! | `named` | topics by name with real policies, which the ledgers do not follow |
 //! | `observer`, `redundancy` | what clients see and how many replicas there are, for the results |
 //!
@@ -28,6 +29,7 @@ pub(crate) mod observer;
 pub(crate) mod order;
 mod place;
 pub(crate) mod policies;
+pub(crate) mod procedures;
 pub(crate) mod process;
 pub(crate) mod publishers;
 pub(crate) mod redundancy;
@@ -43,6 +45,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::Rules;
+use grapevine_executor::{Drain, Stop};
 use grapevine_gossip::NodeId;
 use grapevine_replication::{Chapter, Config, Leaving, ReplicaTarget};
 use grapevine_storage::Mode;
@@ -57,6 +60,7 @@ use ledger::Ledger;
 use named::NamedTopics;
 use observer::Observer;
 pub(crate) use place::{LocalTopic, Subscription};
+use procedures::Operator;
 use process::replication::ReplicationOptions;
 use process::{Options, Process, TopicOptions};
 use publishers::Publishers;
@@ -110,8 +114,15 @@ pub(crate) struct Host {
     /// Whether gossip shows it as draining. That outlasts the drain of a stop, and a plain stop
     /// does not set it.
     pub(crate) is_draining: bool,
-    /// Whether its process is about to end, and not only drains.
-    pub(crate) is_stopping: bool,
+    /// The checks of its drain, and whether they have found that it may be removed.
+    pub(crate) drain: Drain,
+    pub(crate) is_drained: bool,
+    /// Set while its process is about to end, and not only drains.
+    pub(crate) stop: Option<Stop>,
+    /// When that stop began to move its homes (ns of the run).
+    pub(crate) leaves_homes_since: u64,
+    /// Number of the machine at this place. Each has another address for clients.
+    pub(crate) machine: u32,
     /// The messages that it has stored since the handover of its stop began.
     pub(crate) stored_in_stop: Vec<u64>,
     /// Whether its disk has ever lost anything.
@@ -143,6 +154,7 @@ pub(crate) struct Brokers {
     pub(crate) home_ledger: HomeLedger,
     /// `None`: publishers send a random load.
     pub(crate) named: Option<NamedTopics>,
+    pub(crate) operator: Operator,
     pub(crate) observer: Observer,
     pub(crate) redundancy: Redundancy,
     pub(crate) forwarding: Forwarding,
@@ -192,6 +204,7 @@ impl Brokers {
             replica_ledger: ReplicaLedger::default(),
             home_ledger: HomeLedger::default(),
             named: deployment.map(|it| NamedTopics::new(plan, it)),
+            operator: Operator::default(),
             observer: Observer::default(),
             redundancy: Redundancy::default(),
             forwarding: Forwarding::default(),
@@ -199,8 +212,10 @@ impl Brokers {
             counters: Counters::default(),
             rng,
             registrations: Vec::new(),
-            is_planned: true,
-            may_be_out_of_reach: plan.link.loss > 0.0 || !plan.link_rules.is_empty(),
+            is_planned: !broker.procedures,
+            may_be_out_of_reach: broker.procedures
+                || plan.link.loss > 0.0
+                || !plan.link_rules.is_empty(),
             dead_ids: Vec::new(),
             reused_ids: Vec::new(),
             seed: plan.seed,
@@ -218,6 +233,11 @@ impl Brokers {
     /// Whether brokers take keys and ids from the bodies. Otherwise publishers name them.
     pub(crate) const fn has_json_bodies(&self) -> bool {
         self.is_replicated() && self.rules.once.is_some() || self.plan.homes.is_some()
+    }
+
+    /// The replication factor of the random load, which a procedure may have raised.
+    pub(crate) fn factor(&self) -> usize {
+        self.operator.factor().unwrap_or(self.plan.replicas)
     }
 
     /// The greatest replication factor of any topic.
@@ -339,6 +359,9 @@ impl Brokers {
             counters.insert("redelivered".to_owned(), self.replica_ledger.redelivered);
             counters.insert("lost_allowed".to_owned(), self.replica_ledger.lost_allowed);
         }
+        if self.plan.procedures {
+            counters.insert("procedures".to_owned(), self.operator.procedures_begun());
+        }
         if self.plan.homes.is_some() {
             counters.insert("out_of_reach".to_owned(), self.home_ledger.excused);
         }
@@ -385,6 +408,7 @@ pub(crate) const PULL: u64 = 6;
 pub(crate) const REPEAT: u64 = 7;
 pub(crate) const ROT: u64 = 8;
 pub(crate) const OPERATION: u64 = 9;
+pub(crate) const PROCEDURE: u64 = 10;
 
 /// Time in which all nodes must learn of a channel while nothing is wrong. The design's p99 is
 /// below 1 s.

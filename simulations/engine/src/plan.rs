@@ -312,6 +312,9 @@ pub struct BrokerPlan {
     /// Whether draining nodes hand their messages over even if these have no replicas.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hands_over: bool,
+    /// Whether an operator follows the manual's procedures, one right after the other.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub procedures: bool,
     /// `None`: each node stores and delivers what its own publishers send.
     #[serde(default, skip_serializing_if = "is_default")]
     pub homes: Option<HomePolicy>,
@@ -327,12 +330,7 @@ impl BrokerPlan {
 
     /// Whether the nodes run replication, so that any node may deliver a message.
     pub(crate) const fn is_replicated(&self) -> bool {
-        self.replicas > 1 || self.exports()
-    }
-
-    /// Whether draining nodes hand over the messages of their own logs.
-    pub(crate) const fn exports(&self) -> bool {
-        self.hands_over || self.may_have_homes()
+        self.replicas > 1 || self.hands_over || self.procedures || self.may_have_homes()
     }
 
     /// Whether the nodes look for the homes of their topics.

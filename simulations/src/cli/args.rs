@@ -324,6 +324,8 @@ pub enum SetName {
     Damage,
     /// Bugs of failovers and handovers, for the scenario handovers and the scenario file 44
     Handovers,
+    /// Bugs that make the manual's procedures unsafe, for the scenario procedures
+    Procedures,
     /// Bugs of homes, for the scenario homes
     Homes,
     /// All bugs that need no brokers

@@ -73,6 +73,7 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
             SetName::Order => &[Set::Order],
             SetName::Damage => &[Set::Damage],
             SetName::Handovers => &[Set::Handovers],
+            SetName::Procedures => &[Set::Procedures],
             SetName::Homes => &[Set::Homes],
             SetName::All => &[Set::First, Set::Second, Set::Rules, Set::Canary],
         };

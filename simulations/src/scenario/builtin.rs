@@ -43,6 +43,7 @@ builtins! {
     "bad-disks"
     "handovers"
     "copies"
+    "procedures"
     "homes"
 }
 

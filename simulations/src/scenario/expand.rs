@@ -343,6 +343,7 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         zones: table.count("zones", 0),
         operations: table.or("operations", 0.0),
         hands_over: table.get("hands_over").flag().unwrap_or(false),
+        procedures: table.get("procedures").flag().unwrap_or(false),
         homes: variant(&table.get("homes"), &HomePolicy::ANY),
         deployment: None,
     }

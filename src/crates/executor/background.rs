@@ -66,6 +66,8 @@ impl<H: Host> Executor<'_, H> {
             return self.state().note_expecting(topic);
         };
         let resting = if core.is_exiting() { Vec::new() } else { core.inactive_chapters() };
+        let has_consumers_waiting =
+            !core.is_exiting() && self.fail_back_for_consumers(topic.name(), &core);
         drop(core);
         for &(name, _) in &resting {
             let chapter = Chapter::of(topic.name(), name);
@@ -80,7 +82,7 @@ impl<H: Host> Executor<'_, H> {
                 jobs.push(BackgroundJob(Work::Restore(chapter)));
             }
         }
-        if !resting.is_empty() {
+        if !resting.is_empty() || has_consumers_waiting {
             self.state().note_expecting(topic);
         }
     }

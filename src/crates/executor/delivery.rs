@@ -8,13 +8,15 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{KnownChapter, ReplicaLog, Role};
+use grapevine_broker::{KnownChapter, ReplicaLog, Role, Topic};
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
+use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, Input, Report};
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Ranges};
 use tracing::{error, info, warn};
 
+use crate::host::DiskOf;
 use crate::places::Place;
 use crate::{Executor, Host, HostedTopic as _};
 
@@ -83,7 +85,7 @@ impl<H: Host> Executor<'_, H> {
     fn is_withheld(self, chapter: &Chapter) -> io::Result<bool> {
         let deleted = self.state().deleted();
         let topic = &chapter.topic;
-        let deleted_at = self.host().replicator().settings().deleted_at(topic);
+        let deleted_at = self.host().replicator().settings().deleted_everywhere_at(topic);
         if deleted_at == 0 || self.host().topic(topic).is_some() {
             return Ok(false);
         }
@@ -108,7 +110,7 @@ impl<H: Host> Executor<'_, H> {
 
     fn deliver(self, chapter: &Chapter, mut known: KnownChapter) -> io::Result<()> {
         let topic = self.host().create_topic(&chapter.topic, |new| self.apply_pauses(new))?;
-        let mut earlier = self.host().replicator().expected_before(chapter);
+        let mut earlier = self.host().replicator().expected_with(chapter);
         mutant!(FailoverIgnoresChapterOrder, earlier.clear());
         self.await_chapters(&topic, &earlier);
         // This node may have delivered the chapter before, and finished more since the output.
@@ -121,12 +123,30 @@ impl<H: Host> Executor<'_, H> {
             self.host().create_known_channels(&topic);
         }
         let messages = self.attach(chapter, &topic, known)?;
+        let factor = self.host().replica_target(&chapter.topic).factor;
+        self.host().replicator().raise_factor(self.host().now().mono, &chapter.topic, factor);
+        self.keep_delivered_topic(&chapter.topic);
         if chapter.writer != self.state().me() && messages > 0 {
             let topic = &chapter.topic;
             let writer = chapter.writer;
             info!(%topic, %writer, messages, "failover: serving the messages of another node");
         }
         Ok(())
+    }
+
+    /// Lets a deletion at another node not cover the chapters that this one delivers.
+    pub(crate) fn keep_delivered_topic(self, name: &TopicName) {
+        let mut replicator = self.host().replicator();
+        if replicator.settings().deleted_everywhere_at(name) == 0 {
+            return;
+        }
+        let is_delivered = |chapter: &Chapter| {
+            replicator.unfinished_as_primary(chapter) > 0
+                && self.places().topic_of(chapter).is_some()
+        };
+        if replicator.chapter_names(name).iter().any(is_delivered) {
+            replicator.keep_topic(name);
+        }
     }
 
     /// Holds back the channels with `in_order` until the topic delivers these chapters, or another
@@ -150,11 +170,41 @@ impl<H: Host> Executor<'_, H> {
     /// overtake the old ones.
     pub(crate) fn fail_back(self, topic: &Arc<H::Topic>) {
         let mut chapters = self.host().replicator().own_chapters_for_failback(topic.name());
+        if !chapters.is_empty() {
+            self.state().note_expecting(topic);
+        }
         chapters.retain(|chapter| self.request_failback(chapter, topic));
         self.await_chapters(topic, &chapters);
     }
 
-    /// Asks for one such chapter. Returns whether the topic must wait for it.
+    /// Asks for the chapters that this node has written, if consumers wait for them here. A
+    /// consumer that knows only this node would otherwise never get what a restart has handed over.
+    /// Returns whether there are any. `core`: the lock of the topic.
+    pub(crate) fn fail_back_for_consumers(self, name: &TopicName, core: &Topic<DiskOf<H>>) -> bool {
+        let mut chapters = self.host().replicator().own_chapters_for_failback(name);
+        chapters.retain(|chapter| self.has_consumers_for(chapter, core));
+        for chapter in &chapters {
+            self.host().replicator().note_waiting_consumers(chapter);
+        }
+        self.host().wake_driver();
+        !chapters.is_empty()
+    }
+
+    /// Hands a chapter back to its writer, unless it has consumers here too.
+    pub(crate) fn answer_waiting_consumers(self, chapter: &Chapter) {
+        let Some(topic) = self.places().topic_of(chapter) else { return };
+        if self.host().try_lock(&topic).is_some_and(|core| !self.has_consumers_for(chapter, &core))
+        {
+            self.answer(Input::NoConsumers(chapter));
+        }
+    }
+
+    fn has_consumers_for(self, chapter: &Chapter, core: &Topic<DiskOf<H>>) -> bool {
+        let replicator = self.host().replicator();
+        core.consumed_channels().any(|channel| replicator.has_messages_for(chapter, channel))
+    }
+
+    /// Asks for a chapter of a topic with `in_order`. Returns whether the topic must wait for it.
     pub(crate) fn request_failback(self, chapter: &Chapter, topic: &H::Topic) -> bool {
         if chapter.writer != self.state().me() || !topic.stored().lock().may_be_ordered() {
             return false;

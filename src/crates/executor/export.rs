@@ -1,4 +1,4 @@
-//! Makes chapters of the unreplicated messages of a draining node, so that they can be handed over.
+//! Makes chapters of unreplicated messages, so that they can be handed over or get replicas.
 //!
 //! The broker's [`Export`] chooses the messages. This module writes their chapter, in an order that
 //! survives a crash at any point:
@@ -12,8 +12,11 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{Export, KnownChapter, Now, ReplicaLog, Topic};
+use grapevine_hooks::sometimes;
+use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, ChapterState, HomeRole, Leaving, Subject};
 use grapevine_storage::Batch;
+use tracing::info;
 
 use crate::host::DiskOf;
 use crate::places::Place;
@@ -34,6 +37,17 @@ pub enum ExportStep {
     Idle,
 }
 
+/// Why a topic exports its messages.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Purpose {
+    /// This node drains.
+    Drain,
+    /// They must go to the topic's home, or to its next one.
+    Home,
+    /// The topic's replication factor was raised. This node goes on delivering them.
+    Replicas,
+}
+
 /// What has come of one export.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Written {
@@ -46,59 +60,110 @@ enum Written {
 }
 
 impl<H: Host> Executor<'_, H> {
-    /// Exports the oldest unreplicated messages of a topic into one chapter, if this node drains,
-    /// or if they must go to the topic's home.
-    /// The topic's deliveries are suspended until all are exported, or until that is impossible.
+    /// Exports the oldest unreplicated messages of a topic into one chapter, if there is a purpose.
+    /// The topic's deliveries are suspended meanwhile. If the messages leave this node, that lasts
+    /// until all are exported, or until that is impossible.
     ///
     /// # Errors
     ///
     /// The disk fails or is full. The messages stay where they are, and deliveries resume.
     pub fn export(self, topic: &Arc<H::Topic>) -> io::Result<ExportStep> {
+        if !self.state().exports().begin(topic.name()) {
+            return Ok(ExportStep::Idle);
+        }
+        let step = self.export_chapter(topic);
+        self.state().exports().end(topic.name());
+        step
+    }
+
+    fn export_chapter(self, topic: &Arc<H::Topic>) -> io::Result<ExportStep> {
         let planned = self.host().with_topic(topic, |core, now, wakes| {
             // Older messages may have been handed over, so a stop does not resume deliveries.
             if self.state().is_stopping() {
                 return None;
             }
-            let duty = self.has_export_duty(topic.name(), core);
-            let is_exporting = duty.unwrap_or_else(|| core.unexported() > 0 && self.may_export());
-            if is_exporting && !core.is_exporting() {
+            let was_exporting = core.is_exporting();
+            let purpose = self.purpose_of_export(topic.name(), core);
+            if matches!(purpose, Some(Purpose::Drain | Purpose::Home)) && !was_exporting {
+                info!(topic = %topic.name(), "handing unreplicated messages over");
                 self.share_pauses(topic, core, now);
             }
-            core.set_exporting(is_exporting, now, wakes);
+            core.set_exporting(purpose.is_some(), now, wakes);
             self.note_unexported(topic, core);
-            core.plan_export(self.export_bytes_max(topic, duty == Some(true))?)
+            let purpose = purpose?;
+            let export = core.plan_export(self.export_bytes_max(topic, purpose)?);
+            // With `in_order`, consumers must answer first. They get one period for that, so that a
+            // long job does not stop the other keys.
+            if export.is_none()
+                && purpose == Purpose::Replicas
+                && (was_exporting || !core.is_ordered())
+            {
+                core.set_exporting(false, now, wakes);
+                self.state().exports().postpone(topic.name(), now.mono);
+            }
+            Some((export?, purpose))
         });
-        let Some(export) = planned else { return Ok(ExportStep::Idle) };
+        let Some((export, purpose)) = planned else { return Ok(ExportStep::Idle) };
         let factor = self.host().replica_target(topic.name()).factor;
         let (chapter, state) = self.host().replicator().name_export(topic.name(), factor);
-        let written = self.write_export(topic, export, &chapter, state);
+        let written = self.write_export(topic, export, purpose, &chapter, state);
         if !matches!(written, Ok(Written::Chapter)) {
             self.remove(&chapter);
         }
-        if written.is_err() && !self.state().is_stopping() {
+        if written.is_err() {
+            self.state().exports().postpone(topic.name(), self.host().now().mono);
+        }
+        // Outside of a drain, or of a move of its home, the topic goes on with the new chapter.
+        let resumes = written.is_err() || purpose == Purpose::Replicas;
+        if resumes && !self.state().is_stopping() {
             self.end_exports(topic);
         }
         self.review_duty(topic.name());
         Ok(if written? == Written::Nothing { ExportStep::Idle } else { ExportStep::Moved })
     }
 
+    /// Why a topic, whose lock is `core`, must export now.
+    fn purpose_of_export(self, name: &TopicName, core: &Topic<DiskOf<H>>) -> Option<Purpose> {
+        let duty = self.has_export_duty(name, core);
+        if duty == Some(true) {
+            return Some(Purpose::Home);
+        }
+        if core.unexported() == 0 || !self.has_node_for_export() {
+            return None;
+        }
+        let leaving = self.host().replicator().leaving();
+        match leaving {
+            Leaving::Drains if duty.is_none() => Some(Purpose::Drain),
+            Leaving::No if matches!(self.home_role(name), HomeRole::NoHome | HomeRole::Serves) => {
+                let schedule = self.state().exports();
+                let is_due = schedule.factor_of_backlog(name) > Some(1) && schedule.allowance() > 0;
+                is_due.then_some(Purpose::Replicas)
+            }
+            Leaving::No | Leaving::Drains | Leaving::Stops => None,
+        }
+    }
+
     /// The size of the next chapter. No consumer can empty the full disk of a node that is not the
     /// home, so it exports in small steps, each after the last has gone. `None`: it must wait.
-    fn export_bytes_max(self, topic: &H::Topic, is_for_home: bool) -> Option<u64> {
-        if !is_for_home || self.host().check_disk_space().is_ok() {
+    fn export_bytes_max(self, topic: &H::Topic, purpose: Purpose) -> Option<u64> {
+        if purpose == Purpose::Replicas {
+            return Some(CHAPTER_BYTES_MAX.min(self.state().config().repair_rate));
+        }
+        if purpose == Purpose::Drain || self.host().check_disk_space().is_ok() {
             return Some(CHAPTER_BYTES_MAX);
         }
+        sometimes!("export_on_full_disk");
         let replicator = self.host().replicator();
         let chapters = replicator.chapter_names(topic.name());
         let is_waiting = chapters.iter().any(|it| replicator.unfinished_as_primary(it) > 0);
         (!is_waiting).then_some(SMALL_CHAPTER_BYTES_MAX)
     }
 
-    /// Fails while the disk is too full for an export of this topic.
-    fn check_space_for_export(self, topic: &H::Topic) -> io::Result<()> {
-        match self.home_role(topic.name()) {
-            HomeRole::NoHome => self.host().check_disk_space(),
-            _ => Ok(()),
+    /// Fails while the disk is too full for an export.
+    fn check_space_for_export(self, purpose: Purpose) -> io::Result<()> {
+        match purpose {
+            Purpose::Drain | Purpose::Replicas => self.host().check_disk_space(),
+            Purpose::Home => Ok(()),
         }
     }
 
@@ -106,13 +171,11 @@ impl<H: Host> Executor<'_, H> {
         self.host().replicator().leaving() != Leaving::No
     }
 
-    /// Whether this node drains, and another one can take its messages with their keys.
-    fn may_export(self) -> bool {
+    /// Whether another node can take the messages with their keys.
+    fn has_node_for_export(self) -> bool {
         let now = self.host().now().mono;
         let replicator = self.host().replicator();
-        replicator.leaving() == Leaving::Drains
-            && replicator.all_speak_version_3()
-            && !replicator.available_nodes(now).is_empty()
+        replicator.all_speak_version_3() && !replicator.available_nodes(now).is_empty()
     }
 
     /// Tells the cluster of the pauses of a topic, whose lock is `core`. Without replicas no other
@@ -168,7 +231,7 @@ impl<H: Host> Executor<'_, H> {
 
     /// The unfinished messages of the chapters that a topic, whose lock is `core`, is about to get.
     /// Its statistics lack them.
-    pub fn unattached_messages(self, topic: &H::Topic, core: &Topic<DiskOf<H>>) -> u64 {
+    pub(crate) fn unattached_messages(self, topic: &H::Topic, core: &Topic<DiskOf<H>>) -> u64 {
         let chapters = core.inactive_chapters().into_iter();
         let chapters = chapters.map(|(name, _)| Chapter::of(topic.name(), name));
         chapters.map(|chapter| self.host().replicator().unfinished_as_primary(&chapter)).sum()
@@ -178,15 +241,16 @@ impl<H: Host> Executor<'_, H> {
         self,
         topic: &Arc<H::Topic>,
         mut export: Export,
+        purpose: Purpose,
         chapter: &Chapter,
         state: ChapterState,
     ) -> io::Result<Written> {
         let host = self.host();
-        self.check_space_for_export(topic)?;
+        self.check_space_for_export(purpose)?;
         let deleted = ChapterState { is_deleted: true, ..state.clone() };
         host.write_state(chapter, &deleted.encode(), true)?;
         let log = self.open_replica(chapter)?;
-        self.copy_messages(topic, &mut export, &log)?;
+        self.copy_messages(topic, &mut export, purpose, &log)?;
         let written = host.with_topic(topic, |core, now, _| -> io::Result<Written> {
             let known = core.exported_chapter(&export).filter(|_| !self.state().is_stopping());
             let Some(KnownChapter { channels, began_as_backlog, prior_attempts }) = known else {
@@ -202,7 +266,15 @@ impl<H: Host> Executor<'_, H> {
             core.end_export(&export, Some(chapter.name()));
             let end = log.end();
             self.places().set(chapter, Place::Replica(log));
-            host.replicator().add_exported(now.mono, chapter, state, end, prior_attempts);
+            let factor = state.factor;
+            let mut replicator = host.replicator();
+            replicator.add_exported(now.mono, chapter, state, end, prior_attempts);
+            replicator.set_unreplicated(topic.name(), core.unreplicated(), factor);
+            drop(replicator);
+            if purpose == Purpose::Replicas {
+                sometimes!("backlog_replicated");
+                self.state().exports().spend(end.offset);
+            }
             Ok(Written::Chapter)
         })?;
         host.wake_driver();
@@ -216,13 +288,14 @@ impl<H: Host> Executor<'_, H> {
         self,
         topic: &H::Topic,
         export: &mut Export,
+        purpose: Purpose,
         log: &ReplicaLog<DiskOf<H>>,
     ) -> io::Result<()> {
         let mut batch = Batch::new();
         loop {
             batch.clear();
             let has_more = topic.stored().lock().read_export(export, &mut batch)?;
-            self.check_space_for_export(topic)?;
+            self.check_space_for_export(purpose)?;
             log.with_log(|log| log.append(&mut batch, 0, 0, 0))?;
             if !has_more {
                 return log.sync();

@@ -108,6 +108,7 @@ impl<H: Host> Executor<'_, H> {
             self.host().wake_driver();
         }
         self.apply_role(topic);
+        self.follow_factor(topic);
     }
 
     /// What this node does for a topic.
@@ -239,6 +240,8 @@ impl<H: Host> Executor<'_, H> {
     pub fn topics_to_gather(self) -> Vec<Arc<H::Topic>> {
         let busy = self.state().homes().busy().into_iter();
         let mut topics = Vec::from_iter(busy.filter_map(|name| self.host().topic(&name)));
+        let now = self.host().now().mono;
+        topics.retain(|topic| !self.state().exports().is_postponed(topic.name(), now));
         topics.retain(|topic| {
             self.host().try_lock(topic).is_some_and(|core| {
                 core.is_exporting() || self.has_export_duty(topic.name(), &core) == Some(true)
@@ -248,7 +251,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Begins to move this node's homes, because it is about to stop.
-    pub fn leave_homes(self) {
+    pub(crate) fn leave_homes(self) {
         self.host().replicator().leave_homes(self.host().now().mono);
         self.host().wake_driver();
     }

@@ -23,7 +23,8 @@
 //! | `repair`, `scrub`, `salvage` | damage: repairing it, finding it, and going on without it |
 //! | `settings` | pauses, deletions and replication factors, which all nodes know |
 //! | `home`, `dedup_ids` | the roles for topics with homes, and their ids on other nodes |
-//! | `leave`, `export` | stops and drains, and making chapters of unreplicated messages |
+//! | `drain`, `stop` | when a draining node is not needed any more, and the steps of a stop |
+//! | `export`, `export_schedule` | making chapters of unreplicated messages, and when |
 //!
 //! [`Replicator`]: grapevine_replication::Replicator
 
@@ -31,12 +32,14 @@ mod acknowledged;
 mod background;
 mod dedup_ids;
 mod delivery;
+mod drain;
 mod executor;
 mod export;
+mod export_schedule;
 mod home;
 mod home_pauses;
 mod host;
-mod leave;
+
 mod load;
 mod outputs;
 mod places;
@@ -47,17 +50,20 @@ mod salvage;
 mod scrub;
 mod settings;
 mod state;
+mod stop;
 mod topics;
 
 pub use acknowledged::{Acknowledged, Waiters};
 pub use background::{BackgroundJob, MEMBERS_PERIOD, UPDATES_PERIOD};
+pub use drain::{DRAIN_PERIOD, Drain, Need, Unfinished};
 pub use executor::Executor;
 pub use export::ExportStep;
+pub use export_schedule::EXPORT_PERIOD;
 pub use grapevine_replication::HOME_MOVE_MAX;
 pub use host::{Host, HostedTopic, TopicFlags};
-pub use leave::HAND_OVER_MAX;
 pub use load::ALIVE_PERIOD;
 pub use publish::TopicReplication;
 pub use repeats::Originals;
 pub use scrub::{SCRUB_PERIOD, ScrubMetrics};
 pub use state::ExecutorState;
+pub use stop::{Stop, StopStep};

@@ -67,6 +67,7 @@ impl<H: Host> Executor<'_, H> {
                 self.note_unexported(&topic, &topic.stored().lock());
             }
             self.fail_back(&topic);
+            self.follow_factor(&topic);
             if !topic.stored().lock().inactive_chapters().is_empty() {
                 self.state().note_expecting(&topic);
             }

@@ -56,6 +56,8 @@ impl<H: Host> Executor<'_, H> {
             }
             Output::Suspend(chapter) => self.set_suspended(&chapter, true),
             Output::Resume(chapter) => self.set_suspended(&chapter, false),
+            Output::ConsumersWait(chapter) => self.answer_waiting_consumers(&chapter),
+            Output::TopicDeleted(topic) => self.keep_delivered_topic(&topic),
             Output::StopDelivery(chapter) => self.stop_delivery(&chapter),
             Output::Updated { chapter, channels } => self.apply_updates(&chapter, &channels),
             Output::End(chapter) => self.end(&chapter),

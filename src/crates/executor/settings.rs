@@ -19,6 +19,9 @@ const SETTINGS_FILE: &str = "pauses-and-deletions";
 /// File with one line for each factor setting: topic, time, node, replication factor.
 const FACTORS_FILE: &str = "replicas-of-topics";
 
+/// File with one line for each node that has joined the cluster, and whether it is still expected.
+const NODES_FILE: &str = "expected-nodes";
+
 const NS_PER_MS: i64 = 1_000_000;
 
 /// Which of the two files must be written again.
@@ -121,6 +124,7 @@ impl<H: Host> Executor<'_, H> {
     pub fn save_settings(self) {
         let host = self.host();
         self.save_homes();
+        self.save_nodes();
         let unsaved = self.state().unsaved_settings();
         if unsaved.has_settings.swap(false, Ordering::Relaxed) {
             let text =
@@ -140,6 +144,27 @@ impl<H: Host> Executor<'_, H> {
                 error!(%error, "cannot save the replication factors of topics; trying again");
             }
         }
+    }
+
+    fn save_nodes(self) {
+        let host = self.host();
+        let Some(text) = host.replicator().take_unsaved_nodes() else { return };
+        if let Err(error) = host.replace_file(NODES_FILE, text.as_bytes(), host.is_fsync()) {
+            host.replicator().nodes_not_saved();
+            debug!(%error, "cannot store which nodes are expected; trying again");
+        }
+    }
+
+    /// Reads which nodes are expected. `addresses`: those by which operators know this node, its
+    /// HTTP address first. A node that starts on an empty disk replaces the one that had them.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be read.
+    pub fn load_nodes(self, addresses: Vec<String>) -> io::Result<()> {
+        let saved = self.host().read_file(NODES_FILE)?.unwrap_or_default();
+        self.host().replicator().restore_nodes(&String::from_utf8_lossy(&saved), addresses);
+        Ok(())
     }
 
     /// Reads the settings, replication factors and claims from before this start.

@@ -8,9 +8,10 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_replication::{Chapter, Config};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::delivery::Deleted;
+use crate::export_schedule::ExportSchedule;
 use crate::home::AppliedHomes;
 use crate::places::Places;
 use crate::scrub::Scrubber;
@@ -31,6 +32,7 @@ pub struct ExecutorState<T: HostedTopic> {
     expecting: Mutex<BTreeMap<TopicName, Arc<T>>>,
     unsaved_settings: UnsavedSettings,
     homes: AppliedHomes,
+    exports: Mutex<ExportSchedule>,
     scrubber: Scrubber,
     /// When this process last ran, and how often it has stood still.
     awake: Mutex<(Option<Moment>, u64)>,
@@ -49,6 +51,7 @@ impl<T: HostedTopic> ExecutorState<T> {
             expecting: Mutex::default(),
             unsaved_settings: UnsavedSettings::default(),
             homes: AppliedHomes::default(),
+            exports: Mutex::default(),
             scrubber: Scrubber::default(),
             awake: Mutex::default(),
             is_stopping: AtomicBool::new(false),
@@ -77,6 +80,11 @@ impl<T: HostedTopic> ExecutorState<T> {
 
     pub(crate) const fn homes(&self) -> &AppliedHomes {
         &self.homes
+    }
+
+    /// No other lock is taken under this one, except the replicator's.
+    pub(crate) fn exports(&self) -> MutexGuard<'_, ExportSchedule> {
+        self.exports.lock()
     }
 
     pub(crate) const fn scrubber(&self) -> &Scrubber {
@@ -112,6 +120,13 @@ impl<T: HostedTopic> ExecutorState<T> {
     /// Whether a chapter is not delivered, because its topic was deleted.
     pub fn is_deleted(&self, chapter: &Chapter) -> bool {
         matches!(self.deleted.lock().get(chapter), Some(Deleted::Withheld(_)))
+    }
+
+    /// The chapters for which that is so.
+    pub fn withheld_chapters(&self) -> Vec<Chapter> {
+        let deleted = self.deleted.lock();
+        let withheld = deleted.iter().filter(|(_, it)| matches!(it, Deleted::Withheld(_)));
+        withheld.map(|(chapter, _)| chapter.clone()).collect()
     }
 
     /// What the publishers of a chapter of this process wait on.

@@ -106,6 +106,29 @@ pub const POINTS: &[&str] = &[
     "slowness_lowered",
     "peers_remembered",
     "leave_told",
+    // Replication: failovers, handovers and repairs.
+    "failover_without_all_answers",
+    "failover_in_crash_loop",
+    "primary_deposed",
+    "chapter_handed_over",
+    "handover_cut_short",
+    "failback_for_consumers",
+    "finished_handed_over",
+    "replica_rebuilt",
+    "replica_disk_full",
+    "surplus_replica_dropped",
+    "damage_repaired",
+    "gap_salvaged",
+    "backlog_replicated",
+    "export_on_full_disk",
+    "node_replaced",
+    "forgotten_node_returns",
+    // Homes.
+    "home_moved",
+    "home_failed_over",
+    "home_stalled",
+    "home_lacks_node",
+    "home_regains_node",
 ];
 
 /// Every site that [`buggify!`](crate::buggify!) asks about, named after the deviation. A name

@@ -63,6 +63,8 @@ pub enum Set {
     Damage,
     /// Bugs of failovers and handovers, found by the scenario `handovers`.
     Handovers,
+    /// Bugs that make the manual's procedures unsafe, found by the scenario `procedures`.
+    Procedures,
     /// Bugs of homes, found by the scenario `homes`. H09 and H11 are too rare there, and are found
     /// by the tests of `grapevine-replication`.
     Homes,
@@ -269,6 +271,12 @@ mutants! {
         "a node that stops accepts publishes while it hands older messages over",
     C31 HandsOverBeforeExportEnds Handovers
         "the chapters of an ordered topic are handed over before the rest is exported",
+    C32 ExpectsRemovedNode Procedures
+        "a node that was drained or replaced is awaited like one that restarts",
+    C33 DrainIgnoresReplicas Procedures
+        "a drain does not wait for the replicas that the node holds for others",
+    C34 BacklogCountsAsReplicated Procedures
+        "messages from before the replication factor was raised do not count as missing replicas",
 
     K01 PauseKeepsLogOpen Parts
         "a pause does not end the open chapter",

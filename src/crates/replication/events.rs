@@ -288,6 +288,8 @@ pub enum Input<'a> {
     /// This node wrote the chapter and must deliver it itself, before the messages that it stores
     /// from now on. It asks the present primary to hand the chapter back.
     Failback(&'a Chapter),
+    /// The answer to [`Output::ConsumersWait`] if this node has no consumers for the chapter.
+    NoConsumers(&'a Chapter),
     /// An operator has reported that a node never returns. Its chapters fail over at once.
     Dead(NodeId),
     /// An operator has reported that a node never returns. Its chapters fail over at once, and
@@ -435,6 +437,8 @@ pub enum Output {
     Suspend(Chapter),
     /// Deliver a suspended chapter again, because the handover is off.
     Resume(Chapter),
+    /// The writer of a chapter has consumers for it. See [`Input::NoConsumers`].
+    ConsumersWait(Chapter),
     /// Stop delivering a chapter. Consumers may still finish messages in flight.
     StopDelivery(Chapter),
     /// A chapter whose primary is this node has new channels, or more finished records.
@@ -496,6 +500,9 @@ pub enum Output {
     ForgetIds(TopicName),
     /// A topic with a home, or a channel of it, has been paused or resumed at some node.
     PauseChanged(TopicName),
+    /// A topic was deleted at some node. Report it if this one [keeps](crate::Replicator::keep_topic)
+    /// the topic.
+    TopicDeleted(TopicName),
     /// Answer the publishers of records below `through`.
     Acknowledge {
         /// The chapter.

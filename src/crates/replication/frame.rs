@@ -11,6 +11,7 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Position, Span};
 
 use crate::chapter::{Chapter, ChapterState, Term};
+use crate::known_nodes::KnownNode;
 
 /// Most bytes of records in one frame. The rest of gossip's frame size is for envelope and head.
 pub const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX - 512;
@@ -98,6 +99,13 @@ pub(crate) enum Payload<'a> {
     HasLeft,
     /// The nodes that have told the sender so, and have not come back.
     LeftNodes(Vec<NodeId>),
+    // All further kinds are only for nodes that have announced [`NODES_REVISION`].
+    /// Entries of the table of [known nodes](crate::known_nodes).
+    Nodes(Vec<(NodeId, KnownNode)>),
+    /// The chapter is finished up to `end`. The receiver remembers that, even without a replica.
+    Finished { end: u64 },
+    /// The sender wrote the chapter, and has consumers that wait for its messages.
+    ConsumersWait,
 }
 
 /// The content of a [`Payload::Home`].
@@ -135,11 +143,20 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows. Builds that announce none have 0.
-pub(crate) const REVISION: u32 = HOMES_REVISION;
+pub(crate) const REVISION: u32 = NODES_REVISION;
 
 /// The first revision with the frames for repairs and failbacks, and the first with homes.
 pub(crate) const REPAIRS_REVISION: u32 = 1;
 pub(crate) const HOMES_REVISION: u32 = 2;
+
+/// The first revision with the table of known nodes.
+pub(crate) const NODES_REVISION: u32 = 3;
+
+/// Most entries of that table in one frame.
+pub(crate) const NODES_PER_FRAME_MAX: usize = 32;
+
+/// The topic of a frame that is about no topic.
+pub(crate) const NODE_TOPIC: &str = "node#ephemeral";
 
 /// The topic of the first frame on a stream: a `NoReplica` whose chapter number is the sender's
 /// [`REVISION`]. No replica has an ephemeral topic, so older builds ignore that frame.

@@ -25,6 +25,7 @@
 //! | `forward` | [`Forward`], the way of a publisher's batch to the home of its topic |
 //! | `frame` | the frames between nodes, and the state file |
 //! | `home_role` | what a node does for a topic that has a home |
+//! | `known_nodes` | the nodes that have joined, and which of them are still expected |
 //! | `replicator` | [`Replicator`] |
 //! | `salvage` | [`SalvageJob`], for the records behind a hole in a log |
 //!
@@ -42,6 +43,7 @@
 //! | `handover` | making another node the primary, once consumers have answered |
 //! | `home` | the one node that stores and delivers a topic with `in_order` or `once` |
 //! | `expected` | which absent nodes are expected back |
+//! | `crash_loops` | which nodes crash again and again |
 //! | `leave` | what a node that leaves must still hand over |
 //! | `export` | the chapters that a draining node makes of its unreplicated messages |
 //! | `colocate` | keeping the chapters of an ordered topic on the same nodes |
@@ -58,9 +60,11 @@ mod events;
 mod forward;
 mod frame;
 mod home_role;
+mod known_nodes;
 mod replicator;
 mod salvage;
 
+pub use self::replicator::expected::AbsentNode;
 pub use self::replicator::home::{
     DedupIds, HOME_MOVE_MAX, HomePolicy, MOVE_REST_BYTES_MAX, SavedHomes,
 };

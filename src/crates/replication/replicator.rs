@@ -7,6 +7,7 @@ pub(crate) mod attempts;
 #[cfg(test)]
 mod case_tests;
 pub(crate) mod colocate;
+pub(crate) mod crash_loops;
 pub(crate) mod damage;
 #[cfg(test)]
 mod disk_tests;
@@ -44,10 +45,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::mutant;
+use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{BACKLOG, Position, Ranges};
 
+use self::crash_loops::CrashLoops;
 use self::diverge::Diverged;
 use self::home::Homes;
 use self::idle::ActiveSet;
@@ -55,12 +57,13 @@ use self::io_batch::IO_BATCH_JOBS_MAX;
 use self::replica::{Replica, Role};
 use self::replica_map::ReplicaMap;
 use self::replicate::RateLimiter;
-use self::report::Metrics;
+use self::report::{Metrics, Unreplicated};
 use self::settings::{FactorSetting, Settings};
 use self::state_file::StateFile;
 use self::stream::Stream;
 use crate::chapter::{ASSUMED, Chapter, ChapterState};
 use crate::events::{Config, Input, Leaving, Member, Output};
+use crate::known_nodes::{KnownNode, KnownNodes};
 
 /// Decides which replicas a node stores and sends, and of which chapters it is the primary.
 #[derive(Debug)]
@@ -74,10 +77,10 @@ pub struct Replicator {
     gone: BTreeMap<NodeId, Moment>,
     /// When this node first got a list of members.
     members_since: Option<Moment>,
-    /// Nodes that never return, according to an operator.
-    forgotten_nodes: BTreeSet<NodeId>,
-    /// Members that drain, and nodes that did so when they were last seen.
-    draining_nodes: BTreeSet<NodeId>,
+    nodes: KnownNodes,
+    /// Until when this node may replace another one, because it has started on an empty disk.
+    new_until: Option<Moment>,
+    crash_loops: CrashLoops,
     repair_limiter: RateLimiter,
     streams: BTreeMap<NodeId, Stream>,
     /// Number of unfinished writes of records from closed streams, by sender.
@@ -96,6 +99,8 @@ pub struct Replicator {
     ordered_topics: BTreeSet<TopicName>,
     /// Those of them whose unreplicated messages a drain has yet to export.
     awaiting_export: BTreeSet<TopicName>,
+    /// The messages that topics had stored before their replication factor was raised from 1.
+    unreplicated: BTreeMap<TopicName, Unreplicated>,
     /// Chapters with changes that other nodes may not know yet.
     unsent_updates: BTreeSet<Chapter>,
     /// Replicas that are being given another name. They take part in nothing else.
@@ -122,6 +127,8 @@ const DELIVERY_RETRY_AFTER: Duration = Duration::from_secs(10);
 impl Replicator {
     /// Creates the replicator of node `me` in this epoch, without any replica.
     pub fn new(me: NodeId, epoch: u64, config: Config) -> Self {
+        let mut nodes = KnownNodes::default();
+        nodes.merge(me, KnownNode::started(epoch, Vec::new()));
         Self {
             me,
             epoch,
@@ -129,8 +136,9 @@ impl Replicator {
             members: None,
             gone: BTreeMap::new(),
             members_since: None,
-            forgotten_nodes: BTreeSet::new(),
-            draining_nodes: BTreeSet::new(),
+            nodes,
+            new_until: None,
+            crash_loops: CrashLoops::default(),
             repair_limiter: RateLimiter::new(config.repair_rate),
             streams: BTreeMap::new(),
             lost_writes: BTreeMap::new(),
@@ -142,6 +150,7 @@ impl Replicator {
             factor_settings: BTreeMap::new(),
             ordered_topics: BTreeSet::new(),
             awaiting_export: BTreeSet::new(),
+            unreplicated: BTreeMap::new(),
             unsent_updates: BTreeSet::new(),
             diverged: BTreeMap::new(),
             homes: Homes::default(),
@@ -176,6 +185,10 @@ impl Replicator {
                 }
             }
             Input::Failback(chapter) => self.begin_failback(now, chapter),
+            Input::NoConsumers(chapter) => {
+                sometimes!("failback_for_consumers");
+                self.receive_failback_request(now, chapter.writer, chapter);
+            }
             Input::LastRecord { chapter, fingerprint } => self.note_last(chapter, fingerprint),
             Input::Damaged { chapter, spans } => self.damaged(now, chapter, spans),
             Input::Fetched { chapter, to, from, records } => {
@@ -220,17 +233,11 @@ impl Replicator {
         }
     }
 
-    fn forget_node(&mut self, now: Moment, node: NodeId) {
-        self.forgotten_nodes.insert(node);
-        self.fail_over_from(now, node);
-        self.node_forgotten(node);
-        self.next_round = now;
-    }
-
     fn set_leaving(&mut self, now: Moment, leaving: Leaving) {
         self.leaving = leaving;
         self.leaving_since = now;
         self.next_round = now;
+        self.set_drained(false);
         self.announce_leaving();
     }
 
@@ -303,30 +310,24 @@ impl Replicator {
         let is_recent = |since: Moment| now.since(since) < horizon;
         self.gone.retain(|node, since| !is_back(node) && is_recent(*since));
         self.lost_writes.retain(|_, writes| *writes > 0);
-        self.note_drains(&members);
+        self.crash_loops.retain(|node| streams.contains_key(node) || self.gone.contains_key(node));
+        self.note_joins(&members);
         self.note_members(now, &members);
         if self.members.as_ref() != Some(&members) {
             self.active.insert_all();
         }
         self.members = Some(members);
         self.members_since.get_or_insert(now);
+        self.replace_predecessors(now);
         self.send_all_settings();
-    }
-
-    /// Whether this node has given up waiting for `node`, which may still have replicas of finished
-    /// chapters.
-    fn is_forgotten(&self, now: Moment, node: NodeId) -> bool {
-        let since = self.gone.get(&node).copied().or(self.members_since);
-        let is_there = self.streams.contains_key(&node);
-        let is_long = since.is_some_and(|since| now.since(since) >= self.config.forget_after);
-        !is_there && (is_long || self.forgotten_nodes.contains(&node))
     }
 
     fn stream_opened(&mut self, now: Moment, node: NodeId, epoch: u64) {
         self.stream_lost(now, node);
         self.gone.remove(&node);
-        self.forgotten_nodes.remove(&node);
         self.streams.insert(node, Stream::new(epoch));
+        self.note_running(node, epoch);
+        self.crash_loops.note_running(now, node, epoch);
         self.announce_revision(node);
         self.send_all_factor_settings(node);
         self.send_all_settings();
@@ -350,6 +351,12 @@ impl Replicator {
         self.outputs.retain(|output| !matches!(output, Output::Send { to, .. } if *to == node));
         self.node_lost(now, node, stream.has_left);
         self.gone.entry(node).or_insert(now);
+        if stream.is_leaving {
+            self.crash_loops.note_clean_stop(node);
+        }
+        if self.crash_loops.has(now, node) {
+            self.next_round = now;
+        }
         for replica in self.replicas.values_mut() {
             replica.hang_up(node, now);
         }
@@ -409,6 +416,7 @@ impl Replicator {
 
     fn deleted(&mut self, now: Moment, topic: &TopicName) {
         self.set_ordered(topic, false);
+        self.unreplicated.remove(topic);
         self.topic_deleted(now, topic);
         let affected = self.chapters_of(topic).filter(|(_, replica)| replica.role == Role::Primary);
         for chapter in Vec::from_iter(affected.map(|(chapter, _)| chapter.clone())) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use grapevine_auth::http_auth::HttpAuth;
 use grapevine_client::Lookup;
 use grapevine_config::GatewayOptions;
+use grapevine_executor::Stop;
 use grapevine_net::task::{self, Tasks};
 use grapevine_net::{HttpClient, Limits};
 use tokio::sync::watch;
@@ -16,7 +17,7 @@ use crate::node::http::gateway::GatewayBackend;
 use crate::node::listeners::GatewayListeners;
 use crate::node::settings::session_options;
 use crate::node::start::{CLOSE_TIME_MAX, StartError, Stopping};
-use crate::node::stop::Deadline;
+
 use crate::node::tcp::auth::Authenticator;
 use crate::node::tcp::upgrade::Tls;
 use crate::process::systemd;
@@ -69,7 +70,7 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     let reason = stopping.wait().await;
     info!(reason, "stopping");
     tokio::select! {
-        () = gateway.stop(Deadline::begin(options.drain_on_stop).of_answers()) => {}
+        () = gateway.stop(tokio::time::Instant::now() + Stop::answer_time(options.drain_on_stop)) => {}
         _ = stopping.wait() => {}
     }
     stop.send_replace(true);

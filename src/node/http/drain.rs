@@ -5,24 +5,39 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
+use grapevine_admin::words::counted;
+use grapevine_executor::Need;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use serde::Serialize;
 
 use crate::node::Node;
-use crate::node::upkeep::drain::Unfinished;
 
 /// Progress of a drain.
 #[derive(Debug, Serialize)]
 struct DrainDocument {
     draining: bool,
     exit_when_empty: bool,
+    /// Whether the drain is complete, so that the node may be removed.
+    drained: bool,
     unfinished: u64,
-    left: Vec<Unfinished>,
+    left: Vec<Messages>,
     /// Messages in this node's replicas that the remaining nodes do not have often enough yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     awaiting_replicas: Option<NonZeroU64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<String>,
+    /// What other nodes still need of this one, a sentence each.
+    waits_for: Vec<String>,
+    /// Finished messages that only this node may be able to replay.
+    retained: Vec<Messages>,
+}
+
+/// A number of messages in a topic, or in one of its channels.
+#[derive(Debug, Serialize)]
+struct Messages {
+    topic: String,
+    channel: Option<String>,
+    messages: u64,
 }
 
 /// `GET /drain`: whether the node drains, and what is left.
@@ -52,14 +67,51 @@ fn document(node: &Node) -> Response {
     let registry = &node.registry;
     // Read before the messages are counted: during a drain their number can only shrink.
     let draining = registry.drain.is_on();
-    let left = registry.unfinished();
-    let awaiting_replicas = registry.replication.messages_to_hand_over();
+    let executor = registry.executor();
+    let needs = executor.needs();
+    let left = Vec::from_iter(executor.unfinished().into_iter().map(|it| Messages {
+        topic: it.topic.to_string(),
+        channel: it.channel.map(|name| name.to_string()),
+        messages: it.messages,
+    }));
+    let retained = executor.retained().into_iter().map(|(topic, messages)| Messages {
+        topic: topic.to_string(),
+        channel: None,
+        messages,
+    });
+    let awaiting_replicas = needs.iter().find_map(|need| match need {
+        Need::Replicas(messages) => NonZeroU64::new(*messages),
+        _ => None,
+    });
     json(&DrainDocument {
         draining,
         exit_when_empty: registry.drain.exits_when_empty(),
+        drained: registry.drain.is_complete() && needs.is_empty() && left.is_empty(),
         unfinished: left.iter().map(|left| left.messages).sum(),
         left,
-        awaiting_replicas: NonZeroU64::new(awaiting_replicas),
+        awaiting_replicas,
         warning: registry.drain_warning(),
+        waits_for: needs.iter().map(sentence).collect(),
+        retained: retained.collect(),
     })
+}
+
+fn sentence(need: &Need) -> String {
+    match need {
+        Need::Export(messages) => format!(
+            "{} must go to consumers or to another node",
+            counted(*messages, "unreplicated message")
+        ),
+        Need::Replicas(messages) => {
+            format!("{} must get replicas on other nodes", counted(*messages, "message"))
+        }
+        Need::Node(absent) => {
+            let name = absent.address.clone().unwrap_or_else(|| absent.node.to_string());
+            format!(
+                "{name} is away and must get replicas; start it, or run `grapevine members forget {name}`"
+            )
+        }
+        Need::Finished => "another node must learn which messages are finished".to_owned(),
+        Need::Homes => "the homes of topics must move".to_owned(),
+    }
 }

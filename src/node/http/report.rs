@@ -6,7 +6,8 @@ use std::time::Instant;
 use axum::extract::State;
 use axum::response::Response;
 use grapevine_admin::health::{
-    Down, Health, Kind, OwnTrouble, Queue, ReplicationFactors, Report, Selection, SurveyedNode,
+    Absent, Down, Health, Kind, OwnTrouble, Queue, ReplicationFactors, Report, Selection,
+    SurveyedNode,
 };
 use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
@@ -16,6 +17,7 @@ use grapevine_gossip::agent::TransitionKind;
 use grapevine_http::{Query, json};
 use grapevine_protocol::Moment;
 use grapevine_protocol::documents::MemberState;
+use grapevine_replication::Shortage;
 
 use super::homes;
 use crate::node::registry::Registry;
@@ -78,6 +80,10 @@ fn report(node: &Node, selection: &Selection) -> Report {
         troubles,
         disk: registry.disk_space.disk(),
         backlog,
+        under_replicated: registry.replication.under_replicated_messages(),
+        lacks_nodes: registry.replication.why_under_replicated(now.mono)
+            == Some(Shortage::TooFewNodes),
+        absent: absent(registry, now.mono),
         down: down(registry, now.wall),
         neighbours: registry.neighbours.reports(now.mono),
         loading: registry.neighbours.loading(now.mono),
@@ -91,6 +97,13 @@ fn report(node: &Node, selection: &Selection) -> Report {
         queues,
         now: wall_ns(),
     }
+}
+
+fn absent(registry: &Registry, now: Moment) -> Vec<Absent> {
+    let nodes = registry.replication.absent_nodes(now).into_iter().take(NAMES_MAX);
+    nodes
+        .map(|it| Absent { node: it.node.to_string(), name: it.address.unwrap_or_default() })
+        .collect()
 }
 
 fn long_jobs(topics: &[Arc<Topic>], now: Moment) -> Vec<String> {

@@ -4,9 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_executor::{
-    ALIVE_PERIOD, Executor, HAND_OVER_MAX, MEMBERS_PERIOD, SCRUB_PERIOD, UPDATES_PERIOD,
-};
+use grapevine_executor::{ALIVE_PERIOD, Executor, MEMBERS_PERIOD, SCRUB_PERIOD, UPDATES_PERIOD};
 use grapevine_gossip::NodeId;
 use grapevine_net::task;
 use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Output};
@@ -61,27 +59,6 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
                 driver.wake().await;
             }
         }
-    }
-}
-
-/// Hands this node's chapters over to other nodes, because it stops. Returns at `deadline` at the
-/// latest. The rest may fail over later.
-pub(crate) async fn hand_over(registry: &Arc<Registry>, deadline: Instant) {
-    if !registry.replication.is_active() {
-        return;
-    }
-    registry.executor().begin_stop();
-    let handed_over = async {
-        while !registry.executor().is_handed_over() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    // The node stops even after a timeout.
-    let _ =
-        tokio::time::timeout_at(deadline.min(Instant::now() + HAND_OVER_MAX), handed_over).await;
-    let messages = registry.replication.messages_to_hand_over();
-    if messages > 0 {
-        warn!(messages, "messages could not be handed over to a remaining node; keep this disk");
     }
 }
 

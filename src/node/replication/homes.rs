@@ -1,20 +1,13 @@
-//! Switches homes on for a real node: the timer of its lease, and the move of its homes at a stop.
+//! Switches homes on for a real node, and runs the timer of its lease.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use grapevine_executor::HOME_MOVE_MAX;
-use tokio::time::Instant;
-use tracing::warn;
-
 use crate::node::registry::Registry;
 
 /// Time between two renewals of the lease.
 const RENEWAL_PERIOD: Duration = Duration::from_millis(250);
-
-/// Time between two looks at homes that move.
-const POLL_PERIOD: Duration = Duration::from_millis(10);
 
 impl Registry {
     /// Gives homes to the topics that need one. Call this once all topics and chapters are loaded.
@@ -45,21 +38,5 @@ pub(crate) async fn renew_lease(registry: Arc<Registry>) {
     loop {
         registry.executor().renew_lease();
         tokio::time::sleep(RENEWAL_PERIOD).await;
-    }
-}
-
-/// Moves this node's homes to other nodes, because it stops. A home that takes too long stays.
-pub(crate) async fn leave_homes(registry: &Registry, deadline: Instant) {
-    if !registry.replication.is_active() {
-        return;
-    }
-    registry.executor().leave_homes();
-    let moved = async {
-        while !registry.executor().has_left_homes() {
-            tokio::time::sleep(POLL_PERIOD).await;
-        }
-    };
-    if tokio::time::timeout_at(deadline.min(Instant::now() + HOME_MOVE_MAX), moved).await.is_err() {
-        warn!("topics with in_order or once could not be handed over in time; keep this disk");
     }
 }

@@ -20,11 +20,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use grapevine_config::ReplicasRule;
 use grapevine_executor::{Executor, ExecutorState};
 use grapevine_gossip::NodeId;
-use grapevine_protocol::documents::MemberState;
+
 use grapevine_protocol::{Moment, TopicName, is_ephemeral};
 use grapevine_replication::{
-    Config, DamageSummary, HomeReport, Input, Metrics, ReplicaTarget, Replicator, Report, Setting,
-    Shortage, Subject, Summary, TooFewNodes,
+    AbsentNode, Config, DamageSummary, HomeReport, Input, Metrics, ReplicaTarget, Replicator,
+    Report, Setting, Shortage, Subject, Summary, TooFewNodes,
 };
 use grapevine_storage::Lock;
 use parking_lot::Mutex;
@@ -34,8 +34,8 @@ use self::streams::Streams;
 use super::registry::Registry;
 use super::topic::Topic;
 
-pub(crate) use self::driver::{hand_over, run, scrub};
-pub(crate) use self::homes::{leave_homes, renew_lease};
+pub(crate) use self::driver::{run, scrub};
+pub(crate) use self::homes::renew_lease;
 pub(crate) use self::outcomes::{OutcomeCounters, PublishOutcome};
 pub(crate) use self::waiters::ChapterWaiters;
 
@@ -174,19 +174,26 @@ impl Replication {
         self.state.lock().core.damage()
     }
 
-    /// See [`Replicator::messages_to_hand_over`].
-    pub(crate) fn messages_to_hand_over(&self) -> u64 {
-        self.state.lock().core.messages_to_hand_over()
-    }
-
-    /// See [`Replicator::undelivered_messages`].
-    pub(crate) fn undelivered_messages(&self) -> BTreeMap<TopicName, u64> {
-        self.state.lock().core.undelivered_messages()
-    }
-
     /// See [`Replicator::too_few_nodes`].
-    pub(crate) fn too_few_nodes(&self) -> Option<TooFewNodes> {
-        self.state.lock().core.too_few_nodes()
+    pub(crate) fn too_few_nodes(&self, now: Moment) -> Option<TooFewNodes> {
+        self.state.lock().core.too_few_nodes(now)
+    }
+
+    /// See [`Replicator::absent_nodes`].
+    pub(crate) fn absent_nodes(&self, now: Moment) -> Vec<AbsentNode> {
+        if self.is_active() { self.state.lock().core.absent_nodes(now) } else { Vec::new() }
+    }
+
+    /// See [`Replicator::under_replicated_as_primary`].
+    pub(crate) fn under_replicated_as_primary(&self) -> u64 {
+        self.state.lock().core.under_replicated_as_primary()
+    }
+
+    /// The number of unfinished messages that are not delivered, because their topic was deleted.
+    pub(crate) fn withheld_messages(&self) -> u64 {
+        let chapters = self.executor_state.withheld_chapters();
+        let core = &self.state.lock().core;
+        chapters.iter().map(|chapter| core.unfinished_as_primary(chapter)).sum()
     }
 
     /// A report on each replica of this node.
@@ -310,16 +317,6 @@ impl Registry {
             self.executor().merge_factors(text);
             self.activate_replication();
         }
-    }
-
-    /// Whether a node that leaves has a reason to wait: another node may take messages that only
-    /// nodes which leave have. A node that is down, and has not said goodbye, may come back.
-    pub(crate) fn is_handing_over(&self) -> bool {
-        let may_return = self.cluster.handle().members().iter().any(|member| {
-            member.state == MemberState::Down && member.stores_messages() && !member.is_draining()
-        });
-        let core = &self.replication.state.lock().core;
-        (may_return || core.may_hand_over()) && core.messages_to_hand_over() > 0
     }
 
     /// Number of nodes that should have the messages of a topic.

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use grapevine_executor::HostedTopic as _;
-use grapevine_protocol::ChannelName;
+use grapevine_executor::DRAIN_PERIOD;
+use grapevine_net::task;
 use grapevine_replication::TooFewNodes;
 use grapevine_storage::{DataPath, Lock};
-use serde::Serialize;
+
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
@@ -22,12 +22,9 @@ use crate::node::registry::Registry;
 /// Why a publish is refused, after `E_PUB_FAILED PUB failed`.
 pub(crate) const REFUSAL: &str = "draining: this node accepts no new messages";
 
-/// Time between two checks for unfinished messages.
-const ROUND: Duration = Duration::from_millis(500);
-
-/// Number of checks in a row that must find nothing. One check visits topic after topic. If the
-/// drain ends and begins again meanwhile, messages may arrive in a topic already visited.
-const EMPTY_ROUNDS: u32 = 2;
+/// How long a node that exits when it is empty says so first. Those who wait for it cannot tell an
+/// exit from a crash.
+const EXIT_DELAY: Duration = Duration::from_secs(1);
 
 /// File that marks a draining node. The end of the drain empties it.
 const FILE: &str = "drain";
@@ -43,6 +40,8 @@ const STAY: &str = "stay";
 pub(crate) struct Drain {
     is_on: AtomicBool,
     exits_when_empty: AtomicBool,
+    /// Whether the last checks have found that the node may be removed.
+    is_complete: AtomicBool,
     /// Held while the drain begins or ends, so that the file matches the state.
     changing: Lock<()>,
     changed: Notify,
@@ -61,21 +60,15 @@ impl Drain {
         self.has_begun.notified().await;
     }
 
+    /// Whether the node may be removed.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.is_on() && self.is_complete.load(Ordering::Acquire)
+    }
+
     /// Whether the node ends when it is empty.
     pub(crate) fn exits_when_empty(&self) -> bool {
         self.exits_when_empty.load(Ordering::Acquire)
     }
-}
-
-/// Unfinished messages of a channel, or of a topic if no channel has received them yet.
-#[derive(Debug, Serialize)]
-pub(crate) struct Unfinished {
-    pub(crate) topic: String,
-    /// `None`: the messages wait for a channel, for the topic to be resumed, for a failover, or for
-    /// replicas on other nodes.
-    pub(crate) channel: Option<String>,
-    /// Number of messages that are queued, deferred or in flight.
-    pub(crate) messages: u64,
 }
 
 impl Registry {
@@ -119,42 +112,25 @@ impl Registry {
         Ok(())
     }
 
-    /// All unfinished messages by topic and channel. The node is empty if there are none.
-    pub(crate) fn unfinished(&self) -> Vec<Unfinished> {
-        let mut unfinished = Vec::new();
-        for topic in self.all_topics() {
-            // Under one lock, or messages on their way into a chapter could be missed.
-            let mut core = topic.stored().lock();
-            let stats = core.stats(topic.now(), &|_| true);
-            let unattached = self.executor().unattached_messages(&topic, &core);
-            drop(core);
-            let left = |channel: Option<&ChannelName>, messages| Unfinished {
-                topic: stats.name.to_string(),
-                channel: channel.map(ToString::to_string),
-                messages,
-            };
-            unfinished.push(left(None, stats.depth + unattached));
-            for channel in &stats.channels {
-                unfinished.push(left(Some(&channel.name), channel.unfinished()));
-            }
-        }
-        for (topic, messages) in self.replication.undelivered_messages() {
-            unfinished.push(Unfinished { topic: topic.to_string(), channel: None, messages });
-        }
-        unfinished.retain(|left| left.messages > 0);
-        unfinished
+    /// Begins the drain of `-drain-on-stop`, which takes `time_max` at most.
+    pub(crate) fn begin_drain_of_stop(&self, time_max: Duration) {
+        self.set_drain(true, false);
+        info!(?time_max, "draining before shutdown; another signal stops the node at once");
     }
 
     /// The warning that the nodes which remain after a drain cannot hold all replicas.
     pub(crate) fn drain_warning(&self) -> Option<String> {
-        let TooFewNodes { factor, remaining } = self.replication.too_few_nodes()?;
+        let TooFewNodes { factor, remaining } =
+            self.replication.too_few_nodes(self.clock.moment())?;
         let nodes = if remaining == 1 { "node remains" } else { "nodes remain" };
         Some(format!("{remaining} {nodes} for a replication factor of {factor}"))
     }
 
     fn set_drain(&self, is_on: bool, exits_when_empty: bool) {
         // Publishes are refused for as long as chapters may be handed over.
-        self.drain.is_on.fetch_or(is_on, Ordering::AcqRel);
+        if self.drain.is_on.fetch_or(is_on, Ordering::AcqRel) != is_on {
+            self.drain.is_complete.store(false, Ordering::Release);
+        }
         if self.replication.is_active() {
             self.executor().set_draining(is_on);
         }
@@ -177,51 +153,31 @@ impl Registry {
     }
 }
 
-/// Returns when the node is empty, if it was asked to exit then.
-pub(crate) async fn emptied(registry: Arc<Registry>) {
-    let mut empty_rounds = 0;
-    while empty_rounds < EMPTY_ROUNDS {
-        if !registry.drain.exits_when_empty() {
-            empty_rounds = 0;
-            registry.drain.changed.notified().await;
+/// Checks each drain until it ends. Returns when the node is empty, if it was asked to exit then.
+pub(crate) async fn watch(registry: Arc<Registry>) {
+    let state = &registry.drain;
+    let mut drain = grapevine_executor::Drain::default();
+    loop {
+        if !state.is_on() {
+            drain = grapevine_executor::Drain::default();
+            state.changed.notified().await;
             continue;
         }
-        let is_empty = registry.unfinished().is_empty();
-        empty_rounds = if is_empty { empty_rounds + 1 } else { 0 };
-        tokio::time::sleep(ROUND).await;
-    }
-    // The drain is complete, so the next start is a normal one.
-    registry.remember_drain("");
-}
-
-/// Before the node stops, waits until consumers have taken the remaining messages, and until nodes
-/// that stay have the others. Takes `time_max` at most. If no node stays, messages without
-/// consumers and those that are due later are not waited for.
-pub(crate) async fn before_stop(registry: &Registry, time_max: Duration) {
-    registry.set_drain(true, false);
-    info!(?time_max, "draining before shutdown; another signal stops the node at once");
-    let end = registry.clock.moment() + time_max;
-    let is_left = || {
-        // In this order, because an export turns the first kind of messages into the second.
-        registry.messages_to_export() > 0
-            || registry.is_handing_over()
-            || !registry.executor().has_left_homes()
-            || registry.all_topics().iter().any(|topic| topic.channels().has_work_until(end))
-    };
-    let drained = async {
-        let mut empty_rounds = 0;
-        // The last check follows the last pause, in which another node may begin to leave.
-        while empty_rounds < EMPTY_ROUNDS {
-            tokio::time::sleep(ROUND).await;
-            empty_rounds = if is_left() { 0 } else { empty_rounds + 1 };
+        // The check takes the lock of each topic, which may wait for its disk.
+        let checking = Arc::clone(&registry);
+        let checked = task::blocking(move || (drain.check(checking.executor()), drain)).await;
+        let is_complete;
+        (is_complete, drain) = checked.unwrap_or_default();
+        state.is_complete.store(is_complete, Ordering::Release);
+        let exits = || state.is_complete() && state.exits_when_empty();
+        if !exits() {
+            tokio::time::sleep(DRAIN_PERIOD).await;
+            continue;
         }
-    };
-    // Either way the node stops.
-    let _ = tokio::time::timeout(time_max, drained).await;
-    let messages = registry.messages_to_export();
-    if messages > 0 {
-        warn!(messages, "messages could not be handed over to a remaining node; keep this disk");
+        tokio::time::sleep(EXIT_DELAY).await;
+        if exits() {
+            // The drain is complete, so the next start is a normal one.
+            return registry.remember_drain("");
+        }
     }
-    let left: u64 = registry.unfinished().iter().map(|left| left.messages).sum();
-    info!(left, "drained before shutdown");
 }

@@ -281,7 +281,7 @@ impl Registry {
     pub(crate) fn backlog(&self) -> Backlog {
         let (active, idle) = self.active.with_idle_usage();
         let mut unfinished = idle.unfinished;
-        let mut only_here = idle.only_here + self.replication.under_replicated_messages();
+        let mut only_here = idle.only_here + self.replication.under_replicated_as_primary();
         for backlog in active.iter().map(|topic| topic.gauges().backlog()) {
             unfinished += backlog.unfinished;
             only_here += backlog.only_here;
@@ -300,10 +300,25 @@ impl Registry {
         (damage.messages > 0).then(|| format!("its replicas have {messages}; {outlook}"))
     }
 
+    /// The sentence about messages of an absent node whose topic was deleted meanwhile.
+    fn withheld_trouble(&self) -> Option<String> {
+        let messages = self.replication.withheld_messages();
+        let (me, _) = self.replication.identity();
+        (messages > 0).then(|| {
+            format!(
+                "holds back {} of a deleted topic; POST /replicas/serve?node={me} delivers them",
+                counted(messages, "message")
+            )
+        })
+    }
+
     /// The sentence about unfinished messages that lack replicas.
     fn replication_trouble(&self) -> Option<String> {
         let why = match self.replication.why_under_replicated(self.clock.moment())? {
             Shortage::Copying => "they are being copied".to_owned(),
+            Shortage::Failover => {
+                "the node that delivered them is away, and a failover is due".to_owned()
+            }
             Shortage::RepairIn(time) => format!(
                 "a node with replicas is away, and is replaced in {} (-repair-after)",
                 lasted(time.as_secs())
@@ -366,6 +381,7 @@ impl Registry {
             self.crashes.trouble(now).map(|text| (Kind::Crashes, text)),
             self.why_alone().map(|text| (self.kind_of_solitude(now), text)),
             self.damage_trouble().map(|text| (Kind::Damaged, text)),
+            self.withheld_trouble().map(|text| (Kind::HeldBack, text)),
             self.replication_trouble().map(|text| (self.kind_of_missing_replicas(now), text)),
             (!self.startup.is_over()).then(|| (Kind::Starting, self.startup.text())),
             self.drain.is_on().then(|| {

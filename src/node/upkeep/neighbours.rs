@@ -208,8 +208,8 @@ pub(super) fn witnesses(mut members: Vec<Member>, count: usize) -> Vec<Member> {
     let Some((me, own_zone)) = members.first().map(|own| (own.node, zone(own))) else {
         return members;
     };
-    let is_node = |it: &Member| it.record.as_ref().is_some_and(|it| it.producer.http_port != 0);
-    members.retain(|it| it.node != me && it.state == MemberState::Alive && is_node(it));
+
+    members.retain(|it| it.node != me && it.state == MemberState::Alive && it.stores_messages());
     members.sort_by_cached_key(|it| (zone(it) == own_zone, it.node.0.wrapping_sub(me.0)));
     members.truncate(count);
     members

@@ -22,6 +22,9 @@ pub(crate) struct StatusFlags {
     /// number of channels shown, the deepest first; 0: all
     #[arg(long, value_name = "int", default_value = "10", value_parser = count)]
     channels: u64,
+    /// first wait until all nodes are back and all messages have their replicas
+    #[arg(long)]
+    wait: bool,
 }
 
 /// Shows the cluster. Exit code 1 if it cannot be seen, or something is wrong with it.
@@ -29,6 +32,9 @@ pub(crate) fn main(mut flags: StatusFlags, words: &[String]) -> Started {
     command_line::no_more(words)?;
     flags.node.check()?;
     Ok(command_line::block_on(async {
+        if flags.wait {
+            super::replicated::wait_for_cluster(&flags.node).await;
+        }
         let mut cluster = match poll::poll(&flags.node, &mut Progress::new()).await {
             Ok(cluster) => cluster,
             Err(why) => return command_line::ended("status", Err(why)),

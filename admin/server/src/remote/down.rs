@@ -7,10 +7,9 @@ use super::servers::Unanswered;
 /// The members that are down and may have messages, each once. `consequence` says what that means
 /// for the request. Nobody knows for sure which queues they have, so all of them count.
 pub fn down_nodes(members: &[Member], consequence: &str) -> Vec<Unanswered> {
-    let is_lookup = |member: &Member| member.is_described() && member.producer.http_port == 0;
     // One of several lookups may be wrong about a node.
     let is_up = |member: &Member| members.iter().any(|it| it.node == member.node && !it.is_down());
-    let down = members.iter().filter(|it| it.is_down() && !is_lookup(it) && !is_up(it));
+    let down = members.iter().filter(|it| it.is_down() && it.may_store_messages() && !is_up(it));
     let mut names = Vec::from_iter(down.map(Member::name));
     names.sort();
     names.dedup();

@@ -1,4 +1,4 @@
-//! The messages of brokers with replicas, and checks of the rules R1 to R11.
+//! The messages of brokers with replicas, and checks of the rules R1 to R12.
 //!
 //! The rules M1 to M7 check each broker alone. With replicas, any node may deliver a message, so
 //! these rules check all brokers together. A message that was compacted has several places.
@@ -42,6 +42,8 @@ struct Message {
     lost: usize,
     /// Whether a fault has destroyed the last readable one.
     was_unreadable: bool,
+    /// Whether it was seen to have replicas, even if it was published without.
+    is_in_chapters: bool,
     /// The node that got the message from its publisher, and the topic.
     local: LocalTopic,
     /// Whether an operator has deleted that topic there since.
@@ -126,6 +128,7 @@ impl ReplicaLedger {
                 promised: 0,
                 lost: 0,
                 was_unreadable: false,
+                is_in_chapters: false,
                 outlived_its_topic: false,
                 was_deleted: false,
                 local,
@@ -337,7 +340,9 @@ impl ReplicaLedger {
     /// Notes that the unreplicated messages that a node has stored may be gone.
     pub(crate) fn may_lose_unreplicated(&mut self, node: usize) {
         let of_node = self.messages.values_mut().filter(|message| message.local.node == node);
-        for message in of_node.filter(|message| message.is_unreplicated()) {
+        for message in
+            of_node.filter(|message| message.is_unreplicated() && !message.is_in_chapters)
+        {
             message.lost = message.lost.max(message.promised).max(1);
             message.was_unreadable = true;
         }
@@ -384,13 +389,47 @@ impl ReplicaLedger {
                 all.contains(&(chapter.clone(), *number))
             };
             // A message that was compacted is finished in some of its places, so each one counts.
-            let is_gone = !message.places.iter().all(|(chapter, _)| is_readable_in(chapter));
+            let is_gone = match message.is_unreplicated() && message.is_in_chapters {
+                true => !stores.iter().flat_map(|it| it.chapters()).any(|it| is_readable_in(&it)),
+                false => !message.places.iter().all(|(chapter, _)| is_readable_in(chapter)),
+            };
             if is_gone && !std::mem::replace(&mut message.was_unreadable, true) {
                 let is_owed =
                     message.promised > 0 && !message.channels.is_subset(&message.finished);
                 self.lost_allowed += u64::from(is_owed);
             }
         }
+    }
+
+    /// R12: each acknowledged message that a channel needs is on `wanted` disks, by the counts in
+    /// `replicas`. With `concerned`, only those messages are checked. What was lost before excuses
+    /// no later loss of them.
+    pub(crate) fn are_replicated(
+        &mut self,
+        replicas: &BTreeMap<u64, usize>,
+        wanted: usize,
+        concerned: Option<&BTreeSet<u64>>,
+    ) -> Result {
+        for (number, message) in &mut self.messages {
+            let is_owed = message.promised > 0
+                && !message.was_unreadable
+                && !message.channels.is_subset(&message.finished);
+            if !is_owed || concerned.is_some_and(|all| !all.contains(number)) {
+                continue;
+            }
+            let found = replicas.get(number).copied().unwrap_or(0);
+            if found < wanted {
+                let (chapter, seq) = &message.places[0];
+                let what = format!(
+                    "message={number} chapter={chapter} record={seq} replicas={found} of={wanted}"
+                );
+                return Err(violation("R12", "safe-after-procedure", 0, what));
+            }
+            // A drained node's disk is wiped next.
+            (message.promised, message.lost) = (wanted + usize::from(concerned.is_some()), 0);
+            message.is_in_chapters = true;
+        }
+        Ok(())
     }
 
     /// R2: every message has reached all channels, unless faults have destroyed as many replicas as

@@ -34,6 +34,7 @@ mod named;
 mod operators;
 mod order;
 mod policies;
+mod procedures;
 mod publishers;
 mod replication;
 mod replication_checks;
@@ -60,8 +61,12 @@ impl World<'_> {
         let Some(brokers) = &self.brokers else { return };
         let consumers = brokers.clients.consumers.len() as u32;
         let has_named_topics = brokers.named.is_some();
+        let has_procedures = brokers.plan.procedures;
         if brokers.is_replicated() && brokers.plan.operations > 0.0 {
             self.broker_after(Duration::ZERO, BrokerEvent::Operation { number: 0 });
+        }
+        if has_procedures {
+            self.broker_after(procedures::FIRST_AT, BrokerEvent::Procedure);
         }
         for consumer in 0..consumers {
             self.broker_after(Duration::ZERO, BrokerEvent::Poll { consumer, number: 0 });
@@ -104,7 +109,8 @@ impl World<'_> {
         self.link(kind, index, u64::from(payload));
         self.with_brokers(|world, b| world.handle_broker(b, index, event))?;
         match event {
-            BrokerEvent::Leaves { since } => self.end_handover(index, since),
+            BrokerEvent::StopStep => self.step_stop(index),
+            BrokerEvent::Procedure => self.follow_procedures(),
             _ => Ok(()),
         }
     }
@@ -139,8 +145,8 @@ impl World<'_> {
             BrokerEvent::ReplicationTick { number } => self.replication_tick(b, index, number)?,
             BrokerEvent::Frame { from, number } => self.receive_frame(b, index, from, number)?,
             BrokerEvent::Lost { of } => self.stream_lost(b, index, of as usize)?,
-            BrokerEvent::Leaves { .. } => self.run_replicator(b, index)?,
-            BrokerEvent::Drained => self.drained(b, index)?,
+            // These may end or start a process, which needs the brokers in their place.
+            BrokerEvent::StopStep | BrokerEvent::Procedure => {}
             BrokerEvent::Rot { fault } => self.rot(b, fault),
             BrokerEvent::Operation { number } => self.operate(b, number)?,
             BrokerEvent::EndDrain => self.end_drain(b, index)?,
@@ -150,7 +156,6 @@ impl World<'_> {
                 self.forwarded(b, index, attempt, from as usize)?
             }
             BrokerEvent::Gather => self.gather(b, index)?,
-            BrokerEvent::LeavesHomes { since } => self.await_homes(b, index, since)?,
         }
         Ok(())
     }

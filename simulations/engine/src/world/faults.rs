@@ -37,6 +37,8 @@ impl World<'_> {
         }
         match timed.fault {
             Fault::Partition(_) | Fault::Link { .. } => self.update_network(),
+            // The machine belongs to the operator, who stops it or has removed it.
+            Fault::Crash { node, .. } if self.is_operated(node) => self.end_now(index),
             Fault::Crash { node, restart, disk, moves } => {
                 self.crash(node, disk, moves);
                 self.restart_later(node, restart, fault_number);
@@ -173,6 +175,10 @@ impl World<'_> {
         if self.active.get_mut(index).is_some_and(std::mem::take) {
             self.tell_fault(index, false);
         }
+    }
+
+    fn is_operated(&self, node: usize) -> bool {
+        self.nodes[node].has_left && self.brokers.as_ref().is_some_and(|b| b.plan.procedures)
     }
 
     fn restart_later(&mut self, node: usize, restart: Option<Duration>, fault: u32) {

@@ -198,7 +198,7 @@ impl World<'_> {
     }
 
     /// Applies the planned fate to the disk of a node that starts.
-    fn apply_disk_fate(&mut self, index: usize) {
+    pub(super) fn apply_disk_fate(&mut self, index: usize) {
         let now = self.now;
         let Some(fate) = self.nodes[index].fate.take() else { return };
         self.apply_broker_disk_fate(index, fate);

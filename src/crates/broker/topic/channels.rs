@@ -22,6 +22,12 @@ impl<D: Disk> Topic<D> {
         self.channels.keys()
     }
 
+    /// The names of the durable channels that have consumers.
+    pub fn consumed_channels(&self) -> impl Iterator<Item = &ChannelName> {
+        let consumed = self.channels.iter().filter(|(_, channel)| channel.consumers().len() > 0);
+        consumed.map(|(name, _)| name).filter(|name| !name.is_ephemeral())
+    }
+
     /// Creates a channel. Returns `false` if it already exists or the topic is exiting.
     ///
     /// The first channel gets the topic's backlog. Later ones get what is released from now on.

@@ -26,6 +26,15 @@ impl<D: Disk> Topic<D> {
         self.logs.own.backlog() + self.durable_channels().map(Channel::unreplicated).sum::<u64>()
     }
 
+    /// The same for the channel that has the most, so that each message counts about once.
+    pub fn unreplicated(&self) -> u64 {
+        if self.name.is_ephemeral() {
+            return 0;
+        }
+        self.logs.own.backlog()
+            + self.durable_channels().map(Channel::unreplicated).max().unwrap_or(0)
+    }
+
     /// Whether the deliveries are suspended for an export.
     pub const fn is_exporting(&self) -> bool {
         self.suspended_at.is_some()

@@ -59,6 +59,12 @@ impl<D: Disk> Topic<D> {
         kept.min(floor)
     }
 
+    /// Number of finished messages that only retention keeps.
+    pub fn retained_messages(&self) -> u64 {
+        let from = self.logs.iter().filter_map(|(id, log)| Some((id, log.retention.from?)));
+        from.map(|(id, from)| self.floor(id).seq.saturating_sub(from.seq)).sum()
+    }
+
     /// Bytes of finished messages that only retention keeps.
     pub fn history_bytes(&self) -> u64 {
         let kept = self.logs.iter().filter(|(_, log)| log.retention.from.is_some());

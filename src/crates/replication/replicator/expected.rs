@@ -1,30 +1,249 @@
-//! Decides which absent nodes are expected back, so that their replicas are not replaced yet.
+//! Answers whether an absent node is expected back, for all that wait for one: repairs, failovers,
+//! compaction, drains and homes. It keeps the table of [known nodes](crate::known_nodes) up to
+//! date for that.
+//!
+//! Whoever changes an entry tells all nodes in reach. The others get the whole table with their
+//! next stream.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
+use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::Moment;
 
 use super::Replicator;
-use crate::events::Member;
+use crate::events::{Leaving, Member};
+use crate::frame::{FrameError, NODES_PER_FRAME_MAX, NODES_REVISION, Payload};
+use crate::known_nodes::{KnownNode, KnownNodes, NodeStatus};
+
+/// For how long a new node looks for the one that it replaces, once it has the table. Gossip may
+/// list that one as alive for some seconds more.
+const PREDECESSOR_SEARCH_MAX: Duration = Duration::from_secs(30);
+
+/// A node that is expected, and does not run or is out of reach.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct AbsentNode {
+    /// Its id.
+    pub node: NodeId,
+    /// Its HTTP address, if it has announced one.
+    pub address: Option<String>,
+}
 
 impl Replicator {
-    /// How much longer an absent node may take to return, of `-repair-after`. `None`: it is not
-    /// absent, its time is over, it has left after a drain, or an operator has forgotten it.
-    pub(super) fn time_to_return(&self, now: Moment, node: NodeId) -> Option<Duration> {
-        if self.draining_nodes.contains(&node) || self.forgotten_nodes.contains(&node) {
-            return None;
+    /// Takes the table that the last process has saved, and the addresses by which operators know
+    /// this node. Call this before any stream opens.
+    pub fn restore_nodes(&mut self, saved: &str, addresses: Vec<String>) {
+        self.nodes = KnownNodes::default();
+        for (node, entry) in KnownNodes::parse(saved) {
+            self.nodes.merge(node, entry);
         }
-        let absent_for = now.since(*self.gone.get(&node)?);
-        self.config.repair_after.checked_sub(absent_for).filter(|left| !left.is_zero())
+        let mut own = KnownNode::started(self.epoch, addresses);
+        self.new_until = self.nodes.get(self.me).is_none().then_some(Moment::MAX);
+        if let Some(last) = self.nodes.get(self.me).filter(|last| **last >= own) {
+            own = own.above(last);
+        }
+        self.nodes.merge(self.me, own);
+        self.set_drained(false);
     }
 
-    /// Notes which of `members` drain. For a node that is gone, its last state stays.
-    pub(super) fn note_drains(&mut self, members: &BTreeMap<NodeId, Member>) {
-        let gone = &self.gone;
-        self.draining_nodes.retain(|node| !members.contains_key(node) && gone.contains_key(node));
-        let draining = members.values().filter(|member| !member.accepts_replicas);
-        self.draining_nodes.extend(draining.map(|member| member.node));
+    /// What to save for the next process, if that has changed since the last call. A node that
+    /// takes no part in replication saves nothing.
+    pub fn take_unsaved_nodes(&mut self) -> Option<String> {
+        self.members.as_ref()?;
+        // Without its own entry, the next process goes on looking for a predecessor.
+        self.nodes.take_unsaved(self.new_until.map(|_| self.me))
+    }
+
+    /// Notes that the result of [`take_unsaved_nodes`](Self::take_unsaved_nodes) was not saved.
+    pub const fn nodes_not_saved(&mut self) {
+        self.nodes.note_not_saved();
+    }
+
+    /// Whether a node is part of the cluster: it runs, or is waited for.
+    pub(super) fn expects(&self, node: NodeId) -> bool {
+        mutant!(ExpectsRemovedNode, return self.nodes.status(node) != NodeStatus::Forgotten);
+        let Some(entry) = self.nodes.get(node) else { return true };
+        let member = self.members.as_ref().and_then(|members| members.get(&node));
+        entry.status().is_expected()
+            || self.streams.contains_key(&node)
+            || member.is_some_and(|member| member.epoch > entry.epoch())
+    }
+
+    /// How long a node has been away, as far as this process knows. `None`: it is here.
+    pub(super) fn absence_of(&self, now: Moment, node: NodeId) -> Option<Duration> {
+        if let Some(since) = self.gone.get(&node) {
+            return Some(now.since(*since));
+        }
+        let is_here = node == self.me || self.streams.contains_key(&node);
+        (!is_here).then(|| now.since(self.members_since.unwrap_or(now)))
+    }
+
+    /// How much longer an absent node may take to return, of `-repair-after`. `None`: it is not
+    /// absent, its time is over, or it is not expected.
+    pub(super) fn time_to_return(&self, now: Moment, node: NodeId) -> Option<Duration> {
+        let absence = self.absence_of(now, node).filter(|_| self.expects(node))?;
+        self.config.repair_after.checked_sub(absence).filter(|left| !left.is_zero())
+    }
+
+    /// Whether this node has given up on the disk of `node`. A node that was drained or replaced
+    /// may still come back with old replicas, so finished chapters are remembered for it.
+    pub(super) fn is_forgotten(&self, now: Moment, node: NodeId) -> bool {
+        let is_long = self.absence_of(now, node) >= Some(self.config.forget_after);
+        !self.streams.contains_key(&node)
+            && (is_long || self.nodes.status(node) == NodeStatus::Forgotten)
+    }
+
+    /// The other nodes that are expected and do not drain, whether they run or not.
+    pub(super) fn staying_nodes(&self, now: Moment) -> impl Iterator<Item = NodeId> {
+        let stays = move |node: &NodeId| {
+            let member = self.members.as_ref().and_then(|members| members.get(node));
+            let is_new = member
+                .zip(self.nodes.get(*node))
+                .is_some_and(|(it, entry)| it.epoch > entry.epoch());
+            member.is_none_or(|member| member.accepts_replicas)
+                && (is_new || self.nodes.status(*node) == NodeStatus::Stays)
+                && (member.is_some() || !self.is_forgotten(now, *node))
+        };
+        self.nodes.iter().map(|(node, _)| node).filter(|node| *node != self.me).filter(stays)
+    }
+
+    /// The other nodes that are expected, and to which there is no stream.
+    pub fn absent_nodes(&self, now: Moment) -> Vec<AbsentNode> {
+        let absent = self.nodes.iter().filter(|(node, _)| {
+            self.absence_of(now, *node).is_some()
+                && self.expects(*node)
+                && !self.is_forgotten(now, *node)
+        });
+        let absent =
+            absent.map(|(node, it)| AbsentNode { node, address: it.addresses().first().cloned() });
+        absent.collect()
+    }
+
+    /// Tells the cluster whether other nodes have all that this one had, if it drains. A stop
+    /// changes nothing about that.
+    pub fn set_drained(&mut self, is_drained: bool) {
+        let status = match self.leaving {
+            Leaving::Stops => return,
+            Leaving::No => NodeStatus::Stays,
+            Leaving::Drains if is_drained => NodeStatus::Drained,
+            Leaving::Drains => NodeStatus::Drains,
+        };
+        if self.nodes.status(self.me) != status {
+            self.set_status(self.me, status);
+        }
+    }
+
+    /// Notes that an operator has given a node up.
+    pub(super) fn forget_node(&mut self, now: Moment, node: NodeId) {
+        self.set_status(node, NodeStatus::Forgotten);
+        self.fail_over_from(now, node);
+        self.stop_waiting_for(now, node);
+    }
+
+    fn set_status(&mut self, node: NodeId, status: NodeStatus) {
+        let known = self.nodes.get(node).cloned().unwrap_or_default();
+        self.change_entry(node, known.with_status(status));
+    }
+
+    fn change_entry(&mut self, node: NodeId, entry: KnownNode) {
+        self.nodes.merge(node, entry.clone());
+        for to in Vec::from_iter(self.streams.keys().copied()) {
+            self.send_nodes(to, vec![(node, entry.clone())]);
+        }
+    }
+
+    fn stop_waiting_for(&mut self, now: Moment, node: NodeId) {
+        self.end_warnings_about(node);
+        self.active.insert_all();
+        self.next_round = now;
+    }
+
+    /// Enters the members that have joined.
+    pub(super) fn note_joins(&mut self, members: &BTreeMap<NodeId, Member>) {
+        for &node in members.keys() {
+            self.nodes.merge(node, KnownNode::default());
+        }
+    }
+
+    /// Notes that a process of `node` has opened a stream. An older build says no more than that.
+    pub(super) fn note_running(&mut self, node: NodeId, epoch: u64) {
+        self.nodes.merge(node, KnownNode::started(epoch, Vec::new()));
+        if self.nodes.status(node) >= NodeStatus::Replaced {
+            sometimes!("forgotten_node_returns");
+            self.set_status(node, NodeStatus::Stays);
+        }
+    }
+
+    /// Sends the whole table on a new stream.
+    pub(super) fn send_all_nodes(&mut self, to: NodeId) {
+        let all = Vec::from_iter(self.nodes.iter().map(|(node, entry)| (node, entry.clone())));
+        for some in all.chunks(NODES_PER_FRAME_MAX) {
+            self.send_nodes(to, some.to_vec());
+        }
+    }
+
+    fn send_nodes(&mut self, to: NodeId, entries: Vec<(NodeId, KnownNode)>) {
+        if self.has_revision(to, NODES_REVISION) {
+            self.send_about_node(to, Payload::Nodes(entries));
+        }
+    }
+
+    pub(super) fn receive_nodes(
+        &mut self,
+        now: Moment,
+        entries: Vec<(NodeId, KnownNode)>,
+    ) -> Result<(), FrameError> {
+        if entries.len() > NODES_PER_FRAME_MAX || !entries.iter().all(|(_, it)| it.is_valid()) {
+            return Err(FrameError::TooLong);
+        }
+        self.new_until = self.new_until.map(|until| until.min(now + PREDECESSOR_SEARCH_MAX));
+        for (node, entry) in entries {
+            if node == self.me {
+                self.correct_own_entry(&entry);
+            } else if self.nodes.merge(node, entry) && !self.expects(node) {
+                self.stop_waiting_for(now, node);
+            }
+        }
+        Ok(())
+    }
+
+    /// Only this node knows its status for certain, as long as it runs.
+    fn correct_own_entry(&mut self, theirs: &KnownNode) {
+        let own = self.nodes.get(self.me).cloned().unwrap_or_default();
+        if own < *theirs && own.status() != theirs.status() {
+            self.change_entry(self.me, own.above(theirs));
+        } else if own < *theirs {
+            self.nodes.merge(self.me, theirs.clone());
+        }
+    }
+
+    /// Lets a node with an empty disk take the place of the absent ones that had its address.
+    /// Nodes behind a load balancer share an address, and replace nobody.
+    pub(super) fn replace_predecessors(&mut self, now: Moment) {
+        if self.new_until.take_if(|until| *until <= now).is_some() {
+            self.nodes.note_not_saved();
+        }
+        let own = self.nodes.get(self.me).filter(|_| self.new_until.is_some());
+        let Some((own, members)) = own.zip(self.members.as_ref()) else { return };
+        let runs = |node: &NodeId| members.contains_key(node) || self.streams.contains_key(node);
+        let mut replaced = Vec::new();
+        for address in own.addresses() {
+            let others = self
+                .nodes
+                .iter()
+                .filter(|(node, entry)| *node != self.me && entry.addresses().contains(address));
+            let others = Vec::from_iter(others.map(|(node, _)| node));
+            if !others.iter().any(runs) {
+                replaced.extend(others);
+            }
+        }
+        for node in replaced {
+            if self.nodes.status(node).is_expected() {
+                sometimes!("node_replaced");
+                self.set_status(node, NodeStatus::Replaced);
+                self.stop_waiting_for(now, node);
+            }
+        }
     }
 }

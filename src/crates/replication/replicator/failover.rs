@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::mutant;
+use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
@@ -76,6 +76,7 @@ impl Replicator {
         let term = replica.state.term;
         replica.vacant_term != Some(term)
             && term.primary != self.me
+            && self.expects(term.primary)
             && self.is_alive(term.primary, term.epoch)
     }
 
@@ -102,10 +103,14 @@ impl Replicator {
         let Some(replica) = self.replicas.get(chapter) else { return };
         let term = replica.state.term;
         let is_vacant = replica.vacant_term == Some(replica.state.term);
-        if self.has_other_primary(replica) {
+        let keeps_crashing = self.crash_loops.has(now, term.primary)
+            && !self.streams.contains_key(&term.primary)
+            && !has_home;
+        if self.has_other_primary(replica) && !keeps_crashing {
             let mut asked = BTreeSet::from([term.primary]);
             // The primary may leave too. Then this node must learn that another one has it all.
-            let is_needed = self.leaving != Leaving::No && self.to_hand_over(chapter, replica) > 0;
+            let is_needed = self.leaving != Leaving::No
+                && self.awaiting_replicas(chapter, replica, usize::MAX) > 0;
             if let Some(replica) = self.replicas.get_mut(chapter) {
                 replica.gone_since = None;
                 if is_needed {
@@ -120,16 +125,24 @@ impl Replicator {
             replica.state.replica_nodes.iter().filter(|node| self.streams.contains_key(node));
         let rank = |node: NodeId| (rank(writer_seed(chapter), node), node);
         let before = in_reach.filter(|&&node| rank(node) < rank(self.me)).count();
-        let timeout = match term.primary == self.me {
+        let turn = FAILOVER_STEP * before as u32;
+        let timeout = if has_home {
             // The home takes the chapter over. This node does so only for what the home cannot get.
-            _ if has_home => self.config.takeover_after + FAILOVER_STEP * (before as u32 + 1),
-            true if !is_vacant => Duration::ZERO,
-            _ if is_vacant => FAILOVER_STEP * before as u32,
+            self.config.takeover_after + FAILOVER_STEP + turn
+        } else if is_vacant {
+            turn
+        } else if term.primary == self.me {
+            Duration::ZERO
+        } else if keeps_crashing {
+            sometimes!("failover_in_crash_loop");
+            turn
+        } else if !self.expects(term.primary) {
+            turn
+        } else if self.leaving == Leaving::Drains && self.may_hand_over(now) {
             // This replica may be the last one, and only a primary can hand it over.
-            _ if self.leaving == Leaving::Drains && self.may_hand_over() => {
-                self.config.takeover_after.min(FAILOVER_STEP) + FAILOVER_STEP * before as u32
-            }
-            _ => self.config.takeover_after + FAILOVER_STEP * before as u32,
+            self.config.takeover_after.min(FAILOVER_STEP) + turn
+        } else {
+            self.config.takeover_after + turn
         };
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let since = *replica.gone_since.get_or_insert(now);
@@ -242,6 +255,9 @@ impl Replicator {
             || !(is_late || asked.is_subset(&replica.answered) || mutant!(FailsOverWithoutAnswers))
         {
             return;
+        }
+        if !asked.is_subset(&replica.answered) {
+            sometimes!("failover_without_all_answers");
         }
         replica.role = Role::Primary;
         replica.failback_since = None;

@@ -8,14 +8,14 @@
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::mutant;
-use grapevine_protocol::{Moment, TopicName};
+use grapevine_hooks::{mutant, sometimes};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
 
 use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
-use crate::frame::{Payload, StatusKind};
+use crate::frame::{NODES_REVISION, Payload, StatusKind};
 
 /// How long a node that stops waits for consumers, and for replicas that are not complete.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -79,13 +79,42 @@ impl Replicator {
         all.map(|(chapter, _)| chapter.clone()).collect()
     }
 
-    /// The unfinished chapters that the writer of `chapter` has written before it, and that this
-    /// node [is going to deliver](Self::is_expected).
-    pub fn expected_before(&self, chapter: &Chapter) -> Vec<Chapter> {
-        let older =
-            self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
-        let expected = older.filter(|(it, replica)| !replica.is_finished() && self.is_expected(it));
+    /// The other unfinished chapters of the same writer that this node
+    /// [is going to deliver](Self::is_expected). Later ones count too, because an export puts old
+    /// messages into a new chapter.
+    pub fn expected_with(&self, chapter: &Chapter) -> Vec<Chapter> {
+        let others =
+            self.written_by(&chapter.topic, chapter.writer).filter(|(it, _)| *it != chapter);
+        let expected =
+            others.filter(|(it, replica)| !replica.is_finished() && self.is_expected(it));
         expected.map(|(chapter, _)| chapter.clone()).collect()
+    }
+
+    /// Whether a chapter has unfinished messages for a channel.
+    pub fn has_messages_for(&self, chapter: &Chapter, channel: &ChannelName) -> bool {
+        self.replicas.get(chapter).is_some_and(|replica| {
+            match replica.state.channels.get(channel) {
+                Some(done) => done.first_missing(0) < replica.end.seq,
+                None => replica.state.began_as_backlog,
+            }
+        })
+    }
+
+    /// Tells the primary of a chapter that this node wrote that consumers wait for it here. The
+    /// primary hands it back only if it has none itself, so call this in each round.
+    pub fn note_waiting_consumers(&mut self, chapter: &Chapter) {
+        let Some(replica) = self.replicas.get(chapter) else { return };
+        let primary = replica.state.term.primary;
+        if self.leaving == Leaving::No && self.has_revision(primary, NODES_REVISION) {
+            self.send(primary, chapter, Payload::ConsumersWait);
+        }
+    }
+
+    pub(super) fn receive_consumers_wait(&mut self, from: NodeId, chapter: Chapter) {
+        let is_primary = self.replicas.get(&chapter).is_some_and(|it| it.role == Role::Primary);
+        if is_primary && chapter.writer == from {
+            self.outputs.push_back(Output::ConsumersWait(chapter));
+        }
     }
 
     /// Whether this node is the primary of a chapter, or may be about to become it.
@@ -232,6 +261,9 @@ impl Replicator {
             self.next_round = deadline.map_or(self.next_round, |it| it.min(self.next_round));
             return;
         }
+        if !is_done {
+            sometimes!("handover_cut_short");
+        }
         let has_all =
             |node: &&NodeId| moving().all(|(_, nodes)| nodes.is_empty() || nodes.contains(node));
         // The node that has earlier chapters of the writer can keep the order.
@@ -311,6 +343,7 @@ impl Replicator {
         };
         let term =
             Term { number: replica.state.term.number + 1, primary: node, epoch: stream.epoch };
+        sometimes!("chapter_handed_over");
         self.send_all_attempts(chapter);
         self.apply_updates(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
         self.change_role(now, chapter, Role::Secondary);

@@ -88,6 +88,7 @@ impl Replicator {
             | Input::RetryDelivery(chapter)
             | Input::DeliveryStarted(chapter)
             | Input::MustSave(chapter)
+            | Input::NoConsumers(chapter)
             | Input::Failback(chapter) => {
                 self.active.insert(chapter);
                 self.homes.mark_if_unsettled(&chapter.topic);

@@ -48,6 +48,7 @@ impl Output {
             | Self::Verify(chapter)
             | Self::Suspend(chapter)
             | Self::Resume(chapter)
+            | Self::ConsumersWait(chapter)
             | Self::Remove(chapter)
             | Self::Forget(chapter)
             | Self::StopDelivery(chapter)
@@ -59,6 +60,7 @@ impl Output {
             | Self::FactorChanged { .. }
             | Self::SettingChanged
             | Self::PauseChanged(_)
+            | Self::TopicDeleted(_)
             | Self::HomeChanged { .. }
             | Self::NodeMissing { .. }
             | Self::NodeReturned { .. }

@@ -1,15 +1,22 @@
-//! Counts the messages that a leaving node must still hand over, before other nodes can do without
-//! its disk.
+//! Finds what a leaving node must still hand over, before other nodes can do without its disk.
+//!
+//! That is its unfinished messages, and what it knows to be finished: an absent node with a replica
+//! would deliver those messages again, unless some node tells it.
 
 use std::collections::BTreeMap;
 
 use grapevine_gossip::NodeId;
-use grapevine_protocol::TopicName;
+use grapevine_hooks::{mutant, sometimes};
+use grapevine_protocol::{Moment, TopicName};
+use grapevine_storage::Position;
 
 use super::Replicator;
+use super::expected::AbsentNode;
+use super::failover::{rank, writer_seed};
 use super::replica::{Replica, Role};
-use crate::chapter::Chapter;
+use crate::chapter::{Chapter, ChapterState};
 use crate::events::Leaving;
+use crate::frame::{NODES_REVISION, Payload, StatusKind, Updates};
 
 /// The nodes that remain after a drain cannot hold all replicas.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -21,25 +28,28 @@ pub struct TooFewNodes {
 }
 
 impl Replicator {
-    /// Number of unfinished messages in this node's replicas that too few of the nodes which stay
-    /// are known to have: none at a stop, or fewer than the factor in a drain. A node stays unless
-    /// it drains.
+    /// Number of unfinished messages in this node's replicas that the nodes which stay do not have
+    /// often enough for the end of a drain.
+    pub fn messages_awaiting_replicas(&self, now: Moment) -> u64 {
+        let staying = self.staying_nodes(now).count();
+        self.replicas.iter().map(|(chapter, it)| self.awaiting_replicas(chapter, it, staying)).sum()
+    }
+
+    /// Number of unfinished messages in this node's replicas that none of those nodes has.
     pub fn messages_to_hand_over(&self) -> u64 {
-        self.replicas.iter().map(|(chapter, it)| self.to_hand_over(chapter, it)).sum()
+        self.replicas.iter().map(|(chapter, it)| self.awaiting_replicas(chapter, it, 1)).sum()
     }
 
     /// Whether any other node may stay, so that waiting for it makes sense.
-    pub fn may_hand_over(&self) -> bool {
-        let Some(members) = &self.members else { return true };
-        // A stream may open before gossip lists its node.
-        members.values().any(|member| member.accepts_replicas)
-            || self.streams.keys().any(|node| !members.contains_key(node))
+    pub fn may_hand_over(&self, now: Moment) -> bool {
+        self.members.is_none() || self.staying_nodes(now).next().is_some()
     }
 
     /// Unfinished messages for which this node is needed although no topic here delivers them, by
     /// topic. Their primary is gone, so that they are about to fail over to this node. Or this node
     /// drains, and the nodes that stay do not have enough replicas yet.
-    pub fn undelivered_messages(&self) -> BTreeMap<TopicName, u64> {
+    pub fn undelivered_messages(&self, now: Moment) -> BTreeMap<TopicName, u64> {
+        let staying = self.staying_nodes(now).count();
         let mut all = BTreeMap::new();
         for (chapter, replica) in self.replicas.iter() {
             let messages = match replica.role {
@@ -47,7 +57,7 @@ impl Replicator {
                     replica.state.count_needed(replica.end.seq, replica.end_with_salvage())
                 }
                 Role::Secondary | Role::Candidate if self.leaving == Leaving::Drains => {
-                    self.to_hand_over(chapter, replica)
+                    self.awaiting_replicas(chapter, replica, staying)
                 }
                 Role::Secondary | Role::Candidate => {
                     lacking(chapter, replica, 1, |node| self.streams.contains_key(&node))
@@ -61,34 +71,126 @@ impl Replicator {
     }
 
     /// Whether the removal of this node would leave its unfinished messages below their factor.
-    pub fn too_few_nodes(&self) -> Option<TooFewNodes> {
-        let unfinished = self.replicas.iter().filter(|(_, it)| !it.is_stale && !it.is_finished());
-        let factor = unfinished.map(|(chapter, it)| self.factor_of(chapter, it)).max()?;
-        let remaining = self.remaining_nodes();
+    pub fn too_few_nodes(&self, now: Moment) -> Option<TooFewNodes> {
+        let factor = self.greatest_factor()?;
+        let remaining = self.staying_nodes(now).count();
         (remaining < factor).then_some(TooFewNodes { factor, remaining })
     }
 
-    /// Number of other members that run and do not drain.
-    fn remaining_nodes(&self) -> usize {
-        self.members.iter().flatten().filter(|(_, member)| member.accepts_replicas).count()
+    /// The absent nodes that a drain must wait for, because those that run are too few.
+    pub fn nodes_awaited_by_drain(&self, now: Moment) -> Vec<AbsentNode> {
+        let staying = Vec::from_iter(self.staying_nodes(now));
+        let in_reach = staying.iter().filter(|node| self.streams.contains_key(node)).count();
+        let is_short = in_reach < self.greatest_factor().unwrap_or(0);
+        let mut absent = self.absent_nodes(now);
+        absent.retain(|it| is_short && staying.contains(&it.node));
+        absent
     }
 
-    /// Number of other nodes that must have a chapter before a drain ends: the factor, or else all
-    /// nodes that remain. Without any such node, only consumers can end the drain.
-    pub(super) fn replicas_after_drain(&self, chapter: &Chapter, replica: &Replica) -> usize {
-        self.factor_of(chapter, replica).min(self.remaining_nodes()).max(1)
+    fn greatest_factor(&self) -> Option<usize> {
+        let unfinished = self.replicas.iter().filter(|(_, it)| !it.is_stale && !it.is_finished());
+        unfinished.map(|(chapter, it)| self.factor_of(chapter, it)).max()
     }
 
-    pub(super) fn to_hand_over(&self, chapter: &Chapter, replica: &Replica) -> u64 {
-        let wanted = match self.leaving {
-            Leaving::Drains => self.replicas_after_drain(chapter, replica),
-            // A node that only stops brings its replica back.
-            Leaving::No | Leaving::Stops => 1,
+    /// Number of other nodes that must have a chapter before a draining primary hands it over. It
+    /// does not wait for absent nodes with that, because it keeps its replica.
+    pub(super) fn replicas_for_handover(&self, chapter: &Chapter, replica: &Replica) -> usize {
+        let running = self.members.iter().flatten().filter(|(_, it)| it.accepts_replicas).count();
+        self.factor_of(chapter, replica).min(running).max(1)
+    }
+
+    /// The unfinished messages of a replica that are on fewer staying nodes than the factor, or
+    /// than `nodes_max`. Without any such node, only consumers can end a drain.
+    pub(super) fn awaiting_replicas(
+        &self,
+        chapter: &Chapter,
+        replica: &Replica,
+        nodes_max: usize,
+    ) -> u64 {
+        mutant!(DrainIgnoresReplicas && replica.role != Role::Primary, return 0);
+        let wanted = self.factor_of(chapter, replica).min(nodes_max).max(1);
+        lacking(chapter, replica, wanted, |node| self.stays_in_reach(node))
+    }
+
+    fn stays_in_reach(&self, node: NodeId) -> bool {
+        let member = self.members.as_ref().and_then(|members| members.get(&node));
+        member.is_some_and(|member| member.accepts_replicas)
+            && self.streams.contains_key(&node)
+            && !self.nodes.get(node).is_some_and(|entry| entry.drains())
+    }
+
+    /// Whether only this node can tell an absent one that a chapter is finished.
+    pub fn has_finished_to_hand_over(&self, now: Moment) -> bool {
+        self.replicas
+            .iter()
+            .any(|(chapter, it)| self.keeper_of_finished(now, chapter, it).is_some())
+    }
+
+    /// The node that should remember a finished chapter in place of this one. `None`: no node needs
+    /// to, one does so already, or none can.
+    fn keeper_of_finished(
+        &self,
+        now: Moment,
+        chapter: &Chapter,
+        replica: &Replica,
+    ) -> Option<NodeId> {
+        if !replica.is_finished() || replica.is_stale || self.has_other_primary(replica) {
+            return None;
+        }
+        let holders = &replica.state.replica_nodes;
+        let may_return = |node: &NodeId| {
+            *node != self.me && !self.streams.contains_key(node) && !self.is_forgotten(now, *node)
         };
-        lacking(chapter, replica, wanted, |node| {
-            let member = self.members.as_ref().and_then(|members| members.get(&node));
-            member.is_some_and(|member| member.accepts_replicas) && self.streams.contains_key(&node)
-        })
+        let is_kept = replica.peers.iter().any(|(node, peer)| {
+            self.stays_in_reach(*node) && peer.has_saved_as_finished(replica.last())
+        });
+        if is_kept || !holders.iter().any(may_return) {
+            return None;
+        }
+        let mut nodes = self.available_nodes(now);
+        nodes.retain(|node| self.has_revision(*node, NODES_REVISION));
+        nodes
+            .into_iter()
+            .min_by_key(|node| (!holders.contains(node), rank(writer_seed(chapter), *node)))
+    }
+
+    /// Sends the state of a finished chapter to a node that stays, if this one drains.
+    pub(super) fn hand_over_finished(&mut self, now: Moment, chapter: &Chapter) {
+        let replica = self.replicas.get(chapter).filter(|_| self.leaving == Leaving::Drains);
+        let Some(replica) = replica else { return };
+        let Some(keeper) = self.keeper_of_finished(now, chapter, replica) else { return };
+        sometimes!("finished_handed_over");
+        let end = replica.last();
+        let updates = ChapterState { replica_nodes: [keeper].into(), ..ChapterState::default() };
+        self.apply_updates(now, chapter, &updates, None);
+        self.send_updates(keeper, chapter, true);
+        self.send(keeper, chapter, Payload::Finished { end });
+        self.send_status(now, keeper, chapter, StatusKind::Ask);
+    }
+
+    /// Begins a replica without records, of a chapter that is finished up to `end`.
+    pub(super) fn receive_finished(
+        &mut self,
+        now: Moment,
+        from: NodeId,
+        chapter: &Chapter,
+        updates: Option<Updates>,
+        end: u64,
+    ) {
+        let Some(Updates { mut state, is_whole: true }) = updates else { return };
+        if self.diverged.contains_key(chapter) {
+            return;
+        }
+        if !self.replicas.contains_key(chapter) {
+            state.replica_nodes.extend([from, self.me]);
+            self.replicas
+                .insert(chapter.clone(), Replica::new(state.clone(), Position::default(), now));
+            self.save(chapter, true);
+        }
+        self.join(now, from, chapter, Some(state));
+        let replica = self.replicas.get_mut(chapter).expect("a join removes no replica");
+        replica.remote_end = replica.remote_end.max(end);
+        self.sync_if_finished(chapter);
     }
 }
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::mutant;
+use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::Moment;
 
 use super::Replicator;
@@ -40,6 +40,7 @@ impl Replicator {
         if self.forget_if_finished(now, chapter) {
             return;
         }
+        self.hand_over_finished(now, chapter);
         self.start_delivery(now, chapter); // records may have come from another replica
         let in_sync = self.choose_in_sync_replicas(now, chapter);
         let leaving = self.leaving_for(&chapter.topic);
@@ -54,6 +55,7 @@ impl Replicator {
         }
         let in_sync: BTreeSet<NodeId> = in_sync.into_iter().collect();
         if !in_sync.is_subset(&replica.state.replica_nodes) {
+            sometimes!("replica_rebuilt");
             let replica_nodes = in_sync.clone();
             // Saves the new in-sync replicas before they get records.
             self.apply_updates(
@@ -170,11 +172,15 @@ impl Replicator {
                 breaks_colocation,
                 !replica_nodes.contains(&node),
                 self.is_same_zone(node),
+                // Consumers that know only the writer get their messages back through its replica.
+                node != chapter.writer,
                 place,
             )
         });
         // A replica that was lost a short time ago may return, so it is not replaced yet.
-        let is_expected = |node: &&NodeId| self.time_to_return(now, **node).is_some();
+        // A drain cannot wait for that, and the state also names nodes that have dropped theirs.
+        let has_drain = replica_nodes.iter().any(|node| self.is_draining_member(*node));
+        let is_expected = |node: &&NodeId| !has_drain && self.time_to_return(now, **node).is_some();
         let expected = replica_nodes.iter().filter(is_expected).count();
         let there = all.iter().filter(|node| replica_nodes.contains(node)).count();
         // Below the minimum, repeats of a publish are refused, so that repair waits for no node.
@@ -201,10 +207,15 @@ impl Replicator {
         all
     }
 
+    fn is_draining_member(&self, node: NodeId) -> bool {
+        let member = self.members.as_ref().and_then(|members| members.get(&node));
+        member.is_some_and(|member| !member.accepts_replicas)
+    }
+
     /// Whether there are enough replicas, and all of them are complete.
     pub(super) fn is_fully_replicated(&self, chapter: &Chapter, replica: &Replica) -> bool {
         let others = match self.leaving_for(&chapter.topic) {
-            Leaving::Drains => self.replicas_after_drain(chapter, replica),
+            Leaving::Drains => self.replicas_for_handover(chapter, replica),
             Leaving::No | Leaving::Stops => self.factor_of(chapter, replica).saturating_sub(1),
         };
         replica.in_sync.len() >= others

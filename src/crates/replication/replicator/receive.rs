@@ -5,7 +5,7 @@
 //! several pieces, and are written once all have arrived.
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::mutant;
+use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::{Fingerprint, Position, RECORD_HEADER_BYTES, Span};
 
@@ -76,6 +76,7 @@ impl Replicator {
         };
         if *chapter.topic == *REVISION_TOPIC {
             stream.revision = chapter.number;
+            self.send_all_nodes(from);
             if chapter.number >= HOMES_REVISION {
                 self.node_reached(now, from);
             }
@@ -144,6 +145,9 @@ impl Replicator {
                 stream.is_leaving = is_leaving;
                 self.homes.mark_unsettled();
             }
+            Payload::Nodes(entries) => self.receive_nodes(now, entries)?,
+            Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
+            Payload::ConsumersWait => self.receive_consumers_wait(from, chapter),
             Payload::HasLeft => stream.has_left = true,
             Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
             Payload::LastRecord { at, checksum } => {
@@ -359,6 +363,7 @@ impl Replicator {
         if kind == StatusKind::Drop {
             let updates = updates.unwrap_or_default();
             if self.may_drop(chapter, &updates, end) {
+                sometimes!("surplus_replica_dropped");
                 self.remove(chapter);
                 return self.send(from, chapter, Payload::NoReplica);
             }
@@ -387,7 +392,7 @@ impl Replicator {
     }
 
     /// Joins the state of another node. A greater term in it changes this node's role.
-    fn join(
+    pub(super) fn join(
         &mut self,
         now: Moment,
         from: NodeId,
@@ -415,6 +420,9 @@ impl Replicator {
             return self.renew_term(now, chapter);
         }
         if term > before && !(mutant!(IgnoresGreaterTerm) && replica.role != Role::Secondary) {
+            if replica.role == Role::Primary {
+                sometimes!("primary_deposed");
+            }
             let is_mine = (term.primary, term.epoch) == (self.me, self.epoch);
             self.metrics.handovers += u64::from(is_mine);
             if is_mine {
@@ -463,6 +471,7 @@ impl Replicator {
     fn receive_full(&mut self, now: Moment, sender: FrameSender, chapter: &Chapter, end: Position) {
         let Some(stream) = self.streams.get_mut(&sender.from) else { return };
         if !stream.is_full(now) {
+            sometimes!("replica_disk_full");
             self.active.insert_all();
         }
         stream.full_at = Some(now);

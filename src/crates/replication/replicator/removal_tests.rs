@@ -6,7 +6,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 
 use super::disk_tests::nodes::Nodes;
-use crate::{Chapter, Config, Role, Shortage, TooFewNodes};
+use crate::{AbsentNode, Chapter, Config, Role, Shortage, TooFewNodes};
 
 const COUNT: u64 = 20;
 
@@ -17,10 +17,7 @@ const A_WHILE: Duration = Duration::from_secs(20);
 fn remove(nodes: &mut Nodes, index: usize) {
     nodes.drain(index);
     let end = nodes.now() + A_WHILE;
-    let is_primary = |nodes: &Nodes| {
-        nodes.core(index).report().iter().any(|report| report.role == Role::Primary)
-    };
-    while nodes.left_to_hand_over(index) > 0 || is_primary(nodes) {
+    while !nodes.is_drained(index) {
         assert!(nodes.now() < end, "the drain of node {index} does not end");
         nodes.run(Duration::from_millis(100));
     }
@@ -58,7 +55,7 @@ fn a_drain_among_too_few_nodes_warns_and_ends_when_each_of_them_has_everything()
     for leaving in 0..3 {
         let mut nodes = Nodes::new(3, Config::default());
         let chapter = nodes.write_chapter(COUNT, 10, 3);
-        let warning = nodes.core(leaving).too_few_nodes();
+        let warning = nodes.core(leaving).too_few_nodes(nodes.now());
         assert_eq!(warning, Some(TooFewNodes { factor: 3, remaining: 2 }));
         remove(&mut nodes, leaving);
         assert_eq!(complete_replicas(&nodes, &chapter).len(), 2);
@@ -68,14 +65,109 @@ fn a_drain_among_too_few_nodes_warns_and_ends_when_each_of_them_has_everything()
 }
 
 #[test]
-fn a_stopped_node_holds_up_no_drain_but_causes_the_warning() {
+fn a_drain_waits_for_a_node_that_is_away_until_it_is_back_or_forgotten() {
+    for is_forgotten in [false, true] {
+        let mut nodes = Nodes::new(3, Config::default());
+        let (chapter, replica) = nodes.publish(COUNT, 10);
+        let away = 3 - replica;
+        nodes.kill(away);
+        // The absence is known after a restart too.
+        nodes.kill(replica);
+        nodes.start(replica);
+        nodes.drain(replica);
+        nodes.run(A_WHILE);
+        assert!(!nodes.is_drained(replica));
+        let awaited = nodes.core(replica).nodes_awaited_by_drain(nodes.now());
+        assert_eq!(
+            awaited,
+            [AbsentNode { node: NodeId(away as u64), address: Some(format!("n{away}")) }]
+        );
+
+        if is_forgotten {
+            nodes.forget(NodeId(away as u64));
+        } else {
+            nodes.start(away);
+        }
+        remove(&mut nodes, replica);
+        assert_eq!(complete_replicas(&nodes, &chapter), nodes.running());
+    }
+}
+
+#[test]
+fn a_node_that_was_away_learns_that_another_one_was_drained() {
+    let mut nodes = Nodes::new(3, Config::default());
+    nodes.run(Duration::from_secs(1));
+    nodes.kill(2);
+    remove(&mut nodes, 1);
+    nodes.start(2);
+    assert_eq!(nodes.core(2).absent_nodes(nodes.now()).len(), 1);
+    nodes.run(Duration::from_secs(1));
+    assert_eq!(nodes.core(2).absent_nodes(nodes.now()), []);
+}
+
+#[test]
+fn a_node_with_an_empty_disk_replaces_the_one_that_had_its_address_at_once() {
+    for lost in 0..2 {
+        let config = Config { takeover_after: Duration::from_secs(3600), ..Config::default() };
+        let mut nodes = Nodes::new(2, config);
+        let (chapter, _) = nodes.publish(COUNT, 10);
+        nodes.kill(lost);
+        assert_eq!(nodes.core(1 - lost).under_replicated_messages(), COUNT);
+        let new = nodes.add_at(lost);
+        nodes.run(A_WHILE);
+        assert_eq!(complete_replicas(&nodes, &chapter), [1 - lost, new]);
+    }
+}
+
+#[test]
+fn nodes_that_share_an_address_replace_nobody() {
+    let mut nodes = Nodes::new(1, Config::default());
+    let second = nodes.add_at(0);
+    nodes.kill(second);
+    nodes.add_at(0);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.core(0).absent_nodes(nodes.now()).len(), 1);
+}
+
+#[test]
+fn a_drain_hands_over_what_an_absent_replica_must_learn_to_be_finished() {
     let mut nodes = Nodes::new(3, Config::default());
     let (_, replica) = nodes.publish(COUNT, 10);
-    assert_eq!(nodes.core(replica).too_few_nodes(), None);
-    nodes.kill(3 - replica);
-    assert_eq!(nodes.core(replica).too_few_nodes(), Some(TooFewNodes { factor: 2, remaining: 1 }));
-    remove(&mut nodes, replica);
+    nodes.kill(replica);
     assert_eq!(nodes.consume().len() as u64, COUNT);
+    remove(&mut nodes, 0);
+    nodes.kill(3 - replica);
+    nodes.start(3 - replica);
+    nodes.start(replica);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.consume(), []);
+}
+
+#[test]
+fn a_primary_that_restarts_goes_on_waiting_for_an_absent_replica() {
+    let mut nodes = Nodes::new(3, Config::default());
+    let (chapter, replica) = nodes.publish(COUNT, 10);
+    nodes.kill(replica);
+    nodes.kill(0);
+    nodes.start(0);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.core(0).replica_count_with_absent(nodes.now(), &chapter, COUNT), Some(2));
+    assert_eq!(complete_replicas(&nodes, &chapter), [0]);
+}
+
+#[test]
+fn a_node_in_a_crash_loop_loses_its_chapters() {
+    let mut nodes = Nodes::new(2, Config::default());
+    let (chapter, replica) = nodes.publish(COUNT, 10);
+    let mut roles = Vec::new();
+    for _ in 0..4 {
+        nodes.kill(0);
+        nodes.run(Duration::from_secs(2));
+        nodes.start(0);
+        nodes.run(Duration::from_secs(1));
+        roles.push(nodes.core(replica).state(&chapter).unwrap().1);
+    }
+    assert_eq!(roles, [Role::Secondary, Role::Secondary, Role::Primary, Role::Primary]);
 }
 
 #[test]

@@ -367,6 +367,11 @@ impl Replica {
 }
 
 impl Peer {
+    /// Whether the node has a replica, whose file shows all records below `end` as finished.
+    pub(super) fn has_saved_as_finished(&self, end: u64) -> bool {
+        self.finished_mark > end && self.finished_mark != u64::MAX
+    }
+
     /// Notes that the node has no replica, so that the next frame for it has the whole state.
     pub(super) fn note_no_replica(&mut self, seen: u64, now: Moment) {
         self.note_finished_mark(seen, u64::MAX);

@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::Ranges;
 
@@ -60,6 +61,13 @@ pub struct Summary {
     pub behind: u64,
 }
 
+/// The unfinished messages that a topic had stored before it got replicas.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Unreplicated {
+    messages: u64,
+    factor: u8,
+}
+
 /// Counters of a node since its start.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Metrics {
@@ -95,6 +103,8 @@ pub struct DamageSummary {
 pub enum Shortage {
     /// They are being copied.
     Copying,
+    /// Their primary is gone, and no other node has taken its place yet.
+    Failover,
     /// A node with replicas is away. It is replaced after this time.
     RepairIn(Duration),
     /// Too few nodes are in reach and have disk space.
@@ -122,7 +132,21 @@ impl Replicator {
             summary.replicas_min = summary.replicas_min.min(replicas);
             summary.behind += behind;
         }
+        for (topic, Unreplicated { messages, .. }) in &self.unreplicated {
+            let behind = all.get(topic).map_or(0, |summary| summary.behind) + messages;
+            all.insert(topic.clone(), Summary { replicas_min: 1, behind });
+        }
         all
+    }
+
+    /// Notes how many unfinished messages of a topic are in no chapter, although its replication
+    /// factor is `factor`.
+    pub fn set_unreplicated(&mut self, topic: &TopicName, messages: u64, factor: u8) {
+        if messages > 0 && factor > 1 && !mutant!(BacklogCountsAsReplicated) {
+            self.unreplicated.insert(topic.clone(), Unreplicated { messages, factor });
+        } else {
+            self.unreplicated.remove(topic);
+        }
     }
 
     /// The bytes that each in-sync replica lacks, of the chapters whose primary is this node.
@@ -234,8 +258,30 @@ impl Replicator {
         self.replicas.get(chapter).map(|replica| &replica.state.channels)
     }
 
-    /// Number of unfinished messages with too few replicas, in chapters whose primary is this node.
+    /// Number of unfinished messages with too few replicas, as far as this node must report them.
     pub fn under_replicated_messages(&self) -> u64 {
+        let unreplicated: u64 = self.unreplicated.values().map(|it| it.messages).sum();
+        self.under_replicated_as_primary() + self.messages_without_primary() + unreplicated
+    }
+
+    /// Number of replicated messages whose primary is out of reach, so that it cannot report them.
+    fn messages_without_primary(&self) -> u64 {
+        let orphans = self.active_replicas().filter(|(chapter, replica)| {
+            let term = replica.state.term;
+            let lacks_primary = match replica.role {
+                Role::Primary => false,
+                Role::Candidate => !replica.was_handed_over,
+                Role::Secondary => {
+                    !self.has_other_primary(replica) || !self.streams.contains_key(&term.primary)
+                }
+            };
+            lacks_primary && !replica.is_stale && self.factor_of(chapter, replica) > 1
+        });
+        orphans.map(|(_, replica)| replica.count_unfinished(0, replica.end.seq)).sum()
+    }
+
+    /// Number of unfinished messages with too few replicas, in chapters whose primary is this node.
+    pub fn under_replicated_as_primary(&self) -> u64 {
         let delivered = self.active_replicas().filter(|(_, replica)| replica.role == Role::Primary);
         delivered.map(|(chapter, replica)| self.under_replicated(chapter, replica)).sum()
     }
@@ -284,7 +330,15 @@ impl Replicator {
             let waits = replica_nodes.filter_map(|node| self.time_to_return(now, *node));
             waits.max().map_or(Shortage::Copying, Shortage::RepairIn)
         });
-        causes.max()
+        let of_backlogs = self.unreplicated.values().map(|it| {
+            if available + 1 < usize::from(it.factor) {
+                Shortage::TooFewNodes
+            } else {
+                Shortage::Copying
+            }
+        });
+        let failover = (self.messages_without_primary() > 0).then_some(Shortage::Failover);
+        causes.chain(of_backlogs).chain(failover).max()
     }
 }
 

@@ -9,7 +9,9 @@ use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{Frame, Payload, REPAIRS_REVISION, REVISION, REVISION_TOPIC, StatusKind};
+use crate::frame::{
+    Frame, NODE_TOPIC, Payload, REPAIRS_REVISION, REVISION, REVISION_TOPIC, StatusKind,
+};
 
 impl Replicator {
     /// Sends one frame, if there is a stream.
@@ -30,7 +32,18 @@ impl Replicator {
 
     /// Whether there is a stream to `node`, and it knows the frames for repairs and handovers.
     pub(super) fn knows_revision(&self, node: NodeId) -> bool {
-        self.streams.get(&node).is_some_and(|stream| stream.revision >= REPAIRS_REVISION)
+        self.has_revision(node, REPAIRS_REVISION)
+    }
+
+    /// Whether there is a stream to `node`, and it knows the frames of this revision.
+    pub(super) fn has_revision(&self, node: NodeId, revision: u32) -> bool {
+        self.streams.get(&node).is_some_and(|stream| stream.revision >= revision)
+    }
+
+    /// Sends a frame that is about no topic.
+    pub(super) fn send_about_node(&mut self, to: NodeId, payload: Payload<'_>) {
+        let topic = TopicName::new(NODE_TOPIC).expect("the name is valid");
+        self.send(to, &Chapter { topic, writer: NodeId(0), epoch: 0, number: 0 }, payload);
     }
 
     /// Sends the part of the state that `to` lacks, or all of it with `is_whole`.

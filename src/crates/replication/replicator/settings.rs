@@ -10,8 +10,8 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 
 use super::Replicator;
-use super::replica::Replica;
-use crate::chapter::Chapter;
+use super::replica::{Replica, Role};
+use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
 use crate::frame::Payload;
 
@@ -64,7 +64,7 @@ pub struct Setting {
     pub at: u64,
     /// The node that got the request.
     pub node: NodeId,
-    /// Whether it pauses its subject.
+    /// Whether it pauses its subject. For a deletion: whether another node has kept the topic.
     pub is_paused: bool,
 }
 
@@ -89,6 +89,12 @@ impl Settings {
     /// When a topic was last deleted, in milliseconds since 1970; 0: never.
     pub fn deleted_at(&self, topic: &TopicName) -> u64 {
         self.get(&Subject::Deletion(topic.clone())).map_or(0, |setting| setting.at)
+    }
+
+    /// The same, but 0 if a node that delivers messages of the topic has kept it since.
+    pub fn deleted_everywhere_at(&self, topic: &TopicName) -> u64 {
+        let deletion = self.get(&Subject::Deletion(topic.clone()));
+        deletion.filter(|setting| !setting.is_paused).map_or(0, |setting| setting.at)
     }
 
     /// Whether the latest setting pauses a topic or channel, and no deletion has followed.
@@ -122,6 +128,15 @@ impl Replicator {
         &self.settings
     }
 
+    /// Tells all nodes that the last deletion of a topic has not reached this node, which delivers
+    /// messages of it. These must then fail over like any others. A later deletion wins again.
+    pub fn keep_topic(&mut self, topic: &TopicName) {
+        let subject = Subject::Deletion(topic.clone());
+        if let Some(deletion) = self.settings.get(&subject) {
+            self.apply_setting(&subject, Setting { is_paused: true, ..deletion }, None);
+        }
+    }
+
     /// Stores a setting and passes it on, unless a greater one is known.
     pub(super) fn apply_setting(
         &mut self,
@@ -138,6 +153,9 @@ impl Replicator {
             self.send_setting(node, subject, setting);
         }
         self.outputs.push_back(Output::SettingChanged);
+        if matches!(subject, Subject::Deletion(_)) && !setting.is_paused {
+            self.outputs.push_back(Output::TopicDeleted(subject.topic().clone()));
+        }
         if self.has_home(subject.topic()) {
             self.outputs.push_back(Output::PauseChanged(subject.topic().clone()));
         }
@@ -250,6 +268,26 @@ impl Replicator {
         // Each frame names a chapter. Here only its topic counts.
         let chapter = Chapter { topic: topic.clone(), writer: node, epoch: 0, number: 0 };
         self.send(to, &chapter, Payload::FactorSetting { at, node, factor });
+    }
+
+    /// Gives the factor of a flag or a policy to the chapters of a topic whose primary is this node,
+    /// if theirs is lower. A factor setting holds for them anyway.
+    pub fn raise_factor(&mut self, now: Moment, topic: &TopicName, factor: u8) {
+        if self.factor_setting(topic).is_some_and(|setting| setting.factor > 0) {
+            return;
+        }
+        let lower = self
+            .chapters_of(topic)
+            .filter(|(_, replica)| replica.role == Role::Primary && replica.state.factor < factor);
+        for chapter in Vec::from_iter(lower.map(|(chapter, _)| chapter.clone())) {
+            self.active.insert(&chapter);
+            self.apply_updates(
+                now,
+                &chapter,
+                &ChapterState { factor, ..ChapterState::default() },
+                None,
+            );
+        }
     }
 
     /// Number of nodes that should have a chapter.

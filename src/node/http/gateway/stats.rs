@@ -191,8 +191,8 @@ fn not_asked(listing: &Listing, named: &[String]) -> impl Iterator<Item = Missin
     let up = members.clone().filter(|it| !it.is_down()).map(|it| &it.producer);
     let up = listing.nodes.iter().map(|it| &it.producer).chain(up);
     let up = BTreeSet::from_iter(up.flat_map(|it| [it.http_address(), it.tcp_address()]));
-    let is_lookup = |member: &Member| member.is_described() && member.producer.tcp_port == 0;
-    let down = members.filter(|it| it.is_down() && !is_lookup(it));
+
+    let down = members.filter(|it| it.is_down() && it.may_store_messages());
     let down = down.map(|member| (member.name(), "it is down"));
     let named = named.iter().map(|tcp| (tcp.clone(), "no lookup has its HTTP address"));
     let missing = BTreeMap::from_iter(down.chain(named).filter(|(node, _)| !up.contains(node)));

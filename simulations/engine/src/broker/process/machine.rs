@@ -133,9 +133,8 @@ impl Host for Machine<'_> {
         self.store.borrow().node().replace(name, bytes, is_durable)
     }
 
-    /// A simulated disk has no reserve: it takes what fits.
     fn check_disk_space(&self) -> io::Result<()> {
-        Ok(())
+        if self.store.borrow().is_full() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn report_write(&self, _: &TopicName, _: Option<&io::Error>) {}

@@ -39,11 +39,10 @@ pub(in crate::world) enum BrokerEvent {
     Frame { from: u32, number: u32 },
     /// The stream to another node has ended.
     Lost { of: u32 },
-    /// A node that stops checks whether its handover is over. That began at `since` (ms of the
-    /// run).
-    Leaves { since: u32 },
-    /// The drain of a node that stops is over.
-    Drained,
+    /// A node that stops takes its next step.
+    StopStep,
+    /// The operator goes on with a procedure.
+    Procedure,
     /// The disk of a fault damages a file.
     Rot { fault: u32 },
     /// An operator asks for something.
@@ -58,9 +57,6 @@ pub(in crate::world) enum BrokerEvent {
     Forwarded { attempt: u32, from: u32 },
     /// A node exports messages for their home.
     Gather,
-    /// A node that stops checks whether its homes have moved. That began at `since` (ms of the
-    /// run).
-    LeavesHomes { since: u32 },
 }
 
 impl BrokerEvent {
@@ -81,16 +77,16 @@ impl BrokerEvent {
             Self::ReplicationTick { number } => (75, number),
             Self::Frame { from, .. } => (76, from),
             Self::Lost { of } => (77, of),
-            Self::Leaves { .. } => (78, 0),
+            Self::StopStep => (78, 0),
             Self::IoBatchEnded => (79, 0),
-            Self::Drained => (80, 0),
+            Self::Procedure => (80, 0),
             Self::Rot { fault } => (81, fault),
             Self::Operation { number } => (82, number),
             Self::EndDrain => (83, 0),
             Self::Step { batch } => (84, batch),
             Self::Forwarded { attempt, .. } => (85, attempt),
             Self::Gather => (86, 0),
-            Self::LeavesHomes { .. } => (87, 0),
+
             Self::Backlogs => (88, 0),
             Self::NewMessage { topic, .. } => (89, topic),
             Self::Send { publisher } => (90, publisher),

@@ -170,7 +170,7 @@ impl World<'_> {
     pub(super) fn note_taken_back(&self, b: &mut Brokers, topic: u32) {
         for node in 0..self.nodes.len() {
             let at = LocalTopic { node, topic };
-            let wait = match b.hosts[node].is_stopping {
+            let wait = match b.hosts[node].stop.is_some() {
                 true => grapevine_executor::HOME_MOVE_MAX.min(b.plan.takeover_after) / 2,
                 false => b.plan.takeover_after / 2,
             };
@@ -227,7 +227,7 @@ impl World<'_> {
         let stays = |other: usize| {
             let host = &b.hosts[other];
             let is_there = self.nodes[other].is_up() && host.up_since + nanos(REJOIN_MAX) < since;
-            other == index || is_there && !host.is_stopping && host.leaving == Leaving::No
+            other == index || is_there && host.stop.is_none() && host.leaving == Leaving::No
         };
         let is_calm = b.is_planned && b.plan.operations == 0.0 && (0..self.nodes.len()).all(stays);
         if is_calm && !b.may_be_out_of_reach && b.named.is_none() {
@@ -252,7 +252,7 @@ impl World<'_> {
         let is_there = |node: usize| self.nodes[node].is_up() && !self.nodes[node].is_stranger;
         let nodes = Vec::from_iter((0..self.nodes.len()).filter(|node| is_there(*node)));
         for &node in &nodes {
-            if b.hosts[node].is_stopping {
+            if b.hosts[node].stop.is_some() {
                 return Err(SETTLES.broken(node, "has-not-left".to_owned()));
             }
         }

@@ -94,9 +94,9 @@ impl World<'_> {
         let Some((has_ended, begun)) = step else { return };
         b.streams.note_open(at.node, self.now);
         if has_ended {
-            // A process waits `repair_after` for the replicas that it has had in reach.
+            // A node waits `repair_after` for the replicas that it has had in reach.
             let since = self.now.saturating_sub(nanos(b.plan.repair_after));
-            let since = since.max(b.hosts[at.node].up_since);
+
             let is_awaited = |other| b.streams.was_open_since(at.node, other, since);
             b.home_ledger.compaction_ended(at, is_awaited);
         }

@@ -81,7 +81,7 @@ impl World<'_> {
         let count = self.nodes.len();
         (0..count).map(|step| (first + step) % count).find(|&node| {
             let host = &b.hosts[node];
-            let stays = host.leaving == Leaving::No && !host.is_stopping;
+            let stays = host.leaving == Leaving::No && host.stop.is_none();
             let is_ready = host.process.as_ref().is_some_and(|it| it.may_create());
             self.nodes[node].is_up() && stays && is_ready
         })

@@ -2,11 +2,11 @@
 //! node has that in `src/node/replication/driver.rs`. Both leave the work to the same executor.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use grapevine_broker::Role;
 use grapevine_executor::{
-    ALIVE_PERIOD, Executor, Host as _, MEMBERS_PERIOD, SCRUB_PERIOD, UPDATES_PERIOD,
+    ALIVE_PERIOD, DRAIN_PERIOD, EXPORT_PERIOD, Executor, Host as _, MEMBERS_PERIOD, SCRUB_PERIOD,
+    UPDATES_PERIOD,
 };
 use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Leaving, Output};
 
@@ -16,9 +16,6 @@ use crate::broker::replication::places_in;
 use crate::broker::{Brokers, names};
 use crate::oracle::violation;
 use crate::world::{World, nanos};
-
-/// Time that the export of one chapter takes, as if it were a large one.
-const EXPORT_PERIOD: Duration = Duration::from_secs(1);
 
 impl World<'_> {
     /// Runs `work` on the process of a node. `None`: there is none, or it has no replicas.
@@ -63,7 +60,8 @@ impl World<'_> {
         host.last_id = node.id;
         host.leaving = Leaving::No;
         host.is_draining = false;
-        host.is_stopping = false;
+        host.stop = None;
+        host.is_drained = false;
         host.stored_in_stop.clear();
         host.io_batch.clear();
         host.answers.clear();
@@ -74,8 +72,10 @@ impl World<'_> {
         }
         let home_policies = b.plan.may_have_homes().then(|| b.options(index).policies);
         let earlier = b.named.as_ref().and_then(|it| it.earlier_homes(index, node.id, self.now));
+        let address = format!("n{index}-{}:4151", b.hosts[index].machine);
         let loaded = self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
+            executor.load_nodes(vec![address])?;
             executor.load_settings()?;
             executor.load_chapters()?;
             if let Some(homes) = earlier {
@@ -117,7 +117,7 @@ impl World<'_> {
         // As at a real node, no output is under way during background jobs.
         let has_io_batch = !b.hosts[index].io_batch.is_empty();
         let has_homes = b.plan.may_have_homes();
-        let exports = b.plan.exports() && b.hosts[index].leaving == Leaving::Drains;
+
         self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
             if has_homes {
@@ -127,8 +127,11 @@ impl World<'_> {
             machine.executor_state().stalls(machine.now().mono);
             for topic in machine.topics() {
                 executor.pass_on_updates(&topic, &mut topic.lock());
-                if exports && is_due(EXPORT_PERIOD) {
-                    // Other rules find messages that a failed export has lost.
+            }
+            if is_due(EXPORT_PERIOD) {
+                // One chapter a period, as if each were a large one. Other rules find messages that a
+                // failed export has lost.
+                for topic in executor.topics_to_export() {
                     drop(executor.export(&topic));
                 }
             }
@@ -139,6 +142,9 @@ impl World<'_> {
                 executor.scrub();
             }
         });
+        if is_due(DRAIN_PERIOD) {
+            self.check_drain(b, index);
+        }
         if is_due(MEMBERS_PERIOD) {
             if b.hosts[index].process.as_ref().is_some_and(|process| process.may_create()) {
                 self.update_members(b, index)?;
@@ -271,7 +277,7 @@ impl World<'_> {
         let host = &mut b.hosts[index];
         if matches!(output, Output::Resume(_) | Output::StopDelivery(_) | Output::Updated { .. }) {
             // Messages in flight stay, and may be touched. Held ones try again after a second.
-            let busy_for = b.plan.msg_timeout * 3 + Duration::from_secs(2);
+            let busy_for = b.plan.msg_timeout * 3 + std::time::Duration::from_secs(2);
             host.keys_busy_until = self.now + nanos(busy_for);
         }
         let Some((process, chapter)) = host.process.as_ref().zip(output.chapter()) else { return };

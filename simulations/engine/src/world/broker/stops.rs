@@ -2,19 +2,14 @@
 
 use std::time::Duration;
 
-use grapevine_executor::{Executor, HAND_OVER_MAX, HOME_MOVE_MAX, Host as _};
+use grapevine_executor::{Drain, Executor, Host as _, Stop, StopStep};
 use grapevine_gossip::NodeId;
-use grapevine_replication::{Leaving, Report, Role};
+use grapevine_replication::{Input, Leaving, Report, Role};
 
 use super::{BrokerEvent, Result};
 use crate::broker::Brokers;
 use crate::oracle::violation;
 use crate::world::{World, nanos};
-
-/// Time between two polls of a handover; see `src/node/replication/driver.rs`.
-const HANDOVER_POLL_PERIOD: Duration = Duration::from_millis(10);
-
-const NS_PER_MS: u64 = 1_000_000;
 
 impl World<'_> {
     /// Lets a leaving node hand its chapters over first. Returns `false` if there is nothing to
@@ -25,101 +20,102 @@ impl World<'_> {
             let host = &mut b.hosts[index];
             let is_replicated =
                 host.process.as_ref().is_some_and(|process| process.replication.is_some());
-            has_begun = is_replicated && !std::mem::replace(&mut host.is_stopping, true);
-            match b.plan.drain_on_stop {
-                _ if !has_begun => Ok(()),
-                Duration::ZERO => world.leave_homes(b, index),
-                drain => {
-                    world.broker_later(drain, index, BrokerEvent::Drained);
-                    world.set_draining(b, index, true)
-                }
+            has_begun = is_replicated && host.stop.is_none();
+            if !has_begun {
+                return Ok(());
             }
+            host.stop = Some(Stop::begin(world.broker_now(index).mono, b.plan.drain_on_stop));
+            world.broker_later(Duration::ZERO, index, BrokerEvent::StopStep);
+            if b.plan.drain_on_stop.is_zero() { Ok(()) } else { world.set_draining(b, index, true) }
         })?;
         Ok(has_begun)
     }
 
     pub(super) fn set_draining(&mut self, b: &mut Brokers, index: usize, is_on: bool) -> Result {
-        b.hosts[index].leaving = if is_on { Leaving::Drains } else { Leaving::No };
-        b.hosts[index].is_draining = is_on;
+        let host = &mut b.hosts[index];
+        host.leaving = if is_on { Leaving::Drains } else { Leaving::No };
+        host.is_draining = is_on;
+        (host.drain, host.is_drained) = (Drain::default(), false);
         self.on_machine(b, index, |machine| Executor::new(machine).set_draining(is_on));
         self.run_replicator(b, index)
     }
 
+    /// Checks the drain of a node that does not stop yet.
+    pub(super) fn check_drain(&self, b: &mut Brokers, index: usize) {
+        let host = &b.hosts[index];
+        if host.leaving == Leaving::Drains && host.stop.is_none() {
+            let mut drain = host.drain;
+            let is_drained = self.on_machine(b, index, |it| drain.check(Executor::new(it)));
+            (b.hosts[index].drain, b.hosts[index].is_drained) = (drain, is_drained == Some(true));
+        }
+    }
+
     /// Ends the drain of a node that stays.
     pub(super) fn end_drain(&mut self, b: &mut Brokers, index: usize) -> Result {
-        if b.hosts[index].is_stopping { Ok(()) } else { self.set_draining(b, index, false) }
+        if b.hosts[index].stop.is_some() { Ok(()) } else { self.set_draining(b, index, false) }
     }
 
-    /// Ends the drain of a node that stops.
-    pub(super) fn drained(&mut self, b: &mut Brokers, index: usize) -> Result {
-        self.is_drained(b, index)?;
-        self.leave_homes(b, index)
-    }
-
-    /// The first step of a stop: the node's homes move, and it answers the other homes.
-    fn leave_homes(&mut self, b: &mut Brokers, index: usize) -> Result {
-        if !b.plan.may_have_homes() {
-            return self.begin_stop(b, index);
-        }
-        self.on_machine(b, index, |machine| Executor::new(machine).leave_homes());
-        self.await_homes(b, index, (self.now / NS_PER_MS) as u32)
-    }
-
-    /// Goes on with the stop if that step, which began at `since` (ms), is over.
-    pub(super) fn await_homes(&mut self, b: &mut Brokers, index: usize, since: u32) -> Result {
-        self.run_replicator(b, index)?;
-        if self.on_machine(b, index, |it| Executor::new(it).has_left_homes()) != Some(false) {
-            if b.home_ledger.views.is_any_home(index) {
-                self.check_late_stop(b, index, u64::from(since) * NS_PER_MS)?;
-            }
-            return self.begin_stop(b, index);
-        }
-        if self.now < u64::from(since) * NS_PER_MS + nanos(HOME_MOVE_MAX) {
-            self.broker_later(HANDOVER_POLL_PERIOD, index, BrokerEvent::LeavesHomes { since });
-            return Ok(());
-        }
-        self.check_late_stop(b, index, u64::from(since) * NS_PER_MS)?;
-        self.begin_stop(b, index)
-    }
-
-    fn begin_stop(&mut self, b: &mut Brokers, index: usize) -> Result {
-        b.hosts[index].leaving = Leaving::Stops;
-        self.on_machine(b, index, |machine| Executor::new(machine).begin_stop());
-        let since = (self.now / NS_PER_MS) as u32;
-        self.broker_later(HANDOVER_POLL_PERIOD, index, BrokerEvent::Leaves { since });
-        self.tell_replicator(b, index, grapevine_replication::Input::Wake);
-        self.run_replicator(b, index)
-    }
-
-    /// Lets a node leave if its handover, which began at `since` (ms), is over.
-    pub(super) fn end_handover(&mut self, index: usize, since: u32) -> Result {
-        let mut is_over = self.now >= u64::from(since) * NS_PER_MS + nanos(HAND_OVER_MAX);
+    /// Takes the next step of a stop, and lets the node leave after the last one.
+    pub(super) fn step_stop(&mut self, index: usize) -> Result {
+        let mut is_over = false;
         self.with_brokers(|world, b| {
-            let is_done = world.on_machine(b, index, |it| Executor::new(it).is_handed_over());
-            is_over |= is_done != Some(false) && b.hosts[index].io_batch.is_empty();
-            if is_over {
-                world.on_machine(b, index, |machine| Executor::new(machine).sync_replicas());
-                // What the node could not hand over fails over, as after a crash.
-                let reports = world.on_machine(b, index, |it| it.replicator().report());
-                let is_left = |it: &Report| it.role == Role::Primary && it.finished < it.records;
-                let has_replica = |it: &Report| !it.replica_nodes.is_empty();
-                b.is_planned &= !reports.iter().flatten().any(|it| is_left(it) && has_replica(it));
-                let is_away = |id: &NodeId| {
-                    world.index_of_id(*id).is_some_and(|other| !b.streams.is_open(index, other))
-                };
-                for report in reports.iter().flatten().filter(|it| it.finished == it.records) {
-                    if report.role == Role::Primary && report.replica_nodes.keys().any(is_away) {
-                        b.replica_ledger.left_unreported(&report.chapter);
-                    }
+            let Some(mut stop) = b.hosts[index].stop else { return Ok(()) };
+            let step = world.on_machine(b, index, |machine| stop.step(Executor::new(machine)));
+            b.hosts[index].stop = Some(stop);
+            let mut next_at = world.now;
+            match step {
+                Some(StopStep::WaitUntil(at)) => {
+                    next_at = world.nodes[index].clock.when(at).max(world.now + 1)
                 }
+                Some(StopStep::EndDeliveries) => {
+                    b.hosts[index].leaves_homes_since = world.now;
+                    world.is_drained(b, index)?;
+                }
+                Some(StopStep::ClosePorts) => {
+                    world.check_homes_left(b, index)?;
+                    b.hosts[index].leaving = Leaving::Stops;
+                }
+                Some(StopStep::Exit) | None => is_over = true,
+            }
+            world.tell_replicator(b, index, Input::Wake);
+            world.run_replicator(b, index)?;
+            if is_over {
+                world.note_exit(b, index);
+            } else {
+                world.broker_later(
+                    Duration::from_nanos(next_at - world.now),
+                    index,
+                    BrokerEvent::StopStep,
+                );
             }
             Ok(())
         })?;
-        if is_over {
-            return self.leave(index, self.nodes[index].has_left);
+        if is_over { self.leave(index, self.nodes[index].has_left) } else { Ok(()) }
+    }
+
+    fn check_homes_left(&self, b: &mut Brokers, index: usize) -> Result {
+        let has_left = self.on_machine(b, index, |it| Executor::new(it).has_left_homes());
+        if has_left == Some(false) || b.home_ledger.views.is_any_home(index) {
+            self.check_late_stop(b, index, b.hosts[index].leaves_homes_since)?;
         }
-        self.broker_later(HANDOVER_POLL_PERIOD, index, BrokerEvent::Leaves { since });
         Ok(())
+    }
+
+    /// Tells the ledger what a node leaves behind.
+    fn note_exit(&self, b: &mut Brokers, index: usize) {
+        self.on_machine(b, index, |machine| Executor::new(machine).sync_replicas());
+        // What the node could not hand over fails over, as after a crash.
+        let reports = self.on_machine(b, index, |it| it.replicator().report()).unwrap_or_default();
+        let is_left = |it: &Report| it.role == Role::Primary && it.finished < it.records;
+        b.is_planned &= !reports.iter().any(|it| is_left(it) && !it.replica_nodes.is_empty());
+        let is_away = |id: &NodeId| {
+            self.index_of_id(*id).is_some_and(|other| !b.streams.is_open(index, other))
+        };
+        for report in reports.iter().filter(|it| it.finished == it.records) {
+            if report.role == Role::Primary && report.replica_nodes.keys().any(is_away) {
+                b.replica_ledger.left_unreported(&report.chapter);
+            }
+        }
     }
 
     /// R9: a node that has drained is the primary of nothing that another node could deliver,
@@ -131,12 +127,13 @@ impl World<'_> {
         });
         // Recent faults, and the drains of operators, may have left the node too little time.
         let is_calm = self.quiet_since.saturating_add(nanos(b.plan.drain_on_stop)) <= self.now;
-        if !is_calm || others.count() < b.most_replicas() || b.plan.operations > 0.0 {
+        let is_calm = is_calm && b.plan.operations == 0.0 && !b.plan.drain_on_stop.is_zero();
+        if !is_calm || others.count() < b.most_replicas().max(b.factor()) {
             return Ok(());
         }
         let now = self.broker_now(index);
         let topics = self.on_machine(b, index, |it| it.topics()).unwrap_or_default();
-        for topic in topics.iter().filter(|_| b.plan.exports()) {
+        for topic in &topics {
             let mut core = topic.lock();
             let channels = core.stats(now, &|_| true).channels;
             let waits = core.is_exporting() || channels.iter().any(|it| it.in_flight_count > 0);

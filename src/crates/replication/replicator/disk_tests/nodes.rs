@@ -84,6 +84,9 @@ struct Node {
     /// The version of gossip that it speaks.
     wire: u8,
     files: Files,
+    /// Its address, if that is not its own, and its file of expected nodes.
+    address: Option<usize>,
+    saved_nodes: String,
     homes: HomeState,
 }
 
@@ -127,8 +130,24 @@ impl Nodes {
         self.now
     }
 
-    pub(crate) fn left_to_hand_over(&self, index: usize) -> u64 {
-        self.core(index).messages_to_hand_over()
+    /// Checks a drain as the executor does. Returns whether the node may be removed.
+    pub(crate) fn is_drained(&mut self, index: usize) -> bool {
+        let core = self.nodes[index].core.as_mut().unwrap();
+        let is_needed = core.messages_awaiting_replicas(self.now) > 0
+            || core.has_finished_to_hand_over(self.now);
+        core.set_drained(!is_needed);
+        self.work();
+        let reports = self.core(index).report();
+        !is_needed && !reports.iter().any(|it| it.role == Role::Primary && it.finished < it.records)
+    }
+
+    /// Starts a node with an empty disk at the address of another one. Returns its index.
+    pub(crate) fn add_at(&mut self, address: usize) -> usize {
+        self.nodes.push(Node { wire: 3, address: Some(address), ..Node::default() });
+        self.start(self.nodes.len() - 1);
+        self.work();
+        self.tell_members();
+        self.nodes.len() - 1
     }
 
     /// Does what `grapevine members forget` does.
@@ -174,6 +193,7 @@ impl Nodes {
         node.epoch += 1;
         let epoch = node.epoch;
         let mut core = Replicator::new(me, epoch, self.config);
+        core.restore_nodes(&node.saved_nodes, vec![format!("n{}", node.address.unwrap_or(index))]);
         for (chapter, disk) in &node.files.disks {
             let state = disk.read(CHAPTER_STATE_FILE).unwrap();
             let state = state.and_then(|bytes| ChapterState::decode(&bytes));
@@ -201,7 +221,11 @@ impl Nodes {
 
     pub(crate) fn kill(&mut self, index: usize) {
         self.save_homes(index);
-        self.nodes[index].core = None;
+        if let Some(saved) =
+            self.nodes[index].core.take().and_then(|mut it| it.take_unsaved_nodes())
+        {
+            self.nodes[index].saved_nodes = saved;
+        }
         self.nodes[index].files.logs.clear();
         for other in self.running() {
             self.tell(other, Input::StreamLost(NodeId(index as u64)));

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::mutant;
+use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
 
 use super::lead::Missing;
@@ -278,7 +278,7 @@ impl Replicator {
             || self.members.as_ref().is_some_and(|all| all.contains_key(&claim.primary));
         let absence = *self.homes.absence(claim.primary, now);
         let timeout = match self.is_replicated(topic) {
-            _ if self.forgotten_nodes.contains(&claim.primary) => delay,
+            _ if !self.expects(claim.primary) => delay,
             // A home that is back claims the topic itself.
             _ if is_restarted => self.patience() + delay,
             // Gossip may not list a home yet that has just started, or just after this node has.
@@ -289,6 +289,7 @@ impl Replicator {
         };
         let since = *self.follower_mut(topic)?.gone_since.get_or_insert(now);
         if now.since(since) >= timeout {
+            sometimes!("home_failed_over");
             self.claim_for(now, topic, self.me, self.epoch);
         }
         Some(waiting)

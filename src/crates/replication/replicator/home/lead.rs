@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::mutant;
+use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
 
 use super::ids::IdReplicas;
@@ -120,6 +120,7 @@ impl Replicator {
     /// Asks all nodes again after a stall. Nodes that were gone before it may have come back, and
     /// made a claim. If no other node could tell of that, gossip gets time to find them.
     pub(super) fn lead_after_stall(&mut self, now: Moment, topic: &TopicName) {
+        sometimes!("home_stalled");
         self.begin_leading(now, topic);
         let is_alone = !self.homes.absences().is_empty() && self.nodes_in_reach().is_empty();
         if let Some(leader) = self.leader_mut(topic) {
@@ -197,6 +198,7 @@ impl Replicator {
             self.tell_all(now, topic, HomeStep::Tells);
         }
         if let Some(Missing { late_messages, .. }) = missing {
+            sometimes!("home_regains_node");
             let topic = topic.clone();
             self.outputs.push_back(Output::NodeReturned { topic, node: from, late_messages });
         }
@@ -206,9 +208,8 @@ impl Replicator {
     pub(super) fn review_leading(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
         for node in self.end_hopeless_waits(now, topic) {
             self.homes.get_mut(topic)?.earlier_homes.remove(&node);
-            let is_excused = self.has_left(node)
-                || self.is_older_member(node)
-                || self.forgotten_nodes.contains(&node);
+            let is_excused =
+                self.has_left(node) || self.is_older_member(node) || !self.expects(node);
             if !is_excused {
                 self.note_missing(now, topic, node, true);
             }
@@ -277,6 +278,7 @@ impl Replicator {
             missing.is_passed_over |= is_passed_over;
             return;
         }
+        sometimes!("home_lacks_node");
         home.missing.insert(node, Missing { since: now, is_passed_over, late_messages: 0 });
         self.outputs.push_back(Output::NodeMissing { topic: topic.clone(), node });
         self.tell_all(now, topic, HomeStep::Tells);

@@ -6,13 +6,10 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 
-use super::{Stance, about};
+use super::Stance;
 use crate::Replicator;
 use crate::events::{Leaving, Member};
 use crate::frame::{FrameError, HOMES_REVISION, HomeStep, Payload, REPLICA_NODES_MAX};
-
-/// The topic of a frame that is about no topic.
-const NODE_TOPIC: &str = "node#ephemeral";
 
 /// A node to which there is no stream.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +57,7 @@ impl Replicator {
 
     /// Whether there is a stream to `node`, and it knows the frames about homes.
     pub(super) fn knows_homes(&self, node: NodeId) -> bool {
-        self.streams.get(&node).is_some_and(|stream| stream.revision >= HOMES_REVISION)
+        self.has_revision(node, HOMES_REVISION)
     }
 
     /// The nodes for which that is so.
@@ -89,7 +86,12 @@ impl Replicator {
     /// last process are among them.
     pub(super) fn nodes_to_await(&mut self, now: Moment, topic: &TopicName) -> BTreeSet<NodeId> {
         let has_followed = self.homes.get(topic).is_some_and(|home| home.has_followed);
-        let restored = self.homes.restored_members().iter().copied().filter(|_| !has_followed);
+        let restored = self
+            .homes
+            .restored_members()
+            .iter()
+            .copied()
+            .filter(|node| !has_followed && self.expects(*node));
         let mut all = BTreeSet::from_iter(self.living_nodes().into_iter().chain(restored));
         all.remove(&self.me);
         for &node in &all {
@@ -154,11 +156,8 @@ impl Replicator {
     fn tell_of_left_nodes(&mut self, to: NodeId) {
         let known = self.homes.absences().keys().chain(self.streams.keys()).copied();
         let left = Vec::from_iter(known.filter(|it| self.has_left(*it)).take(REPLICA_NODES_MAX));
-        if let Ok(topic) = TopicName::new(NODE_TOPIC)
-            && !left.is_empty()
-            && !self.homes.is_empty()
-        {
-            self.send(to, &about(&topic), Payload::LeftNodes(left));
+        if !left.is_empty() && !self.homes.is_empty() {
+            self.send_about_node(to, Payload::LeftNodes(left));
         }
     }
 
@@ -199,8 +198,8 @@ impl Replicator {
         }
     }
 
-    /// An operator has reported that a node never returns, so it is not missing either.
-    pub(in crate::replicator) fn node_forgotten(&mut self, node: NodeId) {
+    /// A node that is not expected any more is not missing either.
+    pub(in crate::replicator) fn end_warnings_about(&mut self, node: NodeId) {
         for topic in self.homes.topics() {
             if let Some(home) = self.homes.get_mut(&topic) {
                 home.missing.remove(&node);
@@ -223,11 +222,9 @@ impl Replicator {
     }
 
     fn tell_of_leaving(&mut self, to: NodeId) {
-        if let Ok(topic) = TopicName::new(NODE_TOPIC) {
-            self.send(to, &about(&topic), Payload::Leaving(self.is_leaving()));
-            if self.leaving == Leaving::Stops && self.has_nothing_for_homes() {
-                self.send(to, &about(&topic), Payload::HasLeft);
-            }
+        self.send_about_node(to, Payload::Leaving(self.is_leaving()));
+        if self.leaving == Leaving::Stops && self.has_nothing_for_homes() {
+            self.send_about_node(to, Payload::HasLeft);
         }
     }
 }

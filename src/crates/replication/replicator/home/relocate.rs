@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
+use grapevine_hooks::sometimes;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::follow::is_quiet;
@@ -133,6 +134,7 @@ impl Replicator {
         match planned.suspended_at {
             None if is_close => planned.suspended_at = Some(now),
             Some(_) if is_close && has_stopped => {
+                sometimes!("home_moved");
                 let epoch = self.streams.get(&planned.to)?.epoch;
                 self.claim_for(now, topic, planned.to, epoch);
                 return Some(Review::waiting(HomeRole::Unknown));

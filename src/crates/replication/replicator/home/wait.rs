@@ -128,7 +128,7 @@ impl Replicator {
                 || absence.duration(now) >= patience
                 || absence.is_down() && self.is_replicated(topic)
                 || self.is_older_member(node)
-                || self.forgotten_nodes.contains(&node)
+                || !self.expects(node)
         });
         if let Some(wait) = self.homes.get_mut(topic).and_then(|home| home.stance.wait_mut()) {
             for &node in awaited.keys() {

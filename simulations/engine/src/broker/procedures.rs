@@ -1,0 +1,138 @@
+//! The manual's procedures as lists of steps, and how far an operator has got with them.
+
+use std::collections::VecDeque;
+
+use grapevine_gossip::NodeId;
+
+/// A procedure of `docs/operations.md`, with the nodes that it concerns.
+#[derive(Clone, Debug)]
+pub(crate) enum Procedure {
+    Add(usize),
+    /// Also the way to scale down.
+    Remove(usize),
+    Replace {
+        old: usize,
+        new: usize,
+    },
+    /// The machine is lost, and a new one gets its address.
+    ReturnWithEmptyDisk(usize),
+    /// The machine is lost for good.
+    Forget(usize),
+    RollingRestart(Vec<usize>),
+    RaiseFactor,
+}
+
+/// One command of an operator, or one thing that happens to a machine.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Step {
+    Drain(usize),
+    Stop(usize),
+    AwaitEnd(usize),
+    Start(usize),
+    Wipe { node: usize, keeps_address: bool },
+    Forget(usize),
+    RaiseFactor,
+    AwaitReplicas,
+}
+
+impl Step {
+    pub(crate) const fn node(self) -> Option<usize> {
+        match self {
+            Self::Drain(node)
+            | Self::Stop(node)
+            | Self::AwaitEnd(node)
+            | Self::Start(node)
+            | Self::Wipe { node, .. }
+            | Self::Forget(node) => Some(node),
+            Self::RaiseFactor | Self::AwaitReplicas => None,
+        }
+    }
+}
+
+impl Procedure {
+    fn steps(self) -> Vec<Step> {
+        use Step::{AwaitEnd, AwaitReplicas, Drain, Start, Stop, Wipe};
+        match self {
+            Self::Add(node) => vec![Start(node), AwaitReplicas],
+            Self::Remove(node) => {
+                vec![Drain(node), Stop(node), AwaitEnd(node), Wipe { node, keeps_address: false }]
+            }
+            Self::Replace { old, new } => {
+                [Self::Add(new).steps(), Self::Remove(old).steps()].concat()
+            }
+            Self::ReturnWithEmptyDisk(node) => {
+                vec![Wipe { node, keeps_address: true }, Start(node), AwaitReplicas]
+            }
+            Self::Forget(node) => {
+                vec![Wipe { node, keeps_address: false }, Step::Forget(node), AwaitReplicas]
+            }
+            Self::RollingRestart(nodes) => {
+                let restart = |node| [Stop(node), AwaitEnd(node), Start(node), AwaitReplicas];
+                nodes.into_iter().flat_map(restart).collect()
+            }
+            Self::RaiseFactor => vec![Step::RaiseFactor, AwaitReplicas],
+        }
+    }
+}
+
+/// The operator of a run with procedures.
+#[derive(Debug, Default)]
+pub(crate) struct Operator {
+    steps: VecDeque<Step>,
+    /// When the first of them began (ns of the run).
+    step_began: u64,
+    clean_polls: u32,
+    procedures_begun: u64,
+    last_lost: Option<NodeId>,
+    factor: Option<usize>,
+}
+
+impl Operator {
+    pub(crate) fn begin(&mut self, procedure: Procedure, now: u64) {
+        self.steps = procedure.steps().into();
+        self.step_began = now;
+        self.procedures_begun += 1;
+    }
+
+    pub(crate) fn step(&self) -> Option<Step> {
+        self.steps.front().copied()
+    }
+
+    pub(crate) fn end_step(&mut self, now: u64) {
+        self.steps.pop_front();
+        self.step_began = now;
+        self.clean_polls = 0;
+    }
+
+    pub(crate) const fn step_began(&self) -> u64 {
+        self.step_began
+    }
+
+    pub(crate) const fn procedures_begun(&self) -> u64 {
+        self.procedures_begun
+    }
+
+    /// Returns the number of clean polls in a row.
+    pub(crate) const fn note_poll(&mut self, is_clean: bool) -> u32 {
+        self.clean_polls = if is_clean { self.clean_polls + 1 } else { 0 };
+        self.clean_polls
+    }
+
+    pub(crate) const fn note_lost(&mut self, node: NodeId) {
+        self.last_lost = Some(node);
+    }
+
+    /// The node whose disk was wiped last.
+    pub(crate) const fn last_lost(&self) -> Option<NodeId> {
+        self.last_lost
+    }
+
+    pub(crate) const fn note_factor(&mut self, factor: usize) {
+        self.factor = Some(factor);
+    }
+
+    /// The replication factor that the operator has set.
+    pub(crate) const fn factor(&self) -> Option<usize> {
+        self.factor
+    }
+}

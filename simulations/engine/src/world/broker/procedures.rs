@@ -1,0 +1,237 @@
+//! An operator who follows the manual's procedures, one right after the other, and the rules R12
+//! and R13 for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use grapevine_executor::{Executor, Host as _};
+use grapevine_replication::Leaving;
+
+use super::{BrokerEvent, Result};
+use crate::broker::procedures::{Procedure, Step};
+use crate::broker::replication::{readable, records};
+use crate::broker::{Brokers, PROCEDURE, names};
+use crate::oracle::violation;
+use crate::plan::DiskFate;
+use crate::world::{World, nanos};
+
+/// When the first procedure begins. Some messages wait by then.
+pub(super) const FIRST_AT: Duration = Duration::from_secs(8);
+
+/// Time between two looks at the cluster, and the number of clean ones that end a wait for
+/// replicas; see `src/tools/replicated.rs`.
+const POLL_PERIOD: Duration = Duration::from_millis(500);
+const CLEAN_POLLS: u32 = 3;
+
+/// R13: the longest time that a step takes while no fault is active.
+const STEP_MAX: Duration = Duration::from_secs(45);
+
+impl World<'_> {
+    /// Takes the steps that are due. They start and end processes, so the brokers are not borrowed
+    /// in between.
+    pub(super) fn follow_procedures(&mut self) -> Result {
+        while let Some(step) = self.present_step() {
+            if !self.take_step(step)? {
+                self.broker_after(POLL_PERIOD, BrokerEvent::Procedure);
+                return self.check_progress(step);
+            }
+            let now = self.now;
+            self.operated().operator.end_step(now);
+        }
+        Ok(())
+    }
+
+    fn operated(&mut self) -> &mut Brokers {
+        self.brokers.as_deref_mut().expect("only runs with brokers have procedures")
+    }
+
+    /// The step under way, or else the first of another procedure. `None`: the run is healed, and
+    /// all machines are back.
+    fn present_step(&mut self) -> Option<Step> {
+        if self.operated().operator.step().is_none() {
+            let procedure = self.next_procedure()?;
+            let now = self.now;
+            self.operated().operator.begin(procedure, now);
+        }
+        self.operated().operator.step()
+    }
+
+    fn next_procedure(&mut self) -> Option<Procedure> {
+        let (gone, members): (Vec<usize>, Vec<usize>) =
+            (0..self.nodes.len()).partition(|&index| self.nodes[index].has_left);
+        let is_healed = self.is_healed;
+        let b = self.operated();
+        let draw = b.rng.draw(&[PROCEDURE, b.operator.procedures_begun()]);
+        let factor = b.factor();
+        let spare = gone.first().copied();
+        if is_healed || members.len() < factor {
+            return spare.map(Procedure::Add);
+        }
+        let node = members[draw.pick(0, members.len())];
+        let mut possible = Vec::new();
+        if factor < members.len().min(3) {
+            possible.push(Procedure::RaiseFactor);
+        }
+        if factor > 1 {
+            possible.push(Procedure::RollingRestart(members.clone()));
+            possible.push(Procedure::ReturnWithEmptyDisk(node));
+            possible.extend(spare.map(|new| Procedure::Replace { old: node, new }));
+            if members.len() > 2 {
+                possible.push(Procedure::Remove(node));
+            }
+            if members.len() > factor {
+                possible.push(Procedure::Forget(node));
+            }
+        }
+        (!possible.is_empty()).then(|| possible.swap_remove(draw.pick(1, possible.len())))
+    }
+
+    /// Returns whether the step has ended.
+    fn take_step(&mut self, step: Step) -> Result<bool> {
+        let index = step.node().unwrap_or(0);
+        match step {
+            Step::Drain(_) => return self.drain_for_removal(index),
+            Step::AwaitReplicas => return self.await_replicas(),
+            Step::AwaitEnd(_) => return Ok(self.nodes[index].cluster.is_none()),
+            Step::Forget(_) => return self.forget_everywhere(index),
+            Step::Stop(_) => self.leave(index, true)?,
+            Step::Start(_) => self.start(index, u32::MAX)?,
+            Step::Wipe { keeps_address, .. } => self.wipe(index, keeps_address),
+            Step::RaiseFactor => return self.raise_factor(),
+        }
+        // The rules that need a quiet cluster count from here.
+        self.quiet_since = self.quiet_since.max(self.now);
+        Ok(true)
+    }
+
+    fn check_progress(&mut self, step: Step) -> Result {
+        let since = self.quiet_since.max(self.operated().operator.step_began());
+        if self.now.saturating_sub(since) < nanos(STEP_MAX) {
+            return Ok(());
+        }
+        Err(violation("R13", "procedure-ends", step.node().unwrap_or(0), format!("step={step:?}")))
+    }
+
+    /// The machine is lost with its disk. The next process at this place is a new node.
+    fn wipe(&mut self, index: usize, keeps_address: bool) {
+        let id = self.nodes[index].id;
+        self.crash(index, DiskFate::Destroyed, false);
+        self.apply_disk_fate(index);
+        let b = self.operated();
+        b.operator.note_lost(id);
+        b.hosts[index].machine += u32::from(!keeps_address);
+    }
+
+    /// `grapevine drain -wait`
+    fn drain_for_removal(&mut self, index: usize) -> Result<bool> {
+        let mut is_drained = false;
+        self.with_brokers(|world, b| {
+            let host = &b.hosts[index];
+            if host.process.is_none() {
+                return Ok(());
+            }
+            // A real node remembers its drain when it crashes.
+            if host.leaving == Leaving::No {
+                return world.set_draining(b, index, true);
+            }
+            let is_empty = world.on_machine(b, index, |machine| {
+                let executor = Executor::new(machine);
+                executor.needs().is_empty() && executor.unfinished().is_empty()
+            });
+            is_drained = b.hosts[index].is_drained && is_empty == Some(true);
+            if is_drained { world.check_replicas(b, Some(index)) } else { Ok(()) }
+        })?;
+        Ok(is_drained)
+    }
+
+    /// `grapevine members forget`, once the others regard the node as down.
+    fn forget_everywhere(&mut self, index: usize) -> Result<bool> {
+        let Some(id) = self.operated().operator.last_lost() else { return Ok(true) };
+        let mut clusters = self.nodes.iter().filter_map(|node| node.cluster.as_ref());
+        if clusters.any(|cluster| cluster.membership().active().contains_key(&id)) {
+            return Ok(false);
+        }
+        let mut is_heard = false;
+        self.with_brokers(|world, b| {
+            for other in (0..world.nodes.len()).filter(|other| *other != index) {
+                is_heard |=
+                    world.on_machine(b, other, |it| Executor::new(it).forget_node(id)).is_some();
+                world.run_replicator(b, other)?;
+            }
+            Ok(())
+        })?;
+        Ok(is_heard)
+    }
+
+    /// `POST /topic/replicas`, for each topic and at each node that runs.
+    fn raise_factor(&mut self) -> Result<bool> {
+        let mut is_heard = false;
+        self.with_brokers(|world, b| {
+            let factor = b.factor() as u8 + 1;
+            let topics = Vec::from_iter((0..b.topics).map(names::topic));
+            for index in 0..world.nodes.len() {
+                let asked = world.on_machine(b, index, |machine| {
+                    for topic in &topics {
+                        Executor::new(machine).set_factor(topic, factor);
+                    }
+                    Executor::new(machine).save_settings_now();
+                });
+                is_heard |= asked.is_some();
+                world.run_replicator(b, index)?;
+            }
+            if is_heard {
+                b.operator.note_factor(factor.into());
+            }
+            Ok(())
+        })?;
+        Ok(is_heard)
+    }
+
+    /// `grapevine status -wait`
+    fn await_replicas(&mut self) -> Result<bool> {
+        let mut is_over = false;
+        self.with_brokers(|world, b| {
+            let mut members = (0..world.nodes.len()).filter(|&index| !world.nodes[index].has_left);
+            let is_clean = members.all(|index| {
+                let is_whole = world.on_machine(b, index, |machine| {
+                    let replicator = machine.replicator();
+                    replicator.under_replicated_messages() == 0
+                        && replicator.absent_nodes(machine.now().mono).is_empty()
+                });
+                is_whole == Some(true)
+            });
+            is_over = b.operator.note_poll(is_clean) == CLEAN_POLLS;
+            if is_over { world.check_replicas(b, None) } else { Ok(()) }
+        })?;
+        Ok(is_over)
+    }
+
+    /// R12: any one machine may be lost now. After a drain, that concerns the messages that the
+    /// `drained` node has, and the disks of the others.
+    fn check_replicas(&self, b: &mut Brokers, drained: Option<usize>) -> Result {
+        let stays = |index: &usize| !self.nodes[*index].has_left && Some(*index) != drained;
+        let staying = Vec::from_iter((0..self.nodes.len()).filter(stays));
+        let mut replicas = BTreeMap::<u64, usize>::new();
+        for &index in &staying {
+            let numbers = readable(&b.hosts[index].store).into_iter().map(|(_, number)| number);
+            for number in BTreeSet::from_iter(numbers) {
+                *replicas.entry(number).or_default() += 1;
+            }
+        }
+        let concerned = drained.map(|index| needed_at(b, index));
+        let wanted = b.factor().min(staying.len());
+        b.replica_ledger.are_replicated(&replicas, wanted, concerned.as_ref())
+    }
+}
+
+/// The messages on a node's disk that it does not know to be finished.
+fn needed_at(b: &Brokers, index: usize) -> BTreeSet<u64> {
+    let host = &b.hosts[index];
+    let Some(replicator) = host.process.as_ref().and_then(|it| it.replicator()) else {
+        return BTreeSet::new();
+    };
+    let needed = records(&host.store).into_iter().filter(|((chapter, seq), _)| {
+        replicator.state(chapter).is_some_and(|(state, _)| state.count_needed(*seq, seq + 1) > 0)
+    });
+    needed.map(|(_, number)| number).collect()
+}

@@ -1,0 +1,155 @@
+//! Begins and ends drains, and decides when a draining node is not needed any more.
+
+use std::time::Duration;
+
+use grapevine_hooks::mutant;
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::{AbsentNode, Input, Leaving};
+
+use crate::{Executor, Host, HostedTopic as _};
+
+/// Time between two [checks](Drain::check) of a drain.
+pub const DRAIN_PERIOD: Duration = Duration::from_millis(500);
+
+/// Number of checks in a row that must find nothing left. One check visits topic after topic, and
+/// the node that has taken the messages may have begun to leave too.
+const EMPTY_CHECKS: u32 = 2;
+
+/// Unfinished messages of a channel, or of a topic if no channel here has them.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Unfinished {
+    /// The topic.
+    pub topic: TopicName,
+    /// `None`: the messages wait for a channel, for the topic to be resumed, for a failover, or for
+    /// replicas on other nodes.
+    pub channel: Option<ChannelName>,
+    /// Number of messages that are queued, deferred or in flight.
+    pub messages: u64,
+}
+
+/// Why other nodes cannot do without this one yet.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Need {
+    /// So many messages have no replicas, and are in no chapter that could get some.
+    Export(u64),
+    /// So many messages are on too few of the nodes that stay.
+    Replicas(u64),
+    /// A node that stays must get such messages, and is away.
+    Node(AbsentNode),
+    /// No node that stays knows that an absent one has finished messages.
+    Finished,
+    /// The home of a topic, or something for a home, is still here.
+    Homes,
+}
+
+/// Counts the checks in a row that have found a draining node empty.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Drain {
+    empty_checks: u32,
+}
+
+impl Drain {
+    /// Returns whether the node may be removed: it delivers nothing, and no other node needs it.
+    /// Call this every [`DRAIN_PERIOD`] while the node drains.
+    pub fn check<H: Host>(&mut self, executor: Executor<'_, H>) -> bool {
+        self.note(executor.report_needs().is_empty() && executor.unfinished().is_empty())
+    }
+
+    pub(crate) const fn note(&mut self, is_empty: bool) -> bool {
+        self.empty_checks = if is_empty { self.empty_checks.saturating_add(1) } else { 0 };
+        self.empty_checks >= EMPTY_CHECKS
+    }
+}
+
+impl<H: Host> Executor<'_, H> {
+    /// Begins or ends a drain. End it before publishers are let in again: their messages must wait
+    /// for those that were handed over.
+    pub fn set_draining(self, is_draining: bool) {
+        let topics = self.host().topics();
+        if is_draining {
+            for topic in &topics {
+                match self.host().try_lock(topic) {
+                    Some(core) => self.note_unexported(topic, &core),
+                    // A disk that hangs must not hold the drain up. A later round looks again.
+                    None => self.host().replicator().set_awaits_export(topic.name(), true),
+                }
+            }
+            return self.submit(Input::Leaving(Leaving::Drains));
+        }
+        self.submit(Input::Leaving(Leaving::No));
+        for topic in &topics {
+            if !mutant!(ReclaimsOnlyOnStart) {
+                self.fail_back(topic);
+            }
+            self.host().replicator().set_awaits_export(topic.name(), false);
+            if topic.stored().lock().is_exporting() {
+                self.end_exports(topic);
+            }
+        }
+    }
+
+    /// All unfinished messages that this node delivers, or is needed for.
+    pub fn unfinished(self) -> Vec<Unfinished> {
+        let host = self.host();
+        let mut all = Vec::new();
+        for topic in host.topics() {
+            // Under one lock, or messages on their way into a chapter could be missed.
+            let mut core = topic.stored().lock();
+            let stats = core.stats(host.now(), &|_| true);
+            let unattached = self.unattached_messages(&topic, &core);
+            drop(core);
+            let left =
+                |channel, messages| Unfinished { topic: stats.name.clone(), channel, messages };
+            all.push(left(None, stats.depth + unattached));
+            all.extend(
+                stats.channels.iter().map(|it| left(Some(it.name.clone()), it.unfinished())),
+            );
+        }
+        for (topic, messages) in host.replicator().undelivered_messages(host.now().mono) {
+            all.push(Unfinished { topic, channel: None, messages });
+        }
+        all.retain(|left| left.messages > 0);
+        all
+    }
+
+    /// The finished messages that each topic retains for replays. A drain leaves them here.
+    pub fn retained(self) -> Vec<(TopicName, u64)> {
+        let topics = self.host().topics().into_iter();
+        let all = topics.map(|it| (it.name().clone(), it.stored().lock().retained_messages()));
+        all.filter(|(_, messages)| *messages > 0).collect()
+    }
+
+    /// Why other nodes cannot do without this one.
+    pub fn needs(self) -> Vec<Need> {
+        let host = self.host();
+        let mut needs = Vec::new();
+        // This comes first, because an export turns these messages into the next kind.
+        let unexported = host.topics().iter().map(|it| it.stored().lock().unreplicated()).sum();
+        if unexported > 0 {
+            needs.push(Need::Export(unexported));
+        }
+        let now = host.now().mono;
+        let replicator = host.replicator();
+        let awaiting_replicas = replicator.messages_awaiting_replicas(now);
+        if awaiting_replicas > 0 {
+            needs.push(Need::Replicas(awaiting_replicas));
+            needs.extend(replicator.nodes_awaited_by_drain(now).into_iter().map(Need::Node));
+        }
+        if replicator.has_finished_to_hand_over(now) {
+            needs.push(Need::Finished);
+        }
+        if !replicator.has_left_homes() {
+            needs.push(Need::Homes);
+        }
+        needs
+    }
+
+    /// The same, and tells the cluster whether there are any. A node without any is not expected
+    /// back after its stop.
+    pub(crate) fn report_needs(self) -> Vec<Need> {
+        let needs = self.needs();
+        self.host().replicator().set_drained(needs.is_empty());
+        self.host().wake_driver();
+        needs
+    }
+}

@@ -1,0 +1,158 @@
+//! Decides which topics export their unreplicated messages, and when.
+//!
+//! A draining node exports so that it needs no consumers to leave. Any node does so for a topic
+//! whose replication factor was raised from 1, because only chapters get replicas. Consumers that
+//! are about to finish a topic are left to do so.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_protocol::{Moment, TopicName};
+use grapevine_replication::HomeRole;
+
+use crate::{Executor, Host, HostedTopic as _};
+
+/// Time between two calls of [`Executor::topics_to_export`].
+pub const EXPORT_PERIOD: Duration = Duration::from_secs(1);
+
+/// Consumers keep a topic if they will finish it within this many periods at their present rate.
+const PERIODS_TO_FINISH_MAX: u64 = 10;
+
+/// Time after which an export that has failed is tried again. Consumers get messages meanwhile.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// What the last periods have seen of the topics with unreplicated messages.
+#[derive(Debug, Default)]
+pub(crate) struct ExportSchedule {
+    /// The topics that may have such messages although they should have replicas.
+    backlogs: BTreeMap<TopicName, u8>,
+    messages: BTreeMap<TopicName, u64>,
+    retry_at: BTreeMap<TopicName, Moment>,
+    /// The topics for which an export runs.
+    running: BTreeSet<TopicName>,
+    /// The bytes that may still be exported for replicas in this period.
+    allowance: u64,
+}
+
+impl ExportSchedule {
+    /// Returns `false` if an export of the topic runs already. Two would copy the same messages.
+    pub(crate) fn begin(&mut self, topic: &TopicName) -> bool {
+        self.running.insert(topic.clone())
+    }
+
+    pub(crate) fn end(&mut self, topic: &TopicName) {
+        self.running.remove(topic);
+    }
+
+    /// Lets a topic deliver its messages for a while, before its next export.
+    pub(crate) fn postpone(&mut self, topic: &TopicName, now: Moment) {
+        self.retry_at.insert(topic.clone(), now + RETRY_AFTER);
+    }
+
+    pub(crate) fn is_postponed(&self, topic: &TopicName, now: Moment) -> bool {
+        self.retry_at.get(topic).is_some_and(|at| now < *at)
+    }
+
+    /// The replication factor of a topic, if its backlog may still lack replicas.
+    pub(crate) fn factor_of_backlog(&self, topic: &TopicName) -> Option<u8> {
+        self.backlogs.get(topic).copied()
+    }
+
+    pub(crate) const fn allowance(&self) -> u64 {
+        self.allowance
+    }
+
+    pub(crate) const fn spend(&mut self, bytes: u64) {
+        self.allowance = self.allowance.saturating_sub(bytes);
+    }
+
+    /// Notes the number of a topic's messages. Returns whether consumers are too slow for them.
+    fn is_slow(&mut self, topic: &TopicName, messages: u64) -> bool {
+        let last = match messages {
+            0 => self.messages.remove(topic),
+            _ => self.messages.insert(topic.clone(), messages),
+        };
+        last.is_some_and(|last| {
+            last.saturating_sub(messages).saturating_mul(PERIODS_TO_FINISH_MAX) < messages
+        })
+    }
+}
+
+impl<H: Host> Executor<'_, H> {
+    /// Lets the messages that a topic has follow its present replication factor.
+    pub(crate) fn follow_factor(self, topic: &H::Topic) {
+        let name = topic.name();
+        let factor = self.host().replica_target(name).factor;
+        if factor > 1 {
+            self.host().replicator().raise_factor(self.host().now().mono, name, factor);
+            // A publish may be on its way to the own log, so the next period looks again.
+            self.state().exports().backlogs.insert(name.clone(), factor);
+            if let Some(core) = self.host().try_lock(topic) {
+                self.host().replicator().set_unreplicated(name, core.unreplicated(), factor);
+            }
+        } else if self.state().exports().backlogs.contains_key(name) {
+            self.state().exports().backlogs.insert(name.clone(), factor);
+            self.host().replicator().set_unreplicated(name, 0, factor);
+        }
+    }
+
+    /// Whether [`topics_to_export`](Self::topics_to_export) may have work, besides a drain.
+    pub fn has_backlogs_to_replicate(self) -> bool {
+        !self.state().exports().backlogs.is_empty()
+    }
+
+    /// The topics for which [`export`](Self::export) has work, because this node drains or they
+    /// should have replicas. Call this every [`EXPORT_PERIOD`].
+    pub fn topics_to_export(self) -> Vec<Arc<H::Topic>> {
+        let host = self.host();
+        let now = host.now().mono;
+        let is_draining = self.is_draining();
+        let backlogs = self.state().exports().backlogs.clone();
+        let topics = match is_draining {
+            true => host.topics(),
+            false => backlogs.keys().filter_map(|name| host.topic(name)).collect(),
+        };
+        self.begin_period(now, &topics);
+        let mut due = Vec::new();
+        for topic in topics {
+            let name = topic.name();
+            let core = topic.stored().lock();
+            let (messages, is_exporting) = (core.unexported(), core.is_exporting());
+            if let Some(factor) = self.state().exports().factor_of_backlog(name) {
+                host.replicator().set_unreplicated(name, core.unreplicated(), factor);
+            }
+            drop(core);
+            let has_home = self.home_role(name) != HomeRole::NoHome;
+            let mut schedule = self.state().exports();
+            let factor = schedule.factor_of_backlog(name);
+            if !is_exporting && (messages == 0 || factor == Some(1)) {
+                schedule.backlogs.remove(name);
+            }
+            let is_slow = schedule.is_slow(name, messages) && !schedule.is_postponed(name, now);
+            // The messages of a home move with it.
+            if (is_exporting || is_slow) && !(is_draining && has_home) {
+                due.push(Arc::clone(&topic));
+            }
+        }
+        due
+    }
+
+    /// Forgets all but `topics`, and allows as much as the repairs of one period can copy.
+    fn begin_period(self, now: Moment, topics: &[Arc<H::Topic>]) {
+        let under_way: u64 = self.host().replicator().behind_bytes().values().sum();
+        let names = BTreeSet::from_iter(topics.iter().map(|it| it.name()));
+        let backlogs = Vec::from_iter(self.state().exports().backlogs.keys().cloned());
+        let deleted = backlogs
+            .into_iter()
+            .filter(|it| !names.contains(it) && self.host().topic(it).is_none());
+        let deleted = Vec::from_iter(deleted);
+        let schedule = &mut *self.state().exports();
+        for name in &deleted {
+            schedule.backlogs.remove(name);
+        }
+        schedule.messages.retain(|name, _| names.contains(name));
+        schedule.retry_at.retain(|_, at| now < *at);
+        schedule.allowance = self.state().config().repair_rate.saturating_sub(under_way);
+    }
+}

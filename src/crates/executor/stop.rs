@@ -1,0 +1,238 @@
+//! The steps of a clean stop, which share one deadline.
+//!
+//! 1. With `-drain-on-stop`, the node waits for consumers, and until the nodes that stay have all
+//!    its messages.
+//! 2. It moves its homes, while the clients of its gateway answer the messages that they have.
+//! 3. It refuses publishes with replicas. It hands its chapters over, after consumers have answered
+//!    or 0.5 s have passed.
+
+use std::time::Duration;
+
+use grapevine_protocol::Moment;
+use grapevine_replication::{HOME_MOVE_MAX, Input, Leaving, RemoteReplica, Role};
+use tracing::{info, warn};
+
+use crate::drain::{DRAIN_PERIOD, Drain, Need};
+use crate::{Executor, Host, HostedTopic as _};
+
+/// The shortest time for which a stop waits for the answers of the gateway's clients.
+const ANSWER_TIME_MIN: Duration = Duration::from_secs(2);
+
+/// Longest time that a stop takes for its handover. That needs the answers of consumers, and a few
+/// syncs of small files if other nodes have all replicas.
+const HAND_OVER_MAX: Duration = Duration::from_secs(2);
+
+/// Time between two looks at homes and chapters that move.
+const POLL_PERIOD: Duration = Duration::from_millis(10);
+
+/// What a node that stops must do before the next [step](Stop::step).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum StopStep {
+    /// Nothing, until this time.
+    WaitUntil(Moment),
+    /// Let the gateway hand out no more messages.
+    EndDeliveries,
+    /// Stop accepting connections.
+    ClosePorts,
+    /// Close the clients, leave the cluster and write all files. This is the last step.
+    Exit,
+}
+
+/// A stop that is under way. A supervisor kills a node that takes longer than it was told, before
+/// the node has synced its files. So each wait has a limit.
+#[derive(Clone, Copy, Debug)]
+pub struct Stop {
+    began: Moment,
+    drain_on_stop: Duration,
+    /// The drain and the time of its next check, until it is over. It may outlast the first phase.
+    drain: Option<(Drain, Moment)>,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    Delivering,
+    MovingHomes { until: Moment },
+    HasMovedHomes,
+    ClosingPorts,
+    HandingOver { until: Moment },
+}
+
+impl Stop {
+    /// A stop that begins `now`. If `drain_on_stop` is not zero, the caller has begun a drain.
+    pub fn begin(now: Moment, drain_on_stop: Duration) -> Self {
+        let drain = (!drain_on_stop.is_zero()).then(|| (Drain::default(), now + DRAIN_PERIOD));
+        Self { began: now, drain_on_stop, drain, phase: Phase::Delivering }
+    }
+
+    /// When the gateway hands out no more messages, so that its clients have time to answer.
+    fn end_of_deliveries(&self) -> Moment {
+        self.began + (self.drain_on_stop - ANSWER_TIME_MIN.min(self.drain_on_stop / 4))
+    }
+
+    /// For how long the clients of a gateway may answer.
+    pub fn answer_time(drain_on_stop: Duration) -> Duration {
+        drain_on_stop.max(ANSWER_TIME_MIN)
+    }
+
+    /// Until when they may do so.
+    pub fn end_of_answers(&self) -> Moment {
+        self.began + Self::answer_time(self.drain_on_stop)
+    }
+
+    /// Until when homes may move. They begin with the answers, and need a moment after them.
+    fn end_of_homes(&self) -> Moment {
+        self.end_of_answers() + HAND_OVER_MAX / 2
+    }
+
+    /// The end of all waits. The handover and the closing of clients share the time after the
+    /// answers.
+    pub fn end(&self) -> Moment {
+        self.end_of_answers() + HAND_OVER_MAX
+    }
+
+    /// Skips what is left before the handover, for a caller that closes its ports now.
+    pub const fn hurry(&mut self) {
+        self.drain = None;
+        self.phase = Phase::ClosingPorts;
+    }
+
+    /// Does what is due, and says what the caller must do next.
+    pub fn step<H: Host>(&mut self, executor: Executor<'_, H>) -> StopStep {
+        let now = executor.host().now().mono;
+        self.check_drain(executor, now);
+        match self.phase {
+            Phase::Delivering => {
+                if let Some((_, check_at)) = self.drain
+                    && now < self.end_of_deliveries()
+                {
+                    return StopStep::WaitUntil(check_at.min(self.end_of_deliveries()));
+                }
+                executor.leave_homes();
+                let until = self.end_of_homes().min(now + HOME_MOVE_MAX);
+                self.phase = Phase::MovingHomes { until };
+                StopStep::EndDeliveries
+            }
+            Phase::MovingHomes { until } => {
+                if !executor.has_left_homes() {
+                    if now < until {
+                        return StopStep::WaitUntil(now + POLL_PERIOD);
+                    }
+                    warn!(
+                        "topics with in_order or once could not be handed over in time; keep this disk"
+                    );
+                }
+                self.phase = Phase::HasMovedHomes;
+                self.step(executor)
+            }
+            Phase::HasMovedHomes => {
+                if let Some((_, check_at)) = self.drain {
+                    return StopStep::WaitUntil(check_at);
+                }
+                self.phase = Phase::ClosingPorts;
+                StopStep::ClosePorts
+            }
+            Phase::ClosingPorts => {
+                executor.begin_handover();
+                self.phase = Phase::HandingOver { until: self.end().min(now + HAND_OVER_MAX) };
+                self.step(executor)
+            }
+            Phase::HandingOver { until } => {
+                if now < until && !executor.is_handed_over() {
+                    return StopStep::WaitUntil(now + POLL_PERIOD);
+                }
+                warn_of_messages_left(executor.host().replicator().messages_to_hand_over());
+                StopStep::Exit
+            }
+        }
+    }
+
+    /// Ends the drain when nothing is left that is worth waiting for, or when its time is over.
+    fn check_drain<H: Host>(&mut self, executor: Executor<'_, H>, now: Moment) {
+        let end = self.began + self.drain_on_stop;
+        let Some((drain, check_at)) = self.drain.as_mut().filter(|(_, at)| now >= end.min(*at))
+        else {
+            return;
+        };
+        let needs = executor.report_needs();
+        let has_work = |topic: &H::Topic| topic.stored().lock().has_work_until(end);
+        let is_left = needs.iter().any(|need| executor.can_meet(need))
+            || executor.host().topics().iter().any(|topic| has_work(topic));
+        if !drain.note(!is_left) && now < end {
+            *check_at = end.min(now + DRAIN_PERIOD);
+            return;
+        }
+        self.drain = None;
+        if let Some(need @ Need::Export(messages)) = needs.first()
+            && executor.can_meet(need)
+        {
+            warn_of_messages_left(*messages);
+        }
+        let left: u64 = executor.unfinished().iter().map(|left| left.messages).sum();
+        info!(left, "drained before shutdown");
+    }
+}
+
+fn warn_of_messages_left(messages: u64) {
+    if messages > 0 {
+        warn!(messages, "messages could not be handed over to a remaining node; keep this disk");
+    }
+}
+
+impl<H: Host> Executor<'_, H> {
+    /// Whether waiting may end a need. If no node stays, only consumers can take messages.
+    fn can_meet(self, need: &Need) -> bool {
+        let replicator = self.host().replicator();
+        let may_hand_over = replicator.may_hand_over(self.host().now().mono);
+        match need {
+            Need::Export(_) => may_hand_over && !replicator.has_older_member(),
+            Need::Replicas(_) | Need::Node(_) => may_hand_over,
+            Need::Finished | Need::Homes => true,
+        }
+    }
+
+    /// Begins to hand all chapters over, because the node stops. Topics with replicas refuse
+    /// publishes from now on: a new message would overtake those that were handed over.
+    fn begin_handover(self) {
+        self.state().begin_stop();
+        for topic in self.places().topics() {
+            // The next primary must not deliver again what was finished a moment ago.
+            self.end_chapters(&topic);
+        }
+        self.save_settings();
+        self.submit(Input::Leaving(Leaving::Stops));
+    }
+
+    /// Whether the handover is complete: this node is the primary of no unfinished chapter that
+    /// another node has in full, and all frames are sent. Frames wait behind saves.
+    fn is_handed_over(self) -> bool {
+        let replicator = self.host().replicator();
+        let mut reports = replicator.report();
+        // The chapters of a home have moved with it, or stay with it.
+        reports.retain(|report| !self.home_role(&report.chapter.topic).is_home());
+        let can_hand_over = reports.iter().any(|report| {
+            let has_all = |remote: &RemoteReplica| {
+                remote.is_in_reach && remote.records.is_some_and(|has| has >= report.records)
+            };
+            let is_open = report.finished < report.records;
+            report.role == Role::Primary && is_open && report.replica_nodes.values().any(has_all)
+        });
+        !can_hand_over && !replicator.has_work()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_of_the_gateway_get_two_seconds_for_their_answers_or_the_time_of_the_drain() {
+        for (drain_on_stop, seconds) in [(0, 2), (1, 2), (60, 60)] {
+            let stop = Stop::begin(Moment(7), Duration::from_secs(drain_on_stop));
+            assert_eq!(stop.end_of_answers().since(stop.began), Duration::from_secs(seconds));
+            assert!(stop.end_of_deliveries() < stop.end_of_answers());
+            assert!(stop.end_of_answers() < stop.end_of_homes());
+            assert!(stop.end_of_homes() < stop.end());
+        }
+    }
+}

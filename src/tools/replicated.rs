@@ -1,0 +1,134 @@
+//! Waits until no message lacks replicas, which is the last step of the manual's procedures.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use grapevine_admin::health::{Kind, Report, Selection, SurveyedNode};
+use grapevine_admin::words::{counted, listed};
+use grapevine_admin_server::remote::patience::Patience;
+use grapevine_admin_server::remote::survey;
+
+use super::any_node::{AnyNode, Progress};
+
+/// Time between two polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Number of polls in a row that must find nothing. A change takes a moment to reach every node,
+/// and a chapter may move between the answers of two nodes.
+const CLEAN_POLLS: u32 = 3;
+
+/// Most nodes that a sentence names.
+const NAMES_MAX: usize = 5;
+
+/// What keeps a cluster from having all its replicas.
+#[derive(Debug, Default, Eq, PartialEq)]
+struct Shortfall {
+    messages: u64,
+    /// Whether a node of an older build, which reports no number, lacks replicas.
+    has_more: bool,
+    lacks_nodes: bool,
+    /// The nodes that are expected, and away or not ready.
+    away: BTreeSet<String>,
+}
+
+impl Shortfall {
+    fn of(nodes: &[SurveyedNode]) -> Self {
+        let mut all = Self::default();
+        for node in nodes {
+            let has = |report: &Report, kind| report.troubles.iter().any(|it| it.kind == kind);
+            match &node.answer {
+                Some(Ok(report)) if !has(report, Kind::Starting) => {
+                    all.messages += report.under_replicated;
+                    all.has_more |= has(report, Kind::Replicas);
+                    all.lacks_nodes |= report.lacks_nodes;
+                    all.away.extend(report.absent.iter().map(|it| it.name_or_id().to_owned()));
+                }
+                // A lookup has no HTTP port of a node, so it was not asked.
+                None if !node.is_unknown => {}
+                Some(_) | None => drop(all.away.insert(node.row.address.clone())),
+            }
+        }
+        all
+    }
+
+    const fn lacks_replicas(&self) -> bool {
+        self.messages > 0 || self.has_more
+    }
+
+    fn sentence(&self) -> String {
+        let mut parts = Vec::new();
+        if self.lacks_replicas() {
+            let messages = match self.messages {
+                0 => "messages".to_owned(),
+                count => counted(count, "message"),
+            };
+            parts.push(format!("{messages} with fewer replicas than configured"));
+        }
+        if self.lacks_nodes {
+            parts.push("too few nodes are reachable or have disk space".to_owned());
+        }
+        if !self.away.is_empty() {
+            let names = listed(&Vec::from_iter(self.away.iter().cloned()), NAMES_MAX);
+            parts.push(format!("away or not ready: {names}"));
+        }
+        parts.join("; ")
+    }
+}
+
+async fn poll(any: &AnyNode) -> Result<Shortfall, String> {
+    let (servers, members) = any.members().await?;
+    let mut nodes = survey::all_nodes(Vec::new(), &members);
+    survey::ask(&servers, &mut nodes, &Selection::Troubled, Patience::Page).await;
+    Ok(Shortfall::of(&nodes))
+}
+
+/// Returns when every expected node runs, and every message has its replicas. The node that is
+/// asked may be one that restarts.
+pub(super) async fn wait_for_cluster(any: &AnyNode) {
+    let mut progress = Progress::new();
+    let mut clean_polls = 0;
+    loop {
+        match poll(any).await {
+            Ok(shortfall) if shortfall == Shortfall::default() => clean_polls += 1,
+            found => {
+                clean_polls = 0;
+                progress.report(&format!(
+                    "waiting: {}",
+                    found.map_or_else(|why| why, |it| it.sentence())
+                ));
+            }
+        }
+        if clean_polls == CLEAN_POLLS {
+            return;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits while the running nodes rebuild the replicas of `forgotten`. Returns a warning if that
+/// needs more than time.
+///
+/// # Errors
+///
+/// The node that is asked does not answer.
+pub(super) async fn wait_for_repairs(
+    any: &AnyNode,
+    forgotten: &str,
+) -> Result<Option<String>, String> {
+    let mut progress = Progress::new();
+    let mut settled_polls = 0;
+    loop {
+        let mut shortfall = poll(any).await?;
+        shortfall.away.remove(forgotten);
+        let is_copying =
+            shortfall.messages > 0 && !shortfall.lacks_nodes && shortfall.away.is_empty();
+        settled_polls = if is_copying { 0 } else { settled_polls + 1 };
+        if settled_polls == CLEAN_POLLS {
+            return Ok(shortfall.lacks_replicas().then(|| shortfall.sentence()));
+        }
+        if is_copying {
+            progress.report(&format!("waiting: {}", shortfall.sentence()));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
