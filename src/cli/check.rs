@@ -17,12 +17,12 @@ use grapevine_storage::{
 use parking_lot::Mutex;
 
 use crate::logging;
-use crate::node::stored_policies;
 use crate::terminal::{self, EXIT_FAILURE};
 use crate::tools::command_line::{self, Started};
 
 mod format;
 mod replica;
+mod small_files;
 
 /// Messages read between two collections of damage. The log remembers only some of it.
 const READ_TOGETHER: u64 = 1_000;
@@ -105,11 +105,7 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
     if flags.repair {
         data_path.mark_format().map_err(failed)?;
     }
-    let mut found = Found::default();
-    if let Err(why) = stored_policies(&data_path) {
-        terminal::out(&format!("{why}\n"));
-        found.own += 1;
-    }
+    let mut found = small_files::check(&data_path, flags.repair).map_err(failed)?;
     let topics = data_path.topics().map_err(failed)?;
     let topics =
         topics.into_iter().map(|name| (name.clone(), data_path.topic_dir(&name).files(), false));

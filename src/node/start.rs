@@ -195,7 +195,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     registry.disk_space.set_max(options.max_disk_bytes);
     registry.load_clock_steps().and_then(|()| registry.resume_drain()).map_err(StartError::Load)?;
     let policy_file =
-        policies::open(&registry, &options.policy_file).map_err(StartError::Policies)?;
+        policies::open(&registry, &options.policy_file).await.map_err(StartError::Policies)?;
     let (stop, stopped) = watch::channel(false);
     let node = Arc::new(Node {
         registry: Arc::clone(&registry),
@@ -255,8 +255,11 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
         import::import_data_path(loading.data_path(), &loading.ids, &limits, &loading.startup)?;
         // On a full disk the node starts all the same. The first journal tries again.
         drop(loading.mark_format());
-        loading.executor().load_nodes(addresses).map_err(StartError::Load)?;
-        loading.executor().load_settings().map_err(StartError::Load)?;
+
+        if loading.executor().load_settings(addresses).map_err(StartError::Load)? {
+            loading.activate_replication(); // its streams bring what is lost
+        }
+
         let highest_id = loading.load().map_err(StartError::Load)?;
         loading.load_chapters().map_err(StartError::Load)?;
         loading.start_homes();

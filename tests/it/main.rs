@@ -39,6 +39,7 @@ mod replication;
 mod restart;
 mod serving;
 mod simulate;
+mod small_files;
 mod spellings;
 mod stalls;
 mod statsd;

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use grapevine_net::task;
+use grapevine_storage::DirDisk;
+use grapevine_storage::checked_files::{self, EPOCH_FILE, EPOCH_MARK};
 use parking_lot::Mutex;
 
 use super::StartError;
@@ -63,7 +65,12 @@ impl StateDir {
     /// Takes an epoch above the stored one, and stores it. The wall clock helps a node that lost
     /// its disk.
     pub(super) fn next_epoch(&self, wall_ms: u64, random: u64) -> Result<u64, StartError> {
-        let name = "gossip.epoch";
+        let name = EPOCH_FILE;
+        if let Some(dir) = &self.dir {
+            // Only the last epoch tells whether an older build has written the other files.
+            checked_files::repair(&DirDisk::new(dir))
+                .map_err(|source| StartError::State { path: dir.clone(), source })?;
+        }
         let stored = self.read(name).map_err(|source| self.error(name, source))?;
         let read = |text: &String| text.trim().parse::<u64>().ok();
         let last = stored.as_ref().and_then(read);
@@ -83,9 +90,8 @@ impl StateDir {
 
     /// The stored id of the cluster. Without a readable one, the node takes that of its members.
     pub(super) fn cluster(&self) -> ClusterId {
-        let stored = self.read(CLUSTER_FILE).ok().flatten();
-        let id = stored.and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
-        ClusterId(id.unwrap_or(0))
+        let stored = self.read_shared(CLUSTER_FILE);
+        ClusterId(u64::from_str_radix(stored.trim(), 16).unwrap_or(0))
     }
 
     pub(super) fn store_cluster(&self, id: ClusterId) {
@@ -94,9 +100,19 @@ impl StateDir {
 
     /// The text with the stored names. Without a readable one, other nodes must have the names.
     pub(super) fn names(&self) -> String {
-        let text = self.read(NAMES_FILE).inspect_err(|error| {
-            let file = self.path(NAMES_FILE);
-            tracing::warn!(file = %file.display(), %error, "cannot read the stored names");
+        self.read_shared(NAMES_FILE)
+    }
+
+    /// The text of a file whose content other nodes have too. It is empty if it cannot be read.
+    fn read_shared(&self, name: &'static str) -> String {
+        let text = self.read(name).inspect_err(|error| {
+            if checked_files::is_lost(error) {
+                checked_files::warn_of_loss(name);
+                self.store_later(name, String::new());
+            } else {
+                let file = self.path(name);
+                tracing::warn!(file = %file.display(), %error, "cannot read gossip state");
+            }
         });
         text.ok().flatten().unwrap_or_default()
     }
@@ -139,7 +155,7 @@ impl StateDir {
     }
 
     pub(super) fn write_epoch(&self, epoch: u64) -> io::Result<()> {
-        self.write("gossip.epoch", &format!("{epoch}\n"))
+        self.write(EPOCH_FILE, &format!("{EPOCH_MARK}{epoch}\n"))
     }
 
     /// Members known before the last restart. An unreadable list counts as empty.
@@ -168,27 +184,33 @@ impl StateDir {
             Ok(meta) if meta.len() > FILE_BYTES_MAX => {
                 Err(io::Error::new(io::ErrorKind::InvalidData, "file is too large"))
             }
-            Ok(_) => Ok(Some(String::from_utf8_lossy(&fs::read(&path)?).into_owned())),
+            Ok(_) => {
+                let bytes = checked_files::read(&DirDisk::new(dir), name)?;
+                Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Replaces a file atomically, except on a full disk.
     fn write(&self, name: &str, content: &str) -> io::Result<()> {
         let Some(dir) = &self.dir else { return Ok(()) };
-        match grapevine_storage::replace_file(dir, name, content.as_bytes(), true) {
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                // Overwriting in place needs no space. A node must start on a full disk, so that
-                // consumers can take its messages.
-                let mut file =
-                    File::options().write(true).open(dir.join(name)).map_err(|_| error)?;
-                file.write_all(content.as_bytes())?;
-                file.set_len(content.len() as u64)?;
-                grapevine_storage::sync_all(&file)
-            }
-            other => other,
+        checked_files::replace_with(name, content.as_bytes(), |file, bytes| write(dir, file, bytes))
+    }
+}
+
+/// Replaces a file atomically, except on a full disk.
+fn write(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    match grapevine_storage::replace_file(dir, name, bytes, true) {
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+            // Overwriting in place needs no space. A node must start on a full disk, so that
+            // consumers can take its messages.
+            let mut file = File::options().write(true).open(dir.join(name)).map_err(|_| error)?;
+            file.write_all(bytes)?;
+            file.set_len(bytes.len() as u64)?;
+            grapevine_storage::sync_all(&file)
         }
+        other => other,
     }
 }
 

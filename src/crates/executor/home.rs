@@ -272,16 +272,20 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Reads the claims from before this start. Other nodes know them too, so damage costs nothing.
-    pub(crate) fn load_homes(self) -> io::Result<()> {
-        let bytes = self.host().read_file(HOMES_FILE)?.unwrap_or_default();
+    /// Returns whether it has destroyed them.
+    pub(crate) fn load_homes(self) -> io::Result<bool> {
+        let Some(text) = self.read_unless_lost(HOMES_FILE)? else {
+            self.host().replicator().homes_not_saved();
+            return Ok(true);
+        };
         let mut saved = SavedHomes::default();
-        for line in String::from_utf8_lossy(&bytes).lines() {
+        for line in text.lines() {
             if decode_line(line, &mut saved).is_none() {
                 warn!(file = HOMES_FILE, line, "not the home of a topic; line skipped");
             }
         }
         self.host().replicator().restore_homes(saved);
-        Ok(())
+        Ok(false)
     }
 }
 

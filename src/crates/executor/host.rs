@@ -119,7 +119,7 @@ pub trait Host {
     /// Removes the folder of a chapter.
     fn remove_chapter(&self, chapter: &Chapter) -> io::Result<()>;
 
-    /// Reads a small file of the node itself.
+    /// Reads a small file of the node itself, as [`grapevine_storage::checked_files::read`] does.
     fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
 
     /// Replaces such a file.

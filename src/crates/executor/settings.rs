@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{FactorSetting, Input, REPLICAS_MAX, Setting, Subject};
+use grapevine_storage::checked_files;
 use tracing::{debug, error, warn};
 
 use crate::{Executor, Host};
@@ -155,28 +156,35 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Reads which nodes are expected. `addresses`: those by which operators know this node, its
-    /// HTTP address first. A node that starts on an empty disk replaces the one that had them.
-    ///
-    /// # Errors
-    ///
-    /// The file cannot be read.
-    pub fn load_nodes(self, addresses: Vec<String>) -> io::Result<()> {
-        let saved = self.host().read_file(NODES_FILE)?.unwrap_or_default();
-        self.host().replicator().restore_nodes(&String::from_utf8_lossy(&saved), addresses);
-        Ok(())
+    /// Reads which nodes are expected. Returns whether damage has destroyed that.
+    fn load_nodes(self, addresses: Vec<String>) -> io::Result<bool> {
+        let saved = self.read_unless_lost(NODES_FILE)?;
+        self.host().replicator().restore_nodes(saved.as_deref().unwrap_or_default(), addresses);
+        Ok(saved.is_none())
     }
 
-    /// Reads the settings, replication factors and claims from before this start.
+    /// Reads the settings, replication factors, claims and expected nodes from before this start.
+    /// Returns whether damage has destroyed any, which the other nodes then send on their streams.
+    ///
+    /// `addresses` are those by which operators know this node, its HTTP address first. A node that
+    /// starts on an empty disk replaces the one that had them.
     ///
     /// # Errors
     ///
     /// A file cannot be read.
-    pub fn load_settings(self) -> io::Result<()> {
-        self.load_homes()?;
-        let read = |file| self.host().read_file(file).map(Option::unwrap_or_default);
-        self.merge_factors(&String::from_utf8_lossy(&read(FACTORS_FILE)?));
-        for line in String::from_utf8_lossy(&read(SETTINGS_FILE)?).lines() {
+    pub fn load_settings(self, addresses: Vec<String>) -> io::Result<bool> {
+        let are_nodes_lost = self.load_nodes(addresses)?;
+        let are_homes_lost = self.load_homes()?;
+        let factors = self.read_unless_lost(FACTORS_FILE)?;
+        let settings = self.read_unless_lost(SETTINGS_FILE)?;
+        if factors.is_none() {
+            self.state().unsaved_settings().note_factor();
+        }
+        if settings.is_none() {
+            self.state().unsaved_settings().note_setting();
+        }
+        self.merge_factors(factors.as_deref().unwrap_or_default());
+        for line in settings.as_deref().unwrap_or_default().lines() {
             match parse(line) {
                 Some((subject, setting)) => self.submit(Input::Setting(&subject, setting)),
                 None => {
@@ -184,7 +192,20 @@ impl<H: Host> Executor<'_, H> {
                 }
             }
         }
-        Ok(())
+        Ok(are_nodes_lost || are_homes_lost || factors.is_none() || settings.is_none())
+    }
+
+    /// The text of a small file, which is empty if there is no file. `None`: damage has destroyed
+    /// it, and the caller must have it written again.
+    pub(crate) fn read_unless_lost(self, file: &str) -> io::Result<Option<String>> {
+        match self.host().read_file(file) {
+            Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())),
+            Err(error) if checked_files::is_lost(&error) => {
+                checked_files::warn_of_loss(file);
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -7,7 +7,7 @@
 //! <data>/chapters/                                        see `chapter_dir`
 //! <data>/importing/                                       see `staging` and `format`
 //! <data>/reserve                                          see `reserve`
-//! <data>/<name>                                           files of the node itself
+//! <data>/<name>                                           the node's own; see `checked_files`
 //! ```
 //! `topic_folders` has the exact names of the folders of topics.
 
@@ -19,9 +19,10 @@ use std::sync::Arc;
 use rustix::fs::{FlockOperation, flock};
 use tracing::warn;
 
+use crate::checked_files;
 use crate::disk::{Disk as _, of_file};
 use crate::files::{
-    DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, read_file, remove_file, replace_file, sync_dir,
+    DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, remove_file, replace_file, sync_dir,
 };
 use crate::journal::{JOURNAL_FILE, Journal, TopicFiles};
 use crate::open_files::OpenFiles;
@@ -156,15 +157,17 @@ impl DataPath {
         DirDisk::sharing(&*self.dir, Arc::clone(&self.open_files))
     }
 
-    /// A file of the node itself; `None` if there is none.
+    /// A file of the node itself; `None` if there is none. See [`checked_files::read`].
     pub fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        let path = self.dir.join(name);
-        self.open_files.with_handles(|| read_file(&path)).map_err(|error| of_path(&path, error))
+        checked_files::read(&self.disk(), name).map_err(|error| {
+            let is_lost = checked_files::is_lost(&error);
+            if is_lost { error } else { of_path(&self.dir.join(name), error) }
+        })
     }
 
     /// Replaces a file of the node itself, atomically; `durable`: synced before returning.
     pub fn replace_file(&self, name: &str, bytes: &[u8], durable: bool) -> io::Result<()> {
-        self.open_files.with_handles(|| replace_file(&self.dir, name, bytes, durable))
+        checked_files::replace(&self.disk(), name, bytes, durable)
     }
 }
 

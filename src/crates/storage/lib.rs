@@ -36,6 +36,7 @@
 //! | `open_files` | [`OpenFiles`]: the node-wide limit on open segment files |
 //! | `chapter_dir` | [`ChapterDir`]: the files of a replicated log |
 //! | `data_path` | [`DataPath`]: the lock, and the files of the data path |
+//! | [`checked_files`] | checksums of the small files whose content travels to other nodes |
 //! | `topic_folders` | the names of topics' folders, also where capitals make no difference |
 //! | `format` | the number of its format, and the note that keeps older builds out |
 //! | `reserve` | [`Reserve`]: disk space for freeing a full disk |
@@ -46,6 +47,7 @@ mod batch;
 mod blocks;
 mod budget;
 mod chapter_dir;
+pub mod checked_files;
 mod codec;
 mod cut_damage;
 mod damaged_spans;

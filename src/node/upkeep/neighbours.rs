@@ -127,7 +127,8 @@ pub(in crate::node) async fn run(registry: Arc<Registry>) {
     let mut moved_at = 0;
     let mut repeats = 0_u32;
     loop {
-        let interval = if repeats > 0 { INTERVAL_AFTER_CHANGE } else { REPEAT_INTERVAL };
+        let is_urgent = repeats > 0 || registry.stops.is_lost();
+        let interval = if is_urgent { INTERVAL_AFTER_CHANGE } else { REPEAT_INTERVAL };
         tokio::select! {
             Some(stream) = streams.recv() => {
                 task::spawn(listen(Arc::clone(&registry), stream));
@@ -142,13 +143,13 @@ pub(in crate::node) async fn run(registry: Arc<Registry>) {
         repeats = if is_new { REPEATS_AFTER_CHANGE } else { repeats.saturating_sub(1) };
         let frame = Frame { backlog, ..Frame::default() }.encode();
         for to in witnesses(registry.cluster.handle().members(), NEIGHBOURS) {
-            let gossip = registry.cluster.handle().clone();
+            let registry = Arc::clone(&registry);
             let frame = frame.clone();
             calls.spawn(async move {
-                if let Err(error) =
-                    exchange::call(&gossip, side::BACKLOG, to.address, |_| frame.to_vec()).await
-                {
-                    debug!(%error, "cannot send the backlog to a neighbour");
+                let gossip = registry.cluster.handle();
+                match exchange::call(gossip, side::BACKLOG, to.address, |_| frame).await {
+                    Ok((_, answer)) => registry.stops.take_answer(&answer),
+                    Err(error) => debug!(%error, "cannot send the backlog to a neighbour"),
                 }
             });
         }
@@ -181,7 +182,8 @@ pub(in crate::node) async fn report_loading(node: Arc<Node>) {
 }
 
 async fn listen(registry: Arc<Registry>, stream: tokio::net::TcpStream) {
-    match exchange::accept(registry.cluster.handle(), side::BACKLOG, stream, |_| Vec::new()).await {
+    let answer = |_| registry.stops.answer();
+    match exchange::accept(registry.cluster.handle(), side::BACKLOG, stream, answer).await {
         Ok((node, frame)) => {
             let Ok(Frame { backlog, goodbye, stops, loading }) = serde_json::from_slice(&frame)
             else {

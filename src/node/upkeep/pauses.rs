@@ -12,7 +12,7 @@ use std::time::Duration;
 use grapevine_clock::wall_ns;
 use grapevine_net::task;
 use grapevine_replication::Subject;
-use grapevine_storage::Lock;
+use grapevine_storage::{Lock, checked_files};
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
@@ -87,7 +87,15 @@ impl Registry {
     ///
     /// The file cannot be read.
     pub(in crate::node) fn load_pauses(&self) -> io::Result<()> {
-        let bytes = self.data_path().read_file(PAUSES_FILE)?.unwrap_or_default();
+        let bytes = match self.data_path().read_file(PAUSES_FILE) {
+            Err(error) if checked_files::is_lost(&error) => {
+                // The journals keep the queues paused until the first exchange.
+                checked_files::warn_of_loss(PAUSES_FILE);
+                self.pauses.is_unsaved.store(true, Ordering::Relaxed);
+                return Ok(());
+            }
+            read => read?.unwrap_or_default(),
+        };
         let mut queues = self.pauses.table.lock().merge(&String::from_utf8_lossy(&bytes));
         for queue in &queues {
             self.share_resume(queue);

@@ -2,7 +2,7 @@
 //!
 //! Policies come from `-policy-file`, from `PUT /config/policy`, or from another node. Each change
 //! gets a version, made from the time, and the newest one wins everywhere. `share` exchanges
-//! policies with other nodes.
+//! policies with other nodes, and `fetch` gets them for a node whose own are damaged.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,12 +15,13 @@ use grapevine_config::{
     FileStamp, POLICY_BYTES_MAX, check_new_policies, check_readable_by, in_older_spelling,
     parse_policies, read_text, reads_all_spellings,
 };
-use grapevine_storage::DataPath;
+use grapevine_storage::{DataPath, Disk as _, checked_files};
 use tokio::sync::{Notify, OnceCell};
 use tracing::{error, info, warn};
 
 use crate::node::registry::Registry;
 
+mod fetch;
 mod share;
 
 pub(in crate::node) use self::share::run;
@@ -123,14 +124,63 @@ impl PolicyStore {
 /// # Errors
 ///
 /// One line that names the flag or the file, and what is wrong.
-pub(crate) fn open(registry: &Registry, path: &str) -> Result<Option<PolicyFile>, String> {
-    if let Some((document, policies)) = stored(registry.data_path())? {
+pub(crate) async fn open(
+    registry: &Arc<Registry>,
+    path: &str,
+) -> Result<Option<PolicyFile>, String> {
+    let known = match stored(registry.data_path()) {
+        Ok(known) => known,
+        Err(why) => Some(fetch_again(registry, &why).await?),
+    };
+    if let Some((document, policies)) = known {
         registry
             .policies
             .current
             .store(Arc::new(Snapshot { document, policies: Arc::new(policies) }));
     }
+    forget_lost_text(registry.data_path());
     if path.is_empty() { Ok(None) } else { PolicyFile::open(path, registry).map(Some) }
+}
+
+/// Replaces the policies that cannot be read with those of another node. A node must not start
+/// without them: it would remove the messages that `retention` keeps.
+async fn fetch_again(registry: &Arc<Registry>, why: &str) -> Result<(Document, Policies), String> {
+    warn!(why, "the stored policies cannot be read; the startup waits for those of another node");
+    let refusal = |outcome: &str| {
+        format!(
+            "the file {POLICIES_FILE:?} in the data path cannot be read ({why}), and {outcome}; \
+             start another node of the cluster first, or restore the files {POLICIES_FILE}* from \
+             a backup, or remove them and name the policies with -policy-file (without policies, \
+             the node deletes the messages that retention keeps)"
+        )
+    };
+    let document = fetch::newest(registry).await.ok_or_else(|| {
+        refusal(&format!("no other node has sent policies within {:?}", fetch::WAIT_MAX))
+    })?;
+    let policies = parse_policies(&document.text).map_err(|error| {
+        refusal(&format!("this build cannot read those of the other nodes ({error})"))
+    })?;
+    info!(origin = document.origin, version = document.version, "policies fetched");
+    store(registry.data_path(), &document.encode());
+    Ok((document, policies))
+}
+
+fn store(data_path: &DataPath, document: &[u8]) {
+    if let Err(error) = data_path.replace_file(POLICIES_FILE, document, true) {
+        warn!(%error, "cannot store the policies; after a restart another node must send them");
+    }
+}
+
+/// Removes the last text of `-policy-file` if damage has destroyed it. No other node has it.
+fn forget_lost_text(data_path: &DataPath) {
+    if data_path.read_file(LAST_TEXT_FILE).is_err_and(|error| checked_files::is_lost(&error)) {
+        warn!(
+            file = LAST_TEXT_FILE,
+            "the last text of -policy-file is damaged; that file is taken as at a first startup"
+        );
+        // If the file stays, it is not read either.
+        let _ = data_path.disk().remove(LAST_TEXT_FILE);
+    }
 }
 
 /// Checks the file of `-policy-file`, if `path` names one.
@@ -153,17 +203,12 @@ pub(crate) fn check_file(path: &str) -> Result<(), String> {
 ///
 /// # Errors
 ///
-/// One line that says what is wrong with the file. A node must not start without its policies: it
-/// would remove the messages that `retention` keeps.
+/// One line that says what is wrong with the file.
 pub(crate) fn stored(data_path: &DataPath) -> Result<Option<(Document, Policies)>, String> {
-    let failed = |why: &str| {
-        let advice = "restore the file from a backup, or remove it to start without policies";
-        format!("the file {POLICIES_FILE:?} in the data path cannot be read ({why}); {advice}")
-    };
-    let bytes = data_path.read_file(POLICIES_FILE).map_err(|error| failed(&error.to_string()))?;
+    let bytes = data_path.read_file(POLICIES_FILE).map_err(|error| error.to_string())?;
     let Some(bytes) = bytes else { return Ok(None) };
-    let document = Document::decode(&bytes).ok_or_else(|| failed("it is damaged"))?;
-    let policies = parse_policies(&document.text).map_err(|error| failed(&error))?;
+    let document = Document::decode(&bytes).ok_or("it is damaged")?;
+    let policies = parse_policies(&document.text)?;
     Ok(Some((document, policies)))
 }
 
@@ -214,9 +259,7 @@ impl Registry {
         }
         let snapshot = Snapshot { document, policies: Arc::clone(&policies) };
         self.policies.current.store(Arc::new(snapshot));
-        if let Err(error) = self.data_path().replace_file(POLICIES_FILE, &bytes, true) {
-            warn!(%error, "cannot store the policies; after a restart another node must send them");
-        }
+        store(self.data_path(), &bytes);
         if let Ok(None) = self.data_path().read_file(LAST_TEXT_FILE) {
             // With this empty file, a `-policy-file` that is named later counts as a change. If the
             // write fails, that file only gets a lower version.

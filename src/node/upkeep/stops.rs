@@ -12,6 +12,7 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::agent::Member;
 use grapevine_net::sockets::host_port;
 use grapevine_protocol::documents::MemberState;
+use grapevine_storage::checked_files;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
@@ -42,6 +43,8 @@ pub(super) const JOIN_SECONDS_MAX: u64 = 3;
 pub(crate) struct Stops {
     table: Mutex<BTreeMap<u64, Entry>>,
     is_unsaved: AtomicBool,
+    /// Whether damage has destroyed the file, and no other node has sent its table since.
+    is_lost: AtomicBool,
     /// The members with messages that are down, and the epochs with which they are in the table.
     down: Mutex<BTreeMap<NodeId, u64>>,
 }
@@ -115,6 +118,27 @@ impl Stops {
     pub(super) fn take_over(&self, entries: Vec<(u64, Entry)>) {
         for (node, Entry { goodbye, at }) in entries {
             self.note(NodeId(node), goodbye, at);
+        }
+    }
+
+    /// Whether the table waits for an [`answer`](Self::answer).
+    pub(super) fn is_lost(&self) -> bool {
+        self.is_lost.load(Ordering::Relaxed)
+    }
+
+    /// The answer to the report of a neighbour, which may have lost its table.
+    pub(super) fn answer(&self) -> Vec<u8> {
+        serde_json::to_vec(&self.to_pass_on()).unwrap_or_default()
+    }
+
+    /// Takes a neighbour's [`answer`](Self::answer), if the table was lost. That of an older build
+    /// is empty.
+    pub(super) fn take_answer(&self, answer: &[u8]) {
+        if self.is_lost()
+            && let Ok(entries) = serde_json::from_slice(answer)
+        {
+            self.is_lost.store(false, Ordering::Relaxed);
+            self.take_over(entries);
         }
     }
 
@@ -245,6 +269,11 @@ impl Registry {
         });
         match read {
             Ok(table) => *self.stops.table.lock() = table,
+            Err(error) if checked_files::is_lost(&error) => {
+                checked_files::warn_of_loss(STOPS_FILE);
+                self.stops.is_lost.store(true, Ordering::Relaxed);
+                self.stops.is_unsaved.store(true, Ordering::Relaxed);
+            }
             Err(error) => warn!(file = STOPS_FILE, %error, "cannot read which nodes are stopped"),
         }
         let (me, epoch) = self.cluster.handle().identity();

@@ -34,7 +34,7 @@ use crate::node::upkeep::exchange::{Exchange, TIME_MAX};
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Number of members that are told of a change at once.
-const NOTIFIED_MAX: usize = 8;
+pub(super) const NOTIFIED_MAX: usize = 8;
 
 /// Most members that are told of a pause before its request is answered. They tell the others.
 const AWAITED_MAX: usize = 32;
@@ -43,7 +43,7 @@ const AWAITED_MAX: usize = 32;
 const ARRIVALS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Longest text of pauses or of replication factors. 10,000 lines of either are shorter.
-const TEXT_BYTES_MAX: usize = 4 << 20;
+pub(super) const TEXT_BYTES_MAX: usize = 4 << 20;
 
 /// How long publishes and new topics wait for the first exchange, since a member may hang.
 const FIRST_EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -236,7 +236,7 @@ async fn exchange_the_rest(registry: &Arc<Registry>, stream: &mut Exchange) -> i
 }
 
 /// Addresses of random members that are alive.
-fn some_members(registry: &Registry, count: usize) -> Vec<SocketAddr> {
+pub(super) fn some_members(registry: &Registry, count: usize) -> Vec<SocketAddr> {
     let handle = registry.cluster().handle();
     let me = handle.identity().0;
     let members = handle.members();

@@ -10,7 +10,9 @@ use grapevine_broker::{FileOptions, IdSource, Now, Topic, TopicOwner, Wakes};
 use grapevine_executor::{ExecutorState, Host};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Chapter, ReplicaTarget, Replicator};
-use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, MemoryDisk};
+use grapevine_storage::{
+    CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, MemoryDisk, checked_files,
+};
 
 use super::files::NoLog;
 use super::replication::Replication;
@@ -126,11 +128,11 @@ impl Host for Machine<'_> {
     }
 
     fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        self.store.borrow().node().read(name)
+        checked_files::read(&self.store.borrow().node(), name)
     }
 
     fn replace_file(&self, name: &str, bytes: &[u8], is_durable: bool) -> io::Result<()> {
-        self.store.borrow().node().replace(name, bytes, is_durable)
+        checked_files::replace(&self.store.borrow().node(), name, bytes, is_durable)
     }
 
     fn check_disk_space(&self) -> io::Result<()> {

@@ -75,8 +75,7 @@ impl World<'_> {
         let address = format!("n{index}-{}:4151", b.hosts[index].machine);
         let loaded = self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
-            executor.load_nodes(vec![address])?;
-            executor.load_settings()?;
+            executor.load_settings(vec![address])?;
             executor.load_chapters()?;
             if let Some(homes) = earlier {
                 machine.replicator().restore_homes(homes);

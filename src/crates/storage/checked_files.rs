@@ -1,0 +1,411 @@
+//! Checksums for the small files whose content travels to other nodes.
+//!
+//! Older builds read these files as they are, and would pass on a checksum as part of their
+//! content. So each has a copy, `<name>.checked`, whose first line has the checksum and the length:
+//!
+//! ```text
+//! crc32c=e3069283 bytes=9
+//! 123456789
+//! ```
+//! The copy is written first, and it counts if the two differ. So a crash between the two writes
+//! loses nothing, and neither does damage to the file itself. A file that was removed stays so,
+//! except for the policies.
+//!
+//! An older build changes a file without its copy. That cannot be told from damage by the file, but
+//! by [`EPOCH_FILE`], which every build writes at its start: only builds that keep the copies put
+//! [`EPOCH_MARK`] before the number.
+
+use std::io;
+
+use tracing::warn;
+
+use crate::disk::{Disk, of_file};
+
+/// The files that have a checksum. Their readers must expect an error that [`is_lost`].
+pub const NAMES: &[&str] = &[
+    "cluster-pauses",
+    "cluster.id",
+    "expected-nodes",
+    "gossip.names",
+    "homes",
+    "pauses-and-deletions",
+    "policies",
+    "policies.file",
+    "replicas-of-topics",
+    "stopped-nodes",
+];
+
+/// The file with gossip's epoch.
+pub const EPOCH_FILE: &str = "gossip.epoch";
+
+/// Older builds read this as the sign of the number, and do not write it. No flipped bit, zeroed
+/// byte or truncation turns it into a digit. Call [`repair`] before it is written.
+pub const EPOCH_MARK: char = '+';
+
+/// Without this file a node would remove retained messages, so it is restored while its copy exists.
+const NEVER_REMOVED: &str = "policies";
+
+const COPY_SUFFIX: &str = ".checked";
+
+/// What is wrong with a file or its copy.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum Fault {
+    /// The copy has the content.
+    #[error("it is damaged, or its last write was interrupted; its copy is intact")]
+    File,
+    /// The file has the content.
+    #[error("its copy is damaged; the file is intact")]
+    Copy,
+    /// Only other nodes have the content.
+    #[error("neither it nor its copy matches the checksum")]
+    Lost,
+}
+
+/// A file and its copy, compared.
+enum Compared {
+    Missing,
+    Intact(Vec<u8>),
+    /// An older build has written the file.
+    Unchecked(Vec<u8>),
+    DamagedFile(Vec<u8>),
+    DamagedCopy(Vec<u8>),
+    Lost,
+}
+
+/// Reads a small file of the node; `None` if there is none. It need not be one of [`NAMES`].
+///
+/// # Errors
+///
+/// The disk's error, or one that [`is_lost`].
+pub fn read(disk: &impl Disk, name: &str) -> io::Result<Option<Vec<u8>>> {
+    if !NAMES.contains(&name) {
+        return disk.read(name);
+    }
+    match compare(disk, name)? {
+        Compared::Missing => Ok(None),
+        Compared::Intact(content)
+        | Compared::Unchecked(content)
+        | Compared::DamagedFile(content)
+        | Compared::DamagedCopy(content) => Ok(Some(content)),
+        Compared::Lost => Err(io::Error::new(io::ErrorKind::InvalidData, Fault::Lost)),
+    }
+}
+
+/// Whether [`read`] has failed because damage has destroyed the content. The next
+/// [`replace`] ends that.
+pub fn is_lost(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<Fault>())
+}
+
+/// Logs that the reader of a lost file goes on without it, until other nodes send the content.
+pub fn warn_of_loss(file: &str) {
+    warn!(file, "a file is damaged; its content is fetched from the other nodes");
+}
+
+/// Replaces a small file of the node, like [`Disk::replace`]. It need not be one of [`NAMES`].
+///
+/// # Errors
+///
+/// The disk's error. A later [`read`] gives the old content or the new one.
+pub fn replace(disk: &impl Disk, name: &str, content: &[u8], durable: bool) -> io::Result<()> {
+    // A power failure would empty a first copy that is not synced, which looks like damage.
+    replace_with(name, content, |file, bytes| disk.replace(file, bytes, durable || file != name))
+}
+
+/// The same for a caller with its own way to `write` a file durably.
+///
+/// # Errors
+///
+/// The first one of `write`.
+pub fn replace_with(
+    name: &str,
+    content: &[u8],
+    write: impl Fn(&str, &[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    if NAMES.contains(&name) {
+        write(&copy_name(name), &copy_of(content))?;
+    }
+    write(name, content)
+}
+
+/// What is wrong with one of [`NAMES`]. It changes nothing.
+///
+/// # Errors
+///
+/// The disk's error.
+pub fn fault(disk: &impl Disk, name: &str) -> io::Result<Option<Fault>> {
+    Ok(match compare(disk, name)? {
+        Compared::Missing | Compared::Intact(_) | Compared::Unchecked(_) => None,
+        Compared::DamagedFile(_) => Some(Fault::File),
+        Compared::DamagedCopy(_) => Some(Fault::Copy),
+        Compared::Lost => Some(Fault::Lost),
+    })
+}
+
+/// Restores damaged files and copies from each other, and gives the files of older builds their
+/// copies. A lost file stays as it is, so that its reader fetches the content.
+///
+/// # Errors
+///
+/// An outdated copy cannot be removed, so [`EPOCH_MARK`] must not be written. Failed writes are
+/// only logged, because a node must start on a full disk.
+pub fn repair(disk: &impl Disk) -> io::Result<()> {
+    for &name in NAMES {
+        let copy = copy_name(name);
+        let written = match compare(disk, name) {
+            Ok(Compared::Intact(_) | Compared::Lost) => Ok(()),
+            Ok(Compared::Missing) => remove(disk, &copy),
+            Ok(Compared::Unchecked(content)) => {
+                remove(disk, &copy).map_err(|error| of_file(&copy, error))?;
+                disk.replace(&copy, &copy_of(&content), true)
+            }
+            Ok(Compared::DamagedFile(content)) => {
+                warn!(file = name, "a file differs from its intact copy, and is restored from it");
+                disk.replace(name, &content, true)
+            }
+            Ok(Compared::DamagedCopy(content)) => {
+                warn!(file = name, "the copy of an intact file is damaged, and is written again");
+                disk.replace(&copy, &copy_of(&content), true)
+            }
+            Err(error) => Err(error),
+        };
+        if let Err(error) = written {
+            warn!(file = name, %error, "cannot bring a file and its copy up to date");
+        }
+    }
+    Ok(())
+}
+
+fn compare(disk: &impl Disk, name: &str) -> io::Result<Compared> {
+    let Some(file) = disk.read(name)? else {
+        let copy = if name == NEVER_REMOVED && !has_older_build_run(disk)? {
+            disk.read(&copy_name(name))?
+        } else {
+            None
+        };
+        return Ok(match copy.as_deref().map(content_of) {
+            None => Compared::Missing,
+            Some(Some(content)) => Compared::DamagedFile(content.to_vec()),
+            Some(None) => Compared::Lost,
+        });
+    };
+    let Some(copy) = disk.read(&copy_name(name))? else { return Ok(Compared::Unchecked(file)) };
+    let after_checksum = copy.strip_prefix(first_line(&file).as_bytes());
+    if after_checksum == Some(&file) {
+        return Ok(Compared::Intact(file));
+    }
+    if has_older_build_run(disk)? {
+        return Ok(Compared::Unchecked(file));
+    }
+    Ok(match content_of(&copy) {
+        Some(content) => Compared::DamagedFile(content.to_vec()),
+        None if after_checksum.is_some() => Compared::DamagedCopy(file),
+        None => Compared::Lost,
+    })
+}
+
+/// Whether the last process in this directory was one that does not keep the copies.
+fn has_older_build_run(disk: &impl Disk) -> io::Result<bool> {
+    let epoch = disk.read(EPOCH_FILE)?.unwrap_or_default();
+    let number = epoch.strip_suffix(b"\n").unwrap_or_default();
+    Ok(!number.is_empty() && number.iter().all(u8::is_ascii_digit))
+}
+
+/// Removes a file for good, if it is there.
+fn remove(disk: &impl Disk, name: &str) -> io::Result<()> {
+    if disk.read(name)?.is_none() {
+        return Ok(());
+    }
+    disk.remove(name)?;
+    disk.sync_replaced(&[])
+}
+
+fn copy_name(name: &str) -> String {
+    format!("{name}{COPY_SUFFIX}")
+}
+
+fn first_line(content: &[u8]) -> String {
+    format!("crc32c={:08x} bytes={}\n", crc32c::crc32c(content), content.len())
+}
+
+fn copy_of(content: &[u8]) -> Vec<u8> {
+    [first_line(content).as_bytes(), content].concat()
+}
+
+/// The content of a copy, if it is intact.
+fn content_of(copy: &[u8]) -> Option<&[u8]> {
+    let (line, content) = copy.split_at(copy.iter().position(|&byte| byte == b'\n')? + 1);
+    (line == first_line(content).as_bytes()).then_some(content)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MemoryDisk;
+
+    const NAME: &str = "homes";
+    const COPY: &str = "homes.checked";
+    const OLD: &[u8] = b"orders 7\n";
+    const NEW: &[u8] = b"orders 7\nbills 1\n";
+
+    /// A directory in which this build has run, and has written each of `contents` in turn.
+    fn written(contents: &[&[u8]]) -> MemoryDisk {
+        let disk = MemoryDisk::new();
+        start(&disk);
+        for content in contents {
+            replace(&disk, NAME, content, true).unwrap();
+        }
+        disk
+    }
+
+    fn start(disk: &MemoryDisk) {
+        repair(disk).unwrap();
+        disk.replace(EPOCH_FILE, format!("{EPOCH_MARK}1700\n").as_bytes(), true).unwrap();
+    }
+
+    /// The directory with each flipped bit, each truncation and each run of zeros in one file.
+    fn all_damages(disk: &MemoryDisk, file: &str) -> Vec<MemoryDisk> {
+        let bytes = disk.read(file).unwrap().unwrap();
+        let mut all = Vec::new();
+        let mut add = |change: &dyn Fn(&mut Vec<u8>)| {
+            let damaged = disk.snapshot();
+            damaged.damage(file, change);
+            if damaged.read(file).unwrap().unwrap() != bytes {
+                all.push(damaged);
+            }
+        };
+        for at in 0..bytes.len() {
+            (0..8).for_each(|bit| add(&|it| it[at] ^= 1 << bit));
+            (at..bytes.len()).for_each(|last| add(&|it| it[at..=last].fill(0)));
+            add(&|it| it.truncate(at));
+        }
+        add(&|it| it.push(0));
+        all
+    }
+
+    #[test]
+    fn the_file_stays_as_older_builds_read_it_and_only_listed_ones_get_a_copy() {
+        let disk = written(&[b"123456789"]);
+        replace(&disk, "drain", b"x", true).unwrap();
+        assert_eq!(disk.list().unwrap(), ["drain", EPOCH_FILE, NAME, COPY]);
+        assert_eq!(disk.read(NAME).unwrap().unwrap(), b"123456789");
+        assert_eq!(disk.read(COPY).unwrap().unwrap(), b"crc32c=e3069283 bytes=9\n123456789");
+        assert_eq!(format!("{EPOCH_MARK}17").parse(), Ok(17_u64));
+    }
+
+    #[test]
+    fn any_damage_to_a_file_is_noticed_and_repaired_from_its_copy() {
+        for content in [NEW, b"", b"\0\0"] {
+            for disk in all_damages(&written(&[OLD, content]), NAME) {
+                assert_eq!(fault(&disk, NAME).unwrap(), Some(Fault::File));
+                assert_eq!(read(&disk, NAME).unwrap().unwrap(), content);
+                start(&disk);
+                assert_eq!(disk.read(NAME).unwrap().unwrap(), content);
+            }
+        }
+    }
+
+    #[test]
+    fn any_damage_to_a_copy_is_noticed_and_gives_no_other_content() {
+        for content in [NEW, b""] {
+            for disk in all_damages(&written(&[OLD, content]), COPY) {
+                let copy = disk.read(COPY).unwrap().unwrap();
+                let has_checksum = copy.starts_with(first_line(content).as_bytes());
+                let expected = if has_checksum { Fault::Copy } else { Fault::Lost };
+                assert_eq!(fault(&disk, NAME).unwrap(), Some(expected));
+                start(&disk);
+                if !has_checksum {
+                    assert!(is_lost(&read(&disk, NAME).unwrap_err()), "also after a start");
+                    replace(&disk, NAME, content, true).unwrap();
+                }
+                assert_eq!(fault(&disk, NAME).unwrap(), None);
+                assert_eq!(read(&disk, NAME).unwrap().unwrap(), content);
+            }
+        }
+    }
+
+    #[test]
+    fn missing_policies_are_restored_from_their_copy() {
+        let disk = written(&[]);
+        replace(&disk, NEVER_REMOVED, NEW, true).unwrap();
+        disk.remove(NEVER_REMOVED).unwrap();
+        start(&disk);
+        assert_eq!(disk.read(NEVER_REMOVED).unwrap().unwrap(), NEW);
+    }
+
+    #[test]
+    fn the_same_damage_to_both_loses_the_content() {
+        let disk = written(&[NEW]);
+        for file in [NAME, COPY] {
+            disk.damage(file, |bytes| *bytes.last_mut().unwrap() ^= 1);
+        }
+        assert!(is_lost(&read(&disk, NAME).unwrap_err()));
+    }
+
+    #[test]
+    fn no_damage_to_the_epoch_lets_a_damaged_file_pass_for_that_of_an_older_build() {
+        let disk = written(&[NEW]);
+        disk.damage(NAME, |bytes| bytes[0] ^= 1);
+        for disk in all_damages(&disk, EPOCH_FILE) {
+            assert_eq!(read(&disk, NAME).unwrap().unwrap(), NEW);
+        }
+    }
+
+    #[test]
+    fn what_an_older_build_has_written_counts_and_gets_a_checksum_even_after_a_full_disk() {
+        for (before, is_full) in [(&[][..], false), (&[OLD], false), (&[OLD], true)] {
+            let disk = written(before);
+            disk.replace(EPOCH_FILE, b"1701\n", true).unwrap();
+            disk.replace(NAME, NEW, true).unwrap();
+            assert_eq!(fault(&disk, NAME).unwrap(), None);
+            if is_full {
+                disk.set_free_space(Some(0));
+                repair(&disk).unwrap();
+                disk.set_free_space(None);
+                disk.damage(EPOCH_FILE, |bytes| bytes.insert(0, b'+'));
+            }
+            start(&disk);
+            disk.damage(NAME, Vec::clear);
+            assert_eq!(read(&disk, NAME).unwrap().unwrap(), NEW);
+        }
+    }
+
+    #[test]
+    fn a_crash_between_the_two_writes_leaves_the_old_content_or_the_new() {
+        for (before, after) in [(&[][..], None), (&[OLD], Some(NEW))] {
+            let disk = written(before);
+            let crashed = replace_with(NAME, NEW, |file, bytes| match file {
+                NAME => Err(io::ErrorKind::Interrupted.into()),
+                _ => disk.replace(file, bytes, true),
+            });
+            assert!(crashed.is_err());
+            start(&disk);
+            assert_eq!(read(&disk, NAME).unwrap().as_deref(), after);
+            assert_eq!(disk.read(NAME).unwrap().as_deref(), after);
+        }
+    }
+
+    #[test]
+    fn a_power_failure_after_a_write_that_is_not_durable_is_no_loss() {
+        for before in [&[][..], &[OLD]] {
+            for kept in 0..=NEW.len() as u64 {
+                let disk = written(before);
+                replace(&disk, NAME, NEW, false).unwrap();
+                disk.crash(&mut |_| kept);
+                match read(&disk, NAME).unwrap() {
+                    Some(content) => assert_eq!(content, NEW),
+                    None => assert!(before.is_empty()),
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_file_that_an_operator_has_removed_does_not_come_back() {
+        let disk = written(&[NEW]);
+        disk.remove(NAME).unwrap();
+        assert_eq!(read(&disk, NAME).unwrap(), None);
+        start(&disk);
+        assert_eq!(disk.list().unwrap(), [EPOCH_FILE]);
+    }
+}
