@@ -119,7 +119,7 @@ fn the_timeline_adds_up_to_the_figures() {
 #[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_random_load_shows_losses_only_where_a_fault_can_cause_them() {
     let mut runs_with_losses = 0;
-    for name in ["broker", "policies", "order", "copies", "handovers", "homes"] {
+    for name in ["broker", "policies", "order", "copies", "handovers", "homes", "procedures"] {
         for seed in 0..8 {
             let plan = builtin::find(name).unwrap().plan(seed);
             let stats = execute(&plan, None).stats;

@@ -40,6 +40,8 @@ pub enum Need {
     Finished,
     /// The home of a topic, or something for a home, is still here.
     Homes,
+    /// No node that stays has confirmed that this one is drained.
+    Confirmation,
 }
 
 /// Counts the checks in a row that have found a draining node empty.
@@ -141,6 +143,9 @@ impl<H: Host> Executor<'_, H> {
         if !replicator.has_left_homes() {
             needs.push(Need::Homes);
         }
+        if needs.is_empty() && replicator.is_drain_unconfirmed(now) {
+            needs.push(Need::Confirmation);
+        }
         needs
     }
 
@@ -148,7 +153,7 @@ impl<H: Host> Executor<'_, H> {
     /// back after its stop.
     pub(crate) fn report_needs(self) -> Vec<Need> {
         let needs = self.needs();
-        self.host().replicator().set_drained(needs.is_empty());
+        self.host().replicator().set_drained(needs.iter().all(|need| *need == Need::Confirmation));
         self.host().wake_driver();
         needs
     }

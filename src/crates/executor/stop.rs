@@ -188,6 +188,8 @@ impl<H: Host> Executor<'_, H> {
             Need::Export(_) => may_hand_over && !replicator.has_older_member(),
             Need::Replicas(_) | Need::Node(_) => may_hand_over,
             Need::Finished | Need::Homes => true,
+            // A node that returns after its stop is expected again anyway.
+            Need::Confirmation => false,
         }
     }
 

@@ -63,7 +63,7 @@ use self::state_file::StateFile;
 use self::stream::Stream;
 use crate::chapter::{ASSUMED, Chapter, ChapterState};
 use crate::events::{Config, Input, Leaving, Member, Output};
-use crate::known_nodes::{KnownNode, KnownNodes};
+use crate::known_nodes::{KnownNode, KnownNodes, NodeStatus};
 
 /// Decides which replicas a node stores and sends, and of which chapters it is the primary.
 #[derive(Debug)]
@@ -80,6 +80,8 @@ pub struct Replicator {
     nodes: KnownNodes,
     /// Until when this node may replace another one, because it has started on an empty disk.
     new_until: Option<Moment>,
+    /// The last entry of this node that another one has sent back.
+    confirmed_entry: Option<KnownNode>,
     crash_loops: CrashLoops,
     repair_limiter: RateLimiter,
     streams: BTreeMap<NodeId, Stream>,
@@ -138,6 +140,7 @@ impl Replicator {
             members_since: None,
             nodes,
             new_until: None,
+            confirmed_entry: None,
             crash_loops: CrashLoops::default(),
             repair_limiter: RateLimiter::new(config.repair_rate),
             streams: BTreeMap::new(),
@@ -234,10 +237,12 @@ impl Replicator {
     }
 
     fn set_leaving(&mut self, now: Moment, leaving: Leaving) {
+        // A stop with `-drain-on-stop` may follow a drain that is complete.
+        let is_drained = self.nodes.status(self.me) == NodeStatus::Drained;
         self.leaving = leaving;
         self.leaving_since = now;
         self.next_round = now;
-        self.set_drained(false);
+        self.set_drained(is_drained);
         self.announce_leaving();
     }
 
@@ -364,14 +369,17 @@ impl Replicator {
         self.review_replicas(now);
     }
 
-    /// Ends the streams to nodes that gossip reports as gone, and that do not answer either.
+    /// Ends the streams to nodes that gossip reports as gone, and that do not answer or are not
+    /// expected.
     fn hang_up_on_silent(&mut self, now: Moment) {
         let Some(members) = &self.members else { return };
         let is_silent = |stream: &Stream| {
             stream.asked_since.is_some_and(|since| now.since(since) >= self.config.silence_max)
         };
         let gone = self.streams.iter().filter(|(node, _)| !members.contains_key(node));
-        let silent = gone.filter(|(_, stream)| is_silent(stream)).map(|(&node, _)| node);
+        let silent = gone
+            .filter(|(node, stream)| is_silent(stream) || !self.nodes.status(**node).is_expected());
+        let silent = silent.map(|(&node, _)| node);
         for node in Vec::from_iter(silent) {
             self.stream_lost(now, node);
             self.outputs.push_back(Output::HangUp(node));

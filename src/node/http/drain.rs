@@ -112,6 +112,9 @@ fn sentence(need: &Need) -> String {
             )
         }
         Need::Finished => "another node must learn which messages are finished".to_owned(),
+        Need::Confirmation => {
+            "another node must be reachable, and learn that this one is empty".to_owned()
+        }
         Need::Homes => "the homes of topics must move".to_owned(),
     }
 }

@@ -57,11 +57,14 @@ pub(super) async fn forget(State(node): State<Arc<Node>>, query: Query) -> Outco
     Ok(json(&serde_json::json!({ "chapters": chapters })))
 }
 
-/// `POST /members/forget?node=ID`: all nodes stop listing a member that is down.
+/// `POST /members/forget?node=ID`: all nodes stop listing and expecting a member that is down.
 pub(super) async fn forget_member(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let id = absent_node(&node, &query)?;
     match node.registry.cluster().handle().forget(id) {
-        true => Ok(grapevine_http::empty()),
+        true => {
+            node.registry.executor().forget_node(id);
+            Ok(grapevine_http::empty())
+        }
         false if id == node.registry.replication.identity().0 => Err(NODE_IS_ALIVE),
         false => Err(ApiError::not_found("NODE_NOT_FOUND")),
     }

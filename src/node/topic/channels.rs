@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use grapevine_broker::{ConsumerId, ConsumerSettings, SubscribeError, Unsubscribed};
 use grapevine_net::task;
-use grapevine_protocol::{ChannelName, Moment};
+use grapevine_protocol::ChannelName;
 use grapevine_replication::Subject;
 use tracing::info;
 
@@ -41,11 +41,6 @@ impl<'a> Channels<'a> {
     /// channel.
     pub(crate) fn unfinished(self, channel: &ChannelName) -> Option<u64> {
         self.topic.stats(&|name| name == channel).channels.first().map(|it| it.unfinished())
-    }
-
-    /// Whether consumers have messages, or can get some before `end`.
-    pub(crate) fn has_work_until(self, end: Moment) -> bool {
-        self.topic.core.lock().has_work_until(end)
     }
 
     /// Creates the channel if it does not exist, and announces it to the cluster.

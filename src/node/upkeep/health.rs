@@ -300,6 +300,12 @@ impl Registry {
         (damage.messages > 0).then(|| format!("its replicas have {messages}; {outlook}"))
     }
 
+    fn drain_trouble(&self, unfinished: u64) -> String {
+        let is_needed = unfinished == 0 && !self.drain.is_complete();
+        let more = if is_needed { ", but other nodes still need it" } else { "" };
+        format!("draining, and accepts no new messages; {} left{more}", count(unfinished))
+    }
+
     /// The sentence about messages of an absent node whose topic was deleted meanwhile.
     fn withheld_trouble(&self) -> Option<String> {
         let messages = self.replication.withheld_messages();
@@ -384,12 +390,7 @@ impl Registry {
             self.withheld_trouble().map(|text| (Kind::HeldBack, text)),
             self.replication_trouble().map(|text| (self.kind_of_missing_replicas(now), text)),
             (!self.startup.is_over()).then(|| (Kind::Starting, self.startup.text())),
-            self.drain.is_on().then(|| {
-                (
-                    Kind::Draining,
-                    format!("draining, and accepts no new messages; {} left", count(unfinished)),
-                )
-            }),
+            self.drain.is_on().then(|| (Kind::Draining, self.drain_trouble(unfinished))),
         ];
         let fixed =
             fixed.into_iter().filter(|it| it.0).map(|(_, kind, text)| (kind, text.to_owned()));

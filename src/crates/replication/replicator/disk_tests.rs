@@ -183,7 +183,7 @@ fn partners_that_leave_together_wait_until_a_node_that_stays_has_everything() {
     nodes.drain(replica);
     for index in [0, replica] {
         assert_eq!(nodes.left_to_hand_over(index), COUNT);
-        assert!(nodes.core(index).may_hand_over());
+        assert!(nodes.core(index).may_hand_over(nodes.now()));
     }
     nodes.run(Duration::from_secs(3));
     for index in [0, replica] {
@@ -201,7 +201,10 @@ fn a_node_that_leaves_with_the_last_replica_passes_it_on() {
     nodes.kill(0);
     nodes.drain(replica);
     assert_eq!(nodes.left_to_hand_over(replica), COUNT);
-    assert_eq!(nodes.core(replica).undelivered_messages(), [(chapter.topic, COUNT)].into());
+    assert_eq!(
+        nodes.core(replica).undelivered_messages(nodes.now()),
+        [(chapter.topic, COUNT)].into()
+    );
     nodes.run(Duration::from_secs(4));
     assert_eq!(nodes.left_to_hand_over(replica), 0);
     nodes.kill(replica);
@@ -215,7 +218,7 @@ fn no_node_waits_when_all_leave() {
     nodes.publish(COUNT, BODY_BYTES);
     nodes.drain(0);
     nodes.drain(1);
-    assert!(!nodes.core(0).may_hand_over() && !nodes.core(1).may_hand_over());
+    assert!(!nodes.core(0).may_hand_over(nodes.now()) && !nodes.core(1).may_hand_over(nodes.now()));
 }
 
 #[test]

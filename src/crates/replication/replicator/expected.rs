@@ -134,6 +134,17 @@ impl Replicator {
         }
     }
 
+    /// Whether this node is drained, and the nodes that stay may not know. They would wait for it
+    /// after its removal. Older builds do that anyway.
+    pub fn is_drain_unconfirmed(&self, now: Moment) -> bool {
+        let is_older = |node: &NodeId| {
+            self.has_revision(*node, 1) && !self.has_revision(*node, NODES_REVISION)
+        };
+        self.nodes.status(self.me) == NodeStatus::Drained
+            && self.confirmed_entry.as_ref() != self.nodes.get(self.me)
+            && self.staying_nodes(now).any(|node| !is_older(&node))
+    }
+
     /// Notes that an operator has given a node up.
     pub(super) fn forget_node(&mut self, now: Moment, node: NodeId) {
         self.set_status(node, NodeStatus::Forgotten);
@@ -192,6 +203,7 @@ impl Replicator {
     pub(super) fn receive_nodes(
         &mut self,
         now: Moment,
+        from: NodeId,
         entries: Vec<(NodeId, KnownNode)>,
     ) -> Result<(), FrameError> {
         if entries.len() > NODES_PER_FRAME_MAX || !entries.iter().all(|(_, it)| it.is_valid()) {
@@ -201,7 +213,12 @@ impl Replicator {
         for (node, entry) in entries {
             if node == self.me {
                 self.correct_own_entry(&entry);
-            } else if self.nodes.merge(node, entry) && !self.expects(node) {
+                continue;
+            }
+            if node == from && entry.status() == NodeStatus::Drained {
+                self.send_nodes(from, vec![(node, entry.clone())]);
+            }
+            if self.nodes.merge(node, entry) && !self.expects(node) {
                 self.stop_waiting_for(now, node);
             }
         }
@@ -211,7 +228,9 @@ impl Replicator {
     /// Only this node knows its status for certain, as long as it runs.
     fn correct_own_entry(&mut self, theirs: &KnownNode) {
         let own = self.nodes.get(self.me).cloned().unwrap_or_default();
-        if own < *theirs && own.status() != theirs.status() {
+        if own == *theirs {
+            self.confirmed_entry = Some(own);
+        } else if own < *theirs && own.status() != theirs.status() {
             self.change_entry(self.me, own.above(theirs));
         } else if own < *theirs {
             self.nodes.merge(self.me, theirs.clone());

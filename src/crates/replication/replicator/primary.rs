@@ -207,7 +207,7 @@ impl Replicator {
         all
     }
 
-    fn is_draining_member(&self, node: NodeId) -> bool {
+    pub(super) fn is_draining_member(&self, node: NodeId) -> bool {
         let member = self.members.as_ref().and_then(|members| members.get(&node));
         member.is_some_and(|member| !member.accepts_replicas)
     }

@@ -335,7 +335,12 @@ impl Replicator {
         let available = self.available_nodes(now);
         let is_left = replica.in_sync.iter().any(|node| !available.contains(node));
         let has_better = available.iter().any(|node| !replica.in_sync.contains(node));
+        // A drain cannot end while its node gets new records.
+        let holds_up_drain = is_left
+            && available.len() + 1 >= usize::from(replica.min).max(2)
+            && replica.in_sync.iter().any(|node| self.is_draining_member(*node));
         let is_due = now.since(replica.began) >= LIFE_MIN && has_better
+            || holds_up_drain
             || there.len() + 1 < usize::from(replica.min)
             || leaving != Leaving::No;
         let ends = replica.is_open

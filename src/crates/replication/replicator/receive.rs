@@ -145,7 +145,7 @@ impl Replicator {
                 stream.is_leaving = is_leaving;
                 self.homes.mark_unsettled();
             }
-            Payload::Nodes(entries) => self.receive_nodes(now, entries)?,
+            Payload::Nodes(entries) => self.receive_nodes(now, from, entries)?,
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
             Payload::ConsumersWait => self.receive_consumers_wait(from, chapter),
             Payload::HasLeft => stream.has_left = true,

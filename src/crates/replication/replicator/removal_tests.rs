@@ -140,7 +140,7 @@ fn a_drain_hands_over_what_an_absent_replica_must_learn_to_be_finished() {
     nodes.start(3 - replica);
     nodes.start(replica);
     nodes.run(A_WHILE);
-    assert_eq!(nodes.consume(), []);
+    assert_eq!(nodes.consume(), [0_u64; 0]);
 }
 
 #[test]

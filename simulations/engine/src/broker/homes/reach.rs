@@ -209,9 +209,9 @@ impl HomeViews {
         self.views.iter().any(|(at, view)| at.node == node && view.observed.role.is_home())
     }
 
-    /// Notes that a new node works for a topic although it has never reached another one. It cannot
-    /// name them in a WARNING, and they cannot name it.
-    pub(crate) fn note_unjoined(&mut self, topic: u32, now: u64) {
+    /// Notes the WARNING for a topic, or that a new node works for it although it has never reached
+    /// another one. That cannot name them in a WARNING, and they cannot name it.
+    pub(crate) fn note_warning(&mut self, topic: u32, now: u64) {
         self.warned_topics.entry(topic).or_insert(now);
     }
 

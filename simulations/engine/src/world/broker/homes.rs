@@ -115,7 +115,7 @@ impl World<'_> {
         let id = self.nodes[at.node].id;
         let is_on_new_disk = b.hosts[at.node].has_lost_data;
         if is_on_new_disk && b.hosts[at.node].joined_id != Some(id) {
-            b.home_ledger.views.note_unjoined(at.topic, self.now);
+            b.home_ledger.views.note_warning(at.topic, self.now);
         }
         let has_stream = |other| b.streams.is_open(at.node, other);
         b.home_ledger.views.work(at, self.nodes.len(), has_stream, self.now)
@@ -150,6 +150,11 @@ impl World<'_> {
             }
             Output::Remove(chapter) | Output::Forget(chapter) => {
                 b.home_ledger.removed(index, chapter);
+            }
+            Output::NodeMissing { topic, .. } => {
+                if let Some(topic) = names::topic_number(topic) {
+                    b.home_ledger.views.note_warning(topic, self.now);
+                }
             }
             Output::AddIds { ids, .. } => b.home_ledger.ids_are_safe(index, &ids.ids)?,
             Output::Acknowledge { chapter, through, replicas: 2.. } => {

@@ -109,7 +109,21 @@ impl World<'_> {
         if self.now.saturating_sub(since) < nanos(STEP_MAX) {
             return Ok(());
         }
-        Err(violation("R13", "procedure-ends", step.node().unwrap_or(0), format!("step={step:?}")))
+        let mut what = format!("step={step:?}");
+        self.with_brokers(|world, b| {
+            for index in 0..world.nodes.len() {
+                let reasons = world.on_machine(b, index, |machine| {
+                    let needs =
+                        (step.node() == Some(index)).then(|| Executor::new(machine).needs());
+                    let (replicator, now) = (machine.replicator(), machine.now().mono);
+                    let (shortage, absent) =
+                        (replicator.why_under_replicated(now), replicator.absent_nodes(now));
+                    format!(" n{index}={needs:?},{shortage:?},{absent:?}")
+                });
+                what.extend(reasons);
+            }
+            Err(violation("R13", "procedure-ends", step.node().unwrap_or(0), what))
+        })
     }
 
     /// The machine is lost with its disk. The next process at this place is a new node.

@@ -130,6 +130,10 @@ impl Nodes {
         self.now
     }
 
+    pub(crate) fn left_to_hand_over(&self, index: usize) -> u64 {
+        self.core(index).messages_to_hand_over()
+    }
+
     /// Checks a drain as the executor does. Returns whether the node may be removed.
     pub(crate) fn is_drained(&mut self, index: usize) -> bool {
         let core = self.nodes[index].core.as_mut().unwrap();
@@ -138,7 +142,9 @@ impl Nodes {
         core.set_drained(!is_needed);
         self.work();
         let reports = self.core(index).report();
-        !is_needed && !reports.iter().any(|it| it.role == Role::Primary && it.finished < it.records)
+        !is_needed
+            && !self.core(index).is_drain_unconfirmed(self.now)
+            && !reports.iter().any(|it| it.role == Role::Primary && it.finished < it.records)
     }
 
     /// Starts a node with an empty disk at the address of another one. Returns its index.

@@ -16,6 +16,7 @@ use crate::chapter::Chapter;
 use crate::events::Output;
 use crate::frame::{HomeStatus, HomeStep};
 use crate::home_role::{HomeDuty, HomeRole};
+use crate::known_nodes::NodeStatus;
 use crate::replicator::replica::{Replica, Role};
 
 /// The state of a home.
@@ -212,6 +213,9 @@ impl Replicator {
                 self.has_left(node) || self.is_older_member(node) || !self.expects(node);
             if !is_excused {
                 self.note_missing(now, topic, node, true);
+            } else if self.nodes.status(node) == NodeStatus::Replaced {
+                // Nobody has chosen to give up what only that node had, so the log must say it.
+                self.outputs.push_back(Output::NodeMissing { topic: topic.clone(), node });
             }
         }
         let has_chapters = self.take_chapters_over(now, topic);

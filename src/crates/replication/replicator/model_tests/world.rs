@@ -226,6 +226,8 @@ impl World {
             // No topic of this model has a home. The simulator covers those that have.
             Output::HomeChanged { .. }
             | Output::PauseChanged(_)
+            | Output::ConsumersWait(_)
+            | Output::TopicDeleted(_)
             | Output::NodeMissing { .. }
             | Output::NodeReturned { .. }
             | Output::ReadIds { .. }
