@@ -19,7 +19,8 @@
 //! | `outputs` | reading, writing, saving and removing replicas |
 //! | `delivery`, `topics` | attaching chapters to their topics, and detaching them |
 //! | `background` | regular work that no output asks for |
-//! | `publish`, `acknowledged`, `repeats` | publishing, and when a publisher gets its answer |
+//! | `publish` | publishing into chapters |
+//! | `durability`, `acknowledged`, `repeats` | when a publisher gets its answer |
 //! | `repair`, `scrub`, `salvage` | damage: repairing it, finding it, and going on without it |
 //! | `settings` | pauses, deletions and replication factors, which all nodes know |
 //! | `home`, `dedup_ids` | the roles for topics with homes, and their ids on other nodes |
@@ -33,6 +34,7 @@ mod background;
 mod dedup_ids;
 mod delivery;
 mod drain;
+mod durability;
 mod executor;
 mod export;
 mod export_schedule;
@@ -56,6 +58,9 @@ mod topics;
 pub use acknowledged::{Acknowledged, Waiters};
 pub use background::{BackgroundJob, MEMBERS_PERIOD, UPDATES_PERIOD};
 pub use drain::{DRAIN_PERIOD, Drain, Need, Unfinished};
+pub use durability::{
+    Durability, DurabilityHost, DurabilityStep, NotDurable, PublishOutcome, Replicated,
+};
 pub use executor::Executor;
 pub use export::ExportStep;
 pub use export_schedule::EXPORT_PERIOD;

@@ -36,7 +36,7 @@ use super::topic::Topic;
 
 pub(crate) use self::driver::{run, scrub};
 pub(crate) use self::homes::renew_lease;
-pub(crate) use self::outcomes::{OutcomeCounters, PublishOutcome};
+pub(crate) use self::outcomes::OutcomeCounters;
 pub(crate) use self::waiters::ChapterWaiters;
 
 /// `-replicas` and related flags.

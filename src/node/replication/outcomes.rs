@@ -2,31 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use grapevine_replication::ReplicaTarget;
-
-/// How well a publish was replicated when it was answered.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum PublishOutcome {
-    /// It has as many replicas as the replication factor.
-    Replicated,
-    /// It has fewer, but at least `-min-replicas`.
-    Degraded,
-    /// It has fewer than `-min-replicas`.
-    Refused,
-}
-
-impl PublishOutcome {
-    /// The outcome of a publish that has got this number of replicas.
-    pub(crate) fn of(replicas: usize, target: ReplicaTarget) -> Self {
-        if replicas >= usize::from(target.factor) {
-            Self::Replicated
-        } else if replicas >= usize::from(target.min) {
-            Self::Degraded
-        } else {
-            Self::Refused
-        }
-    }
-}
+use grapevine_executor::PublishOutcome;
 
 /// The number of publishes with each outcome.
 #[derive(Default)]

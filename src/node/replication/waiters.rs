@@ -1,16 +1,10 @@
 //! Lets the publishers of one chapter wait for its syncs and for its replicas.
 
-use std::time::Duration;
-
 use grapevine_executor::{Acknowledged, Waiters};
-use grapevine_storage::Position;
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
 use crate::node::topic::GroupSync;
-
-/// Longest wait of a publisher for the number of replicas. The core reports it earlier, unless the
-/// node stops.
-const ACKNOWLEDGEMENT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The syncs and the replicas of one chapter.
 #[derive(Default)]
@@ -25,14 +19,12 @@ impl ChapterWaiters {
         &self.group_sync
     }
 
-    /// Waits for the number of nodes that have all records below `end`.
-    pub(crate) async fn replica_count(&self, end: Position) -> usize {
+    /// Waits until the number of nodes that have all records below `end` is known, or until
+    /// `deadline`.
+    pub(crate) async fn wait_for_replicas(&self, end: u64, deadline: Instant) {
         let mut acknowledged = self.acknowledged.subscribe();
-        let known = acknowledged.wait_for(|it| it.replica_count(end.seq).is_some());
-        match tokio::time::timeout(ACKNOWLEDGEMENT_WAIT_MAX, known).await {
-            Ok(Ok(acknowledged)) => acknowledged.replica_count(end.seq).unwrap_or(1),
-            Ok(Err(_)) | Err(_) => 1,
-        }
+        let known = acknowledged.wait_for(|it| it.replica_count(end).is_some());
+        drop(timeout_at(deadline, known).await);
     }
 }
 

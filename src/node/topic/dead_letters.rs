@@ -7,6 +7,7 @@ use std::sync::Arc;
 use grapevine_broker::{
     BacklogEnd, DEAD_SUFFIX, DeadLetter, PublishError, ReplicationHandle, Wakes,
 };
+use grapevine_executor::Durability;
 use grapevine_protocol::MessageId;
 use grapevine_protocol::documents::LetterView;
 use grapevine_storage::{Batch, DirDisk, Disk, StoredMessage};
@@ -169,7 +170,8 @@ impl<'a> DeadLetters<'a> {
         self.topic.change(|_, _, _| ());
         // Consumers wake after the save, so that each message is stored before it is finished.
         wakes.wake();
-        Ok(returned?.map(|stored| Stored::replicated(stored, &handle)))
+        Ok(returned?
+            .map(|stored| Stored::new(Durability::without_repeats(stored, handle.waiters()))))
     }
 
     /// The notes of older builds about letters, by their ids. Damaged lines are left out.

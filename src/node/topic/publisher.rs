@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use grapevine_broker::{Now, PublishError, Wakes};
-use grapevine_executor::TopicReplication;
+use grapevine_broker::{Now, PublishError, Stored as Place, Wakes};
+use grapevine_executor::{Durability, DurabilityHost as _, Replicated, TopicReplication};
 use grapevine_replication::Route;
 use grapevine_storage::{Batch, LogId};
 
@@ -12,7 +12,7 @@ use crate::node::registry::Registry;
 use crate::node::upkeep::health::Task;
 
 /// Appends to the chapters of a topic of this node.
-pub(super) type NodeReplication<'a> = TopicReplication<'a, Registry>;
+type NodeReplication<'a> = TopicReplication<'a, Registry>;
 
 /// Where messages come from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -87,7 +87,7 @@ impl<'a> Publisher<'a> {
                 topic.registry.health.failed(Task::Write, Some(&topic.name), error);
             }
             Err(StoreError::Publish(PublishError::TooFew)) => {
-                topic.replication.count_publish(&topic.name, &topic.registry.replication, 0);
+                topic.count_publish(Replicated::of(0, topic.replica_target()));
             }
             Err(_) => {}
         }
@@ -191,14 +191,14 @@ impl<'a> Publisher<'a> {
         now: Now,
         wakes: &mut Wakes,
     ) -> Result<Stored, PublishError> {
-        let stored = match handle {
-            Some(handle) => Stored::replicated(handle.publish(core, batch, wakes)?, handle),
+        let (place, waiters) = match handle {
+            Some(handle) => (handle.publish(core, batch, wakes)?, handle.waiters()),
             None => {
                 let end = core.publish(batch, &self.topic.registry.ids, now, wakes)?;
-                Stored::unreplicated(LogId::OWN, end)
+                (Place { log_id: LogId::OWN, name: None, end }, None)
             }
         };
-        Ok(if batch.repeats().is_empty() { stored } else { stored.with_repeats(batch, core) })
+        Ok(Stored::new(Durability::new(core, batch, place, waiters)))
     }
 
     /// Clears any trouble with writes, and asks for a background sync if `-sync-every` is reached.

@@ -2,14 +2,14 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-use grapevine_executor::TopicFlags;
+use grapevine_executor::{PublishOutcome, Replicated, TopicFlags};
 use grapevine_protocol::TopicName;
 use grapevine_protocol::documents::ReplicationStats;
 use grapevine_replication::{HomeRole, Summary};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::node::replication::{OutcomeCounters, PublishOutcome, Replication};
+use crate::node::replication::{OutcomeCounters, Replication};
 
 /// The flags and counters of one topic's replication. None of them needs the topic's lock.
 #[derive(Default)]
@@ -38,9 +38,14 @@ impl ReplicationState {
         &self.home_role
     }
 
+    /// Number of nodes that should have each message.
+    pub(super) fn factor(&self) -> u8 {
+        self.factor.load(Ordering::Relaxed)
+    }
+
     /// Whether new messages get replicas on other nodes.
     pub(super) fn wants_replicas(&self) -> bool {
-        self.factor.load(Ordering::Relaxed) > 1
+        self.factor() > 1
     }
 
     /// Returns whether the factor has changed.
@@ -63,14 +68,12 @@ impl ReplicationState {
         &self,
         topic: &TopicName,
         node: &Replication,
-        replicas: usize,
-    ) -> PublishOutcome {
-        let target = node.replica_target(self.factor.load(Ordering::Relaxed));
-        let outcome = PublishOutcome::of(replicas, target);
+        replicated: Replicated,
+    ) {
+        let Replicated { replicas, outcome } = replicated;
         node.outcomes().add(outcome);
         self.outcomes.add(outcome);
         self.log_change(topic, replicas, outcome != PublishOutcome::Replicated);
-        outcome
     }
 
     /// Logs when new messages begin to have too few replicas, and when that ends.

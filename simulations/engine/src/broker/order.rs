@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use grapevine_broker::{Gauge, Now};
-use grapevine_storage::{LogId, Position};
 
 use super::process::Process;
 
@@ -26,15 +25,5 @@ impl Process {
     /// The gauges of a topic and its channels.
     pub(crate) fn gauges(&self, topic: u32, now: Now) -> Vec<Gauge> {
         self.topics.get(&topic).map(|hosted| hosted.stored.lock().gauges(now)).unwrap_or_default()
-    }
-
-    /// The end of the own log, if a repeat must wait for a sync up to there.
-    pub(crate) fn unsynced_first(&self, topic: u32) -> Option<Position> {
-        let core = self.topics.get(&topic)?.stored.lock();
-        let firsts = core.firsts_of_repeats().into_iter();
-        firsts
-            .filter(|it| it.log_id == LogId::OWN)
-            .map(|it| it.end)
-            .find(|end| !core.is_synced(LogId::OWN, *end))
     }
 }

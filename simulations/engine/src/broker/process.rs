@@ -69,15 +69,11 @@ pub(crate) struct Delivered {
     pub(crate) number: u64,
 }
 
-/// Publishers that wait for a sync: the log offset that they need, and their messages.
-type Waiting = (u64, Vec<u64>);
-
 /// A topic and its files.
 pub(super) struct Hosted {
     pub(super) stored: Arc<SimulatedTopic>,
     /// A sync under way, and the offset up to which it reaches.
     syncing: Option<(io::Result<Option<Syncing<MemoryDisk>>>, u64)>,
-    waiting: Vec<Waiting>,
     waited: Waited,
     /// Whether the last checkpoint was written.
     is_saved: bool,
@@ -286,39 +282,24 @@ impl Process {
         result
     }
 
-    /// Lets publishers wait for a sync. Returns true if one must begin.
-    pub(crate) fn wait_for_device(&mut self, topic: u32, end: Position, numbers: Vec<u64>) -> bool {
-        let Some(hosted) = self.topics.get_mut(&topic) else { return false };
-        hosted.waiting.push((end.offset, numbers));
-        hosted.begin_sync()
+    /// The result of the sync of a topic's own log up to `end`. `None`: it is still to come.
+    pub(crate) fn sync_outcome(&self, topic: u32, end: Position) -> Option<io::Result<()>> {
+        self.topics.get(&topic)?.waited.outcome(end.offset)
     }
 
-    /// Whether the publisher of a message waits for a sync.
-    pub(crate) fn waits_for_device(&self, topic: u32, number: u64) -> bool {
-        let waiting = self.topics.get(&topic).into_iter().flat_map(|hosted| &hosted.waiting);
-        waiting.flat_map(|(_, numbers)| numbers).any(|it| *it == number)
+    /// Begins a sync for waiting publishers. Returns false if one is under way.
+    pub(crate) fn begin_sync(&mut self, topic: u32) -> bool {
+        self.topics.get_mut(&topic).is_some_and(Hosted::begin_sync)
     }
 
-    /// Ends a sync. Returns the acknowledged messages, the refused ones, and whether the next sync
-    /// begins.
-    pub(crate) fn end_sync(&mut self, topic: u32) -> (Vec<u64>, Vec<u64>, bool) {
-        let Some(hosted) = self.topics.get_mut(&topic) else { return Default::default() };
-        let Some((begun, end)) = hosted.syncing.take() else { return Default::default() };
+    /// Ends that sync.
+    pub(crate) fn end_sync(&mut self, topic: u32) {
+        let Some(hosted) = self.topics.get_mut(&topic) else { return };
+        let Some((begun, end)) = hosted.syncing.take() else { return };
         let end_sync = |syncing| hosted.stored.end_sync(LogId::OWN, syncing, &NoLog);
         let result = begun.and_then(|syncing| syncing.map_or(Ok(()), end_sync));
         let log_end = hosted.stored.lock().end_of(LogId::OWN).offset;
         hosted.waited.ended(end, log_end, &result);
-        let mut done = Vec::new();
-        let mut refused = Vec::new();
-        for (through, numbers) in std::mem::take(&mut hosted.waiting) {
-            match hosted.waited.outcome(through) {
-                Some(Ok(())) => done.extend(numbers),
-                Some(Err(_)) => refused.extend(numbers),
-                None => hosted.waiting.push((through, numbers)),
-            }
-        }
-        let again = !hosted.waiting.is_empty() && hosted.begin_sync();
-        (done, refused, again)
     }
 
     /// Adds a consumer to a channel. Returns the number of its connection.
@@ -447,7 +428,6 @@ impl Hosted {
         Self {
             stored: Arc::new(SimulatedTopic::new(number, stored)),
             syncing: None,
-            waiting: Vec::new(),
             waited: Waited::default(),
             is_saved: false,
         }

@@ -1,11 +1,18 @@
-//! The publishers of one process that wait for replicas.
+//! The publishers of one process that wait for their answers. The shipped [`Durability`] decides
+//! what they wait for.
 
+use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::Stored;
-use grapevine_executor::Waiters as _;
+use grapevine_executor::{
+    Durability, DurabilityHost, Executor, Host as _, HostedTopic as _, Originals,
+};
+use grapevine_protocol::Moment;
+use grapevine_replication::{Chapter, ReplicaTarget};
+use grapevine_storage::ChapterName;
 
-use super::process::Polled;
+use super::process::{Machine, Polled, SimulatedTopic};
 
 /// A publish without an answer.
 #[derive(Debug)]
@@ -15,25 +22,69 @@ pub(crate) struct Publish {
     pub(crate) numbers: Vec<u64>,
     /// The messages that were stored.
     pub(crate) stored: Vec<u64>,
-    /// What they wait on, and where they end.
-    pub(crate) replicas: Option<(Arc<Polled>, u64)>,
-    /// The ids of its repeats, as the ledger knows them and as the topic does.
+    /// The ids of its repeats, as the ledgers of replicas and homes know them.
     pub(crate) repeats: Vec<u64>,
-    pub(crate) repeated_ids: Vec<u128>,
-    /// The logs that may have their originals, and are not known to be safe.
-    pub(crate) originals: Vec<Stored>,
-    /// When the publisher gives up (ns of the run).
-    pub(crate) deadline: u64,
+    /// The wait of its batch. Only a planted bug stores a publish as several batches.
+    pub(crate) waits: Vec<Durability<Polled>>,
+    /// Whether a step has made it wait.
+    pub(crate) has_waited: bool,
     /// With homes: the attempt that gets the answer.
     pub(crate) attempt: Option<u32>,
 }
 
 impl Publish {
-    /// Number of nodes that have the stored messages. `None`: that is not known yet.
-    pub(crate) fn replica_count(&self) -> Option<usize> {
-        self.replicas.as_ref().map_or(Some(usize::MAX), |(waiters, end)| waiters.acknowledged(*end))
+    /// A publish of which nothing is stored yet.
+    pub(crate) const fn new(topic: u32, attempt: Option<u32>) -> Self {
+        Self {
+            topic,
+            numbers: Vec::new(),
+            stored: Vec::new(),
+            repeats: Vec::new(),
+            waits: Vec::new(),
+            has_waited: false,
+            attempt,
+        }
     }
 }
 
 /// All such publishes, oldest first.
 pub(crate) type Publishers = Vec<Publish>;
+
+/// The topic of a publish, at one moment.
+pub(crate) struct TopicOfPublish<'a, 'm> {
+    pub(crate) topic: &'a SimulatedTopic,
+    /// `None` if messages have no replicas.
+    pub(crate) machine: Option<&'a Machine<'m>>,
+    pub(crate) is_fsync: bool,
+    pub(crate) now: Moment,
+}
+
+impl DurabilityHost for TopicOfPublish<'_, '_> {
+    type Waiters = Polled;
+
+    fn moment(&self) -> Moment {
+        self.now
+    }
+
+    fn is_fsync(&self) -> bool {
+        self.is_fsync
+    }
+
+    fn replica_target(&self) -> ReplicaTarget {
+        let alone = ReplicaTarget { factor: 1, min: 1 };
+        self.machine.map_or(alone, |machine| machine.replica_target(self.topic.name()))
+    }
+
+    fn is_synced(&self, place: Stored) -> bool {
+        self.topic.lock().is_synced(place.log_id, place.end)
+    }
+
+    fn waiters(&self, chapter: ChapterName) -> Option<Arc<Polled>> {
+        self.machine?.executor_state().waiters(&Chapter::of(self.topic.name(), chapter))
+    }
+
+    fn originals(&self, place: Stored, ids: &[u128]) -> io::Result<Originals> {
+        let machine = self.machine.ok_or(io::ErrorKind::Unsupported)?;
+        Executor::new(machine).originals(self.topic, place, ids)
+    }
+}

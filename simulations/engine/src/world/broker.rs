@@ -9,7 +9,6 @@ use grapevine_gossip::ProducerId;
 use grapevine_gossip::cluster::Cluster;
 use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
-use grapevine_storage::Position;
 
 pub(super) use self::event::BrokerEvent;
 use self::messages::Messages;
@@ -132,7 +131,7 @@ impl World<'_> {
             BrokerEvent::Answer { reply } => self.consumer_answers(b, reply)?,
             BrokerEvent::Round => self.broker_round(b, index)?,
             BrokerEvent::Sync => self.broker_sync(b, index),
-            BrokerEvent::Synced { topic } => self.sync_ended(b, index, topic),
+            BrokerEvent::Synced { topic } => self.sync_ended(b, index, topic)?,
             BrokerEvent::Due => {
                 if let Some(process) = &mut b.hosts[index].process {
                     process.armed_at = u64::MAX;
@@ -240,63 +239,11 @@ impl World<'_> {
                     b.ledger.was_full(local, count, &b.rules)?;
                 }
             }
-            Ok(end) => {
-                let (numbers, repeats) = order::sort_out(b, local, &messages, now)?;
-                self.answer_repeats(b, local, repeats)?;
-                self.stored_at(b, local, numbers, end, deferral);
-            }
+            Ok(end) => self.stored_in_own_log(b, local, &messages, end, deferral)?,
         }
         self.check_dropped(b, index, topic)?;
         self.settle_broker(b, index);
         Ok(())
-    }
-
-    /// Notes stored messages, and acknowledges them when they are safe.
-    fn stored_at(
-        &mut self,
-        b: &mut Brokers,
-        local: LocalTopic,
-        numbers: Vec<u64>,
-        end: Position,
-        deferral: Deferral,
-    ) {
-        let LocalTopic { node: index, topic } = local;
-        let Some(&first) = numbers.first() else { return };
-        b.ledger.stored(local, &numbers, deferral, b.is_written());
-        b.ledger.stored_at(&numbers, self.broker_now(index));
-        b.observer.stored(&numbers, &b.ledger.channels(index, topic));
-        self.record_broker(index, "publish", first);
-        if !b.is_fsync() || mutant!(AcksBeforeSync) {
-            self.acknowledge(b, &numbers);
-        } else if b.hosts[index]
-            .process
-            .as_mut()
-            .is_some_and(|it| it.wait_for_device(topic, end, numbers))
-        {
-            self.sync_began(index, topic);
-        }
-    }
-
-    fn acknowledge(&mut self, b: &mut Brokers, numbers: &[u64]) {
-        for &number in numbers {
-            b.counters.acknowledged += 1;
-            b.ledger.acknowledged(number);
-            b.observer.acknowledged(number, self.now);
-        }
-    }
-
-    fn sync_began(&mut self, index: usize, topic: u32) {
-        self.broker_later(self.nodes[index].disk.latency(), index, BrokerEvent::Synced { topic });
-    }
-
-    fn sync_ended(&mut self, b: &mut Brokers, index: usize, topic: u32) {
-        let Some(process) = &mut b.hosts[index].process else { return };
-        let (done, refused, again) = process.end_sync(topic);
-        b.counters.refused += refused.len() as u64;
-        self.acknowledge(b, &done);
-        if again {
-            self.sync_began(index, topic);
-        }
     }
 
     /// Creates a topic at a node, with every channel that the cluster knows. False: it failed.

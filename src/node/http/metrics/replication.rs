@@ -1,10 +1,10 @@
 //! Metrics of replicas on other nodes.
 
+use grapevine_executor::PublishOutcome;
 use grapevine_replication::Role;
 
 use super::exposition::Exposition;
 use crate::node::Registry;
-use crate::node::replication::PublishOutcome;
 
 /// Writes the metrics of replicas, if this node takes part in replication.
 pub(super) fn write(page: &mut Exposition, registry: &Registry) {

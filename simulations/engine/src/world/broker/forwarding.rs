@@ -239,7 +239,7 @@ impl World<'_> {
         };
         let at = LocalTopic { node: index, topic };
         let part_len = if mutant!(SplitsBatch) { 1 } else { messages.len() };
-        let mut publish = Publish::of_attempt(topic, number, self.now);
+        let mut publish = Publish::new(topic, Some(number));
         for (place, part) in messages.chunks(part_len).enumerate() {
             let is_unreplicated =
                 b.named.as_ref().is_some_and(|it| it.is_unreplicated(part[0].number));
@@ -256,12 +256,8 @@ impl World<'_> {
                         b.home_ledger.batch_accepted(index, batch)?;
                     }
                     self.note_stored(b, at, batch, &part, &published)?;
-                    let is_synced = published.is_synced;
-                    publish.add(b, index, &part, published);
-                    if is_synced {
-                        continue;
-                    }
-                    HomeAnswer::Settled(Outcome::Unclear)
+                    publish.add(b, &part, published);
+                    continue;
                 }
                 Err(_) if place > 0 => HomeAnswer::Settled(Outcome::Unclear),
                 Err(PublishError::NotHome) => NOT_HOME,

@@ -18,16 +18,15 @@ pub(super) fn ids(b: &mut Brokers, local: LocalTopic, numbers: &[u64]) -> Vec<u6
     numbers.map(id).collect()
 }
 
-/// Checks what a broker has made of a batch. Returns the stored messages and the repeats.
+/// Checks what a broker has made of a batch. Returns the stored messages.
 pub(super) fn sort_out(
     b: &mut Brokers,
     local: LocalTopic,
     messages: &Messages,
     now: Now,
-) -> Result<(Vec<u64>, Vec<u64>)> {
+) -> Result<Vec<u64>> {
     let Messages { batch, numbers, ids } = messages;
     let mut stored = numbers.to_vec();
-    let mut repeats = Vec::new();
     let host = &b.hosts[local.node];
     for (at, (&number, &id)) in numbers.iter().zip(ids).enumerate() {
         if !batch.repeats().contains(&at) {
@@ -41,38 +40,12 @@ pub(super) fn sort_out(
             })?;
         }
         stored.retain(|it| *it != number);
-        repeats.push(number);
     }
-    b.counters.repeats += repeats.len() as u64;
-    Ok((stored, repeats))
+    b.counters.repeats += (numbers.len() - stored.len()) as u64;
+    Ok(stored)
 }
 
 impl World<'_> {
-    /// Gives repeats their OK, after the sync of their first messages.
-    pub(super) fn answer_repeats(
-        &mut self,
-        b: &mut Brokers,
-        local: LocalTopic,
-        repeats: Vec<u64>,
-    ) -> Result {
-        let LocalTopic { node: index, topic } = local;
-        let is_fsync = b.is_fsync();
-        let Some(process) = b.hosts[index].process.as_mut().filter(|_| !repeats.is_empty()) else {
-            return Ok(());
-        };
-        if let Some(end) = process.unsynced_first(topic).filter(|_| is_fsync) {
-            if process.wait_for_device(topic, end, repeats) {
-                self.sync_began(index, topic);
-            }
-            return Ok(());
-        }
-        for &number in &repeats {
-            b.ledger.repeat_is_safe(number, |first| process.waits_for_device(topic, first))?;
-        }
-        self.acknowledge(b, &repeats);
-        Ok(())
-    }
-
     /// Q7: checks the channels of a node in which a consumer has credit, and no pull is scheduled.
     pub(super) fn check_free_keys(&self, b: &Brokers, index: usize) -> Result {
         let is_checked = b.rules.in_order.is_some();

@@ -1,26 +1,62 @@
-//! Publishes with replicas, and their answers.
+//! Stores publishes, and takes the steps that lead to their answers. The shipped [`Durability`]
+//! decides each step.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use grapevine_broker::{PublishError, Stored};
-use grapevine_executor::{Executor, Host as _, HostedTopic, Originals};
+use grapevine_executor::{
+    Durability, DurabilityStep, Executor, Host as _, HostedTopic as _, PublishOutcome, Replicated,
+};
 use grapevine_replication::{Chapter, Leaving};
-use grapevine_storage::{Batch, LogId};
+use grapevine_storage::{Batch, LogId, Position};
 
-use super::{Messages, Result};
+use super::{BrokerEvent, Messages, Result, order};
 use crate::broker::forwarding::HomeAnswer;
 use crate::broker::homes::Outcome;
-use crate::broker::process::{Machine, NoLog, SimulatedTopic};
-use crate::broker::publishers::Publish;
+use crate::broker::ledger::Deferral;
+use crate::broker::process::{Machine, NoLog, Polled, SimulatedTopic};
+use crate::broker::publishers::{Publish, TopicOfPublish};
 use crate::broker::replication::{Timestamp, own_logs};
 use crate::broker::{Brokers, LocalTopic, names};
-use crate::world::{World, nanos};
+use crate::world::World;
 
-/// Longest wait of a publisher; see `src/node/replication/waiters.rs`.
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
+/// How far a publish has come.
+enum Progress {
+    Waits,
+    Acknowledged(Option<Replicated>),
+    Failed,
+}
 
 impl World<'_> {
+    /// Notes a batch that a broker without replicas has stored. Its publisher may then wait.
+    pub(super) fn stored_in_own_log(
+        &mut self,
+        b: &mut Brokers,
+        local: LocalTopic,
+        messages: &Messages,
+        end: Position,
+        deferral: Deferral,
+    ) -> Result {
+        let LocalTopic { node: index, topic } = local;
+        let now = self.broker_now(index);
+        let stored = order::sort_out(b, local, messages, now)?;
+        if let Some(&first) = stored.first() {
+            b.ledger.stored(local, &stored, deferral, b.is_written());
+            b.ledger.stored_at(&stored, now);
+            b.observer.stored(&stored, &b.ledger.channels(index, topic));
+            self.record_broker(index, "publish", first);
+        }
+        let host = &mut b.hosts[index];
+        let Some(core) = host.process.as_ref().and_then(|it| it.topic(topic)) else {
+            return Ok(());
+        };
+        let place = Stored { log_id: LogId::OWN, name: None, end };
+        let waits = vec![Durability::new(&core.lock(), &messages.batch, place, None)];
+        let numbers = messages.numbers.clone();
+        host.publishers.push(Publish { numbers, stored, waits, ..Publish::new(topic, None) });
+        self.answer_publishers(b, index)
+    }
+
     /// Stores a batch in a chapter. The publishers then wait for replicas.
     pub(super) fn publish_replicated(
         &mut self,
@@ -36,7 +72,7 @@ impl World<'_> {
         let published = self.on_topic(b, index, topic, |machine, topic| {
             if is_refused { None } else { store(machine, topic, batch, false).ok() }
         });
-        let Some(Published { at, chapter, waiters, is_synced }) = published.flatten() else {
+        let Some(Published { at, chapter, durability }) = published.flatten() else {
             b.counters.refused += numbers.len() as u64;
             self.record_broker(index, "refused", numbers[0]);
             return self.run_replicator(b, index);
@@ -73,75 +109,162 @@ impl World<'_> {
             b.replica_ledger.may_lose_unreplicated(index);
         }
         b.counters.repeats += repeats.len() as u64;
-        let originals = process.topic(topic).filter(|_| !repeats.is_empty());
-        let publish = Publish {
-            topic,
-            numbers: numbers.clone(),
-            stored,
-            replicas: waiters.map(|waiters| (waiters, at.end.seq)),
-            repeats,
-            repeated_ids: batch.repeated_ids().to_vec(),
-            originals: originals.map(|it| it.lock().firsts_of_repeats()).unwrap_or_default(),
-            deadline: self.now + nanos(ANSWER_WAIT),
-            attempt: None,
-        };
-        match is_synced {
-            true => b.hosts[index].publishers.push(publish),
-            false => b.counters.refused += numbers.len() as u64,
-        }
+        let numbers = numbers.clone();
+        let waits = vec![durability];
+        let publish = Publish { numbers, stored, repeats, waits, ..Publish::new(topic, None) };
+        b.hosts[index].publishers.push(publish);
         self.run_replicator(b, index)
     }
 
-    /// Answers the publishers of a node that need not wait any longer.
+    /// Takes the next steps for all publishers of a node, and answers those that need not wait.
     pub(super) fn answer_publishers(&mut self, b: &mut Brokers, index: usize) -> Result {
         for mut publish in std::mem::take(&mut b.hosts[index].publishers) {
-            let name = names::topic(publish.topic);
-            if !publish.originals.is_empty() {
-                self.poll_originals(b, index, &mut publish);
-            }
-            let Some(replica_count) =
-                publish.replica_count().filter(|_| publish.originals.is_empty())
-            else {
-                match self.now < publish.deadline {
-                    true => b.hosts[index].publishers.push(publish),
-                    false => self.fail_publish(b, index, &publish)?,
+            match self.advance(b, index, &mut publish) {
+                Some(Progress::Waits) => {
+                    b.hosts[index].publishers.push(Publish { has_waited: true, ..publish });
                 }
-                continue;
-            };
-            let Some(wanted) = self.on_machine(b, index, |machine| machine.replica_target(&name))
-            else {
-                continue;
-            };
-            let min = usize::from(wanted.min).max(1);
-            if replica_count < min {
-                self.fail_publish(b, index, &publish)?;
-                continue;
-            }
-            if replica_count < usize::from(wanted.factor) {
-                b.observer.under_replicated(&publish.stored);
-            }
-            let replicas = match b.named {
-                Some(_) => usize::from(wanted.factor),
-                // An operator may lower the replication factor to 2 later.
-                None if b.plan.operations > 0.0 => b.plan.replicas.min(2),
-                None => b.plan.replicas,
-            };
-            b.replica_ledger.acknowledged(&publish.stored, replica_count, replicas);
-            if let Some(attempt) = publish.attempt {
-                for id in publish.repeats.into_iter().filter(|_| b.plan.homes.is_some()) {
-                    b.home_ledger.repeat_is_safe(index, id as usize)?;
+                Some(Progress::Acknowledged(replicated)) if b.is_replicated() => {
+                    self.acknowledge_replicated(b, index, &publish, replicated)?;
                 }
-                self.answer_attempt(b, index, attempt, HomeAnswer::Settled(Outcome::Ok))?;
-                continue;
+                Some(Progress::Acknowledged(_)) => self.acknowledge_alone(b, index, &publish)?,
+                Some(Progress::Failed) => self.fail_publish(b, index, &publish)?,
+                None => {}
             }
-            b.counters.acknowledged += (publish.stored.len() + publish.repeats.len()) as u64;
-            for &number in &publish.numbers {
-                b.observer.acknowledged(number, self.now);
+        }
+        Ok(())
+    }
+
+    /// Takes steps until a publish must wait or has its answer. The world steps again after each
+    /// event of the replicator and after each sync, so it sets no timers. `None`: the process or
+    /// the topic is gone.
+    fn advance(&mut self, b: &mut Brokers, node: usize, publish: &mut Publish) -> Option<Progress> {
+        let local = LocalTopic { node, topic: publish.topic };
+        loop {
+            let durability = publish.waits.last_mut()?;
+            match self.next_step(b, local, durability)? {
+                DurabilityStep::Sync { log_id, end }
+                | DurabilityStep::SyncOriginals(Stored { log_id, end, .. }) => {
+                    match self.sync_for_publisher(b, local, log_id, end) {
+                        Some(Ok(())) => durability.synced(),
+                        Some(Err(_)) => return Some(Progress::Failed),
+                        None => return Some(Progress::Waits),
+                    }
+                }
+                DurabilityStep::AwaitReplicas { .. }
+                | DurabilityStep::AskAgainAt(_)
+                | DurabilityStep::Yield => return Some(Progress::Waits),
+                DurabilityStep::Acknowledge(replicated) => {
+                    publish.waits.pop();
+                    if publish.waits.is_empty() {
+                        return Some(Progress::Acknowledged(replicated));
+                    }
+                }
+                DurabilityStep::Refuse(_) => return Some(Progress::Failed),
             }
-            let local = LocalTopic { node: index, topic: publish.topic };
-            for id in publish.repeats {
-                b.replica_ledger.repeat_acknowledged(local, id, min.min(replicas))?;
+        }
+    }
+
+    fn next_step(
+        &self,
+        b: &mut Brokers,
+        local: LocalTopic,
+        durability: &mut Durability<Polled>,
+    ) -> Option<DurabilityStep<Polled>> {
+        let now = self.broker_now(local.node).mono;
+        if b.is_replicated() {
+            return self.on_topic(b, local.node, local.topic, |machine, topic| {
+                let is_fsync = machine.is_fsync();
+                durability.step(&TopicOfPublish { topic, machine: Some(machine), is_fsync, now })
+            });
+        }
+        let topic = b.hosts[local.node].process.as_ref()?.topic(local.topic)?;
+        Some(durability.step(&TopicOfPublish { topic, machine: None, is_fsync: b.is_fsync(), now }))
+    }
+
+    /// Syncs a log up to `end`. That takes time only for brokers without replicas. `None`: the sync
+    /// has not ended yet.
+    fn sync_for_publisher(
+        &mut self,
+        b: &mut Brokers,
+        local: LocalTopic,
+        log_id: LogId,
+        end: Position,
+    ) -> Option<std::io::Result<()>> {
+        let LocalTopic { node: index, topic } = local;
+        let is_replicated = b.is_replicated();
+        let process = b.hosts[index].process.as_mut()?;
+        if is_replicated {
+            return Some(process.topic(topic)?.sync(log_id, &NoLog));
+        }
+        let outcome = process.sync_outcome(topic, end);
+        if outcome.is_none() && process.begin_sync(topic) {
+            let latency = self.nodes[index].disk.latency();
+            self.broker_later(latency, index, BrokerEvent::Synced { topic });
+        }
+        outcome
+    }
+
+    /// Ends a sync that publishers wait for.
+    pub(super) fn sync_ended(&mut self, b: &mut Brokers, index: usize, topic: u32) -> Result {
+        if let Some(process) = &mut b.hosts[index].process {
+            process.end_sync(topic);
+        }
+        self.answer_publishers(b, index)
+    }
+
+    /// Gives `OK` to the publisher of a broker without replicas.
+    fn acknowledge_alone(&self, b: &mut Brokers, index: usize, publish: &Publish) -> Result {
+        let waiting = &b.hosts[index].publishers;
+        let is_unsynced = |first| waiting.iter().any(|it| it.stored.contains(&first));
+        for &number in &publish.numbers {
+            // After a wait, the last message with the id of a repeat may be a later one.
+            if !publish.has_waited {
+                b.ledger.repeat_is_safe(number, is_unsynced)?;
             }
+            b.counters.acknowledged += 1;
+            b.ledger.acknowledged(number);
+            b.observer.acknowledged(number, self.now);
+        }
+        Ok(())
+    }
+
+    /// Gives `OK` to the publisher of a broker with replicas.
+    fn acknowledge_replicated(
+        &mut self,
+        b: &mut Brokers,
+        index: usize,
+        publish: &Publish,
+        replicated: Option<Replicated>,
+    ) -> Result {
+        let name = names::topic(publish.topic);
+        let Some(wanted) = self.on_machine(b, index, |it| it.replica_target(&name)) else {
+            return Ok(());
+        };
+        if replicated.is_some_and(|it| it.outcome != PublishOutcome::Replicated) {
+            b.observer.under_replicated(&publish.stored);
+        }
+        let replicas = match b.named {
+            Some(_) => usize::from(wanted.factor),
+            // An operator may lower the replication factor to 2 later.
+            None if b.plan.operations > 0.0 => b.plan.replicas.min(2),
+            None => b.plan.replicas,
+        };
+        let replica_count = replicated.map_or(replicas, |it| it.replicas);
+        b.replica_ledger.acknowledged(&publish.stored, replica_count, replicas);
+        if let Some(attempt) = publish.attempt {
+            for &id in publish.repeats.iter().filter(|_| b.plan.homes.is_some()) {
+                b.home_ledger.repeat_is_safe(index, id as usize)?;
+            }
+            return self.answer_attempt(b, index, attempt, HomeAnswer::Settled(Outcome::Ok));
+        }
+        b.counters.acknowledged += publish.numbers.len() as u64;
+        for &number in &publish.numbers {
+            b.observer.acknowledged(number, self.now);
+        }
+        let local = LocalTopic { node: index, topic: publish.topic };
+        let promised = usize::from(wanted.min).max(1).min(replicas);
+        for &id in &publish.repeats {
+            b.replica_ledger.repeat_acknowledged(local, id, promised)?;
         }
         Ok(())
     }
@@ -149,29 +272,13 @@ impl World<'_> {
     /// Gives an error to a publisher whose messages are stored, but not as safely as it wants.
     fn fail_publish(&mut self, b: &mut Brokers, index: usize, publish: &Publish) -> Result {
         let Some(attempt) = publish.attempt else {
-            b.counters.refused += (publish.stored.len() + publish.repeats.len()) as u64;
+            b.counters.refused += publish.numbers.len() as u64;
             for &number in &publish.numbers {
                 b.observer.refused(number, self.now);
             }
             return Ok(());
         };
         self.answer_attempt(b, index, attempt, HomeAnswer::Settled(Outcome::Unclear))
-    }
-
-    /// Takes the logs out of a publish whose originals are safe.
-    fn poll_originals(&self, b: &mut Brokers, index: usize, publish: &mut Publish) {
-        self.on_topic(b, index, publish.topic, |machine, topic| {
-            publish.originals.retain(|first| {
-                match Executor::new(machine).originals(topic, *first, &publish.repeated_ids) {
-                    Ok(Originals::Durable(place)) => {
-                        let is_synced =
-                            !machine.is_fsync() || topic.lock().is_synced(place.log_id, place.end);
-                        !is_synced && topic.sync(place.log_id, &NoLog).is_err()
-                    }
-                    Ok(Originals::Searching | Originals::AwaitingDurability) | Err(_) => true,
-                }
-            });
-        });
     }
 }
 
@@ -180,34 +287,12 @@ pub(super) struct Published {
     pub(super) at: Stored,
     /// `None` if the batch had only repeats.
     pub(super) chapter: Option<Chapter>,
-    waiters: Option<Arc<<SimulatedTopic as HostedTopic>::Waiters>>,
-    pub(super) is_synced: bool,
+    durability: Durability<Polled>,
 }
 
 impl Publish {
-    /// The wait of a batch that a home is about to store at `now` (ns of the run).
-    pub(super) fn of_attempt(topic: u32, attempt: u32, now: u64) -> Self {
-        Self {
-            topic,
-            numbers: Vec::new(),
-            stored: Vec::new(),
-            replicas: None,
-            repeats: Vec::new(),
-            repeated_ids: Vec::new(),
-            originals: Vec::new(),
-            deadline: now + nanos(ANSWER_WAIT),
-            attempt: Some(attempt),
-        }
-    }
-
-    /// Lets it wait for these messages too, which node `index` has just stored.
-    pub(super) fn add(
-        &mut self,
-        b: &mut Brokers,
-        index: usize,
-        messages: &Messages,
-        published: Published,
-    ) {
+    /// Lets it wait for these messages too, which a home has just stored.
+    pub(super) fn add(&mut self, b: &mut Brokers, messages: &Messages, published: Published) {
         let Messages { batch, numbers, ids } = messages;
         for (place, (&number, &id)) in numbers.iter().zip(ids).enumerate() {
             match batch.repeats().contains(&place) {
@@ -217,14 +302,7 @@ impl Publish {
         }
         self.numbers.extend(numbers);
         b.counters.repeats += batch.repeats().len() as u64;
-        self.repeated_ids.extend(batch.repeated_ids());
-        if let Some(waiters) = published.waiters {
-            self.replicas = Some((waiters, published.at.end.seq));
-        }
-        let topic = b.hosts[index].process.as_ref().and_then(|it| it.topic(self.topic));
-        if let Some(topic) = topic.filter(|_| !batch.repeats().is_empty()) {
-            self.originals = topic.lock().firsts_of_repeats();
-        }
+        self.waits.push(published.durability);
     }
 }
 
@@ -246,8 +324,8 @@ pub(super) fn store(
         (Stored { log_id: LogId::OWN, name: None, end }, chapter)
     };
     topic.appended(batch.len() as u64);
-    let is_synced = !machine.is_fsync() || topic.sync(at.log_id, &NoLog).is_ok();
-    Ok(Published { at, chapter, waiters: handle.waiters(), is_synced })
+    let durability = Durability::new(&topic.lock(), batch, at, handle.waiters());
+    Ok(Published { at, chapter, durability })
 }
 
 /// Whether a node refuses publishes before it asks the executor; see `src/node/topic/publisher.rs`.
