@@ -10,7 +10,7 @@
 //! | `policies` | policies of their queues, and the rules Q1 to Q4 |
 //! | `order` | keys and ids of messages; the ledger checks the rules Q5 to Q8 |
 //! | `place` | a topic at a node, and a subscription to one of its channels |
-//! | `replication`, `streams` | with `replicas`: the rules R1 to R11, and the brokers' streams |
+//! | `replication`, `streams` | with `replicas`: the rules R1 to R14, and the brokers' streams |
 //! | `homes`, `forwarding` | with `homes`: the rules H1 to H7, and batches on their way to a home |
 //! | `publishers` | with `replicas`: publishers that wait for their answers |
 //! | `procedures` | with `procedures`: the operator's steps |

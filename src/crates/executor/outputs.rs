@@ -38,7 +38,7 @@ impl<H: Host> Executor<'_, H> {
             Output::Fetch { chapter, to, range } => self.fetch(&chapter, to, range),
             Output::Repair { chapter, span, bytes } => self.repair(&chapter, span, &bytes),
             Output::Skip { chapter, span, needed } => self.skip(&chapter, span, needed),
-            Output::Lost { chapter, messages } => {
+            Output::Lost { chapter, messages, .. } => {
                 error!(%chapter, messages, "messages are lost: they are damaged in all replicas");
             }
             Output::Verify(chapter) => self.state().scrubber().verify(chapter),

@@ -2,7 +2,7 @@
 //! compares replicas.
 
 use std::io;
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 
 use grapevine_gossip::NodeId;
 use grapevine_replication::{Chapter, Input, SPAN_BYTES_MAX};
@@ -37,20 +37,15 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Reads the first good records within `range`, for a node that has them damaged.
+    /// Reads the first good records within `range`, for a node whose log has them damaged.
     pub(crate) fn fetch(self, chapter: &Chapter, to: NodeId, range: Range<Position>) {
         let mut bytes = Vec::new();
         let read = |log: &mut Log<DiskOf<H>>| {
-            let mut first = None;
-            log.read(range.start, range.end.seq, &mut |record| {
-                first = Some(record.position);
-                ControlFlow::Break(())
-            })?;
-            let Some(first) = first.filter(|it| it.offset < range.end.offset) else {
-                return Ok(None);
-            };
-            let wanted = usize::try_from(range.end.offset - first.offset).unwrap_or(usize::MAX);
-            log.read_span(first, wanted.min(SPAN_BYTES_MAX), &mut bytes)
+            if to == self.state().me() {
+                log.read_set_aside(&range, SPAN_BYTES_MAX, &mut bytes)
+            } else {
+                log.read_for_repair(&range, SPAN_BYTES_MAX, &mut bytes)
+            }
         };
         match self.place(chapter).and_then(|place| self.with_log(chapter, &place, read)) {
             Ok(span) => {

@@ -365,7 +365,7 @@ pub enum Output {
     Fetch {
         /// The chapter.
         chapter: Chapter,
-        /// The node.
+        /// The node. It may be this one, which has the records among those that it has set aside.
         to: NodeId,
         /// The place of its damage.
         range: Range<Position>,
@@ -392,6 +392,8 @@ pub enum Output {
     Lost {
         /// The chapter.
         chapter: Chapter,
+        /// The damage. Some of its messages may be finished.
+        span: Span,
         /// Their number.
         messages: u64,
     },

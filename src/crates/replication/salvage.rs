@@ -5,6 +5,10 @@
 //! the rest becomes a new chapter. The old one still lacks the hole's records and does not call
 //! them finished, so a node that returns with them has them delivered. Skipping the hole in place
 //! would call its records finished, although an absent node may have them.
+//!
+//! The salvaged records are not finished in the old chapter either. So their files are kept until
+//! that is removed: they repair a replica that has the same records damaged, which would otherwise
+//! report them as lost.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -108,7 +112,7 @@ pub enum SalvageRest {
     Nothing,
     /// They wait for another node to fill the hole.
     Waiting,
-    /// They are a new chapter, and their old files are gone.
+    /// They are a new chapter. Their old files only serve repairs from now on.
     Moved {
         /// The new chapter.
         chapter: Chapter,
@@ -200,8 +204,9 @@ impl SalvageJob {
                 moved.inspect_err(|_| files.discard(new))?
             }
         };
+        let is_moved = matches!(rest, SalvageRest::Moved { .. });
         // If that fails, the next start finds the files again, which only causes duplicates.
-        drop(salvage.remove());
+        drop(if is_moved { salvage.keep() } else { salvage.remove() });
         Ok(rest)
     }
 

@@ -1,6 +1,7 @@
 //! The records that a start has [set aside](crate::set_aside_behind_hole) behind a hole in a log.
 //!
 //! They are in segment files with other names, `<segment>.<number>.salvage`, which a log ignores.
+//! Once they are copied to another log, such a file may be kept for repairs, as `.salvaged`.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -14,6 +15,7 @@ use crate::segment::{SEGMENT_HEADER_BYTES, Segment, Stop, seq_in_name, walk};
 use crate::{CacheBudget, DryDisk, Log, LogOptions, Mode, Ranges};
 
 const SUFFIX: &str = ".salvage";
+const KEPT_SUFFIX: &str = ".salvaged";
 
 /// Bytes read at a time, unless one record is longer.
 const READ_BYTES: u64 = 256 * 1024;
@@ -52,6 +54,17 @@ impl<D: Disk> Salvage<D> {
     /// The disk cannot be read.
     pub fn with_log(disk: D) -> io::Result<Option<Self>> {
         Self::of_files(disk, |name| seq_in_name(name).or_else(|| seq_in_salvage_name(name)))
+    }
+
+    /// As [`find`](Self::find), with the files that were [kept](Self::keep) too.
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read.
+    pub fn with_kept(disk: D) -> io::Result<Option<Self>> {
+        Self::of_files(disk, |name| {
+            seq_in_salvage_name(name).or_else(|| seq_before(KEPT_SUFFIX, name))
+        })
     }
 
     /// `seq_of`: the first seq of a file, if it is wanted.
@@ -139,6 +152,54 @@ impl<D: Disk> Salvage<D> {
         Ok(())
     }
 
+    /// Appends the first good records within `range` to `bytes`, at most `bytes_max` but at least
+    /// one. Returns their span. Files without a header are left out, as their offsets are unknown.
+    pub(crate) fn read_span(
+        &self,
+        range: &Range<Position>,
+        bytes_max: usize,
+        bytes: &mut Vec<u8>,
+    ) -> io::Result<Option<Span>> {
+        for file in self.files.iter().filter(|file| file.has_header) {
+            let Segment { first, end, .. } = file.segment;
+            let from = if range.start.offset > first.offset { range.start } else { first };
+            let until = end.offset.min(range.end.offset);
+            if from.offset >= until || !(first.seq..range.end.seq).contains(&from.seq) {
+                continue;
+            }
+            let mut span = None;
+            file.read_from(&self.disk, from, &mut |run| {
+                if run.first.offset < until {
+                    let wanted = usize::try_from(until - run.first.offset).unwrap_or(usize::MAX);
+                    span = Some(run.copy(run.first, wanted.min(bytes_max), bytes));
+                }
+                Ok(ControlFlow::Break(()))
+            })?;
+            if span.is_some() {
+                return Ok(span);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Renames the files, so that only [`with_kept`](Self::with_kept) finds them. Removes those
+    /// that can repair nothing. Whatever is still needed of them must be durable in another place.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error.
+    pub fn keep(self) -> io::Result<()> {
+        for File { name, segment, has_header } in &self.files {
+            if *has_header {
+                let kept = unused_name_with(KEPT_SUFFIX, &segment.name(), &self.disk.list()?);
+                self.disk.rename(name, &kept)?;
+            } else {
+                self.disk.remove(name)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the files. Whatever is still needed of them must be durable in another place.
     ///
     /// # Errors
@@ -172,11 +233,23 @@ impl File {
         disk: &D,
         visit: &mut dyn FnMut(&Run) -> io::Result<()>,
     ) -> io::Result<()> {
-        let Self { name, segment, has_header } = self;
-        let mut next = match has_header {
-            true => Some(segment.first),
-            false => first_record_in(disk, name, segment)?,
+        let first = match self.has_header {
+            true => Some(self.segment.first),
+            false => first_record_in(disk, &self.name, &self.segment)?,
         };
+        let Some(first) = first else { return Ok(()) };
+        self.read_from(disk, first, &mut |run| visit(run).map(ControlFlow::Continue))
+    }
+
+    /// The same from the record at `from` on, for as long as `visit` wants more.
+    fn read_from<D: Disk>(
+        &self,
+        disk: &D,
+        from: Position,
+        visit: &mut dyn FnMut(&Run) -> io::Result<ControlFlow<()>>,
+    ) -> io::Result<()> {
+        let Self { name, segment, .. } = self;
+        let mut next = Some(from);
         let mut run = Run { index_base: segment.index_base, ..Run::default() };
         let mut wanted = READ_BYTES;
         while let Some(first) = next {
@@ -189,7 +262,9 @@ impl File {
             if walked.records > 0 {
                 run.first = first;
                 run.end = walked.end;
-                visit(&run)?;
+                if visit(&run)?.is_break() {
+                    break;
+                }
             }
             next = match walked.stop {
                 Stop::End => None,
@@ -221,7 +296,11 @@ pub(crate) fn visit_without_header<D: Disk>(
 }
 
 fn seq_in_salvage_name(name: &str) -> Option<u64> {
-    let (segment, _number) = name.strip_suffix(SUFFIX)?.rsplit_once('.')?;
+    seq_before(SUFFIX, name)
+}
+
+fn seq_before(suffix: &str, name: &str) -> Option<u64> {
+    let (segment, _number) = name.strip_suffix(suffix)?.rsplit_once('.')?;
     seq_in_name(segment)
 }
 
@@ -259,9 +338,13 @@ pub fn readable_records<D: Disk>(disk: &D) -> io::Result<Ranges> {
 
 /// A name under which a segment can be set aside without replacing any of `names`.
 pub(crate) fn unused_name(segment: &str, names: &[String]) -> String {
+    unused_name_with(SUFFIX, segment, names)
+}
+
+fn unused_name_with(suffix: &str, segment: &str, names: &[String]) -> String {
     let mut number = 0;
     loop {
-        let name = format!("{segment}.{number}{SUFFIX}");
+        let name = format!("{segment}.{number}{suffix}");
         if names.binary_search(&name).is_err() {
             return name;
         }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_replication::{Chapter, Report, Role};
 
 pub(crate) use self::records::{
-    Readable, Records, id_in, places_in, readable, readable_in, records,
+    Readable, Records, id_in, numbers_of, places_in, readable, readable_in, records,
 };
 use super::homes::HomeLedger;
 use super::ledger::Deliveries;

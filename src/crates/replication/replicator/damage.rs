@@ -1,9 +1,11 @@
 //! Repairs damaged records in place, with the bytes of another replica. That works because all
 //! replicas have each record at the same offset.
 //!
-//! A node asks the other replicas one after the other. Readers wait meanwhile. If no node within
-//! reach has the records, readers skip them, but they stay unfinished: an absent node may have
-//! them. They are lost only when every other node has answered that it lacks them, or is forgotten.
+//! A node asks the replicas one after the other. It begins with itself, because each node also
+//! answers from the records that it has [set aside](crate::SalvageJob). Readers wait meanwhile. If
+//! no node within reach has the records, readers skip them, but they stay unfinished: an absent
+//! node may have them. They are lost only when every node has answered that it lacks them, or is
+//! forgotten.
 //!
 //! ```text
 //!  a reader or the scrub meets damage
@@ -152,7 +154,8 @@ impl Replicator {
         others: &[NodeId],
     ) {
         mutant!(GivesUpWithoutAsking, return);
-        let in_reach = Vec::from_iter(others.iter().copied().filter(|it| self.knows_revision(*it)));
+        let mut in_reach = vec![self.me];
+        in_reach.extend(others.iter().filter(|it| self.knows_revision(**it)));
         let Some(replica) =
             self.replicas.get_mut(chapter).filter(|it| it.damage.question.is_none())
         else {
@@ -164,16 +167,21 @@ impl Replicator {
             && now.since(search.round_at) >= ASK_AGAIN_AFTER
             && search.needed(&replica.state) > 0
         {
-            search.asked = BTreeSet::new();
-            search.lacking = BTreeSet::new();
+            // Only a start sets records aside, so this node's own answer stays true.
+            search.lacking.retain(|node| *node == self.me);
+            search.asked.clone_from(&search.lacking);
             search.round_at = now;
         }
         let Some(node) = in_reach.into_iter().find(|node| search.asked.insert(*node)) else {
             return;
         };
         replica.damage.question = Some((node, first, now));
-        let payload = Payload::Fetch { first: first.into(), end: search.span.end.into() };
-        self.send(node, chapter, payload);
+        let end = search.span.end;
+        if node == self.me {
+            self.receive_fetch(node, chapter.clone(), first..end);
+        } else {
+            self.send(node, chapter, Payload::Fetch { first: first.into(), end: end.into() });
+        }
     }
 
     /// Lets readers skip a span that is not going to be repaired soon, and finishes its messages
@@ -189,10 +197,11 @@ impl Replicator {
             let since = self.gone.get(node).copied().or(self.members_since);
             !self.streams.contains_key(node) && since.is_some_and(|it| now.since(it) >= timeout)
         };
-        let is_out_of_reach = unknown.clone().all(is_gone_for_long);
-        let is_lost = unknown.all(|node| self.is_forgotten(now, *node))
+        let is_lacking_here = search.lacking.contains(&self.me);
+        let is_out_of_reach = is_lacking_here && unknown.clone().all(is_gone_for_long);
+        let is_lost = is_lacking_here && unknown.all(|node| self.is_forgotten(now, *node))
             || mutant!(GivesUpWhileReplicaAway) && is_out_of_reach;
-        // The records that this node has set aside may have them.
+        // A file without a header may have them, and only its salvage reads that.
         let is_lost = is_lost && replica.repair.is_none() || mutant!(GivesUpWithoutAsking);
         let span = search.span;
         let needed = search.needed(&replica.state);
@@ -212,7 +221,11 @@ impl Replicator {
         if must_finish {
             if !std::mem::replace(&mut search.is_reported_lost, true) {
                 self.metrics.lost_messages += needed;
-                self.outputs.push_back(Output::Lost { chapter: chapter.clone(), messages: needed });
+                self.outputs.push_back(Output::Lost {
+                    chapter: chapter.clone(),
+                    span,
+                    messages: needed,
+                });
             }
             self.finish_lost(now, chapter, span);
         }
@@ -248,6 +261,16 @@ impl Replicator {
         from: Position,
         records: Option<(Span, &[u8])>,
     ) {
+        if to == self.me {
+            match records {
+                Some((span, bytes)) => {
+                    let chapter = chapter.clone();
+                    self.outputs.push_back(Output::Repair { chapter, span, bytes: bytes.to_vec() });
+                }
+                None => self.receive_missing(now, to, chapter, from),
+            }
+            return;
+        }
         // The stream may be another one by now.
         if !self.knows_revision(to) {
             return;
@@ -263,7 +286,7 @@ impl Replicator {
             });
             return;
         }
-        // Otherwise the missing records may be among the records that are set aside.
+        // Otherwise they may be in a file without a header, which is about to be salvaged.
         if self.replicas.get(chapter).is_none_or(|replica| replica.repair.is_none()) {
             // The asking node must know all replicas before it calls the records lost.
             self.send_status(now, to, chapter, StatusKind::Update);

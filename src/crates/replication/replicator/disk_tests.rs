@@ -4,6 +4,7 @@ pub(super) mod nodes;
 
 use std::time::Duration;
 
+use grapevine_gossip::NodeId;
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _};
 
 use self::nodes::Nodes;
@@ -134,6 +135,88 @@ fn a_hole_that_another_node_has_without_knowing_strands_nothing() {
     flip_bit(&nodes, 1, &chapter, 10);
     nodes.run(3 * A_WHILE);
     assert_eq!(nodes.consume(), all_but(&[10]));
+}
+
+#[test]
+fn records_that_are_set_aside_repair_the_damage_of_another_replica() {
+    for (with_hole, other) in [(0, 1), (1, 0)] {
+        let (mut nodes, chapter) = stopped_pair();
+        flip_bit(&nodes, with_hole, &chapter, 10);
+        nodes.start(0);
+        nodes.start(1);
+        flip_bit(&nodes, other, &chapter, 50);
+        nodes.run(4 * A_WHILE);
+        assert_eq!(nodes.lost_messages(), 0);
+        assert_eq!(nodes.consume(), all_but(&[]), "each message comes once");
+    }
+}
+
+/// Node `index` runs alone, with a hole at record 10 and other `damage`. It salvages the rest, and
+/// consumers finish all that it has.
+fn salvaged_alone(index: usize, damage: &[u64]) -> (Nodes, Chapter) {
+    let (mut nodes, chapter) = stopped_pair();
+    let unreadable = [&[10], damage].concat();
+    for &record in &unreadable {
+        flip_bit(&nodes, index, &chapter, record as usize);
+    }
+    nodes.start(index);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.consume(), all_but(&unreadable));
+    nodes.run(A_WHILE);
+    (nodes, chapter)
+}
+
+#[test]
+fn a_message_that_was_salvaged_is_not_reported_as_lost() {
+    for (left, gone, restarts) in [(0, 1, false), (1, 0, false), (0, 1, true), (1, 0, true)] {
+        let (mut nodes, chapter) = salvaged_alone(left, &[]);
+        if restarts {
+            nodes.kill(left);
+            nodes.start(left);
+            nodes.run(A_WHILE);
+            assert!(nodes.consume().is_empty(), "nothing is salvaged again");
+        }
+        nodes.start(gone);
+        flip_bit(&nodes, gone, &chapter, 50);
+        nodes.run(A_WHILE);
+        assert_eq!(nodes.lost_messages(), 0);
+        assert!(nodes.consume().contains(&10));
+        nodes.run(A_WHILE);
+        assert!(nodes.are_empty());
+    }
+}
+
+#[test]
+fn a_node_repairs_its_own_log_with_the_records_that_it_has_salvaged() {
+    for (left, gone) in [(0, 1), (1, 0)] {
+        let (mut nodes, chapter) = salvaged_alone(left, &[]);
+        nodes.start(gone);
+        nodes.run(A_WHILE);
+        nodes.kill(gone);
+        nodes.forget(NodeId(gone as u64));
+        nodes.run(A_WHILE);
+        flip_bit(&nodes, left, &chapter, 50);
+        nodes.scrub();
+        nodes.run(A_WHILE);
+        assert_eq!(nodes.lost_messages(), 0);
+        assert_eq!(nodes.core(left).metrics().repaired_messages, 1);
+    }
+}
+
+#[test]
+fn a_message_that_could_not_be_salvaged_either_is_reported_as_lost() {
+    for (left, gone) in [(0, 1), (1, 0)] {
+        let (mut nodes, chapter) = salvaged_alone(left, &[50]);
+        nodes.start(gone);
+        for record in 49..=51 {
+            flip_bit(&nodes, gone, &chapter, record);
+        }
+        nodes.run(A_WHILE);
+        assert_eq!(nodes.lost_messages(), 1);
+        assert!(!nodes.consume().contains(&50));
+        nodes.run(A_WHILE);
+        assert!(nodes.are_empty());
+    }
 }
 
 #[test]

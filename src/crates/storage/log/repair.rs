@@ -4,9 +4,9 @@
 //! wait at the damage until it is done.
 
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
-use super::{Log, Mode};
+use super::{EIO, Log, Mode};
 use crate::damaged_spans::{DAMAGED_SPANS_MAX, DamagedSpan};
 use crate::disk::Disk;
 use crate::dry_disk::DryDisk;
@@ -15,6 +15,7 @@ use crate::record::{Fingerprint, HEADER_BYTES, Header, Position};
 use crate::recovery::read_file_of;
 use crate::resync::resync;
 use crate::run::Span;
+use crate::salvage::Salvage;
 use crate::segment::{Segment, Stop, walk};
 
 impl<D: Disk> Log<D> {
@@ -59,6 +60,49 @@ impl<D: Disk> Log<D> {
     pub fn skip_damage(&mut self, position: Position) {
         for spans in self.unrepaired.iter_mut() {
             spans.skip(position.offset);
+        }
+    }
+
+    /// Appends the first good records within `range` to `bytes`, for a [repair](Self::repair): at
+    /// most `bytes_max` but at least one. Returns their span. If the log has none, they come from
+    /// the files that were set aside from it.
+    ///
+    /// # Errors
+    ///
+    /// When the disk fails for another reason than damage.
+    pub fn read_for_repair(
+        &mut self,
+        range: &Range<Position>,
+        bytes_max: usize,
+        bytes: &mut Vec<u8>,
+    ) -> io::Result<Option<Span>> {
+        let mut first = None;
+        self.read(range.start, range.end.seq, &mut |record| {
+            first = Some(record.position);
+            ControlFlow::Break(())
+        })?;
+        if let Some(first) = first.filter(|it| it.offset < range.end.offset) {
+            let wanted = usize::try_from(range.end.offset - first.offset).unwrap_or(usize::MAX);
+            return self.read_span(first, wanted.min(bytes_max), bytes);
+        }
+        self.read_set_aside(range, bytes_max, bytes)
+    }
+
+    /// The same from only the files that were set aside, for a repair of this log itself.
+    ///
+    /// # Errors
+    ///
+    /// When the disk fails for another reason than damage.
+    pub fn read_set_aside(
+        &self,
+        range: &Range<Position>,
+        bytes_max: usize,
+        bytes: &mut Vec<u8>,
+    ) -> io::Result<Option<Span>> {
+        let Some(set_aside) = Salvage::with_kept(self.disk().clone())? else { return Ok(None) };
+        match set_aside.read_span(range, bytes_max, bytes) {
+            Err(error) if error.raw_os_error() == Some(EIO) => Ok(None),
+            read => read,
         }
     }
 

@@ -1,10 +1,10 @@
 //! Reads the chapters of a simulated disk without changing it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use grapevine_replication::Chapter;
-use grapevine_storage::{Record, Salvage, set_aside_behind_hole};
+use grapevine_storage::{MemoryDisk, Record, Salvage, set_aside_behind_hole};
 
 use crate::broker::policies::{number, open_to_read};
 use crate::broker::store::Store;
@@ -47,6 +47,23 @@ pub(crate) fn readable_in(store: &Store, chapters: impl IntoIterator<Item = Chap
     all.map(|((chapter, _), number)| (chapter, number)).collect()
 }
 
+/// The messages of a chapter with one of `seqs` that a disk can give to a repair.
+pub(crate) fn numbers_of(store: &Store, chapter: &Chapter, seqs: Range<u64>) -> Vec<u64> {
+    let mut numbers = Vec::new();
+    let mut note = |seq, number| {
+        if seqs.contains(&seq) {
+            numbers.push(number);
+        }
+    };
+    visit_messages(store, chapter, &mut note);
+    if let Some(dir) = store.chapter_dir(chapter)
+        && let Ok(Some(kept)) = Salvage::with_kept(dir.main.snapshot())
+    {
+        visit_salvage(&kept, &mut note);
+    }
+    numbers
+}
+
 /// The id of a message, if the log of `chapter` has a good record of it.
 pub(crate) fn id_in(store: &Store, chapter: &Chapter, message: u64) -> Option<u64> {
     let mut log = open_to_read(store.chapter_dir(chapter)?.main.snapshot()).ok()?;
@@ -65,19 +82,26 @@ pub(crate) fn id_in(store: &Store, chapter: &Chapter, message: u64) -> Option<u6
 fn visit_messages(store: &Store, chapter: &Chapter, mut visit: impl FnMut(u64, u64)) {
     let Some(dir) = store.chapter_dir(chapter) else { return };
     let disk = dir.main.snapshot();
-    let number_of = |record: &Record<'_>| number(record.body).unwrap_or(u64::MAX);
     // A log ignores a file without a header, but a start sets it aside and reads it.
     drop(set_aside_behind_hole(&disk, |_, _| true));
     if let Ok(Some(salvage)) = Salvage::find(disk.clone()) {
-        drop(salvage.records(&mut |record, seqs| {
-            let seq = if seqs.end == seqs.start + 1 { seqs.start } else { UNKNOWN_SEQ };
-            visit(seq, number_of(record));
-            Ok(())
-        }));
+        visit_salvage(&salvage, &mut visit);
     }
     let Ok(mut log) = open_to_read(disk) else { return };
     drop(log.read(log.start(), u64::MAX, &mut |record| {
         visit(record.position.seq, number_of(&record));
         ControlFlow::Continue(())
     }));
+}
+
+fn visit_salvage(salvage: &Salvage<MemoryDisk>, visit: &mut impl FnMut(u64, u64)) {
+    drop(salvage.records(&mut |record, seqs| {
+        let seq = if seqs.end == seqs.start + 1 { seqs.start } else { UNKNOWN_SEQ };
+        visit(seq, number_of(record));
+        Ok(())
+    }));
+}
+
+fn number_of(record: &Record<'_>) -> u64 {
+    number(record.body).unwrap_or(u64::MAX)
 }

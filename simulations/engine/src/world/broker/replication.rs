@@ -236,6 +236,7 @@ impl World<'_> {
         for output in job.iter() {
             self.note_output(b, index, output);
             self.follow_records(b, index, output)?;
+            self.is_lost_everywhere(b, index, output)?;
         }
         match first {
             Output::Send { .. } => {

@@ -196,6 +196,30 @@ impl World<'_> {
         Ok(())
     }
 
+    /// R14: if the output reports messages as lost, no disk of a known replica has one of them.
+    pub(super) fn is_lost_everywhere(&self, b: &Brokers, index: usize, output: &Output) -> Result {
+        let Output::Lost { chapter, span, .. } = output else { return Ok(()) };
+        // Another history has other messages under the same numbers.
+        if b.reused_ids.contains(&chapter.writer) {
+            return Ok(());
+        }
+        let replicator = b.hosts[index].process.as_ref().and_then(Process::replicator);
+        let Some((state, _)) = replicator.as_ref().and_then(|it| it.state(chapter)) else {
+            return Ok(());
+        };
+        // A node that is out of reach may be forgotten.
+        let in_reach = b.streams.of(index).into_iter().chain([index]);
+        for node in in_reach.filter(|node| state.replica_nodes.contains(&self.nodes[*node].id)) {
+            let seqs = span.first.seq..span.end.seq;
+            if let Some(number) = replication::numbers_of(&b.hosts[node].store, chapter, seqs).pop()
+            {
+                let what = format!("chapter={chapter} message={number} is-at={node}");
+                return Err(violation("R14", "lost-everywhere", index, what));
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a primary has a readable and unfinished record of a message, and its channel with
     /// `in_order` is still delivering the messages before it.
     fn waits_at_primary(

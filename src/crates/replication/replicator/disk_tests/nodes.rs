@@ -1,5 +1,6 @@
 //! Nodes with real logs on disks in memory, and streams without delay.
 
+mod damage;
 mod homes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +41,9 @@ impl Files {
 fn open(disk: &MemoryDisk) -> Log<MemoryDisk> {
     let options =
         LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 1 << 30, cache: Arc::default() };
-    Log::open(disk.clone(), options).unwrap().0
+    let (mut log, _) = Log::open(disk.clone(), options).unwrap();
+    log.set_replicated(true);
+    log
 }
 
 impl SalvageFiles for Files {
@@ -317,6 +320,7 @@ impl Nodes {
         while let Some(index) = self.running().into_iter().find(|it| self.core(*it).has_work()) {
             let output = self.nodes[index].core.as_mut().unwrap().poll().unwrap();
             self.carry_out(index, output);
+            self.report_damage(index);
             self.core(index).next_wake(self.now);
         }
     }
@@ -359,7 +363,7 @@ impl Nodes {
             Output::Verify(chapter) => self.tell(index, Input::Verified(&chapter)),
             Output::Free { below, .. } => self.freed_below = self.freed_below.max(below),
             Output::Remove(chapter) | Output::Forget(chapter) => files.discard(&chapter),
-            other => self.carry_out_for_home(index, other),
+            other => self.carry_out_for_damage(index, other),
         }
     }
 
