@@ -1,6 +1,6 @@
 //! The node-wide limit on what logs keep in memory.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Bytes that all logs of a node may together hold in tail chunks and read-ahead blocks.
 ///
@@ -10,12 +10,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct CacheBudget {
     bytes_max: u64,
     used: AtomicU64,
+    is_write_through: AtomicBool,
 }
 
 impl CacheBudget {
     /// A budget of `bytes_max` bytes.
     pub const fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, used: AtomicU64::new(0) }
+        Self { bytes_max, used: AtomicU64::new(0), is_write_through: AtomicBool::new(false) }
     }
 
     /// Bytes in use now. This may exceed the maximum: the last small buffer of a log, and messages
@@ -27,6 +28,15 @@ impl CacheBudget {
     /// The limit that this budget was made with, in bytes.
     pub const fn bytes_max(&self) -> u64 {
         self.bytes_max
+    }
+
+    /// While this is set, logs that write behind write each new message at once.
+    pub fn set_write_through(&self, is_on: bool) {
+        self.is_write_through.store(is_on, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_write_through(&self) -> bool {
+        self.is_write_through.load(Ordering::SeqCst)
     }
 
     /// Takes `bytes` if they fit.

@@ -17,6 +17,7 @@ use crate::disk::{Disk, of_file};
 use crate::files::{DirDisk, create_dir, names_in, sync_dir};
 use crate::open_files::OpenFiles;
 use crate::rewrite::EIO;
+use crate::snapshot::Snapshots;
 use crate::topic_folders::topic_of_folder;
 use crate::waiting::Wait;
 
@@ -25,6 +26,7 @@ use crate::waiting::Wait;
 pub struct ChapterDir {
     dir: Arc<Path>,
     open_files: Arc<OpenFiles>,
+    snapshots: Arc<Snapshots>,
 }
 
 impl ChapterDir {
@@ -35,7 +37,7 @@ impl ChapterDir {
 
     /// The directory as the disk of the chapter's log.
     pub fn disk(&self) -> DirDisk {
-        DirDisk::sharing(&*self.dir, Arc::clone(&self.open_files))
+        DirDisk::in_folder(self.dir.to_path_buf(), &self.dir, &self.open_files, &self.snapshots)
     }
 
     /// See [`read_chapter_state`].
@@ -72,6 +74,7 @@ impl ChapterDir {
         for name in disk.list()?.iter().rev().filter(|name| *name != CHAPTER_STATE_FILE) {
             drop(disk.remove(name)); // what is left makes the next step fail
         }
+        let _change = self.snapshots.before_change(&self.dir);
         remove_dir(&self.dir)?;
         if let Some(topic) = self.dir.parent() {
             drop(Wait::Likely.run(|| fs::remove_dir(topic))); // only if it was the last chapter
@@ -111,7 +114,11 @@ impl DataPath {
     pub fn chapter_dir(&self, topic: &str, folder: &str) -> ChapterDir {
         let topics = self.dir().join(CHAPTERS_DIR);
         let dir = topics.join(self.folders().in_chapters(topic)).join(folder);
-        ChapterDir { dir: dir.into(), open_files: Arc::clone(self.open_files()) }
+        ChapterDir {
+            dir: dir.into(),
+            open_files: Arc::clone(self.open_files()),
+            snapshots: Arc::clone(self.snapshots()),
+        }
     }
 }
 

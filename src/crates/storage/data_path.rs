@@ -5,6 +5,7 @@
 //!                             journal, journal.old        see `journal`
 //!                             ~.side/                     the compacted log of the topic
 //! <data>/chapters/                                        see `chapter_dir`
+//! <data>/backup/                                          see `backup`
 //! <data>/importing/                                       see `staging` and `format`
 //! <data>/reserve                                          see `reserve`
 //! <data>/<name>                                           the node's own; see `checked_files`
@@ -26,6 +27,7 @@ use crate::files::{
 };
 use crate::journal::{JOURNAL_FILE, Journal, TopicFiles};
 use crate::open_files::OpenFiles;
+use crate::snapshot::Snapshots;
 use crate::topic_folders::{Case, TOPIC_SUFFIX, TopicFolders, topic_of_folder};
 use crate::waiting::Wait;
 
@@ -39,6 +41,7 @@ pub struct DataPath {
     lock: Arc<DirLock>,
     open_files: Arc<OpenFiles>,
     folders: Arc<TopicFolders>,
+    snapshots: Arc<Snapshots>,
 }
 
 /// A directory that this process has locked.
@@ -103,11 +106,21 @@ impl DataPath {
         let case = probe_case(dir)
             .map_err(|error| DataPathError::NotWritable { dir: dir.to_owned(), error })?;
         let folders = Arc::new(TopicFolders::find(dir, case).map_err(open_error)?);
-        Ok(Self { dir: dir.into(), lock: Arc::new(lock), open_files: Arc::default(), folders })
+        Ok(Self {
+            dir: dir.into(),
+            lock: Arc::new(lock),
+            open_files: Arc::default(),
+            folders,
+            snapshots: Arc::default(),
+        })
     }
 
     pub(crate) fn folders(&self) -> &TopicFolders {
         &self.folders
+    }
+
+    pub(crate) const fn snapshots(&self) -> &Arc<Snapshots> {
+        &self.snapshots
     }
 
     /// Writes and removes a file of `bytes` bytes, to test whether the directory is writable.
@@ -176,6 +189,7 @@ impl DataPath {
 pub struct TopicDir {
     dir: Arc<Path>,
     open_files: Arc<OpenFiles>,
+    snapshots: Arc<Snapshots>,
 }
 
 impl TopicDir {
@@ -183,7 +197,11 @@ impl TopicDir {
     /// directory with the same layout.
     pub(crate) fn within(data_dir: &Path, topic: &str, data_path: &DataPath) -> Self {
         let dir = data_dir.join(TOPICS_DIR).join(data_path.folders.in_topics(topic));
-        Self { dir: dir.into(), open_files: Arc::clone(&data_path.open_files) }
+        Self {
+            dir: dir.into(),
+            open_files: Arc::clone(&data_path.open_files),
+            snapshots: Arc::clone(&data_path.snapshots),
+        }
     }
 
     /// The directory itself.
@@ -220,7 +238,7 @@ impl TopicDir {
     pub fn probe(&self, bytes: usize, exists: bool) -> io::Result<()> {
         create_dir(&self.dir)?;
         let probed = self.disk().replace(PROBE_FILE, &vec![0; bytes], false);
-        let removed = remove_file(&self.dir.join(PROBE_FILE));
+        let removed = self.disk().remove(PROBE_FILE);
         if !exists {
             drop(fs::remove_dir(&self.dir)); // only if it is empty
         }
@@ -229,18 +247,22 @@ impl TopicDir {
 
     /// Removes the topic with everything in it. Succeeds if there is none.
     pub fn remove_all(&self) -> io::Result<()> {
+        let _change = self.snapshots.before_change(&self.dir);
         remove_dir(&self.dir)
     }
 
     /// The directory as the disk of the topic's log.
     pub fn disk(&self) -> DirDisk {
-        DirDisk::sharing(&*self.dir, Arc::clone(&self.open_files))
+        self.disk_in(self.dir.to_path_buf())
+    }
+
+    fn disk_in(&self, dir: PathBuf) -> DirDisk {
+        DirDisk::in_folder(dir, &self.dir, &self.open_files, &self.snapshots)
     }
 
     /// The disks of the topic.
     pub fn files(&self) -> TopicFiles<DirDisk> {
-        let compacted =
-            DirDisk::sharing(self.dir.join(COMPACTED_DIR), Arc::clone(&self.open_files));
+        let compacted = self.disk_in(self.dir.join(COMPACTED_DIR));
         TopicFiles { log: self.disk(), compacted, journal: self.disk() }
     }
 }
@@ -255,7 +277,7 @@ fn probe_case(dir: &Path) -> io::Result<Case> {
 
 /// Whether syncfs(2) reports failed writes. Before Linux 5.8 it succeeds all the same.
 #[cfg(target_os = "linux")]
-fn syncfs_reports_errors() -> bool {
+pub(crate) fn syncfs_reports_errors() -> bool {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
     matches!((numbers.next(), numbers.next()), (Some(Ok(a)), Some(Ok(b))) if (a, b) >= (5, 8))

@@ -7,12 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLockReadGuard};
 
 use crate::device::{is_refusal, sync_all, sync_data};
 use crate::disk::{Disk, SyncHandle};
 use crate::lock::Lock;
 use crate::open_files::{OpenFiles, Slot};
+use crate::rewrite::{COPY_BYTES, COPY_SUFFIX, read_around_bad_pages};
+use crate::snapshot::Snapshots;
 use crate::waiting::Wait;
 
 /// A [`Disk`] in a directory, which the first write creates.
@@ -28,6 +30,8 @@ pub struct DirDisk {
 struct Shared {
     dir: PathBuf,
     open_files: Arc<OpenFiles>,
+    /// The folder of the topic or chapter, if the directory is in a data path.
+    folder: Option<(Arc<Path>, Arc<Snapshots>)>,
     appending: Arc<Slot>,
     cursor: Arc<Slot>,
     /// Whether names in the directory have changed since its last sync. Locked during a sync, so
@@ -75,10 +79,28 @@ impl DirDisk {
 
     /// Uses the directory `dir`, whose files count towards the limit of `open_files`.
     pub fn sharing(dir: impl Into<PathBuf>, open_files: Arc<OpenFiles>) -> Self {
-        let dir = dir.into();
+        Self::with(dir.into(), open_files, None)
+    }
+
+    /// Uses `dir`, which is the `folder` of a topic or chapter, or lies within it.
+    pub(crate) fn in_folder(
+        dir: PathBuf,
+        folder: &Arc<Path>,
+        open_files: &Arc<OpenFiles>,
+        snapshots: &Arc<Snapshots>,
+    ) -> Self {
+        Self::with(dir, Arc::clone(open_files), Some((Arc::clone(folder), Arc::clone(snapshots))))
+    }
+
+    fn with(
+        dir: PathBuf,
+        open_files: Arc<OpenFiles>,
+        folder: Option<(Arc<Path>, Arc<Snapshots>)>,
+    ) -> Self {
         let shared = Shared {
             dir,
             open_files,
+            folder,
             appending: Arc::default(),
             cursor: Arc::default(),
             is_unsynced: Lock::default(),
@@ -97,11 +119,52 @@ impl DirDisk {
         self.shared.dir.join(name)
     }
 
+    fn before_change(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        self.shared.folder.as_ref().map(|(folder, snapshots)| snapshots.before_change(folder))
+    }
+
+    /// Replaces a file that is shared with a backup by a copy of its first `len_max` bytes, so that
+    /// a change does not reach the backup. This protects the original too, if a node runs on its
+    /// backup. Only repairs change such files, because a backup has its own last segments.
+    fn unshare(&self, name: &str, len_max: u64) -> io::Result<()> {
+        let path = self.path(name);
+        // A snapshot copies only what the file had, but it cannot do that once it is emptied. Ask
+        // before the links are counted, because the snapshot removes its link first.
+        let is_being_copied = len_max > 0
+            && self.shared.folder.as_ref().is_some_and(|(_, it)| it.is_being_copied(&path));
+        let file = if_found(Wait::Unlikely.run(|| fs::metadata(&path)))?;
+        let Some(file) =
+            file.filter(|it| it.is_file() && it.nlink() > 1 + u64::from(is_being_copied))
+        else {
+            return Ok(());
+        };
+        let temporary = self.path(&format!("{name}{COPY_SUFFIX}"));
+        let len = file.len().min(len_max);
+        let copy = || {
+            let mut options = OpenOptions::new();
+            let copy =
+                options.write(true).create(true).truncate(true).mode(FILE_MODE).open(&temporary)?;
+            inherit_owner(&temporary);
+            for at in (0..len).step_by(COPY_BYTES as usize) {
+                let mut part = vec![0; (len - at).min(COPY_BYTES) as usize];
+                read_around_bad_pages(self, name, at, &mut part)?;
+                copy.write_all_at(&part, at)?;
+            }
+            sync_data(&copy)?;
+            fs::rename(&temporary, &path)
+        };
+        self.shared.open_files.with_handles(copy).inspect_err(|_| drop(remove_file(&temporary)))?;
+        self.forget(name);
+        *self.shared.is_unsynced.lock() = true;
+        Ok(())
+    }
+
     /// The file for appending, from the cache or newly opened. `empty` discards its content.
     fn open_for_append(&self, name: &str, empty: bool) -> io::Result<Arc<File>> {
         if !empty && let Some(file) = self.shared.appending.get(name) {
             return Ok(file);
         }
+        self.unshare(name, if empty { 0 } else { u64::MAX })?;
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(empty).truncate(empty).mode(FILE_MODE);
         let path = self.path(name);
@@ -195,6 +258,7 @@ impl Disk for DirDisk {
     }
 
     fn append(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
+        let _change = self.before_change();
         if at == 0 {
             self.forget_synced(name);
         }
@@ -203,6 +267,8 @@ impl Disk for DirDisk {
     }
 
     fn overwrite(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
+        // This only repairs damage or extends the last segment, so the file may stay shared.
+        let _change = self.before_change();
         // A cached handle may belong to a file that someone has removed.
         self.forget(name);
         let mut options = OpenOptions::new();
@@ -220,7 +286,9 @@ impl Disk for DirDisk {
     }
 
     fn truncate(&self, name: &str, len: u64) -> io::Result<()> {
+        let _change = self.before_change();
         self.forget_synced(name);
+        self.unshare(name, len)?;
         Wait::Likely.run(|| self.open_for_append(name, false)?.set_len(len))
     }
 
@@ -243,6 +311,7 @@ impl Disk for DirDisk {
     }
 
     fn replace(&self, name: &str, bytes: &[u8], durable: bool) -> io::Result<()> {
+        let _change = self.before_change();
         self.forget(name); // shared folders do not replace an open file
         let replace = || replace_file(&self.shared.dir, name, bytes, durable);
         self.shared.open_files.with_handles(replace)?;
@@ -251,6 +320,7 @@ impl Disk for DirDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let _change = self.before_change();
         self.forget(from);
         self.forget(to);
         Wait::Likely.run(|| fs::rename(self.path(from), self.path(to)))?;
@@ -261,6 +331,7 @@ impl Disk for DirDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
+        let _change = self.before_change();
         self.forget(name);
         remove_file(&self.path(name))
     }
@@ -406,7 +477,7 @@ static TEMPORARY_COUNT: AtomicU64 = AtomicU64::new(0);
 /// Ends the name of an unfinished file. Only a crash leaves one behind, which is then useless.
 pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 /// As nsqd creates its queue files (go-diskqueue diskqueue.go, mode 0600).
-const FILE_MODE: u32 = 0o600;
+pub(crate) const FILE_MODE: u32 = 0o600;
 /// Directories need the search bit as well.
 const DIR_MODE: u32 = 0o700;
 

@@ -40,9 +40,11 @@
 //! | `topic_folders` | the names of topics' folders, also where capitals make no difference |
 //! | `format` | the number of its format, and the note that keeps older builds out |
 //! | `reserve` | [`Reserve`]: disk space for freeing a full disk |
+//! | `backup`, `snapshot` | [`NewBackup`]: a copy of the data path, made while it changes |
 //! | `staging` | [`Staging`]: importing topics, which then appear together |
 
 mod backlog_mark;
+mod backup;
 mod batch;
 mod blocks;
 mod budget;
@@ -80,6 +82,7 @@ mod salvage;
 mod saved;
 mod segment;
 mod segment_files;
+mod snapshot;
 mod staging;
 mod tail;
 mod topic_folders;
@@ -88,6 +91,7 @@ mod waiting;
 pub use self::log::{LogOptions, Mode};
 pub use self::saved::{Attempt, PRIOR_ATTEMPTS_MAX, PriorAttempts};
 pub use backlog_mark::{read_backlog_mark, write_backlog_mark};
+pub use backup::{BackupError, NewBackup};
 pub use batch::{Batch, BatchedMessage};
 pub use budget::CacheBudget;
 pub use chapter_dir::{CHAPTER_STATE_FILE, ChapterDir, read_chapter_state};

@@ -179,6 +179,7 @@ impl<D: Disk> Log<D> {
             Mode::WriteBehind { messages_max } => {
                 self.limit_unwritten(messages, messages_max)?;
                 messages > messages_max
+                    || self.options.cache.is_write_through()
                     || !self.tail.push(span, batch.records(), self.written.offset, false)
             }
             Mode::MemoryOnly => {

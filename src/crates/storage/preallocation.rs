@@ -13,10 +13,10 @@ use crate::segment::Segment;
 const SYNCS_MIN: u32 = 16;
 
 /// A preallocated file is a multiple of this many bytes long.
-const PAGE_BYTES: u64 = 4096;
+pub(crate) const PAGE_BYTES: u64 = 4096;
 
 /// The maximum number of bytes that are preallocated at a time.
-const STEP_BYTES_MAX: u64 = 256 * 1024;
+pub(crate) const STEP_BYTES_MAX: u64 = 256 * 1024;
 
 /// A step is at most this fraction of a segment.
 const STEPS_PER_SEGMENT: u64 = 16;

@@ -94,7 +94,7 @@ const SHARE: u64 = 64;
 const BYTES_MIN: u64 = 256 * 1024;
 /// The largest reserve, in bytes: space for the messages of one segment that are moved.
 const BYTES_MAX: u64 = 8 * 1024 * 1024;
-const RESERVE_FILE: &str = "reserve";
+pub(crate) const RESERVE_FILE: &str = "reserve";
 
 #[cfg(test)]
 mod tests {

@@ -133,7 +133,7 @@ pub(crate) const COPY_SUFFIX: &str = ".copy";
 /// Older builds remove it as an unfinished copy.
 pub(crate) const DOUBT_MARK: &str = "doubt.copy";
 /// Bytes copied at a time.
-const COPY_BYTES: u64 = 256 * 1024;
+pub(crate) const COPY_BYTES: u64 = 256 * 1024;
 /// Bytes that the kernel reads, or loses, at once.
 const PAGE_BYTES: usize = 4096;
 /// `EIO` on Linux and BSD: the device cannot read the bytes.

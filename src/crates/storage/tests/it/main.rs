@@ -1,5 +1,6 @@
 //! Tests of the storage from outside. They are one program, which is compiled and linked once.
 
+mod backup;
 mod data_path;
 mod gaps;
 mod holes;
