@@ -17,6 +17,7 @@ use grapevine_storage::{
 use parking_lot::Mutex;
 
 use crate::logging;
+use crate::node::Contents;
 use crate::terminal::{self, EXIT_FAILURE};
 use crate::tools::command_line::{self, Started};
 
@@ -125,6 +126,8 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
         }
         *if is_replica { &mut found.replicas } else { &mut found.own } += findings.len();
     }
+    let contents = Contents::of(&data_path).map_err(failed)?;
+    terminal::out(&format!("The data path has {contents}.\n"));
     if flags.write_format.is_some() && found == Found::default() {
         format::write_format_1(&data_path)?;
     } else if flags.write_format.is_some() {

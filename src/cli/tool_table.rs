@@ -10,7 +10,7 @@ use crate::tools::any_node::AnyNode;
 use crate::tools::command_line::{NoFlags, NsqTool, command_of_nsq, read, start};
 use crate::tools::plan::ChangeFlags;
 use crate::tools::{
-    bench, changes, create, dead, key, lookup, members, nsq_stat, nsq_tail, nsq_to_file,
+    backup, bench, changes, create, dead, key, lookup, members, nsq_stat, nsq_tail, nsq_to_file,
     nsq_to_http, nsq_to_nsq, peek, policy, publish, status, subscribe, to_nsq, topics,
 };
 
@@ -101,8 +101,10 @@ pub(super) const OWN: &[Tool] = tools! {
         "list all members, or forget one that will not return (members forget NODE)";
     "drain" "grapevine drain [flags] NODE" members::DrainFlags, members::drain,
         "make a node refuse publishes, so that consumers can empty it";
+    "backup" "grapevine backup [flags] [NODE...]" backup::BackupFlags, backup::main,
+        "make a backup on all nodes or the named ones, while they run";
     "check" "grapevine check [flags] DATA_PATH|CONFIG_FILE" check::CheckFlags, check::main,
-        "check or repair the data path of a stopped node, or validate a config file";
+        "check or repair a backup or the data path of a stopped node, or validate a config file";
     "bench" "grapevine bench" bench::BenchFlags, bench::main,
         "benchmark any nsqd, or two side by side";
     "key" "grapevine key new|status" key::KeyFlags, key::main,

@@ -5,6 +5,7 @@
 //! `replication` keeps replicas elsewhere, `history` records the last day, and `upkeep` does the
 //! regular work. All reach the topics through the [`Registry`].
 
+mod backup;
 mod forward;
 mod gateway;
 mod history;
@@ -23,6 +24,7 @@ mod tcp;
 mod topic;
 mod upkeep;
 
+pub(crate) use backup::Contents;
 pub use gateway::program::run_gateway;
 pub use listener::Listener;
 pub use lookup::cluster::ClusterLink;

@@ -20,6 +20,7 @@ use grapevine_storage::{
 use tokio::sync::{Notify, Semaphore};
 use tracing::info;
 
+use super::backup::Backups;
 use super::forward::Forwarder;
 use super::history::History;
 use super::lookup::cluster::ClusterLink;
@@ -102,6 +103,7 @@ pub struct Registry {
     pub(crate) stops: Stops,
     pub(crate) crashes: Crashes,
     pub(crate) history: History,
+    pub(crate) backups: Backups,
 }
 
 impl Registry {
@@ -145,6 +147,7 @@ impl Registry {
             stops: Stops::default(),
             crashes: Crashes::default(),
             history: History::new(clock.now()),
+            backups: Backups::default(),
             replication: Replication::new(me, epoch, options.replication.clone()),
             timer_task: Arc::default(),
             cluster,

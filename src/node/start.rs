@@ -252,6 +252,7 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
         loading.data_path().check_format().map_err(StartError::Load)?;
         loading.crashes.note_start(loading.data_path(), unix_seconds());
         loading.load_stops();
+        loading.clean_up_backups();
         import::import_data_path(loading.data_path(), &loading.ids, &limits, &loading.startup)?;
         // On a full disk the node starts all the same. The first journal tries again.
         drop(loading.mark_format());

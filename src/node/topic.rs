@@ -425,14 +425,13 @@ impl Topic {
         if !self.replication.flags().is_replicated() {
             return false;
         }
-        let has_compacted = self.core.compact_chapters(
-            &mut self.registry.executor().replication_handle(self, self.now()),
-            &self.owner(),
-        );
-        if has_compacted || has_worked {
+        let handle = || self.registry.executor().replication_handle(self, self.now());
+        let is_busy = self.storage().waits_for_backups()
+            || self.core.compact_chapters(&mut handle(), &self.owner());
+        if is_busy || has_worked {
             self.note_updates();
         }
-        has_compacted || self.core.lock().is_compacting()
+        is_busy || self.core.lock().is_compacting()
     }
 
     /// Refuses all operations from now on, and removes the topic's files and channels.

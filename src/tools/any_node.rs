@@ -58,8 +58,12 @@ impl AnyNode {
     }
 
     pub(super) fn servers(&self) -> Servers {
-        let timeouts = (self.http_client_connect_timeout, self.http_client_request_timeout);
-        self.secret.given_to(Servers::new(timeouts.0, timeouts.1))
+        self.servers_with_timeout(self.http_client_request_timeout)
+    }
+
+    /// The same for requests that take long.
+    pub(super) fn servers_with_timeout(&self, timeout: Duration) -> Servers {
+        self.secret.given_to(Servers::new(self.http_client_connect_timeout, timeout))
     }
 
     /// Returns the first address that answers, and its document.

@@ -47,7 +47,11 @@ fn one_node(words: &[String]) -> Result<&str, String> {
 
 /// The member with this id or address, or the only one on this host. Of two with one address, the
 /// one that `is_down` or not.
-fn find<'a>(members: &'a [Member], name: &str, is_down: bool) -> Result<&'a Member, String> {
+pub(super) fn find<'a>(
+    members: &'a [Member],
+    name: &str,
+    is_down: bool,
+) -> Result<&'a Member, String> {
     let has_name = |it: &&Member| {
         [&it.node, &it.name(), &it.gossip_address, &it.producer.broadcast_address]
             .iter()

@@ -4,6 +4,7 @@
 
 pub(crate) mod any_node;
 mod backlog_warning;
+pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod changes;
 pub(crate) mod command_line;

@@ -2,6 +2,7 @@
 
 mod archive;
 mod auth;
+mod backup;
 mod bench;
 mod client;
 mod cluster;

@@ -21,7 +21,7 @@ use crate::{Executor, Host, HostedTopic as _};
 pub const ALIVE_PERIOD: Duration = Duration::from_secs(60);
 
 /// When this node ran last, in Unix seconds.
-const ALIVE_FILE: &str = "last-alive";
+pub const ALIVE_FILE: &str = "last-alive";
 const NS_PER_SECOND: i64 = 1_000_000_000;
 
 impl<H: Host> Executor<'_, H> {

@@ -3,6 +3,7 @@
 //! Handlers only translate requests: the registry and gossip make the changes. There is no Go
 //! profiler. On nsqd's port, everything under `/debug`, where nsqd serves pprof, answers 404.
 
+mod backup;
 pub(crate) mod config;
 mod dead_letters;
 mod drain;
@@ -179,6 +180,9 @@ fn own_routes() -> Routes<Arc<Node>> {
         .post("/drain", drain::begin)
         .delete("/drain", drain::end)
         .post("/undrain", drain::end)
+        .get("/backup", backup::show)
+        .post("/backup", backup::make)
+        .delete("/backup", backup::remove)
         .get("/replicas", replicas::show)
         .post("/replicas/serve", replicas::serve)
         .post("/replicas/forget", replicas::forget)

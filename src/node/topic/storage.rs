@@ -50,6 +50,12 @@ impl<'a> Storage<'a> {
         self.core.save(self.registry.now(), &self.owner());
     }
 
+    /// Writes messages that are only in memory, unless the topic was deleted. Its folder may then
+    /// belong to a new topic.
+    pub(crate) fn flush(self) -> io::Result<()> {
+        self.core.unless_gone(|| self.core.lock().flush()).unwrap_or(Ok(()))
+    }
+
     /// Writes messages that are only in memory, before the node stops.
     pub(crate) fn write_log(self) {
         if let Err(error) = self.core.lock().flush() {
@@ -58,6 +64,13 @@ impl<'a> Storage<'a> {
                 "cannot write the topic log; messages in memory are lost"
             );
         }
+    }
+
+    /// Whether a compaction of replicated messages must wait, because other nodes may be making
+    /// their backups. One that has begun is in this node's backup, and may end.
+    pub(super) fn waits_for_backups(self) -> bool {
+        self.registry.backups.holds_compaction(self.registry.clock.moment())
+            && !self.core.lock().is_compacting()
     }
 
     /// The last save. The stopping node syncs all topics together afterwards.

@@ -9,7 +9,7 @@ use grapevine_admin::words::lasted;
 use grapevine_storage::DataPath;
 use tracing::{debug, warn};
 
-const STARTS_FILE: &str = "starts";
+pub(in crate::node) const STARTS_FILE: &str = "starts";
 
 /// So many crashes within [`WINDOW_SECONDS`] are a trouble.
 const CRASHES_MIN: usize = 4;

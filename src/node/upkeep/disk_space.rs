@@ -128,6 +128,9 @@ pub(crate) fn measure(registry: &Registry) {
     let history =
         idle.history_bytes + topics.iter().map(|it| it.storage().history_bytes()).sum::<u64>();
     registry.disk_space.update(used.saturating_sub(freed.min(history)), disk);
+    if registry.disk_space.is_low() || registry.health.is_disk_full() {
+        registry.backups.look_for_backup(registry.data_path());
+    }
 }
 
 /// Deletes the oldest retained messages of all topics, until `bytes` are freed. Returns the bytes

@@ -364,11 +364,12 @@ impl Registry {
         let now = unix_seconds();
 
         let storage = || match self.health.is_disk_full() {
-            true => "the disk is full; publishes are refused".to_owned(),
+            true => format!("the disk is full; publishes are refused{}", self.backups.advice()),
             false => self.health.text().trim_start_matches("NOK - ").to_owned(),
         };
         let is_ok = self.health.is_ok();
         let seeds = gossip.troubles();
+        let disk_low = format!("{DISK_LOW}{}", self.backups.advice());
         let fixed = [
             (self.disk_space.is_over(), Kind::DiskBound, LIMIT_REACHED),
             (self.replication.lacks_nodes(self.clock.moment()), Kind::TooFewNodes, TOO_FEW_NODES),
@@ -376,7 +377,7 @@ impl Registry {
             (
                 is_ok && self.disk_space.is_low() && !self.disk_space.is_over(),
                 Kind::DiskLow,
-                DISK_LOW,
+                &disk_low,
             ),
         ];
         let refused = gossip.refused_caller().filter(|_| seeds.is_empty());

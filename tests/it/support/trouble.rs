@@ -28,9 +28,14 @@ impl Trouble {
     /// The same with flags.
     pub(crate) fn node_with(&self, flags: &[&str]) -> Nsqd {
         let mut node = Nsqd::prepare(flags);
-        node.preload(self.0.path().join("trouble.so"));
+        self.give_to(&mut node);
         node.launch();
         node
+    }
+
+    /// Gives a node this trouble, from its next launch on.
+    pub(crate) fn give_to(&self, node: &mut Nsqd) {
+        node.preload(self.0.path().join("trouble.so"));
     }
 
     pub(crate) fn begin(&self) {
