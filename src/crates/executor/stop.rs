@@ -59,11 +59,15 @@ enum Phase {
 }
 
 impl Stop {
-    /// A stop that begins `now`. If `drain_on_stop` is not zero, the caller has begun a drain.
-    pub fn begin(now: Moment, drain_on_stop: Duration) -> Self {
-        let drain = (!drain_on_stop.is_zero()).then(|| (Drain::default(), now + DRAIN_PERIOD));
-        Self { began: now, drain_on_stop, drain, phase: Phase::Delivering }
-    }
+    /// A stop that begins `now`. `is_drained`: a drain is complete, so that the node may be on its
+/// way to be removed, and must not become needed again.
+pub fn begin(now: Moment, drain_on_stop: Duration, is_drained: bool) -> Self {
+let drains = !drain_on_stop.is_zero() && !is_drained;
+let drain = drains.then(|| (Drain::default(), now + DRAIN_PERIOD));
+Self { began: now, drain_on_stop, drain, phase: Phase::Delivering } }
+
+/// Whether the caller must begin a drain before the first step.
+pub const fn drains(&self) -> bool { self.drain.is_some() }
 
     /// When the gateway hands out no more messages, so that its clients have time to answer.
     fn end_of_deliveries(&self) -> Moment {
@@ -230,7 +234,7 @@ mod tests {
     #[test]
     fn clients_of_the_gateway_get_two_seconds_for_their_answers_or_the_time_of_the_drain() {
         for (drain_on_stop, seconds) in [(0, 2), (1, 2), (60, 60)] {
-            let stop = Stop::begin(Moment(7), Duration::from_secs(drain_on_stop));
+            let stop = Stop::begin(Moment(7), Duration::from_secs(drain_on_stop), false);
             assert_eq!(stop.end_of_answers().since(stop.began), Duration::from_secs(seconds));
             assert!(stop.end_of_deliveries() < stop.end_of_answers());
             assert!(stop.end_of_answers() < stop.end_of_homes());

@@ -37,7 +37,7 @@ impl World<'_> {
         }
         match timed.fault {
             Fault::Partition(_) | Fault::Link { .. } => self.update_network(),
-            // The machine belongs to the operator, who stops it or has removed it.
+            
             Fault::Crash { node, .. } if self.is_operated(node) => self.end_now(index),
             Fault::Crash { node, restart, disk, moves } => {
                 self.crash(node, disk, moves);
@@ -177,7 +177,8 @@ impl World<'_> {
         }
     }
 
-    fn is_operated(&self, node: usize) -> bool {
+    /// Whether a procedure stops a node or has removed it, so that no fault may start or end it.
+pub(super) fn is_operated(&self, node: usize) -> bool {
         self.nodes[node].has_left && self.brokers.as_ref().is_some_and(|b| b.plan.procedures)
     }
 

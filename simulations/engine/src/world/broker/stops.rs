@@ -24,9 +24,9 @@ impl World<'_> {
             if !has_begun {
                 return Ok(());
             }
-            host.stop = Some(Stop::begin(world.broker_now(index).mono, b.plan.drain_on_stop));
+            let stop = Stop::begin(world.broker_now(index).mono, b.plan.drain_on_stop, host.is_drained); host.stop = Some(stop);
             world.broker_later(Duration::ZERO, index, BrokerEvent::StopStep);
-            if b.plan.drain_on_stop.is_zero() { Ok(()) } else { world.set_draining(b, index, true) }
+            if stop.drains() { world.set_draining(b, index, true) } else { Ok(()) }
         })?;
         Ok(has_begun)
     }
