@@ -17,24 +17,29 @@ from plan import BILLING, Plan, Queue
 from wire import MESSAGE, Address, Connection, request
 
 Client = Callable[[threading.Event], None]
+Session = Callable[[Address, threading.Event], None]
 
 
 class Consumer:
-    def __init__(self, ledger: Ledger, queue: Queue, draw: random.Random, requeues: bool) -> None:
+    def __init__(self, ledger: Ledger, queue: Queue, draw: random.Random, requeues: bool, holds: bool = True) -> None:
         self.ledger = ledger
         self.queue = queue
         self.draw = draw
         self.requeues = requeues
+        self.holds = [0, 0, 0, 0.02, 0.3] if holds else [0]
 
     def run(
-        self, session: Callable[[Address, threading.Event], None], at: list[Address], stop: threading.Event
+        self, session: Session, members: Sequence[Node], route: Sequence[Node], port: int, stop: threading.Event
     ) -> None:
-        """Moves to the next address after each error, as behind a load balancer."""
-        for address in itertools.cycle(at):
-            with suppress(OSError):
-                session(address, stop)
-            if stop.wait(0.2):
-                return
+        """Moves to the next node of its route after each error, as behind a load balancer that knows the members."""
+        while not stop.is_set():
+            for node in route:
+                if node in members and not stop.is_set():
+                    with suppress(OSError):
+                        session((node.host, port), stop)
+                    stop.wait(0.2)
+            if not any(node in members for node in route):
+                stop.wait(0.5)
 
     def decide(self, message: Message | None, attempts: int) -> int | None:
         """The delay of a requeue in milliseconds, or None to finish the message."""
@@ -59,7 +64,7 @@ class Consumer:
                 if frame is not None and frame[0] == MESSAGE:
                     attempts, name, body = int.from_bytes(frame[1][8:10]), frame[1][10:26].decode(), frame[1][26:]
                     message = self.ledger.receive(self.queue, body, attempts, f"{address[0]}:{address[1]}")
-                    due = time.monotonic() + self.draw.choice([0, 0, 0, 0.02, 0.3])
+                    due = time.monotonic() + self.draw.choice(self.holds)
                     heapq.heappush(held, (due, next(numbers), name, attempts, message))
                 while held and held[0][0] <= time.monotonic():
                     _, _, name, attempts, message = heapq.heappop(held)
@@ -88,17 +93,20 @@ class Consumer:
             request(address, "POST", "/message/finish", "\n".join(finished).encode())
 
 
-def consumers_of(plan: Plan, ledger: Ledger, nodes: Sequence[Node], queue: Queue) -> list[Client]:
+def consumers_of(
+    plan: Plan, ledger: Ledger, nodes: Sequence[Node], members: Sequence[Node], queue: Queue
+) -> list[Client]:
     """One consumer at each node, or two that reach all nodes through a gateway or over HTTP."""
     draw = plan.draw(f"consumers/{queue}")
     way = draw.choice(["direct", *sorted(plan.features & {"gateway", "http"})])
     if way == "direct":
-        routes = [[(node.host, TCP)] for node in nodes]
+        port, routes = TCP, [[node] for node in nodes]
     else:
         port = GATEWAY_TCP if way == "gateway" else GATEWAY_HTTP if "gateway" in plan.features else HTTP
-        routes = [[(node.host, port) for node in draw.sample(nodes, len(nodes))] for _ in range(2)]
+        routes = [draw.sample(nodes, len(nodes)) for _ in range(2)]
     clients: list[Client] = []
     for route in routes:
         consumer = Consumer(ledger, queue, random.Random(draw.random()), "requeues" in plan.features)
-        clients.append(partial(consumer.run, consumer.poll if way == "http" else consumer.subscribe, route))
+        session = consumer.poll if way == "http" else consumer.subscribe
+        clients.append(partial(consumer.run, session, members, route, port))
     return clients

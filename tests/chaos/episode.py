@@ -9,6 +9,7 @@ from pathlib import Path
 from consumers import Client, consumers_of
 from failovers import scattered
 from ledger import Ledger
+from manual import Manual
 from nodes import HTTP, Failure, Node, create_queues, running_cluster, wait_for
 from plan import EVENTS, LATE, ORDERS, Plan
 from publishers import Publisher
@@ -16,6 +17,9 @@ from replicas import wait_until_settled
 from steps import Operator
 from verdict import Verdict, lost
 from wire import request
+
+# Messages that each node gets before an episode with procedures, so that already the first has something to move.
+BACKLOG, BACKLOG_PADDING = 200, 1000
 
 
 class Episode:
@@ -26,13 +30,16 @@ class Episode:
         self.summary = ""
 
     def run(self, program: Path, folder: Path) -> None:
+        plan = self.plan
         nodes: Sequence[Node] = []
+        flags = plan.flags()
         try:
-            with running_cluster(program, folder, self.plan.flags(), "gateway" in self.plan.features) as nodes:
-                self.prepare(nodes)
-                self.play(nodes)
+            with running_cluster(program, folder, flags, "gateway" in plan.features, len(flags) - plan.size) as nodes:
+                manual = Manual(program, nodes, plan.draw("commands"), self.ledger.note)
+                self.prepare(manual.members)
+                self.play(nodes, manual)
         except Failure as failure:
-            self.violations.append(f"stuck: {failure}")
+            self.violations.append(f"{failure.kind}: {failure}")
         if not self.plan.has_home():
             self.ledger.scattered += scattered(nodes, self.ledger.steps, self.ledger.log_sizes)
         verdict = Verdict(self.plan, self.ledger)
@@ -55,21 +62,30 @@ class Episode:
             wait_for("all nodes have the policies", obstacle)
         create_queues(nodes, self.plan.queues())
 
-    def play(self, nodes: Sequence[Node]) -> None:
-        plan, ledger = self.plan, self.ledger
-        early = [it for queue in plan.queues() if queue != LATE for it in consumers_of(plan, ledger, nodes, queue)]
-        publishers = [Publisher(plan, ledger, nodes, node, topic).run for node in nodes for topic in (ORDERS, EVENTS)]
-        with self.running(early):
-            with self.running(publishers):
-                operator = Operator(plan, ledger, nodes)
+    def play(self, nodes: Sequence[Node], manual: Manual) -> None:
+        """`nodes` has the spares too. The clients of a node work while it is a member."""
+        plan, ledger, members = self.plan, self.ledger, manual.members
+        consumers = {queue: consumers_of(plan, ledger, nodes, members, queue) for queue in plan.queues()}
+        late = consumers.pop(LATE)
+        publishers = [self.publisher(members, node, topic) for node in nodes for topic in (ORDERS, EVENTS)]
+        for it in publishers:
+            if plan.has_procedures() and it.topic == EVENTS and it.node in members:
+                it.fill(BACKLOG, BACKLOG_PADDING)
+        with running([it for clients in consumers.values() for it in clients], self.violations):
+            with running([it.run for it in publishers], self.violations):
+                operator = Operator(plan, ledger, nodes, manual)
                 for step in plan.steps:
                     operator.perform(step)
-                self.wait_for_publishers(nodes)
-            with self.running(consumers_of(plan, ledger, nodes, LATE)):
+                self.wait_for_publishers(members)
+            with running(late, self.violations):
                 try:
-                    wait_for("all messages are consumed", lambda: self.leftover(nodes))
+                    wait_for("all messages are consumed", lambda: self.leftover(members))
                 finally:
                     self.violations += lost(ledger, plan.queues())
+
+    def publisher(self, members: Sequence[Node], node: Node, topic: str) -> Publisher:
+        draw = self.plan.draw(f"publisher/{node.name}/{topic}")
+        return Publisher(self.ledger, members, node, topic, draw, self.plan.features, self.plan.has_home())
 
     def wait_for_publishers(self, nodes: Sequence[Node]) -> None:
         """A node that refuses everything loses nothing, so each must be seen to work again."""
@@ -91,22 +107,23 @@ class Episode:
         missing = self.ledger.missing(self.plan.queues())
         return f"{len(missing)} are missing, though no node has any" if missing else None
 
-    @contextmanager
-    def running(self, clients: Sequence[Client]) -> Iterator[None]:
-        stop = threading.Event()
 
-        def guard(client: Client) -> None:
-            try:
-                client(stop)
-            except Exception:
-                self.violations.append(f"a client failed: {traceback.format_exc()}")
+@contextmanager
+def running(clients: Sequence[Client], violations: list[str]) -> Iterator[None]:
+    stop = threading.Event()
 
-        threads = [threading.Thread(target=guard, args=[client], daemon=True) for client in clients]
-        for thread in threads:
-            thread.start()
+    def guard(client: Client) -> None:
         try:
-            yield
-        finally:
-            stop.set()
-            for thread in threads:
-                thread.join()
+            client(stop)
+        except Exception:
+            violations.append(f"a client failed: {traceback.format_exc()}")
+
+    threads = [threading.Thread(target=guard, args=[client], daemon=True) for client in clients]
+    for thread in threads:
+        thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        for thread in threads:
+            thread.join()

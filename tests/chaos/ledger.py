@@ -45,6 +45,9 @@ class Message:
     def is_acknowledged(self) -> bool:
         return any(send.outcome == "ok" for send in self.sends)
 
+    def acknowledged_at(self) -> float:
+        return min((send.ended for send in self.sends if send.outcome == "ok"), default=math.inf)
+
 
 @dataclass(frozen=True)
 class Delivery:
@@ -75,6 +78,8 @@ class Ledger:
         self.finished: dict[tuple[Queue, str], float] = {}
         self.strangers: list[str] = []
         self.steps: list[Period] = []
+        # The machines that were destroyed right after a procedure, within its step.
+        self.losses: list[Period] = []
         self.pauses: list[Period] = []
         # The sizes of the nodes' logs at the beginning of each step.
         self.log_sizes: list[list[int]] = []

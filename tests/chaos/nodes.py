@@ -1,6 +1,7 @@
 """Starts, stops and asks the processes of one cluster on loopback."""
 
 import random
+import shutil
 import signal
 import socket
 import subprocess
@@ -22,6 +23,8 @@ PATIENCE = 90.0
 
 class Failure(Exception):
     """The cluster did not do what it should."""
+
+    kind = "stuck"
 
 
 class Exited(Failure):
@@ -55,6 +58,18 @@ class Node:
         # Counts the disks that it lost. With a new one it is another writer.
         self.disk = 0
         self.data.mkdir()
+        self.log.touch()
+
+    def set_flag(self, name: str, *values: str) -> None:
+        """Takes effect at the next start."""
+        others = [word for word in self.command if not word.startswith(f"{name}=")]
+        self.command = [*others, *(f"{name}={value}" for value in values)]
+
+    def wipe(self) -> None:
+        """Gives it an empty disk."""
+        shutil.rmtree(self.data)
+        self.data.mkdir()
+        self.disk += 1
 
     def get(self, path: str) -> Any:
         return get_json((self.host, HTTP), path)
@@ -116,10 +131,14 @@ def create_queues(nodes: Sequence[Node], queues: Sequence[tuple[str, str]]) -> N
             node.tell("POST", f"/channel/create?topic={topic}&channel={channel}")
 
 
+def has_flag(program: Path, command: str, flag: str) -> bool:
+    usage = subprocess.run([program, command, "-help"], capture_output=True, text=True, check=False)
+    return flag in (usage.stdout + usage.stderr).split()
+
+
 def scrub_flags(program: Path) -> list[str]:
     """Makes the scrub come by often, if this build has one."""
-    usage = subprocess.run([program, "nsqd", "-help"], capture_output=True, text=True, check=False)
-    return ["-scrub-interval=1s"] if "-scrub-interval" in usage.stdout + usage.stderr else []
+    return ["-scrub-interval=1s"] if has_flag(program, "nsqd", "-scrub-interval") else []
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""What the command lines of `run` and `damage` have in common."""
+"""What the command lines of `run`, `damage` and `replace-all` have in common."""
 
 import argparse
 import random
@@ -14,8 +14,10 @@ def parser(description: str | None, optional: Sequence[str]) -> argparse.Argumen
     it = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     it.add_argument("program", type=lambda text: Path(text).resolve(), help="a build of grapevine")
     it.add_argument("--seed", type=lambda text: int(text, 0), default=random.randrange(1 << 32), help="default: any")
-    it.add_argument("--without", nargs="+", action="extend", default=[], choices=optional, metavar="WHAT",
-                    help=f"leaves out: {', '.join(optional)}")  # fmt: skip
+    it.set_defaults(without=[])
+    if optional:
+        it.add_argument("--without", nargs="+", action="extend", choices=optional, metavar="WHAT",
+                        help=f"leaves out: {', '.join(optional)}")  # fmt: skip
     it.add_argument("--out", type=Path, help="where logs and data stay after a failure (default: the temporary folder)")
     return it
 

@@ -1,41 +1,73 @@
-"""A publisher that sends one request at a time. It stays with one node, unless its topic has a home."""
+"""A publisher that sends one request at a time. It stays with one node, unless its topic has a home.
 
+It works only while that node is a member.
+"""
+
+import random
 import struct
 import threading
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from functools import partial
 
 from ledger import Ledger, Message, Send
-from nodes import GATEWAY_HTTP, GATEWAY_TCP, HTTP, TCP, Node
-from plan import EVENTS, ORDERS, Plan
+from nodes import GATEWAY_HTTP, GATEWAY_TCP, HTTP, TCP, Node, wait_for
+from plan import EVENTS, ORDERS
 from wire import Connection, Refused, request, sized
 
 KEYS = 4
+FILL_BATCH = 100
 
 
 class Publisher:
-    def __init__(self, plan: Plan, ledger: Ledger, nodes: Sequence[Node], node: Node, topic: str) -> None:
-        self.features = plan.features
+    def __init__(
+        self,
+        ledger: Ledger,
+        members: Sequence[Node],
+        node: Node,
+        topic: str,
+        draw: random.Random,
+        features: Collection[str] = (),
+        has_home: bool = False,
+        pace: tuple[float, float] = (0.05, 0.5),
+    ) -> None:
+        """`pace` has the least and the most seconds between two requests."""
+        self.features = features
         self.ledger = ledger
+        self.members = members
         self.node = node
         self.topic = topic
-        self.draw = plan.draw(f"publisher/{node.name}/{topic}")
-        self.uses_http = "http" in plan.features and self.draw.random() < 0.5
-        roams = topic == ORDERS and plan.has_home()
-        self.targets = nodes if roams else [node]
+        self.draw = draw
+        self.pace = pace
+        self.uses_http = "http" in features and self.draw.random() < 0.5
+        roams = topic == ORDERS and has_home
+        self.targets = members if roams else [node]
         # A gateway may pass a publish on to another node. Without a home, that promises neither order nor `once`.
-        uses_gateway = "gateway" in plan.features and (topic == EVENTS or (roams and self.draw.random() < 0.5))
+        uses_gateway = "gateway" in features and (topic == EVENTS or (roams and self.draw.random() < 0.5))
         tcp, http = (GATEWAY_TCP, GATEWAY_HTTP) if uses_gateway else (TCP, HTTP)
         self.port = http if self.uses_http else tcp
         self.connections: dict[Node, Connection] = {}
         self.sent: list[Message] = []
 
     def run(self, stop: threading.Event) -> None:
-        while not stop.wait(self.draw.uniform(0.05, 0.5)):
-            batch = self.next_batch()
-            while not self.publish(batch) and not stop.wait(0.25):
-                pass
-        for node in self.targets:
+        while not stop.wait(self.draw.uniform(*self.pace) if self.node in self.members else 0.5):
+            if self.node in self.members:
+                batch = self.next_batch()
+                while not self.publish(batch) and not stop.wait(0.25) and self.node in self.members:
+                    pass
+        for node in list(self.connections):
             self.disconnect(node)
+
+    def fill(self, count: int, padding: int) -> None:
+        """Publishes a backlog as fast as it can."""
+
+        def obstacle(batch: list[Message]) -> str | None:
+            return None if self.publish(batch) else f"the outcome is {batch[0].sends[-1].outcome}"
+
+        for done in range(0, count, FILL_BATCH):
+            batch = [self.new_message(delay=0) for _ in range(min(FILL_BATCH, count - done))]
+            for message in batch:
+                message.padding = padding
+            wait_for(f"{self.node.name} takes a backlog", partial(obstacle, batch))
 
     def next_batch(self) -> list[Message]:
         luck = self.draw.random()
@@ -62,7 +94,7 @@ class Publisher:
 
     def publish(self, batch: list[Message]) -> bool:
         bodies = [message.body(len(message.sends)) for message in batch]
-        node = self.draw.choice(self.targets)
+        node = self.draw.choice(list(self.targets))
         send = Send(self.ledger.now(), node.name, node.disk)
         for message in batch:
             message.sends.append(send)

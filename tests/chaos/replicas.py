@@ -36,6 +36,22 @@ def needed_chapters(reports: Sequence[Any]) -> list[Chapter]:
     return [chapter for chapter in chapters.values() if chapter.finished < chapter.messages]
 
 
+def wait_until_acquainted(nodes: Sequence[Node]) -> None:
+    """Each node takes all of them for alive."""
+
+    def obstacle() -> str | None:
+        for node in nodes:
+            node.check_running()
+        views = [node.get("/members") for node in nodes]
+        for node, view in zip(nodes, views, strict=True):
+            alive = {member["node"] for member in view["members"] if member["state"] == "alive"}
+            if unknown := {it["node"] for it in views} - alive:
+                return f"{node.name} lacks {sorted(unknown)}"
+        return None
+
+    wait_for("all nodes know each other", obstacle)
+
+
 def _unrest(nodes: Sequence[Node]) -> str | None:
     for node in nodes:
         node.check_running()

@@ -1,9 +1,9 @@
 """Does to a cluster what a plan says.
 
-One node is disturbed at a time, and the cluster settles before the next. So no step excuses a lost message.
+One node is disturbed at a time, and the cluster settles before the next. Only a procedure of the manual is followed
+by a loss at once, which it must have made safe. So no step excuses a lost message.
 """
 
-import shutil
 import signal
 import time
 from collections.abc import Iterator, Sequence
@@ -11,32 +11,43 @@ from contextlib import contextmanager
 
 from failovers import log_sizes
 from ledger import Ledger, Period
+from manual import Manual
 from nodes import Node, create_queues
-from plan import BILLING, ORDERS, Plan, Step
+from plan import BILLING, ORDERS, PROCEDURES, Plan, Step
+from procedures import Procedures
 from replicas import wait_until_settled, wait_until_whole
 from rot import choose_spot
 
 
 class Operator:
-    def __init__(self, plan: Plan, ledger: Ledger, nodes: Sequence[Node]) -> None:
+    def __init__(self, plan: Plan, ledger: Ledger, all_nodes: Sequence[Node], manual: Manual) -> None:
         self.ledger = ledger
-        self.nodes = nodes
+        self.all_nodes = all_nodes
+        self.nodes = manual.members
         self.draw = plan.draw("damage")
+        self.procedures = Procedures(plan, ledger, manual, self.pause_new_node)
+        self.pause_request: str | None = None
 
     def perform(self, step: Step) -> None:
         node = self.nodes[step.node]
         with self.pause(step.paused):
             time.sleep(step.calm)
+            replicated_until = self.ledger.now()
             wait_until_settled(self.nodes)
             kind = f"damage+{step.restart}" if step.kind == "damage" and step.restart else step.kind
             period = Period(kind, node.name, self.ledger.now())
             self.ledger.steps.append(period)
-            self.ledger.log_sizes.append(log_sizes(self.nodes))
-            self.ledger.note(f"step: {kind} {node.name} ({node.host}) for {step.lasts:.1f} s")
-            self.disturb(step, node)
+            self.ledger.log_sizes.append(log_sizes(self.all_nodes))
+            if step.kind in PROCEDURES:
+                self.ledger.note(f"step: {kind} {node.name} ({node.host})")
+                self.procedures.perform(step, node, replicated_until)
+            else:
+                self.ledger.note(f"step: {kind} {node.name} ({node.host}) for {step.lasts:.1f} s")
+                self.disturb(step, node)
             self.ledger.note(f"step: {kind} {node.name} is over")
             wait_until_settled(self.nodes)
-            period.ended = self.ledger.now()
+            for it in (period, *self.ledger.losses):
+                it.ended = min(it.ended, self.ledger.now())
 
     def disturb(self, step: Step, node: Node) -> None:
         match step.kind:
@@ -46,9 +57,7 @@ class Operator:
                 node.start()
             case "lost-disk":
                 node.kill()
-                shutil.rmtree(node.data)
-                node.data.mkdir()
-                node.disk += 1
+                node.wipe()
                 time.sleep(step.lasts)
                 node.start()
             case "drain":
@@ -89,15 +98,21 @@ class Operator:
             yield
             return
         query = f"topic={ORDERS}" + (f"&channel={BILLING[1]}" if what == "channel" else "")
-        self.tell_all(f"/{what}/pause?{query}")
+        self.pause_request = f"/{what}/pause?{query}"
+        self.tell(self.nodes, self.pause_request)
         period = Period(what, "", self.ledger.now())
         self.ledger.pauses.append(period)
         yield
         period.ended = self.ledger.now()
-        self.tell_all(f"/{what}/unpause?{query}")
+        self.pause_request = None
+        self.tell(self.nodes, f"/{what}/unpause?{query}")
 
-    def tell_all(self, path: str) -> None:
+    def pause_new_node(self, node: Node) -> None:
+        if self.pause_request:
+            self.tell([node], self.pause_request)
+
+    def tell(self, nodes: Sequence[Node], path: str) -> None:
         self.ledger.note(f"step: {path}")
-        create_queues(self.nodes, [BILLING])  # a node with a new disk may not have it yet
-        for node in self.nodes:
+        create_queues(nodes, [BILLING])  # a node with a new disk may not have it yet
+        for node in nodes:
             node.tell("POST", path)

@@ -8,7 +8,8 @@ from collections.abc import Collection, Iterator
 from ledger import Delivery, Ledger, Message
 from plan import AUDIT, BILLING, GRAVES, ORDERS, Plan, Queue
 
-KILLS = ("kill", "damage+kill", "lost-disk")
+LOST_DISKS = ("lost-disk", "empty-disk", "forget")
+KILLS = ("kill", "damage+kill", *LOST_DISKS)
 OUTAGES = (*KILLS, "freeze")
 
 
@@ -33,7 +34,7 @@ class Verdict:
     def happened(self, kinds: Collection[str], node: str | None, began: float, ended: float) -> bool:
         return any(
             step.kind in kinds and node in (None, step.node) and step.began <= ended and began <= step.ended
-            for step in self.ledger.steps
+            for step in (*self.ledger.steps, *self.ledger.losses)
         )
 
     def early(self) -> Iterator[str]:
@@ -78,7 +79,7 @@ class Verdict:
             # A try without an OK may be on the home alone, while another home takes the next one.
             is_unclear = "ok" not in outcomes and self.happened(OUTAGES, None, began, message.sends[first].ended)
             return "after a try that a lost home did not answer" if is_unclear else None
-        if self.happened(["lost-disk"], message.node, began, ended):
+        if self.happened(LOST_DISKS, message.node, began, ended):
             return "after a lost disk"  # the second went to what is another node
         if "ok" not in outcomes and outcomes[0] == "refused":
             return "after a refusal"  # which does not count, though its message may be delivered
