@@ -18,8 +18,9 @@ from steps import Operator
 from verdict import Verdict, lost
 from wire import request
 
-# Messages that each node gets before an episode with procedures, so that already the first has something to move.
-BACKLOG, BACKLOG_PADDING = 200, 1000
+# Messages that the nodes get before an episode with procedures, so that already the first has something to move. One
+# node gets far more, because a drain that needs long for a node's own messages hides that it ignores those of others.
+BACKLOG, LARGE_BACKLOG, BACKLOG_PADDING = 50, 1000, 1000
 
 
 class Episode:
@@ -68,9 +69,10 @@ class Episode:
         consumers = {queue: consumers_of(plan, ledger, nodes, members, queue) for queue in plan.queues()}
         late = consumers.pop(LATE)
         publishers = [self.publisher(members, node, topic) for node in nodes for topic in (ORDERS, EVENTS)]
+        fullest = plan.draw("backlog").choice(members)
         for it in publishers:
             if plan.has_procedures() and it.topic == EVENTS and it.node in members:
-                it.fill(BACKLOG, BACKLOG_PADDING)
+                it.fill(LARGE_BACKLOG if it.node is fullest else BACKLOG, BACKLOG_PADDING)
         with running([it for clients in consumers.values() for it in clients], self.violations):
             with running([it.run for it in publishers], self.violations):
                 operator = Operator(plan, ledger, nodes, manual)
