@@ -22,7 +22,9 @@ pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announc
         () = drain::watch(Arc::clone(registry)) => None,
     };
     let drain_on_stop = signal.map(|_| node.options.drain_on_stop).unwrap_or_default();
-    let mut stop = Stop::begin(registry.clock.moment(), drain_on_stop, registry.drain.is_complete()); let mut announcer = Announcer::new(registry, node.name());
+    let mut stop =
+        Stop::begin(registry.clock.moment(), drain_on_stop, registry.drain.is_complete());
+    let mut announcer = Announcer::new(registry, node.name());
     if stop.drains() {
         registry.begin_drain_of_stop(drain_on_stop);
     }

@@ -215,7 +215,8 @@ impl Progress {
         }
     }
 
-    /// As [`say`](Self::say), for a wait that may need the operator. The log of a script gets it too.
+    /// As [`say`](Self::say), for a wait that may need the operator. The log of a script gets it
+    /// too.
     pub(super) fn report(&mut self, what: &str) {
         if self.is_terminal {
             return self.say(what);

@@ -227,8 +227,12 @@ impl Drain {
     fn warnings(&self) -> Vec<String> {
         let too_few = self.warning.iter().map(|warning| format!("after this drain, {warning}"));
         let retained = self.retained.iter().map(|Retained { topic, messages }| {
-let messages = counted(*messages, "finished message");
-format!("topic {topic} retains {messages} for replays at this node, which a drain does not move") });
+            let messages = counted(*messages, "finished message");
+            format!(
+                "topic {topic} retains {messages} for replays at this node, which a drain does \
+ not move"
+            )
+        });
         too_few.chain(retained).collect()
     }
 }

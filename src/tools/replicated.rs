@@ -29,6 +29,8 @@ struct Shortfall {
     lacks_nodes: bool,
     /// The nodes that are expected, and away or not ready.
     away: BTreeSet<String>,
+    /// Whether one of them runs, so that its answer is only a matter of time.
+    awaits_answer: bool,
 }
 
 impl Shortfall {
@@ -45,7 +47,10 @@ impl Shortfall {
                 }
                 // A lookup has no HTTP port of a node, so it was not asked.
                 None if !node.is_unknown => {}
-                Some(_) | None => drop(all.away.insert(node.row.address.clone())),
+                Some(_) | None => {
+                    all.away.insert(node.row.address.clone());
+                    all.awaits_answer |= !node.is_down;
+                }
             }
         }
         all
@@ -120,8 +125,8 @@ pub(super) async fn wait_for_repairs(
     loop {
         let mut shortfall = poll(any).await?;
         shortfall.away.remove(forgotten);
-        let is_copying =
-            shortfall.messages > 0 && !shortfall.lacks_nodes && shortfall.away.is_empty();
+        let can_copy = !shortfall.lacks_nodes && shortfall.away.is_empty();
+        let is_copying = shortfall.awaits_answer || (shortfall.messages > 0 && can_copy);
         settled_polls = if is_copying { 0 } else { settled_polls + 1 };
         if settled_polls == CLEAN_POLLS {
             return Ok(shortfall.lacks_replicas().then(|| shortfall.sentence()));

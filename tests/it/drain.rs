@@ -63,8 +63,9 @@ fn a_draining_node_refuses_publishes_and_is_found_by_consumers_but_not_by_publis
 
     let state = drains.post("/drain", b"").json();
     let left = json!([{ "topic": "t", "channel": "c", "messages": 1 }]);
-    let want = json!({ "draining": true, "exit_when_empty": false, "unfinished": 1, "left": left });
-    assert_eq!(state, want);
+    assert_eq!((&state["draining"], &state["exit_when_empty"]), (&json!(true), &json!(false)));
+    assert_eq!((&state["unfinished"], &state["left"]), (&json!(1), &left));
+    assert_eq!(state["drained"], false);
     assert_refuses_publishes(drains);
     eventually("publishers do not find it", || listed(stays) == one && listed(drains) == one);
     cluster.wait_for_lookup("t", &[0, 1], &[1]);

@@ -297,6 +297,9 @@ fn killed_while_it_stops_a_node_keeps_what_was_in_memory() {
     let is_written = || node.log().contains("everything is written");
     eventually("it writes before it syncs", is_written);
     node.kill();
-    node.launch(); eventually("it has loaded its topics", || node.get("/health/ready").status == 200);
-let stats = node.get("/stats?format=json").json(); let topics = stats["topics"].as_array().expect("topics"); assert_eq!(topics.iter().filter(|topic| topic["depth"] == 1).count(), 100);
+    node.launch();
+    eventually("it has loaded its topics", || node.get("/health/ready").status == 200);
+    let stats = node.get("/stats?format=json").json();
+    let topics = stats["topics"].as_array().expect("topics");
+    assert_eq!(topics.iter().filter(|topic| topic["depth"] == 1).count(), 100);
 }

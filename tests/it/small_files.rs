@@ -70,7 +70,8 @@ fn assert_is_fetched(node: &mut Nsqd, file: &str, text: &str) {
     node.launch();
     eventually(&format!("{file} has {text} again"), || content(node, file).contains(text));
     stop(node);
-    assert_eq!(check(node, &[]), (Some(0), "Nothing is damaged.\n".to_owned()));
+    let (code, said) = check(node, &[]);
+    assert!(code == Some(0) && said.ends_with("Nothing is damaged.\n"), "{said}");
     node.launch();
 }
 

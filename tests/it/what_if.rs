@@ -42,10 +42,7 @@ fn a_backlog_is_lost_with_its_node_until_it_has_replicas() {
     assert!(advice.ends_with("`replicas = 2` loses none."), "{advice}");
 
     set_policy(full, "replicas = 2");
-    let old = loss_of(full, full);
-    assert_eq!(old["outages"][0]["results"]["lost"], 5_000, "they are not replicated later: {old}");
-    full.post_ok("/channel/empty?topic=orders&channel=billing", b"");
-    full.post_ok("/mpub?topic=orders", "x\n".repeat(5_000).as_bytes());
+    assert_eq!(tool(full, "status -wait").0, Some(0));
     let new = loss_of(full, full);
     assert_eq!(new["outages"][0]["results"]["lost"], 0, "{new}");
     assert_eq!(new["verdict"], "pass");

@@ -62,7 +62,8 @@ impl Kind {
             Self::DiskSlow => "Check what else uses the disk.",
             Self::Starting | Self::Restart => "Wait. This ends by itself.",
             Self::Draining => {
-                "Stop the node when `grapevine drain -wait NODE` returns, or end the drain with `-undo`."
+                "Stop the node when `grapevine drain -wait NODE` returns, or end the drain with \
+                 `-undo`."
             }
             Self::Paused => "Run `grapevine resume QUEUE` when consumers may go on.",
             Self::Other => "Ask with the tools of the newest build in the cluster.",

@@ -60,14 +60,17 @@ enum Phase {
 
 impl Stop {
     /// A stop that begins `now`. `is_drained`: a drain is complete, so that the node may be on its
-/// way to be removed, and must not become needed again.
-pub fn begin(now: Moment, drain_on_stop: Duration, is_drained: bool) -> Self {
-let drains = !drain_on_stop.is_zero() && !is_drained;
-let drain = drains.then(|| (Drain::default(), now + DRAIN_PERIOD));
-Self { began: now, drain_on_stop, drain, phase: Phase::Delivering } }
+    /// way to be removed, and must not become needed again.
+    pub fn begin(now: Moment, drain_on_stop: Duration, is_drained: bool) -> Self {
+        let drains = !drain_on_stop.is_zero() && !is_drained;
+        let drain = drains.then(|| (Drain::default(), now + DRAIN_PERIOD));
+        Self { began: now, drain_on_stop, drain, phase: Phase::Delivering }
+    }
 
-/// Whether the caller must begin a drain before the first step.
-pub const fn drains(&self) -> bool { self.drain.is_some() }
+    /// Whether the caller must begin a drain before the first step.
+    pub const fn drains(&self) -> bool {
+        self.drain.is_some()
+    }
 
     /// When the gateway hands out no more messages, so that its clients have time to answer.
     fn end_of_deliveries(&self) -> Moment {
@@ -123,7 +126,8 @@ pub const fn drains(&self) -> bool { self.drain.is_some() }
                         return StopStep::WaitUntil(now + POLL_PERIOD);
                     }
                     warn!(
-                        "topics with in_order or once could not be handed over in time; keep this disk"
+                        "topics with in_order or once could not be handed over in time; \
+                         keep this disk"
                     );
                 }
                 self.phase = Phase::HasMovedHomes;

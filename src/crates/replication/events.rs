@@ -502,8 +502,8 @@ pub enum Output {
     ForgetIds(TopicName),
     /// A topic with a home, or a channel of it, has been paused or resumed at some node.
     PauseChanged(TopicName),
-    /// A topic was deleted at some node. Report it if this one [keeps](crate::Replicator::keep_topic)
-    /// the topic.
+    /// A topic was deleted at some node. Report it if this one
+    /// [keeps](crate::Replicator::keep_topic) the topic.
     TopicDeleted(TopicName),
     /// Answer the publishers of records below `through`.
     Acknowledge {

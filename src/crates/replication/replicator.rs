@@ -80,6 +80,8 @@ pub struct Replicator {
     nodes: KnownNodes,
     /// Until when this node may replace another one, because it has started on an empty disk.
     new_until: Option<Moment>,
+    /// The nodes that have had a stream to this one until then. None of them is its predecessor.
+    met_while_new: BTreeSet<NodeId>,
     /// The last entry of this node that another one has sent back.
     confirmed_entry: Option<KnownNode>,
     crash_loops: CrashLoops,
@@ -140,6 +142,7 @@ impl Replicator {
             members_since: None,
             nodes,
             new_until: None,
+            met_while_new: BTreeSet::new(),
             confirmed_entry: None,
             crash_loops: CrashLoops::default(),
             repair_limiter: RateLimiter::new(config.repair_rate),

@@ -42,7 +42,8 @@ pub const EPOCH_FILE: &str = "gossip.epoch";
 /// byte or truncation turns it into a digit. Call [`repair`] before it is written.
 pub const EPOCH_MARK: char = '+';
 
-/// Without this file a node would remove retained messages, so it is restored while its copy exists.
+/// Without this file a node would remove retained messages, so it is restored while its copy
+/// exists.
 const NEVER_REMOVED: &str = "policies";
 
 const COPY_SUFFIX: &str = ".checked";

@@ -69,8 +69,9 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     systemd::notify_ready();
     let reason = stopping.wait().await;
     info!(reason, "stopping");
+    let deadline = tokio::time::Instant::now() + Stop::answer_time(options.drain_on_stop);
     tokio::select! {
-        () = gateway.stop(tokio::time::Instant::now() + Stop::answer_time(options.drain_on_stop)) => {}
+        () = gateway.stop(deadline) => {}
         _ = stopping.wait() => {}
     }
     stop.send_replace(true);

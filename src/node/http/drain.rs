@@ -108,7 +108,8 @@ fn sentence(need: &Need) -> String {
         Need::Node(absent) => {
             let name = absent.address.clone().unwrap_or_else(|| absent.node.to_string());
             format!(
-                "{name} is away and must get replicas; start it, or run `grapevine members forget {name}`"
+                "{name} is away and must get replicas; start it, or run \
+                 `grapevine members forget {name}`"
             )
         }
         Need::Finished => "another node must learn which messages are finished".to_owned(),

@@ -25,7 +25,6 @@ impl World<'_> {
     pub(super) fn begin_fault(&mut self, index: usize) -> Result<(), Violation> {
         let timed = self.plan.faults[index].clone();
         self.link(kind::BEGIN, 0, index as u64);
-        let fault_number = index as u32;
         self.active[index] = true;
         self.tell_fault(index, true);
         if let Some(brokers) = &mut self.brokers {
@@ -33,11 +32,16 @@ impl World<'_> {
             brokers.note_fault_for_homes(&timed.fault);
         }
         if let Some(lasts) = timed.lasts {
-            self.after(lasts, Event::End { fault: fault_number });
+            self.after(lasts, Event::End { fault: index as u32 });
         }
-        match timed.fault {
+        self.apply_fault(index, timed.fault)
+    }
+
+    fn apply_fault(&mut self, index: usize, fault: Fault) -> Result<(), Violation> {
+        let fault_number = index as u32;
+        match fault {
             Fault::Partition(_) | Fault::Link { .. } => self.update_network(),
-            
+
             Fault::Crash { node, .. } if self.is_operated(node) => self.end_now(index),
             Fault::Crash { node, restart, disk, moves } => {
                 self.crash(node, disk, moves);
@@ -178,7 +182,7 @@ impl World<'_> {
     }
 
     /// Whether a procedure stops a node or has removed it, so that no fault may start or end it.
-pub(super) fn is_operated(&self, node: usize) -> bool {
+    pub(super) fn is_operated(&self, node: usize) -> bool {
         self.nodes[node].has_left && self.brokers.as_ref().is_some_and(|b| b.plan.procedures)
     }
 

@@ -28,8 +28,11 @@ const TOMBSTONE_LIFETIME: Duration = Duration::from_secs(45);
 impl World<'_> {
     /// Starts a node's process, if none runs. It reads its disk and writes a greater epoch.
     pub(super) fn start(&mut self, index: usize, fault: u32) -> Result<(), Violation> {
-        if fault != u32::MAX && self.is_operated(index) { self.end_now(fault as usize); return Ok(()); }
-if self.nodes[index].is_leaving && self.nodes[index].cluster.is_some() {
+        if fault != u32::MAX && self.is_operated(index) {
+            self.end_now(fault as usize);
+            return Ok(());
+        }
+        if self.nodes[index].is_leaving && self.nodes[index].cluster.is_some() {
             self.end_process(index, End::Left);
         }
         self.link(kind::START, index, u64::from(fault));

@@ -39,7 +39,7 @@ fn member(node: NodeId) -> Member {
 /// The first output, apart from the frame with which each stream begins.
 fn first_after_hello(core: &mut Replicator) -> Option<Output> {
     assert!(matches!(core.poll(), Some(Output::Send { .. })));
-    core.poll()
+    std::iter::from_fn(|| core.poll()).find(|output| !matches!(output, Output::Send { .. }))
 }
 
 /// Two nodes with a stream. One writes a chapter, the other keeps a replica.

@@ -21,7 +21,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::mutant;
+use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::Moment;
 use grapevine_storage::{DamagedSpan, Position, Ranges, Span};
 
@@ -315,6 +315,7 @@ impl Replicator {
         let Run { chapter, span, bytes, .. } = run;
         let Some(replica) = self.replicas.get(&chapter) else { return };
         if replica.damage.spans.values().any(|search| search.asked.contains(&from)) {
+            sometimes!("damage_repaired");
             self.outputs.push_back(Output::Repair { chapter, span, bytes });
         }
     }

@@ -262,7 +262,8 @@ fn partners_that_leave_together_wait_until_a_node_that_stays_has_everything() {
     let mut nodes = Nodes::new(3, Config { repair_rate: 1_000, ..Config::default() });
     let (_, replica) = nodes.publish(COUNT, 40_000);
     nodes.drain(0);
-    assert_eq!(nodes.left_to_hand_over(0), COUNT, "only one of two replicas stays");
+    let awaiting = nodes.core(0).messages_awaiting_replicas(nodes.now());
+    assert_eq!(awaiting, COUNT, "only one of two replicas stays");
     nodes.drain(replica);
     for index in [0, replica] {
         assert_eq!(nodes.left_to_hand_over(index), COUNT);

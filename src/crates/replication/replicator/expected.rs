@@ -180,6 +180,9 @@ impl Replicator {
     /// Notes that a process of `node` has opened a stream. An older build says no more than that.
     pub(super) fn note_running(&mut self, node: NodeId, epoch: u64) {
         self.nodes.merge(node, KnownNode::started(epoch, Vec::new()));
+        if self.new_until.is_some() {
+            self.met_while_new.insert(node);
+        }
         if self.nodes.status(node) >= NodeStatus::Replaced {
             sometimes!("forgotten_node_returns");
             self.set_status(node, NodeStatus::Stays);
@@ -245,7 +248,7 @@ impl Replicator {
         }
         let own = self.nodes.get(self.me).filter(|_| self.new_until.is_some());
         let Some((own, members)) = own.zip(self.members.as_ref()) else { return };
-        let runs = |node: &NodeId| members.contains_key(node) || self.streams.contains_key(node);
+        let runs = |node: &NodeId| members.contains_key(node) || self.met_while_new.contains(node);
         let mut replaced = Vec::new();
         for address in own.addresses() {
             let others = self

@@ -120,12 +120,7 @@ impl Replicator {
             }
             return self.ask(now, chapter, &asked);
         }
-        // The last primary comes first, if it is back. The other replicas follow by rank.
-        let in_reach =
-            replica.state.replica_nodes.iter().filter(|node| self.streams.contains_key(node));
-        let rank = |node: NodeId| (rank(writer_seed(chapter), node), node);
-        let before = in_reach.filter(|&&node| rank(node) < rank(self.me)).count();
-        let turn = FAILOVER_STEP * before as u32;
+        let turn = self.failover_turn(chapter, replica);
         let timeout = if has_home {
             // The home takes the chapter over. This node does so only for what the home cannot get.
             self.config.takeover_after + FAILOVER_STEP + turn
@@ -150,6 +145,16 @@ impl Replicator {
             let has_taken_over = self.take_over(now, chapter);
             self.metrics.failovers += u64::from(has_taken_over && term.primary != self.me);
         }
+    }
+
+    /// How much longer than the first replica this node waits. The last primary comes first, if it
+    /// is back. The other replicas follow by rank.
+    fn failover_turn(&self, chapter: &Chapter, replica: &Replica) -> Duration {
+        let in_reach =
+            replica.state.replica_nodes.iter().filter(|node| self.streams.contains_key(node));
+        let rank = |node: NodeId| (rank(writer_seed(chapter), node), node);
+        let before = in_reach.filter(|&&node| rank(node) < rank(self.me)).count();
+        FAILOVER_STEP * before as u32
     }
 
     /// Begins a term for a chapter without a primary, unless this node's replica may be long

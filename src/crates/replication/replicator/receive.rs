@@ -423,11 +423,15 @@ impl Replicator {
             if replica.role == Role::Primary {
                 sometimes!("primary_deposed");
             }
+            let was_secondary = replica.role == Role::Secondary;
             let is_mine = (term.primary, term.epoch) == (self.me, self.epoch);
             self.metrics.handovers += u64::from(is_mine);
             if is_mine {
                 self.replicas.entry(chapter.clone()).and_modify(|it| it.was_handed_over = true);
                 self.save(chapter, false); // see `hand_over_to`
+            } else if !was_secondary {
+                // After a crash, the next process would take itself for the last primary.
+                self.save(chapter, false);
             }
             self.change_role(now, chapter, if is_mine { Role::Candidate } else { Role::Secondary });
             self.homes.mark(&chapter.topic);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use grapevine_hooks::sometimes;
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::Ranges;
 
@@ -184,6 +185,7 @@ impl Replicator {
         let end = replica.end;
         let new = is_overdue.then(|| self.next_chapter(&chapter.topic));
         let job = SalvageJob::new(chapter.clone(), state, end, new);
+        sometimes!("gap_salvaged");
         self.outputs.push_back(Output::Salvage(job));
     }
 

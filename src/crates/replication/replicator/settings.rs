@@ -270,8 +270,8 @@ impl Replicator {
         self.send(to, &chapter, Payload::FactorSetting { at, node, factor });
     }
 
-    /// Gives the factor of a flag or a policy to the chapters of a topic whose primary is this node,
-    /// if theirs is lower. A factor setting holds for them anyway.
+    /// Gives the factor of a flag or a policy to the chapters of a topic whose primary is this
+    /// node, if theirs is lower. A factor setting holds for them anyway.
     pub fn raise_factor(&mut self, now: Moment, topic: &TopicName, factor: u8) {
         if self.factor_setting(topic).is_some_and(|setting| setting.factor > 0) {
             return;

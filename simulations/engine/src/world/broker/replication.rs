@@ -128,8 +128,8 @@ impl World<'_> {
                 executor.pass_on_updates(&topic, &mut topic.lock());
             }
             if is_due(EXPORT_PERIOD) {
-                // One chapter a period, as if each were a large one. Other rules find messages that a
-                // failed export has lost.
+                // One chapter a period, as if each were a large one. Other rules find messages that
+                // a failed export has lost.
                 for topic in executor.topics_to_export() {
                     drop(executor.export(&topic));
                 }

@@ -24,7 +24,9 @@ impl World<'_> {
             if !has_begun {
                 return Ok(());
             }
-            let stop = Stop::begin(world.broker_now(index).mono, b.plan.drain_on_stop, host.is_drained); host.stop = Some(stop);
+            let stop =
+                Stop::begin(world.broker_now(index).mono, b.plan.drain_on_stop, host.is_drained);
+            host.stop = Some(stop);
             world.broker_later(Duration::ZERO, index, BrokerEvent::StopStep);
             if stop.drains() { world.set_draining(b, index, true) } else { Ok(()) }
         })?;
