@@ -75,9 +75,12 @@ class Manual:
 
         # The command refuses a node that seems to run.
         wait_for(f"{node.name} is missed", obstacle)
-        # A node that has joined since may never have heard of it. No node lists one that has stopped cleanly.
-        witnesses = [other for other in self.members if states[other]] or self.members[:1]
-        self.command("members", "forget", "-yes", name_of(node), at=witnesses)
+        # A node that has joined since may not list it, and no node lists one that has stopped cleanly.
+        if not any(states.values()) and not any(other.get("/health/report").get("absent") for other in self.members):
+            self.note(f"step: {node.name} has drained when it stopped, so there is nothing to forget")
+            self.wait_for_replicas()
+            return
+        self.command("members", "forget", "-yes", name_of(node))
 
     def restart_all(self) -> None:
         for node in self.draw.sample(self.members, len(self.members)):

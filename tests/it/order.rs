@@ -293,6 +293,8 @@ fn a_repeat_waits_for_the_replicas_of_its_own_message_only() {
     node.create_channel("t", "c");
     let status = |node: &Nsqd, id: &str| node.post(&format!("/pub?topic=t&id={id}"), b"x").status;
     eventually("a publish gets its replica", || status(node, "replicated") == 200);
+    // A home holds publishes back until a node that has just joined has answered it.
+    eventually("the replica follows the home", || status(replica, "replicated") == 200);
     replica.freeze();
     let mut publisher = node.client();
     let lines = ["PUB t id=finished", "PUB t id=unfinished"];
