@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::any_node::{AnyNode, in_one_line, name_those_that_left, nodes_up, reaching};
 use super::command_line::{Started, json_line, positive, run};
 use super::members::find;
+use super::replicated::stopped_nodes;
 use super::table::table;
 use crate::terminal;
 
@@ -48,6 +49,9 @@ pub(crate) fn main(mut flags: BackupFlags, names: &[String]) -> Started {
         let (nodes, mut failures) = select(&view.members, names)?;
         if names.is_empty() {
             name_those_that_left(&view);
+            let asking = reaching(flags.node.servers(), &asked, &view);
+            let stopped = stopped_nodes(&asking, &view.members).await;
+            failures.extend(stopped.iter().map(|name| format!("{name} is stopped")));
         }
         let method = if flags.remove { Method::DELETE } else { Method::POST };
         // All at once, so that a message has no time to move from one node to another in between.

@@ -1,14 +1,16 @@
 //! Waits until no message lacks replicas, which is the last step of the manual's procedures.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use grapevine_admin::health::{Kind, Report, Selection, SurveyedNode};
 use grapevine_admin::words::{counted, listed};
 use grapevine_admin_server::remote::patience::Patience;
+use grapevine_admin_server::remote::servers::{Servers, Unanswered};
 use grapevine_admin_server::remote::survey;
+use grapevine_protocol::documents::{Member, MembersDocument};
 
-use super::any_node::{AnyNode, Progress};
+use super::any_node::{AnyNode, Progress, in_one_line, reaching};
 
 /// Time between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -16,6 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of polls in a row that must find nothing. A change takes a moment to reach every node,
 /// and a chapter may move between the answers of two nodes.
 const CLEAN_POLLS: u32 = 3;
+
+/// Longest wait for the replicas of a node that was forgotten.
+const REPAIR_WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// Most nodes that a sentence names.
 const NAMES_MAX: usize = 5;
@@ -27,6 +32,8 @@ struct Shortfall {
     /// Whether a node of an older build, which reports no number, lacks replicas.
     has_more: bool,
     lacks_nodes: bool,
+    /// Whether a node has not found its cluster, so that it knows nothing of the others.
+    is_cut_off: bool,
     /// The nodes that are expected, and away or not ready.
     away: BTreeSet<String>,
     /// Whether one of them runs, so that its answer is only a matter of time.
@@ -42,7 +49,9 @@ impl Shortfall {
                 Some(Ok(report)) if !has(report, Kind::Starting) => {
                     all.messages += report.under_replicated;
                     all.has_more |= has(report, Kind::Replicas);
-                    all.lacks_nodes |= report.lacks_nodes;
+                    all.lacks_nodes |= report.lacks_nodes || has(report, Kind::TooFewNodes);
+                    all.is_cut_off |=
+                        has(report, Kind::Alone) || (nodes.len() == 1 && has(report, Kind::Seeds));
                     all.away.extend(report.absent.iter().map(|it| it.name_or_id().to_owned()));
                 }
                 // A lookup has no HTTP port of a node, so it was not asked.
@@ -72,6 +81,9 @@ impl Shortfall {
         if self.lacks_nodes {
             parts.push("too few nodes are reachable or have disk space".to_owned());
         }
+        if self.is_cut_off {
+            parts.push("a node is alone; check its seeds and its gossip key".to_owned());
+        }
         if !self.away.is_empty() {
             let names = listed(&Vec::from_iter(self.away.iter().cloned()), NAMES_MAX);
             parts.push(format!("away or not ready: {names}"));
@@ -80,38 +92,52 @@ impl Shortfall {
     }
 }
 
-async fn poll(any: &AnyNode) -> Result<Shortfall, String> {
-    let (servers, members) = any.members().await?;
-    let mut nodes = survey::all_nodes(Vec::new(), &members);
+async fn poll(any: &AnyNode) -> Result<Shortfall, Vec<Unanswered>> {
+    let servers = any.servers();
+    let (asked, view) = any.ask::<MembersDocument>(&servers, "/members").await?;
+    let servers = reaching(servers, &asked, &view);
+    let mut nodes = survey::all_nodes(Vec::new(), &view.members);
     survey::ask(&servers, &mut nodes, &Selection::Troubled, Patience::Page).await;
     Ok(Shortfall::of(&nodes))
 }
 
 /// Returns when every expected node runs, and every message has its replicas. The node that is
 /// asked may be one that restarts.
-pub(super) async fn wait_for_cluster(any: &AnyNode) {
+///
+/// # Errors
+///
+/// The `timeout` has passed, or the node refuses the request, which time does not change.
+pub(super) async fn wait_for_cluster(any: &AnyNode, timeout: Duration) -> Result<(), String> {
+    let began = Instant::now();
+    let is_refusal = |error: &Unanswered| matches!(error.status, Some(400..500));
     let mut progress = Progress::new();
     let mut clean_polls = 0;
     loop {
-        match poll(any).await {
-            Ok(shortfall) if shortfall == Shortfall::default() => clean_polls += 1,
-            found => {
+        let obstacle = match poll(any).await {
+            Ok(shortfall) if shortfall == Shortfall::default() => None,
+            Ok(shortfall) => Some(shortfall.sentence()),
+            Err(errors) if errors.iter().all(is_refusal) => return Err(in_one_line(&errors)),
+            Err(errors) => Some(in_one_line(&errors)),
+        };
+        match obstacle {
+            None => clean_polls += 1,
+            Some(obstacle) if began.elapsed() >= timeout => {
+                return Err(format!("-timeout has passed: {obstacle}"));
+            }
+            Some(obstacle) => {
                 clean_polls = 0;
-                progress.report(&format!(
-                    "waiting: {}",
-                    found.map_or_else(|why| why, |it| it.sentence())
-                ));
+                progress.report(&format!("waiting: {obstacle}"));
             }
         }
         if clean_polls == CLEAN_POLLS {
-            return;
+            return Ok(());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits while the running nodes rebuild the replicas of `forgotten`. Returns a warning if that
-/// needs more than time.
+/// needs more than time, or takes too long.
 ///
 /// # Errors
 ///
@@ -120,10 +146,11 @@ pub(super) async fn wait_for_repairs(
     any: &AnyNode,
     forgotten: &str,
 ) -> Result<Option<String>, String> {
+    let began = Instant::now();
     let mut progress = Progress::new();
     let mut settled_polls = 0;
     loop {
-        let mut shortfall = poll(any).await?;
+        let mut shortfall = poll(any).await.map_err(|errors| in_one_line(&errors))?;
         shortfall.away.remove(forgotten);
         let can_copy = !shortfall.lacks_nodes && shortfall.away.is_empty();
         let is_copying = shortfall.awaits_answer || (shortfall.messages > 0 && can_copy);
@@ -131,9 +158,21 @@ pub(super) async fn wait_for_repairs(
         if settled_polls == CLEAN_POLLS {
             return Ok(shortfall.lacks_replicas().then(|| shortfall.sentence()));
         }
+        if began.elapsed() >= REPAIR_WAIT_MAX {
+            return Ok(Some(shortfall.sentence()));
+        }
         if is_copying {
             progress.report(&format!("waiting: {}", shortfall.sentence()));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// The nodes that the `members` expect back, but do not list: they were stopped without a drain.
+pub(super) async fn stopped_nodes(servers: &Servers, members: &[Member]) -> BTreeSet<String> {
+    let mut nodes = survey::all_nodes(Vec::new(), members);
+    survey::ask(servers, &mut nodes, &Selection::Troubled, Patience::Page).await;
+    let absent = nodes.iter().filter_map(SurveyedNode::report).flat_map(|it| &it.absent);
+    let unlisted = absent.filter(|absent| !members.iter().any(|it| it.node == absent.node));
+    unlisted.map(|it| it.name_or_id().to_owned()).collect()
 }

@@ -96,8 +96,7 @@ class Manual:
 
     def wait_for_replicas(self) -> None:
         if self.status_waits:
-            # Any trouble gives exit code 1, such as a channel without a consumer.
-            self.command("status", "-wait", fine=(0, 1))
+            self.command("status", "-wait")
             return
 
         def obstacle() -> str | None:
@@ -114,9 +113,9 @@ class Manual:
         for node in nodes:
             node.set_flag("-gossip-seed-address", *(f"{seed.host}:{GOSSIP}" for seed in nodes))
 
-    def command(self, *words: str, at: Sequence[Node] = (), fine: Sequence[int] = (0,)) -> str:
-        """Runs a command, which asks one of `at` or else any member. Returns what it prints, as commands.log has it."""
-        asked = self.draw.choice(at or self.members)
+    def command(self, *words: str, fine: Sequence[int] = (0,)) -> str:
+        """Runs a command, which asks any member. Returns what it prints, as commands.log has it."""
+        asked = self.draw.choice(self.members)
         what = f"`grapevine {' '.join(words)}` at {asked.name}"
         flags = [f"-nsqd-http-address={name_of(asked)}"]
         flags += [f"-http-client-{kind}-timeout=30s" for kind in ("connect", "request")]

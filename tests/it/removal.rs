@@ -126,7 +126,7 @@ fn a_node_returns_with_an_empty_disk_and_then_the_other_one_is_lost() {
     std::fs::remove_dir_all(wiped.data_path()).expect("the disk is wiped");
     std::fs::create_dir(wiped.data_path()).expect("an empty data path");
     wiped.launch();
-    tool(other, "status -wait");
+    assert_says(other, "status -wait", 0, "2 nodes");
 
     let name = other.http();
     other.kill();
@@ -134,4 +134,41 @@ fn a_node_returns_with_an_empty_disk_and_then_the_other_one_is_lost() {
         tool(wiped, &format!("members forget -yes {name}")).0 == Some(0)
     });
     take_all_of_channel("t", "c", &[wiped], ["kept".to_owned()].into());
+}
+
+#[test]
+fn the_wait_does_not_end_at_a_node_that_has_not_found_its_cluster() {
+    if is_reference() {
+        return;
+    }
+    let alone = Nsqd::start(&["-replicas=2", "-min-replicas=2"]);
+    eventually("it knows that it is alone", || tool(&alone, "status").1.contains("alone"));
+    assert_says(&alone, "status -wait -timeout=1ms", 1, "a node is alone");
+}
+
+#[test]
+fn the_wait_ends_at_once_if_its_secret_is_refused() {
+    if is_reference() {
+        return;
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "[[client]]\nsecret = \"s\"\nhttp = [\"admin\"]\n").unwrap();
+    let node = Nsqd::start(&["-http-auth", &format!("-auth-file={}", file.path().display())]);
+    assert_says(&node, "status -wait", 1, "UNAUTHORIZED");
+}
+
+#[test]
+fn a_backup_fails_while_an_expected_node_is_stopped() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = Cluster::with(2, &FLAGS);
+    let [running, stopped] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    wait_for_replicas(running, "t");
+    stopped.terminate();
+    let failure = format!("{} is stopped", stopped.http());
+    eventually("the backup names it", || {
+        let (code, said) = tool(running, "backup");
+        code == Some(1) && said.contains(&failure)
+    });
 }

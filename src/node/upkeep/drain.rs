@@ -123,7 +123,10 @@ impl Registry {
         let TooFewNodes { factor, remaining } =
             self.replication.too_few_nodes(self.clock.moment())?;
         let nodes = if remaining == 1 { "node remains" } else { "nodes remain" };
-        Some(format!("{remaining} {nodes} for a replication factor of {factor}"))
+        Some(format!(
+            "{remaining} {nodes} for a replication factor of {factor}; with fewer nodes than \
+             -min-replicas, publishes are refused"
+        ))
     }
 
     fn set_drain(&self, is_on: bool, exits_when_empty: bool) {

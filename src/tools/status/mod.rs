@@ -5,12 +5,14 @@ mod poll;
 mod screen;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
 use grapevine_config::values::count;
 
 use super::any_node::{AnyNode, Progress};
-use super::command_line::{self, Started};
+use super::command_line::{self, Started, positive};
+use super::replicated::wait_for_cluster;
 use crate::terminal::{self, EXIT_FAILURE};
 
 #[derive(Clone, Debug, Parser)]
@@ -22,9 +24,13 @@ pub(crate) struct StatusFlags {
     /// number of channels shown, the deepest first; 0: all
     #[arg(long, value_name = "int", default_value = "10", value_parser = count)]
     channels: u64,
-    /// first wait until all nodes are back and all messages have their replicas
+    /// first wait until all nodes are back and all messages have their replicas; the exit code then
+    /// says only whether that has happened
     #[arg(long)]
     wait: bool,
+    /// the longest time for -wait
+    #[arg(long, value_name = "duration", default_value = "1h", value_parser = positive)]
+    timeout: Duration,
 }
 
 /// Shows the cluster. Exit code 1 if it cannot be seen, or something is wrong with it.
@@ -32,8 +38,10 @@ pub(crate) fn main(mut flags: StatusFlags, words: &[String]) -> Started {
     command_line::no_more(words)?;
     flags.node.check()?;
     Ok(command_line::block_on(async {
-        if flags.wait {
-            super::replicated::wait_for_cluster(&flags.node).await;
+        if flags.wait
+            && let Err(why) = wait_for_cluster(&flags.node, flags.timeout).await
+        {
+            return command_line::ended("status", Err(why));
         }
         let mut cluster = match poll::poll(&flags.node, &mut Progress::new()).await {
             Ok(cluster) => cluster,
@@ -47,7 +55,8 @@ pub(crate) fn main(mut flags: StatusFlags, words: &[String]) -> Started {
             false => screen::text(&cluster, grapevine_clock::wall_ns() / 1_000_000_000),
         };
         terminal::out(&text);
-        match cluster.is_well {
+        // A script must not stop between two nodes because some channel has no consumer.
+        match cluster.is_well || flags.wait {
             true => ExitCode::SUCCESS,
             false => ExitCode::from(EXIT_FAILURE),
         }
