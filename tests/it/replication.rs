@@ -28,7 +28,8 @@ fn cluster(flags: &[&str]) -> Cluster {
 /// Publishes to a topic until another node has a message of it.
 pub(crate) fn wait_for_replicas(node: &Nsqd, topic: &str) {
     eventually("a message has a replica", || {
-        node.post_ok(&format!("/pub?topic={topic}"), b"x");
+        // With `-min-replicas`, the first publishes may be refused.
+        node.post(&format!("/pub?topic={topic}"), b"x");
         let replicas = node.get(&format!("/replicas?topic={topic}")).json();
         let chapters = replicas["chapters"].as_array().cloned().unwrap_or_default();
         let is_copied = |chapter: &Value| {

@@ -36,6 +36,8 @@ pub enum Need {
     Replicas(u64),
     /// A node that stays must get such messages, and is away.
     Node(AbsentNode),
+    /// A node that stays has no room for them.
+    DiskSpace,
     /// No node that stays knows that an absent one has finished messages.
     Finished,
     /// The home of a topic, or something for a home, is still here.
@@ -136,6 +138,9 @@ impl<H: Host> Executor<'_, H> {
         if awaiting_replicas > 0 {
             needs.push(Need::Replicas(awaiting_replicas));
             needs.extend(replicator.nodes_awaited_by_drain(now).into_iter().map(Need::Node));
+            if replicator.has_full_node(now) {
+                needs.push(Need::DiskSpace);
+            }
         }
         if replicator.has_finished_to_hand_over(now) {
             needs.push(Need::Finished);

@@ -194,7 +194,7 @@ impl<H: Host> Executor<'_, H> {
         let may_hand_over = replicator.may_hand_over(self.host().now().mono);
         match need {
             Need::Export(_) => may_hand_over && !replicator.has_older_member(),
-            Need::Replicas(_) | Need::Node(_) => may_hand_over,
+            Need::Replicas(_) | Need::Node(_) | Need::DiskSpace => may_hand_over,
             Need::Finished | Need::Homes => true,
             // A node that returns after its stop is expected again anyway.
             Need::Confirmation => false,

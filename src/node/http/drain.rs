@@ -112,6 +112,7 @@ fn sentence(need: &Need) -> String {
                  `grapevine members forget {name}`"
             )
         }
+        Need::DiskSpace => "a node has no disk space; `grapevine status` names it".to_owned(),
         Need::Finished => "another node must learn which messages are finished".to_owned(),
         Need::Confirmation => {
             "another node must be reachable, and learn that this one is empty".to_owned()

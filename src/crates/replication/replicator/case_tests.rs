@@ -157,6 +157,17 @@ fn a_write_that_fails_is_no_reason_to_leave_a_hole() {
 }
 
 #[test]
+fn a_replica_that_cannot_write_counts_as_a_full_node() {
+    let mut pair = Pair::new();
+    pair.append(3);
+    pair.writes_of_replica();
+    assert!(!pair.writer.has_full_node(NOW));
+    pair.has_written(0, false);
+    pair.writes_of_replica();
+    assert!(pair.writer.has_full_node(NOW));
+}
+
+#[test]
 fn no_record_counts_while_the_state_of_its_replica_cannot_be_saved() {
     let mut pair = Pair::new();
     pair.append(3);

@@ -87,6 +87,12 @@ impl Replicator {
         absent
     }
 
+    /// Whether a node that stays has refused records, because its disk is full.
+    pub fn has_full_node(&self, now: Moment) -> bool {
+        self.staying_nodes(now)
+            .any(|node| self.streams.get(&node).is_some_and(|it| it.is_full(now)))
+    }
+
     fn greatest_factor(&self) -> Option<usize> {
         let unfinished = self.replicas.iter().filter(|(_, it)| !it.is_stale && !it.is_finished());
         unfinished.map(|(chapter, it)| self.factor_of(chapter, it)).max()
