@@ -67,7 +67,7 @@ pub(super) fn main(flags: CheckFlags, words: &[String]) -> Started {
 struct Found {
     /// In files that only this node has.
     own: usize,
-    /// In replicas, which only a running node can repair.
+    /// In replicas and small files, which only a running node can repair.
     replicas: usize,
 }
 
@@ -89,8 +89,8 @@ fn summary(flags: &CheckFlags, found: Found) -> String {
     match found.replicas {
         0 => own,
         count => format!(
-            "{own}{count} found in replicas, which -repair does not change: start the node, and \
-             it fetches what it needs from the other replicas.\n"
+            "{own}{count} found that -repair does not change: start the node, and it fetches \
+             what it needs from other nodes.\n"
         ),
     }
 }

@@ -34,6 +34,8 @@ struct Shortfall {
     lacks_nodes: bool,
     /// Whether a node has not found its cluster, so that it knows nothing of the others.
     is_cut_off: bool,
+    /// Whether a node has messages that neither move nor get replicas until an operator decides.
+    holds_back: bool,
     /// The nodes that are expected, and away or not ready.
     away: BTreeSet<String>,
     /// Whether one of them runs, so that its answer is only a matter of time.
@@ -50,6 +52,7 @@ impl Shortfall {
                     all.messages += report.under_replicated;
                     all.has_more |= has(report, Kind::Replicas);
                     all.lacks_nodes |= report.lacks_nodes || has(report, Kind::TooFewNodes);
+                    all.holds_back |= has(report, Kind::HeldBack);
                     all.is_cut_off |=
                         has(report, Kind::Alone) || (nodes.len() == 1 && has(report, Kind::Seeds));
                     all.away.extend(report.absent.iter().map(|it| it.name_or_id().to_owned()));
@@ -80,6 +83,9 @@ impl Shortfall {
         }
         if self.lacks_nodes {
             parts.push("too few nodes are reachable or have disk space".to_owned());
+        }
+        if self.holds_back {
+            parts.push("a node holds messages back; `grapevine status` names it".to_owned());
         }
         if self.is_cut_off {
             parts.push("a node is alone; check its seeds and its gossip key".to_owned());

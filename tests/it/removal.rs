@@ -172,3 +172,33 @@ fn a_backup_fails_while_an_expected_node_is_stopped() {
         code == Some(1) && said.contains(&failure)
     });
 }
+
+#[test]
+fn old_replicas_are_a_trouble_and_hold_up_a_drain_until_they_are_delivered() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = Cluster::with(2, &FLAGS);
+    let [old, wiped] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    wait_for_replicas(old, "first");
+    old.create_channel("t", "c");
+    old.post_ok("/pub?topic=t", b"kept");
+    old.kill();
+    wiped.kill();
+    std::fs::write(old.data_path().join("last-alive"), "1").expect("it last ran in 1970");
+    std::fs::remove_dir_all(wiped.data_path()).expect("the disk is wiped");
+    std::fs::create_dir(wiped.data_path()).expect("an empty data path");
+    old.launch();
+    wiped.launch();
+
+    eventually("status names them", || tool(wiped, "status").1.contains("in old replicas"));
+    assert_says(old, "status -wait -timeout=1ms", 1, "holds messages back");
+    let drain = old.post("/drain", b"");
+    assert!(drain.text().contains("in old replicas"), "{}", drain.text());
+
+    let id = old.get("/health/report").json()["node"].as_str().expect("an id").to_owned();
+    old.post_ok(&format!("/replicas/serve?node={id}"), b"");
+    assert_says(wiped, &format!("drain -wait {}", old.http()), 0, "empty");
+    old.kill();
+    take_all_of_channel("t", "c", &[wiped], BTreeSet::from(["kept".to_owned()]));
+}

@@ -41,7 +41,7 @@ impl Kind {
                 "Give all nodes the same -replicas, or set the number in a policy."
             }
             Self::HeldBack => {
-                "Have them delivered. If nobody needs them, delete the topic again then."
+                "Have them delivered. If nobody needs them, delete their topic afterwards."
             }
             Self::OlderBuild => "Upgrade the named nodes.",
             Self::Expiring => "Add consumers, or raise message_ttl with `grapevine policy`.",

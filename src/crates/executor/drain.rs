@@ -38,6 +38,8 @@ pub enum Need {
     Node(AbsentNode),
     /// A node that stays has no room for them.
     DiskSpace,
+    /// So many messages are in old replicas, which no other node knows.
+    OldReplicas(u64),
     /// No node that stays knows that an absent one has finished messages.
     Finished,
     /// The home of a topic, or something for a home, is still here.
@@ -141,6 +143,10 @@ impl<H: Host> Executor<'_, H> {
             if replicator.has_full_node(now) {
                 needs.push(Need::DiskSpace);
             }
+        }
+        let stale = replicator.stale_messages();
+        if stale > 0 {
+            needs.push(Need::OldReplicas(stale));
         }
         if replicator.has_finished_to_hand_over(now) {
             needs.push(Need::Finished);

@@ -196,6 +196,8 @@ impl<H: Host> Executor<'_, H> {
             Need::Export(_) => may_hand_over && !replicator.has_older_member(),
             Need::Replicas(_) | Need::Node(_) | Need::DiskSpace => may_hand_over,
             Need::Finished | Need::Homes => true,
+            // Only an operator can end this wait.
+            Need::OldReplicas(_) => false,
             // A node that returns after its stop is expected again anyway.
             Need::Confirmation => false,
         }

@@ -113,6 +113,10 @@ fn sentence(need: &Need) -> String {
             )
         }
         Need::DiskSpace => "a node has no disk space; `grapevine status` names it".to_owned(),
+        Need::OldReplicas(messages) => format!(
+            "{} in old replicas may be nowhere else; `grapevine status` says what to do",
+            counted(*messages, "message")
+        ),
         Need::Finished => "another node must learn which messages are finished".to_owned(),
         Need::Confirmation => {
             "another node must be reachable, and learn that this one is empty".to_owned()

@@ -184,6 +184,11 @@ impl Replication {
         if self.is_active() { self.state.lock().core.absent_nodes(now) } else { Vec::new() }
     }
 
+    /// See [`Replicator::stale_messages`].
+    pub(crate) fn stale_messages(&self) -> u64 {
+        self.state.lock().core.stale_messages()
+    }
+
     /// See [`Replicator::under_replicated_as_primary`].
     pub(crate) fn under_replicated_as_primary(&self) -> u64 {
         self.state.lock().core.under_replicated_as_primary()

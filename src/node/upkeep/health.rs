@@ -318,10 +318,26 @@ impl Registry {
         })
     }
 
+    /// The sentence about messages of which this node cannot learn whether they are finished.
+    fn old_replicas_trouble(&self) -> Option<String> {
+        let messages = self.replication.stale_messages();
+        let (me, _) = self.replication.identity();
+        (messages > 0).then(|| {
+            format!(
+                "holds back {} in old replicas, which may be finished or nowhere else; \
+                 POST /replicas/serve?node={me} delivers them",
+                counted(messages, "message")
+            )
+        })
+    }
+
     /// The sentence about unfinished messages that lack replicas.
     fn replication_trouble(&self) -> Option<String> {
         let why = match self.replication.why_under_replicated(self.clock.moment())? {
             Shortage::Copying => "they are being copied".to_owned(),
+            Shortage::Backlog => "they are being copied, which needs disk space here, and with \
+                in_order a moment in which consumers hold none"
+                .to_owned(),
             Shortage::Failover => {
                 "the node that delivered them is away, and a failover is due".to_owned()
             }
@@ -389,6 +405,7 @@ impl Registry {
             self.why_alone().map(|text| (self.kind_of_solitude(now), text)),
             self.damage_trouble().map(|text| (Kind::Damaged, text)),
             self.withheld_trouble().map(|text| (Kind::HeldBack, text)),
+            self.old_replicas_trouble().map(|text| (Kind::HeldBack, text)),
             self.replication_trouble().map(|text| (self.kind_of_missing_replicas(now), text)),
             (!self.startup.is_over()).then(|| (Kind::Starting, self.startup.text())),
             self.drain.is_on().then(|| (Kind::Draining, self.drain_trouble(unfinished))),

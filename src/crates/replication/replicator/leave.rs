@@ -210,7 +210,7 @@ fn lacking(
 ) -> u64 {
     debug_assert!(wanted > 0);
     if replica.is_stale {
-        return 0; // the cluster has gone on without it
+        return 0; // it is never copied, so only an operator can end a wait for it
     }
     let mut ends = Vec::new();
     for (&node, peer) in

@@ -103,6 +103,8 @@ pub struct DamageSummary {
 pub enum Shortage {
     /// They are being copied.
     Copying,
+    /// They are from before the factor was raised, and in no chapter yet.
+    Backlog,
     /// Their primary is gone, and no other node has taken its place yet.
     Failover,
     /// A node with replicas is away. It is replaced after this time.
@@ -179,6 +181,13 @@ impl Replicator {
     pub fn chapter_after(&self, chapter: Option<&Chapter>) -> Option<Chapter> {
         let after = chapter.map_or(Bound::Unbounded, Bound::Excluded);
         self.replicas.range((after, Bound::Unbounded)).next().map(|(chapter, _)| chapter.clone())
+    }
+
+    /// Number of unfinished messages in [stale](Report::is_stale) replicas. They may have been
+    /// finished long ago, or no other node may have them.
+    pub fn stale_messages(&self) -> u64 {
+        let stale = self.active_replicas().filter(|(_, replica)| replica.is_stale);
+        stale.map(|(_, replica)| replica.count_unfinished(0, replica.end.seq)).sum()
     }
 
     /// Whether any replica is [stale](Report::is_stale).
@@ -334,7 +343,7 @@ impl Replicator {
             if available + 1 < usize::from(it.factor) {
                 Shortage::TooFewNodes
             } else {
-                Shortage::Copying
+                Shortage::Backlog
             }
         });
         let failover = (self.messages_without_primary() > 0).then_some(Shortage::Failover);
