@@ -200,23 +200,6 @@ def test_dead_letters_are_returned_and_dropped_one_by_one(site, browser):
     browser.shows("Dropped permanently: 1 dead letter.", f"{count - 2} dead letters, the oldest first")
 
 
-def test_policies_and_copies_are_edited(site, browser):
-    text = f'{shop.POLICIES}\n[[policy]]\ntopic = "orders"\nchannel = "audit"\nmax_messages = 500\n'
-    go(browser, site, "/policies", "cut")
-    browser.fill("The policies, in TOML", text, Keys.TAB, Keys.ENTER)
-    browser.shows("Saved.")
-    wait(lambda: all(node.policies() == text for node in site.reached), "the nodes have the policies")
-    go(browser, site, "/topics/orders/audit")
-    browser.shows("max_messages = 500 (policy 3)")
-    go(browser, site, "/topics/orders")
-    browser.press("Replicas…")
-    browser.fill("Replication factor for new messages", "2", Keys.ENTER)
-    browser.shows("New messages get this number of replicas.")
-    site.reached[0].publish("orders", "with a copy")
-    go(browser, site, "/copies", "killed")
-    browser.wait(lambda: browser.row("orders").get("Nodes wanted") == "2", "lists the topic")
-
-
 def test_replay_counts_first(site, browser):
     # A drained node still has the history of the ten messages that it has handed over.
     again = 7 * len(site.reached) + (10 if site.trouble == "drained" else 0)
@@ -228,6 +211,23 @@ def test_replay_counts_first(site, browser):
     browser.press("Replay")
     browser.shows(f"To be redelivered: {again}. Dropped: 0.")
     assert ("the node is down, and was left out" in browser.text()) == (site.trouble != "drained")
+
+
+def test_policies_and_copies_are_edited(site, browser):
+    text = f'{shop.POLICIES}\n[[policy]]\ntopic = "orders"\nchannel = "audit"\nmax_messages = 500\n'
+    go(browser, site, "/policies", "cut")
+    browser.fill("The policies, in TOML", text, Keys.TAB, Keys.ENTER)
+    browser.shows("Saved.")
+    wait(lambda: all(node.policies() == text for node in site.reached), "the nodes have the policies")
+    go(browser, site, "/topics/orders/audit")
+    browser.shows("max_messages = 500 (policy 3)")
+    go(browser, site, "/topics/orders")
+    browser.press("Replicas…")
+    browser.fill("Replication factor of the topic", "2", Keys.ENTER)
+    browser.shows("Its messages get this number of replicas.")
+    site.reached[0].publish("orders", "with a copy")
+    go(browser, site, "/copies", "killed")
+    browser.wait(lambda: browser.row("orders").get("Nodes wanted") == "2", "lists the topic")
 
 
 def test_the_login_counts_on_another_node(site, browser):

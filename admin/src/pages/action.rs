@@ -41,7 +41,7 @@ actions! {
     Make "make" "Make a dead letter in" "The message is a dead letter, and its key is unblocked.";
     Tombstone "tombstone" "Remove from a node:" "Deleted on that node.";
     Publish "publish" "Publish to" "Published.";
-    Replicas "copies" "Set the replication factor of" "New messages get this number of replicas.";
+    Replicas "copies" "Set the replication factor of" "Its messages get this number of replicas.";
     Drain "drain" "Drain" "The node refuses publishes while consumers and other nodes empty it.";
     Undrain "undrain" "End the drain of" "The node accepts messages again.";
     Forget "forget" "Forget" "The node is forgotten.";

@@ -191,7 +191,7 @@ pub(super) fn tombstone(frame: &Frame, sums: &TopicSums, node: &str) -> Markup {
 fn actions(frame: &Frame, to: &str, sums: &TopicSums, is_replicated: bool) -> Markup {
     let replicas = html! {
         p { label {
-            "Replication factor for new messages "
+            "Replication factor of the topic "
             input name="n" type="number" min="0" max="7" placeholder="2" required;
         } }
         p class="small" { "With 0, policies and flags decide." }
