@@ -36,7 +36,7 @@ pub enum Need {
     Replicas(u64),
     /// A node that stays must get such messages, and is away.
     Node(AbsentNode),
-    /// A node that stays has no room for them.
+    /// A node that stays has no disk space for them.
     DiskSpace,
     /// So many messages are in old replicas, which no other node knows.
     OldReplicas(u64),

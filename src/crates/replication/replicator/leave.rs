@@ -129,12 +129,12 @@ impl Replicator {
     pub fn has_finished_to_hand_over(&self, now: Moment) -> bool {
         self.replicas
             .iter()
-            .any(|(chapter, it)| self.keeper_of_finished(now, chapter, it).is_some())
+            .any(|(chapter, it)| self.successor_for_finished(now, chapter, it).is_some())
     }
 
     /// The node that should remember a finished chapter in place of this one. `None`: no node needs
     /// to, one does so already, or none can.
-    fn keeper_of_finished(
+    fn successor_for_finished(
         &self,
         now: Moment,
         chapter: &Chapter,
@@ -164,14 +164,14 @@ impl Replicator {
     pub(super) fn hand_over_finished(&mut self, now: Moment, chapter: &Chapter) {
         let replica = self.replicas.get(chapter).filter(|_| self.leaving == Leaving::Drains);
         let Some(replica) = replica else { return };
-        let Some(keeper) = self.keeper_of_finished(now, chapter, replica) else { return };
+        let Some(successor) = self.successor_for_finished(now, chapter, replica) else { return };
         sometimes!("finished_handed_over");
         let end = replica.last();
-        let updates = ChapterState { replica_nodes: [keeper].into(), ..ChapterState::default() };
+        let updates = ChapterState { replica_nodes: [successor].into(), ..ChapterState::default() };
         self.apply_updates(now, chapter, &updates, None);
-        self.send_updates(keeper, chapter, true);
-        self.send(keeper, chapter, Payload::Finished { end });
-        self.send_status(now, keeper, chapter, StatusKind::Ask);
+        self.send_updates(successor, chapter, true);
+        self.send(successor, chapter, Payload::Finished { end });
+        self.send_status(now, successor, chapter, StatusKind::Ask);
     }
 
     /// Begins a replica without records, of a chapter that is finished up to `end`.
