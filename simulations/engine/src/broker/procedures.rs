@@ -84,6 +84,10 @@ pub(crate) struct Operator {
     clean_polls: u32,
     procedures_begun: u64,
     last_lost: Option<NodeId>,
+    /// The nodes that were drained and stopped, in that order.
+    removed: Vec<NodeId>,
+    /// How many of them there were when a disk was last lost while a node was away.
+    removed_before_second_failure: usize,
     factor: Option<usize>,
 }
 
@@ -120,6 +124,20 @@ impl Operator {
 
     pub(crate) const fn note_lost(&mut self, node: NodeId) {
         self.last_lost = Some(node);
+    }
+
+    pub(crate) fn note_removed(&mut self, node: NodeId) {
+        self.removed.push(node);
+    }
+
+    /// Notes that a disk is lost while a node is away.
+    pub(crate) const fn note_second_failure(&mut self) {
+        self.removed_before_second_failure = self.removed.len();
+    }
+
+    /// The nodes whose removal only that disk may have recorded.
+    pub(crate) fn removed_before_second_failure(&self) -> &[NodeId] {
+        &self.removed[..self.removed_before_second_failure]
     }
 
     /// The node whose disk was wiped last.

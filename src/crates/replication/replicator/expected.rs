@@ -3,7 +3,8 @@
 //! date for that.
 //!
 //! Whoever changes an entry tells all nodes in reach. The others get the whole table with their
-//! next stream.
+//! next stream. That a node is no longer expected is also passed on, because it cannot repeat that
+//! to the nodes that did not hear it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -159,8 +160,12 @@ impl Replicator {
 
     fn change_entry(&mut self, node: NodeId, entry: KnownNode) {
         self.nodes.merge(node, entry.clone());
+        self.tell_all_nodes(&[(node, entry)]);
+    }
+
+    fn tell_all_nodes(&mut self, entries: &[(NodeId, KnownNode)]) {
         for to in Vec::from_iter(self.streams.keys().copied()) {
-            self.send_nodes(to, vec![(node, entry.clone())]);
+            self.send_nodes(to, entries.to_vec());
         }
     }
 
@@ -213,6 +218,7 @@ impl Replicator {
             return Err(FrameError::TooLong);
         }
         self.new_until = self.new_until.map(|until| until.min(now + PREDECESSOR_SEARCH_MAX));
+        let mut removed = Vec::new();
         for (node, entry) in entries {
             if node == self.me {
                 self.correct_own_entry(&entry);
@@ -221,9 +227,18 @@ impl Replicator {
             if node == from && entry.status() == NodeStatus::Drained {
                 self.send_nodes(from, vec![(node, entry.clone())]);
             }
-            if self.nodes.merge(node, entry) && !self.expects(node) {
+            if !self.nodes.merge(node, entry.clone()) {
+                continue;
+            }
+            if !self.expects(node) {
                 self.stop_waiting_for(now, node);
             }
+            if !entry.status().is_expected() {
+                removed.push((node, entry));
+            }
+        }
+        if !removed.is_empty() {
+            self.tell_all_nodes(&removed);
         }
         Ok(())
     }

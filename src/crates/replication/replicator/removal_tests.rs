@@ -106,6 +106,16 @@ fn a_node_that_was_away_learns_that_another_one_was_drained() {
 }
 
 #[test]
+fn a_node_that_the_drained_one_does_not_reach_learns_of_the_drain_from_another() {
+    let mut nodes = Nodes::new(3, Config::default());
+    nodes.run(Duration::from_secs(1));
+    nodes.cut(1, 2);
+    remove(&mut nodes, 1);
+    nodes.run(Duration::from_secs(1));
+    assert_eq!(nodes.core(2).absent_nodes(nodes.now()), []);
+}
+
+#[test]
 fn a_node_with_an_empty_disk_replaces_the_one_that_had_its_address_at_once() {
     for lost in 0..2 {
         let config = Config { takeover_after: Duration::from_secs(3600), ..Config::default() };

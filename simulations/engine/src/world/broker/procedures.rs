@@ -96,7 +96,7 @@ impl World<'_> {
             Step::Forget(_) => return self.forget_everywhere(index),
             Step::Stop(_) => self.leave(index, true)?,
             Step::Start(_) => self.start(index, u32::MAX)?,
-            Step::Wipe { keeps_address, .. } => self.wipe(index, keeps_address),
+            Step::Wipe { keeps_address, .. } => self.wipe(index, keeps_address)?,
             Step::RaiseFactor => return self.raise_factor(),
         }
         // The rules that need a quiet cluster count from here.
@@ -127,13 +127,58 @@ impl World<'_> {
     }
 
     /// The machine is lost with its disk. The next process at this place is a new node.
-    fn wipe(&mut self, index: usize, keeps_address: bool) {
+    fn wipe(&mut self, index: usize, keeps_address: bool) -> Result {
         let id = self.nodes[index].id;
+        if self.nodes[index].has_left {
+            self.operated().operator.note_removed(id);
+        } else if self.is_any_node_away()? {
+            self.operated().operator.note_second_failure();
+        }
         self.crash(index, DiskFate::Destroyed, false);
         self.apply_disk_fate(index);
         let b = self.operated();
         b.operator.note_lost(id);
         b.hosts[index].machine += u32::from(!keeps_address);
+        Ok(())
+    }
+
+    /// Whether a member does not run, or misses a node that it expects.
+    fn is_any_node_away(&mut self) -> Result<bool> {
+        let mut is_away = false;
+        self.with_brokers(|world, b| {
+            let mut members = (0..world.nodes.len()).filter(|&index| !world.nodes[index].has_left);
+            is_away = members.any(|index| {
+                let absent =
+                    world.on_machine(b, index, |it| it.replicator().absent_nodes(it.now().mono));
+                absent.is_none_or(|absent| !absent.is_empty())
+            });
+            Ok(())
+        })?;
+        Ok(is_away)
+    }
+
+    /// Whether a member has not found its cluster. If it is new, only it can say so.
+    fn is_any_node_alone(&self) -> bool {
+        let clusters = Vec::from_iter(self.nodes.iter().filter_map(|node| node.cluster.as_ref()));
+        clusters.len() > 1 && clusters.iter().any(|it| it.membership().active().is_empty())
+    }
+
+    /// `grapevine members forget`, for a removed node that `status -wait` names. If a disk is lost
+    /// while another node is away, no node may be left that knows of the removal.
+    fn forget_removed_nodes(&mut self) -> Result {
+        self.with_brokers(|world, b| {
+            let removed = b.operator.removed_before_second_failure().to_vec();
+            for index in (0..world.nodes.len()).filter(|_| !removed.is_empty()) {
+                world.on_machine(b, index, |machine| {
+                    let absent = machine.replicator().absent_nodes(machine.now().mono);
+                    for absent in absent.iter().filter(|it| removed.contains(&it.node)) {
+                        Executor::new(machine).forget_node(absent.node);
+                    }
+                });
+                world.run_replicator(b, index)?;
+            }
+            Ok(())
+        })
     }
 
     /// `grapevine drain -wait`
@@ -201,19 +246,18 @@ impl World<'_> {
         Ok(is_heard)
     }
 
-    /// `grapevine status -wait`
+    /// `grapevine status -wait`, at the node that was started last.
     fn await_replicas(&mut self) -> Result<bool> {
+        self.forget_removed_nodes()?;
+        let are_all_here = !self.is_any_node_away()? && !self.is_any_node_alone();
         let mut is_over = false;
         self.with_brokers(|world, b| {
             let mut members = (0..world.nodes.len()).filter(|&index| !world.nodes[index].has_left);
-            let is_clean = members.all(|index| {
-                let is_whole = world.on_machine(b, index, |machine| {
-                    let replicator = machine.replicator();
-                    replicator.under_replicated_messages() == 0
-                        && replicator.absent_nodes(machine.now().mono).is_empty()
+            let is_clean = are_all_here
+                && members.all(|index| {
+                    world.on_machine(b, index, |it| it.replicator().under_replicated_messages())
+                        == Some(0)
                 });
-                is_whole == Some(true)
-            });
             is_over = b.operator.note_poll(is_clean) == CLEAN_POLLS;
             if is_over { world.check_replicas(b, None) } else { Ok(()) }
         })?;
