@@ -4,7 +4,6 @@ use std::io;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::Parser;
 use grapevine_broker::{FileOptions, Loss, Notice, Settings, StoredTopic, TopicOwner};
@@ -198,16 +197,9 @@ fn damage<D: Disk>(disk: &D, saved: &[SavedPosition]) -> io::Result<Vec<Damage>>
 fn start<D: Disk>(name: &str, files: TopicFiles<D>, findings: &Findings) -> io::Result<()> {
     let name = TopicName::new(name).map_err(io::Error::other)?;
     let options = FileOptions { log: options(), compacted: options(), is_fsync: true };
-    let settings = Settings {
-        mem_queue_size: 0,
-        msg_timeout_max: Duration::ZERO,
-        channel_consumers_max: 0,
-        latency_window: None,
-        clock_steps: Default::default(),
-        order: Default::default(),
-    };
+    let settings = Arc::new(Settings::offline());
     let now = Clock::start().now();
-    let (topic, _) = StoredTopic::load(name, files, options, Arc::new(settings), now, findings)?;
+    let (topic, _) = StoredTopic::load(name, files, options, settings, now, findings)?;
     topic.lock().keep_finished(); // policies with `retention` are not known here
     let is_saved = topic.save_last(now, findings);
     topic.sync_all(findings)?;

@@ -64,6 +64,20 @@ pub struct Settings {
     pub order: OrderLimits,
 }
 
+impl Settings {
+    /// For a topic that is only loaded and saved, and never has clients.
+    pub fn offline() -> Self {
+        Self {
+            mem_queue_size: 0,
+            msg_timeout_max: Duration::ZERO,
+            channel_consumers_max: 0,
+            latency_window: None,
+            clock_steps: ClockSteps::default(),
+            order: OrderLimits::default(),
+        }
+    }
+}
+
 /// Signals to send after all locks are released.
 #[derive(Default)]
 pub struct Wakes {

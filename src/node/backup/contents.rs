@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 use std::{fmt, io};
 
 use grapevine_broker::{ChannelStats, FileOptions, Notice, Settings, StoredTopic, TopicOwner};
@@ -58,14 +57,7 @@ impl Contents {
             journal: DryDisk(journal),
         };
         let options = FileOptions { log: options(), compacted: options(), is_fsync: false };
-        let settings = Arc::new(Settings {
-            mem_queue_size: 0,
-            msg_timeout_max: Duration::ZERO,
-            channel_consumers_max: 0,
-            latency_window: None,
-            clock_steps: Default::default(),
-            order: Default::default(),
-        });
+        let settings = Arc::new(Settings::offline());
         let now = Clock::start().now();
         let (topic, _) = StoredTopic::load(name.clone(), files, options, settings, now, &Silent)?;
         let mut core = topic.lock();
