@@ -175,6 +175,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
         synced: watch::Sender::new(false),
         left: watch::Sender::new(false),
         sides: side::Sides::default(),
+        open_streams: side::OpenStreams::default(),
     });
     let handle = Handle { shared: Arc::clone(&shared) };
     handle.set_producer_info(config.producer);
@@ -231,6 +232,7 @@ struct Shared {
     synced: watch::Sender<bool>,
     left: watch::Sender<bool>,
     sides: side::Sides,
+    open_streams: side::OpenStreams,
 }
 
 impl Shared {

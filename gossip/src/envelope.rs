@@ -128,9 +128,14 @@ pub fn claimed_sender(bytes: &[u8]) -> Option<Sender> {
     Some(Sender { node: NodeId(words.next()?), epoch: words.next()?, counter: words.next()? })
 }
 
+/// Reads the id of the key without any check. `None` if the envelope is too short.
+pub fn claimed_key(bytes: &[u8]) -> Option<u8> {
+    bytes.get(1).copied()
+}
+
 /// Whether the header says that the body is encrypted.
 pub fn is_encrypted(bytes: &[u8]) -> bool {
-    bytes.get(1).is_some_and(|&key| key != KEY_NONE)
+    claimed_key(bytes).is_some_and(|key| key != KEY_NONE)
 }
 
 /// Cluster and wire versions of a node's envelopes.
@@ -207,8 +212,7 @@ impl EnvelopeCodec {
     pub fn wrap_in(&self, version: u8, sender: Sender, body: &[u8]) -> Vec<u8> {
         let header = header_of(KEY_NONE, sender, self.format.in_version(version));
         let mut bytes = [&header[..], body].concat();
-        let check = check_of(&bytes);
-        bytes[CHECK_AT..SENDER_AT].copy_from_slice(&check);
+        set_check(&mut bytes);
         bytes
     }
 
@@ -218,21 +222,7 @@ impl EnvelopeCodec {
     ///
     /// [`OpenError`] if the envelope is damaged, unreadable or from another cluster.
     pub fn open<'a>(&self, bytes: &'a [u8]) -> Result<(Sender, &'a [u8]), OpenError> {
-        let (header, body) = bytes.split_at_checked(HEADER_BYTES).ok_or(OpenError::Truncated)?;
-        if !self.format.speaks(header[0]) {
-            return Err(OpenError::Version);
-        }
-        if header[1] != KEY_NONE {
-            return Err(OpenError::Key);
-        }
-        if header[CLUSTER_AT..] != self.format.cluster {
-            return Err(OpenError::Cluster);
-        }
-        if header[CHECK_AT..SENDER_AT] != check_of(bytes) {
-            return Err(OpenError::Damaged);
-        }
-        let sender = claimed_sender(header).ok_or(OpenError::Truncated)?;
-        Ok((sender, body))
+        open_unencrypted(self.format, bytes)
     }
 
     /// Returns version and sender of an envelope of this cluster whose version this node does not
@@ -260,6 +250,31 @@ fn header_of(key: u8, sender: Sender, format: WireFormat) -> [u8; HEADER_BYTES] 
     }
     header[CLUSTER_AT..].copy_from_slice(&format.cluster);
     header
+}
+
+/// See [`EnvelopeCodec::open`].
+fn open_unencrypted(format: WireFormat, bytes: &[u8]) -> Result<(Sender, &[u8]), OpenError> {
+    let (header, body) = bytes.split_at_checked(HEADER_BYTES).ok_or(OpenError::Truncated)?;
+    if !format.speaks(header[0]) {
+        return Err(OpenError::Version);
+    }
+    if header[1] != KEY_NONE {
+        return Err(OpenError::Key);
+    }
+    if header[CLUSTER_AT..] != format.cluster {
+        return Err(OpenError::Cluster);
+    }
+    if header[CHECK_AT..SENDER_AT] != check_of(bytes) {
+        return Err(OpenError::Damaged);
+    }
+    let sender = claimed_sender(header).ok_or(OpenError::Truncated)?;
+    Ok((sender, body))
+}
+
+/// Puts its checksum into an envelope that is not encrypted.
+fn set_check(envelope: &mut [u8]) {
+    let check = check_of(envelope);
+    envelope[CHECK_AT..SENDER_AT].copy_from_slice(&check);
 }
 
 /// Checks version and cluster of an encrypted envelope. Returns the id of its key.

@@ -123,10 +123,10 @@ pub struct ProducerRecord {
 pub struct KeyIds(Vec<u8>);
 
 impl KeyIds {
-    /// The ids of `ring`.
-    pub fn of(ring: &Keyring) -> Self {
-        let others = ring.accepted().filter(|&id| id != ring.used());
-        Self(std::iter::once(ring.used()).chain(others).collect())
+    /// The ids of `ring`, with `used` as the key in use.
+    pub fn of(ring: &Keyring, used: u8) -> Self {
+        let others = ring.accepted().filter(|&id| id != used);
+        Self(std::iter::once(used).chain(others).collect())
     }
 
     /// The key that the node uses; 0 without one.

@@ -51,7 +51,7 @@ pub(crate) fn main(mut flags: KeyFlags, words: &[String]) -> Started {
 #[derive(Debug, Eq, PartialEq, Serialize)]
 struct KeyStatus {
     id: u8,
-    /// Members that encrypt with it.
+    /// Members that encrypt with it, or have an open stream that has not left it yet.
     used_by: usize,
     /// Members that accept it.
     accepted_by: usize,

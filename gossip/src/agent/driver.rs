@@ -373,7 +373,7 @@ impl Driver {
         }
     }
 
-    /// Stores changed names, forgets replaced members, checks the address, and logs troubles.
+    /// Stores changed names, forgets replaced members, checks address and streams, logs troubles.
     fn check_if_due(&mut self) {
         let cluster = self.shared.cluster.lock();
         let is_due = self.check_at <= Instant::now();
@@ -384,6 +384,7 @@ impl Driver {
         }
         self.check_at = Instant::now() + CHECK_PERIOD;
         self.address_watch.check_if_due(&self.shared, &self.events);
+        self.review_streams();
         let handle = Handle { shared: Arc::clone(&self.shared) };
         for node in self.uptimes.replaced(&handle.members(), now_since(self.shared.started).at) {
             tracing::info!(%node, "member forgotten; a new node has its address");
@@ -398,6 +399,12 @@ impl Driver {
             }
             self.logged_troubles = troubles;
         }
+    }
+
+    fn review_streams(&self) {
+        let mut cluster = self.shared.cluster.lock();
+        self.shared.open_streams.review(&mut cluster, now_since(self.shared.started));
+        cluster.publish(&self.shared.view);
     }
 
     fn warn_if_due(&mut self) {

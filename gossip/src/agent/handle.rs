@@ -75,12 +75,13 @@ impl Handle {
         });
     }
 
-    /// Encrypts gossip with other keys, if this node was started with keys. Without, it would lose
-    /// sight of the others at once, so nothing changes.
+    /// Encrypts gossip and open streams with other keys, if this node was started with keys.
+    /// Without, it would lose sight of the others at once, so nothing changes.
     pub fn set_keys(&self, keys: Keyring) {
         self.change(|cluster, now| {
             if cluster.keys().is_some() {
                 cluster.set_keys(now, keys, [0; KEY_BYTES]);
+                self.shared.open_streams.review(cluster, now);
             }
         });
     }

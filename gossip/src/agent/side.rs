@@ -4,56 +4,88 @@
 //! opener    "gvcp", "plcy", "bklg", "frwd" or "legs" | greeting | frame, ...
 //! acceptor  greeting | frame, ...
 //! ```
-//! Gossip's streams begin with the length of a frame, so their first byte is 0. The greeting is
-//! that of gossip's encrypted streams, or an empty envelope if there is no key. Each frame is in an
+//! Gossip's streams begin with the length of a frame, so their first byte is 0. Each frame is in an
 //! envelope, after its length. So damaged frames, nodes of other clusters and nodes without a key
 //! are refused.
+//!
+//! As with datagrams, each end sends with the key that its node uses, and takes any key that its
+//! node accepts. So a stream lasts through a rotation, and its user notices nothing. It ends as
+//! soon as the other end's key, or the lack of one, is no longer accepted.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `greeting` | how the two ends prove that they have a key |
+//! | `frames` | reading and writing |
+//! | `keys` | what a change of the keys does to open streams |
+
+mod frames;
+mod greeting;
+mod keys;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use grapevine_net::sockets;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::Handle;
 use crate::NodeId;
-use crate::cluster::SideKeys;
-use crate::envelope::stream::{EncryptedStream, Greeting};
-use crate::envelope::{EnvelopeCodec, OpenError, Sender, claimed_sender, is_encrypted};
 use crate::identity::ProcessId;
-use crate::message;
+use crate::message::FRAME_BYTES_MAX;
 
-/// First bytes of a stream for replication, and content of the first frame of both ends.
-pub const REPLICATION: [u8; 4] = *b"gvcp";
+pub use self::frames::{Reader, Writer};
+pub(super) use self::keys::OpenStreams;
 
-/// First bytes of a stream for policies. The first byte differs for each kind of stream.
-pub const POLICIES: [u8; 4] = *b"plcy";
+/// What a stream is for.
+#[derive(Clone, Copy, Debug)]
+pub struct Kind {
+    /// The first bytes of the stream. The first byte differs for each kind.
+    name: [u8; 4],
+    /// How much is read from the socket ahead of the next frame.
+    buffer_bytes: usize,
+    /// Longest time for one write; `None` if the other end may hold this one back for ever.
+    write_max: Option<Duration>,
+}
 
-/// First bytes of a stream that tells how many messages a node has.
-pub const BACKLOG: [u8; 4] = *b"bklg";
+/// For replication.
+pub const REPLICATION: Kind = Kind::new(*b"gvcp", 2 * FRAME_BYTES_MAX, Some(WRITE_MAX));
 
-/// First bytes of a stream that forwards publishes to the homes of their topics.
-pub const FORWARDING: [u8; 4] = *b"frwd";
+/// For policies and other settings.
+pub const POLICIES: Kind = Kind::new(*b"plcy", 1_024, Some(WRITE_MAX));
 
-/// First bytes of a stream that carries one consumer's connection to the home of its topic.
-pub const LEG: [u8; 4] = *b"legs";
+/// Tells how many messages a node has.
+pub const BACKLOG: Kind = Kind::new(*b"bklg", 1_024, Some(WRITE_MAX));
 
-/// Largest frame, with its envelope.
-pub const FRAME_BYTES_MAX: usize = message::FRAME_BYTES_MAX;
+/// Forwards publishes to the homes of their topics.
+pub const FORWARDING: Kind = Kind::new(*b"frwd", 8 * 1_024, Some(WRITE_MAX));
+
+/// Carries one consumer's connection to the home of its topic.
+pub const LEG: Kind = Kind::new(*b"legs", 1_024, None);
+
+impl Kind {
+    const fn new(name: [u8; 4], buffer_bytes: usize, write_max: Option<Duration>) -> Self {
+        Self { name, buffer_bytes, write_max }
+    }
+}
+
+/// Size of the pieces into which longer content is cut. It leaves space for the envelope.
+pub const PIECE_BYTES: usize = FRAME_BYTES_MAX - 1_024;
+
+/// Longest time for one write.
+const WRITE_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum time until the first byte of a stream.
 const FIRST_BYTE_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum number of accepted streams in the queue. Further ones are closed.
 const WAITING_MAX: usize = 1_024;
-
-/// Maximum bytes of a greeting.
-const GREETING_BYTES_MAX: usize = 256;
 
 /// The queue for streams that are not gossip.
 #[derive(Debug, Default)]
@@ -78,64 +110,86 @@ impl Sides {
     }
 }
 
-/// A stream after the greetings: the other node, and the envelopes of both directions.
+/// A stream to another node, after the greetings. Its owner limits the time for those.
 #[derive(Debug)]
-pub struct Side {
-    /// The other node.
-    pub node: NodeId,
-    /// Its epoch.
-    pub epoch: u64,
-    /// For its frames.
-    pub inbound: Inbound,
-    /// For the frames of this node.
-    pub outbound: Outbound,
+pub struct Stream {
+    peer: ProcessId,
+    reader: Reader,
+    writer: Writer,
+    /// Resolves when the stream must end because of its key. Unlike a `watch` or a `Notify`, it
+    /// takes no lock when it is polled, which happens with each read.
+    revoked: oneshot::Receiver<()>,
 }
 
-/// Opens the frames of the other node.
-#[derive(Debug)]
-pub struct Inbound(Envelopes, u64);
-
-/// Puts frames into envelopes.
-#[derive(Debug)]
-pub struct Outbound(Envelopes, u64);
-
-#[derive(Clone, Debug)]
-struct Envelopes {
-    codec: EnvelopeCodec,
-    me: ProcessId,
-    encrypted: Option<Arc<Mutex<EncryptedStream>>>,
-}
-
-impl Inbound {
-    /// Opens the next frame.
+impl Stream {
+    /// Opens a stream to the node that gossips at `address`.
     ///
     /// # Errors
     ///
-    /// `InvalidData` if the frame is damaged, not encrypted as required, or out of order.
-    pub fn open(&mut self, frame: &[u8]) -> io::Result<Vec<u8>> {
-        let Self(Envelopes { codec, encrypted, .. }, received) = self;
-        if let Some(encrypted) = encrypted {
-            return encrypted.lock().open(codec.format(), frame).map_err(invalid);
-        }
-        let (sender, body) = codec.open(frame).map_err(invalid)?;
-        *received += 1;
-        if sender.counter == *received {
-            Ok(body.to_vec())
-        } else {
-            Err(invalid(OpenError::Replayed))
-        }
+    /// As [`greet`](Self::greet).
+    pub async fn open(gossip: &Handle, kind: Kind, address: SocketAddr) -> io::Result<Self> {
+        Self::greet(gossip, kind, TcpStream::connect(address).await?, gossip.process(), true).await
     }
-}
 
-impl Outbound {
-    /// Puts the next frame into its envelope.
-    pub fn wrap(&mut self, frame: &[u8]) -> Vec<u8> {
-        let Self(Envelopes { codec, me, encrypted }, sent) = self;
-        if let Some(encrypted) = encrypted {
-            return encrypted.lock().encrypt(codec.format(), *me, frame);
+    /// Answers a stream from [`Handle::take_streams`].
+    ///
+    /// # Errors
+    ///
+    /// As [`greet`](Self::greet).
+    pub async fn accept(gossip: &Handle, kind: Kind, socket: TcpStream) -> io::Result<Self> {
+        Self::greet(gossip, kind, socket, gossip.process(), false).await
+    }
+
+    /// Exchanges greetings on `socket`, in the name of `me`.
+    ///
+    /// # Errors
+    ///
+    /// The socket's error, or `InvalidData` if the other end is not a node of this cluster.
+    pub async fn greet(
+        gossip: &Handle,
+        kind: Kind,
+        mut socket: TcpStream,
+        me: ProcessId,
+        is_opener: bool,
+    ) -> io::Result<Self> {
+        sockets::ready(&socket);
+        let keys = gossip.shared.cluster.lock().side_keys();
+        let format = keys.codec.format();
+        let greeted = greeting::exchange(&mut socket, kind, keys, me, is_opener).await?;
+        let (registration, new_keys, revoked) = keys::register(&gossip.shared, &greeted)?;
+        let (reader, writer) = socket.into_split();
+        let reader = BufReader::with_capacity(kind.buffer_bytes, reader);
+        Ok(Self {
+            peer: greeted.peer,
+            reader: Reader::new(reader, format, greeted.takes, registration),
+            writer: Writer::new(writer, kind, format, me, greeted.sends, new_keys),
+            revoked,
+        })
+    }
+
+    /// The process at the other end.
+    pub const fn peer(&self) -> ProcessId {
+        self.peer
+    }
+
+    /// Runs `work` on the two directions. It is given up, wherever it waits, if the stream's key is
+    /// no longer accepted. Drop the stream after any error.
+    ///
+    /// # Errors
+    ///
+    /// Those of `work`, or `ConnectionAborted` if it was given up.
+    pub async fn run<'a, T, F: Future<Output = io::Result<T>>>(
+        &'a mut self,
+        work: impl FnOnce(&'a mut Reader, &'a mut Writer) -> F,
+    ) -> io::Result<T> {
+        if self.revoked.is_terminated() {
+            return Err(keys::revoked());
         }
-        *sent += 1;
-        codec.wrap(Sender::new(*me, *sent), frame)
+        tokio::select! {
+            biased;
+            _ = &mut self.revoked => Err(keys::revoked()),
+            ended = work(&mut self.reader, &mut self.writer) => ended,
+        }
     }
 }
 
@@ -153,103 +207,11 @@ impl Handle {
     }
 
     /// Returns a queue of the streams of one `kind` that other nodes open.
-    pub fn take_streams(&self, kind: [u8; 4]) -> mpsc::Receiver<TcpStream> {
+    pub fn take_streams(&self, kind: Kind) -> mpsc::Receiver<TcpStream> {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        self.shared.sides.0.lock().insert(kind[0], sender);
+        self.shared.sides.0.lock().insert(kind.name[0], sender);
         receiver
     }
-
-    /// Begins a stream of one `kind`, and exchanges greetings. `me` is this process.
-    ///
-    /// # Errors
-    ///
-    /// The stream's error, or `InvalidData` if the other end is not a node of this cluster.
-    pub async fn greet(
-        &self,
-        stream: &mut TcpStream,
-        kind: [u8; 4],
-        me: ProcessId,
-        is_opener: bool,
-    ) -> io::Result<Side> {
-        sockets::ready(stream);
-        if is_opener {
-            stream.write_all(&kind).await?;
-        } else if stream.read_u32().await?.to_be_bytes() != kind {
-            return Err(invalid("unknown kind of stream"));
-        }
-        let keys = self.shared.cluster.lock().side_keys();
-        let (theirs, encrypted) = match is_opener {
-            true => call(stream, &keys, me).await?,
-            false => answer(stream, &keys, me).await?,
-        };
-        let encrypted = encrypted.map(|encrypted| Arc::new(Mutex::new(encrypted)));
-        let envelopes = Envelopes { codec: keys.codec, me, encrypted };
-        let mut inbound = Inbound(envelopes.clone(), 0);
-        let mut outbound = Outbound(envelopes, 0);
-        // The first frame of each end proves that it has the key.
-        write(stream, &outbound.wrap(&REPLICATION)).await?;
-        if inbound.open(&read(stream).await?)? != REPLICATION {
-            return Err(invalid("another version"));
-        }
-        Ok(Side { node: theirs.node, epoch: theirs.epoch, inbound, outbound })
-    }
-}
-
-type Greeted = (Sender, Option<EncryptedStream>);
-
-async fn call(stream: &mut TcpStream, keys: &SideKeys, me: ProcessId) -> io::Result<Greeted> {
-    let Some(ring) = keys.ring.as_ref().filter(|_| keys.encrypts) else {
-        write(stream, &greeting(keys, me)).await?;
-        let theirs = read(stream).await?;
-        return Ok((keys.codec.open(&theirs).map_err(invalid)?.0, None));
-    };
-    let (greeting, bytes) = Greeting::new(ring, keys.codec.format(), me, keys.nonce);
-    write(stream, &bytes).await?;
-    let theirs = read(stream).await?;
-    let encrypted = greeting.finish(ring, keys.codec.format(), &theirs).map_err(invalid)?;
-    Ok((sender_of(&theirs)?, Some(encrypted)))
-}
-
-async fn answer(stream: &mut TcpStream, keys: &SideKeys, me: ProcessId) -> io::Result<Greeted> {
-    let theirs = read(stream).await?;
-    if !is_encrypted(&theirs) {
-        if !keys.is_open {
-            return Err(invalid(OpenError::Unencrypted));
-        }
-        let sender = keys.codec.open(&theirs).map_err(invalid)?.0;
-        write(stream, &greeting(keys, me)).await?;
-        return Ok((sender, None));
-    }
-    let ring = keys.ring.as_ref().ok_or_else(|| invalid(OpenError::Key))?;
-    let (encrypted, answer) =
-        EncryptedStream::answer(ring, keys.codec.format(), me, keys.nonce, &theirs)
-            .map_err(invalid)?;
-    write(stream, &answer).await?;
-    Ok((sender_of(&theirs)?, Some(encrypted)))
-}
-
-/// A greeting without a key.
-fn greeting(keys: &SideKeys, me: ProcessId) -> Vec<u8> {
-    keys.codec.wrap(Sender::new(me, 0), &[])
-}
-
-fn sender_of(greeting: &[u8]) -> io::Result<Sender> {
-    claimed_sender(greeting).ok_or_else(|| invalid(OpenError::Truncated))
-}
-
-async fn write(stream: &mut TcpStream, frame: &[u8]) -> io::Result<()> {
-    let length = u32::try_from(frame.len()).map_err(invalid)?;
-    stream.write_all(&[&length.to_be_bytes(), frame].concat()).await
-}
-
-async fn read(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let length = stream.read_u32().await? as usize;
-    if length > GREETING_BYTES_MAX {
-        return Err(invalid("a greeting is too long"));
-    }
-    let mut frame = vec![0; length];
-    stream.read_exact(&mut frame).await?;
-    Ok(frame)
 }
 
 fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {

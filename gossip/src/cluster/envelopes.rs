@@ -99,8 +99,6 @@ impl Envelopes {
         SideKeys {
             codec: self.codec.clone(),
             ring: self.keys().cloned(),
-            encrypts: self.encrypts(),
-            is_open: self.is_open(),
             nonce: self.cipher.as_mut().map_or([0; KEY_BYTES], |cipher| cipher.nonce()),
         }
     }
@@ -118,10 +116,6 @@ pub struct SideKeys {
     pub codec: EnvelopeCodec,
     /// The keys of this node, if it has any.
     pub ring: Option<Keyring>,
-    /// Whether this node encrypts its frames.
-    pub encrypts: bool,
-    /// Whether this node accepts unencrypted frames.
-    pub is_open: bool,
     /// Random bytes for this stream alone.
     pub nonce: [u8; KEY_BYTES],
 }

@@ -6,6 +6,7 @@ use grapevine_protocol::Moment;
 
 use super::{Cluster, ClusterTime, SideKeys};
 use crate::envelope::{KEY_BYTES, Keyring, OpenError, claimed_sender};
+use crate::node_state::ProducerId;
 use crate::producer::KeyIds;
 
 /// How an envelope came, and from where.
@@ -24,9 +25,19 @@ impl Cluster {
     ///
     /// The first call must come before the first [`handle`](Self::handle).
     pub fn set_keys(&mut self, now: ClusterTime, ring: Keyring, nonce_seed: [u8; KEY_BYTES]) {
-        let ids = KeyIds::of(&ring);
+        let ids = KeyIds::of(&ring, ring.used());
         self.local(now, |own| own.set_keys(ids));
         self.envelopes.set_keys(ring, nonce_seed);
+    }
+
+    /// Tells the other nodes which key this one uses. While an open stream has not left an earlier
+    /// key, that one is `still_used`, and counts instead.
+    pub fn report_keys(&mut self, now: ClusterTime, still_used: Option<u8>) {
+        let Some(ring) = self.keys() else { return };
+        let ids = KeyIds::of(ring, still_used.unwrap_or(ring.used()));
+        if self.catalogue.own().record(ProducerId::NSQD).is_some_and(|own| own.keys != ids) {
+            self.local(now, |own| own.set_keys(ids));
+        }
     }
 
     /// The address of a node with another key that has just tried to join.

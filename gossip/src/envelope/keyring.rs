@@ -124,9 +124,19 @@ impl Keyring {
         self.accepts_unencrypted
     }
 
+    /// Whether this node accepts `key`, or with `None` the lack of one.
+    pub fn accepts(&self, key: Option<&Key>) -> bool {
+        key.map_or(self.accepts_unencrypted, |key| self.keys.contains(key))
+    }
+
     /// The key with this id.
+    pub fn key(&self, id: u8) -> Option<&Key> {
+        self.keys.iter().find(|key| key.id == id)
+    }
+
+    /// The secret of the key with this id.
     pub(super) fn secret(&self, id: u8) -> Option<&[u8; KEY_BYTES]> {
-        self.keys.iter().find(|key| key.id == id).map(|key| &key.secret)
+        self.key(id).map(|key| &key.secret)
     }
 }
 
@@ -160,11 +170,24 @@ impl Cipher {
         open: &[u8],
         encrypted: &[u8],
     ) -> Result<Vec<u8>, OpenError> {
-        let (body, &tag) = encrypted.split_last_chunk::<TAG_BYTES>().ok_or(OpenError::Truncated)?;
-        let mut body = body.to_vec();
+        let mut body = encrypted.to_vec();
+        let length = self.open_in_place(number, open, &mut body)?.len();
+        body.truncate(length);
+        Ok(body)
+    }
+
+    /// The same in place.
+    pub(super) fn open_in_place<'a>(
+        &self,
+        number: u64,
+        open: &[u8],
+        encrypted: &'a mut [u8],
+    ) -> Result<&'a [u8], OpenError> {
+        let (body, &mut tag) =
+            encrypted.split_last_chunk_mut::<TAG_BYTES>().ok_or(OpenError::Truncated)?;
         let nonce = nonce(number).into();
         self.0
-            .decrypt_inout_detached(&nonce, open, InOutBuf::from(&mut body[..]), &tag.into())
+            .decrypt_inout_detached(&nonce, open, InOutBuf::from(&mut *body), &tag.into())
             .map_err(|_| OpenError::Forged)?;
         Ok(body)
     }

@@ -9,9 +9,13 @@
 //! proves that the acceptor has the key, before the opener sends any state. The opener's next frame
 //! proves the same to the acceptor. The counter is the nonce, and must grow by one. So repeated and
 //! reordered frames are refused, and frames of other streams too.
+//!
+//! A [`Direction`] may change to another key. Its sub-key is derived in the same way, and the
+//! counter goes on.
 
-use super::keyring::{Cipher, KEY_BYTES, Keyring};
-use super::{HEADER_BYTES, OpenError, Sender, WireFormat, header_of, key_of, sender_in};
+use super::keyring::{Cipher, KEY_BYTES, Key, Keyring, TAG_BYTES};
+use super::{HEADER_BYTES, KEY_NONE, OpenError, Sender, WireFormat};
+use super::{header_of, key_of, open_unencrypted, sender_in, set_check};
 use crate::identity::ProcessId;
 
 /// Bytes of a first frame without its tag.
@@ -33,11 +37,18 @@ pub struct Greeting {
 /// The first [opened](Self::open) frame proves to the acceptor that the opener has the key.
 #[derive(Debug)]
 pub struct EncryptedStream {
-    key: u8,
-    sends: Cipher,
-    takes: Cipher,
-    sent: u64,
-    taken: u64,
+    sends: Direction,
+    takes: Direction,
+}
+
+/// The frames that one end of a stream sends, with a key or without.
+#[derive(Debug)]
+pub struct Direction {
+    /// The name of the direction and both greetings, from which its sub-keys are derived.
+    context: Vec<u8>,
+    /// The id of the key, and the sub-key.
+    cipher: Option<(u8, Cipher)>,
+    frames: u64,
 }
 
 impl Greeting {
@@ -77,13 +88,13 @@ impl Greeting {
         if key_of(header, format)? != self.key {
             return Err(OpenError::Key);
         }
-        let secret = ring.secret(self.key).ok_or(OpenError::Key)?;
-        let [sends, takes] = ciphers(secret, &self.bytes, theirs);
-        let proof = takes.open(0, theirs, tag)?;
-        if !proof.is_empty() {
+        let key = ring.key(self.key).ok_or(OpenError::Key)?;
+        let [sends, takes] = Direction::both(&self.bytes, theirs, Some(key));
+        let (_, cipher) = takes.cipher.as_ref().ok_or(OpenError::Key)?;
+        if !cipher.open(0, theirs, tag)?.is_empty() {
             return Err(OpenError::Forged);
         }
-        Ok(EncryptedStream { key: self.key, sends, takes, sent: 0, taken: 0 })
+        Ok(EncryptedStream { sends, takes })
     }
 }
 
@@ -101,23 +112,19 @@ impl EncryptedStream {
         first: &[u8],
     ) -> Result<(Self, Vec<u8>), OpenError> {
         let header = first.first_chunk().ok_or(OpenError::Truncated)?;
-        let key = key_of(header, format)?;
-        let secret = ring.secret(key).ok_or(OpenError::Key)?;
+        let key = ring.key(key_of(header, format)?).ok_or(OpenError::Key)?;
         let theirs: &[u8; GREETING_BYTES] = first.try_into().map_err(|_| OpenError::Truncated)?;
-        let mine = greeting(key, format, me, nonce);
-        let [takes, sends] = ciphers(secret, theirs, &mine);
-        let tag = sends.encrypt(0, &mine, &mut []);
-        let answer = [&mine[..], &tag].concat();
-        Ok((Self { key, sends, takes, sent: 0, taken: 0 }, answer))
+        let mine = greeting(key.id, format, me, nonce);
+        let [takes, sends] = Direction::both(theirs, &mine, Some(key));
+        let (_, cipher) = sends.cipher.as_ref().ok_or(OpenError::Key)?;
+        let answer = [&mine[..], &cipher.encrypt(0, &mine, &mut [])].concat();
+        Ok((Self { sends, takes }, answer))
     }
 
     /// Encrypts the next frame of this end.
     pub fn encrypt(&mut self, format: WireFormat, me: ProcessId, body: &[u8]) -> Vec<u8> {
-        self.sent += 1;
-        let header = header_of(self.key, Sender::new(me, self.sent), format);
-        let mut bytes = [&header[..], body].concat();
-        let tag = self.sends.encrypt(self.sent, &header, &mut bytes[HEADER_BYTES..]);
-        bytes.extend_from_slice(&tag);
+        let mut bytes = Vec::new();
+        self.sends.wrap(format, me, body, &mut bytes);
         bytes
     }
 
@@ -127,15 +134,76 @@ impl EncryptedStream {
     ///
     /// [`OpenError`] if `bytes` are not that frame. The stream must end then.
     pub fn open(&mut self, format: WireFormat, bytes: &[u8]) -> Result<Vec<u8>, OpenError> {
-        let (header, encrypted) = bytes.split_first_chunk().ok_or(OpenError::Truncated)?;
-        if key_of(header, format)? != self.key {
-            return Err(OpenError::Key);
-        }
-        if sender_in(header).counter != self.taken + 1 {
-            return Err(OpenError::Replayed);
-        }
-        let body = self.takes.open(self.taken + 1, header, encrypted)?;
-        self.taken += 1;
+        self.takes.open(format, &mut bytes.to_vec()).map(<[u8]>::to_vec)
+    }
+
+    /// The direction in which this end sends, and the one in which it takes.
+    pub fn into_directions(self) -> [Direction; 2] {
+        [self.sends, self.takes]
+    }
+}
+
+impl Direction {
+    /// The opener's direction and the acceptor's, after these greetings. An end that ever has a key
+    /// must have put a fresh nonce into its own.
+    pub fn both(opener: &[u8], acceptor: &[u8], key: Option<&Key>) -> [Self; 2] {
+        [BY_OPENER, BY_ACCEPTOR].map(|name| {
+            let context = [name, opener, acceptor].concat();
+            let mut direction = Self { context, cipher: None, frames: 0 };
+            direction.set_key(key);
+            direction
+        })
+    }
+
+    /// The id of the key; 0 if frames are not encrypted.
+    pub fn key_id(&self) -> u8 {
+        self.cipher.as_ref().map_or(KEY_NONE, |(id, _)| *id)
+    }
+
+    /// Uses `key` from the next frame on.
+    pub fn set_key(&mut self, key: Option<&Key>) {
+        self.cipher = key.map(|key| (key.id, Cipher::derive(&key.secret, &self.context)));
+    }
+
+    /// Appends the envelope of the next frame to `bytes`.
+    pub fn wrap(&mut self, format: WireFormat, me: ProcessId, body: &[u8], bytes: &mut Vec<u8>) {
+        self.frames += 1;
+        let header = header_of(self.key_id(), Sender::new(me, self.frames), format);
+        let at = bytes.len();
+        bytes.reserve(HEADER_BYTES + body.len() + TAG_BYTES);
+        bytes.extend_from_slice(&header);
+        bytes.extend_from_slice(body);
+        let Some((_, cipher)) = &self.cipher else { return set_check(&mut bytes[at..]) };
+        let tag = cipher.encrypt(self.frames, &header, &mut bytes[at + HEADER_BYTES..]);
+        bytes.extend_from_slice(&tag);
+    }
+
+    /// Opens the envelope of the next frame in place.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError`] if `bytes` are not that frame. The stream must end then.
+    pub fn open<'a>(
+        &mut self,
+        format: WireFormat,
+        bytes: &'a mut [u8],
+    ) -> Result<&'a [u8], OpenError> {
+        let next = self.frames + 1;
+        let check =
+            |sender: Sender| (sender.counter == next).then_some(()).ok_or(OpenError::Replayed);
+        let body = if let Some((id, cipher)) = &self.cipher {
+            let (header, encrypted) = bytes.split_first_chunk_mut().ok_or(OpenError::Truncated)?;
+            if key_of(header, format)? != *id {
+                return Err(OpenError::Key);
+            }
+            check(sender_in(header))?;
+            cipher.open_in_place(next, header, encrypted)?
+        } else {
+            let (sender, body) = open_unencrypted(format, bytes)?;
+            check(sender)?;
+            body
+        };
+        self.frames = next;
         Ok(body)
     }
 }
@@ -151,14 +219,4 @@ fn greeting(
     header.copy_from_slice(&header_of(key, Sender::new(me, 0), format));
     rest.copy_from_slice(&nonce);
     bytes
-}
-
-/// The ciphers of a stream: for the opener's frames, then for the acceptor's.
-fn ciphers(
-    secret: &[u8; KEY_BYTES],
-    opener: &[u8; GREETING_BYTES],
-    acceptor: &[u8; GREETING_BYTES],
-) -> [Cipher; 2] {
-    [BY_OPENER, BY_ACCEPTOR]
-        .map(|way| Cipher::derive(secret, &[way, &opener[..], &acceptor[..]].concat()))
 }

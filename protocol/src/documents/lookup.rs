@@ -163,7 +163,8 @@ pub struct Member {
     /// Grows with each change of its topics and channels. Nodes that show the same epoch and
     /// revision know the same about the member.
     pub revision: u64,
-    /// Id of the key that it seals gossip with; 0: none.
+    /// Id of the key that it encrypts with, or of an earlier one that one of its streams still
+    /// has; 0: none.
     pub uses_key: u8,
     /// Ids of the keys that it accepts; 0: it accepts gossip without a key. Empty if not known.
     pub accepts_keys: Vec<u8>,

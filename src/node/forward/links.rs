@@ -11,17 +11,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::agent::Member;
+use grapevine_gossip::side::{self, Stream};
 use grapevine_net::task;
 use grapevine_protocol::documents::MemberState;
 use grapevine_replication::Peers;
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
+use super::messages::{GREET_MAX, MESSAGES_TOGETHER_MAX, Message, Reader, Writer};
 use super::request::Reply;
-use super::stream::{GREET_MAX, MESSAGES_TOGETHER_MAX, Message, QUIET_MAX, Reader, Stream, Writer};
 use crate::node::registry::Registry;
 
 /// A stream that was silent for longer gets no new requests, since their end would be unclear.
@@ -172,21 +172,24 @@ async fn converse(
     calls: &mut mpsc::UnboundedReceiver<Call>,
 ) -> io::Result<()> {
     let gossip = registry.cluster.handle();
-    let opening = async { Stream::greet(gossip, TcpStream::connect(address).await?, true).await };
-    let stream = timeout(GREET_MAX, opening).await??;
-    if stream.node != node {
+    let mut stream = timeout(GREET_MAX, Stream::open(gossip, side::FORWARDING, address)).await??;
+    if stream.peer().node != node {
         return Err(io::Error::other("another node has the address"));
     }
     let links = &registry.forwarder.links;
     let unanswered = Unanswered::default();
-    tokio::select! {
-        ended = read_replies(stream.reader, links, node, &unanswered) => ended,
-        ended = write_requests(stream.writer, calls, &unanswered, || links.is_idle(node)) => ended,
-    }
+    let is_idle = || links.is_idle(node);
+    let conversed = stream.run(|reader, writer| async {
+        tokio::select! {
+            ended = read_replies(Reader::new(reader), links, node, &unanswered) => ended,
+            ended = write_requests(Writer::new(writer), calls, &unanswered, is_idle) => ended,
+        }
+    });
+    conversed.await
 }
 
 async fn read_replies(
-    mut reader: Reader,
+    mut reader: Reader<'_>,
     links: &Links,
     node: NodeId,
     unanswered: &Unanswered,
@@ -204,14 +207,14 @@ async fn read_replies(
 }
 
 async fn write_requests(
-    mut writer: Writer,
+    mut writer: Writer<'_>,
     calls: &mut mpsc::UnboundedReceiver<Call>,
     unanswered: &Unanswered,
     is_idle: impl Fn() -> bool,
 ) -> io::Result<()> {
     let mut number = 0;
     loop {
-        let first = timeout(QUIET_MAX, calls.recv()).await.ok().flatten();
+        let first = writer.wait_for(calls.recv()).await?.flatten();
         if first.is_none() && is_idle() {
             return Ok(());
         }

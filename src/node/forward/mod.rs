@@ -16,18 +16,18 @@
 //! | `receive` | the streams that other nodes open |
 //! | `budgets` | the limit of bytes under way for each topic |
 //! | `request`, `batches`, `outcome` | what is sent |
-//! | `stream` | messages of any length over gossip's encrypted frames |
+//! | `messages` | messages of any length over the frames of a stream |
 
 mod attempts;
 mod batches;
 mod budgets;
 mod channel;
 mod links;
+mod messages;
 mod outcome;
 mod publish;
 mod receive;
 mod request;
-mod stream;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -10,9 +10,9 @@ use tokio::time::timeout;
 
 use super::attempts::{Attempt, Attempts};
 use super::batches;
+use super::messages::MESSAGE_BYTES_MAX;
 use super::outcome::Outcome;
 use super::request::{HEAD_BYTES_MAX, Kind, Reply, Request};
-use super::stream::MESSAGE_BYTES_MAX;
 use crate::node::topic::Source;
 use crate::node::{Registry, StoreError, Topic};
 

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grapevine_gossip::side;
+use grapevine_gossip::side::{self, Stream};
 use grapevine_net::task::Tasks;
 use grapevine_replication::{Arrival, FORWARD_WAIT_MAX};
 use tokio::net::TcpStream;
@@ -15,8 +15,8 @@ use tracing::debug;
 
 use super::budgets::Budgets;
 use super::links::Nodes;
+use super::messages::{GREET_MAX, MESSAGES_TOGETHER_MAX, Message, Reader, Writer};
 use super::request::{Kind, Reply, Request};
-use super::stream::{GREET_MAX, MESSAGES_TOGETHER_MAX, Message, QUIET_MAX, Reader, Stream, Writer};
 use super::{TOPIC_BYTES_MAX, channel, publish};
 use crate::node::registry::Registry;
 
@@ -49,18 +49,21 @@ pub(crate) async fn run(registry: Arc<Registry>) {
 
 /// Serves one stream. The requests that still wait at its end are dropped.
 async fn serve(registry: &Arc<Registry>, socket: TcpStream) -> io::Result<()> {
-    let greeting = Stream::greet(registry.cluster.handle(), socket, false);
-    let stream = timeout(GREET_MAX, greeting).await??;
+    let greeting = Stream::accept(registry.cluster.handle(), side::FORWARDING, socket);
+    let mut stream = timeout(GREET_MAX, greeting).await??;
     let (replies, queue) = mpsc::channel(REPLIES_WAITING_MAX);
-    tokio::select! {
-        ended = read_requests(registry, stream.reader, replies) => ended,
-        ended = write_replies(stream.writer, queue) => ended,
-    }
+    let served = stream.run(|reader, writer| async {
+        tokio::select! {
+            ended = read_requests(registry, Reader::new(reader), replies) => ended,
+            ended = write_replies(Writer::new(writer), queue) => ended,
+        }
+    });
+    served.await
 }
 
 async fn read_requests(
     registry: &Arc<Registry>,
-    mut reader: Reader,
+    mut reader: Reader<'_>,
     replies: mpsc::Sender<Message>,
 ) -> io::Result<()> {
     let budgets = Budgets::new(RECEIVED_BYTES_MAX);
@@ -87,11 +90,14 @@ async fn read_requests(
     }
 }
 
-async fn write_replies(mut writer: Writer, mut queue: mpsc::Receiver<Message>) -> io::Result<()> {
+async fn write_replies(
+    mut writer: Writer<'_>,
+    mut queue: mpsc::Receiver<Message>,
+) -> io::Result<()> {
     let mut replies = Vec::new();
     loop {
         // Without a reply in time, the flush sends a sign of life.
-        let _ = timeout(QUIET_MAX, queue.recv_many(&mut replies, MESSAGES_TOGETHER_MAX)).await;
+        writer.wait_for(queue.recv_many(&mut replies, MESSAGES_TOGETHER_MAX)).await?;
         for reply in replies.drain(..) {
             writer.push(&reply).await?;
         }

@@ -1,7 +1,7 @@
 //! Carries a consumer's leg to the gossip port of its topic's home.
 //!
 //! ```text
-//! Legs -- pipe -- carry ~~ length u32 | envelope, ... ~~ carry -- pipe -- Session at the home
+//! Legs -- pipe -- carry ~~ stream ~~ carry -- pipe -- Session at the home
 //! ```
 //! A topic gets its home without any setting of the network. So this leg must work wherever gossip
 //! does, also if the nodes cannot reach each other's TCP ports or do not trust each other's
@@ -14,14 +14,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_gossip::side::{self, Inbound, Outbound, Side};
+use grapevine_gossip::side::{self, PIECE_BYTES, Reader, Stream, Writer};
 use grapevine_gossip::{Handle, NodeId};
 use grapevine_net::sockets;
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::documents::MemberState;
-use tokio::io::{
-    AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, DuplexStream,
-};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -32,9 +30,6 @@ use crate::node::listener::{self, Port};
 use crate::node::tcp::session::SessionOptions;
 use crate::node::tcp::transport::Transport;
 use crate::node::upkeep::handles::Caller;
-
-/// Most bytes in one envelope. It leaves space for the envelope itself.
-const PIECE_BYTES_MAX: usize = side::FRAME_BYTES_MAX - 1_024;
 
 /// The first size of a read, so that idle consumers need little memory.
 const PIECE_BYTES_MIN: usize = 1_024;
@@ -54,13 +49,12 @@ pub(super) async fn open(
     home: NodeId,
     address: SocketAddr,
 ) -> io::Result<DuplexStream> {
-    let mut socket = TcpStream::connect(address).await?;
-    let side = gossip.greet(&mut socket, side::LEG, gossip.process(), true).await?;
-    if side.node != home {
+    let stream = Stream::open(gossip, side::LEG, address).await?;
+    if stream.peer().node != home {
         return Err(io::Error::other("another node has the address"));
     }
     let (near, far) = tokio::io::duplex(PIPE_BYTES);
-    task::spawn(carry(socket, side, far));
+    task::spawn(carry(stream, far));
     Ok(near)
 }
 
@@ -112,81 +106,55 @@ fn for_tunnels(port: &Port) -> Port {
 
 async fn serve(
     gossip: Handle,
-    mut socket: TcpStream,
+    socket: TcpStream,
     port: Port,
     stop: watch::Receiver<bool>,
     mut down: watch::Receiver<Processes>,
 ) -> io::Result<()> {
     let remote = sockets::canonical(socket.peer_addr()?).to_string();
-    let greeting = gossip.greet(&mut socket, side::LEG, gossip.process(), false);
-    let side = timeout(ANSWER_TIME_MAX, greeting).await??;
+    let stream = timeout(ANSWER_TIME_MAX, Stream::accept(&gossip, side::LEG, socket)).await??;
     let (near, far) = tokio::io::duplex(PIPE_BYTES);
     task::spawn(listener::welcome(Transport::Pipe(near), remote, port, stop));
     // The heartbeats of a leg are too rare to tell that its node is gone.
-    let process = (side.node, side.epoch);
+    let process = (stream.peer().node, stream.peer().epoch);
     tokio::select! {
-    () = carry(socket, side, far) => {}
-    Ok(_) = down.wait_for(|down| down.contains(&process)) => {}
+        () = carry(stream, far) => {}
+        Ok(_) = down.wait_for(|down| down.contains(&process)) => {}
     }
     Ok(())
 }
 
-/// Passes bytes between the socket and the pipe, until one of them ends.
-async fn carry(mut socket: TcpStream, side: Side, pipe: DuplexStream) {
-    let (from_socket, to_socket) = socket.split();
+/// Passes bytes between the stream and the pipe, until one of them ends.
+async fn carry(mut stream: Stream, pipe: DuplexStream) {
     let (from_pipe, to_pipe) = tokio::io::split(pipe);
-    let mut sending = pin!(send(from_pipe, side.outbound, to_socket));
-    let mut receiving = pin!(receive(from_socket, side.inbound, to_pipe));
-    tokio::select! {
-        () = &mut sending => drop(timeout(LINGER_MAX, receiving).await),
-        () = &mut receiving => drop(timeout(LINGER_MAX, sending).await),
+    let carried = stream.run(|reader, writer| async {
+        let mut sending = pin!(send(from_pipe, writer));
+        let mut receiving = pin!(receive(reader, to_pipe));
+        tokio::select! {
+            _ = &mut sending => timeout(LINGER_MAX, receiving).await?,
+            _ = &mut receiving => timeout(LINGER_MAX, sending).await?,
+        }
+    });
+    if let Err(error) = carried.await {
+        debug!(%error, "the leg of a consumer to its home has ended");
     }
 }
 
-async fn send(
-    mut pipe: impl AsyncRead + Unpin,
-    mut outbound: Outbound,
-    mut socket: impl AsyncWrite + Unpin,
-) {
+async fn send(mut pipe: impl AsyncRead + Unpin, writer: &mut Writer) -> io::Result<()> {
     let mut piece = vec![0; PIECE_BYTES_MIN];
-    while let Ok(length @ 1..) = pipe.read(&mut piece).await {
-        let envelope = outbound.wrap(&piece[..length]);
-        let frame = [&(envelope.len() as u32).to_be_bytes()[..], &envelope].concat();
-        if socket.write_all(&frame).await.is_err() {
-            return;
-        }
+    while let Ok(length @ 1..) = writer.wait_for(pipe.read(&mut piece)).await? {
+        writer.push(&piece[..length]);
+        writer.flush().await?;
         if length == piece.len() {
-            piece.resize((4 * length).min(PIECE_BYTES_MAX), 0);
+            piece.resize((4 * length).min(PIECE_BYTES), 0);
         }
     }
-    // The socket may be closed already.
-    let _ = socket.shutdown().await;
+    writer.shutdown().await
 }
 
-async fn receive(
-    socket: impl AsyncRead + Unpin,
-    mut inbound: Inbound,
-    mut pipe: impl AsyncWrite + Unpin,
-) {
-    let mut socket = BufReader::with_capacity(PIECE_BYTES_MIN, socket);
-    while let Ok(piece) = next_piece(&mut socket, &mut inbound).await {
-        if pipe.write_all(&piece).await.is_err() {
-            return;
-        }
+async fn receive(reader: &mut Reader, mut pipe: impl AsyncWrite + Unpin) -> io::Result<()> {
+    while let Ok(piece) = reader.read().await {
+        pipe.write_all(piece).await?;
     }
-    // A pipe cannot fail to shut down.
-    let _ = pipe.shutdown().await;
-}
-
-async fn next_piece(
-    socket: &mut (impl AsyncRead + Unpin),
-    inbound: &mut Inbound,
-) -> io::Result<Vec<u8>> {
-    let length = socket.read_u32().await? as usize;
-    if length > side::FRAME_BYTES_MAX {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    let mut envelope = vec![0; length];
-    socket.read_exact(&mut envelope).await?;
-    inbound.open(&envelope)
+    pipe.shutdown().await
 }

@@ -1,9 +1,5 @@
 //! One TCP stream for each pair of nodes, at the gossip address.
 //!
-//! ```text
-//! opener    "gvcp" | hello          both: length u32 | frame, ...
-//! acceptor  hello
-//! ```
 //! Either node may open one. Of two, the one that the smaller node id opened stays. If the same
 //! node opened both, the newer one stays. A stream ends when either node gets another address,
 //! because TCP would take minutes to notice that.
@@ -14,26 +10,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut as _, BytesMut};
 use grapevine_gossip::identity::ProcessId;
-use grapevine_gossip::side::{self, Side};
+use grapevine_gossip::side::{self, Reader, Stream, Writer};
 use grapevine_gossip::{NodeId, agent};
 use grapevine_net::sockets;
 use grapevine_replication::Input;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use super::Replication;
 use crate::node::registry::Registry;
 
 /// Longest time for connecting and greeting.
 const GREET_MAX: Duration = Duration::from_secs(3);
-
-/// Longest time for one write.
-const WRITE_MAX: Duration = Duration::from_secs(10);
 
 /// Most frames in one write.
 const FRAMES_TOGETHER_MAX: usize = 64;
@@ -145,7 +135,7 @@ pub(super) async fn open(registry: Arc<Registry>, node: NodeId, to: SocketAddr) 
     let outcome = greeted.await.unwrap_or_else(|late| Err(late.into()));
     registry.replication.state.lock().streams.opening.remove(&node);
     match outcome {
-        Ok((stream, side)) if side.node == node => run_stream(registry, stream, side, true).await,
+        Ok(stream) if stream.peer().node == node => run_stream(registry, stream, true).await,
         Ok(_) => {}
         Err(error) => debug!(%node, address = %to, %error, "cannot open a replication stream"),
     }
@@ -155,36 +145,31 @@ pub(super) async fn open(registry: Arc<Registry>, node: NodeId, to: SocketAddr) 
 pub(super) async fn accept(registry: Arc<Registry>, stream: TcpStream) {
     let greeted = tokio::time::timeout(GREET_MAX, greet(&registry, stream, false));
     match greeted.await.unwrap_or_else(|late| Err(late.into())) {
-        Ok((stream, side)) => run_stream(registry, stream, side, false).await,
+        Ok(stream) => run_stream(registry, stream, false).await,
         Err(error) => debug!(%error, "replication stream refused"),
     }
 }
 
-async fn greet(
-    registry: &Registry,
-    mut stream: TcpStream,
-    is_opener: bool,
-) -> io::Result<(TcpStream, Side)> {
-    sockets::limit_unread(&stream);
-    let gossip = registry.cluster.handle();
+async fn greet(registry: &Registry, socket: TcpStream, is_opener: bool) -> io::Result<Stream> {
+    sockets::limit_unread(&socket);
     let (node, epoch) = registry.replication.identity();
     let me = ProcessId { node, epoch };
-    let side = gossip.greet(&mut stream, side::REPLICATION, me, is_opener).await?;
-    Ok((stream, side))
+    Stream::greet(registry.cluster.handle(), side::REPLICATION, socket, me, is_opener).await
 }
 
-async fn run_stream(registry: Arc<Registry>, stream: TcpStream, side: Side, is_opener: bool) {
-    let Side { node, epoch, inbound, outbound } = side;
+async fn run_stream(registry: Arc<Registry>, mut stream: Stream, is_opener: bool) {
+    let ProcessId { node, epoch } = stream.peer();
     let (sender, frames) = mpsc::unbounded_channel();
     let opener = if is_opener { registry.replication.me } else { node };
     let Some(number) = registry.stream_opened(node, epoch, opener, sender) else { return };
     info!(%node, "replication stream open");
-    let (reader, writer) = stream.into_split();
-    let ended = tokio::select! {
-        ended = read(&registry, number, node, reader, inbound) => ended,
-        ended = write(writer, frames, outbound) => ended,
-    };
-    if let Err(error) = ended {
+    let ended = stream.run(|reader, writer| async {
+        tokio::select! {
+            ended = read(&registry, number, node, reader) => ended,
+            ended = write(writer, frames) => ended,
+        }
+    });
+    if let Err(error) = ended.await {
         debug!(%node, %error, "replication stream ended");
     }
     registry.stream_closed(node, number);
@@ -252,42 +237,22 @@ async fn read(
     registry: &Registry,
     number: u64,
     node: NodeId,
-    reader: OwnedReadHalf,
-    mut side: side::Inbound,
+    reader: &mut Reader,
 ) -> io::Result<()> {
-    let mut reader = BufReader::with_capacity(2 * side::FRAME_BYTES_MAX, reader);
-    let mut frame = Vec::new();
-    loop {
-        let length = reader.read_u32().await? as usize;
-        if length > side::FRAME_BYTES_MAX {
-            warn!(%node, length, "a frame is too long; closing its stream");
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        frame.resize(length, 0);
-        reader.read_exact(&mut frame).await?;
-        let opened = side.open(&frame)?;
-        if !registry.receive_frame(node, number, &opened) {
-            return Ok(());
-        }
-    }
+    while registry.receive_frame(node, number, reader.read().await?) {}
+    Ok(())
 }
 
 async fn write(
-    mut writer: OwnedWriteHalf,
+    writer: &mut Writer,
     mut frames: mpsc::UnboundedReceiver<Vec<u8>>,
-    mut side: side::Outbound,
 ) -> io::Result<()> {
     let mut together = Vec::new();
-    let mut bytes = BytesMut::new();
-    while frames.recv_many(&mut together, FRAMES_TOGETHER_MAX).await > 0 {
+    while writer.wait_for(frames.recv_many(&mut together, FRAMES_TOGETHER_MAX)).await? > 0 {
         for frame in together.drain(..) {
-            let encrypted = side.wrap(&frame);
-            bytes.put_u32(encrypted.len() as u32);
-            bytes.put_slice(&encrypted);
+            writer.push(&frame);
         }
-        let written = tokio::time::timeout(WRITE_MAX, writer.write_all(&bytes));
-        written.await.unwrap_or_else(|late| Err(late.into()))?;
-        bytes.clear();
+        writer.flush().await?;
     }
     writer.shutdown().await
 }
