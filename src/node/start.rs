@@ -7,7 +7,7 @@ use grapevine_admin_server::PATH_OF_NODE;
 use grapevine_auth::http_auth::HttpAuth;
 use grapevine_broker::IdSource;
 use grapevine_clock::Clock;
-use grapevine_config::Options;
+use grapevine_config::{Options, TlsRequired};
 use grapevine_executor::{Stop, StopStep};
 use grapevine_gossip::Producer;
 use grapevine_net::sockets::host_port;
@@ -306,13 +306,14 @@ fn serve_http(
         info!(address = listener.address(), "HTTP: listening");
         tasks.spawn(http::serve(listener, None, Arc::clone(node), stopped.clone()));
     }
-    if let (Some(listener), Some(tls)) = (listeners.https.take(), tls) {
+    if let (Some(listener), Some(tls)) = (listeners.https.take(), tls.clone()) {
         info!(address = listener.address(), "HTTPS: listening");
         tasks.spawn(http::serve(listener, Some(tls), Arc::clone(node), stopped.clone()));
     }
     if let Some(listener) = listeners.lookup_http.take() {
         info!(address = listener.address(), "lookup HTTP: listening");
-        tasks.spawn(http::serve_lookup(listener, node.lookup_server(), stopped.clone()));
+        let tls = tls.filter(|_| node.options.tls_required == TlsRequired::Yes);
+        tasks.spawn(http::serve_lookup(listener, node.lookup_server(), tls, stopped.clone()));
     }
 }
 

@@ -63,7 +63,9 @@ impl AnyNode {
 
     /// The same for requests that take long.
     pub(super) fn servers_with_timeout(&self, timeout: Duration) -> Servers {
-        self.secret.given_to(Servers::new(self.http_client_connect_timeout, timeout))
+        let named = self.addresses.clone();
+        let servers = self.secret.given_to(Servers::new(self.http_client_connect_timeout, timeout));
+        servers.among_members_of(move || named.clone())
     }
 
     /// Returns the first address that answers, and its document.

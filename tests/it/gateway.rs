@@ -1,6 +1,8 @@
 //! The gateway: one address for the messages of all nodes, over TCP and over HTTP.
 
 mod address;
+mod limits;
+mod secrets;
 mod stats;
 mod takes;
 

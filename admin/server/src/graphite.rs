@@ -58,7 +58,8 @@ impl Graphite {
             "https" => Some(tls::client(tls::Trusted::BySystem, None, tls::Versions::Both)?),
             _ => None,
         };
-        let client = HttpClient::new(Limits { body_bytes_max: BODY_BYTES_MAX, ..limits }, tls);
+        let client = HttpClient::new(Limits { body_bytes_max: BODY_BYTES_MAX, ..limits }, tls)
+            .without_probes();
         Ok(Some(Self { url: format!("{scheme}://{rest}"), credentials, client }))
     }
 

@@ -204,6 +204,7 @@ pub fn of_node(gossip: Arc<dyn LookupSource>, host: &HostNode<'_>) -> Api {
     if !node.tls_root_ca_file.is_empty() {
         servers = servers.with_tls(Arc::clone(host.tls));
     }
+    servers = servers.requiring_tls(node.tls_required == TlsRequired::Yes);
     let admin = Admin::asking(Upstreams::of_node(servers, gossip), options);
     with_login(routes(Arc::new(admin)), host.http_auth, PATH_OF_NODE)
 }

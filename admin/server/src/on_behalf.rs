@@ -71,18 +71,9 @@ impl Admin {
 }
 
 impl Upstreams {
-    /// The same servers, with this secret for those that ask for one. A node gives the secret to
-    /// members of its cluster only, because any server can register as a producer.
+    /// The same servers, with this secret for the members that ask for one.
     fn with_secret(&self, secret: &Secret) -> Self {
-        let mut credentials = Credentials::new(secret.as_bytes());
-        if let Some(gossip) = self.gossip.clone() {
-            let own = self.servers.own();
-            credentials = credentials.only_for(move |address| {
-                let members = gossip.members().members;
-                own.as_deref() == Some(address)
-                    || members.iter().any(|member| member.producer.http_address() == address)
-            });
-        }
+        let credentials = Credentials::new(secret.as_bytes());
         let mut upstreams = self.clone();
         upstreams.servers = upstreams.servers.with_credentials(credentials);
         upstreams

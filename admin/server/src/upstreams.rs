@@ -72,14 +72,21 @@ pub(super) struct Upstreams {
 
 impl Upstreams {
     pub(super) fn new(servers: Servers, lookups: Vec<String>, nodes: Vec<String>) -> Self {
-        let servers = servers.keeping(IDLE_MAX);
         let lookups = Arc::new(RwLock::new(Arc::new(lookups)));
-        Self { servers, lookups, named_nodes: nodes.into(), gossip: None }
+        let named_nodes = Arc::<[String]>::from(nodes);
+        let named = {
+            let lookups = Arc::clone(&lookups);
+            let nodes = Arc::clone(&named_nodes);
+            move || [&lookups.read()[..], &nodes[..]].concat()
+        };
+        let servers = servers.keeping(IDLE_MAX).among_members_of(named);
+        Self { servers, lookups, named_nodes, gossip: None }
     }
 
     /// For a node, which needs no lookup.
     pub(super) fn of_node(servers: Servers, gossip: Arc<dyn LookupSource>) -> Self {
-        Self { gossip: Some(gossip), ..Self::new(servers, Vec::new(), Vec::new()) }
+        let servers = servers.keeping(IDLE_MAX).among_members_in(Arc::clone(&gossip));
+        Self { servers, lookups: Arc::default(), named_nodes: Arc::default(), gossip: Some(gossip) }
     }
 
     /// Whether only nodes are named. Topics that no node has are then unknown.

@@ -34,6 +34,10 @@ const READY_MAX: usize = 2_500;
 pub struct Dialer {
     pub(crate) options: Arc<Options>,
     tls: Option<Arc<ClientConfig>>,
+    /// Whether a node without TLS is refused.
+    requires_tls: bool,
+    /// Whether the node must not get the secret.
+    withholds_secret: bool,
     /// Whether nodes are asked for ready notifications.
     rings: bool,
     on_behalf: Option<Arc<OnBehalf>>,
@@ -91,6 +95,10 @@ struct IdentifyRequest<'a> {
 #[serde(default)]
 struct IdentifyResponse {
     max_rdy_count: usize,
+    /// Milliseconds.
+    msg_timeout: u64,
+    /// Milliseconds.
+    max_msg_timeout: u64,
     tls_v1: bool,
     deflate: bool,
     snappy: bool,
@@ -107,12 +115,43 @@ impl Dialer {
     pub(crate) fn new(options: Options) -> Result<Self, ClientError> {
         options.check()?;
         let tls = options.tls_v1.then(|| options.tls_config()).transpose()?;
-        Ok(Self { options: Arc::new(options), tls, rings: false, on_behalf: None })
+        Ok(Self::with(options, tls))
     }
 
-    /// For a gateway. With `tls` it asks for TLS, and goes on without if a node has none.
+    fn with(options: Options, tls: Option<Arc<ClientConfig>>) -> Self {
+        Self {
+            options: Arc::new(options),
+            tls,
+            requires_tls: false,
+            withholds_secret: false,
+            rings: false,
+            on_behalf: None,
+        }
+    }
+
+    /// For a gateway. With `tls` it uses TLS wherever a node has it.
     pub fn on_behalf(options: Options, tls: Option<Arc<ClientConfig>>, of: OnBehalf) -> Self {
-        Self { options: Arc::new(options), tls, rings: false, on_behalf: Some(Arc::new(of)) }
+        Self { on_behalf: Some(Arc::new(of)), ..Self::with(options, tls) }
+    }
+
+    /// Refuses a node without TLS, which then gets nothing but IDENTIFY.
+    #[must_use]
+    pub fn requiring_tls(self) -> Self {
+        Self { requires_tls: true, ..self }
+    }
+
+    /// For a server that is no member of the cluster. If it requires AUTH, connecting fails.
+    #[must_use]
+    pub fn withholding_secret(self) -> Self {
+        Self { withholds_secret: true, ..self }
+    }
+
+    /// Leaves `output_buffer_timeout` to the node.
+    #[must_use]
+    pub fn with_default_buffering(self) -> Self {
+        let output_buffer_timeout = Some(Duration::ZERO);
+        let options = Options { output_buffer_timeout, ..Options::clone(&self.options) };
+        Self { options: Arc::new(options), ..self }
     }
 
     /// Asks nodes for a ready notification when a message waits and the connection has no credit
@@ -173,14 +212,19 @@ impl Dialer {
         wire.output.extend_from_slice(MAGIC_V2);
         request::identify(&mut wire.output, &self.identify_request());
         let answer = wire.answer().await?;
-        if !answer.starts_with(b"{") {
-            // A server that does not negotiate.
-            return Ok((wire, Terms { ready_max: READY_MAX, rings: false }));
-        }
-        let response: IdentifyResponse = read_go_json(&answer)
-            .map_err(|error| ClientError::unexpected(wire.address(), error.to_string()))?;
+        let response: IdentifyResponse = match answer.starts_with(b"{") {
+            true => read_go_json(&answer)
+                .map_err(|error| ClientError::unexpected(wire.address(), error.to_string()))?,
+            false => IdentifyResponse::default(), // a server that does not negotiate
+        };
         if response.tls_v1 {
             wire = self.secure(wire).await?;
+        } else if self.requires_tls {
+            let what = "the server offers no TLS, which -tls-required needs";
+            return Err(ClientError::unexpected(wire.address(), what));
+        } else if self.options.tls_v1 && response.auth_required {
+            let what = "the server offers no TLS, so with the option tls_v1 it gets no secret";
+            return Err(ClientError::unexpected(wire.address(), what));
         } else if self.options.tls_v1 {
             warn!("({}) has no TLS, the connection is not encrypted", wire.address());
         }
@@ -197,6 +241,9 @@ impl Dialer {
         if response.auth_required {
             self.authorize(&mut wire).await?;
         }
+        let time = |millis| (millis > 0).then(|| Duration::from_millis(millis));
+        wire.msg_timeout = time(response.msg_timeout);
+        wire.max_msg_timeout = time(response.max_msg_timeout);
         let ready_max =
             if response.max_rdy_count == 0 { READY_MAX } else { response.max_rdy_count };
         Ok((wire, Terms { ready_max, rings: response.rings }))
@@ -254,6 +301,11 @@ impl Dialer {
         let secret = self.on_behalf.as_ref().map_or(own, |of| &of.secret);
         if secret.is_empty() {
             let what = "the server requires authentication: the option auth_secret is missing";
+            return Err(ClientError::unexpected(wire.address(), what));
+        }
+        if self.withholds_secret {
+            let what = "the server requires authentication, but only members of the cluster get a \
+                        client's secret";
             return Err(ClientError::unexpected(wire.address(), what));
         }
         request::auth(&mut wire.output, secret);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_net::sockets::host_port;
-use grapevine_net::{Answer, HttpClient, HttpError, Limits, authorization};
+use grapevine_net::{Answer, Credentials, HttpClient, HttpError, Limits, authorization};
 use grapevine_protocol::documents::{LookupDocument, TopicsDocument};
 use grapevine_protocol::{TopicName, go_duration, read_go_json};
 use serde::Deserialize;
@@ -33,9 +33,8 @@ pub struct Lookup {
     http: HttpClient,
     /// For polls that wait for a change.
     patient: HttpClient,
+    /// The secret, if lookups get it without asking.
     authorization: Option<String>,
-    /// For the certificates, if the lookup redirects to `https://`.
-    options: Arc<Options>,
 }
 
 /// The nodes of a topic.
@@ -73,23 +72,30 @@ impl Lookup {
             return Err(ClientError::Options(what));
         }
         let tls = (scheme == "https").then(|| options.tls_config()).transpose()?;
+        let secret = Some(options.auth_secret.as_bytes());
+        let secret = secret.filter(|it| !it.is_empty() && options.skip_lookupd_authorization);
+        // go-nsq sends the secret to every lookup. But most have no TLS, and need no secret.
+        let on_request = secret.filter(|_| options.tls_v1).map(Credentials::new);
         let client = |request_timeout| {
             let limits = Limits {
                 connect_timeout: options.lookupd_poll_timeout,
                 request_timeout,
                 body_bytes_max: ANSWER_BYTES_MAX,
             };
-            HttpClient::new(limits, tls.clone())
+            let tls = tls.clone();
+            let options = options.clone();
+            // A lookup at `http://` may name a port with TLS.
+            let tls = move || tls.or_else(|| options.tls_config().ok());
+            let http = HttpClient::new(limits, None).with_tls_on_demand(tls);
+            on_request.clone().into_iter().fold(http, HttpClient::with_credentials)
         };
-        let has_secret = !options.auth_secret.is_empty() && options.skip_lookupd_authorization;
         Ok(Self {
             base: format!("{scheme}://{authority}"),
             path: if path.len() > 1 { path.to_owned() } else { "/lookup".to_owned() },
             query: if query.is_empty() { String::new() } else { format!("{query}&") },
             http: client(options.lookupd_poll_timeout),
-            options: Arc::new(options.clone()),
             patient: client(options.lookupd_poll_timeout + options.lookupd_poll_interval),
-            authorization: has_secret.then(|| authorization(options.auth_secret.as_bytes())),
+            authorization: secret.filter(|_| !options.tls_v1).map(authorization),
         })
     }
 
@@ -156,15 +162,7 @@ impl Lookup {
 
     async fn ask(&self, http: &HttpClient, url: &str) -> Result<Answer, ClientError> {
         let header = self.authorization.as_deref().map(|value| ("authorization", value));
-        let mut answer = http.get(url, header.as_slice()).await;
-        if let Err(HttpError::NoTls) = answer {
-            answer = http
-                .clone()
-                .with_tls(Some(self.options.tls_config()?))
-                .get(url, header.as_slice())
-                .await;
-        }
-        answer.map_err(|error| no_answer(url.to_owned(), error))
+        http.get(url, header.as_slice()).await.map_err(|error| no_answer(url.to_owned(), error))
     }
 }
 

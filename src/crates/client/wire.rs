@@ -47,6 +47,8 @@ pub struct Wire {
     address: Arc<str>,
     socket: Box<dyn Socket>,
     timeouts: Timeouts,
+    pub(crate) msg_timeout: Option<Duration>,
+    pub(crate) max_msg_timeout: Option<Duration>,
     input: BytesMut,
     read_bytes: usize,
     /// Commands to write.
@@ -75,6 +77,8 @@ impl Wire {
             address,
             socket,
             timeouts,
+            msg_timeout: None,
+            max_msg_timeout: None,
             input: BytesMut::new(),
             read_bytes: READ_BYTES_MIN,
             output: BytesMut::new(),
@@ -104,6 +108,16 @@ impl Wire {
     /// The buffer of commands to write.
     pub const fn commands(&mut self) -> &mut BytesMut {
         &mut self.output
+    }
+
+    /// The time after which the node delivers an unanswered message again, if it has said so.
+    pub const fn msg_timeout(&self) -> Option<Duration> {
+        self.msg_timeout
+    }
+
+    /// How long TOUCH can keep a message at the node, if it has said so.
+    pub const fn max_msg_timeout(&self) -> Option<Duration> {
+        self.max_msg_timeout
     }
 
     /// The node's `host:port`.

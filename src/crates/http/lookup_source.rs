@@ -1,10 +1,12 @@
 //! The data behind nsqlookupd's API. A node's routes and the web admin both read and change it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::time::Duration;
 
-use grapevine_protocol::documents::{DebugProducer, LookupDocument, MembersDocument, NodeProducer};
+use grapevine_protocol::documents::{
+    DebugProducer, LookupDocument, Member, MembersDocument, NodeProducer, Producer,
+};
 use grapevine_protocol::{ChannelName, TopicName};
 
 /// The data that the lookup API shows and changes.
@@ -37,6 +39,29 @@ pub trait LookupSource: Send + Sync {
     fn age(&self) -> Option<Duration>;
     /// Waits for changes of [`lookup`](Self::lookup); `None` if there are too many watches.
     fn watch(&self, topic: &str) -> Option<Box<dyn TopicWatch>>;
+
+    /// `host:port` of the TCP and HTTP ports of all members. Servers that have merely registered
+    /// are not among them.
+    ///
+    /// A member that is down counts, because it may only be cut off from this one. But if its
+    /// address is listed, another server has it now.
+    fn member_addresses(&self) -> Vec<String> {
+        let mut members = self.members().members;
+        members.retain(|member| member.producer.stores_messages());
+        let (down, up): (Vec<_>, Vec<_>) = members.into_iter().partition(Member::is_down);
+        let mut all = BTreeSet::from_iter(down.iter().flat_map(|it| addresses(&it.producer)));
+        if !all.is_empty() {
+            for address in self.nodes().iter().flat_map(|it| addresses(&it.producer)) {
+                all.remove(&address);
+            }
+        }
+        all.extend(up.iter().flat_map(|it| addresses(&it.producer)));
+        all.into_iter().collect()
+    }
+}
+
+fn addresses(producer: &Producer) -> [String; 2] {
+    [producer.tcp_address(), producer.http_address()]
 }
 
 /// Waits for changes of a topic's answer since the watch was created.

@@ -1,7 +1,16 @@
-//! A client of other NSQ servers' HTTP: authorization servers and nsqlookupds.
+//! A client of other NSQ servers' HTTP: nodes, lookups and authorization servers.
+//!
+//! Callers write `http://host:port`, because that is all that lookups tell. This client protects
+//! their secrets and bodies:
+//!
+//! - A request with a secret or a body waits until the server's scheme is known. If it is not
+//!   remembered, a probe without either finds it out.
+//! - [`Credentials`] go only to a server that has answered 401, and that [`Members`] accepts.
 //!
 //! Each request has its own connection, unless connections are kept. Every wait and every length
 //! has a limit.
+
+mod known_servers;
 
 use std::io;
 use std::sync::Arc;
@@ -9,18 +18,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grapevine_protocol::read_go_json;
-use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, LOCATION};
-use http::uri::{PathAndQuery, Scheme, Uri};
+use http::header::{ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, LOCATION};
+use http::uri::{Authority, PathAndQuery, Scheme, Uri};
 use http::{HeaderMap, Method, Request};
-
 use rustls::ClientConfig;
 use serde::Deserialize;
 
+use self::known_servers::{KnownScheme, KnownServers};
 use crate::address_hints::AddressHints;
 use crate::credentials::Credentials;
+use crate::http_connection::LazyTls;
 use crate::http_pool::HttpPool;
+use crate::members::Members;
 use crate::sockets;
 use crate::url::{REDIRECTIONS_MAX, resolve};
+
+/// The header of a probe for the scheme: `required` if the client requires TLS, else `optional`. It
+/// asks for the answer `TLS_REQUIRED` also at a port that serves other clients without TLS.
+pub const TLS_HEADER: &str = "x-nsq-tls";
 
 /// The `Accept` header of NSQ's programs: version 1 of answers, without an envelope.
 ///
@@ -78,14 +93,25 @@ pub enum HttpError {
         /// The limit that has passed.
         timeout: Duration,
     },
-    /// The server refuses the connection, or its certificate is not trusted.
+    /// The server refuses the connection, or ends it before the request is sent.
     #[error("no connection to {address}: {}", sockets::reason(source))]
     Connect {
         /// `host:port`
         address: String,
-        /// The error of the system or of TLS.
+        /// The error of the system.
         source: io::Error,
     },
+    /// The handshake has failed: a certificate is not trusted, or the server has sent an alert.
+    #[error("no connection to {address}: TLS: {source}")]
+    Tls {
+        /// `host:port`
+        address: String,
+        /// An alert is [`rustls::Error::AlertReceived`].
+        source: rustls::Error,
+    },
+    /// The client requires TLS, so a request with a secret or a body was not sent.
+    #[error("the server offers no TLS, which -tls-required needs for secrets and messages")]
+    Unencrypted,
     /// An `https://` URL for a client without TLS.
     #[error("https:// is not possible here: there are no certificates to trust")]
     NoTls,
@@ -100,33 +126,77 @@ pub enum HttpError {
     Body(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// A client. Clones are cheap.
+impl HttpError {
+    /// Whether the server has certainly not got the request, so that another one may get it.
+    pub const fn is_unsent(&self) -> bool {
+        self.is_about_tls() || matches!(self, Self::Connect { .. } | Self::ConnectTimeout { .. })
+    }
+
+    /// Whether the server is there, but its TLS settings do not fit those of the client.
+    pub const fn is_about_tls(&self) -> bool {
+        matches!(self, Self::Tls { .. } | Self::Unencrypted | Self::NoTls)
+    }
+
+    /// The cause, without the server's address.
+    pub fn cause(&self) -> String {
+        match self {
+            Self::Connect { source, .. } => {
+                source.to_string().split(" (os error").next().unwrap_or_default().to_owned()
+            }
+            Self::Tls { source, .. } => format!("TLS: {source}"),
+            _ => self.to_string(),
+        }
+    }
+}
+
+/// A client. Clones are cheap, and share what they know about servers.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
-    limits: Limits,
-    tls: Option<Arc<ClientConfig>>,
-    /// Connections kept for later requests.
-    pool: Option<Arc<HttpPool>>,
+    pool: HttpPool,
+    servers: KnownServers,
     credentials: Option<Credentials>,
-    hints: Option<Arc<dyn AddressHints>>,
+    /// `None`: the operator has named all servers.
+    members: Option<Members>,
+    requires_tls: bool,
+    sends_probes: bool,
     follows_redirections: bool,
+}
+
+/// A request, without its URL.
+#[derive(Clone)]
+struct Outgoing<'a> {
+    method: Method,
+    headers: Vec<(&'a str, &'a str)>,
+    body: Bytes,
+}
+
+impl Outgoing<'_> {
+    /// Whether it has a secret or a body when it is sent to `uri`.
+    fn is_confidential(&self, uri: &Uri) -> bool {
+        !self.body.is_empty()
+            || self.headers.iter().any(|(name, _)| AUTHORIZATION == *name)
+            || authority(uri).contains('@')
+    }
 }
 
 /// Answer of a server with `-tls-required` to a request without TLS.
 #[derive(Deserialize)]
 struct TlsRequired {
-    https_port: u16,
+    message: Option<String>,
+    /// `None`: the same port has TLS too.
+    https_port: Option<u16>,
 }
 
 impl HttpClient {
     /// `tls`: required for `https://`.
     pub fn new(limits: Limits, tls: Option<Arc<ClientConfig>>) -> Self {
         Self {
-            limits: limits.with_finite_timeouts(),
-            tls,
-            pool: None,
+            pool: HttpPool::new(limits, tls, 0),
+            servers: KnownServers::default(),
             credentials: None,
-            hints: None,
+            members: None,
+            requires_tls: false,
+            sends_probes: true,
             follows_redirections: true,
         }
     }
@@ -135,23 +205,35 @@ impl HttpClient {
     /// has its own connection, so that it is never sent twice.
     #[must_use]
     pub fn keeping(self, idle_max: usize) -> Self {
-        if idle_max == 0 {
-            return self;
-        }
-        let pool = HttpPool::new(self.limits, self.tls.clone(), idle_max);
-        Self { pool: Some(Arc::new(pool)), ..self }
+        Self { pool: self.pool.keeping(idle_max), ..self }
     }
 
-    /// Makes `https://` possible, for a client that keeps no connections.
+    /// Makes `https://` possible.
     #[must_use]
     pub fn with_tls(self, tls: Option<Arc<ClientConfig>>) -> Self {
-        Self { tls, ..self }
+        self.with_tls_on_demand(|| tls)
     }
 
-    /// Also tries the addresses of `hints`, for a client that keeps no connections.
+    /// The same with settings that are made when a server needs them, because reading the system's
+    /// certificates takes longer than most answers.
+    #[must_use]
+    pub fn with_tls_on_demand(
+        self,
+        tls: impl FnOnce() -> Option<Arc<ClientConfig>> + Send + 'static,
+    ) -> Self {
+        Self { pool: self.pool.with_tls(LazyTls::new(tls)), ..self }
+    }
+
+    /// Uses TLS with every server that offers it, and sends no secret or body to any other.
+    #[must_use]
+    pub fn requiring_tls(self, requires_tls: bool) -> Self {
+        Self { requires_tls, ..self }
+    }
+
+    /// Also tries the addresses of `hints`.
     #[must_use]
     pub fn with_hints(self, hints: Option<Arc<dyn AddressHints>>) -> Self {
-        Self { hints, ..self }
+        Self { pool: self.pool.with_hints(hints), ..self }
     }
 
     /// Takes a redirection for the answer, for requests with a secret in their body.
@@ -160,10 +242,22 @@ impl HttpClient {
         Self { follows_redirections: false, ..self }
     }
 
+    /// For servers that are not NSQ's, whose URLs the operator has written with their scheme.
+    #[must_use]
+    pub fn without_probes(self) -> Self {
+        Self { sends_probes: false, ..self }
+    }
+
     /// Adds a secret for servers that ask for one.
     #[must_use]
     pub fn with_credentials(self, credentials: Credentials) -> Self {
         Self { credentials: Some(credentials), ..self }
+    }
+
+    /// For servers that lookups list: only `members` get a secret.
+    #[must_use]
+    pub fn among(self, members: Members) -> Self {
+        Self { members: Some(members), ..self }
     }
 
     /// GET. `headers` come after the usual ones.
@@ -202,76 +296,143 @@ impl HttpClient {
         body: Bytes,
     ) -> Result<Answer, HttpError> {
         let uri: Uri = url.parse().map_err(|_| HttpError::Url(url.to_owned()))?;
-        let ask = async {
-            let mut answer = self.ask_server(&method, &uri, &uri, headers, body.clone()).await?;
-            let mut at = uri.clone();
-            for _ in 0..REDIRECTIONS_MAX {
-                let moved =
-                    || moved_to(&method, &at, &answer).filter(|_| self.follows_redirections);
-                let Some(next) = https_of(&at, &answer).or_else(moved) else { break };
-                // Secrets go to no other host, and never from TLS into the clear.
-                let is_safe = next.host() == uri.host()
-                    && (next.scheme() == uri.scheme() || next.scheme() == Some(&Scheme::HTTPS));
-                answer = match is_safe {
-                    true => {
-                        self.ask_server(
-                            &method,
-                            &with_user_of(&uri, &next),
-                            &uri,
-                            headers,
-                            body.clone(),
-                        )
-                        .await?
-                    }
-                    false => self.ask_once(&method, &next, &[], body.clone()).await?,
-                };
-                at = next;
+        let request = Outgoing { method, headers: headers.to_vec(), body };
+        let timeout = self.pool.request_timeout();
+        // Boxed, because it is large and callers keep many.
+        let answer = tokio::time::timeout(timeout, Box::pin(self.follow(&request, &uri))).await;
+        answer.map_err(|_| HttpError::Timeout(timeout))?
+    }
+
+    /// Sends the request, and follows redirections.
+    async fn follow(&self, request: &Outgoing<'_>, uri: &Uri) -> Result<Answer, HttpError> {
+        let mut answer = self.authenticate(request, uri, uri).await?;
+        let mut at = uri.clone();
+        for _ in 0..REDIRECTIONS_MAX {
+            let next = moved_to(&request.method, &at, &answer);
+            let Some(next) = next.filter(|_| self.follows_redirections) else { break };
+            // Secrets and bodies go to no other host, and never from TLS into the clear.
+            let is_safe = next.host() == uri.host()
+                && (next.scheme() == uri.scheme() || next.scheme() == Some(&Scheme::HTTPS));
+            if is_safe {
+                answer = self.authenticate(request, &with_user_of(uri, &next), uri).await?;
+            } else if request.body.is_empty() {
+                let bare = Outgoing { headers: Vec::new(), ..request.clone() };
+                answer = self.send(&bare, &next).await?;
+            } else {
+                break;
             }
-            Ok(answer)
-        };
-        let timeout = self.limits.request_timeout;
-        tokio::time::timeout(timeout, ask).await.map_err(|_| HttpError::Timeout(timeout))?
+            at = next;
+        }
+        Ok(answer)
     }
 
     /// Sends the request with the secret, if the server has asked for it before or does so now.
-    /// `asked`: as for [`Credentials::give`].
-    async fn ask_server(
+    /// `asked`: the caller's URL, from which redirections have led to `uri`.
+    async fn authenticate(
         &self,
-        method: &Method,
+        request: &Outgoing<'_>,
         uri: &Uri,
         asked: &Uri,
-        headers: &[(&str, &str)],
-        body: Bytes,
     ) -> Result<Answer, HttpError> {
-        let ask = async |secret: Option<&str>| {
-            let secret = secret.map(|secret| ("authorization", secret));
-            let headers: Vec<_> = headers.iter().copied().chain(secret).collect();
-            self.ask_once(method, uri, &headers, body.clone()).await
-        };
-        let credentials = self.credentials.as_ref();
-        let known = credentials.and_then(|credentials| credentials.known_to(uri));
-        let answer = ask(known).await?;
-        // Parallel requests may all have been sent without it.
-        let is_missing = known.is_none() && answer.status == 401;
-        let credentials = credentials.filter(|_| is_missing);
-        match credentials.and_then(|credentials| credentials.give(uri, asked)) {
-            Some(secret) => ask(Some(secret)).await,
-            None => Ok(answer),
+        let Some(credentials) = &self.credentials else { return self.send(request, uri).await };
+        let mut challenge = None;
+        if !self.servers.wants_secret(uri) {
+            let answer = self.send(request, uri).await?;
+            if answer.status != 401 {
+                return Ok(answer);
+            }
+            challenge = Some(answer);
         }
+        if let Some(members) = &self.members
+            && !members.may_get_secret(authority(asked), Some(credentials)).await
+        {
+            return match challenge {
+                Some(answer) => Ok(answer),
+                None => self.send(request, uri).await,
+            };
+        }
+        let mut request = request.clone();
+        request.headers.push(credentials.header());
+        let answer = self.send(&request, uri).await;
+        self.servers.set_wants_secret(uri, answer.is_ok());
+        answer
     }
 
-    async fn ask_once(
+    /// Sends the request with the scheme that its server needs.
+    async fn send(&self, request: &Outgoing<'_>, uri: &Uri) -> Result<Answer, HttpError> {
+        if uri.scheme() != Some(&Scheme::HTTP) {
+            return self.send_as_is(request, uri).await;
+        }
+        let known = self.servers.scheme(uri);
+        let mut answer = self.send_with(known, request, uri).await;
+        // The server may have been restarted with another port for TLS, or with none.
+        if matches!(known, Some(KnownScheme::Tls { .. }))
+            && matches!(answer, Err(HttpError::Connect { .. } | HttpError::Tls { .. }))
+        {
+            self.servers.set_scheme(uri, None);
+            answer = self.send_with(None, request, uri).await;
+        }
+        answer.inspect_err(|_| self.servers.set_scheme(uri, None))
+    }
+
+    async fn send_with(
         &self,
-        method: &Method,
+        mut known: Option<KnownScheme>,
+        request: &Outgoing<'_>,
         uri: &Uri,
-        headers: &[(&str, &str)],
-        body: Bytes,
     ) -> Result<Answer, HttpError> {
-        let bad_url = || HttpError::Url(uri.to_string());
-        let pool = self.pool.as_deref().filter(|_| method == Method::GET);
+        let is_confidential = request.is_confidential(uri);
+        if known.is_none() && self.sends_probes && (is_confidential || self.requires_tls) {
+            known = Some(self.probe(uri).await?);
+            self.servers.set_scheme(uri, known);
+        }
+        let port = match known {
+            Some(KnownScheme::Tls { port }) => port,
+            _ if is_confidential && self.requires_tls => return Err(HttpError::Unencrypted),
+            Some(KnownScheme::Plain) | None => {
+                let answer = self.send_as_is(request, uri).await?;
+                let Some(port) = https_port(uri, &answer) else {
+                    self.servers.confirm_plain(uri);
+                    return Ok(answer);
+                };
+                self.servers.set_scheme(uri, Some(KnownScheme::Tls { port }));
+                port
+            }
+        };
+        self.send_as_is(request, &with_https(uri, port)?).await
+    }
+
+    /// Finds out the scheme of a server. All servers of NSQ have `/ping`, and refuse it as any
+    /// other request if they require TLS.
+    async fn probe(&self, uri: &Uri) -> Result<KnownScheme, HttpError> {
+        let address = host_and_port(uri);
+        let ping = format!("http://{address}/ping").parse();
+        let ping: Uri = ping.map_err(|_| HttpError::Url(uri.to_string()))?;
+        let need = if self.requires_tls { "required" } else { "optional" };
+        let headers = vec![(TLS_HEADER, need)];
+        let probe = Outgoing { method: Method::GET, headers, body: Bytes::new() };
+        let answer = self.send_as_is(&probe, &ping).await.map_err(|error| match error {
+            // The caller must be able to tell that its own request was not sent.
+            HttpError::Broken(_) | HttpError::Body(_) => {
+                HttpError::Connect { address: address.to_owned(), source: io::Error::other(error) }
+            }
+            error => error,
+        })?;
+        // A proxy redirects instead.
+        let moved = moved_to(&Method::GET, &ping, &answer);
+        let moved =
+            moved.filter(|to| to.scheme() == Some(&Scheme::HTTPS) && to.host() == uri.host());
+        let port = https_port(uri, &answer).or(moved.map(|to| to.port_u16().unwrap_or(443)));
+        Ok(port.map_or(KnownScheme::Plain, |port| KnownScheme::Tls { port }))
+    }
+
+    async fn send_as_is(&self, outgoing: &Outgoing<'_>, uri: &Uri) -> Result<Answer, HttpError> {
+        let Outgoing { method, headers, body } = outgoing;
         let mut request =
             Request::builder().method(method).uri(uri.clone()).header(ACCEPT, ACCEPTED);
-        if pool.is_none() {
+        let mut pool = self.pool.clone();
+        if method != Method::GET || !pool.keeps_connections() {
+            pool = pool.keeping(0);
             request = request.header(CONNECTION, "close");
         }
         if method == Method::POST {
@@ -280,24 +441,38 @@ impl HttpClient {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = request.body(body).map_err(|_| bad_url())?;
-        let single = HttpPool::new(self.limits, self.tls.clone(), 0).with_hints(self.hints.clone());
-        let (head, body) = pool.unwrap_or(&single).fetch(request).await?.into_parts();
+        let request = request.body(body.clone()).map_err(|_| HttpError::Url(uri.to_string()))?;
+        let (head, body) = Box::pin(pool.fetch(request)).await?.into_parts();
         Ok(Answer { status: head.status.as_u16(), headers: head.headers, body })
     }
 }
 
-/// The URL for a second attempt, if the server requires TLS: its answer has the port.
+/// `host:port`, after `user:password@` if there is one.
+fn authority(uri: &Uri) -> &str {
+    uri.authority().map_or("", Authority::as_str)
+}
+
+fn host_and_port(uri: &Uri) -> &str {
+    authority(uri).rsplit('@').next().unwrap_or_default()
+}
+
+/// The port with TLS, if the answer says that the server requires it.
 ///
 /// Source: `http_api.Client.GETV1`, internal/http_api/api_request.go (nsq 3103474b).
-fn https_of(uri: &Uri, answer: &Answer) -> Option<Uri> {
-    if answer.status != 403 || uri.scheme() != Some(&Scheme::HTTP) {
+fn https_port(uri: &Uri, answer: &Answer) -> Option<u16> {
+    if answer.status != 403 {
         return None;
     }
-    let TlsRequired { https_port } = read_go_json(&answer.body).ok()?;
-    let authority = format!("{}:{https_port}", uri.host()?);
+    let TlsRequired { message, https_port } = read_go_json(&answer.body).ok()?;
+    let is_required = message.as_deref() == Some("TLS_REQUIRED");
+    https_port.or(is_required.then(|| uri.port_u16().unwrap_or(80)))
+}
+
+/// The same URL at the server's port with TLS.
+fn with_https(uri: &Uri, port: u16) -> Result<Uri, HttpError> {
     let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    Uri::builder().scheme(Scheme::HTTPS).authority(authority).path_and_query(path).build().ok()
+    let https = format!("https://{}:{port}{path}", uri.host().unwrap_or_default()).parse();
+    Ok(with_user_of(uri, &https.map_err(|_| HttpError::Url(uri.to_string()))?))
 }
 
 /// The URL that a redirection names. A POST follows only where it stays a POST.
@@ -318,184 +493,6 @@ fn with_user_of(first: &Uri, next: &Uri) -> Uri {
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpListener;
-
-    use super::*;
-
-    const LIMITS: Limits = Limits {
-        connect_timeout: Duration::from_secs(5),
-        request_timeout: Duration::from_secs(5),
-        body_bytes_max: 100,
-    };
-
-    /// A server that answers one request with `answer`. Returns its URL, and the request.
-    async fn server(answer: &'static str) -> (String, tokio::task::JoinHandle<String>) {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-        let url = format!("http://{}/auth?a=b", listener.local_addr().unwrap());
-        let asked = tokio::spawn(async move {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            let mut request = Vec::new();
-            while !request.windows(4).any(|four| four == b"\r\n\r\n") {
-                let mut buffer = [0; 1024];
-                let len = stream.read(&mut buffer).await.unwrap();
-                assert!(len > 0, "a whole request");
-                request.extend_from_slice(&buffer[..len]);
-            }
-            stream.write_all(answer.as_bytes()).await.unwrap();
-            String::from_utf8(request).unwrap()
-        });
-        (url, asked)
-    }
-
-    #[tokio::test]
-    async fn every_status_is_an_answer_and_the_request_is_what_nsq_asks() {
-        let (url, asked) = server("HTTP/1.1 404 Not Found\r\ncontent-length: 2\r\n\r\n{}").await;
-        let answer = HttpClient::new(LIMITS, None).get(&url, &[("x", "y")]).await.unwrap();
-        assert_eq!((answer.status, &answer.body[..]), (404, &b"{}"[..]));
-        let asked = asked.await.unwrap();
-        assert!(asked.starts_with("GET /auth?a=b HTTP/1.1\r\nHost: 127.0.0.1:"), "{asked}");
-        for header in ["Accept: application/vnd.nsq; version=1.0", "Connection: close", "X: y"] {
-            assert!(asked.contains(&format!("\r\n{header}\r\n")), "{asked}");
-        }
-    }
-
-    #[tokio::test]
-    async fn a_secret_goes_only_to_who_asks_for_it() {
-        let refusal = "HTTP/1.1 401 X\r\nContent-Length: 0\r\n\r\n";
-        let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-        let url = format!("http://{}/x", listener.local_addr().unwrap());
-        let asked = tokio::spawn(async move {
-            let mut requests = Vec::new();
-            for _ in 0..4 {
-                let (mut stream, _) = listener.accept().await.unwrap();
-                let mut buffer = [0; 4096];
-                let len = stream.read(&mut buffer).await.unwrap();
-                stream.write_all(refusal.as_bytes()).await.unwrap();
-                requests.push(String::from_utf8_lossy(&buffer[..len]).contains("Bearer s3cret"));
-            }
-            requests
-        });
-        let credentials = Credentials::new(b"s3cret");
-        let client = HttpClient::new(LIMITS, None);
-        let distrusted = credentials.clone().only_for(|address| address.is_empty());
-        client.clone().with_credentials(distrusted).get(&url, &[]).await.unwrap();
-        let client = client.with_credentials(credentials);
-        for _ in 0..2 {
-            assert_eq!(client.get(&url, &[]).await.unwrap().status, 401);
-        }
-        assert_eq!(asked.await.unwrap(), [false, false, true, true]);
-    }
-
-    #[tokio::test]
-    async fn questions_side_by_side_are_all_asked_again_with_the_secret() {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-        let url = format!("http://{}/x", listener.local_addr().unwrap());
-        tokio::spawn(async move {
-            let mut early = Vec::new();
-            loop {
-                let (mut stream, _) = listener.accept().await.unwrap();
-                let mut buffer = [0; 4096];
-                let len = stream.read(&mut buffer).await.unwrap();
-                let is_known = String::from_utf8_lossy(&buffer[..len]).contains("Bearer s3cret");
-                if is_known {
-                    let answer = b"HTTP/1.1 200 X\r\nContent-Length: 0\r\n\r\n";
-                    stream.write_all(answer).await.unwrap();
-                    continue;
-                }
-                early.push(stream);
-                if early.len() == 2 {
-                    for mut stream in early.drain(..) {
-                        let refusal = b"HTTP/1.1 401 X\r\nContent-Length: 0\r\n\r\n";
-                        stream.write_all(refusal).await.unwrap();
-                    }
-                }
-            }
-        });
-        let client = HttpClient::new(LIMITS, None).with_credentials(Credentials::new(b"s3cret"));
-        let (one, two) = tokio::join!(client.get(&url, &[]), client.get(&url, &[]));
-        assert_eq!((one.unwrap().status, two.unwrap().status), (200, 200));
-    }
-
-    #[tokio::test]
-    async fn an_answer_longer_than_agreed_is_not_read_to_its_end() {
-        let answer = "HTTP/1.1 200 OK\r\ncontent-length: 1000000000\r\n\r\n0123456789";
-        let (url, _asked) = server(answer).await;
-        let error = HttpClient::new(LIMITS, None).get(&url, &[]).await.unwrap_err();
-        assert!(matches!(error, HttpError::Body(_)), "{error}");
-    }
-
-    #[tokio::test]
-    async fn who_does_not_answer_is_waited_for_so_long_and_no_longer() {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        let limits = Limits { request_timeout: Duration::from_millis(50), ..LIMITS };
-        let error = HttpClient::new(limits, None).get(&url, &[]).await.unwrap_err();
-        assert!(matches!(error, HttpError::Timeout(_)), "{error}");
-    }
-
-    #[tokio::test]
-    async fn a_timeout_of_0_is_none() {
-        let (url, _asked) = server("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await;
-        let zero = Duration::ZERO;
-        let limits = Limits { connect_timeout: zero, request_timeout: zero, ..LIMITS };
-        let answer = HttpClient::new(limits, None).get(&url, &[]).await;
-        assert_eq!(answer.unwrap().status, 200);
-    }
-
-    #[tokio::test]
-    async fn what_is_no_url_of_a_web_server_is_refused_by_name() {
-        for url in ["", "127.0.0.1:80", "ftp://127.0.0.1/", "http://", "http://a b/"] {
-            let error = HttpClient::new(LIMITS, None).get(url, &[]).await.unwrap_err();
-            assert!(matches!(error, HttpError::Url(_)), "{url}: {error}");
-        }
-    }
-
-    #[test]
-    fn a_server_that_requires_tls_is_asked_again_at_the_port_that_has_it() {
-        let uri: Uri = "http://one.example:4161/channels?topic=t".parse().unwrap();
-        let answer =
-            |status, body: &'static str| Answer { status, body: body.into(), ..Answer::default() };
-        let refusal = r#"{"message": "TLS_REQUIRED", "https_port": 4162}"#;
-        let again = https_of(&uri, &answer(403, refusal)).unwrap();
-        assert_eq!(again, "https://one.example:4162/channels?topic=t");
-        assert_eq!(https_of(&uri, &answer(400, refusal)), None);
-        assert_eq!(https_of(&uri, &answer(403, "{}")), None);
-        assert_eq!(https_of(&again, &answer(403, refusal)), None, "once only");
-    }
-
-    #[tokio::test]
-    async fn redirections_and_odd_headers_are_taken_and_a_password_stays_with_its_host() {
-        use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let heads = [
-            format!("301 Moved\r\nLocation: http://127.0.0.1:{port}/b"),
-            format!("302 Found\r\nLocation: http://localhost:{port}/c"),
-            format!("200 OK\r\nA : b\r\nC: d,\r\n e{}", "\r\nSet-Cookie: a=b".repeat(120)),
-        ];
-        let serve = async {
-            let mut had_password = Vec::new();
-            for head in heads {
-                let (mut stream, _) = listener.accept().await.unwrap();
-                let mut request = Vec::new();
-                while !request.ends_with(b"\r\n\r\n") {
-                    request.push(stream.read_u8().await.unwrap());
-                }
-                had_password.push(String::from_utf8(request).unwrap().contains("Basic YTpi"));
-                let answer = format!("HTTP/1.1 {head}\r\nContent-Length: 0\r\n\r\n");
-                stream.write_all(answer.as_bytes()).await.unwrap();
-            }
-            had_password
-        };
-        let limits =
-            Limits { connect_timeout: NO_TIMEOUT, request_timeout: NO_TIMEOUT, body_bytes_max: 10 };
-        let url = format!("http://a:b@127.0.0.1:{port}/a");
-        let ask = async {
-            assert_eq!(HttpClient::new(limits, None).get(&url, &[]).await.unwrap().status, 200);
-        };
-        assert_eq!(tokio::join!(serve, ask).0, [true, true, false]);
-    }
-}
+mod secrecy_tests;
+#[cfg(test)]
+mod tests;

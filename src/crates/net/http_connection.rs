@@ -1,15 +1,17 @@
 //! A connection to the HTTP server of a URL.
 
+use std::error::Error;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::uri::{Scheme, Uri};
 use http_body_util::Full;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
-use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, ClientConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
@@ -19,6 +21,25 @@ use crate::task::Tasks;
 
 /// Most header lines of an answer.
 const HEADERS_MAX: usize = 2_000;
+
+/// How long the task of a connection that has failed may take to tell why.
+const DRIVER_END_MAX: Duration = Duration::from_millis(100);
+
+type MakeTls = Box<dyn FnOnce() -> Option<Arc<ClientConfig>> + Send>;
+
+/// TLS settings that are made at their first use. Clones share them.
+#[derive(Clone, Debug)]
+pub(super) struct LazyTls(Arc<LazyLock<Option<Arc<ClientConfig>>, MakeTls>>);
+
+impl LazyTls {
+    pub(super) fn new(make: impl FnOnce() -> Option<Arc<ClientConfig>> + Send + 'static) -> Self {
+        Self(Arc::new(LazyLock::new(Box::new(make))))
+    }
+
+    fn get(&self) -> Option<Arc<ClientConfig>> {
+        LazyLock::force(&self.0).clone()
+    }
+}
 
 /// The server of a connection.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -35,7 +56,7 @@ pub(super) struct HttpConnection {
     pub(super) requests: SendRequest<Full<Bytes>>,
     /// The task that reads and writes. It ends with this value, since a dropped set aborts its
     /// tasks.
-    _driver: Tasks<Result<(), hyper::Error>>,
+    driver: Tasks<Result<(), hyper::Error>>,
 }
 
 impl Server {
@@ -55,10 +76,10 @@ impl Server {
     pub(super) async fn connect(
         &self,
         limits: &Limits,
-        tls: Option<&Arc<ClientConfig>>,
+        tls: &LazyTls,
         hints: Option<&dyn AddressHints>,
     ) -> Result<HttpConnection, HttpError> {
-        let address = format!("{}:{}", self.host, self.port);
+        let address = self.address();
         let timeout = limits.connect_timeout;
         let stream = match connect_with_hints(&address, timeout, hints).await {
             Ok(stream) => stream,
@@ -70,14 +91,67 @@ impl Server {
         if !self.is_tls {
             return HttpConnection::over(stream).await;
         }
-        let tls = tls.ok_or(HttpError::NoTls)?;
+        let tls = tls.get().ok_or(HttpError::NoTls)?;
         let name = ServerName::try_from(self.host.clone());
         let name = name.map_err(|_| HttpError::Url(format!("https://{address}")))?;
-        match TlsConnector::from(Arc::clone(tls)).connect(name, stream).await {
+        match TlsConnector::from(tls).connect(name, stream).await {
             Ok(stream) => HttpConnection::over(stream).await,
-            Err(source) => Err(HttpError::Connect { address, source }),
+            Err(source) => Err(match tls_error_in(&source) {
+                Some(source) => HttpError::Tls { address, source },
+                None => HttpError::Connect { address, source },
+            }),
         }
     }
+
+    /// Why the first request of a connection has failed. In TLS 1.3, a client learns only then that
+    /// the server has refused its certificate.
+    pub(super) async fn failure_of(
+        &self,
+        mut connection: HttpConnection,
+        error: hyper::Error,
+    ) -> HttpError {
+        let mut cause = tls_error_in(&error);
+        // An alert that comes before the request is written reaches the connection's task alone.
+        if cause.is_none() && self.is_tls {
+            let ended = tokio::time::timeout(DRIVER_END_MAX, connection.driver.join_next()).await;
+            if let Ok(Some(Ok(Err(error)))) = ended {
+                cause = tls_error_in(&error);
+            }
+        }
+        match cause.filter(refuses_certificate) {
+            Some(source) => HttpError::Tls { address: self.address(), source },
+            None => HttpError::Broken(error),
+        }
+    }
+
+    fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+}
+
+/// The error of TLS among the causes of `error`.
+fn tls_error_in(error: &(dyn Error + 'static)) -> Option<rustls::Error> {
+    let mut causes = std::iter::successors(Some(error), |&error| error.source());
+    causes.find_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref().cloned())
+}
+
+/// Whether the server has ended the handshake because of the client's certificate, or the lack of
+/// one.
+const fn refuses_certificate(error: &rustls::Error) -> bool {
+    matches!(
+        error,
+        rustls::Error::AlertReceived(
+            AlertDescription::AccessDenied
+                | AlertDescription::BadCertificate
+                | AlertDescription::CertificateExpired
+                | AlertDescription::CertificateRequired
+                | AlertDescription::CertificateRevoked
+                | AlertDescription::CertificateUnknown
+                | AlertDescription::DecryptError
+                | AlertDescription::UnknownCA
+                | AlertDescription::UnsupportedCertificate
+        )
+    )
 }
 
 impl HttpConnection {
@@ -97,6 +171,6 @@ impl HttpConnection {
         let (requests, connection) = builder.handshake(TokioIo::new(stream)).await?;
         let mut driver = Tasks::default();
         driver.spawn(connection);
-        Ok(Self { requests, _driver: driver })
+        Ok(Self { requests, driver })
     }
 }

@@ -20,7 +20,7 @@ use rustls::ClientConfig;
 
 use crate::address_hints::AddressHints;
 use crate::http_client::{HttpError, Limits};
-use crate::http_connection::{HttpConnection, Server};
+use crate::http_connection::{HttpConnection, LazyTls, Server};
 
 /// Idle connections are closed after this time, as in Go's HTTP client.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
@@ -28,11 +28,11 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// A client that keeps its connections.
 ///
 /// At most `idle_max` idle connections are kept, for all servers together. Each request under way
-/// has its own.
-#[derive(Debug)]
+/// has its own. Clones share the connections.
+#[derive(Clone, Debug)]
 pub struct HttpPool {
     limits: Limits,
-    tls: Option<Arc<ClientConfig>>,
+    tls: LazyTls,
     hints: Option<Arc<dyn AddressHints>>,
     idle_max: usize,
     idle: Arc<Mutex<VecDeque<IdleConnection>>>,
@@ -51,7 +51,24 @@ impl HttpPool {
     /// `https://`.
     pub fn new(limits: Limits, tls: Option<Arc<ClientConfig>>, idle_max: usize) -> Self {
         let limits = limits.with_finite_timeouts();
-        Self { limits, tls, hints: None, idle_max, idle: Arc::default() }
+        Self { limits, tls: LazyTls::new(|| tls), hints: None, idle_max, idle: Arc::default() }
+    }
+
+    /// The same settings, with connections of its own.
+    pub(super) fn keeping(self, idle_max: usize) -> Self {
+        Self { idle_max, idle: Arc::default(), ..self }
+    }
+
+    pub(super) fn with_tls(self, tls: LazyTls) -> Self {
+        Self { tls, idle: Arc::default(), ..self }
+    }
+
+    pub(super) const fn keeps_connections(&self) -> bool {
+        self.idle_max > 0
+    }
+
+    pub(super) const fn request_timeout(&self) -> Duration {
+        self.limits.request_timeout
     }
 
     pub(super) fn with_hints(self, hints: Option<Arc<dyn AddressHints>>) -> Self {
@@ -122,9 +139,11 @@ impl HttpPool {
             }
         }
         let hints = self.hints.as_deref();
-        let mut connection = server.connect(&self.limits, self.tls.as_ref(), hints).await?;
-        let answer = connection.requests.send_request(request).await?;
-        Ok((connection, answer))
+        let mut connection = server.connect(&self.limits, &self.tls, hints).await?;
+        match connection.requests.send_request(request).await {
+            Ok(answer) => Ok((connection, answer)),
+            Err(error) => Err(server.failure_of(connection, error).await),
+        }
     }
 
     fn take(&self, server: &Server) -> Option<HttpConnection> {

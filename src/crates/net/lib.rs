@@ -7,6 +7,7 @@
 //! - [`tls`]: certificates to trust, and to show.
 //! - [`Packed`]: snappy or deflate around any stream.
 //! - [`HttpClient`]: one request to an NSQ server.
+//! - [`Members`]: the servers that may get a caller's secret.
 //! - [`HttpPool`]: many requests to any server, over pooled connections.
 
 mod address_hints;
@@ -18,6 +19,7 @@ mod file;
 mod http_client;
 mod http_connection;
 mod http_pool;
+mod members;
 mod pem;
 mod snappy;
 pub mod sockets;
@@ -32,6 +34,7 @@ pub use codec::{Codec, Packed, Stream};
 pub use credentials::{Credentials, authorization};
 pub use deflate::Deflate;
 pub use file::read_bytes;
-pub use http_client::{Answer, HttpClient, HttpError, Limits};
+pub use http_client::{Answer, HttpClient, HttpError, Limits, TLS_HEADER};
 pub use http_pool::HttpPool;
+pub use members::{MemberAddresses, MemberAnswers, MemberSource, Members};
 pub use snappy::Snappy;

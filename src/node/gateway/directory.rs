@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grapevine_client::{Found, Lookup, watch_lookup};
-use grapevine_config::Options;
+use grapevine_config::{Options, TlsRequired};
 use grapevine_gossip::Producer;
 use grapevine_http::LookupSource as _;
 use grapevine_net::sockets::host_port;
 use grapevine_net::task::{self, Tasks};
-use grapevine_net::{Credentials, HttpClient};
+use grapevine_net::{Credentials, HttpClient, MemberAddresses, MemberAnswers, MemberSource};
 use grapevine_protocol::documents::{
     ChannelsDocument, Member, MembersDocument, NodeProducer, NodesDocument, TopicsDocument,
 };
@@ -271,9 +271,7 @@ impl Directory {
                     members: cluster.members().members,
                 });
             }
-            Source::Lookups { lookups, .. } => {
-                credentials.into_iter().fold(lookups.clone(), Lookups::with_credentials)
-            }
+            Source::Lookups { lookups, .. } => self.for_caller(lookups, credentials),
         };
         let (nodes, members) = tokio::join!(
             lookups.ask::<NodesDocument>("/nodes", if_late),
@@ -283,6 +281,11 @@ impl Directory {
             nodes: nodes.into_iter().flat_map(|it| it.producers).collect(),
             members: members.into_iter().flat_map(|it| it.members).collect(),
         })
+    }
+
+    fn for_caller(&self, lookups: &Lookups, credentials: Option<Credentials>) -> Lookups {
+        let requires_tls = self.options.tls_required == TlsRequired::Yes;
+        credentials.map_or_else(|| lookups.clone(), |it| lookups.on_behalf(it, requires_tls))
     }
 
     /// Whether the nodes come from the flags alone, which have no HTTP addresses.
@@ -326,6 +329,29 @@ impl Directory {
             let query = format!("topic={}&channel={}", escaped(topic), escaped(channel));
             lookups.tell(&format!("/channel/create?{query}")).await;
         }
+    }
+}
+
+impl MemberSource for Directory {
+    fn is_named(&self, address: &str) -> bool {
+        self.named().iter().any(|named| named == address)
+    }
+
+    fn ask<'a>(&'a self, credentials: Option<&'a Credentials>) -> MemberAnswers<'a> {
+        Box::pin(async move {
+            let lookups = match &self.source {
+                Source::Gossip(registry) => {
+                    return vec![MemberAddresses::new(registry.cluster().member_addresses())];
+                }
+                Source::Lookups { lookups, .. } => lookups,
+            };
+            let answers = lookups.members().await;
+            if !answers.is_empty() || credentials.is_none() {
+                return answers;
+            }
+            // The lookups may need a secret, which the gateway lacks.
+            self.for_caller(lookups, credentials.cloned()).members().await
+        })
     }
 }
 

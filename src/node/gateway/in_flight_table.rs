@@ -21,6 +21,9 @@ const WAITING_MAX: usize = 4_096;
 /// After a longer wait, a message's timeout at its node begins anew.
 const UNNOTICED_WAIT: Duration = Duration::from_millis(50);
 
+/// The longest timeout that is taken from a node: a year.
+const NODE_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
+
 /// Work for the owner of the connections.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) enum Step {
@@ -32,6 +35,21 @@ pub(super) enum Step {
     GiveBack(NodeId, MessageId),
     /// Send RDY to a node.
     Ready(ReadyUpdate),
+}
+
+/// When a node takes its messages back. Nodes may differ in that.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Timeouts {
+    message: Duration,
+    /// How long TOUCH can keep a message.
+    max: Duration,
+}
+
+impl Timeouts {
+    /// The `msg_timeout` of a leg, and the `max_msg_timeout` of its node.
+    pub(super) fn new(message: Duration, max: Duration) -> Self {
+        Self { message: message.min(NODE_TIMEOUT_MAX), max: max.min(NODE_TIMEOUT_MAX) }
+    }
 }
 
 /// Where a message of the client came from.
@@ -49,13 +67,21 @@ struct Delivered {
     source: Source,
     arrived: Moment,
     deadline: Moment,
+    timeouts: Timeouts,
 }
 
 #[derive(Debug)]
 struct Waiting {
     node: NodeId,
     arrived: Moment,
+    timeouts: Timeouts,
     message: Message,
+}
+
+impl Waiting {
+    fn leaves_at(&self) -> Moment {
+        self.arrived + self.timeouts.message / 4
+    }
 }
 
 #[derive(Debug)]
@@ -72,13 +98,12 @@ pub(super) struct InFlightTable {
     /// No delivered message times out earlier.
     next_timeout: Moment,
     waiting: VecDeque<Waiting>,
-    timeout: Duration,
-    timeout_max: Duration,
+    /// Of each node that is connected.
+    timeouts: FxHashMap<NodeId, Timeouts>,
 }
 
 impl InFlightTable {
-    /// `timeout`: the client's `msg_timeout`. `timeout_max`: how long TOUCH can keep a message.
-    pub(super) fn new(timeout: Duration, timeout_max: Duration) -> Self {
+    pub(super) fn new() -> Self {
         Self {
             credits: Credits::new(VISIT),
             ready: 0,
@@ -88,8 +113,7 @@ impl InFlightTable {
             lost: 0,
             next_timeout: Moment::MAX,
             waiting: VecDeque::new(),
-            timeout,
-            timeout_max,
+            timeouts: FxHashMap::default(),
         }
     }
 
@@ -98,13 +122,15 @@ impl InFlightTable {
         self.passes_late = true;
     }
 
-    pub(super) fn opened(&mut self, node: NodeId, terms: Terms) {
+    pub(super) fn opened(&mut self, node: NodeId, terms: Terms, timeouts: Timeouts) {
+        self.timeouts.insert(node, timeouts);
         self.credits.opened(node, terms);
     }
 
     /// Notes the end of a leg. Its messages keep their credits until they are answered or time out.
     pub(super) fn lost(&mut self, node: NodeId, has_replicas: bool) {
         self.credits.closed(node);
+        self.timeouts.remove(&node);
         self.waiting.retain(|waiting| waiting.node != node);
         for delivered in
             self.delivered.values_mut().filter(|delivered| delivered.source == Source::Node(node))
@@ -150,7 +176,8 @@ impl InFlightTable {
     ) {
         self.forget_timed_out(node, &message, now);
         self.credits.received(node, 1, now);
-        let waiting = Waiting { node, arrived: now, message };
+        let timeouts = *self.timeouts.get(&node).expect("only open legs are read");
+        let waiting = Waiting { node, arrived: now, timeouts, message };
         if self.waiting.is_empty() && self.has_credit_for(&waiting) {
             self.deliver(waiting, now, step);
         } else if self.waiting.len() < WAITING_MAX {
@@ -192,7 +219,8 @@ impl InFlightTable {
     /// Begins the timeout of a message anew. Returns as [`answered`](Self::answered).
     pub(super) fn touched(&mut self, id: MessageId, now: Moment) -> Option<NodeId> {
         let delivered = self.delivered.get_mut(&id)?;
-        delivered.deadline = (now + self.timeout).min(delivered.arrived + self.timeout_max);
+        let Timeouts { message, max } = delivered.timeouts;
+        delivered.deadline = (now + message).min(delivered.arrived + max);
         self.next_timeout = self.next_timeout.min(delivered.deadline);
         match delivered.source {
             Source::Node(node) => Some(node),
@@ -213,7 +241,7 @@ impl InFlightTable {
         for waiting in std::mem::take(&mut self.waiting) {
             if self.has_credit_for(&waiting) {
                 self.deliver(waiting, now, step);
-            } else if self.is_closing || self.leaves_at(&waiting) <= now {
+            } else if self.is_closing || waiting.leaves_at() <= now {
                 self.give_back(&waiting, now, step);
             } else {
                 self.waiting.push_back(waiting);
@@ -236,7 +264,7 @@ impl InFlightTable {
     /// When [`settle`](Self::settle) is due.
     pub(super) fn next_due(&self) -> Moment {
         let credits = self.credits.next_due().filter(|_| !self.is_closing);
-        let waiting = self.waiting.front().map(|waiting| self.leaves_at(waiting));
+        let waiting = self.waiting.iter().map(Waiting::leaves_at);
         credits.into_iter().chain(waiting).fold(self.next_timeout, Moment::min)
     }
 
@@ -259,10 +287,6 @@ impl InFlightTable {
         self.waiting.len()
     }
 
-    fn leaves_at(&self, waiting: &Waiting) -> Moment {
-        waiting.arrived + self.timeout / 4
-    }
-
     fn has_credit_for(&self, waiting: &Waiting) -> bool {
         match self.delivered.get(&waiting.message.id).map(|delivered| delivered.source) {
             None | Some(Source::Lost { has_replicas: true }) if self.passes_late => true,
@@ -274,13 +298,13 @@ impl InFlightTable {
     }
 
     fn deliver(&mut self, waiting: Waiting, now: Moment, step: &mut impl FnMut(Step)) {
-        let Waiting { node, arrived, message } = waiting;
+        let Waiting { node, arrived, timeouts, message } = waiting;
         if now.since(arrived) > UNNOTICED_WAIT {
             step(Step::Touch(node, message.id));
         }
-        let deadline = now + self.timeout;
+        let deadline = now + timeouts.message;
         self.next_timeout = self.next_timeout.min(deadline);
-        let delivered = Delivered { source: Source::Node(node), arrived, deadline };
+        let delivered = Delivered { source: Source::Node(node), arrived, deadline, timeouts };
         if let Some(replaced) = self.delivered.insert(message.id, delivered) {
             debug_assert_eq!(replaced.source, Source::Lost { has_replicas: true });
             self.lost -= 1;
@@ -314,9 +338,13 @@ mod tests {
 
     /// Two nodes, and a client with this RDY.
     fn in_flight_table(ready: usize) -> InFlightTable {
-        let mut in_flight_table = InFlightTable::new(TIMEOUT, TIMEOUT * 2);
+        let mut in_flight_table = InFlightTable::new();
         for node in 0..2 {
-            in_flight_table.opened(node, Terms { ready_max: 99, rings: true });
+            in_flight_table.opened(
+                node,
+                Terms { ready_max: 99, rings: true },
+                Timeouts::new(TIMEOUT, TIMEOUT * 2),
+            );
         }
         in_flight_table.set_ready(ready);
         settle(&mut in_flight_table, 0);

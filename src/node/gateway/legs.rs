@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use grapevine_broker::Signal as _;
-use grapevine_client::{ClientError as LegError, Dialer, NodeId, Nodes, Wire};
+use grapevine_client::{ClientError as LegError, NodeId, Nodes, Wire};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::frame::{self, Frame};
 use grapevine_protocol::{ChannelName, ClientError, Moment, TopicName, Verb, request};
@@ -25,7 +25,7 @@ use self::open::{Event, SubAnswers};
 use super::directory::OWN;
 use super::in_flight_table::{InFlightTable, Step};
 use super::metrics::GaugeShare;
-use super::{Connected, Gateway, Purpose};
+use super::{ClientDialer, Connected, Gateway, Purpose};
 use crate::node::Topic;
 use crate::node::tcp::client::Client;
 use crate::node::tcp::session::Answer;
@@ -73,7 +73,7 @@ struct Counted {
 pub(crate) struct Legs {
     reach: Reach,
     gateway: Arc<Gateway>,
-    dialer: Dialer,
+    dialer: ClientDialer,
     topic: TopicName,
     channel: ChannelName,
     nodes: Nodes,
@@ -144,15 +144,12 @@ impl Legs {
         Self {
             reach,
             gateway: Arc::clone(gateway),
-            dialer: gateway.dialer(client, secret, Purpose::Consume).with_ready_notifications(),
+            dialer: gateway.dialer(client, secret, Purpose::Consume),
             nodes: Nodes::new(&[], RETRY_MAX),
             legs: BTreeMap::new(),
             last_id: 0,
             first: 0,
-            in_flight_table: InFlightTable::new(
-                client.settings().msg_timeout,
-                gateway.options.max_msg_timeout,
-            ),
+            in_flight_table: InFlightTable::new(),
             events: Tasks::default(),
             is_listed: false,
             opening: 0,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use grapevine_client::Lookup;
 use grapevine_net::task::Tasks;
-use grapevine_net::{Answer, Credentials, HttpClient, HttpError};
+use grapevine_net::{Answer, Credentials, HttpClient, HttpError, MemberAddresses};
 use grapevine_protocol::read_go_json;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
@@ -47,13 +47,29 @@ impl Lookups {
         &self.all
     }
 
-    /// The same lookups, which get this secret if they ask for one.
-    pub(super) fn with_credentials(self, credentials: Credentials) -> Self {
-        Self { http: self.http.with_credentials(credentials), ..self }
+    /// The same lookups, which get a caller's secret if they ask for one. `requires_tls`: as for
+    /// [`HttpClient::requiring_tls`].
+    pub(super) fn on_behalf(&self, credentials: Credentials, requires_tls: bool) -> Self {
+        let http = self.http.clone().with_credentials(credentials).requiring_tls(requires_tls);
+        Self { http, ..self.clone() }
     }
 
     /// The documents of the lookups that answer.
     pub(super) async fn ask<T: DeserializeOwned>(&self, path: &str, if_late: IfLate) -> Vec<T> {
+        self.answers(path, if_late).await.iter().filter_map(document).collect()
+    }
+
+    /// The members that each of the lookups knows.
+    pub(super) async fn members(&self) -> Vec<MemberAddresses> {
+        let answers = self.answers(MemberAddresses::PATH, IfLate::Wait).await;
+        let members = |answer: &Answer| match answer.status {
+            404 => Some(MemberAddresses::default()),
+            _ => document(answer),
+        };
+        answers.iter().filter_map(members).collect()
+    }
+
+    async fn answers(&self, path: &str, if_late: IfLate) -> Vec<Answer> {
         let mut asking = Tasks::default();
         for lookup in self.all() {
             asking.spawn(self.clone().get_in_time(lookup.base().to_owned(), path.to_owned()));
@@ -62,8 +78,7 @@ impl Lookups {
         if answers.is_empty() && if_late == IfLate::Wait {
             answers.extend(self.first_answer(path).await);
         }
-        let answers = answers.iter().filter(|answer| answer.status == 200);
-        answers.filter_map(|answer| read_go_json(&answer.body).ok()).collect()
+        answers
     }
 
     /// Sends a POST to all lookups. Once one has answered, late ones go on in the background.
@@ -120,4 +135,8 @@ impl Lookups {
         self.reachability.failed(&base, &cause);
         None
     }
+}
+
+fn document<T: DeserializeOwned>(answer: &Answer) -> Option<T> {
+    (answer.status == 200).then(|| read_go_json(&answer.body).ok())?
 }

@@ -25,6 +25,7 @@
 
 pub(super) mod answer_times;
 mod deliveries;
+mod dialer;
 pub(super) mod directory;
 mod gossip_addresses;
 pub(super) mod http_consumer;
@@ -43,17 +44,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_client::{ClientError, Dialer, OnBehalf, Terms, Wire};
+use grapevine_auth::Secret;
+use grapevine_client::{ClientError, Dialer, Terms, Wire};
 use grapevine_clock::Clock;
 use grapevine_config::{Options, TlsRequired};
 use grapevine_net::task::{self, Tasks};
-use grapevine_net::{AddressHints, HttpClient, Limits, connect_with_hints};
+use grapevine_net::{AddressHints, Credentials, HttpClient, Limits, Members};
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use self::answer_times::AnswerTimes;
+pub(crate) use self::dialer::{ClientDialer, Purpose};
 use self::directory::{Directory, OWN};
 use self::gossip_addresses::GossipAddresses;
 use self::http_consumer::HttpConsumers;
@@ -77,7 +80,7 @@ pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a request that other nodes could serve waits for a node that is not known to be slow.
 pub(super) const NODE_PATIENCE: Duration = Duration::from_millis(500);
 
-/// Time between two heartbeats of a leg, unless `-max-heartbeat-interval` is shorter.
+/// The longest time between two heartbeats of a leg. Older builds ask for it.
 const LEG_HEARTBEAT: Duration = Duration::from_secs(60);
 
 /// The lowest limit for an answer of another node, the same as for a frame over TCP. That node may
@@ -86,13 +89,6 @@ const ANSWER_BYTES_LIMIT_MIN: u64 = 1 << 30;
 
 /// Bytes on their way in each direction of the leg to the own node.
 const PIPE_BYTES: usize = 64 * 1024;
-
-/// What a connection to a node is for.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Purpose {
-    Consume,
-    Publish,
-}
 
 /// What the clients of a gateway share.
 pub(crate) struct Gateway {
@@ -105,6 +101,7 @@ pub(crate) struct Gateway {
     /// For names of nodes that DNS does not know yet; `None` without a node.
     hints: Option<Arc<dyn AddressHints>>,
     tls: Arc<ClientConfig>,
+    members: Members,
     http: HttpClient,
     http_consumers: HttpConsumers,
     turns: Turns,
@@ -147,7 +144,11 @@ impl Gateway {
         let hints = registry.map(|registry| -> Arc<dyn AddressHints> {
             Arc::new(GossipAddresses::new(registry.cluster().handle().clone()))
         });
-        let http = HttpClient::new(limits, Some(Arc::clone(tls))).with_hints(hints.clone());
+        let members = Members::new(directory.clone());
+        let http = HttpClient::new(limits, Some(Arc::clone(tls)))
+            .with_hints(hints.clone())
+            .requiring_tls(options.tls_required == TlsRequired::Yes)
+            .among(members.clone());
         Arc::new(Self {
             handles: handles.unwrap_or_else(|| Handles::of_process(Arc::default())),
             options: Arc::clone(options),
@@ -156,6 +157,7 @@ impl Gateway {
             directory,
             hints,
             tls: Arc::clone(tls),
+            members,
             http: http.without_redirections(),
             http_consumers: HttpConsumers::default(),
             turns: Turns::default(),
@@ -182,6 +184,16 @@ impl Gateway {
     /// For requests to other nodes.
     pub(crate) const fn http(&self) -> &HttpClient {
         &self.http
+    }
+
+    /// The same in a caller's name. Its secret goes to the members that ask for one.
+    pub(crate) fn http_for(&self, secret: Option<&Secret>) -> HttpClient {
+        let credentials = secret.map(|secret| Credentials::new(secret.as_bytes()));
+        credentials.into_iter().fold(self.http.clone(), HttpClient::with_credentials)
+    }
+
+    pub(crate) const fn members(&self) -> &Members {
+        &self.members
     }
 
     pub(crate) const fn http_consumers(&self) -> &HttpConsumers {
@@ -250,55 +262,6 @@ impl Gateway {
         }
     }
 
-    /// Makes connections in the name of a client, with its own secret. Those for publishes have no
-    /// heartbeats: they are read only while a publish waits.
-    pub(crate) fn dialer(&self, client: &Client, secret: &[u8], purpose: Purpose) -> Dialer {
-        let settings = client.settings();
-        let own = &self.options;
-        let heartbeat = LEG_HEARTBEAT.min(own.max_heartbeat_interval).max(Duration::from_secs(1));
-        // IDENTIFY refuses other timeouts, although they may be a node's default.
-        let timeouts = Duration::from_secs(1)..=own.max_msg_timeout;
-        let options = grapevine_client::Options {
-            read_timeout: heartbeat * 2,
-            write_timeout: heartbeat,
-            heartbeat_interval: (purpose == Purpose::Consume).then_some(heartbeat),
-            client_id: settings.client_id.clone(),
-            hostname: settings.hostname.clone(),
-            user_agent: settings.user_agent.clone(),
-            sample_rate: u8::try_from(settings.sample_rate).unwrap_or(0),
-            msg_timeout: Some(settings.msg_timeout)
-                .filter(|timeout| timeouts.contains(timeout))
-                .unwrap_or_default(),
-            output_buffer_size: 0,
-            // A stock nsqd holds messages back for this time, and would seem to be idle.
-            output_buffer_timeout: Some(own.min_output_buffer_timeout),
-            ..grapevine_client::Options::default()
-        };
-        let wants_tls = !own.tls_root_ca_file.is_empty()
-            || own.tls_required != TlsRequired::No
-            || !secret.is_empty();
-        // The client may itself be a leg of a standalone gateway.
-        let origin =
-            if settings.origin.is_empty() { &client.remote_address } else { &settings.origin };
-        let of = OnBehalf {
-            origin: origin.clone(),
-            secret: secret.to_vec(),
-            topology_zone: settings.topology_zone.clone(),
-            topology_region: settings.topology_region.clone(),
-        };
-        Dialer::on_behalf(options, wants_tls.then(|| Arc::clone(&self.tls)), of)
-    }
-
-    /// Connects to the TCP port of another node.
-    async fn connect(&self, dialer: &Dialer, node: &str) -> Result<Connected, ClientError> {
-        let limit = match self.options.http_client_connect_timeout {
-            Duration::ZERO => ANSWER_TIME_MAX,
-            limit => limit,
-        };
-        self.connect_over(dialer, node, connect_with_hints(node, limit, self.hints.as_deref()))
-            .await
-    }
-
     /// Connects to the member with the id `home`, through its gossip port. Several nodes may
     /// announce one TCP address.
     async fn connect_home(&self, dialer: &Dialer, home: &str) -> Result<Connected, ClientError> {
@@ -338,10 +301,8 @@ impl Gateway {
         let connected = tokio::time::timeout(ANSWER_TIME_MAX, connecting).await;
         let connected = connected.unwrap_or_else(|_| Err(io_error(io::ErrorKind::TimedOut.into())));
         match &connected {
-            Err(error) if !relay::is_refusal(error) => {
-                self.reachability.failed(node, &error.cause());
-            }
-            Ok(_) | Err(_) => self.reachability.reached(node),
+            Ok(_) => self.reachability.reached(node),
+            Err(error) => self.reachability.failed(node, &error.cause()),
         }
         connected
     }

@@ -12,12 +12,12 @@ use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, BytesMut};
-use grapevine_client::{ClientError as NodeError, Dialer};
+use grapevine_client::ClientError as NodeError;
 use grapevine_protocol::{ClientError, PublishFailure, Verb, frame};
 use grapevine_replication::FORWARD_WAIT_MAX;
 use tokio::time::timeout;
 
-use super::{Connected, Gateway};
+use super::{ClientDialer, Connected, Gateway};
 
 /// How long a node may take to answer the next publish. It may have to wait for a home, and its own
 /// error says more than the relay's.
@@ -94,7 +94,7 @@ impl Relay {
     pub(crate) async fn flush(
         &mut self,
         output: &mut BytesMut,
-        dialer: impl Fn(&Gateway) -> Dialer,
+        dialer: impl Fn(&Gateway) -> ClientDialer,
         closed: impl Future<Output = ()>,
     ) -> Result<(), ClientError> {
         let result = tokio::select! {
@@ -110,7 +110,7 @@ impl Relay {
     async fn try_nodes(
         &mut self,
         output: &mut BytesMut,
-        dialer: impl Fn(&Gateway) -> Dialer,
+        dialer: impl Fn(&Gateway) -> ClientDialer,
     ) -> Result<(), ClientError> {
         if let Some(mut to) = self.to.take() {
             // A node that has closed the connection since the last publish gets nothing.

@@ -29,6 +29,7 @@ mod tests;
 mod topics;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use grapevine_admin_server::{HostNode, PATH_OF_NODE};
@@ -45,6 +46,37 @@ use super::tcp::transport::Transport;
 use super::tcp::upgrade;
 use super::upkeep::handles::{Caller, Handles};
 
+/// The first byte of a TLS handshake. No HTTP request begins with it.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// How long a client may take to begin its handshake at a port where TLS is optional.
+const FIRST_BYTE_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Which connections of a listener use TLS.
+#[derive(Clone)]
+enum Encryption {
+    None,
+    All(Arc<ServerConfig>),
+    /// Those that begin with a handshake.
+    Optional(Arc<ServerConfig>),
+}
+
+impl Encryption {
+    /// The settings for a new connection; `None` if it does not use TLS.
+    async fn of(self, transport: &Transport) -> Option<Arc<ServerConfig>> {
+        match (self, transport) {
+            (Self::All(tls), _) => Some(tls),
+            (Self::Optional(tls), Transport::Tcp(stream)) => {
+                let mut first = [0];
+                // The server of plain HTTP deals with a client that is silent or gone.
+                let _ = tokio::time::timeout(FIRST_BYTE_WAIT_MAX, stream.peek(&mut first)).await;
+                (first == [TLS_HANDSHAKE]).then_some(tls)
+            }
+            (Self::None | Self::Optional(_), _) => None,
+        }
+    }
+}
+
 /// Serves nsqd's API and the cluster view until `stop`, over `tls` if there is one. If TLS is
 /// required, each answer without it only names the HTTPS port.
 pub(crate) async fn serve(
@@ -57,17 +89,21 @@ pub(crate) async fn serve(
     if tls.is_none() && node.options.tls_required == TlsRequired::Yes {
         api = api.refusing_plain_http(node.https_port.unwrap_or(0));
     }
+    let tls = tls.map_or(Encryption::None, Encryption::All);
     accept_until(listener, &node.registry.handles, api, tls, stop).await;
 }
 
-/// Serves nsqlookupd's API until `stop`.
+/// Serves nsqlookupd's API until `stop`. Stock clients cannot use TLS there, so `tls` is optional.
 pub(crate) async fn serve_lookup(
     listener: Listener,
     server: LookupServer,
+    tls: Option<Arc<ServerConfig>>,
     stop: watch::Receiver<bool>,
 ) {
     let handles = Arc::clone(&server.handles);
-    accept_until(listener, &handles, lookup_api(server), None, stop).await;
+    let api = lookup_api(server, tls.is_some());
+    let tls = tls.map_or(Encryption::None, Encryption::Optional);
+    accept_until(listener, &handles, api, tls, stop).await;
 }
 
 /// Serves the gateway's HTTP port until `stop`. It names `tcp_port` to clients.
@@ -80,10 +116,11 @@ pub(super) async fn serve_gateway(
     stop: watch::Receiver<bool>,
 ) {
     let api = gateway::api(backend, tcp_port, listener.port().unwrap_or(0), tls.is_some());
+    let tls = tls.map_or(Encryption::None, Encryption::All);
     accept_until(listener, &handles, api, tls, stop).await;
 }
 
-fn lookup_api(server: LookupServer) -> Api {
+fn lookup_api(server: LookupServer, offers_tls: bool) -> Api {
     let probes = Routes::default()
         .probe("/health/live", status::live)
         .open()
@@ -91,7 +128,7 @@ fn lookup_api(server: LookupServer) -> Api {
         .open()
         .with_state(Arc::clone(&server.startup));
     let metrics = metrics::of_cluster(server.cluster.clone());
-    let api = super::lookup::api::api(Arc::new(server.cluster));
+    let api = super::lookup::api::api(Arc::new(server.cluster), offers_tls);
     let guard = server.http_auth.map(|auth| auth.guard(false));
     api.merge(probes).merge(metrics).behind(server.startup).guarded_by(guard)
 }
@@ -197,7 +234,7 @@ async fn accept_until(
     listener: Listener,
     handles: &Arc<Handles>,
     api: Api,
-    tls: Option<Arc<ServerConfig>>,
+    tls: Encryption,
     stop: watch::Receiver<bool>,
 ) {
     let api = Arc::new(api);
@@ -219,9 +256,14 @@ async fn converse(
     mut transport: Transport,
     remote: Remote,
     api: Arc<Api>,
-    tls: Option<Arc<ServerConfig>>,
+    encryption: Encryption,
     mut stop: watch::Receiver<bool>,
 ) {
+    let tls = tokio::select! {
+        biased;
+        tls = encryption.of(&transport) => tls,
+        _ = stop.wait_for(|stop| *stop) => return,
+    };
     if let Some(tls) = tls {
         let accepted = tokio::select! {
             accepted = Box::pin(upgrade::accept(transport, Bytes::new(), tls)) => accepted,

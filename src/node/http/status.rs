@@ -7,10 +7,11 @@ use axum::extract::State;
 use axum::response::Response;
 use grapevine_admin::health::Level;
 use grapevine_config::Options;
-use grapevine_http::{json, plain};
+use grapevine_http::{json, plain, v1_json_text};
+use grapevine_net::TLS_HEADER;
 use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::{InfoDocument, TroublesDocument};
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use serde::Serialize;
 
 use crate::node::Node;
@@ -21,7 +22,15 @@ use crate::startup::Startup;
 const PING_HOLD_MAX: Duration = Duration::from_millis(500);
 
 /// `OK`, or 500 and why messages cannot be stored. A starting node is `OK`.
-pub(super) async fn ping(State(node): State<Arc<Node>>) -> Response {
+///
+/// A node that requires TLS probes here for the port that has it, while this one does not yet.
+pub(super) async fn ping(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
+    if let Some(port) = node.https_port
+        && headers.get(TLS_HEADER).is_some_and(|need| need == "required")
+    {
+        let refusal = format!(r#"{{"message": "TLS_REQUIRED", "https_port": {port}}}"#);
+        return v1_json_text(StatusCode::FORBIDDEN, refusal.into());
+    }
     node.registry.startup.wait(PING_HOLD_MAX).await;
     let health = node.registry.health();
     let status = match health.is_ok() {

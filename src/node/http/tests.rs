@@ -335,7 +335,7 @@ async fn ping_says_why_messages_cannot_be_stored() {
 async fn a_node_is_live_whatever_it_lacks_and_ready_when_it_takes_messages() {
     let bench = Bench::starting(&[]).await;
     let registry = &bench.node.registry;
-    let lookups = lookup_api(bench.node.lookup_server());
+    let lookups = lookup_api(bench.node.lookup_server(), false);
     registry.startup.begin("topics loaded", 7);
     let assert_ready = async |node: &str, lookup: &str| {
         assert_eq!(bench.ask("GET", "/health/live", "").await, "200 OK");

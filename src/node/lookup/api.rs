@@ -7,25 +7,36 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use grapevine_http::{
     Api, ApiError, LookupSource, Outcome, Presence, Query, Routes, SingleValued, empty, json, plain,
 };
+use grapevine_net::{MemberAddresses, TLS_HEADER};
 use grapevine_protocol::documents::{
     ChannelsDocument, NodesDocument, TopicsDocument, VersionDocument,
 };
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 
 use super::watch::{Wait, aged};
+
+/// Without `https_port`, this names the port that was asked, which NAT may have translated.
+const USE_TLS: ApiError = ApiError { status: StatusCode::FORBIDDEN, code: "TLS_REQUIRED" };
 
 /// The state that the handlers share.
 type Source = State<Arc<dyn LookupSource>>;
 
-/// The whole API, as on nsqlookupd's own port.
-pub(crate) fn api(source: Arc<dyn LookupSource>) -> Api {
+/// The whole API, as on nsqlookupd's own port. `offers_tls`: the port has TLS too, which clients
+/// that probe for it are to use.
+pub(crate) fn api(source: Arc<dyn LookupSource>, offers_tls: bool) -> Api {
+    let ping = async move |headers: HeaderMap| {
+        if offers_tls && headers.contains_key(TLS_HEADER) {
+            return USE_TLS.into_response();
+        }
+        plain(StatusCode::OK, "OK")
+    };
     view_routes()
-        .get("/ping", async || plain(StatusCode::OK, "OK"))
+        .get("/ping", ping)
         .open()
         .get("/info", async || json(&VersionDocument { version: VERSION.to_owned() }))
         .get("/debug", debug)
@@ -50,6 +61,8 @@ fn view_routes() -> Routes<Arc<dyn LookupSource>> {
         .discovery("/channels", channels)
         .discovery("/nodes", nodes)
         .get("/members", members)
+        .discovery(MemberAddresses::PATH, member_addresses)
+        .single_valued(SingleValued::ALL)
 }
 
 async fn lookup(State(source): Source, client: Presence, query: Query) -> Outcome {
@@ -73,6 +86,11 @@ async fn nodes(State(source): Source) -> Response {
 
 async fn members(State(source): Source) -> Response {
     aged(&*source, json(&source.members()))
+}
+
+/// Needs only the role `lookup`, because a gateway asks with the secret of any caller.
+async fn member_addresses(State(source): Source) -> Response {
+    json(&MemberAddresses::new(source.member_addresses()))
 }
 
 async fn debug(State(source): Source) -> Response {
@@ -262,7 +280,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_answer_says_how_old_it_is() {
-        let api = api(Arc::new(Names::default()));
+        let api = api(Arc::new(Names::default()), false);
         for uri in
             ["/lookup?topic=t", "/topics", "/channels?topic=t", "/nodes", "/members", "/debug"]
         {
@@ -273,7 +291,7 @@ mod tests {
     #[tokio::test]
     async fn a_watch_ends_when_the_answer_changes() {
         let source = Arc::new(Names::default());
-        let api = api(source.clone());
+        let api = api(source.clone(), false);
         let (status, index, _) = head(&api, "/lookup?topic=t").await;
         assert_eq!((status, index.as_str()), (404, "0"));
         let channels = ["a", "b"];
@@ -306,7 +324,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_watch_is_over_when_its_time_is_up_and_answers_all_the_same() {
-        let api = api(Arc::new(Names::default()));
+        let api = api(Arc::new(Names::default()), false);
         ask(&api, "POST /channel/create?topic=t&channel=c").await;
         let plain = ask(&api, "GET /lookup?topic=t").await;
         let index = head(&api, "/lookup?topic=t").await.1;
@@ -320,7 +338,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_watch_too_many_is_refused() {
-        let api = api(Arc::new(Names { is_full: true, ..Names::default() }));
+        let api = api(Arc::new(Names { is_full: true, ..Names::default() }), false);
         let refusal = ask(&api, "GET /lookup?topic=t&wait=1m&index=0").await;
         assert_eq!(refusal, r#"503 {"message":"TOO_MANY_WATCHES"}"#);
         assert!(ask(&api, "GET /lookup?topic=t&index=0").await.starts_with("404 "));
@@ -337,7 +355,7 @@ mod tests {
 
     #[tokio::test]
     async fn names_are_created_listed_and_deleted() {
-        let api = api(Arc::new(Names::default()));
+        let api = api(Arc::new(Names::default()), false);
         for (line, want) in [
             ("GET /ping", "200 OK"),
             ("GET /topics", r#"200 {"topics":[]}"#),
@@ -362,7 +380,7 @@ mod tests {
 
     #[tokio::test]
     async fn producers_are_shown_with_nsqlookupds_keys_in_its_order() {
-        let api = api(Arc::new(Names::default()));
+        let api = api(Arc::new(Names::default()), false);
         ask(&api, "POST /channel/create?topic=t&channel=c").await;
         let producer = concat!(
             r#""remote_address":"10.0.0.1:5","hostname":"h\u003c1\u003e","broadcast_address":"b","#,
@@ -383,7 +401,7 @@ mod tests {
     #[tokio::test]
     async fn arguments_are_checked_in_nsqlookupds_order() {
         let source = Arc::new(Names::default());
-        let api = api(source.clone());
+        let api = api(source.clone(), false);
         for (line, code) in [
             ("GET /lookup", "MISSING_ARG_TOPIC"),
             ("GET /lookup?Topic=x", "MISSING_ARG_TOPIC"),

@@ -73,7 +73,7 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
         let stopped = stopped.clone();
         async move {
             if let Some(listener) = port.listening(stopped.clone()).await {
-                http::serve_lookup(listener, server, stopped).await;
+                http::serve_lookup(listener, server, None, stopped).await;
             }
         }
     });

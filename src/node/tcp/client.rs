@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::time::Duration;
 
 use grapevine_auth::Permissions;
 use grapevine_broker::{ConsumerId, Signal};
@@ -66,6 +67,8 @@ pub struct Client {
     pub wake: Arc<Wake>,
     state: AtomicU8,
     settings: Mutex<Arc<ClientSettings>>,
+    /// Whether the `msg_timeout` of the settings is the client's own, and not the node's default.
+    has_own_msg_timeout: AtomicBool,
     layers: Mutex<Layers>,
     subscription: Mutex<Option<(TopicName, ChannelName)>>,
     published: Mutex<BTreeMap<TopicName, u64>>,
@@ -98,6 +101,7 @@ impl Client {
             wake: Arc::default(),
             state: AtomicU8::new(0),
             settings: Mutex::new(Arc::new(settings)),
+            has_own_msg_timeout: AtomicBool::new(false),
             layers: Mutex::default(),
             subscription: Mutex::new(None),
             published: Mutex::new(BTreeMap::new()),
@@ -121,6 +125,15 @@ impl Client {
 
     pub(crate) fn set_settings(&self, settings: ClientSettings) {
         *self.settings.lock() = Arc::new(settings);
+    }
+
+    /// The `msg_timeout` that the client has asked for, if any.
+    pub(crate) fn own_msg_timeout(&self) -> Option<Duration> {
+        self.has_own_msg_timeout.load(Ordering::Relaxed).then(|| self.settings().msg_timeout)
+    }
+
+    pub(crate) fn note_own_msg_timeout(&self) {
+        self.has_own_msg_timeout.store(true, Ordering::Relaxed);
     }
 
     /// TLS and compression.

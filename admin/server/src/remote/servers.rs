@@ -1,11 +1,12 @@
 //! HTTP requests to NSQ's servers, each named by `host:port`.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use grapevine_http::LookupSource;
 use grapevine_net::url::without_passwords;
-use grapevine_net::{Answer, Credentials, HttpClient, HttpError, Limits, tls};
+use grapevine_net::{Answer, Credentials, HttpClient, HttpError, Limits, Members, tls};
 use grapevine_protocol::documents::{DROPPED_HEADER, REPEATS_HEADER, SeekDocument};
 use grapevine_protocol::{PublishFailure, read_go_json};
 use http::Method;
@@ -14,6 +15,7 @@ use rustls::ClientConfig;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::members::{OfGossip, OfNamedServers};
 use super::patience::{Patience, Replies, side_by_side};
 
 /// Maximum size of an answer. `/stats` of a node with a million channels is not longer.
@@ -49,14 +51,7 @@ impl Unanswered {
 
     /// A request without an answer.
     fn of_error(address: &str, error: &HttpError) -> Self {
-        let reason = match error {
-            // Only this error repeats the address.
-            HttpError::Connect { source, .. } => {
-                source.to_string().split(" (os error").next().unwrap_or_default().to_owned()
-            }
-            _ => error.to_string(),
-        };
-        Self { address: address.to_owned(), reason, status: None }
+        Self { address: address.to_owned(), reason: error.cause(), status: None }
     }
 
     /// Whether the server's machine has answered, if only with a refusal.
@@ -103,14 +98,7 @@ impl Published {
 /// Sends requests to servers.
 #[derive(Clone, Debug)]
 pub struct Servers {
-    limits: Limits,
-    /// Maximum number of connections that stay open from one GET to the next.
-    idle_max: usize,
     http: HttpClient,
-    /// The client for servers that want TLS, with the system's certificates. It is made when
-    /// needed, because reading them takes longer than most answers.
-    https: Arc<OnceLock<HttpClient>>,
-    credentials: Option<Credentials>,
     /// The announced address of this process, and one that needs neither DNS nor NAT.
     own: Option<Arc<(String, String)>>,
 }
@@ -119,28 +107,23 @@ impl Servers {
     /// A client without TLS settings, a secret or idle connections.
     pub fn new(connect_timeout: Duration, request_timeout: Duration) -> Self {
         let limits = Limits { connect_timeout, request_timeout, body_bytes_max: BODY_BYTES_MAX };
-        Self {
-            limits,
-            idle_max: 0,
-            http: HttpClient::new(limits, None),
-            https: Arc::default(),
-            credentials: None,
-            own: None,
-        }
+        let system = || tls::client(tls::Trusted::BySystem, None, tls::Versions::Both).ok();
+        Self { http: HttpClient::new(limits, None).with_tls_on_demand(system), own: None }
     }
 
     /// Keeps up to `idle_max` connections, for repeated requests.
     pub fn keeping(self, idle_max: usize) -> Self {
-        let keeping = |client: HttpClient| client.keeping(idle_max);
-        let https = self.https.get().cloned().map(keeping);
-        let https = https.map_or_else(OnceLock::new, OnceLock::from);
-        Self { idle_max, http: keeping(self.http), https: Arc::new(https), ..self }
+        Self { http: self.http.keeping(idle_max), ..self }
     }
 
     /// Uses `tls` for servers that want TLS, instead of the system's certificates.
-    pub(crate) fn with_tls(self, tls: Arc<ClientConfig>) -> Self {
-        let https = Arc::new(OnceLock::from(HttpClient::new(self.limits, Some(tls))));
-        Self { https, ..self }
+    pub fn with_tls(self, tls: Arc<ClientConfig>) -> Self {
+        Self { http: self.http.with_tls(Some(tls)), ..self }
+    }
+
+    /// See [`HttpClient::requiring_tls`].
+    pub(crate) fn requiring_tls(self, requires_tls: bool) -> Self {
+        Self { http: self.http.requiring_tls(requires_tls), ..self }
     }
 
     /// Sends requests for `announced` to `local`.
@@ -148,17 +131,23 @@ impl Servers {
         Self { own: Some(Arc::new((announced, local))), ..self }
     }
 
-    /// The `local` address of [`with_own`](Self::with_own).
-    pub fn own(&self) -> Option<String> {
-        self.own.as_ref().map(|own| own.1.clone())
+    /// Sends this secret to servers that ask for one.
+    pub fn with_credentials(self, credentials: Credentials) -> Self {
+        Self { http: self.http.with_credentials(credentials), ..self }
     }
 
-    /// Sends this secret to servers that ask for one.
-    pub(crate) fn with_credentials(self, credentials: Credentials) -> Self {
-        let with = |client: HttpClient| client.with_credentials(credentials.clone());
-        let https = self.https.get().cloned().map(with).map_or_else(OnceLock::new, OnceLock::from);
-        let http = with(self.http);
-        Self { http, https: Arc::new(https), credentials: Some(credentials), ..self }
+    /// Sends secrets only to the servers that the operator has `named`, and to the members that
+    /// these know. Call this after the settings of TLS.
+    pub fn among_members_of(self, named: impl Fn() -> Vec<String> + Send + Sync + 'static) -> Self {
+        let members = Members::new(OfNamedServers::new(self.clone(), Box::new(named)));
+        Self { http: self.http.among(members), ..self }
+    }
+
+    /// Sends secrets only to members of a node's cluster. Call this after
+    /// [`with_own`](Self::with_own).
+    pub(crate) fn among_members_in(self, gossip: Arc<dyn LookupSource>) -> Self {
+        let own = self.own.as_ref().map(|own| own.1.clone());
+        Self { http: self.http.among(Members::new(OfGossip::new(gossip, own))), ..self }
     }
 
     /// The JSON document that `address` has at `path`.
@@ -223,7 +212,7 @@ impl Servers {
                         PublishFailure::of_http(answer.status, &error.reason, has_retry_after);
                     (error, failure)
                 }
-                Err(error @ (HttpError::Connect { .. } | HttpError::ConnectTimeout { .. })) => {
+                Err(error) if error.is_unsent() => {
                     (Unanswered::of_error(node, &error), PublishFailure::Unavailable)
                 }
                 Err(error) => {
@@ -263,25 +252,7 @@ impl Servers {
         body: &Bytes,
     ) -> Result<Answer, HttpError> {
         let to = self.own.as_ref().filter(|own| own.0 == address).map_or(address, |own| &own.1);
-        self.ask(method, &format!("http://{to}{path}"), body).await
-    }
-
-    async fn ask(&self, method: &Method, url: &str, body: &Bytes) -> Result<Answer, HttpError> {
-        let ask = async |http: &HttpClient| http.ask(method.clone(), url, &[], body.clone()).await;
-        match ask(&self.http).await {
-            Err(HttpError::NoTls) => {
-                let tls = || tls::client(tls::Trusted::BySystem, None, tls::Versions::Both).ok();
-                let https = || {
-                    let client = HttpClient::new(self.limits, tls()).keeping(self.idle_max);
-                    match &self.credentials {
-                        Some(credentials) => client.with_credentials(credentials.clone()),
-                        None => client,
-                    }
-                };
-                ask(self.https.get_or_init(https)).await
-            }
-            answer => answer,
-        }
+        self.http.ask(method.clone(), &format!("http://{to}{path}"), &[], body.clone()).await
     }
 
     /// Gets the documents of many servers at the same time, in the order of `addresses`.

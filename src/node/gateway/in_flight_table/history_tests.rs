@@ -77,7 +77,7 @@ fn pick_from<T>(map: &BTreeMap<u64, T>, pick: usize) -> Option<u64> {
 impl World {
     fn after(nodes: &[Terms], ready: usize, events: &[Event]) -> Self {
         let mut world = Self {
-            in_flight_table: InFlightTable::new(TIMEOUT, TIMEOUT_MAX),
+            in_flight_table: InFlightTable::new(),
             now: Moment(1 << 40),
             nodes: BTreeMap::new(),
             credit: BTreeMap::new(),
@@ -146,7 +146,11 @@ impl World {
         }
         node.run(self.now);
         self.last_leg += 1;
-        self.in_flight_table.opened(self.last_leg, node.terms);
+        self.in_flight_table.opened(
+            self.last_leg,
+            node.terms,
+            super::Timeouts::new(TIMEOUT, TIMEOUT_MAX),
+        );
         self.nodes.insert(self.last_leg, node);
     }
 

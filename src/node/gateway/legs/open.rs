@@ -12,6 +12,7 @@ use tracing::debug;
 
 use super::{Leg, Legs, NODE_SCOPE, Reach};
 use crate::node::gateway::directory::{Listed, OWN};
+use crate::node::gateway::in_flight_table::Timeouts;
 use crate::node::gateway::{Connected, relay};
 
 /// The sources of addresses in [`Nodes`]: the directory, and the own node for a new topic.
@@ -52,10 +53,11 @@ impl Legs {
                 self.opening += 1;
                 self.events.spawn(async move {
                     let subscribed = async {
+                        let inside = dialer.inside_cluster();
                         let mut to = match reach {
-                            _ if node == OWN => gateway.connect_own(&dialer, &client).await?,
+                            _ if node == OWN => gateway.connect_own(inside, &client).await?,
                             Reach::Cluster => gateway.connect(&dialer, &node).await?,
-                            Reach::Home => gateway.connect_home(&dialer, &node).await?,
+                            Reach::Home => gateway.connect_home(inside, &node).await?,
                         };
                         let at = to.wire.commands().len();
                         request::sub(to.wire.commands(), &topic, &channel);
@@ -152,7 +154,11 @@ impl Legs {
         let active_at = self.gateway.clock.moment();
         let is_listed = &*to.node != OWN || self.needs_own();
         self.last_id += 1;
-        self.in_flight_table.opened(self.last_id, to.terms);
+        let timeouts = Timeouts::new(
+            to.wire.msg_timeout().unwrap_or(self.client.settings().msg_timeout),
+            to.wire.max_msg_timeout().unwrap_or(self.gateway.options.max_msg_timeout),
+        );
+        self.in_flight_table.opened(self.last_id, to.terms, timeouts);
         self.legs.insert(self.last_id, Leg { to, is_listed, is_closed: false, active_at });
     }
 

@@ -13,7 +13,7 @@ use grapevine_http::{ApiError, Outcome, Presence, Query, read_body};
 use grapevine_net::{Answer, HttpError};
 use grapevine_protocol::PublishFailure;
 use http::StatusCode;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -23,7 +23,7 @@ use crate::node::gateway::directory::Peer;
 use crate::node::gateway::lookups::IfLate;
 use crate::node::gateway::relay::ATTEMPTS_MAX;
 use crate::node::gateway::{Gateway, NODE_PATIENCE, WAIT_MAX};
-use crate::node::http::message::{self, NODE_UNREACHABLE};
+use crate::node::http::message::{self, NODE_UNREACHABLE, secret_of};
 use crate::node::http::publish::{self, BODY_TOO_BIG, DRAINING, EXITING, QUEUE_FULL};
 use crate::node::lookup::watch::go_duration;
 
@@ -85,8 +85,7 @@ async fn at_another_node(
     mut refusal: ApiError,
 ) -> Outcome {
     let is_publish = matches!(request.uri.path(), "/pub" | "/mpub");
-    let secret = request.headers.get(AUTHORIZATION).and_then(|secret| secret.to_str().ok());
-    let secret = secret.map(|secret| ("authorization", secret));
+    let http = gateway.http_for(secret_of(request).as_ref());
     let mut target = request.uri.path_and_query().map_or("/", |it| it.as_str()).to_owned();
     let wait = wait_of(request);
     let until = Instant::now() + wait;
@@ -112,7 +111,7 @@ async fn at_another_node(
         if request.uri.path() == message::TAKE_PATH && request.uri.query().is_some() {
             url = format!("{url}&{}", message::sent_now());
         }
-        let mut asking = pin!(gateway.http().post(&url, secret.as_slice(), body.clone()));
+        let mut asking = pin!(http.post(&url, &[], body.clone()));
         let answer = tokio::select! {
             biased;
             answer = &mut asking => answer,
@@ -131,8 +130,7 @@ async fn at_another_node(
                 Some(refusal) => refusal,
                 None => return Ok(passed_back(answer)),
             },
-            Err(HttpError::Connect { .. } | HttpError::ConnectTimeout { .. }) => NODE_UNREACHABLE,
-            Err(_) if is_publish => return Err(NODE_UNREACHABLE),
+            Err(error) if is_publish && !error.is_unsent() => return Err(NODE_UNREACHABLE),
             Err(_) => NODE_UNREACHABLE,
         };
         if !wait.is_zero() {

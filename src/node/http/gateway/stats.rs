@@ -11,12 +11,10 @@ use axum::extract::State;
 use axum::response::IntoResponse as _;
 use grapevine_admin_server::remote::patience::{Patience, Replies, late, side_by_side, split};
 use grapevine_admin_server::remote::servers::{Unanswered, query_of};
-use grapevine_auth::Secret;
-use grapevine_auth::http_auth::Visitor;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::sockets::host_port;
 use grapevine_net::{Credentials, HttpClient};
-use grapevine_protocol::documents::{Member, StatsDocument};
+use grapevine_protocol::documents::StatsDocument;
 use grapevine_protocol::{VERSION, read_go_json};
 use http::StatusCode;
 use http::request::Parts;
@@ -27,7 +25,7 @@ use super::sums::sum_topics;
 use super::{GatewayBackend, NEEDS_LOOKUP, PortState};
 use crate::node::gateway::directory::Listing;
 use crate::node::gateway::lookups::IfLate;
-use crate::node::http::message::{NODE_UNREACHABLE, TOO_MANY_WAITING};
+use crate::node::http::message::{NODE_UNREACHABLE, TOO_MANY_WAITING, secret_of};
 use crate::node::http::stats::{Filter, as_text, of_node, select_topics};
 
 /// Most requests that ask the nodes at the same time. Each has the answers of all in memory.
@@ -78,12 +76,11 @@ pub(super) async fn stats(State(state): State<Arc<PortState>>, request: Parts) -
     }
     let permit = timeout(ANSWER_TIME_MAX, state.stats_permits.acquire()).await;
     let _permit = permit.map_err(|_| TOO_MANY_WAITING)?;
-    let visitor = request.extensions.get::<Visitor>();
-    let secret = visitor.and_then(|it| it.secret.clone()).or_else(|| Secret::of(&request.headers));
-    let credentials = secret.map(|secret| Credentials::new(secret.as_bytes()));
-    let listing = directory.listing(credentials.clone(), IfLate::Wait).await;
-    let listing = listing.ok_or(LOOKUP_UNREACHABLE)?;
-    let (answers, errors) = split(ask_nodes(&state.backend, &listing, &filter, credentials).await);
+    let secret = secret_of(&request);
+    let credentials = secret.as_ref().map(|secret| Credentials::new(secret.as_bytes()));
+    let listing = directory.listing(credentials, IfLate::Wait).await.ok_or(LOOKUP_UNREACHABLE)?;
+    let http = state.backend.gateway.http_for(secret.as_ref());
+    let (answers, errors) = split(ask_nodes(&state.backend, &listing, &filter, &http).await);
     if answers.is_empty()
         && let Some(refusal) = errors.iter().find_map(refusal_of_secret)
     {
@@ -108,7 +105,7 @@ async fn ask_nodes(
     backend: &GatewayBackend,
     listing: &Listing,
     filter: &Filter,
-    credentials: Option<Credentials>,
+    http: &HttpClient,
 ) -> Replies<NodeStats> {
     let GatewayBackend { gateway, node, .. } = backend;
     let listed = listing.nodes.iter();
@@ -120,12 +117,6 @@ async fn ask_nodes(
     let own = host_port(&options.broadcast_address, options.advertised_http_port().into());
     addresses.extend(node.as_ref().map(|_| own.clone()));
 
-    // Any server can register as a producer, so only members get the secret. A stock nsqlookupd
-    // knows of no members.
-    let members = BTreeSet::from_iter(listing.members.iter().map(Member::name));
-    let is_trusted = move |address: &str| members.is_empty() || members.contains(address);
-    let credentials = credentials.map(|credentials| credentials.only_for(is_trusted));
-    let http = credentials.into_iter().fold(gateway.http().clone(), HttpClient::with_credentials);
     let filter = Filter { has_clients: false, ..filter.clone() };
     side_by_side(&Vec::from_iter(addresses), Patience::Full, |address| {
         let node = node.clone().filter(|_| address == own);

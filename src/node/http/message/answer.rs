@@ -14,7 +14,10 @@ use grapevine_protocol::{go_json, read_go_json};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use super::{COUNT_MAX, Caller, FINISH_PATH, FORBIDDEN, NODE_UNREACHABLE, REQUEUE_PATH, time};
+use super::{
+    COUNT_MAX, Caller, FINISH_PATH, FORBIDDEN, NODE_UNREACHABLE, REQUEUE_PATH, receipt_parameters,
+    time,
+};
 use crate::node::Node;
 use crate::node::gateway::directory::Peer;
 use crate::node::gateway::http_consumer::{AnswerError, Verdict};
@@ -227,8 +230,9 @@ async fn pass_on(
         members.into_iter().find(|member| member.node == to && member.state != MemberState::Down);
     let record = member.and_then(|member| member.record).ok_or(NODE_UNREACHABLE)?;
     let address = Peer::of(&record.producer).http;
-    let url = format!("http://{address}{target}");
-    let answer = caller.ask(node, &url, receipts.join("\n").into(), Duration::ZERO).await;
+    let receipts = receipt_parameters(receipts.iter().map(String::as_str));
+    let url = format!("http://{address}{target}{receipts}");
+    let answer = caller.ask(node, &url, Duration::ZERO).await;
     let answer = answer.inspect_err(|error| node.gateway.reachability().failed(&address, error));
     let answer = answer.map_err(|_| NODE_UNREACHABLE)?;
     node.gateway.reachability().reached(&address);

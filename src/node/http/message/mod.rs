@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use axum::extract::FromRequestParts;
 use bytes::Bytes;
+use grapevine_auth::Secret;
 use grapevine_auth::http_auth::Visitor;
 use grapevine_http::{Api, ApiError, Query, Routes, SingleValued};
-use grapevine_net::{Answer, HttpError, authorization};
+use grapevine_net::{Answer, HttpError};
 use grapevine_protocol::Verb;
 use http::StatusCode;
 use http::request::Parts;
@@ -48,40 +49,48 @@ pub(super) fn api(node: Arc<Node>) -> Api {
     routes.with_state(node)
 }
 
-/// The sender of a request; `None` without `-http-auth`.
+/// The secret of a request's sender. Without `-http-auth`, only the other nodes check it.
+pub(super) fn secret_of(request: &Parts) -> Option<Secret> {
+    let visitor = request.extensions.get::<Visitor>();
+    visitor.and_then(|it| it.secret.clone()).or_else(|| Secret::of(&request.headers))
+}
+
+/// The sender of a request.
 #[derive(Clone)]
-struct Caller(Option<Visitor>);
+struct Caller {
+    /// `None` without `-http-auth`.
+    visitor: Option<Visitor>,
+    secret: Option<Secret>,
+}
 
 impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = std::convert::Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
-        Ok(Self(parts.extensions.get().cloned()))
+        Ok(Self { visitor: parts.extensions.get().cloned(), secret: secret_of(parts) })
     }
 }
 
 impl Caller {
     fn check(&self, topic: &str, channel: &str) -> Result<(), ApiError> {
-        let permits = self.0.as_ref().and_then(|visitor| visitor.consumes_only.as_ref());
+        let permits = self.visitor.as_ref().and_then(|visitor| visitor.consumes_only.as_ref());
         let may = permits.is_none_or(|permits| permits.allow(Verb::Sub, topic, channel));
         may.then_some(()).ok_or(FORBIDDEN)
     }
 
     /// Sends a request of this caller to another node, which may `wait` before it answers.
-    async fn ask(
-        &self,
-        node: &Node,
-        url: &str,
-        body: Bytes,
-        wait: Duration,
-    ) -> Result<Answer, HttpError> {
-        let secret = self.0.as_ref().and_then(|visitor| visitor.secret.as_ref());
-        let secret = secret.map(|secret| authorization(secret.as_bytes()));
-        let header = secret.as_deref().map(|secret| ("authorization", secret));
-        let answer = node.gateway.http().post(url, header.as_slice(), body);
+    async fn ask(&self, node: &Node, url: &str, wait: Duration) -> Result<Answer, HttpError> {
+        let http = node.gateway.http_for(self.secret.as_ref());
+        let answer = http.post(url, &[], Bytes::new());
         let limit = wait + ANSWER_TIME_MAX;
         tokio::time::timeout(limit, answer).await.unwrap_or(Err(HttpError::Timeout(limit)))
     }
+}
+
+/// Receipts as parameters. They are no secret, and as a body they would not go from a node that
+/// requires TLS to one that has none yet.
+fn receipt_parameters<'a>(receipts: impl IntoIterator<Item = &'a str>) -> String {
+    receipts.into_iter().flat_map(|receipt| ["&receipt=", receipt]).collect()
 }
 
 /// Reads a time of at most `max` from the query.

@@ -7,6 +7,7 @@
 pub(super) mod abandoned;
 mod batch;
 mod document;
+mod refusal;
 mod remote;
 
 use std::sync::Arc;
@@ -27,7 +28,8 @@ use tracing::error;
 
 use self::abandoned::is_abandoned;
 use self::batch::{Batch, Wanted};
-use self::remote::{Ask, LateReplies, RemoteChannel};
+use self::refusal::Refusal;
+use self::remote::{Ask, LateReplies, RemoteChannel, Reply, SILENT_NODE_PAUSE};
 use super::{COUNT_MAX, Caller, TOO_MANY_WAITING, time};
 use crate::node::Node;
 use crate::node::gateway::answer_times::Pace;
@@ -58,6 +60,8 @@ struct Take {
     /// The end of `wait`; `None` for a take that does not wait.
     until: Option<Instant>,
     batch: Batch,
+    /// Those of the last round.
+    refusals: Vec<Refusal>,
 }
 
 /// Where a take looks for messages.
@@ -100,6 +104,9 @@ pub(super) async fn take(
                     return Ok(([(RETRY_AFTER, "1")], TOO_MANY_WAITING).into_response());
                 };
                 take.wait(until, &client).await?;
+            }
+            if let Some(refusal) = take.refusals.pop().filter(|_| take.batch.is_empty()) {
+                return Ok(refusal.into_response());
             }
         }
         Some("node") => {
@@ -155,13 +162,14 @@ impl Take {
         let batch = Batch::new(Wanted {
             count: count.ok_or(ApiError::bad_request("INVALID_ARG_COUNT"))?,
             timeout: timeout.unwrap_or(options.msg_timeout.min(options.max_msg_timeout)),
+            is_timeout_named: timeout.is_some(),
             is_base64,
             bytes_max: bytes_max.min(options.max_body_size),
             continues: query.first("continues").is_some(),
         });
         let wait = time(query, "wait", WAIT_MAX, "INVALID_ARG_WAIT")?;
         let until = wait.filter(|wait| !wait.is_zero()).map(|wait| Instant::now() + wait);
-        Ok(Self { node, caller, topic, channel, until, batch })
+        Ok(Self { node, caller, topic, channel, until, batch, refusals: Vec::new() })
     }
 
     /// This node's consumer. `None`: the node lacks the topic, and `creates` is not set.
@@ -229,6 +237,7 @@ impl Take {
         let gateway = Arc::clone(&self.node.gateway);
         let late_until = self.within_wait(Instant::now() + ROUND_TIME_MAX);
         let peers = gateway.directory().peers_of(&self.topic);
+        self.refusals.clear();
         let is_new = !self.is_channel_known();
         let mut round = Round { is_new, patience: NODE_PATIENCE, late: LateReplies::default() };
         // The own consumer comes first in any case: it makes the channel here, and it may refuse.
@@ -261,9 +270,7 @@ impl Take {
         while self.batch.is_empty()
             && let Ok(Some(Ok(Some(reply)))) = timeout_at(late_until, round.late.join_next()).await
         {
-            for message in reply.into_messages() {
-                self.batch.add(message);
-            }
+            self.add(reply);
         }
         Ok(())
     }
@@ -286,12 +293,21 @@ impl Take {
         }
         let patience = self.patience(round).max(needed);
         let ask = Ask { wanted: self.batch.rest(), is_new: round.is_new, patience };
-        let Some(messages) = remote.take(ask, &mut round.late).await else {
+        let Some(reply) = remote.take(ask, &mut round.late).await else {
             round.patience /= 2;
             return;
         };
-        for message in messages {
-            self.batch.add(message);
+        self.add(reply);
+    }
+
+    fn add(&mut self, reply: Reply) {
+        match reply.into_result() {
+            Ok(messages) => {
+                for message in messages {
+                    self.batch.add(message);
+                }
+            }
+            Err(refusal) => self.refusals.push(refusal),
         }
     }
 
@@ -346,7 +362,12 @@ impl Take {
         }
         let wait = until.saturating_duration_since(Instant::now());
         for peer in self.node.gateway.directory().peers_of(&self.topic) {
-            ready_notifications.spawn(self.remote(peer).notified(wait));
+            // A node that keeps its messages back would notify again and again.
+            if self.refusals.iter().any(|refusal| refusal.node() == peer.http) {
+                ready_notifications.spawn(tokio::time::sleep(SILENT_NODE_PAUSE));
+            } else {
+                ready_notifications.spawn(self.remote(peer).notified(wait));
+            }
         }
         Ok(ready_notifications)
     }

@@ -67,7 +67,8 @@ async fn only_probes_and_the_way_in_are_open() {
         "POST /admin/logout",
     ];
     assert_eq!(with(Need::Nothing), BTreeSet::from(open));
-    let discovery = ["GET /channels", "GET /lookup", "GET /nodes", "GET /topics"];
+    let discovery =
+        ["GET /channels", "GET /lookup", "GET /members/addresses", "GET /nodes", "GET /topics"];
     assert_eq!(with(Need::Discovery), BTreeSet::from(discovery));
     assert_eq!(with(Need::Publish), BTreeSet::from(["POST /mpub", "POST /pub"]));
     assert!(with(Need::Consume).iter().all(|route| route.starts_with("POST /message/")));

@@ -82,7 +82,7 @@ async fn metrics_tell_what_a_node_has_in_both_formats() {
     let (content_type, open) = scrape(&bench.api, OPEN).await;
     assert_eq!(content_type, format!("{OPEN}; version=1.0.0; charset=utf-8"));
     assert!(open.keys().eq(metrics.keys()));
-    let (_, of_lookups) = scrape(&lookup_api(bench.node.lookup_server()), OPEN).await;
+    let (_, of_lookups) = scrape(&lookup_api(bench.node.lookup_server(), false), OPEN).await;
     let hash = "grapevine_gossip_view_hash";
     assert_eq!(of_lookups[hash], metrics[hash]);
 }

@@ -85,7 +85,9 @@ impl AuthServers {
             body_bytes_max: usize::try_from(options.max_body_size).unwrap_or(usize::MAX),
         };
         Ok(Self {
-            client: HttpClient::new(limits, Some(Arc::clone(&tls.client))).without_redirections(),
+            client: HttpClient::new(limits, Some(Arc::clone(&tls.client)))
+                .without_redirections()
+                .without_probes(),
             servers: servers?,
             is_post: options.auth_http_request_method == "post",
             compiled: Mutex::default(),

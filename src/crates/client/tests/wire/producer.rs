@@ -161,3 +161,17 @@ async fn an_id_follows_the_topic_unless_the_line_would_cut_it() {
     peer.respond(b"OK").await;
     assert_eq!(done(publishing).await, Ok(()));
 }
+
+#[tokio::test]
+async fn a_client_that_has_asked_for_tls_sends_no_secret_without_it() {
+    let node = Node::new().await;
+    let options = Options { tls_v1: true, auth_secret: "sesame".to_owned(), ..Options::default() };
+    let producer = Producer::new(&node.address(), options);
+    let publishing = publish(&producer, &["a"]).await.remove(0);
+    let mut peer = node.accept_raw().await;
+    peer.line().await;
+    peer.body().await;
+    peer.respond(br#"{"tls_v1":false,"auth_required":true}"#).await;
+    assert_eq!(peer.line().await, "");
+    assert!(done(publishing).await.unwrap_err().contains("offers no TLS"));
+}

@@ -25,6 +25,8 @@ const PEEK_STEP: usize = 4;
 pub(super) struct Wanted {
     pub(super) count: usize,
     pub(super) timeout: Duration,
+    /// Whether the caller has named the timeout. If not, each node uses its own default.
+    pub(super) is_timeout_named: bool,
     pub(super) is_base64: bool,
     /// Most bytes of the answer.
     pub(super) bytes_max: u64,

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use grapevine_net::task::{self, Tasks};
 use grapevine_net::{Answer, HttpError};
 use grapevine_protocol::{ChannelName, TopicName, read_go_json};
@@ -17,14 +16,15 @@ use tokio::time::{Instant, sleep, timeout};
 use super::abandoned::sent_now;
 use super::batch::Wanted;
 use super::document::{Taken, TakenMessage};
+use super::refusal::Refusal;
 use crate::node::Node;
 use crate::node::gateway::answer_times::Pace;
 use crate::node::gateway::directory::{Peer, escaped};
-use crate::node::http::message::{Caller, REQUEUE_PATH, TAKE_PATH};
+use crate::node::http::message::{Caller, REQUEUE_PATH, TAKE_PATH, receipt_parameters};
 
 /// How long a node without a ready notification is left alone, such as a stock nsqd or one that is
 /// down.
-const SILENT_NODE_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const SILENT_NODE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A channel at another node, for one caller.
 #[derive(Clone)]
@@ -40,6 +40,7 @@ pub(super) struct RemoteChannel {
 pub(super) struct Reply {
     from: RemoteChannel,
     messages: Vec<TakenMessage>,
+    refusal: Option<Refusal>,
 }
 
 /// The replies that have missed their time.
@@ -76,15 +77,18 @@ impl RemoteChannel {
     }
 
     /// Asks for messages. `None`: the node has missed its time, and its reply will be in `late`.
-    pub(super) async fn take(&self, ask: Ask, late: &mut LateReplies) -> Option<Vec<TakenMessage>> {
+    pub(super) async fn take(&self, ask: Ask, late: &mut LateReplies) -> Option<Reply> {
         let (sender, mut receiver) = oneshot::channel();
         let from = self.clone();
         task::spawn(async move {
-            let messages = from.request(ask).await;
-            drop(sender.send(Reply { from, messages }));
+            let (messages, refusal) = match from.request(ask).await {
+                Ok(messages) => (messages, None),
+                Err(refusal) => (Vec::new(), Some(refusal)),
+            };
+            drop(sender.send(Reply { from, messages, refusal }));
         });
         if let Ok(reply) = timeout(ask.patience, &mut receiver).await {
-            return Some(reply.map(Reply::into_messages).unwrap_or_default());
+            return reply.ok();
         }
         late.spawn(async move { receiver.await.ok() });
         let gateway = &self.node.gateway;
@@ -106,39 +110,56 @@ impl RemoteChannel {
 
     async fn listen(&self, wait: Duration) -> Result<Answer, HttpError> {
         let url = self.url(&format!("scope=bell&wait={}ms", wait.as_millis().max(1)));
-        self.caller.ask(&self.node, &url, Bytes::new(), wait).await
+        self.caller.ask(&self.node, &url, wait).await
     }
 
-    async fn request(&self, ask: Ask) -> Vec<TakenMessage> {
+    async fn request(&self, ask: Ask) -> Result<Vec<TakenMessage>, Refusal> {
         let gateway = &self.node.gateway;
-        let Wanted { count, timeout, is_base64, bytes_max, continues } = ask.wanted;
+        let Wanted { count, timeout, is_timeout_named, is_base64, bytes_max, continues } =
+            ask.wanted;
+        let timeout = format!("&timeout={}ms", timeout.as_millis());
         let url = self.url(&format!(
-            "scope=node&{}&count={count}&timeout={}ms&room={bytes_max}&encoding={}{}{}",
+            "scope=node&{}&count={count}{}&room={bytes_max}&encoding={}{}{}",
             sent_now(),
-            timeout.as_millis(),
+            if is_timeout_named { &timeout } else { "" },
             if is_base64 { "base64" } else { "utf-8" },
             if continues { "&continues=true" } else { "" },
             if ask.is_new { "&new=true" } else { "" },
         ));
         let began = Instant::now();
-        let answer = match self.caller.ask(&self.node, &url, Bytes::new(), Duration::ZERO).await {
+        let answer = match self.caller.ask(&self.node, &url, Duration::ZERO).await {
             Ok(answer) => answer,
             Err(error) => {
                 gateway.reachability().failed(self.name(), &error);
-                return Vec::new();
+                return self.nothing_or(Refusal::of_error(self.name(), &error)).await;
             }
         };
         gateway.reachability().reached(self.name());
         if began.elapsed() <= ask.patience {
             gateway.answer_times().answered(&self.pace_key(), began.elapsed());
         }
-        let taken = read_go_json::<Taken>(&answer.body);
-        // A node that lacks the topic keeps nothing from the caller, even if it is a stock nsqd.
-        if taken.is_err() && gateway.directory().peers_of(&self.topic).contains(&self.peer) {
+        if let Ok(taken) = read_go_json::<Taken>(&answer.body) {
+            return Ok(taken.messages);
+        }
+        if self.has_topic() {
             let cause = format!("it answers {TAKE_PATH} with HTTP status {}", answer.status);
             gateway.metrics().refused(self.name(), &cause);
         }
-        taken.unwrap_or_default().messages
+        self.nothing_or(Refusal::of_answer(self.name(), &answer)).await
+    }
+
+    /// A refusal concerns the caller only if it keeps messages back. And a server that has merely
+    /// registered must not be able to make takes fail.
+    async fn nothing_or(&self, refusal: Option<Refusal>) -> Result<Vec<TakenMessage>, Refusal> {
+        let members = self.node.gateway.members();
+        match refusal.filter(|_| self.has_topic()) {
+            Some(refusal) if members.may_get_secret(self.name(), None).await => Err(refusal),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    fn has_topic(&self) -> bool {
+        self.node.gateway.directory().peers_of(&self.topic).contains(&self.peer)
     }
 
     /// With the topic, because a node may wait for the files of one topic and serve the others.
@@ -158,8 +179,8 @@ impl RemoteChannel {
 }
 
 impl Reply {
-    pub(super) fn into_messages(mut self) -> Vec<TakenMessage> {
-        std::mem::take(&mut self.messages)
+    pub(super) fn into_result(mut self) -> Result<Vec<TakenMessage>, Refusal> {
+        self.refusal.take().map_or_else(|| Ok(std::mem::take(&mut self.messages)), Err)
     }
 }
 
@@ -168,13 +189,14 @@ impl Drop for Reply {
         if self.messages.is_empty() {
             return;
         }
-        let receipts = Vec::from_iter(self.messages.iter().map(TakenMessage::receipt)).join("\n");
+        let receipts = receipt_parameters(self.messages.iter().map(TakenMessage::receipt));
         let RemoteChannel { node, caller, peer, .. } = self.from.clone();
         task::spawn(async move {
             // Older builds ignore `unseen`, and count an attempt.
-            let url = format!("http://{}{REQUEUE_PATH}?scope=node&unseen=true", peer.http);
+            let url =
+                format!("http://{}{REQUEUE_PATH}?scope=node&unseen=true{receipts}", peer.http);
             // If this fails, the messages come back after their timeout.
-            drop(caller.ask(&node, &url, receipts.into(), Duration::ZERO).await);
+            drop(caller.ask(&node, &url, Duration::ZERO).await);
         });
     }
 }
