@@ -5,6 +5,7 @@
 
 mod advice;
 mod channels;
+mod denial;
 mod homes;
 mod kind;
 mod nodes;
@@ -20,6 +21,7 @@ use std::cmp::Reverse;
 use serde::Serialize;
 
 pub use self::channels::{ChannelRow, Selection, channel_rows};
+pub use self::denial::Denial;
 pub use self::homes::TopicHome;
 pub use self::kind::{Kind, Level};
 pub use self::nodes::{NoReport, NodeHealth, NodeState, SurveyedNode};

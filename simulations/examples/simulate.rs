@@ -5,11 +5,15 @@
 
 use std::process::ExitCode;
 
+use clap::CommandFactory as _;
+use grapevine_simulations::cli::SimulateArgs;
+
 /// mimalloc: allocation is half of the overhead of a message or a simulated event.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let read_cluster = |_: &_| Err("only the whole program can read a cluster".to_owned());
-    grapevine_simulations::cli::main(std::env::args().skip(1), read_cluster)
+    let read_cluster = |_: &_, _: &_| Err("only the whole program can read a cluster".to_owned());
+    let command = SimulateArgs::command();
+    grapevine_simulations::cli::main(command, std::env::args().skip(1), read_cluster)
 }

@@ -24,7 +24,7 @@ mod window;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::{ArgMatches, FromArgMatches as _};
 
 use self::answer::Answer;
 pub use self::args::{Command, SimulateArgs};
@@ -51,15 +51,21 @@ pub(crate) type Ending = Result<Verdict, String>;
 
 /// Runs `simulate` with these arguments, without the program's name. Exit codes: 0 all rules held,
 /// 1 a rule was broken, 2 bad command line or file, 3 nondeterminism, 4 undecided.
-pub fn main(arguments: impl IntoIterator<Item = String>, read_cluster: ReadCluster) -> ExitCode {
-    let command = args::with_grouped_help(SimulateArgs::command());
+///
+/// `command` is that of [`SimulateArgs`], with any further flags for `read_cluster`.
+pub fn main(
+    command: clap::Command,
+    arguments: impl IntoIterator<Item = String>,
+    read_cluster: ReadCluster,
+) -> ExitCode {
+    let command = args::with_grouped_help(command);
     let parsed = command.try_get_matches_from(arguments).and_then(|matches| {
-        let is_json = matches.subcommand().is_some_and(|(_, flags)| flags.get_flag("json"));
-        Ok((SimulateArgs::from_arg_matches(&matches)?.command, is_json))
+        let flags = matches.subcommand().map(|(_, flags)| flags.clone()).unwrap_or_default();
+        Ok((SimulateArgs::from_arg_matches(&matches)?.command, flags))
     });
-    let mut answer = Answer::new(matches!(parsed, Ok((_, true))));
+    let mut answer = Answer::new(parsed.as_ref().is_ok_and(|(_, it)| it.get_flag("json")));
     let ending = match parsed {
-        Ok((command, _)) => run(&command, read_cluster, &mut answer),
+        Ok((command, flags)) => run(&command, &flags, read_cluster, &mut answer),
         Err(error) if error.use_stderr() => {
             answer::err(&error.render().to_string());
             Ok(Verdict::Usage)
@@ -69,9 +75,14 @@ pub fn main(arguments: impl IntoIterator<Item = String>, read_cluster: ReadClust
     ExitCode::from(answer.end(ending) as u8)
 }
 
-fn run(command: &Command, read_cluster: ReadCluster, answer: &mut Answer) -> Ending {
+fn run(
+    command: &Command,
+    flags: &ArgMatches,
+    read_cluster: ReadCluster,
+    answer: &mut Answer,
+) -> Ending {
     match command {
-        Command::WhatIf(args) => what_if::run(args, read_cluster, answer),
+        Command::WhatIf(args) => what_if::run(args, read_cluster(&args.cluster, flags)?, answer),
         Command::Run(args) => run::run(args, answer),
         Command::Swarm(args) => swarm::run(args, answer),
         Command::Replay(args) => replay::run(args, answer),

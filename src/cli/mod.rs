@@ -16,7 +16,6 @@ use clap::{Command, CommandFactory as _};
 use grapevine_config::file::CONFIG_FILE_BYTES_MAX;
 use grapevine_config::{GatewayOptions, LookupdOptions, Options, go_flags, read_text};
 use grapevine_protocol::VERSION;
-use grapevine_simulations::cli::SimulateArgs;
 
 use self::tool_table::Tool;
 use crate::terminal::{self, EXIT_USAGE};
@@ -68,7 +67,7 @@ const COMMANDS: &[Tool] = &[
     Tool {
         name: "simulate",
         about: "rehearse outages of your cluster (what-if), or run a scenario (run split-brain)",
-        flags: SimulateArgs::command,
+        flags: crate::tools::what_if::simulate_flags,
         main: crate::tools::what_if::simulate,
     },
 ];

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
+use grapevine_admin::health::{Denial, SurveyedNode};
 use grapevine_admin::words::{listed, plain};
-use grapevine_admin_server::remote::secret::SecretFlag;
 use grapevine_admin_server::remote::servers::{Servers, Unanswered, escaped, joined};
 use grapevine_clock::wall_ns;
 use grapevine_config::is_host_port;
@@ -14,6 +14,7 @@ use grapevine_protocol::documents::{
 };
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use super::client_flags::ClientFlags;
 use super::command_line::positive;
 use crate::terminal;
 
@@ -35,13 +36,13 @@ pub(crate) struct AnyNode {
     #[arg(long)]
     pub(super) json: bool,
     #[command(flatten)]
-    secret: SecretFlag,
+    pub(super) client: ClientFlags,
 }
 
 impl AnyNode {
-    /// Checks the addresses and the secret. Call this before [`servers`](Self::servers).
+    /// Checks the addresses and reads the files. Call this before [`servers`](Self::servers).
     pub(super) fn check(&mut self) -> Result<(), String> {
-        self.secret.check()?;
+        self.client.check()?;
         match self.addresses.iter().find(|address| !is_host_port(address)) {
             Some(bad) => Err(format!("-nsqd-http-address={bad} is not host:port")),
             None => Ok(()),
@@ -53,10 +54,6 @@ impl AnyNode {
         &self.addresses
     }
 
-    pub(super) const fn secret(&self) -> &SecretFlag {
-        &self.secret
-    }
-
     pub(super) fn servers(&self) -> Servers {
         self.servers_with_timeout(self.http_client_request_timeout)
     }
@@ -64,7 +61,7 @@ impl AnyNode {
     /// The same for requests that take long.
     pub(super) fn servers_with_timeout(&self, timeout: Duration) -> Servers {
         let named = self.addresses.clone();
-        let servers = self.secret.given_to(Servers::new(self.http_client_connect_timeout, timeout));
+        let servers = self.client.servers(self.http_client_connect_timeout, timeout);
         servers.among_members_of(move || named.clone())
     }
 
@@ -85,12 +82,9 @@ impl AnyNode {
                 Err(error) => refused.push(error),
             }
         }
-        if let Some(error) = refused.last_mut().filter(|error| error.status.is_none()) {
-            error.reason += if error.reason.contains("UnknownIssuer") {
-                "; the variable SSL_CERT_FILE names the file of a trusted CA"
-            } else {
-                "; -nsqd-http-address names the HTTP port of a node, usually 4151"
-            };
+        let is_silent = |it: &Unanswered| it.status.is_none() && Denial::of(&it.reason).is_none();
+        if let Some(error) = refused.last_mut().filter(|error| is_silent(error)) {
+            error.reason += "; -nsqd-http-address names the HTTP port of a node, usually 4151";
         }
         Err(refused)
     }
@@ -148,6 +142,19 @@ pub(super) fn reaching(servers: Servers, asked: &str, view: &MembersDocument) ->
     match view.members.iter().find(is_asked) {
         Some(member) => servers.with_own(member.name(), asked.to_owned()),
         None => servers,
+    }
+}
+
+/// Fails if TLS or authentication has kept the command out of every node that runs. That is a fault
+/// of its flags, and says nothing about the nodes.
+pub(super) fn check_admitted(nodes: &[SurveyedNode]) -> Result<(), Vec<Unanswered>> {
+    // A stock nsqd asks for no secret, so only members count.
+    let has_report = nodes.iter().any(|it| !it.id.is_empty() && it.report().is_some());
+    match nodes.iter().find_map(|it| Some((it.row.address.clone(), it.denial()?.to_owned()))) {
+        Some((address, reason)) if !has_report => {
+            Err(vec![Unanswered { address, reason, status: None }])
+        }
+        _ => Ok(()),
     }
 }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use grapevine_admin::words::counted;
 use grapevine_admin_server::remote::patience::Patience;
-use grapevine_admin_server::remote::secret::SecretFlag;
 use grapevine_admin_server::remote::servers::{Servers, escaped};
 use grapevine_broker::DEAD_SUFFIX;
 use grapevine_client::{Lookup, Subscription};
@@ -17,6 +16,8 @@ use grapevine_protocol::documents::{LookupDocument, Producer, TopicStats};
 use grapevine_protocol::is_ephemeral;
 use serde::Deserialize;
 use tracing::warn;
+
+use super::client_flags::ClientFlags;
 
 /// Longest wait for a lookup, and then for the nodes. It delays the first message.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
@@ -47,12 +48,13 @@ enum Backlog {
 pub(super) async fn warn_of_backlogs(
     tool: &str,
     subscriptions: &[Subscription],
-    secret: &SecretFlag,
+    client: &ClientFlags,
 ) {
-    let servers = secret.given_to(Servers::new(ANSWER_TIME_MAX, ANSWER_TIME_MAX));
+    let servers = client.servers(ANSWER_TIME_MAX, ANSWER_TIME_MAX);
     let mut searches = Tasks::default();
     for subscription in subscriptions.iter().cloned() {
-        let servers = servers.clone();
+        let named = Vec::from_iter(lookups(&subscription).map(|(host, _)| host));
+        let servers = servers.clone().among_members_of(move || named.clone());
         searches.spawn(async move { (backlog_of(&subscription, &servers).await, subscription) });
     }
     let mut loses_messages = false;
@@ -130,15 +132,19 @@ impl NodeStats {
     }
 }
 
+/// The `host:port` of each lookup, and its path for the topic. The consumer reports a bad address.
+fn lookups(subscription: &Subscription) -> impl Iterator<Item = (String, String)> {
+    subscription.lookups.iter().filter_map(|address| {
+        let lookup = Lookup::new(address, &subscription.options).ok()?;
+        let (_, host) = lookup.base().split_once("://")?;
+        Some((host.to_owned(), lookup.url(&subscription.topic).split_off(lookup.base().len())))
+    })
+}
+
 /// The answers of all lookups together. `None`: none has answered, or there is none.
 async fn look_up(subscription: &Subscription, servers: &Servers) -> Option<LookupDocument> {
     let mut requests = Tasks::default();
-    for address in &subscription.lookups {
-        // The consumer reports a bad address.
-        let Ok(lookup) = Lookup::new(address, &subscription.options) else { continue };
-        let Some((_, host)) = lookup.base().split_once("://") else { continue };
-        let host = host.to_owned();
-        let path = lookup.url(&subscription.topic).split_off(lookup.base().len());
+    for (host, path) in lookups(subscription) {
         let servers = servers.clone();
         requests.spawn(async move { servers.get::<LookupDocument>(&host, &path).await });
     }

@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
-use grapevine_admin_server::remote::secret::SecretFlag;
 use grapevine_client::{Delivery, Options, Subscription};
 use grapevine_config::go_flags::{self, FlagError, Words};
 use grapevine_config::one_kind;
@@ -16,6 +15,7 @@ use grapevine_protocol::{ChannelName, TopicName, VERSION};
 use jiff::Zoned;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::client_flags::{ClientFlags, with_advice};
 use crate::logging;
 use crate::terminal::{self, EXIT_FAILURE, EXIT_USAGE};
 
@@ -147,7 +147,7 @@ pub(crate) fn mistake(command: &Command) -> impl Fn(&str) -> ExitCode {
 
 /// Logs why the tool cannot start or go on, as Go's `log.Fatal` does. Exit code 1.
 pub(super) fn fail(why: &dyn Display) -> ExitCode {
-    log(&why.to_string());
+    log(&with_advice(&why.to_string()));
     ExitCode::from(EXIT_FAILURE)
 }
 
@@ -186,7 +186,7 @@ pub(super) struct Sources {
     #[arg(long, value_name = "int", default_value = "200", value_parser = integer)]
     pub(super) max_in_flight: i64,
     #[command(flatten)]
-    pub(super) secret: SecretFlag,
+    pub(super) client: ClientFlags,
     /// What `consumer_options` say together.
     #[arg(skip)]
     options: Options,
@@ -201,9 +201,8 @@ impl Sources {
     /// One line, with the text of the official tools if they have one.
     pub(super) fn check(&mut self) -> Result<(), String> {
         one_kind("nsqd-tcp-address", &self.nsqd_tcp_addresses, &self.lookupd_http_addresses)?;
-        self.secret.check()?;
-        self.options = client_options("consumer-opt", &self.consumer_options)?;
-        self.secret.give_to(&mut self.options);
+        self.client.check()?;
+        self.options = self.client.options("consumer-opt", &self.consumer_options)?;
         match self.max_in_flight {
             1.. => Ok(()),
             _ => Err("--max-in-flight should be positive".to_owned()),
@@ -248,19 +247,6 @@ pub(super) fn client_option(text: &str) -> Result<String, String> {
     checked.map(|()| text.to_owned()).map_err(|error| error.to_string())
 }
 
-/// Combines all values of `-consumer-opt` or `-producer-opt`.
-///
-/// # Errors
-///
-/// The values do not fit together, such as a certificate and another one's key.
-pub(super) fn client_options(flag: &str, texts: &[String]) -> Result<Options, String> {
-    let mut options = Options::default();
-    for text in texts {
-        options.set(text).map_err(|error| format!("--{flag}={text}: {error}"))?;
-    }
-    Ok(options)
-}
-
 /// Reads a duration that must be positive. A negative one becomes 0, and the tool's own check
 /// refuses 0 with the official exit code.
 ///
@@ -288,7 +274,7 @@ pub(crate) fn stopped() -> impl Future<Output = ()> {
 /// Prints the error of a command, if there is one. Returns its exit code.
 pub(crate) fn ended(command: &str, result: Result<(), String>) -> ExitCode {
     let Err(why) = result else { return ExitCode::SUCCESS };
-    terminal::err(&format!("grapevine {command}: {why}\n"));
+    terminal::err(&format!("grapevine {command}: {}\n", with_advice(&why)));
     ExitCode::from(EXIT_FAILURE)
 }
 

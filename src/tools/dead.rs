@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Parser;
+use grapevine_admin::health::Denial;
 use grapevine_admin::words::{counted, listed};
 use grapevine_admin_server::remote::patience::{Patience, Replies};
 use grapevine_admin_server::remote::servers::{Unanswered, escaped, query_of};
@@ -142,7 +143,8 @@ async fn make(change_flags: &ChangeFlags, queue: &Queue, id: &str) -> Result<(),
     let (servers, nodes) = change_flags.node.nodes_of(&queue.topic).await?;
     let path = format!("/channel/peek?{query}");
     let mut found = servers.get_all::<MessagesDocument>(&nodes, &path, Patience::Full).await;
-    found.retain(|(_, answer)| !answer.as_ref().is_err_and(Unanswered::is_refusal));
+    let lacks_it = |it: &Unanswered| it.is_refusal() && Denial::of(&it.reason).is_none();
+    found.retain(|(_, answer)| !answer.as_ref().is_err_and(lacks_it));
     let has_it = |it: MessagesDocument| (!it.messages.is_empty()).then(SeekDocument::default);
     match &Step::at_each(found, &format!("/dead/make?{query}"), has_it)[..] {
         [] => Err(format!("no node has message {id} in this channel")),

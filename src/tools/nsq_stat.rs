@@ -6,7 +6,6 @@ use std::time::Duration;
 use clap::Parser;
 use grapevine_admin::sums::{self, ChannelSums, HostStats};
 use grapevine_admin_server::remote::patience::Patience;
-use grapevine_admin_server::remote::secret::SecretFlag;
 use grapevine_admin_server::remote::servers::{Servers, escaped};
 use grapevine_clock::wall_ns;
 use grapevine_config::one_kind;
@@ -14,6 +13,7 @@ use grapevine_protocol::documents::{LookupDocument, StatsDocument};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::client_flags::ClientFlags;
 use super::command_line::{self, NsqTool, positive};
 
 /// The header is repeated after this many polls.
@@ -52,7 +52,7 @@ pub(crate) struct StatFlags {
     #[arg(long = "lookupd-http-address")]
     lookupds: Vec<String>,
     #[command(flatten)]
-    secret: SecretFlag,
+    client: ClientFlags,
 }
 
 impl NsqTool for StatFlags {
@@ -79,7 +79,7 @@ impl NsqTool for StatFlags {
                 return Err(format!("--{flag} error - address should not contain scheme"));
             }
         }
-        self.secret.check()
+        self.client.check()
     }
 
     /// Prints rows until `-count` of them or a signal.
@@ -121,7 +121,9 @@ fn row(now: &ChannelSums, before: &ChannelSums, interval: Duration) -> String {
 
 async fn print_rows(flags: &StatFlags) -> Result<(), ExitCode> {
     let timeouts = (flags.http_client_connect_timeout, flags.http_client_request_timeout);
-    let servers = flags.secret.given_to(Servers::new(timeouts.0, timeouts.1));
+    let named = [&flags.nsqds[..], &flags.lookupds].concat();
+    let servers = flags.client.servers(timeouts.0, timeouts.1);
+    let servers = servers.among_members_of(move || named.clone());
     // Rates are for this interval, so the time of a poll must not be added to it.
     let mut ticks = interval(flags.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

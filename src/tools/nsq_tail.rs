@@ -66,7 +66,7 @@ async fn run(flags: TailFlags) -> Result<(), ExitCode> {
     }
     tokio::select! {
         () = &mut stopped => return Ok(()),
-        () = warn_of_backlogs("nsq_tail", &subscriptions, &flags.sources.secret) => {}
+        () = warn_of_backlogs("nsq_tail", &subscriptions, &flags.sources.client) => {}
     }
     let format = if flags.print_topic { Format::TopicAndBody } else { Format::Body };
     let total = usize::try_from(flags.total).ok().filter(|total| *total > 0);

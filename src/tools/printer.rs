@@ -7,13 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use data_encoding::BASE64;
-use grapevine_client::{Consumer, Delivery, Subscription};
+use grapevine_admin::health::Denial;
+use grapevine_client::{ClientError, Consumer, Delivery, Subscription};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::ChannelName;
 use serde::Serialize;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 use super::command_line::{EXIT_PIPE, fail, give_back, json_line, print};
 
@@ -69,6 +70,8 @@ pub(super) struct Printing {
     left: Option<usize>,
     /// With a limit, at most this fraction of what is left is in flight: 1 is all, 8 an eighth.
     margin: usize,
+    /// See [`ending_if_denied`](Self::ending_if_denied).
+    ends_if_denied: bool,
     /// Locked for each batch of lines, so that those of several topics do not mix.
     output: Arc<Mutex<()>>,
     /// Set when no topic may print any more.
@@ -77,7 +80,14 @@ pub(super) struct Printing {
 
 impl Printing {
     pub(super) fn new(format: Format, total: Option<usize>) -> Self {
-        Self { format, left: total, margin: 1, output: Arc::default(), is_over: Arc::default() }
+        let (output, is_over) = Default::default();
+        Self { format, left: total, margin: 1, ends_if_denied: false, output, is_over }
+    }
+
+    /// Fails if TLS or authentication keeps the consumer out of a node before the first message.
+    /// NSQ's tools log that, and try again for ever.
+    pub(super) fn ending_if_denied(self) -> Self {
+        Self { ends_if_denied: true, ..self }
     }
 
     /// Asks for far fewer messages than are left, and for the last ones one by one. Messages that
@@ -129,7 +139,14 @@ impl Printing {
     ) -> Result<(), ExitCode> {
         let mut batch = Vec::new();
         let mut result = Ok(());
-        while consumer.next_batch(&mut batch, BATCH_MAX).await > 0 {
+        if self.ends_if_denied {
+            let failures = consumer.failures();
+            tokio::select! {
+                _ = consumer.next_batch(&mut batch, BATCH_MAX) => {}
+                Some(error) = first_denial(failures) => return Err(fail(&error)),
+            }
+        }
+        while !batch.is_empty() || consumer.next_batch(&mut batch, BATCH_MAX).await > 0 {
             let left = self.left.unwrap_or(usize::MAX);
             let shown = if self.is_over.load(Relaxed) { 0 } else { left.min(batch.len()) };
             for delivery in batch.drain(shown..) {
@@ -162,6 +179,12 @@ impl Printing {
         let printed = task::blocking(move || print(&lines)).await;
         printed.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     }
+}
+
+/// The first of a consumer's `failures` that is a [`Denial`]. `None`: the consumer has ended.
+async fn first_denial(mut failures: watch::Receiver<Option<ClientError>>) -> Option<ClientError> {
+    let is_denial = |error: &ClientError| Denial::of(&error.cause()).is_some();
+    failures.wait_for(|last| last.as_ref().is_some_and(is_denial)).await.ok()?.clone()
 }
 
 /// Resolves when the program that reads the output has ended, as `head` does after its last line.

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use grapevine_admin::health::{Kind, Report, Selection, SurveyedNode};
+use grapevine_admin::health::{Denial, Kind, Report, Selection, SurveyedNode};
 use grapevine_admin::words::{counted, listed};
 use grapevine_admin_server::remote::patience::Patience;
 use grapevine_admin_server::remote::servers::{Servers, Unanswered};
 use grapevine_admin_server::remote::survey;
 use grapevine_protocol::documents::{Member, MembersDocument};
 
-use super::any_node::{AnyNode, Progress, in_one_line, reaching};
+use super::any_node::{AnyNode, Progress, check_admitted, in_one_line, reaching};
 
 /// Time between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -104,6 +104,7 @@ async fn poll(any: &AnyNode) -> Result<Shortfall, Vec<Unanswered>> {
     let servers = reaching(servers, &asked, &view);
     let mut nodes = survey::all_nodes(Vec::new(), &view.members);
     survey::ask(&servers, &mut nodes, &Selection::Troubled, Patience::Page).await;
+    check_admitted(&nodes)?;
     Ok(Shortfall::of(&nodes))
 }
 
@@ -115,7 +116,7 @@ async fn poll(any: &AnyNode) -> Result<Shortfall, Vec<Unanswered>> {
 /// The `timeout` has passed, or the node refuses the request, which time does not change.
 pub(super) async fn wait_for_cluster(any: &AnyNode, timeout: Duration) -> Result<(), String> {
     let began = Instant::now();
-    let is_refusal = |error: &Unanswered| matches!(error.status, Some(400..500));
+    let is_refusal = |error: &Unanswered| error.is_refusal() || Denial::of(&error.reason).is_some();
     let mut progress = Progress::new();
     let mut clean_polls = 0;
     loop {

@@ -4,18 +4,17 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Parser;
-use grapevine_client::Subscription;
+use grapevine_client::{Options, Subscription};
 use grapevine_config::values::count;
 use grapevine_config::{Live, LogLevel};
-use grapevine_protocol::documents::NodesDocument;
+use grapevine_protocol::documents::{LookupDocument, NodesDocument, Producer};
 
 use super::any_node::{AnyNode, in_one_line};
 use super::backlog_warning::warn_of_backlogs;
-use super::command_line::{
-    Started, block_on, client_option, client_options, ended, stopped, user_agent,
-};
+use super::command_line::{Started, block_on, client_option, ended, stopped, user_agent};
 use super::printer::{Format, Printing, temporary_channel};
 use super::queue::Queue;
+use super::tls_probe::requires_tls;
 use crate::{logging, terminal};
 
 /// Most messages that are in flight, as in `nsq_tail`.
@@ -31,7 +30,7 @@ pub(crate) struct SubFlags {
     /// exit after this many messages; 0: run until Ctrl-C
     #[arg(long = "n", value_name = "int", default_value = "0", value_parser = count)]
     total: u64,
-    /// option of the consumer, such as tls_v1 (may be given multiple times)
+    /// option of the consumer, such as snappy (may be given multiple times)
     #[arg(long = "consumer-opt", value_parser = client_option)]
     consumer_options: Vec<String>,
 }
@@ -42,18 +41,17 @@ pub(crate) fn main(flags: SubFlags, words: &[String]) -> Started {
     let queue = Queue::named(words)?;
     node.check()?;
     let total = usize::try_from(total).ok().filter(|total| *total > 0);
-    let mut options = client_options("consumer-opt", &consumer_options)?;
-    node.secret().give_to(&mut options);
+    let mut options = node.client.options("consumer-opt", &consumer_options)?;
     options.user_agent = user_agent("grapevine-sub");
     let format = if node.json { Format::Json } else { Format::Body };
-    let printing = Printing::new(format, total).with_margin();
+    let printing = Printing::new(format, total).with_margin().ending_if_denied();
     options.max_in_flight = printing.allowance(IN_FLIGHT_MAX);
     // The client library reports each connection, which would bury the messages.
     let live = Arc::new(Live::default());
     live.set_log_level(LogLevel::Warn);
     logging::install("", live);
     Ok(block_on(async {
-        let (nodes, lookups) = match sources(&node, &queue).await {
+        let (nodes, lookups) = match sources(&node, &queue, &mut options).await {
             Ok(sources) => sources,
             Err(why) => return ended("sub", Err(why)),
         };
@@ -66,7 +64,7 @@ pub(crate) fn main(flags: SubFlags, words: &[String]) -> Started {
             options,
         }];
         if subscriptions[0].channel.is_ephemeral() {
-            warn_of_backlogs("grapevine sub", &subscriptions, node.secret()).await;
+            warn_of_backlogs("grapevine sub", &subscriptions, &node.client).await;
         }
         printing.run(subscriptions, stopped()).await.err().unwrap_or(ExitCode::SUCCESS)
     }))
@@ -74,20 +72,28 @@ pub(crate) fn main(flags: SubFlags, words: &[String]) -> Started {
 
 /// The TCP addresses to subscribe at directly, and the HTTP addresses of lookups. If no node has
 /// the topic, the consumer subscribes at one, which creates the channel before the first message.
+/// Turns TLS on in `options` if the nodes require it.
 ///
 /// # Errors
 ///
 /// No node answers. A consumer would wait for one in silence.
-async fn sources(node: &AnyNode, queue: &Queue) -> Result<(Vec<String>, Vec<String>), String> {
+async fn sources(
+    node: &AnyNode,
+    queue: &Queue,
+    options: &mut Options,
+) -> Result<(Vec<String>, Vec<String>), String> {
     let mut lookups = node.addresses().to_vec();
     let nodes = match node.ask::<NodesDocument>(&node.servers(), "/nodes").await {
         Ok((_, listed)) => listed.producers,
         // A gateway answers only `/lookup`.
         Err(refused) if refused.iter().any(|it| it.status == Some(404)) => {
+            let found = node.ask::<LookupDocument>(&node.servers(), &queue.lookup()).await;
+            find_tls(found.iter().flat_map(|(_, found)| &found.producers), options).await?;
             return Ok((Vec::new(), lookups));
         }
         Err(refused) => return Err(in_one_line(&refused)),
     };
+    find_tls(nodes.iter().map(|it| &it.producer), options).await?;
     // A stock nsqd answers no lookups.
     for other in nodes.iter().filter(|it| it.producer.version.contains("+grapevine")) {
         let address = other.producer.http_address();
@@ -103,4 +109,15 @@ async fn sources(node: &AnyNode, queue: &Queue) -> Result<(Vec<String>, Vec<Stri
     let has_topic = nodes.iter().any(|it| it.topics.iter().any(|name| name == topic));
     let first = nodes.first().filter(|_| !has_topic && queue.channel.is_some());
     Ok((Vec::from_iter(first.map(|it| it.producer.tcp_address())), lookups))
+}
+
+/// Turns TLS on if `nodes` require it. Where it is optional, the nodes' CA may be unknown here.
+async fn find_tls(
+    nodes: impl Iterator<Item = &Producer>,
+    options: &mut Options,
+) -> Result<(), String> {
+    if !options.tls_v1 {
+        options.tls_v1 = requires_tls(nodes.map(Producer::tcp_address)).await?;
+    }
+    Ok(())
 }

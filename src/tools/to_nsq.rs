@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use clap::Parser;
-use grapevine_admin_server::remote::secret::SecretFlag;
 use grapevine_client::{ClientError, Producer};
 use grapevine_config::values::integer;
 use grapevine_net::task::Tasks;
@@ -15,7 +14,8 @@ use grapevine_protocol::TopicName;
 use memchr::memchr;
 use tokio::sync::mpsc;
 
-use super::command_line::{self, Started, client_option, client_options, fail, log, user_agent};
+use super::client_flags::ClientFlags;
+use super::command_line::{self, Started, client_option, fail, log, user_agent};
 
 const NAME: &str = "to_nsq";
 /// Maximum size of a record. By default, a node takes 1 MiB.
@@ -48,7 +48,7 @@ pub(crate) struct ToNsqFlags {
     #[arg(value_parser = client_option)]
     producer_options: Vec<String>,
     #[command(flatten)]
-    secret: SecretFlag,
+    client: ClientFlags,
 }
 
 impl ToNsqFlags {
@@ -65,9 +65,8 @@ impl ToNsqFlags {
         }
         let topic = TopicName::new(&self.topic);
         let topic = topic.map_err(|error| format!("--topic is invalid: {error}"))?;
-        let mut options = client_options("producer-opt", &self.producer_options)?;
-        self.secret.check()?;
-        self.secret.give_to(&mut options);
+        self.client.check()?;
+        let mut options = self.client.options("producer-opt", &self.producer_options)?;
         options.user_agent = user_agent(NAME);
         let addresses: BTreeSet<&String> = self.nsqd_tcp_addresses.iter().collect();
         let nodes = addresses.into_iter().map(|address| Producer::new(address, options.clone()));

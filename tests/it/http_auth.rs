@@ -177,7 +177,8 @@ fn tools_read_their_secret_from_a_file_or_the_environment() {
         let mut command = Command::new(env!("CARGO_BIN_EXE_grapevine"));
         command.args(["status", &asked]).args((!flag.is_empty()).then_some(flag));
         let output = command.env("GRAPEVINE_SECRET", variable).output().expect("the program");
-        (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
+        let said = [output.stdout, output.stderr].concat();
+        (output.status.code(), String::from_utf8_lossy(&said).into_owned())
     };
     let secret_file = format!("-secret-file={}", file.display());
     for (flag, variable) in [(&*secret_file, ""), ("", "reader's"), (&*secret_file, "wrong")] {

@@ -8,14 +8,12 @@ use clap::Parser;
 use grapevine_admin::sums::Network;
 use grapevine_config::values::duration;
 use grapevine_config::{
-    Basics, Live, ServerOptions, auth_file_without_effect, go_flags, is_host_port, one_kind,
-    validate_http_auth,
+    Basics, Live, SecretFlag, ServerOptions, auth_file_without_effect, go_flags, is_host_port,
+    one_kind, validate_http_auth,
 };
 use grapevine_net::tls::{self, CaCertificates, Identity, PemFile, Trusted, Versions};
 use http::HeaderName;
 use rustls::ClientConfig;
-
-use crate::remote::secret::SecretFlag;
 
 /// Flags and config keys of nsqadmin 1.3.0; a doc comment is the flag's line in the usage text.
 ///

@@ -145,7 +145,9 @@ impl Admin {
         if let Some(tls) = &options.tls {
             servers = servers.with_tls(Arc::clone(tls));
         }
-        servers = options.secret.given_to(servers);
+        if let Some(secret) = options.secret.secret() {
+            servers = servers.with_credentials(grapevine_net::Credentials::new(secret.as_bytes()));
+        }
         let endpoint = &options.notification_http_endpoint;
         let upstreams = Upstreams::new(servers, options.lookupds.clone(), options.nsqds.clone());
         Ok(Self {

@@ -6,7 +6,6 @@ pub mod patience;
 pub mod pause;
 pub mod policy_effects;
 pub mod replay;
-pub mod secret;
 pub mod servers;
 pub mod step;
 pub mod survey;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::stops::Stops;
-use super::{Backlog, Disk, Kind, Level, Report, Trouble};
+use super::{Backlog, Denial, Disk, Kind, Level, Report, Trouble};
 use crate::sums::NodeRow;
 use crate::words::{Clock, count, counted, lasted, listed};
 
@@ -48,6 +48,17 @@ impl SurveyedNode {
     /// Its report, if it has sent one.
     pub fn report(&self) -> Option<&Report> {
         self.answer.as_ref()?.as_ref().ok()
+    }
+
+    /// The error with which TLS or authentication has kept the asker out.
+    pub fn denial(&self) -> Option<&str> {
+        let reason = &self.silence()?.reason;
+        Denial::of(reason).map(|_| reason.as_str())
+    }
+
+    /// Whether nothing at all has come from its machine.
+    fn may_be_cut_off(&self) -> bool {
+        self.silence().is_some_and(|it| !it.is_reached) && self.denial().is_none()
     }
 
     fn silence(&self) -> Option<&NoReport> {
@@ -190,7 +201,7 @@ pub(super) fn judge(
     let absent = heard.iter().copied().zip(&nodes);
     let absent = absent.filter(|(_, it)| matches!(it.state, NodeState::Down | NodeState::NoAnswer));
     troubles.extend(absent.clone().map(|(one, node)| absence(one, node, &reports, clock)));
-    let silent = absent.filter(|(one, _)| one.silence().is_some_and(|it| !it.is_reached));
+    let silent = absent.filter(|(one, _)| one.may_be_cut_off());
     let silent = silent.filter_map(|(one, _)| Some((one, reports.down_for(&one.id)?)));
     let latest = silent.clone().map(|(_, seconds)| seconds).min().unwrap_or(0);
     let beyond = silent.filter(|(_, seconds)| *seconds <= latest + TOGETHER_MAX);
@@ -298,9 +309,13 @@ fn absence(
     clock: &Clock,
 ) -> Trouble {
     let name = &one.row.address;
+    if let Some(denial) = Denial::of(&node.reason).filter(|_| node.state != NodeState::Down) {
+        let text = format!("{name} runs, but cannot be asked ({})", node.reason);
+        let trouble = Trouble::of_nodes(Kind::NoAnswer, vec![name.clone()], text);
+        return Trouble { advice: denial.advice(), ..trouble };
+    }
     let since = reports.since([&one.id].into_iter(), clock);
-    let may_be_cut = one.silence().is_some_and(|it| !it.is_reached);
-    let (kind, what) = match (node.state, may_be_cut) {
+    let (kind, what) = match (node.state, one.may_be_cut_off()) {
         (NodeState::Down, false) => (Kind::Down, format!("is down{since}")),
         (NodeState::Down, true) => (Kind::Down, format!("is down or unreachable{since}")),
         (_, true) => (Kind::NoAnswer, format!("hangs or is unreachable ({})", node.reason)),

@@ -267,3 +267,13 @@ fn the_manual_explains_every_kind() {
     let unexplained = Kind::ALL.iter().filter(|it| !page.contains(&format!("`{}`", it.name())));
     assert_eq!(Vec::from_iter(unexplained), [&Kind::Other; 0]);
 }
+
+#[test]
+fn a_node_that_keeps_the_asker_out_is_not_said_to_hang() {
+    let reason = "received fatal alert: CertificateUnknown".to_owned();
+    let answer = Some(Err(NoReport { reason, is_reached: false }));
+    let found = health(&[missing("a", &[]), SurveyedNode { answer, ..missing("b", &[]) }]);
+    let Trouble { text, advice, .. } = &found.troubles[0];
+    assert_eq!(text, "b runs, but cannot be asked (received fatal alert: CertificateUnknown)");
+    assert!(advice.contains("clientAuth"), "{advice}");
+}

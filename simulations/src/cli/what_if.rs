@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::answer::{self, Answer};
 use super::source::quoted;
-use super::what_if_args::{ReadCluster, WhatIfArgs};
+use super::what_if_args::WhatIfArgs;
 use super::{Ending, Verdict, summary};
 use crate::render::{self, Recording};
 use crate::results::Figures;
@@ -22,8 +22,8 @@ use crate::{figures, text};
 /// Width of the sentences below the table, in characters.
 const LINE_CHARS_MAX: usize = 100;
 
-pub(super) fn run(args: &WhatIfArgs, read_cluster: ReadCluster, answer: &mut Answer) -> Ending {
-    let real = with_changes(read_cluster(&args.cluster)?, args);
+pub(super) fn run(args: &WhatIfArgs, cluster: Cluster, answer: &mut Answer) -> Ending {
+    let real = with_changes(cluster, args);
     let overview = overview(&real);
     let named = Outage::nodes_named(&real, args.outage.iter().chain(&args.survive));
     let cluster = what_if::reduce(real, &named)?;

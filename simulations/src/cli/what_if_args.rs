@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgMatches, Args};
 
 use crate::parse::time;
 use crate::plan::Durability;
 use crate::what_if::Cluster;
 
 /// Reads the cluster that the flags name. The simulator opens no sockets, so the program does that.
-pub type ReadCluster = fn(&ClusterArgs) -> Result<Cluster, String>;
+/// It finds the flags that it has added to `what-if` in the matches.
+pub type ReadCluster = fn(&ClusterArgs, &ArgMatches) -> Result<Cluster, String>;
 
 /// Flags of `simulate what-if`.
 #[derive(Clone, Debug, Args)]
@@ -56,9 +57,6 @@ pub struct ClusterArgs {
     /// 127.0.0.1:4151)
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["config", "nodes", "zones"])]
     pub nsqd_http_address: Vec<String>,
-    /// File with the secret for nodes that ask for one (default: the variable GRAPEVINE_SECRET)
-    #[arg(long, value_name = "FILE")]
-    pub secret_file: Option<String>,
     /// Read this config file of a node instead of a running cluster; give it once for each node, or
     /// once for all
     #[arg(long, value_name = "FILE")]

@@ -57,6 +57,7 @@ pub struct Consumer {
     inbox: Arc<Inbox>,
     flow: Arc<Flow>,
     stopper: Stopper,
+    failures: watch::Receiver<Option<ClientError>>,
     /// Tasks that end with the consumer.
     _tasks: Tasks<()>,
 }
@@ -95,15 +96,16 @@ impl Consumer {
         let shared = Arc::new(shared);
         let flow = Arc::clone(&shared.flow);
         let inbox = Arc::clone(&shared.inbox);
-        let mut connector =
-            Connector { shared, nodes, links: Tasks::default(), losses: watch::Sender::new(()) };
+        let (failed, failures) = watch::channel(None);
+        let losses = watch::Sender::new(());
+        let mut connector = Connector { shared, nodes, links: Tasks::default(), losses, failed };
         if connector.shared.subscription.must_reach_nodes {
             connector.reach_all().await?;
         }
         let mut tasks = Tasks::default();
         tasks.spawn(connector.run(lookups?));
         let stopper = Stopper(Arc::new(stop));
-        Ok(Self { taken: VecDeque::new(), inbox, flow, stopper, _tasks: tasks })
+        Ok(Self { taken: VecDeque::new(), inbox, flow, stopper, failures, _tasks: tasks })
     }
 
     /// Returns the next message. `None`: the consumer was stopped, and every connection has closed.
@@ -132,6 +134,12 @@ impl Consumer {
     /// Returns a handle that stops this consumer from elsewhere.
     pub fn stopper(&self) -> Stopper {
         self.stopper.clone()
+    }
+
+    /// Follows the error of the latest attempt to subscribe at a node that has failed. The consumer
+    /// tries again by itself.
+    pub fn failures(&self) -> watch::Receiver<Option<ClientError>> {
+        self.failures.clone()
     }
 
     /// Sets how many messages of all nodes together may be in flight. 0 pauses the consumer.
@@ -190,6 +198,8 @@ struct Connector {
     links: Tasks<(String, End)>,
     /// Signals that a connection was lost.
     losses: watch::Sender<()>,
+    /// For [`Consumer::failures`].
+    failed: watch::Sender<Option<ClientError>>,
 }
 
 impl Connector {
@@ -269,6 +279,7 @@ impl Connector {
         match end {
             End::Failed(error) => {
                 error!("({address}) error connecting to nsqd - {}", error.cause());
+                self.failed.send_replace(Some(error));
             }
             End::Closed(Err(error)) => {
                 error!("({address}) IO error - {}", error.cause());

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum as _};
-use grapevine_admin_server::remote::secret::SecretFlag;
 use grapevine_client::Options;
 use grapevine_config::is_host_port;
 use grapevine_config::values::{count, duration, size};
 
 use super::workloads::Workload;
-use crate::tools::command_line::{client_option, client_options, user_agent};
+use crate::tools::client_flags::ClientFlags;
+use crate::tools::command_line::{client_option, user_agent};
 
 /// Maximum size of a batch. Each connection keeps one in memory.
 const BATCH_BYTES_MAX: u64 = 64 << 20;
@@ -82,7 +82,7 @@ pub(crate) struct BenchFlags {
     #[arg(value_parser = client_option)]
     client_options: Vec<String>,
     #[command(flatten)]
-    pub(super) secret: SecretFlag,
+    pub(super) client: ClientFlags,
     /// print JSON
     #[arg(long)]
     pub(super) json: bool,
@@ -128,9 +128,8 @@ impl BenchFlags {
             "" => Workload::value_variants().to_vec(),
             names => workloads(names)?,
         };
-        self.options = client_options("client-opt", &self.client_options)?;
-        self.secret.check()?;
-        self.secret.give_to(&mut self.options);
+        self.client.check()?;
+        self.options = self.client.options("client-opt", &self.client_options)?;
         self.options.user_agent = user_agent("grapevine_bench");
         self.options.write_timeout = self.options.write_timeout.max(WRITE_TIMEOUT);
         Ok(())

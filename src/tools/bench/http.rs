@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use grapevine_net::{HttpPool, Limits, tls};
+use grapevine_net::{HttpPool, Limits, authorization};
 use grapevine_protocol::TopicName;
 use http::header::{AUTHORIZATION, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri};
@@ -44,8 +44,8 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    /// Publishes a first message. Its answers show whether the server wants TLS or the secret, so
-    /// that no measured request is sent twice.
+    /// Publishes a first message. Requests without a body first show whether the server wants TLS
+    /// or the secret, so that no measured request is sent twice.
     pub(super) async fn open(
         flags: &BenchFlags,
         target: &Target,
@@ -57,7 +57,7 @@ impl Publisher {
             let url = format!("{origin}/pub?topic={topic}");
             url.parse::<Uri>().map_err(|error| target.unfit(error.to_string()))
         };
-        let mut request = Request::new(body);
+        let mut request = Request::new(Bytes::new());
         *request.method_mut() = Method::POST;
         *request.uri_mut() = url(format!("http://{}", target.address))?;
         let connections = HttpPool::new(LIMITS, None, count);
@@ -67,18 +67,18 @@ impl Publisher {
         if let Some(port) = Refusal::of(&answer).https_port {
             let host = publisher.request.uri().host().unwrap_or_default();
             *publisher.request.uri_mut() = url(format!("https://{host}:{port}"))?;
-            let tls = tls::client(tls::Trusted::BySystem, None, tls::Versions::Both).ok();
-            publisher.connections = HttpPool::new(LIMITS, tls, count);
+            let tls = flags.client.tls_config().map_err(|why| target.unfit(why))?;
+            publisher.connections = HttpPool::new(LIMITS, Some(tls), count);
             answer = publisher.send().await?;
         }
         if answer.status() == StatusCode::UNAUTHORIZED
-            && let Some(secret) = flags.secret.authorization()
-            && let Ok(secret) = HeaderValue::try_from(secret)
+            && let Some(secret) = flags.client.secret()
+            && let Ok(secret) = HeaderValue::try_from(authorization(secret.as_bytes()))
         {
             publisher.request.headers_mut().insert(AUTHORIZATION, secret);
-            answer = publisher.send().await?;
         }
-        publisher.check(&answer)?;
+        *publisher.request.body_mut() = body;
+        publisher.check(&publisher.send().await?)?;
         Ok(publisher)
     }
 

@@ -14,6 +14,7 @@ use tokio::net::lookup_host;
 use super::flags::BenchFlags;
 use super::process::{Process, Usage};
 use super::{Broken, Halt};
+use crate::tools::tls_probe::requires_tls;
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
@@ -53,14 +54,14 @@ impl Target {
     ///
     /// The server is down, or is not an nsqd.
     pub(super) async fn find(http: &str, tcp: &str, flags: &BenchFlags) -> Result<Self, Broken> {
-        let servers = flags.secret.given_to(Servers::new(CONNECT_MAX, ANSWER_MAX));
+        let servers = flags.client.servers(CONNECT_MAX, ANSWER_MAX);
         let info: InfoDocument = servers.get(http, "/info").await?;
         let (host, _) = http.rsplit_once(':').unwrap_or((http, ""));
         let tcp_address = match tcp {
             "" => format!("{host}:{}", info.tcp_port),
             tcp => tcp.to_owned(),
         };
-        let target = Self {
+        let mut target = Self {
             address: http.to_owned(),
             options: flags.options.clone(),
             version: info.version,
@@ -73,6 +74,10 @@ impl Target {
         };
         if tcp.is_empty() && info.tcp_port <= 0 {
             return Err(target.unfit("this is no nsqd, or it has no TCP port"));
+        }
+        if !target.options.tls_v1 {
+            // The next connection reports a port that does not answer.
+            target.options.tls_v1 = requires_tls([target.tcp_address.clone()]).await == Ok(true);
         }
         target.check_tcp().await?;
         Ok(target)

@@ -25,7 +25,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_admin_server::remote::servers::Servers;
 use grapevine_client::Consumer;
 use grapevine_config::Live;
 use grapevine_net::task::{self, Tasks};
@@ -126,9 +125,10 @@ fn find_topics(settings: &Settings, found: &mpsc::Sender<TopicName>) -> Tasks<()
         return tasks;
     }
     let flags = &settings.flags;
-    let servers =
-        Servers::new(flags.http_client_connect_timeout, flags.http_client_request_timeout);
-    let servers = flags.sources.secret.given_to(servers);
+    let servers = flags
+        .sources
+        .client
+        .servers(flags.http_client_connect_timeout, flags.http_client_request_timeout);
     for address in flags.sources.lookupd_http_addresses.clone() {
         let servers = servers.clone();
         let found = found.clone();

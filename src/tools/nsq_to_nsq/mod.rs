@@ -14,9 +14,7 @@ use grapevine_config::values::integer;
 use grapevine_protocol::{ChannelName, TopicName};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
-use super::command_line::{
-    NsqTool, Sources, client_option, client_options, log, run_or_fail, user_agent,
-};
+use super::command_line::{NsqTool, Sources, client_option, log, run_or_fail, user_agent};
 use super::forward::{Blame, Failure, Forwarder, Mode, Sink, run, status_every};
 use filter::{Filter, Verdict};
 
@@ -110,8 +108,7 @@ async fn copy(flags: CopyFlags) -> Result<(), String> {
     }
     let subscribe = |topic| flags.sources.subscription(topic, channel.clone(), NAME);
     let subscriptions: Vec<_> = topics.into_iter().map(subscribe).collect();
-    let mut options = client_options("producer-opt", &flags.producer_options)?;
-    flags.sources.secret.give_to(&mut options);
+    let mut options = flags.sources.client.options("producer-opt", &flags.producer_options)?;
     options.user_agent = user_agent(NAME);
     let producer = |address: &String| Producer::new(address, options.clone());
     let copier = Arc::new(Copier {

@@ -13,7 +13,7 @@ use grapevine_admin_server::remote::survey::{self, STATS};
 use grapevine_protocol::documents::{MembersDocument, NodesDocument};
 
 use super::cluster::{ClusterDocument, Disagreement, StatsByNode, disagreements, document};
-use crate::tools::any_node::{AnyNode, Progress, in_one_line, reaching};
+use crate::tools::any_node::{AnyNode, Progress, check_admitted, in_one_line, reaching};
 
 /// Time for a change to reach every node.
 const PROPAGATION_TIME: Duration = Duration::from_secs(1);
@@ -28,7 +28,8 @@ type Views = Vec<(String, MembersDocument)>;
 ///
 /// # Errors
 ///
-/// No address answers, or no server knows other nodes. The text is one line.
+/// No address answers, no server knows other nodes, or no node lets this command in. The text is
+/// one line.
 pub(super) async fn poll(
     any: &AnyNode,
     progress: &mut Progress,
@@ -52,6 +53,7 @@ pub(super) async fn poll(
         let unknown = Vec::from_iter(members.filter(|it| !known.contains(&it.node)).cloned());
         new = survey::all_nodes(Vec::new(), &unknown);
     }
+    check_admitted(&surveyed).map_err(|denied| in_one_line(&denied))?;
     let health = Health::of(&surveyed, &survey::clock());
     let disagreements = persistent_disagreements(&servers, views, &asked, first, progress).await;
     Ok(document(asked, health, &stats_by_node, disagreements))

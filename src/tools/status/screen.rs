@@ -83,8 +83,9 @@ fn troubles(cluster: &ClusterDocument) -> String {
 }
 
 fn sentences(troubles: &[&Trouble]) -> String {
+    let is_alike = |a: &&Trouble, b: &&Trouble| a.kind == b.kind && a.advice == b.advice;
     let mut text = String::new();
-    for of_kind in troubles[..troubles.len().min(TROUBLES_MAX)].chunk_by(|a, b| a.kind == b.kind) {
+    for of_kind in troubles[..troubles.len().min(TROUBLES_MAX)].chunk_by(is_alike) {
         text.extend(of_kind.iter().map(|it| plain(&it.text) + "\n"));
         if of_kind[0].level < Level::Notice {
             text += &format!("  {}\n", of_kind[0].advice);

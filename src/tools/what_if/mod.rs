@@ -10,6 +10,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::{ArgMatches, Args as _, Command, CommandFactory as _};
 use grapevine_broker::{Pattern, Policies};
 use grapevine_config::{
     Durability, Options, POLICY_BYTES_MAX, ReplicasRule, parse_policies, read_text,
@@ -17,9 +18,11 @@ use grapevine_config::{
 use grapevine_format::listed;
 use grapevine_gossip::config::Profile;
 use grapevine_protocol::{TopicName, is_ephemeral};
-use grapevine_simulations::cli::ClusterArgs;
+use grapevine_simulations::cli::{ClusterArgs, SimulateArgs};
 use grapevine_simulations::plan;
 use grapevine_simulations::what_if::{Backlog, Cluster, Node, Settings, Topic};
+
+use super::client_flags::ClientFlags;
 
 /// Messages per second of a topic whose traffic is not known.
 const UNKNOWN_RATE: f64 = 100.0;
@@ -63,6 +66,18 @@ struct FoundTopic {
     requested_replicas: Option<usize>,
 }
 
+/// The flags of `grapevine simulate`. `what-if` has those of every command that connects to nodes.
+pub(crate) fn simulate_flags() -> Command {
+    let client = ClientFlags::augment_args(Command::new("client"));
+    // The help lists them beside the address of the node, which is the first flag.
+    let client = client.get_arguments().map(|it| it.clone().value_name("FILE").display_order(0));
+    let client = Vec::from_iter(client);
+    SimulateArgs::command().mut_subcommands(|command| match command.get_name() {
+        "what-if" => command.args(&client),
+        _ => command,
+    })
+}
+
 /// Runs `grapevine simulate`. `what-if` also takes flags with one dash, as the other commands do
 /// that ask a cluster.
 pub(crate) fn simulate(mut args: Vec<String>) -> ExitCode {
@@ -75,12 +90,12 @@ pub(crate) fn simulate(mut args: Vec<String>) -> ExitCode {
             arg.insert(0, '-');
         }
     }
-    grapevine_simulations::cli::main(args, read_cluster)
+    grapevine_simulations::cli::main(simulate_flags(), args, read_cluster)
 }
 
-fn read_cluster(args: &ClusterArgs) -> Result<Cluster, String> {
+fn read_cluster(args: &ClusterArgs, flags: &ArgMatches) -> Result<Cluster, String> {
     let is_running = args.config.is_empty() && args.nodes.is_none() && args.zones.is_empty();
-    let mut found = if is_running { running::read(args)? } else { files::read(args)? };
+    let mut found = if is_running { running::read(args, flags)? } else { files::read(args)? };
     if let Some(path) = &args.policy_file {
         found.policies = read_policies(path)?;
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use clap::Parser as _;
-use grapevine_admin::health::Report;
+use clap::{ArgMatches, FromArgMatches as _, Parser as _};
+use grapevine_admin::health::{Denial, Report};
 use grapevine_admin_server::remote::patience::{Patience, Replies, side_by_side, split};
 use grapevine_admin_server::remote::servers::Servers;
 use grapevine_admin_server::remote::survey::STATS;
@@ -21,26 +21,30 @@ use super::backlogs::{self, Reading};
 use super::settings::{self, Answers};
 use super::{Found, FoundNode, FoundTopic, NAMES_SHOWN_MAX, configured_replicas, host_names};
 use crate::tools::any_node::{AnyNode, in_one_line};
+use crate::tools::client_flags::{ClientFlags, with_advice};
 
 /// Time over which rates are measured.
 const MEASURED_FOR: Duration = Duration::from_secs(2);
 
 const REPLICAS: &str = "/replicas";
 
-pub(super) fn read(args: &ClusterArgs) -> Result<Found, String> {
+pub(super) fn read(args: &ClusterArgs, flags: &ArgMatches) -> Result<Found, String> {
     let addresses = args.nsqd_http_address.iter().map(|it| format!("--nsqd-http-address={it}"));
-    let secret = args.secret_file.iter().map(|path| format!("--secret-file={path}"));
-    let flags = ["what-if".to_owned()].into_iter().chain(addresses).chain(secret);
-    let mut node = AnyNode::try_parse_from(flags).map_err(|error| error.to_string())?;
+    let words = ["what-if".to_owned()].into_iter().chain(addresses);
+    let mut node = AnyNode::try_parse_from(words).map_err(|error| error.to_string())?;
+    node.client = ClientFlags::from_arg_matches(flags).map_err(|error| error.to_string())?;
     node.check()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| error.to_string())?.block_on(ask(&node))
+    runtime
+        .map_err(|error| error.to_string())?
+        .block_on(ask(&node))
+        .map_err(|why| with_advice(&why))
 }
 
 async fn ask(node: &AnyNode) -> Result<Found, String> {
-    let with_hint = |why: String| match why.contains("UNAUTHORIZED") {
-        true => why + "; --secret-file names a secret with the role read",
-        false => why + "; without a running cluster, name its config files with --config",
+    let with_hint = |why: String| match Denial::of(&why) {
+        Some(_) => why,
+        None => why + "; without a running cluster, name its config files with --config",
     };
     let (servers, mut members) = node.members().await.map_err(with_hint)?;
     members.retain(|member| member.producer.http_port > 0);

@@ -122,7 +122,7 @@ impl Servers {
     }
 
     /// See [`HttpClient::requiring_tls`].
-    pub(crate) fn requiring_tls(self, requires_tls: bool) -> Self {
+    pub fn requiring_tls(self, requires_tls: bool) -> Self {
         Self { http: self.http.requiring_tls(requires_tls), ..self }
     }
 
