@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use clap::{Arg, CommandFactory as _, Parser};
 
-use super::{Address, Basics, Live, LogFormat, Options, ServerOptions, go_flags, is_host_port};
+use super::{
+    Address, Basics, Live, LogFormat, Options, SecretFlag, ServerOptions, go_flags, is_host_port,
+};
 
 /// Beginnings of the names of the flags that a gateway has in common with a node.
 const SHARED: [&str; 21] = [
@@ -67,6 +69,9 @@ pub struct GatewayOptions {
     /// host:port of a node that is used without a lookup (may be given multiple times)
     #[arg(long = "nsqd-tcp-address")]
     pub nodes: Vec<String>,
+    /// The gateway's own secret, for its lookups.
+    #[command(flatten)]
+    pub secret: SecretFlag,
     /// The level of the log.
     #[arg(skip)]
     pub live: Arc<Live>,
@@ -125,6 +130,7 @@ impl ServerOptions for GatewayOptions {
         if let Some(node) = self.nodes.iter().find(|node| !is_host_port(node)) {
             return Err(super::validate::malformed("nsqd-tcp-address", node));
         }
+        self.secret.check()?;
         let port = self.of_port()?;
         let checks_clients = port.has_auth() || port.tls_client_auth_policy == "require-verify";
         if !port.tls_cert.is_empty() && !port.tls_root_ca_file.is_empty() && !checks_clients {

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
+use grapevine_admin::health::Denial;
 use grapevine_auth::http_auth::HttpAuth;
 use grapevine_client::Lookup;
 use grapevine_config::GatewayOptions;
 use grapevine_executor::Stop;
 use grapevine_net::task::{self, Tasks};
-use grapevine_net::{HttpClient, Limits};
+use grapevine_net::url::without_passwords;
+use grapevine_net::{Credentials, HttpClient, Limits};
 use tokio::sync::watch;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::Gateway;
 use super::directory::{Directory, POLL_INTERVAL};
@@ -32,6 +34,39 @@ pub(super) fn lookup_options() -> grapevine_client::Options {
     grapevine_client::Options { lookupd_poll_interval, lookupd_poll_timeout, ..Default::default() }
 }
 
+/// The lookups of the flags, with the gateway's own certificate and secret.
+fn lookups(flags: &GatewayOptions, tls: &Tls) -> Result<Vec<Lookup>, StartError> {
+    let options = grapevine_client::Options {
+        auth_secret: flags.secret.secret().unwrap_or_default().to_owned(),
+        // With this, only a lookup that asks for the secret gets it.
+        tls_v1: true,
+        tls: tls.peer_options(),
+        ..lookup_options()
+    };
+    let lookups = flags.lookups.iter().map(|address| Lookup::new(address, &options));
+    lookups.collect::<Result<_, _>>().map_err(|error| StartError::Gateway(error.to_string()))
+}
+
+/// Waits for the first answer of a lookup, and logs it if it keeps the gateway out. Clients would
+/// only learn that no node is reachable.
+async fn warn_if_denied(lookup: Lookup) {
+    while let Err(error) = lookup.topics().await {
+        let cause = error.cause();
+        let advice = match Denial::of(&cause) {
+            None => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            Some(Denial::NoSecret | Denial::UnknownSecret) => {
+                "give it the secret of any client with -secret-file"
+            }
+            Some(_) => "check -tls-root-ca-file, -tls-cert and -tls-key",
+        };
+        let lookup = without_passwords(lookup.base());
+        return warn!(%lookup, cause, "a lookup does not let the gateway in; {advice}");
+    }
+}
+
 /// Runs a gateway until SIGTERM or SIGINT.
 ///
 /// # Errors
@@ -43,15 +78,20 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     let tls = Tls::open(&options).map_err(StartError::Tls)?;
     tls.watch();
     let auth = Authenticator::open(&options, &tls).map_err(StartError::Auth)?;
-    let lookups = flags.lookups.iter().map(|address| Lookup::new(address, &lookup_options()));
-    let lookups = lookups.collect::<Result<_, _>>();
-    let lookups = lookups.map_err(|error| StartError::Gateway(error.to_string()))?;
+    let lookups = lookups(&flags, &tls)?;
+    let mut checks = Tasks::default();
+    for lookup in &lookups {
+        checks.spawn(warn_if_denied(lookup.clone()));
+    }
     let limits = Limits {
         connect_timeout: options.http_client_connect_timeout,
         request_timeout: options.http_client_request_timeout,
         body_bytes_max: ANSWER_BYTES_MAX,
     };
-    let http = HttpClient::new(limits, Some(Arc::clone(&tls.peer))).keeping(16);
+    let mut http = HttpClient::new(limits, Some(Arc::clone(&tls.peer))).keeping(16);
+    if let Some(secret) = flags.secret.secret() {
+        http = http.with_credentials(Credentials::new(secret.as_bytes()));
+    }
     let directory = Directory::of_lookups(lookups, flags.nodes, http, Arc::clone(&options));
     let gateway = Gateway::new(&options, &tls.peer, None, directory);
     let listeners = GatewayListeners::open(&options).await?;

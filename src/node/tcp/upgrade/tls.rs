@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use grapevine_client::TlsOptions;
 use grapevine_config::{Options, TlsVersion};
 use grapevine_net::tls::{self, Admitted, CaCertificates, Identity, PemFile, Trusted, Versions};
 use rustls::{ClientConfig, ServerConfig};
@@ -17,6 +18,7 @@ pub(crate) struct Tls {
     pub(crate) client: Arc<ClientConfig>,
     /// The same for other nodes. With `-tls-root-ca-file`, they are shown the certificate.
     pub(crate) peer: Arc<ClientConfig>,
+    authorities: Option<CaCertificates>,
     identity: Option<Identity>,
 }
 
@@ -47,6 +49,14 @@ impl Tls {
         }
     }
 
+    /// The settings of [`peer`](Self::peer), for the client library.
+    pub(crate) fn peer_options(&self) -> TlsOptions {
+        let mut options = TlsOptions::default();
+        options.authorities.clone_from(&self.authorities);
+        options.identity = self.identity.clone().filter(|_| self.authorities.is_some());
+        options
+    }
+
     fn build(options: &Options) -> Result<Self, String> {
         let versions = match options.tls_min_version {
             TlsVersion::Tls13 => Versions::Newest,
@@ -66,9 +76,10 @@ impl Tls {
         let trusted = authorities.clone().map_or(Trusted::BySystem, Trusted::By);
         let server = server.transpose()?;
         let client = tls::client(trusted, None, versions)?;
-        let peer = authorities.map(|it| tls::client(Trusted::By(it), identity.clone(), versions));
+        let peer =
+            authorities.clone().map(|it| tls::client(Trusted::By(it), identity.clone(), versions));
         let peer = peer.transpose()?.unwrap_or_else(|| Arc::clone(&client));
-        Ok(Self { server, client, peer, identity })
+        Ok(Self { server, client, peer, authorities, identity })
     }
 }
 
