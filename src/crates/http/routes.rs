@@ -294,6 +294,14 @@ impl Api {
         self
     }
 
+    /// The same at a port that has TLS itself. It names no port, because a load balancer may have
+    /// translated it.
+    #[must_use]
+    pub fn refusing_plain_http_at_tls_port(mut self) -> Self {
+        self.refusal = Some(r#"{"message": "TLS_REQUIRED"}"#.to_owned().into());
+        self
+    }
+
     /// Redirects browsers from `/` to `path`. For programs, `/` stays unknown.
     #[must_use]
     pub const fn with_home(mut self, path: &'static str) -> Self {

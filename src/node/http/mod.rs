@@ -59,19 +59,21 @@ enum Encryption {
     All(Arc<ServerConfig>),
     /// Those that begin with a handshake.
     Optional(Arc<ServerConfig>),
+    /// The same, but the others are only told to use TLS.
+    Demanded(Arc<ServerConfig>),
 }
 
 impl Encryption {
     /// The settings for a new connection; `None` if it does not use TLS.
     async fn of(self, transport: &Transport) -> Option<Arc<ServerConfig>> {
         match (self, transport) {
-            (Self::All(tls), _) => Some(tls),
-            (Self::Optional(tls), Transport::Tcp(stream)) => {
+            (Self::Optional(tls) | Self::Demanded(tls), Transport::Tcp(stream)) => {
                 let mut first = [0];
                 // The server of plain HTTP deals with a client that is silent or gone.
                 let _ = tokio::time::timeout(FIRST_BYTE_WAIT_MAX, stream.peek(&mut first)).await;
                 (first == [TLS_HANDSHAKE]).then_some(tls)
             }
+            (Self::All(tls) | Self::Demanded(tls), _) => Some(tls),
             (Self::None | Self::Optional(_), _) => None,
         }
     }
@@ -116,7 +118,8 @@ pub(super) async fn serve_gateway(
     stop: watch::Receiver<bool>,
 ) {
     let api = gateway::api(backend, tcp_port, listener.port().unwrap_or(0), tls.is_some());
-    let tls = tls.map_or(Encryption::None, Encryption::All);
+    // A command is given `host:port`, and must learn that this port has TLS.
+    let tls = tls.map_or(Encryption::None, Encryption::Demanded);
     accept_until(listener, &handles, api, tls, stop).await;
 }
 
@@ -255,10 +258,11 @@ async fn accept_until(
 async fn converse(
     mut transport: Transport,
     remote: Remote,
-    api: Arc<Api>,
+    mut api: Arc<Api>,
     encryption: Encryption,
     mut stop: watch::Receiver<bool>,
 ) {
+    let is_demanded = matches!(encryption, Encryption::Demanded(_));
     let tls = tokio::select! {
         biased;
         tls = encryption.of(&transport) => tls,
@@ -276,6 +280,8 @@ async fn converse(
                 return;
             }
         }
+    } else if is_demanded {
+        api = Arc::new(Routes::default().with_state(()).refusing_plain_http_at_tls_port());
     }
     let stopped = async { drop(stop.wait_for(|stop| *stop).await) };
     if let Err(error) = serve_connection(transport, remote.clone(), &api, stopped).await {
