@@ -19,6 +19,7 @@ mod formats;
 mod forwarders;
 mod gateway;
 mod gossip_keys;
+mod guards;
 mod handles;
 mod homes;
 mod http;

@@ -203,7 +203,7 @@ fn delivered_chapters(nodes: &[Node]) -> Vec<String> {
 }
 
 /// Runs the test function `caller` again in a namespace of its own, where it runs `test`.
-fn in_own_network(caller: impl Fn(), test: fn()) {
+pub(crate) fn in_own_network(caller: impl Fn(), test: fn()) {
     if is_reference() {
         return;
     }

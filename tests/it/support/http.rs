@@ -54,9 +54,26 @@ pub(crate) fn request(
     headers: &[&str],
     body: &[u8],
 ) -> io::Result<Response> {
-    let mut stream = TcpStream::connect(address)?;
+    request_over(connect(address)?, address, method, path, headers, body)
+}
+
+/// A connection on which no read or write waits for ever.
+pub(crate) fn connect(address: &str) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(LIMIT))?;
     stream.set_write_timeout(Some(LIMIT))?;
+    Ok(stream)
+}
+
+/// Sends one request on a stream to `address`, which may have TLS.
+pub(crate) fn request_over(
+    mut stream: impl Read + Write,
+    address: &str,
+    method: &str,
+    path: &str,
+    headers: &[&str],
+    body: &[u8],
+) -> io::Result<Response> {
     let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n");
     if method != "GET" {
         head.push_str(&format!("Content-Length: {}\r\n", body.len()));

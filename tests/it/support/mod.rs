@@ -24,7 +24,7 @@ pub(crate) use certificates::Certificates;
 pub(crate) use client::{Frame, RawClient, command, message_body_of, mpub_body};
 pub(crate) use cluster::Cluster;
 pub(crate) use commands::{assert_says, policy, set_policy, tool};
-pub(crate) use http::{Response, get, post, request};
+pub(crate) use http::{Response, connect, get, post, request, request_over};
 pub(crate) use load::kill_while_publishing;
 pub(crate) use lookupd::{FakeLookupd, Manner};
 pub(crate) use node::{
