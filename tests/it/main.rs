@@ -21,6 +21,7 @@ mod gateway;
 mod gossip_keys;
 mod guards;
 mod handles;
+mod hidden_keys;
 mod homes;
 mod http;
 mod http_auth;

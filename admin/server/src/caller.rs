@@ -46,6 +46,17 @@ impl Caller {
     }
 }
 
+impl Admin {
+    /// Whether `-admin-user` and `-http-auth` let a request make changes and see messages.
+    pub(super) fn lets_change(&self, parts: &Parts) -> bool {
+        let admins = &self.options.admin_users;
+        let named = self.options.user_header.as_ref().and_then(|name| parts.headers.get(name));
+        let is_named = admins.is_empty()
+            || named.is_some_and(|named| admins.iter().any(|it| it.as_bytes() == named.as_bytes()));
+        is_named && parts.extensions.get::<Visitor>().is_none_or(|visitor| visitor.may_change)
+    }
+}
+
 impl FromRequestParts<Arc<Admin>> for Caller {
     type Rejection = ApiError;
 
@@ -57,9 +68,6 @@ impl FromRequestParts<Arc<Admin>> for Caller {
         let options = &admin.options;
         let named = options.user_header.as_ref().and_then(text);
         let visitor = parts.extensions.get::<Visitor>().cloned();
-        let is_named = options.admin_users.is_empty()
-            || named.as_ref().is_some_and(|named| options.admin_users.contains(named));
-        let may_change = is_named && visitor.as_ref().is_none_or(|visitor| visitor.may_change);
         let identity = visitor.as_ref().and_then(|visitor| visitor.name.as_deref());
         let identity = identity.map(str::to_owned);
         let basic = text(&AUTHORIZATION).and_then(|header| user_of(&header));
@@ -71,7 +79,7 @@ impl FromRequestParts<Arc<Admin>> for Caller {
             remote: parts.extensions.get::<Remote>().map_or("", |remote| &*remote.0).to_owned(),
             user_agent: text(&USER_AGENT).unwrap_or_default(),
             url: format!("{scheme}://{host}{}", parts.uri),
-            may_change,
+            may_change: admin.lets_change(parts),
             is_cross_site: is_cross_site(&parts.headers),
             visitor,
         })

@@ -18,14 +18,21 @@ use super::upstreams::Upstreams;
 /// Maximum number of callers. Beyond it, the least recently used one is removed.
 const CALLERS_MAX: usize = 100;
 
-/// An [`Admin`] for each secret, because answers for one caller may be forbidden to another.
+/// An [`Admin`] for each kind of caller, because answers for one may be forbidden to another.
 #[derive(Default)]
 pub(super) struct Callers {
-    by_secret: Mutex<HashMap<Digest, (Instant, Arc<Admin>)>>,
+    by_rights: Mutex<HashMap<Rights, (Instant, Arc<Admin>)>>,
 }
 
-/// The [`Admin`] with the secret of the request's sender. Without `-http-auth`, all requests have
-/// the same one.
+/// Callers with equal rights get the same answers.
+#[derive(Clone, Copy, Eq, Hash, PartialEq)]
+struct Rights {
+    secret: Option<Digest>,
+    may_change: bool,
+}
+
+/// The [`Admin`] with the secret of the request's sender. Without `-http-auth` and `-admin-user`,
+/// all requests have the same one.
 pub(super) struct OnBehalf(pub(super) Arc<Admin>);
 
 impl FromRequestParts<Arc<Admin>> for OnBehalf {
@@ -40,27 +47,32 @@ impl Admin {
     /// The admin for the sender of the request with this head.
     pub(super) fn on_behalf_of(self: &Arc<Self>, parts: &Parts) -> Arc<Self> {
         let visitor = parts.extensions.get::<Visitor>();
-        let Some(secret) = visitor.and_then(|visitor| visitor.secret.as_ref()) else {
+        let secret = visitor.and_then(|visitor| visitor.secret.as_ref());
+        let may_change = self.lets_change(parts);
+        if secret.is_none() && may_change {
             return Arc::clone(self);
-        };
-        let digest = Digest::of(secret.as_bytes());
+        }
+        let rights = Rights { secret: secret.map(|it| Digest::of(it.as_bytes())), may_change };
         let now = Instant::now();
-        let mut callers = self.callers.by_secret.lock();
-        if !callers.contains_key(&digest) && callers.len() >= CALLERS_MAX {
+        let mut callers = self.callers.by_rights.lock();
+        if !callers.contains_key(&rights) && callers.len() >= CALLERS_MAX {
             let oldest =
-                callers.iter().min_by_key(|(_, (used, _))| *used).map(|(digest, _)| *digest);
+                callers.iter().min_by_key(|(_, (used, _))| *used).map(|(rights, _)| *rights);
             oldest.and_then(|oldest| callers.remove(&oldest));
         }
-        let admin = || (now, Arc::new(self.with_secret(secret)));
-        let (used, admin) = callers.entry(digest).or_insert_with(admin);
+        let admin = || (now, Arc::new(self.with_rights(secret, may_change)));
+        let (used, admin) = callers.entry(rights).or_insert_with(admin);
         *used = now;
         Arc::clone(admin)
     }
 
-    fn with_secret(&self, secret: &Secret) -> Self {
+    fn with_rights(&self, secret: Option<&Secret>, may_change: bool) -> Self {
+        let mut upstreams =
+            secret.map_or_else(|| self.upstreams.clone(), |it| self.upstreams.with_secret(it));
+        upstreams.hides_keys = !may_change;
         Self {
             options: Arc::clone(&self.options),
-            upstreams: self.upstreams.with_secret(secret),
+            upstreams,
             notifier: Arc::clone(&self.notifier),
             graphite: self.graphite.clone(),
             polls: self.polls.of_another(),

@@ -255,7 +255,7 @@ impl Admin {
             self.upstreams.nodes(Patience::Page).await?.map(|rows| survey::all_nodes(rows, &[]));
         let count = QUEUES_MAX / nodes.value.len().max(1);
         let selection = Selection::List { search: search.to_owned(), sort: sort.clone(), count };
-        survey::ask(&self.upstreams.servers, &mut nodes.value, &selection, Patience::Page).await;
+        self.upstreams.survey(&mut nodes.value, &selection).await;
         let silent = nodes.value.iter().filter_map(|one| {
             let reason = one.answer.as_ref()?.as_ref().err()?.reason.clone();
             Some(Unanswered { address: one.row.address.clone(), reason, status: None })
@@ -273,8 +273,7 @@ impl Admin {
 
     async fn all_nodes(&self) -> Result<Found, Failure> {
         let mut all = self.upstreams.all_nodes(Patience::Page).await?;
-        let servers = &self.upstreams.servers;
-        survey::ask(servers, &mut all.value, &Selection::Troubled, Patience::Page).await;
+        self.upstreams.survey(&mut all.value, &Selection::Troubled).await;
         let health = Arc::new(Health::of(&all.value, &survey::clock()));
         let lookups = self.upstreams.lookups().len();
         Ok(Found::plain(all.map(|_| Content::Nodes { health, lookups })))

@@ -68,6 +68,9 @@ pub(super) struct Upstreams {
     pub(super) named_nodes: Arc<[String]>,
     /// A node's own knowledge of the cluster, in place of lookups.
     pub(super) gossip: Option<Arc<dyn LookupSource>>,
+    /// Whether the caller may not see messages. The nodes do not know that if they are asked with
+    /// nsqadmin's own secret, or if `-admin-user` decides.
+    pub(super) hides_keys: bool,
 }
 
 impl Upstreams {
@@ -80,13 +83,19 @@ impl Upstreams {
             move || [&lookups.read()[..], &nodes[..]].concat()
         };
         let servers = servers.keeping(IDLE_MAX).among_members_of(named);
-        Self { servers, lookups, named_nodes, gossip: None }
+        Self { servers, lookups, named_nodes, gossip: None, hides_keys: false }
     }
 
     /// For a node, which needs no lookup.
     pub(super) fn of_node(servers: Servers, gossip: Arc<dyn LookupSource>) -> Self {
         let servers = servers.keeping(IDLE_MAX).among_members_in(Arc::clone(&gossip));
-        Self { servers, lookups: Arc::default(), named_nodes: Arc::default(), gossip: Some(gossip) }
+        Self {
+            servers,
+            lookups: Arc::default(),
+            named_nodes: Arc::default(),
+            gossip: Some(gossip),
+            hides_keys: false,
+        }
     }
 
     /// Whether only nodes are named. Topics that no node has are then unknown.
@@ -311,7 +320,20 @@ impl Upstreams {
     pub(super) async fn queues(&self, nodes: &[String], selection: &Selection) -> Vec<Queue> {
         let path = format!("/health/report{}", selection.query());
         let reports = self.servers.get_all::<Report>(nodes, &path, Patience::Page).await;
-        reports.into_iter().flat_map(|(_, report)| report.unwrap_or_default().queues).collect()
+        let mut reports = Vec::from_iter(reports.into_iter().filter_map(|(_, it)| it.ok()));
+        if self.hides_keys {
+            reports.iter_mut().for_each(Report::hide_keys);
+        }
+        reports.into_iter().flat_map(|report| report.queues).collect()
+    }
+
+    /// Gives each of `nodes` its report, or the reason for the lack of one.
+    pub(super) async fn survey(&self, nodes: &mut [SurveyedNode], selection: &Selection) {
+        survey::ask(&self.servers, nodes, selection, Patience::Page).await;
+        if self.hides_keys {
+            let reports = nodes.iter_mut().filter_map(|it| it.answer.as_mut()?.as_mut().ok());
+            reports.for_each(Report::hide_keys);
+        }
     }
 
     /// The nodes that may have dead letters of a channel.

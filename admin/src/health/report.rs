@@ -177,8 +177,11 @@ pub struct Failing {
 pub struct Blocking {
     /// Its id.
     pub id: String,
-    /// The beginning of its key; empty if the body does not have it.
+    /// The beginning of its key; empty if the body does not have it, or if it is hidden.
     pub key: String,
+    /// Whether the key is left out, because the caller may not see messages.
+    #[serde(skip_serializing_if = "is_default")]
+    pub key_hidden: bool,
     /// Its deliveries.
     pub attempts: u16,
     /// For how long it has had its turn.
@@ -273,6 +276,14 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl Report {
+    /// Removes the text of blocked keys, which is the only part of a message that a report has.
+    pub fn hide_keys(&mut self) {
+        for blocking in self.queues.iter_mut().flat_map(|queue| &mut queue.blocking) {
+            blocking.key.clear();
+            blocking.key_hidden = true;
+        }
+    }
+
     /// The report of a stock nsqd, as far as its `/stats` tell. They have no times and no rates.
     pub fn of_stats(stats: StatsDocument) -> Self {
         let mut queues = Vec::new();

@@ -31,7 +31,11 @@ pub(super) fn blocking(frame: &Frame, queue: Option<&Queue>) -> Markup {
         let yes = "Move it";
         html! { tr data-row=(it.id) {
             th scope="row" { a href=(format!("{to}/messages?id={}", escaped(&it.id))) { (it.id) } }
-            td { @if it.key.is_empty() { "not in the body" } @else { (it.key) } }
+            td {
+                @if it.key_hidden { "hidden" }
+                @else if it.key.is_empty() { "not in the body" }
+                @else { (it.key) }
+            }
             (numbers([count(it.behind), count(it.attempts), lasted(it.seconds)]))
             @if frame.may_change {
                 td { (Question { to, fields, label, of: &it.id, consequence, yes }.ask()) }

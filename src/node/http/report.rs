@@ -11,6 +11,7 @@ use grapevine_admin::health::{
 };
 use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
+use grapevine_auth::http_auth::Visitor;
 use grapevine_clock::wall_ns;
 use grapevine_config::settings_of;
 use grapevine_gossip::agent::TransitionKind;
@@ -18,6 +19,7 @@ use grapevine_http::{Query, json};
 use grapevine_protocol::Moment;
 use grapevine_protocol::documents::MemberState;
 use grapevine_replication::Shortage;
+use http::request::Parts;
 
 use super::homes;
 use crate::node::registry::Registry;
@@ -27,9 +29,13 @@ use crate::node::{Node, Topic};
 /// Most topics or channels in a list of the report.
 const NAMES_MAX: usize = 1_000;
 
-/// `GET /health/report`
-pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Response {
-    json(&report(&node, &Selection::of(&query)))
+/// `GET /health/report`. A blocked key is a part of a message, so it needs the role of a peek.
+pub(super) async fn show(State(node): State<Arc<Node>>, query: Query, request: Parts) -> Response {
+    let mut report = report(&node, &Selection::of(&query));
+    if request.extensions.get::<Visitor>().is_some_and(|visitor| !visitor.may_change) {
+        report.hide_keys();
+    }
+    json(&report)
 }
 
 /// The health of the cluster, as far as this node knows it without asking others.

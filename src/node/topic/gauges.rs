@@ -103,6 +103,7 @@ impl Watched {
         let all = all.map(|(it, since)| Blocking {
             id: MessageId::from_u64(it.id).to_string(),
             key: it.key.clone(),
+            key_hidden: false,
             attempts: it.attempts,
             seconds: now.since(*since).as_secs(),
             behind: it.behind,
