@@ -11,7 +11,7 @@ use grapevine_protocol::VERSION;
 use tracing::info;
 
 use crate::logging;
-use crate::node::{self, preflight};
+use crate::node::{self, StartError, preflight};
 use crate::process::{raise_file_limit, refuse_huge_pages, systemd};
 use crate::terminal::{self, EXIT_FAILURE, EXIT_USAGE};
 use crate::tools::command_line::stopped;
@@ -59,7 +59,7 @@ fn main<T: ServerOptions, F, E>(
 ) -> ExitCode
 where
     F: Future<Output = Result<(), E>>,
-    E: Display,
+    E: Failure,
 {
     let command = T::command();
     let name = command.get_name();
@@ -83,9 +83,7 @@ where
         }
         Err(OptionsError::Fatal { log_style, reason }) => {
             logging::fatal(&log_style, &reason);
-            // nsqd exits with 1. But systemd must tell this from failures that a restart can fix,
-            // such as a port that is still in use.
-            return ExitCode::from(if systemd::is_waiting() { EXIT_USAGE } else { EXIT_FAILURE });
+            return exit_code_of_mistake();
         }
     };
     let log_style = options.log_style();
@@ -100,15 +98,15 @@ where
         let why = "flags end at the first word that is no flag; write -flag=value";
         tracing::warn!(words = ?ignored, "ignored: {why}");
     }
-    let failed = |reason: &dyn Display| {
+    let failed = |reason: &dyn Failure| {
         logging::fatal(&log_style, &format!("failed to instantiate {name} - {reason}"));
-        ExitCode::from(EXIT_FAILURE)
+        if reason.is_mistake() { exit_code_of_mistake() } else { ExitCode::from(EXIT_FAILURE) }
     };
     raise_file_limit();
     refuse_huge_pages();
     let runtime = match node::stalls::runtime() {
         Ok(runtime) => runtime,
-        Err(error) => return failed(&error),
+        Err(error) => return failed(&error.to_string()),
     };
     let served = runtime.block_on(serving);
     // The lookup of a name cannot be cancelled, and may take half a minute.
@@ -117,6 +115,28 @@ where
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => failed(&error),
     }
+}
+
+/// Why a server cannot start.
+trait Failure: Display {
+    /// Whether the operator must correct a file, so that a restart would fail in the same way.
+    fn is_mistake(&self) -> bool {
+        false
+    }
+}
+
+impl Failure for String {}
+
+impl Failure for StartError {
+    fn is_mistake(&self) -> bool {
+        matches!(self, Self::InvalidFile(_))
+    }
+}
+
+/// nsqd exits with 1 after a mistake in its settings. But systemd must tell that from failures that
+/// a restart can fix, such as a port that is still in use.
+fn exit_code_of_mistake() -> ExitCode {
+    ExitCode::from(if systemd::is_waiting() { EXIT_USAGE } else { EXIT_FAILURE })
 }
 
 /// The answer to `-version`. Test setups parse its first line, which therefore has NSQ's form.

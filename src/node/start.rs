@@ -1,5 +1,7 @@
 //! Builds a node from its options, runs it, and stops it in order.
 
+mod error;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,11 +15,12 @@ use grapevine_gossip::Producer;
 use grapevine_net::sockets::host_port;
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::VERSION;
-use grapevine_storage::{DataPath, DataPathError};
+use grapevine_storage::DataPath;
 use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
+pub use self::error::StartError;
 use super::gateway::{Gateway, tunnel};
 use super::http::gateway::GatewayBackend;
 use super::listener::{self, Listener, Port};
@@ -43,55 +46,6 @@ use crate::process::systemd;
 
 /// Maximum time for clients' tasks to return their messages when the node stops.
 pub(super) const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
-
-/// Why a node cannot start; `Display` is one line for the operator.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The data path is missing, not writable or used by another node.
-    #[error("{}{}", .0, hint_about(.0))]
-    DataPath(#[from] DataPathError),
-    /// A file of the data path cannot be read or written.
-    #[error("failed to load data-path: {0}")]
-    Load(#[source] std::io::Error),
-    /// The files that an nsqd left in the data path cannot be imported.
-    #[error("failed to import the data path of nsqd: {0}")]
-    Import(#[from] ImportError),
-    /// A listener cannot be opened; the error names the address.
-    #[error("{flag}: {error}")]
-    Listen {
-        /// The flag that names the address.
-        flag: &'static str,
-        /// Why the listener cannot be opened.
-        error: std::io::Error,
-    },
-    /// TLS cannot be offered as configured; the text names the flag.
-    #[error("{0}")]
-    Tls(String),
-    /// Clients cannot be authenticated as configured; the text names the flag.
-    #[error("{0}")]
-    Auth(String),
-    /// The policies cannot be read; the text names the flag or the file.
-    #[error("{0}")]
-    Policies(String),
-    /// The flags of a gateway do not fit; the text names them.
-    #[error("{0}")]
-    Gateway(String),
-    /// Gossip cannot start.
-    #[error("gossip-address: {0}")]
-    Gossip(String),
-}
-
-/// The shipped unit makes all but `/var/lib/grapevine` read-only, which no `mount` shows.
-fn hint_about(error: &DataPathError) -> &'static str {
-    match error {
-        DataPathError::NotWritable { error, .. }
-            if error.kind() == std::io::ErrorKind::ReadOnlyFilesystem =>
-        {
-            "; under systemd, add it to the unit's ReadWritePaths="
-        }
-        _ => "",
-    }
-}
 
 /// A running node, as its HTTP handlers see it.
 pub struct Node {
@@ -170,7 +124,8 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let data_path = DataPath::open(&options.data_path)?;
     let tls = Tls::open(&options).map_err(StartError::Tls)?;
     tls.watch();
-    let auth = Authenticator::open(&options, &tls).map_err(StartError::Auth)?;
+    let auth = Authenticator::open(&options, &tls)
+        .map_err(|why| StartError::Auth(why).of_file(&options.auth_file))?;
     let mut listeners = Listeners::open(&options, tls.server.is_some()).await?;
     let clock = Clock::start();
     let hostname = gethostname::gethostname().to_string_lossy().into_owned();
@@ -194,8 +149,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let registry = Registry::new(data_path, registry_options(&options), clock, ids, link);
     registry.disk_space.set_max(options.max_disk_bytes);
     registry.load_clock_steps().and_then(|()| registry.resume_drain()).map_err(StartError::Load)?;
-    let policy_file =
-        policies::open(&registry, &options.policy_file).await.map_err(StartError::Policies)?;
+    let policy_file = policies::open(&registry, &options.policy_file).await?;
     let (stop, stopped) = watch::channel(false);
     let node = Arc::new(Node {
         registry: Arc::clone(&registry),
@@ -482,23 +436,5 @@ fn producer(options: &Options, hostname: &str) -> Producer {
         version: VERSION.to_owned(),
         topology_zone: options.topology_zone.clone(),
         topology_region: options.topology_region.clone(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use rustix::io::Errno;
-
-    use super::*;
-
-    #[test]
-    fn only_a_read_only_data_path_names_the_setting_of_systemd() {
-        let text = |errno: Errno| {
-            let error = DataPathError::NotWritable { dir: "/mnt/q".into(), error: errno.into() };
-            StartError::from(error).to_string()
-        };
-        assert!(text(Errno::ROFS).starts_with("data-path /mnt/q is not writable: "));
-        assert!(text(Errno::ROFS).ends_with("ReadWritePaths="));
-        assert!(!text(Errno::ACCESS).contains("systemd"));
     }
 }

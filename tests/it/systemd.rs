@@ -1,12 +1,14 @@
 //! What a node tells systemd. The tests play systemd's part; `tests/deploy` has the real one.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixDatagram;
+use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::support::{LIMIT, Nsqd, get, is_reference, run_to_exit, socket_folder};
+use crate::support::{LIMIT, Nsqd, Outcome, get, is_reference, run_to_exit, socket_folder};
 
 #[test]
 fn systemd_is_notified_when_clients_are_served() {
@@ -15,10 +17,31 @@ fn systemd_is_notified_when_clients_are_served() {
     }
     let folder = socket_folder();
     let path = folder.path().join("notify");
-    let systemd = UnixDatagram::bind(&path).expect("a socket");
+    assert_notifies(&UnixDatagram::bind(&path).expect("a socket"), path.as_os_str());
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn systemd_is_notified_at_an_abstract_socket_too() {
+    use std::os::linux::net::SocketAddrExt as _;
+    use std::os::unix::net::SocketAddr;
+
+    if is_reference() {
+        return;
+    }
+    // No other test has this folder, and so none has its name.
+    let folder = socket_folder();
+    let name = folder.path().display().to_string();
+    let address = SocketAddr::from_abstract_name(&name).expect("a short name");
+    let systemd = UnixDatagram::bind_addr(&address).expect("a socket");
+    assert_notifies(&systemd, format!("@{name}").as_ref());
+}
+
+#[track_caller]
+fn assert_notifies(systemd: &UnixDatagram, address: &OsStr) {
     systemd.set_read_timeout(Some(LIMIT)).expect("a timeout");
     let node = Nsqd::prepare(&["-log-level=fatal"]);
-    let mut child = node.command().env("NOTIFY_SOCKET", &path).spawn().expect("it starts");
+    let mut child = node.command().env("NOTIFY_SOCKET", address).spawn().expect("it starts");
     let mut message = [0; 64];
     let received = systemd.recv(&mut message);
     let readiness = get(&node.http(), "/health/ready");
@@ -29,7 +52,7 @@ fn systemd_is_notified_when_clients_are_served() {
 }
 
 #[test]
-fn under_systemd_only_a_bad_config_file_has_the_exit_code_that_prevents_a_restart() {
+fn under_systemd_a_bad_config_file_has_the_exit_code_that_prevents_a_restart() {
     if is_reference() {
         return;
     }
@@ -51,6 +74,51 @@ fn under_systemd_only_a_bad_config_file_has_the_exit_code_that_prevents_a_restar
     }
     let not_there_yet = format!("gossip_key_file = {:?}", folder.path().join("keys.toml"));
     assert_eq!(exit_code(&not_there_yet, true), Some(1));
+}
+
+#[test]
+fn under_systemd_an_invalid_auth_key_or_policy_file_prevents_a_restart_and_a_missing_one_does_not()
+{
+    if is_reference() {
+        return;
+    }
+    let folder = socket_folder();
+    let invalid = folder.path().join("invalid.toml");
+    std::fs::write(&invalid, "= 5").expect("written");
+    let missing = folder.path().join("missing.toml");
+    let command_of = |program: &str, flag: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_grapevine"));
+        command.current_dir(folder.path()).args([program, flag]);
+        match program {
+            "gateway" => command.arg("-lookupd-http-address=127.0.0.1:1"),
+            _ => command
+                .args(["tcp", "http", "gossip"].map(|it| format!("-{it}-address=127.0.0.1:0"))),
+        };
+        if program == "nsqd" {
+            command.args(["-lookup-tcp-address=", "-lookup-http-address="]);
+        }
+        command.args(flag.starts_with("-auth-file").then_some("-http-auth"));
+        command
+    };
+    for (program, flag) in [
+        ("nsqd", "-auth-file"),
+        ("nsqd", "-gossip-key-file"),
+        ("nsqd", "-policy-file"),
+        ("nsqlookupd", "-auth-file"),
+        ("nsqlookupd", "-gossip-key-file"),
+        ("gateway", "-auth-file"),
+    ] {
+        for (file, is_under_systemd, code) in
+            [(&invalid, true, 2), (&invalid, false, 1), (&missing, true, 1)]
+        {
+            let mut command = command_of(program, &format!("{flag}={}", file.display()));
+            command.env_remove("NOTIFY_SOCKET");
+            command.envs(is_under_systemd.then(|| ("NOTIFY_SOCKET", folder.path().join("notify"))));
+            let Outcome { code: found, stderr, .. } = run_to_exit(command);
+            assert_eq!(found, Some(code), "{program} {flag}: {stderr}");
+            assert!(stderr.contains(&format!("{flag} {file:?}")), "{program}: {stderr}");
+        }
+    }
 }
 
 #[test]

@@ -77,7 +77,8 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     let options = Arc::new(flags.of_port().map_err(StartError::Gateway)?);
     let tls = Tls::open(&options).map_err(StartError::Tls)?;
     tls.watch();
-    let auth = Authenticator::open(&options, &tls).map_err(StartError::Auth)?;
+    let auth = Authenticator::open(&options, &tls)
+        .map_err(|why| StartError::Auth(why).of_file(&options.auth_file))?;
     let lookups = lookups(&flags, &tls)?;
     let mut checks = Tasks::default();
     for lookup in &lookups {

@@ -58,7 +58,8 @@ impl Membership<'_> {
         };
         let key_file = Some(&self.options.key_file).filter(|it| bind.is_some() && !it.is_empty());
         let key_file = key_file.map(|path| KeyFile::open(path)).transpose();
-        let (key_file, keys) = key_file.map_err(StartError::Gossip)?.unzip();
+        let invalid = |why| StartError::Gossip(why).of_file(&self.options.key_file);
+        let (key_file, keys) = key_file.map_err(invalid)?.unzip();
         let config = agent::Config {
             bind: bind.unwrap_or(NO_GOSSIP),
             gives_way: bind.is_some() && !self.is_port_named,

@@ -39,7 +39,8 @@ const PORT_INTERVAL: Duration = Duration::from_secs(1);
 pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
     let mut stopping = Stopping::listen().map_err(StartError::Load)?;
     let auth_file = options.http_auth.then(|| AuthFile::open(&options.auth_file).map(Arc::new));
-    let auth_file = auth_file.transpose().map_err(StartError::Auth)?;
+    let auth_file =
+        auth_file.transpose().map_err(|why| StartError::Auth(why).of_file(&options.auth_file))?;
     let mut conflicts =
         PortConflicts::new("this nsqlookupd listens there as soon as the port is free");
     let http = conflicts.bind(&options.basics.given, "http-address", &options.http_address).await?;

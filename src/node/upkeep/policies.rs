@@ -19,6 +19,7 @@ use grapevine_storage::{DataPath, Disk as _, checked_files};
 use tokio::sync::{Notify, OnceCell};
 use tracing::{error, info, warn};
 
+use crate::node::StartError;
 use crate::node::registry::Registry;
 
 mod fetch;
@@ -127,10 +128,10 @@ impl PolicyStore {
 pub(crate) async fn open(
     registry: &Arc<Registry>,
     path: &str,
-) -> Result<Option<PolicyFile>, String> {
+) -> Result<Option<PolicyFile>, StartError> {
     let known = match stored(registry.data_path()) {
         Ok(known) => known,
-        Err(why) => Some(fetch_again(registry, &why).await?),
+        Err(why) => Some(fetch_again(registry, &why).await.map_err(StartError::Policies)?),
     };
     if let Some((document, policies)) = known {
         registry
@@ -139,7 +140,8 @@ pub(crate) async fn open(
             .store(Arc::new(Snapshot { document, policies: Arc::new(policies) }));
     }
     forget_lost_text(registry.data_path());
-    if path.is_empty() { Ok(None) } else { PolicyFile::open(path, registry).map(Some) }
+    let file = (!path.is_empty()).then(|| PolicyFile::open(path, registry)).transpose();
+    file.map_err(|why| StartError::Policies(why).of_file(path))
 }
 
 /// Replaces the policies that cannot be read with those of another node. A node must not start
