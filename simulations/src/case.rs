@@ -107,7 +107,7 @@ impl Case {
     /// Reads a case from a file.
     pub fn read(path: &Path) -> Result<Self, String> {
         let name = path.display();
-        let packed = fs::read(path).map_err(|error| format!("{name}: {error}"))?;
+        let packed = crate::file::read(path, CASE_BYTES_MAX >> 20)?;
         Self::from_bytes(&packed)
             .map_err(|reason| format!("{name}: not a case of `simulate`: {reason}"))
     }

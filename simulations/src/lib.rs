@@ -17,6 +17,7 @@ pub mod cli;
 pub mod execute;
 pub mod expect;
 mod figures;
+mod file;
 pub mod metric;
 mod packed;
 mod page;

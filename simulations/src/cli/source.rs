@@ -9,10 +9,14 @@ use grapevine_protocol::text_of_file;
 use super::answer::{self, at};
 use super::trace_file;
 use crate::case::Case;
+use crate::file;
 use crate::packed;
 use crate::plan::Plan;
 use crate::scenario::{Scenario, builtin};
 use crate::text;
+
+/// Largest scenario file. Parsing takes many times its size in memory.
+const SCENARIO_MEBIBYTES_MAX: u64 = 4;
 
 /// A scenario with its name and text.
 #[derive(Clone, Debug)]
@@ -119,7 +123,7 @@ fn read(name: &str) -> Result<String, String> {
             quoted(name)
         ));
     }
-    text_of_file(&std::fs::read(path).map_err(at(path))?).map_err(at(path))
+    text_of_file(&file::read(path, SCENARIO_MEBIBYTES_MAX)?).map_err(at(path))
 }
 
 /// Error for a name that is neither a file nor a built-in scenario.
@@ -165,6 +169,23 @@ mod tests {
         std::fs::write(&path, bytes(scenario.text)).unwrap();
         let refusal = Source::open(path.to_str().unwrap(), &[]).unwrap_err().to_string();
         assert!(refusal.ends_with("line 1 is not UTF-8: save it as UTF-8"), "{refusal}");
+    }
+
+    #[test]
+    fn a_scenario_beyond_the_limit_is_refused_unread() {
+        let dir = tempfile::TempDir::new().unwrap();
+        let path = dir.path().join("large.toml");
+        let open = |bytes: u64| {
+            let mut text = format!("{}\n#", builtin::list()[0].text).into_bytes();
+            text.resize(usize::try_from(bytes).unwrap(), b' ');
+            std::fs::write(&path, text).unwrap();
+            Source::open(path.to_str().unwrap(), &[]).map(drop)
+        };
+        assert_eq!(open(SCENARIO_MEBIBYTES_MAX << 20), Ok(()));
+        let refusal = open((SCENARIO_MEBIBYTES_MAX << 20) + 1).unwrap_err();
+        assert!(refusal.ends_with("large.toml: larger than the limit of 4 MiB"), "{refusal}");
+        let endless = Source::open("/dev/zero", &[]).unwrap_err();
+        assert_eq!(endless, "/dev/zero: larger than the limit of 4 MiB");
     }
 
     #[test]

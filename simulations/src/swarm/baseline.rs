@@ -92,12 +92,15 @@ pub fn compare(before: &BTreeMap<String, f64>, now: &BTreeMap<String, f64>) -> V
     WATCHED.into_iter().filter_map(one).collect()
 }
 
+/// Largest file of a baseline. Real ones have a few KiB.
+const BASELINE_MEBIBYTES_MAX: u64 = 4;
+
 impl Baseline {
     /// Reads a baseline from a file.
     pub fn read(path: &Path) -> Result<Self, String> {
         let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-        let text = std::fs::read_to_string(path).map_err(|error| wrong(&error))?;
-        serde_json::from_str(&text).map_err(|error| wrong(&error))
+        let bytes = crate::file::read(path, BASELINE_MEBIBYTES_MAX)?;
+        serde_json::from_slice(&bytes).map_err(|error| wrong(&error))
     }
 
     /// Writes the baseline to a file.
