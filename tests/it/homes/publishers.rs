@@ -356,3 +356,22 @@ fn a_node_with_tls_warns_once_that_it_forwards_in_clear_text() {
     homed.node(1).post_ok("/pub?topic=t", b"again");
     assert_eq!(homed.node(1).log().matches("unencrypted, although").count(), 1);
 }
+
+#[test]
+fn the_limits_of_size_and_delay_are_those_of_the_clients_node() {
+    let strict = ["-max-msg-size=100", "-max-body-size=200", "-max-defer-timeout=1m"];
+    let mut homed = Homed::with(0, &strict);
+    homed.join(&[]);
+    homed.join(&strict);
+    let large = "x".repeat(300);
+    let batch = ["a", "b", "c"].map(|letter| letter.repeat(90)).join("\n");
+    for (path, body, refusal) in [
+        ("/pub?topic=t", &*large, 413),
+        ("/mpub?topic=t", &*batch, 413),
+        ("/pub?topic=t&defer=600000", "later", 400),
+    ] {
+        let statuses = [0, 1, 2].map(|index| homed.node(index).post(path, body.as_bytes()).status);
+        assert_eq!(statuses, [refusal, 200, refusal], "{path}");
+    }
+    assert_eq!(homed.node(0).consumer("t", "c", 1).take(), large);
+}
