@@ -31,7 +31,8 @@ fn main() -> io::Result<()> {
     let framed: Vec<u8> =
         [&[3, 0, 0, 0, 2][..], b"ab", &[0, 0, 0, 0, 0, 0, 0, 9], &frames].concat();
     write("framing", &[framed])?;
-    write("commands", &commands())
+    write("commands", &commands())?;
+    write("http", &http())
 }
 
 fn write(target: &str, inputs: &[Vec<u8>]) -> io::Result<()> {
@@ -60,7 +61,7 @@ fn swim() -> Vec<Vec<u8>> {
         SwimCodec.encode_header(&header, &mut bytes).expect("a header");
         bytes.extend_from_slice(&1_u16.to_be_bytes());
         SwimCodec
-            .encode_member(&foca::Member::new(peer(), 0, foca::ChapterState::Suspect), &mut bytes)
+            .encode_member(&foca::Member::new(peer(), 0, foca::State::Suspect), &mut bytes)
             .expect("a member");
         packets.push(bytes);
     }
@@ -167,4 +168,20 @@ fn commands() -> Vec<Vec<u8>> {
     consumer.extend_from_slice(b"RDY 5\nFIN 0123456789abcdef\nREQ 0123456789abcdef 10\nCLS\n");
     consumer.extend_from_slice(b"TOUCH 0123456789abcdef\r\nNOP\nAUTH\n\0\0\0\x01x");
     vec![all, consumer]
+}
+
+fn http() -> Vec<Vec<u8>> {
+    let ping = "GET /ping HTTP/1.1\r\nHost: x\r\n\r\n";
+    let chunked = "HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let streams = [
+        format!("{ping}\r\nPOST /pub?topic=t#ephemeral HTTP/1.1\r\nContent-Length: 2\r\n\r\nhi"),
+        format!("POST /pub {chunked}2;a=b\r\nhi\r\nA\r\n0123456789\r\n0\r\nX: y\r\n\r\n{ping}"),
+        format!("POST /nothing {chunked}{:x}\r\n{ping}\r\n0\r\n\r\n{ping}", ping.len()),
+        format!("POST /pub HTTP/1.1\r\nContent-Length: {}\r\n\r\n{ping}{ping}", ping.len()),
+        format!("POST /pub HTTP/1.1\nExpect: 100-continue\nContent-Length: 1\n\nx{ping}"),
+        format!("GET http://u@[::1]/ping?\"<é> HTTP/1.0\r\nConnection: keep-alive\r\n\r\n{ping}"),
+        format!("OPTIONS * HTTP/1.1\r\n\r\nCONNECT x:1 HTTP/1.1\r\n\r\n{ping}"),
+        format!("{} /ping HTTP/1.1\r\n\r\n{ping}", "M".repeat(70)),
+    ];
+    streams.map(|stream| [&[3], stream.as_bytes()].concat()).into()
 }

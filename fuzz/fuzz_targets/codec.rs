@@ -3,7 +3,7 @@
 #![no_main]
 
 use foca::Codec;
-use grapevine_fuzz::{Node, messages, envelope};
+use grapevine_fuzz::{Node, envelope, messages};
 use grapevine_gossip::codec::{SwimCodec, encode};
 use grapevine_gossip::message::Datagram;
 use libfuzzer_sys::fuzz_target;

@@ -2,7 +2,7 @@
 //! must not panic or send anything too long. It must keep its own state.
 #![no_main]
 
-use grapevine_fuzz::{Node, messages, envelope};
+use grapevine_fuzz::{Node, envelope, messages};
 use grapevine_gossip::codec::{decode_datagram, encode};
 use grapevine_gossip::message::{Datagram, Message};
 use libfuzzer_sys::fuzz_target;

@@ -2,7 +2,7 @@
 //! must not be too long.
 #![no_main]
 
-use grapevine_fuzz::{Node, messages, envelope};
+use grapevine_fuzz::{Node, envelope, messages};
 use grapevine_gossip::cluster::{ConnId, Input};
 use grapevine_gossip::codec::{decode_frame, encode};
 use grapevine_gossip::message::Frame;

@@ -160,7 +160,7 @@ impl Framing {
             };
         };
         let line = bytes[..end].strip_suffix(b"\r").ok_or(Refusal::BrokenBody)?;
-        if memchr(b'\r', line).is_some() {
+        if end > CHUNK_LINE_BYTES_MAX || memchr(b'\r', line).is_some() {
             return Err(Refusal::BrokenBody);
         }
         let line_bytes = end as u64 + 1;
@@ -196,7 +196,8 @@ impl<'a> RequestLine<'a> {
         let method = words.next().unwrap_or_default();
         let target = words.next().unwrap_or_default();
         let is_http = matches!(words.next(), Some(b"HTTP/1.1" | b"HTTP/1.0"));
-        if !is_http || method.is_empty() || !method.iter().all(is_token) {
+        let is_method = (1..=METHOD_BYTES_MAX).contains(&method.len());
+        if !is_http || !is_method || !method.iter().all(is_token) {
             return Err(Refusal::NotHttp);
         }
         let normal = normal_target(method, target).ok_or(Refusal::NotHttp)?;

@@ -250,3 +250,18 @@ fn nothing_behind_a_broken_chunk_is_a_request() {
         assert!(answers.contains("\r\nConnection: close\r\n"), "{chunks:?}: {answers}");
     }
 }
+
+#[test]
+fn the_limits_of_a_method_and_a_chunk_line_hold_however_the_bytes_arrive() {
+    let next = "POST /skip?topic=next HTTP/1.1\r\n\r\n";
+    let method = |bytes| format!("{} /skip HTTP/1.1\r\n\r\n{next}", "M".repeat(bytes));
+    let chunked = "POST /nothing HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let chunk_line = |bytes: usize| format!("{chunked}0;{}\r\n\r\n{next}", "x".repeat(bytes - 3));
+    let streams = [(method(64), 1), (method(65), 0), (chunk_line(4096), 1), (chunk_line(4097), 0)];
+    for (stream, served) in streams {
+        for cut in [1, usize::MAX] {
+            let (arrived, _) = run(exchange(stream.as_bytes(), &[cut]));
+            assert_eq!(arrived.len(), served, "{} bytes in parts of {cut}", stream.len());
+        }
+    }
+}
