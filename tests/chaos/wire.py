@@ -4,8 +4,10 @@ import http.client
 import json
 import select
 import socket
+import ssl
 import struct
 from contextlib import closing
+from dataclasses import dataclass
 from typing import Any
 
 Address = tuple[str, int]
@@ -20,10 +22,30 @@ class Refused(OSError):
     """The node answered with an error. Any other OSError leaves open what the node did."""
 
 
-def request(address: Address, method: str, path: str, body: bytes | None = None) -> bytes:
+@dataclass
+class Access:
+    """What a client shows to a secured cluster."""
+
+    tls: ssl.SSLContext | None = None
+    secret: str = ""
+    # The name that the certificate must have, if not the one that is dialled.
+    server_name: str = ""
+
+    def encrypt(self, plain: socket.socket, address: Address) -> socket.socket:
+        return self.tls.wrap_socket(plain, server_hostname=self.server_name or address[0]) if self.tls else plain
+
+
+# Serves all requests and connections that name no other. A scenario with a secured cluster fills it in.
+usual = Access()
+
+
+def request(address: Address, method: str, path: str, body: bytes | None = None, access: Access = usual) -> bytes:
+    headers = {"Authorization": f"Bearer {access.secret}"} if access.secret else {}
     with closing(http.client.HTTPConnection(*address, timeout=TIMEOUT)) as connection:
+        connection.connect()
+        connection.sock = access.encrypt(connection.sock, address)
         try:
-            connection.request(method, path, body)
+            connection.request(method, path, body, headers)
             answer = connection.getresponse()
             text = answer.read()
         except http.client.HTTPException as error:
@@ -33,8 +55,8 @@ def request(address: Address, method: str, path: str, body: bytes | None = None)
     return text
 
 
-def get_json(address: Address, path: str) -> Any:
-    return json.loads(request(address, "GET", path))
+def get_json(address: Address, path: str, access: Access = usual) -> Any:
+    return json.loads(request(address, "GET", path, access=access))
 
 
 def sized(data: bytes) -> bytes:
@@ -44,11 +66,18 @@ def sized(data: bytes) -> bytes:
 class Connection:
     """A client's TCP connection. It answers heartbeats by itself."""
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, access: Access = usual) -> None:
         self.socket = socket.create_connection(address, timeout=TIMEOUT)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.buffer = b""
         self.socket.sendall(b"  V2")
+        if access.tls:
+            self.answer_to("IDENTIFY", b'{"feature_negotiation": true, "tls_v1": true}')
+            self.socket = access.encrypt(self.socket, address)
+            if self.frame(TIMEOUT) != (RESPONSE, b"OK"):
+                raise ConnectionError("no OK after the TLS handshake")
+        if access.secret:
+            self.answer_to("AUTH", access.secret.encode())
 
     def close(self) -> None:
         self.socket.close()
@@ -73,11 +102,18 @@ class Connection:
             else:
                 raise ConnectionError("the node closed the connection")
 
-    def command(self, line: str, body: bytes | None = None) -> None:
-        """Sends a command and waits for its OK."""
+    def answer_to(self, line: str, body: bytes | None = None) -> bytes:
+        """Sends a command and waits for its response."""
         self.send(line, body)
         answer = self.frame(TIMEOUT)
         if answer is None:
             raise TimeoutError(f"no answer to {line}")
-        if answer != (RESPONSE, b"OK"):
+        if answer[0] != RESPONSE:
             raise Refused(f"{line}: {answer[1].decode(errors='replace')}")
+        return answer[1]
+
+    def command(self, line: str, body: bytes | None = None) -> None:
+        """Sends a command and waits for its OK."""
+        answer = self.answer_to(line, body)
+        if answer != b"OK":
+            raise Refused(f"{line}: {answer.decode(errors='replace')}")

@@ -17,6 +17,23 @@ gossip:
   # Name a secret if you apply the output of `helm template`, as Argo CD does: each run generates another key.
   existingSecret: ""
 
+tls:
+  # A secret with tls.crt, tls.key and ca.crt, as cert-manager writes it. Empty: no TLS.
+  # docs/kubernetes.md lists the names that the certificate needs.
+  existingSecret: ""
+  # Which clients must use TLS: true (all), tcp-https (port 4151 stays open), or false.
+  required: true
+  # require-verify for mutual TLS. The web admin, commands in the pods and Prometheus then show the nodes' certificate.
+  clientAuthPolicy: ""
+
+auth:
+  # A secret whose `auth.toml` lists the clients. Empty: all clients may do everything.
+  # With `http`, two more of its keys each hold the secret of one of these clients: `commands` for commands that run in
+  # the pods, with the role admin, and `metrics` for the ServiceMonitor, with the role read.
+  existingSecret: ""
+  # Whether HTTP requests need a secret too. Users of the web admin then log in.
+  http: true
+
 copies:
   # Replication factor: the number of nodes that store each message, at most nsqd.replicaCount.
   replicas: 2
@@ -35,9 +52,9 @@ nsqd:
   # Further flags, such as -max-msg-size=4194304.
   extraArgs: []
   # The address that consumers get for a node: podIP, or podName for its name in DNS. A name suits certificates,
-  # but DNS may have a restarted pod's old address for 30 s. Empty: podName if extraArgs has -tls-cert or -config.
+  # but DNS may have a restarted pod's old address for 30 s. Empty: podName with TLS, and if extraArgs has -config.
   broadcastAddress: ""
-  # For the files of -tls-cert, -auth-file and -policy-file.
+  # For files such as that of -policy-file.
   extraVolumes: []
   extraVolumeMounts: []
   # How long a stopping pod waits for consumers to drain it.
@@ -128,7 +145,7 @@ nsqadmin:
 
 # Each node has /metrics, so there is no exporter.
 metrics:
-  # Gives the pods the annotations prometheus.io/scrape, port and path.
+  # Gives the pods the annotations prometheus.io/scrape, scheme, port and path.
   enabled: false
   # These two need the Prometheus Operator.
   serviceMonitor:
@@ -141,6 +158,11 @@ metrics:
     jobLabel: ""
     relabelings: []
     metricRelabelings: []
+    # These follow from `tls` and `auth`, and what you set here is merged into that. Their secrets must be in the
+    # namespace of the ServiceMonitor. With the scheme https, port 4152 is scraped.
+    scheme: ""
+    tlsConfig: {}
+    authorization: {}
   # The alerts of deploy/prometheus.
   prometheusRule:
     enabled: false

@@ -4,6 +4,8 @@ imagePullSecrets: [{ name: registry }]
 commonLabels: { team: shop }
 clusterName: orders
 gossip: { existingSecret: gossip }
+tls: { existingSecret: certificate, clientAuthPolicy: require-verify }
+auth: { existingSecret: clients }
 copies: { replicas: 3, minReplicas: 2 }
 zones: { spread: DoNotSchedule }
 nsqd: &pod
@@ -46,4 +48,6 @@ metrics:
     jobLabel: team
     relabelings: [{ action: labeldrop, regex: container }]
     metricRelabelings: [{ action: labeldrop, regex: endpoint }]
+    tlsConfig: { ca: { configMap: { name: trust, key: ca.crt } } }
+    authorization: { credentials: { name: prometheus, key: secret } }
   prometheusRule: { enabled: true, labels: { release: prometheus } }

@@ -54,9 +54,40 @@ resources: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
+{{/*
+The values `tls` and `auth` as YAML, with what follows from them. The defaults are repeated here, because
+`helm upgrade --reuse-values` of an earlier release has none.
+*/}}
+{{- define "grapevine.security" -}}
+{{- $values := .Values.AsMap }}
+{{- $tls := dig "tls" "existingSecret" "" $values }}
+{{- $required := dig "tls" "required" true $values | toString }}
+{{- $policy := dig "tls" "clientAuthPolicy" "" $values }}
+{{- $auth := dig "auth" "existingSecret" "" $values }}
+{{- if not (has $required (list "true" "tcp-https" "false")) }}
+{{- fail "tls.required must be true, tcp-https or false" }}
+{{- end }}
+{{- if not (has $policy (list "" "require" "require-verify")) }}
+{{- fail "tls.clientAuthPolicy must be require-verify, require or empty" }}
+{{- end }}
+{{- if and $policy (not $tls) }}
+{{- fail "tls.clientAuthPolicy needs tls.existingSecret" }}
+{{- end }}
+{{- if and $policy (eq $required "false") }}
+{{- fail "with tls.clientAuthPolicy, tls.required must be true or tcp-https" }}
+{{- end -}}
+tlsSecret: {{ quote $tls }}
+tlsRequired: {{ quote $required }}
+clientAuthPolicy: {{ quote $policy }}
+mayHaveTLS: {{ or (ne $tls "") (regexMatch "(^| )--?(tls-cert|config)[= ]" (join " " .Values.nsqd.extraArgs)) }}
+needsHTTPS: {{ and (ne $tls "") (eq $required "true") }}
+authSecret: {{ quote $auth }}
+hasRoles: {{ and (ne $auth "") (eq (dig "auth" "http" true $values | toString) "true") }}
+{{- end }}
+
 {{/* The value of -broadcast-address. A certificate cannot list the future IP addresses of pods. */}}
 {{- define "grapevine.broadcastAddress" -}}
-{{- $mayHaveTLS := regexMatch "(^| )--?(tls-cert|config)[= ]" (join " " .Values.nsqd.extraArgs) }}
+{{- $mayHaveTLS := (include "grapevine.security" . | fromYaml).mayHaveTLS }}
 {{- $kind := .Values.nsqd.broadcastAddress | default (ternary "podName" "podIP" $mayHaveTLS) }}
 {{- if eq $kind "podIP" -}}
 $(POD_IP)

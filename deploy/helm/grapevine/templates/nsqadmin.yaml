@@ -1,5 +1,22 @@
 {{- $name := include "grapevine.name" (list . "nsqadmin") }}
 {{- $admin := .Values.nsqadmin }}
+{{- $security := include "grapevine.security" . | fromYaml }}
+{{- $mounts := $admin.extraVolumeMounts | default list }}
+{{- $volumes := $admin.extraVolumes | default list }}
+{{- with $security.tlsSecret }}
+{{- $items := list (dict "key" "ca.crt" "path" "ca.crt") }}
+{{- if $security.clientAuthPolicy }}
+{{- $items = concat $items (list (dict "key" "tls.crt" "path" "tls.crt") (dict "key" "tls.key" "path" "tls.key")) }}
+{{- end }}
+{{- $mounts = append $mounts (dict "name" "secret-tls" "mountPath" "/secrets/tls" "readOnly" true) }}
+{{- $volumes = append $volumes (dict "name" "secret-tls" "secret" (dict "secretName" . "items" $items)) }}
+{{- end }}
+{{- if $security.hasRoles }}
+{{- /* It asks the nodes with the secret of its user, so it needs none of its own. */}}
+{{- $secret := dict "secretName" $security.authSecret "items" (list (dict "key" "auth.toml" "path" "auth.toml")) }}
+{{- $mounts = append $mounts (dict "name" "secret-auth" "mountPath" "/secrets/auth" "readOnly" true) }}
+{{- $volumes = append $volumes (dict "name" "secret-auth" "secret" $secret) }}
+{{- end }}
 {{- if $admin.enabled }}
 apiVersion: apps/v1
 kind: Deployment
@@ -23,7 +40,20 @@ spec:
           {{- include "grapevine.container" (list . $admin) | nindent 10 }}
           command: [/nsqadmin]
           args:
-            - -lookupd-http-address={{ include "grapevine.name" (list . "nsqlookupd") }}:4161
+            {{- /* Lookups carry the user's secret. Port 4151 leads to TLS, and port 4161 does not. */}}
+            {{- $port := ternary 4151 4161 $security.needsHTTPS }}
+            - -lookupd-http-address={{ include "grapevine.name" (list . "nsqlookupd") }}:{{ $port }}
+            {{- if $security.tlsSecret }}
+            - -http-client-tls-root-ca-file=/secrets/tls/ca.crt
+            {{- end }}
+            {{- if $security.clientAuthPolicy }}
+            - -http-client-tls-cert=/secrets/tls/tls.crt
+            - -http-client-tls-key=/secrets/tls/tls.key
+            {{- end }}
+            {{- if $security.hasRoles }}
+            - -auth-file=/secrets/auth/auth.toml
+            - -http-auth
+            {{- end }}
             - -base-path={{ $admin.basePath }}
             {{- range $admin.extraArgs }}
             - {{ quote . }}
@@ -35,10 +65,10 @@ spec:
             timeoutSeconds: 5
           readinessProbe:
             httpGet: { path: {{ trimSuffix "/" $admin.basePath }}/ping, port: http }
-          {{- with $admin.extraVolumeMounts }}
+          {{- with $mounts }}
           volumeMounts: {{- toYaml . | nindent 12 }}
           {{- end }}
-      {{- with $admin.extraVolumes }}
+      {{- with $volumes }}
       volumes: {{- toYaml . | nindent 8 }}
       {{- end }}
 ---

@@ -1,5 +1,6 @@
 {{- $name := include "grapevine.name" (list . "nsqd") }}
 {{- $nsqd := .Values.nsqd }}
+{{- $security := include "grapevine.security" . | fromYaml }}
 {{- $copies := min .Values.copies.replicas (max $nsqd.replicaCount 1) }}
 {{- if gt (int64 .Values.copies.minReplicas) $copies }}
 {{- fail "copies.minReplicas is above copies.replicas or nsqd.replicaCount: every publish would fail" }}
@@ -7,6 +8,9 @@
 {{- $annotations := deepCopy ($nsqd.podAnnotations | default dict) }}
 {{- if .Values.metrics.enabled }}
 {{- $scrape := dict "prometheus.io/scrape" "true" "prometheus.io/port" "4151" "prometheus.io/path" "/metrics" }}
+{{- if $security.needsHTTPS }}
+{{- $scrape = merge (dict "prometheus.io/scheme" "https" "prometheus.io/port" "4152") $scrape }}
+{{- end }}
 {{- $annotations = merge $annotations $scrape }}
 {{- end }}
 apiVersion: apps/v1
@@ -60,6 +64,21 @@ spec:
             - -topology-zone=$(ZONE)
             - -drain-on-stop={{ $nsqd.drainSeconds }}s
             - -log-format=json
+            {{- if $security.tlsSecret }}
+            - -tls-cert=/secrets/tls/tls.crt
+            - -tls-key=/secrets/tls/tls.key
+            - -tls-root-ca-file=/secrets/tls/ca.crt
+            - -tls-required={{ $security.tlsRequired }}
+            {{- with $security.clientAuthPolicy }}
+            - -tls-client-auth-policy={{ . }}
+            {{- end }}
+            {{- end }}
+            {{- if $security.authSecret }}
+            - -auth-file=/secrets/auth/auth.toml
+            - -http-auth={{ $security.hasRoles }}
+            # That port asks for no secret, so any pod could register there as a producer.
+            - -lookup-tcp-address=
+            {{- end }}
             {{- if .Values.gateway.enabled }}
             - -gateway-tcp-address=:4155
             - -gateway-http-address=:4156
@@ -82,9 +101,21 @@ spec:
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/region']" } }
             - name: ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            {{- if $security.tlsSecret }}
+            # For commands such as `kubectl exec POD -- /grapevine status`.
+            - { name: GRAPEVINE_TLS_ROOT_CA_FILE, value: /secrets/tls/ca.crt }
+            - { name: GRAPEVINE_TLS_CERT, value: /secrets/tls/tls.crt }
+            - { name: GRAPEVINE_TLS_KEY, value: /secrets/tls/tls.key }
+            {{- end }}
+            {{- if $security.hasRoles }}
+            - { name: GRAPEVINE_SECRET_FILE, value: /secrets/auth/commands }
+            {{- end }}
           ports:
             - { name: tcp, containerPort: 4150 }
             - { name: http, containerPort: 4151 }
+            {{- if $security.mayHaveTLS }}
+            - { name: https, containerPort: 4152 }
+            {{- end }}
             {{- if .Values.gateway.enabled }}
             - { name: gateway-tcp, containerPort: 4155 }
             - { name: gateway-http, containerPort: 4156 }
@@ -106,6 +137,12 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: keys, mountPath: /keys, readOnly: true }
+            {{- if $security.tlsSecret }}
+            - { name: secret-tls, mountPath: /secrets/tls, readOnly: true }
+            {{- end }}
+            {{- if $security.authSecret }}
+            - { name: secret-auth, mountPath: /secrets/auth, readOnly: true }
+            {{- end }}
             {{- with $nsqd.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -114,6 +151,14 @@ spec:
           secret:
             secretName: {{ .Values.gossip.existingSecret | default (include "grapevine.name" (list . "gossip")) }}
             defaultMode: 0440
+        {{- with $security.tlsSecret }}
+        - name: secret-tls
+          secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        {{- end }}
+        {{- with $security.authSecret }}
+        - name: secret-auth
+          secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        {{- end }}
         {{- if not $nsqd.persistence.enabled }}
         - { name: data, emptyDir: {} }
         {{- end }}

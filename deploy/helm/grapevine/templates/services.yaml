@@ -1,3 +1,4 @@
+{{- $security := include "grapevine.security" . | fromYaml }}
 {{- $nodes := include "grapevine.selector" (list . "nsqd") }}
 # Names for the nodes, and the seed of their gossip.
 apiVersion: v1
@@ -13,6 +14,9 @@ spec:
   ports:
     - { name: tcp, port: 4150 }
     - { name: http, port: 4151 }
+    {{- if $security.mayHaveTLS }}
+    - { name: https, port: 4152 }
+    {{- end }}
     - { name: gossip, port: 4162 }
     - { name: gossip-udp, port: 4162, protocol: UDP }
 ---
@@ -32,6 +36,9 @@ spec:
   ports:
     - { name: tcp, port: 4160 }
     - { name: http, port: 4161 }
+    {{- if $security.mayHaveTLS }}
+    - { name: https, port: 4152 }
+    {{- end }}
 {{- if ne .Values.nsqd.service.type "headless" }}
 ---
 # Any node that accepts messages, or all if none does.
@@ -49,6 +56,9 @@ spec:
   ports:
     - { name: tcp, port: 4150 }
     - { name: http, port: 4151 }
+    {{- if $security.mayHaveTLS }}
+    - { name: https, port: 4152 }
+    {{- end }}
 {{- end }}
 {{- if .Values.gateway.enabled }}
 {{- $service := .Values.gateway.service }}
