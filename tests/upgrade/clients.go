@@ -8,10 +8,19 @@ import (
 	"github.com/nsqio/go-nsq"
 )
 
+// The settings with which a client gets in.
+func (nodes cluster) config() *nsq.Config {
+	config := nsq.NewConfig()
+	if guards := nodes[0].guards; guards != nil {
+		config.TlsV1, config.TlsConfig, config.AuthSecret = true, guards.tls, clientSecret
+	}
+	return config
+}
+
 // One producer for each node.
 func (nodes cluster) producers() (producers []*nsq.Producer) {
 	for _, node := range nodes {
-		producer, err := nsq.NewProducer(node.host+":4150", nsq.NewConfig())
+		producer, err := nsq.NewProducer(node.host+":4150", nodes.config())
 		must(err)
 		producer.SetLogger(nil, nsq.LogLevelError)
 		producers = append(producers, producer)
@@ -40,8 +49,17 @@ func (consumerLog) Output(_ int, line string) error {
 	return nil
 }
 
-// A consumer that finds the nodes by their lookups. It finishes each message that `handle` does not requeue.
+// A consumer that finds the nodes by their lookups.
 func (nodes cluster) consumer(topic, channel string, config *nsq.Config, handle func(*nsq.Message)) *nsq.Consumer {
+	consumer := unconnectedConsumer(topic, channel, config, handle)
+	for _, node := range nodes {
+		must(consumer.ConnectToNSQLookupd(node.host + ":4161"))
+	}
+	return consumer
+}
+
+// It finishes each message that `handle` does not requeue.
+func unconnectedConsumer(topic, channel string, config *nsq.Config, handle func(*nsq.Message)) *nsq.Consumer {
 	config.MaxInFlight, config.MaxAttempts, config.LookupdPollInterval = 300, 0, 200*time.Millisecond
 	consumer, err := nsq.NewConsumer(topic, channel, config)
 	must(err)
@@ -50,9 +68,6 @@ func (nodes cluster) consumer(topic, channel string, config *nsq.Config, handle 
 		handle(m)
 		return nil
 	}))
-	for _, node := range nodes {
-		must(consumer.ConnectToNSQLookupd(node.host + ":4161"))
-	}
 	return consumer
 }
 

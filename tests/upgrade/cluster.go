@@ -11,35 +11,43 @@ import (
 	"time"
 )
 
-var web = http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+const httpPort, httpsPort, gatewayPort, lookupPort = 4151, 4152, 4156, 4161
 
 // A node has an address of its own, with the usual ports, and the same flags for both programs.
 type node struct {
 	host, data string
 	flags      []string
 	process    *exec.Cmd
+	// nil if every client may do everything.
+	guards *guards
 }
 
 type cluster []*node
 
-func newCluster(program string, replicas int) (nodes cluster) {
-	keys := filepath.Join(folder, "keys.toml")
-	must(os.WriteFile(keys, run(program, "key", "new"), 0o600))
-	policies := filepath.Join(folder, "policies.toml")
-	must(os.WriteFile(policies, []byte(orderedPolicy), 0o600))
+func newCluster(program string, it setup) (nodes cluster) {
+	common := []string{
+		fileFlag("gossip-key-file", run(program, "key", "new")), fileFlag("policy-file", []byte(orderedPolicy)),
+	}
+	var guards *guards
+	if it.isGuarded {
+		guards = newGuards()
+		common = append(common, guards.flags...)
+	}
 	for number := 1; number <= 3; number++ {
 		host := fmt.Sprintf("127.0.0.%d", number)
 		data := filepath.Join(folder, host)
 		must(os.Mkdir(data, 0o700))
-		nodes = append(nodes, &node{host: host, data: data, flags: []string{
+		nodes = append(nodes, &node{host: host, data: data, guards: guards, flags: append([]string{
 			"nsqd", "-data-path=" + data, "-broadcast-address=" + host, "-cluster-name=upgrade",
 			"-tcp-address=" + host + ":4150", "-http-address=" + host + ":4151", "-lookup-tcp-address=",
 			"-lookup-http-address=" + host + ":4161", "-gossip-address=" + host + ":4162",
-			"-gossip-seed-address=127.0.0.1:4162", "-gossip-seed-address=127.0.0.2:4162", "-gossip-key-file=" + keys,
-			fmt.Sprint("-node-id=", number), fmt.Sprint("-replicas=", replicas), "-policy-file=" + policies,
+			"-gossip-seed-address=127.0.0.1:4162", "-gossip-seed-address=127.0.0.2:4162",
+			"-https-address=" + host + ":4152",
+			"-gateway-tcp-address=" + host + ":4155", "-gateway-http-address=" + host + ":4156",
+			fmt.Sprint("-node-id=", number), fmt.Sprint("-replicas=", it.replicas),
 			// So that each program reads several files of the other.
 			"-max-bytes-per-file=65536",
-		}})
+		}, common...)})
 	}
 	return nodes
 }
@@ -60,7 +68,7 @@ func (n *node) start(program string) {
 	n.process = exec.Command(program, n.flags...)
 	n.process.Stdout, n.process.Stderr = log, log
 	must(n.process.Start())
-	eventually(func() error { return n.request("GET", "4151/health/ready", nil) })
+	eventually(func() error { return n.request("GET", httpPort, "/health/ready", nil) })
 }
 
 // Stops the node as systemd does.
@@ -73,11 +81,22 @@ func (n *node) stop() {
 	}
 }
 
-func (n *node) post(path string) { must(n.request("POST", "4151"+path, nil)) }
+func (n *node) post(path string) { must(n.request("POST", httpPort, path, nil)) }
 
-func (n *node) request(method, portAndPath string, answer any) error {
-	request, err := http.NewRequest(method, "http://"+n.host+":"+portAndPath, nil)
+func (n *node) request(method string, port int, path string, answer any) error {
+	scheme, transport := "http", &http.Transport{DisableKeepAlives: true}
+	if n.guards != nil && port != lookupPort {
+		scheme, transport.TLSClientConfig = "https", n.guards.tls
+		if port == httpPort {
+			port = httpsPort
+		}
+	}
+	request, err := http.NewRequest(method, fmt.Sprintf("%s://%s:%d%s", scheme, n.host, port, path), nil)
 	must(err)
+	if n.guards != nil {
+		request.Header.Set("Authorization", "Bearer "+operatorSecret)
+	}
+	web := http.Client{Timeout: 10 * time.Second, Transport: transport}
 	response, err := web.Do(request)
 	if err != nil {
 		return err
@@ -96,7 +115,7 @@ func (n *node) request(method, portAndPath string, answer any) error {
 func (nodes cluster) agree() error {
 	for _, node := range nodes {
 		var lookup struct{ Producers []any }
-		if err := node.request("GET", "4161/lookup?topic="+topic, &lookup); err != nil {
+		if err := node.request("GET", lookupPort, "/lookup?topic="+topic, &lookup); err != nil {
 			return err
 		}
 		if len(lookup.Producers) != len(nodes) {
@@ -113,7 +132,7 @@ func (nodes cluster) hasOneHome(topic string) error {
 		var report struct {
 			HomeOf []string `json:"home_of"`
 		}
-		if err := node.request("GET", "4151/health/report", &report); err != nil {
+		if err := node.request("GET", httpPort, "/health/report", &report); err != nil {
 			return err
 		}
 		for _, name := range report.HomeOf {

@@ -127,7 +127,7 @@ func (l *load) acknowledge(count int, by *node, waited time.Duration) {
 
 func (l *load) consume(channel string) {
 	handle := func(m *nsq.Message) { l.receive(channel, m) }
-	l.consumers = append(l.consumers, l.nodes.consumer(topic, channel, nsq.NewConfig(), handle))
+	l.consumers = append(l.consumers, l.nodes.consumer(topic, channel, l.nodes.config(), handle))
 }
 
 func (l *load) receive(channel string, m *nsq.Message) {

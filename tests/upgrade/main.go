@@ -57,16 +57,31 @@ func isFirstRelease(program string) bool {
 	return strings.HasPrefix(string(version), "grapevine v0.1.0 ")
 }
 
-func thereAndBack(last, present string, replicas int) {
+// The settings of one run.
+type setup struct {
+	replicas  int
+	isGuarded bool
+}
+
+func (it setup) String() string {
+	if it.isGuarded {
+		return fmt.Sprintf("replicas=%d, all guards", it.replicas)
+	}
+	return fmt.Sprintf("replicas=%d", it.replicas)
+}
+
+func thereAndBack(last, present string, it setup) {
 	var err error
 	folder, err = os.MkdirTemp("", "grapevine-upgrade-")
 	must(err)
-	nodes := newCluster(present, replicas)
+	nodes := newCluster(present, it)
 	for _, node := range nodes {
 		node.start(last)
-		node.post("/topic/create?topic=" + topic)
-		node.post("/channel/create?topic=" + topic + "&channel=" + working)
-		node.post("/channel/create?topic=" + topic + "&channel=" + waiting)
+		for _, name := range []string{topic, crossingTopic} {
+			node.post("/topic/create?topic=" + name)
+			node.post("/channel/create?topic=" + name + "&channel=" + working)
+			node.post("/channel/create?topic=" + name + "&channel=" + waiting)
+		}
 		node.post("/topic/create?topic=" + orderedTopic)
 		for _, channel := range orderedChannels {
 			node.post("/channel/create?topic=" + orderedTopic + "&channel=" + channel)
@@ -91,6 +106,10 @@ func thereAndBack(last, present string, replicas int) {
 		eventually(nodes.agree)
 		load.flows()
 		ordered.flows(working)
+		// The gateway of version 0.1.0 has no /stats.
+		if !isFirstRelease(last) {
+			nodes.checkCrossing()
+		}
 	}
 	for _, node := range nodes {
 		replace(node, present)
@@ -106,8 +125,8 @@ func thereAndBack(last, present string, replicas int) {
 	for _, node := range nodes {
 		node.stop()
 	}
-	fmt.Printf("replicas=%d: %s; a node was away for at most %d ms\n", replicas, summary, longestStop.Milliseconds())
-	fmt.Printf("replicas=%d: %s\n", replicas, orderedSummary)
+	fmt.Printf("%v: %s; a node was away for at most %d ms\n", it, summary, longestStop.Milliseconds())
+	fmt.Printf("%v: %s\n", it, orderedSummary)
 	must(os.RemoveAll(folder))
 }
 
@@ -116,7 +135,7 @@ func main() {
 		fmt.Println("Use tests/upgrade/run.")
 		os.Exit(2)
 	}
-	for _, replicas := range []int{1, 2} {
-		thereAndBack(os.Args[1], os.Args[2], replicas)
+	for _, it := range []setup{{replicas: 1}, {replicas: 2}, {replicas: 2, isGuarded: true}} {
+		thereAndBack(os.Args[1], os.Args[2], it)
 	}
 }

@@ -119,7 +119,7 @@ func (l *orderedLoad) deliver(producer *nsq.Producer, message payment) {
 
 func (l *orderedLoad) consume(channel string) {
 	handle := func(m *nsq.Message) { l.receive(channel, m) }
-	config := nsq.NewConfig()
+	config := l.nodes.config()
 	// Version 0.1.0 holds the next message of a key back in the output buffer.
 	config.OutputBufferSize = -1
 	l.consumers = append(l.consumers, l.nodes.consumer(orderedTopic, channel, config, handle))
