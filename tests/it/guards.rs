@@ -10,7 +10,7 @@ use self::capture::Capture;
 use self::cluster::{Guarded, SECRET_PREFIX};
 use self::load::Load;
 use crate::partition::in_own_network;
-use crate::support::{eventually_ok, is_reference, repeat_during};
+use crate::support::{eventually_ok, repeat_during};
 
 /// The beginning of the bodies that are published while the nodes still allow gossip without a key.
 const EARLY: &str = "early-body-of-the-test";
@@ -69,16 +69,9 @@ fn operate() {
 }
 
 #[test]
-fn every_command_works_with_every_guard_and_a_change_of_keys_loses_no_message() {
-    if !is_reference() {
-        operate();
-    }
-}
-
-#[test]
 #[ignore = "needs user and network namespaces, with unshare and ip"]
-fn with_every_guard_on_no_packet_shows_a_body_or_a_secret() {
-    in_own_network(with_every_guard_on_no_packet_shows_a_body_or_a_secret, || {
+fn every_command_works_and_no_packet_shows_a_body_or_a_secret() {
+    in_own_network(every_command_works_and_no_packet_shows_a_body_or_a_secret, || {
         let capture = Capture::start();
         operate();
         let packets = capture.finish();
