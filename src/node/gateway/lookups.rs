@@ -31,7 +31,7 @@ pub(crate) enum IfLate {
 #[derive(Clone)]
 pub(super) struct Lookups {
     all: Arc<[Lookup]>,
-    http: HttpClient,
+    http: Arc<HttpClient>,
     /// By lookup and route, because `/nodes` of a large cluster takes longer than `/channels`.
     times: AnswerTimes,
     reachability: Arc<Reachability>,
@@ -40,7 +40,12 @@ pub(super) struct Lookups {
 impl Lookups {
     pub(super) fn new(all: Vec<Lookup>, http: HttpClient) -> Self {
         let reachability = Arc::new(Reachability::of("a lookup"));
-        Self { all: all.into(), http, times: AnswerTimes::new(PATIENCE), reachability }
+        Self {
+            all: all.into(),
+            http: Arc::new(http),
+            times: AnswerTimes::new(PATIENCE),
+            reachability,
+        }
     }
 
     pub(super) fn all(&self) -> &[Lookup] {
@@ -50,8 +55,9 @@ impl Lookups {
     /// The same lookups, which get a caller's secret if they ask for one. `requires_tls`: as for
     /// [`HttpClient::requiring_tls`].
     pub(super) fn on_behalf(&self, credentials: Credentials, requires_tls: bool) -> Self {
-        let http = self.http.clone().with_credentials(credentials).requiring_tls(requires_tls);
-        Self { http, ..self.clone() }
+        let http =
+            HttpClient::clone(&self.http).with_credentials(credentials).requiring_tls(requires_tls);
+        Self { http: Arc::new(http), ..self.clone() }
     }
 
     /// The documents of the lookups that answer.

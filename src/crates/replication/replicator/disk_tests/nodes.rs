@@ -242,12 +242,6 @@ impl Nodes {
         self.tell_members();
     }
 
-    /// Ends the stream between two nodes that go on running.
-    pub(crate) fn cut(&mut self, one: usize, other: usize) {
-        self.tell(one, Input::StreamLost(NodeId(other as u64)));
-        self.tell(other, Input::StreamLost(NodeId(one as u64)));
-    }
-
     /// Gives the topic of [`publish`](Self::publish) the policy `in_order`.
     pub(crate) fn set_ordered(&mut self) {
         self.nodes[0].core.as_mut().unwrap().set_ordered(&TopicName::new("t").unwrap(), true);
