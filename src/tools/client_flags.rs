@@ -105,6 +105,7 @@ impl ClientFlags {
         };
         options.tls.authorities.clone_from(&self.authorities);
         options.tls.identity.clone_from(&self.identity);
+        options.tls.is_required_for_lookups = self.tls.is_some();
         for text in texts {
             options.set(text).map_err(|error| format!("--{flag}={text}: {error}"))?;
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use data_encoding::BASE64;
 use grapevine_admin::health::Denial;
 use grapevine_client::{ClientError, Consumer, Delivery, Subscription};
+use grapevine_net::Members;
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::ChannelName;
 use serde::Serialize;
@@ -70,8 +71,8 @@ pub(super) struct Printing {
     left: Option<usize>,
     /// With a limit, at most this fraction of what is left is in flight: 1 is all, 8 an eighth.
     margin: usize,
-    /// See [`ending_if_denied`](Self::ending_if_denied).
-    ends_if_denied: bool,
+    /// See [`among`](Self::among).
+    members: Option<Members>,
     /// Locked for each batch of lines, so that those of several topics do not mix.
     output: Arc<Mutex<()>>,
     /// Set when no topic may print any more.
@@ -81,13 +82,13 @@ pub(super) struct Printing {
 impl Printing {
     pub(super) fn new(format: Format, total: Option<usize>) -> Self {
         let (output, is_over) = Default::default();
-        Self { format, left: total, margin: 1, ends_if_denied: false, output, is_over }
+        Self { format, left: total, margin: 1, members: None, output, is_over }
     }
 
-    /// Fails if TLS or authentication keeps the consumer out of a node before the first message.
-    /// NSQ's tools log that, and try again for ever.
-    pub(super) fn ending_if_denied(self) -> Self {
-        Self { ends_if_denied: true, ..self }
+    /// Gives the secret only to `members`, and fails if TLS or authentication keeps the consumer
+    /// out of one before the first message. NSQ's tools log that, and try again for ever.
+    pub(super) fn among(self, members: Members) -> Self {
+        Self { members: Some(members), ..self }
     }
 
     /// Asks for far fewer messages than are left, and for the last ones one by one. Messages that
@@ -113,7 +114,8 @@ impl Printing {
         let mut stoppers = Vec::new();
         for subscription in subscriptions {
             let in_flight_max = subscription.options.max_in_flight;
-            let consumer = Consumer::start(subscription).await.map_err(|error| fail(&error))?;
+            let consumer = Consumer::start_among(subscription, self.members.clone()).await;
+            let consumer = consumer.map_err(|error| fail(&error))?;
             stoppers.push(consumer.stopper());
             topics.spawn(self.clone().print_topic(consumer, in_flight_max));
         }
@@ -139,7 +141,7 @@ impl Printing {
     ) -> Result<(), ExitCode> {
         let mut batch = Vec::new();
         let mut result = Ok(());
-        if self.ends_if_denied {
+        if self.members.is_some() {
             let failures = consumer.failures();
             tokio::select! {
                 _ = consumer.next_batch(&mut batch, BATCH_MAX) => {}

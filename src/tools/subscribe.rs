@@ -2,12 +2,14 @@
 
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Parser;
 use grapevine_client::{Options, Subscription};
 use grapevine_config::values::count;
 use grapevine_config::{Live, LogLevel};
-use grapevine_protocol::documents::{LookupDocument, NodesDocument, Producer};
+use grapevine_net::Members;
+use grapevine_protocol::documents::{LookupDocument, NodeProducer, NodesDocument, Producer};
 
 use super::any_node::{AnyNode, in_one_line};
 use super::backlog_warning::warn_of_backlogs;
@@ -43,8 +45,12 @@ pub(crate) fn main(flags: SubFlags, words: &[String]) -> Started {
     let total = usize::try_from(total).ok().filter(|total| *total > 0);
     let mut options = node.client.options("consumer-opt", &consumer_options)?;
     options.user_agent = user_agent("grapevine-sub");
+    if options.heartbeat_interval == Options::default().heartbeat_interval {
+        // This leaves it to the node, whose limit may be lower.
+        options.heartbeat_interval = Some(Duration::ZERO);
+    }
     let format = if node.json { Format::Json } else { Format::Body };
-    let printing = Printing::new(format, total).with_margin().ending_if_denied();
+    let printing = Printing::new(format, total).with_margin();
     options.max_in_flight = printing.allowance(IN_FLIGHT_MAX);
     // The client library reports each connection, which would bury the messages.
     let live = Arc::new(Live::default());
@@ -55,6 +61,7 @@ pub(crate) fn main(flags: SubFlags, words: &[String]) -> Started {
             Ok(sources) => sources,
             Err(why) => return ended("sub", Err(why)),
         };
+        let printing = printing.among(members_of(&node, lookups.clone()));
         let subscriptions = vec![Subscription {
             topic: queue.topic.clone(),
             channel: queue.channel.clone().unwrap_or_else(temporary_channel),
@@ -83,7 +90,7 @@ async fn sources(
     options: &mut Options,
 ) -> Result<(Vec<String>, Vec<String>), String> {
     let mut lookups = node.addresses().to_vec();
-    let nodes = match node.ask::<NodesDocument>(&node.servers(), "/nodes").await {
+    let listed = match node.ask::<NodesDocument>(&node.servers(), "/nodes").await {
         Ok((_, listed)) => listed.producers,
         // A gateway answers only `/lookup`.
         Err(refused) if refused.iter().any(|it| it.status == Some(404)) => {
@@ -93,10 +100,23 @@ async fn sources(
         }
         Err(refused) => return Err(in_one_line(&refused)),
     };
-    find_tls(nodes.iter().map(|it| &it.producer), options).await?;
+    let topic = queue.topic.as_str();
+    let has_topic = listed.iter().any(|it| it.topics.iter().any(|name| name == topic));
+    // Any server can register, and claim to be Grapevine. A lookup would get the secret.
+    let known = members_of(node, lookups.clone());
+    let (mut members, mut others) = (Vec::new(), Vec::new());
+    for NodeProducer { producer, .. } in listed {
+        if known.may_get_secret(&producer.http_address(), None).await {
+            members.push(producer);
+        } else {
+            others.push(producer);
+        }
+    }
+    let nodes = if members.is_empty() { &others } else { &members };
+    find_tls(nodes.iter(), options).await?;
     // A stock nsqd answers no lookups.
-    for other in nodes.iter().filter(|it| it.producer.version.contains("+grapevine")) {
-        let address = other.producer.http_address();
+    for other in members.iter().filter(|it| it.version.contains("+grapevine")) {
+        let address = other.http_address();
         if lookups.len() < LOOKUPS && !lookups.contains(&address) {
             lookups.push(address);
         }
@@ -105,10 +125,12 @@ async fn sources(
         let action = if queue.channel.is_some() { "creating" } else { "waiting for" };
         terminal::err(&format!("{action} {queue}: {absence}\n"));
     }
-    let topic = queue.topic.as_str();
-    let has_topic = nodes.iter().any(|it| it.topics.iter().any(|name| name == topic));
     let first = nodes.first().filter(|_| !has_topic && queue.channel.is_some());
-    Ok((Vec::from_iter(first.map(|it| it.producer.tcp_address())), lookups))
+    Ok((Vec::from_iter(first.map(Producer::tcp_address)), lookups))
+}
+
+fn members_of(node: &AnyNode, lookups: Vec<String>) -> Members {
+    node.servers().members_of(move || lookups.clone())
 }
 
 /// Turns TLS on if `nodes` require it. Where it is optional, the nodes' CA may be unknown here.

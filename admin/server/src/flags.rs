@@ -8,8 +8,8 @@ use clap::Parser;
 use grapevine_admin::sums::Network;
 use grapevine_config::values::duration;
 use grapevine_config::{
-    Basics, Live, SecretFlag, ServerOptions, auth_file_without_effect, go_flags, is_host_port,
-    one_kind, validate_http_auth,
+    Basics, Live, SecretFlag, ServerOptions, auth_file_without_effect, flag_or_variable, go_flags,
+    is_host_port, one_kind, validate_http_auth,
 };
 use grapevine_net::tls::{self, CaCertificates, Identity, PemFile, Trusted, Versions};
 use http::HeaderName;
@@ -174,13 +174,21 @@ impl NsqadminOptions {
 
     fn read_tls(&mut self) -> Result<Option<Arc<ClientConfig>>, String> {
         let certificate = &self.http_client_tls_cert;
-        let key = &self.http_client_tls_key;
+        let certificate =
+            flag_or_variable("--http-client-tls-cert", certificate, "GRAPEVINE_TLS_CERT")?;
+        let key = flag_or_variable(
+            "--http-client-tls-key",
+            &self.http_client_tls_key,
+            "GRAPEVINE_TLS_KEY",
+        )?;
         let ca = &self.http_client_tls_root_ca_file;
-        let identity = match (certificate.is_empty(), key.is_empty()) {
-            (true, true) => None,
-            (false, false) => Some(Identity::read(
-                PemFile { flag: "--http-client-tls-cert", path: certificate },
-                PemFile { flag: "--http-client-tls-key", path: key },
+        let ca =
+            flag_or_variable("--http-client-tls-root-ca-file", ca, "GRAPEVINE_TLS_ROOT_CA_FILE")?;
+        let identity = match (&certificate, &key) {
+            (None, None) => None,
+            (Some((flag, path)), Some((key_flag, key_path))) => Some(Identity::read(
+                PemFile { flag, path },
+                PemFile { flag: key_flag, path: key_path },
             )?),
             _ => {
                 return Err("--http-client-tls-cert and --http-client-tls-key must be given \
@@ -188,15 +196,14 @@ impl NsqadminOptions {
                     .to_owned());
             }
         };
-        let trusted = match (self.http_client_tls_insecure_skip_verify, ca.is_empty()) {
+        let trusted = match (self.http_client_tls_insecure_skip_verify, &ca) {
             (true, _) => Trusted::All,
-            (false, false) => {
-                let file = PemFile { flag: "--http-client-tls-root-ca-file", path: ca };
-                Trusted::By(CaCertificates::read(file)?)
+            (false, Some((flag, path))) => {
+                Trusted::By(CaCertificates::read(PemFile { flag, path })?)
             }
             // Reading the system's certificates takes a while, and few nodes speak TLS.
-            (false, true) if identity.is_none() => return Ok(None),
-            (false, true) => Trusted::BySystem,
+            (false, None) if identity.is_none() => return Ok(None),
+            (false, None) => Trusted::BySystem,
         };
         self.identity.clone_from(&identity);
         tls::client(trusted, identity, Versions::Both).map(Some)

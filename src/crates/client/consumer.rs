@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_net::Members;
 use grapevine_net::task::Tasks;
 use grapevine_protocol::{ChannelName, TopicName};
 use tokio::sync::{mpsc, watch};
@@ -82,6 +83,19 @@ impl Consumer {
     /// Invalid options or addresses. With [`must_reach_nodes`](Subscription::must_reach_nodes) also
     /// a node that is down or refuses.
     pub async fn start(subscription: Subscription) -> Result<Self, ClientError> {
+        Self::start_among(subscription, None).await
+    }
+
+    /// The same, but only `members` get the secret, and only their [`failures`](Self::failures)
+    /// are reported. With `None`, every node counts as one, as in NSQ's clients.
+    ///
+    /// # Errors
+    ///
+    /// As [`start`](Self::start).
+    pub async fn start_among(
+        subscription: Subscription,
+        members: Option<Members>,
+    ) -> Result<Self, ClientError> {
         let dialer = Dialer::new(subscription.options.clone())?.with_ready_notifications();
         let lookups: Result<Vec<_>, _> = subscription
             .lookups
@@ -92,7 +106,7 @@ impl Consumer {
         let flow = Flow::new(&subscription.options);
         let inbox = Arc::new(Inbox::default());
         let nodes = Nodes::new(&subscription.nodes, subscription.options.lookupd_poll_interval);
-        let shared = ConsumerShared { subscription, dialer, flow, inbox, is_stopping };
+        let shared = ConsumerShared { subscription, dialer, members, flow, inbox, is_stopping };
         let shared = Arc::new(shared);
         let flow = Arc::clone(&shared.flow);
         let inbox = Arc::clone(&shared.inbox);
@@ -159,6 +173,7 @@ impl Consumer {
 struct ConsumerShared {
     subscription: Subscription,
     dialer: Dialer,
+    members: Option<Members>,
     flow: Arc<Flow>,
     inbox: Arc<Inbox>,
     is_stopping: watch::Receiver<bool>,
@@ -172,10 +187,21 @@ impl ConsumerShared {
         let _ = is_stopping.wait_for(|is_stopping| *is_stopping).await;
     }
 
+    async fn is_member(&self, address: &str) -> bool {
+        match &self.members {
+            Some(members) => members.may_get_secret(address, None).await,
+            None => true,
+        }
+    }
+
     async fn open(&self, address: &str) -> Result<Link, ClientError> {
         let Subscription { topic, channel, .. } = &self.subscription;
         info!("[{topic}/{channel}] ({address}) connecting to nsqd");
-        let (wire, terms) = self.dialer.connect(&Arc::from(address)).await?;
+        let mut dialer = self.dialer.clone();
+        if !self.is_member(address).await {
+            dialer = dialer.withholding_secret();
+        }
+        let (wire, terms) = dialer.connect(&Arc::from(address)).await?;
         Link::open(wire, terms, &self.subscription, &self.flow, &self.inbox).await
     }
 }
@@ -183,7 +209,7 @@ impl ConsumerShared {
 /// How a connection ended.
 enum End {
     /// It never subscribed.
-    Failed(ClientError),
+    Failed { error: ClientError, is_member: bool },
     /// It had subscribed.
     Closed(Result<(), ClientError>),
     /// The consumer stopped before it was open.
@@ -268,7 +294,9 @@ impl Connector {
                 };
                 let end = match opened {
                     Ok(link) => End::Closed(link.run().await),
-                    Err(error) => End::Failed(error),
+                    Err(error) => {
+                        End::Failed { error, is_member: shared.is_member(&address).await }
+                    }
                 };
                 (address, end)
             });
@@ -277,9 +305,11 @@ impl Connector {
 
     fn ended(&mut self, address: &str, end: End) {
         match end {
-            End::Failed(error) => {
+            End::Failed { error, is_member } => {
                 error!("({address}) error connecting to nsqd - {}", error.cause());
-                self.failed.send_replace(Some(error));
+                if is_member {
+                    self.failed.send_replace(Some(error));
+                }
             }
             End::Closed(Err(error)) => {
                 error!("({address}) IO error - {}", error.cause());

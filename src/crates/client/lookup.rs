@@ -83,11 +83,17 @@ impl Lookup {
                 body_bytes_max: ANSWER_BYTES_MAX,
             };
             let tls = tls.clone();
-            let options = options.clone();
+            let own = options.clone();
             // A lookup at `http://` may name a port with TLS.
-            let tls = move || tls.or_else(|| options.tls_config().ok());
-            let http = HttpClient::new(limits, None).with_tls_on_demand(tls);
-            on_request.clone().into_iter().fold(http, HttpClient::with_credentials)
+            let tls = move || tls.or_else(|| own.tls_config().ok());
+            let mut http = HttpClient::new(limits, None).with_tls_on_demand(tls);
+            if let Some(credentials) = &on_request {
+                http = http.with_credentials(credentials.clone());
+            }
+            if options.tls_v1 && options.tls.is_required_for_lookups {
+                http = http.requiring_tls_for_secrets();
+            }
+            http
         };
         Ok(Self {
             base: format!("{scheme}://{authority}"),

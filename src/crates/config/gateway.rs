@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use clap::{Arg, CommandFactory as _, Parser};
 
+use super::secret_flag::{TLS_VARIABLES, variable};
 use super::{
     Address, Basics, Live, LogFormat, Options, SecretFlag, ServerOptions, go_flags, is_host_port,
 };
@@ -86,6 +87,11 @@ impl GatewayOptions {
     pub fn of_port(&self) -> Result<Options, String> {
         let mut given = self.basics.given.clone();
         given.retain(|flag, _| is_shared(flag));
+        for (flag, name) in TLS_VARIABLES {
+            if let Some(path) = variable(name)? {
+                given.entry(flag.to_owned()).or_insert_with(|| vec![path]);
+            }
+        }
         // If one port is kept from the network, the other one is too unless it is named.
         let mut named = PORTS.iter().filter_map(|(flag, _)| given.get(*flag)?.last());
         let local = named.find_map(|address| match Address::from(address.as_str()) {

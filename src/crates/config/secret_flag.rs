@@ -8,6 +8,13 @@ use super::read_text;
 /// Environment variable with the secret, unless a file is named.
 const VARIABLE: &str = "GRAPEVINE_SECRET";
 
+/// The flags for TLS, and the environment variables that stand in for them.
+pub(super) const TLS_VARIABLES: [(&str, &str); 3] = [
+    ("tls-root-ca-file", "GRAPEVINE_TLS_ROOT_CA_FILE"),
+    ("tls-cert", "GRAPEVINE_TLS_CERT"),
+    ("tls-key", "GRAPEVINE_TLS_KEY"),
+];
+
 /// Maximum size of the file. A longer secret does not fit into a request.
 const BYTES_MAX: u64 = 4 << 10;
 
@@ -70,7 +77,7 @@ pub fn flag_or_variable(
 }
 
 /// The value of an environment variable. An empty one counts as not set.
-fn variable(name: &str) -> Result<Option<String>, String> {
+pub(super) fn variable(name: &str) -> Result<Option<String>, String> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
     value.map(|value| value.into_string().map_err(|_| format!("{name} is not UTF-8"))).transpose()
 }

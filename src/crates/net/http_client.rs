@@ -112,6 +112,9 @@ pub enum HttpError {
     /// The client requires TLS, so a request with a secret or a body was not sent.
     #[error("the server offers no TLS, which -tls-required needs for secrets and messages")]
     Unencrypted,
+    /// The server has not carried the request out, because it did not get the secret.
+    #[error("the server asks for a secret, but only members of the cluster get one")]
+    SecretWithheld,
     /// An `https://` URL for a client without TLS.
     #[error("https:// is not possible here: there are no certificates to trust")]
     NoTls,
@@ -127,9 +130,13 @@ pub enum HttpError {
 }
 
 impl HttpError {
-    /// Whether the server has certainly not got the request, so that another one may get it.
+    /// Whether the server has certainly not carried the request out, so that another one may.
     pub const fn is_unsent(&self) -> bool {
-        self.is_about_tls() || matches!(self, Self::Connect { .. } | Self::ConnectTimeout { .. })
+        self.is_about_tls()
+            || matches!(
+                self,
+                Self::Connect { .. } | Self::ConnectTimeout { .. } | Self::SecretWithheld
+            )
     }
 
     /// Whether the server is there, but its TLS settings do not fit those of the client.
@@ -157,9 +164,20 @@ pub struct HttpClient {
     credentials: Option<Credentials>,
     /// `None`: the operator has named all servers.
     members: Option<Members>,
-    requires_tls: bool,
+    tls_need: TlsNeed,
     sends_probes: bool,
     follows_redirections: bool,
+}
+
+/// Which requests a client sends only with TLS.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum TlsNeed {
+    /// Those to a server that requires it.
+    ByServer,
+    /// Also all with a secret or a body.
+    Confidential,
+    /// Also all others to a server that offers it.
+    Everywhere,
 }
 
 /// A request, without its URL.
@@ -195,7 +213,7 @@ impl HttpClient {
             servers: KnownServers::default(),
             credentials: None,
             members: None,
-            requires_tls: false,
+            tls_need: TlsNeed::ByServer,
             sends_probes: true,
             follows_redirections: true,
         }
@@ -227,7 +245,15 @@ impl HttpClient {
     /// Uses TLS with every server that offers it, and sends no secret or body to any other.
     #[must_use]
     pub fn requiring_tls(self, requires_tls: bool) -> Self {
-        Self { requires_tls, ..self }
+        let tls_need = if requires_tls { TlsNeed::Everywhere } else { TlsNeed::ByServer };
+        Self { tls_need, ..self }
+    }
+
+    /// Sends no secret or body without TLS. Other requests use it only where a server requires it,
+    /// so the name of a lookup that needs no secret need not be in its certificate.
+    #[must_use]
+    pub fn requiring_tls_for_secrets(self) -> Self {
+        Self { tls_need: TlsNeed::Confidential, ..self }
     }
 
     /// Also tries the addresses of `hints`.
@@ -335,21 +361,17 @@ impl HttpClient {
         asked: &Uri,
     ) -> Result<Answer, HttpError> {
         let Some(credentials) = &self.credentials else { return self.send(request, uri).await };
-        let mut challenge = None;
         if !self.servers.wants_secret(uri) {
             let answer = self.send(request, uri).await?;
             if answer.status != 401 {
                 return Ok(answer);
             }
-            challenge = Some(answer);
         }
         if let Some(members) = &self.members
             && !members.may_get_secret(authority(asked), Some(credentials)).await
         {
-            return match challenge {
-                Some(answer) => Ok(answer),
-                None => self.send(request, uri).await,
-            };
+            self.servers.set_wants_secret(uri, false);
+            return Err(HttpError::SecretWithheld);
         }
         let mut request = request.clone();
         request.headers.push(credentials.header());
@@ -382,13 +404,16 @@ impl HttpClient {
         uri: &Uri,
     ) -> Result<Answer, HttpError> {
         let is_confidential = request.is_confidential(uri);
-        if known.is_none() && self.sends_probes && (is_confidential || self.requires_tls) {
+        let needs_scheme = is_confidential || self.tls_need == TlsNeed::Everywhere;
+        if known.is_none() && self.sends_probes && needs_scheme {
             known = Some(self.probe(uri).await?);
             self.servers.set_scheme(uri, known);
         }
         let port = match known {
             Some(KnownScheme::Tls { port }) => port,
-            _ if is_confidential && self.requires_tls => return Err(HttpError::Unencrypted),
+            _ if is_confidential && self.tls_need != TlsNeed::ByServer => {
+                return Err(HttpError::Unencrypted);
+            }
             Some(KnownScheme::Plain) | None => {
                 let answer = self.send_as_is(request, uri).await?;
                 let Some(port) = https_port(uri, &answer) else {
@@ -408,7 +433,7 @@ impl HttpClient {
         let address = host_and_port(uri);
         let ping = format!("http://{address}/ping").parse();
         let ping: Uri = ping.map_err(|_| HttpError::Url(uri.to_string()))?;
-        let need = if self.requires_tls { "required" } else { "optional" };
+        let need = if self.tls_need == TlsNeed::ByServer { "optional" } else { "required" };
         let headers = vec![(TLS_HEADER, need)];
         let probe = Outgoing { method: Method::GET, headers, body: Bytes::new() };
         let answer = self.send_as_is(&probe, &ping).await.map_err(|error| match error {

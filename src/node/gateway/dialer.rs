@@ -1,11 +1,13 @@
 //! What a leg or a relay asks of a node in its client's name, and what it entrusts to that node.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_client::{ClientError, Dialer, OnBehalf};
 use grapevine_config::TlsRequired;
 use grapevine_net::connect_with_hints;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{ANSWER_TIME_MAX, Connected, Gateway, LEG_HEARTBEAT};
 use crate::node::tcp::client::Client;
@@ -98,8 +100,22 @@ impl Gateway {
             limit => limit,
         };
         let opening = || connect_with_hints(node, limit, self.hints.as_deref());
+        self.connect_within_limits(dialer, node, opening).await
+    }
+
+    /// Connects over the stream that `opening` brings, and again if the node refuses this gateway's
+    /// `output_buffer_timeout`. It tells its limits for that in no other way.
+    pub(super) async fn connect_within_limits<S, F>(
+        &self,
+        dialer: Dialer,
+        node: &str,
+        opening: impl Fn() -> F,
+    ) -> Result<Connected, ClientError>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + Sync + 'static,
+        F: Future<Output = io::Result<S>>,
+    {
         match self.connect_over(&dialer, node, opening()).await {
-            // A node tells its limits for this only by refusing.
             Err(ClientError::Refused { text, .. }) if text.contains(BUFFERING_REFUSED) => {
                 self.connect_over(&dialer.with_default_buffering(), node, opening()).await
             }

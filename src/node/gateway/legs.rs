@@ -174,7 +174,7 @@ impl Legs {
     ///
     /// # Errors
     ///
-    /// Every node refuses.
+    /// Every node refuses, or one refuses a value that the client has chosen.
     pub(crate) async fn subscribed(&mut self) -> Result<(), ClientError> {
         let opened = poll_fn(|cx| {
             self.poll_nodes(cx);
@@ -182,6 +182,7 @@ impl Legs {
         });
         let is_complete = timeout(PATIENCE, opened).await.is_ok();
         match std::mem::take(&mut self.sub_answers) {
+            SubAnswers::BeyondLimit(refusal) => Err(refusal),
             SubAnswers::AllRefused(refusal) if is_complete => Err(refusal),
             SubAnswers::None if self.opening == 0 => {
                 let registered = self.gateway.directory.register(&self.topic, &self.channel);

@@ -274,8 +274,9 @@ impl Gateway {
             return Err(ClientError::Io { address: home.into(), source });
         };
         registry.forwarder.note_use();
-        let opening = tunnel::open(registry.cluster().handle(), member.node, member.address);
-        let mut connected = self.connect_over(dialer, &member.address.to_string(), opening).await?;
+        let opening = || tunnel::open(registry.cluster().handle(), member.node, member.address);
+        let address = member.address.to_string();
+        let mut connected = self.connect_within_limits(dialer.clone(), &address, opening).await?;
         connected.node = home.into();
         Ok(connected)
     }

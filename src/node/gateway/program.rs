@@ -5,7 +5,7 @@ use std::sync::Arc;
 use grapevine_admin::health::Denial;
 use grapevine_auth::http_auth::HttpAuth;
 use grapevine_client::Lookup;
-use grapevine_config::GatewayOptions;
+use grapevine_config::{GatewayOptions, TlsRequired};
 use grapevine_executor::Stop;
 use grapevine_net::task::{self, Tasks};
 use grapevine_net::url::without_passwords;
@@ -35,14 +35,19 @@ pub(super) fn lookup_options() -> grapevine_client::Options {
 }
 
 /// The lookups of the flags, with the gateway's own certificate and secret.
-fn lookups(flags: &GatewayOptions, tls: &Tls) -> Result<Vec<Lookup>, StartError> {
-    let options = grapevine_client::Options {
+fn lookups(
+    flags: &GatewayOptions,
+    tls: &Tls,
+    requires_tls: bool,
+) -> Result<Vec<Lookup>, StartError> {
+    let mut options = grapevine_client::Options {
         auth_secret: flags.secret.secret().unwrap_or_default().to_owned(),
         // With this, only a lookup that asks for the secret gets it.
         tls_v1: true,
         tls: tls.peer_options(),
         ..lookup_options()
     };
+    options.tls.is_required_for_lookups = requires_tls;
     let lookups = flags.lookups.iter().map(|address| Lookup::new(address, &options));
     lookups.collect::<Result<_, _>>().map_err(|error| StartError::Gateway(error.to_string()))
 }
@@ -79,7 +84,8 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     tls.watch();
     let auth = Authenticator::open(&options, &tls)
         .map_err(|why| StartError::Auth(why).of_file(&options.auth_file))?;
-    let lookups = lookups(&flags, &tls)?;
+    let requires_tls = options.tls_required == TlsRequired::Yes;
+    let lookups = lookups(&flags, &tls, requires_tls)?;
     let mut checks = Tasks::default();
     for lookup in &lookups {
         checks.spawn(warn_if_denied(lookup.clone()));
@@ -92,6 +98,9 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     let mut http = HttpClient::new(limits, Some(Arc::clone(&tls.peer))).keeping(16);
     if let Some(secret) = flags.secret.secret() {
         http = http.with_credentials(Credentials::new(secret.as_bytes()));
+    }
+    if requires_tls {
+        http = http.requiring_tls_for_secrets();
     }
     let directory = Directory::of_lookups(lookups, flags.nodes, http, Arc::clone(&options));
     let gateway = Gateway::new(&options, &tls.peer, None, directory);

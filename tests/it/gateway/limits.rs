@@ -47,11 +47,11 @@ fn legs_and_relays_leave_their_defaults_to_the_other_node() {
 }
 
 #[test]
-fn a_leg_to_a_home_leaves_the_timeout_to_it() {
+fn a_leg_to_a_home_leaves_the_timeouts_to_it() {
     if is_reference() {
         return;
     }
-    let home = Nsqd::start(&[]);
+    let home = Nsqd::start(&["-min-output-buffer-timeout=100ms"]);
     set_policy(&home, "once = '10m'");
     home.create_channel("t", "c");
     home.post_ok("/pub?topic=t", b"x");
@@ -82,4 +82,21 @@ fn a_message_is_in_flight_for_the_time_of_its_node_unless_the_client_has_named_o
     let mut client = subscribed(client, 1);
     far.post_ok("/pub?topic=t", b"y");
     assert_eq!((client.message().1, client.message().1), (1, 2));
+}
+
+#[test]
+fn sub_fails_if_one_node_refuses_the_timeout_that_the_client_has_chosen() {
+    if is_reference() {
+        return;
+    }
+    let [near, _far] = pair(&[], &LONG_TIMEOUTS);
+    near.create_channel("t", "c");
+    // A node that is slow to answer is not waited for.
+    eventually("the refusal is passed on", || {
+        let mut client = RawClient::v2(&gateway(&near, "TCP"));
+        client.command("IDENTIFY", Some(br#"{"msg_timeout":1800000}"#));
+        client.expect_ok();
+        client.command("SUB t c", None);
+        matches!(client.frame(), Frame::Error(text) if text.contains("msg timeout"))
+    });
 }

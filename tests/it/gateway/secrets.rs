@@ -5,7 +5,7 @@ use std::net::Shutdown;
 use std::sync::{Arc, Mutex};
 
 use super::*;
-use crate::support::{Response, Stock, get};
+use crate::support::{Response, Running, Stock, get};
 
 const SECRET: &str = "correct-horse";
 const BODY: &str = "a private message";
@@ -231,7 +231,7 @@ impl Registered {
         let challenge = "HTTP/1.1 401 X\r\nConnection: close\r\nContent-Length: 15\r\n\r\n";
         let http = Recorder::answering(format!(r#"{challenge}{{"message":"X"}}"#).into());
         let identity = json!({
-            "broadcast_address": "127.0.0.1", "hostname": "stock", "version": "1.3.0",
+            "broadcast_address": "127.0.0.1", "hostname": "stock", "version": "1.3.0+grapevine",
             "tcp_port": tcp.port, "http_port": http.port,
         });
         let identify = command("IDENTIFY", Some(identity.to_string().as_bytes()));
@@ -280,8 +280,12 @@ fn a_server_that_has_merely_registered_gets_no_secret_on_any_path() {
     ask(&node.http(), "POST", "/drain", "");
     for [tcp, http] in &gateways {
         ask(http, "GET", "/stats", "");
+        let publishes = || stranger.http.text().matches("POST /pub").count();
+        let before = publishes();
         eventually("the publish goes there", || {
-            ask(http, "POST", "/pub?topic=t", "x").status == 401
+            let status = ask(http, "POST", "/pub?topic=t", "x").status;
+            assert_ne!(status, 401, "the client's secret is valid");
+            publishes() > before
         });
         let mut client = authenticated(tcp);
         client.command("PUB t", Some(b"x"));
@@ -290,6 +294,53 @@ fn a_server_that_has_merely_registered_gets_no_secret_on_any_path() {
     }
     stranger.tcp.assert_saw_no(&[SECRET]);
     stranger.http.assert_saw_no(&[SECRET]);
+}
+
+#[test]
+fn sub_gives_no_secret_to_a_server_that_has_merely_registered_and_goes_on_without_it() {
+    if is_reference() {
+        return;
+    }
+    let files = files();
+    let auth = auth_flags(&files);
+    let node = Nsqd::start(&[&auth[0], &auth[1], "-max-heartbeat-interval=10s"]);
+    let stranger = Registered::at(&node);
+    let mut sub = command_of(env!("CARGO_BIN_EXE_grapevine"));
+    sub.args(["sub", "-n=1", "t/c", &format!("-nsqd-http-address={}", node.http())]);
+    sub.env("GRAPEVINE_SECRET", SECRET);
+    let sub = std::thread::spawn(|| crate::support::run_to_exit(sub));
+    eventually("it is dialled", || stranger.tcp.text().contains("grapevine-sub"));
+    ask(&node.http(), "POST", "/pub?topic=t", "x");
+    assert_eq!(sub.join().expect("no panic").stdout, "x\n");
+    stranger.tcp.assert_saw_no(&[SECRET]);
+    assert!(!stranger.http.text().contains(SECRET));
+}
+
+#[test]
+fn with_a_ca_no_secret_goes_to_a_lookup_without_tls() {
+    if is_reference() {
+        return;
+    }
+    let files = files();
+    let lookup = Recorder::answering(
+        b"HTTP/1.1 401 X\r\nConnection: close\r\nContent-Length: 0\r\n\r\n".into(),
+    );
+    let ports = [Port::reserve(), Port::reserve()];
+    let mut gateway = vec!["gateway".to_owned(), "-tls-required=true".to_owned()];
+    gateway.push(files.flag("auth-file", "auth"));
+    gateway.push(format!("-gateway-tcp-address={}", ports[0].address()));
+    gateway.push(format!("-gateway-http-address={}", ports[1].address()));
+    for words in [gateway, vec!["nsq_tail".to_owned(), "-topic=t".to_owned()]] {
+        let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
+        command.args(words).arg(format!("-lookupd-http-address={}", address_of(&lookup)));
+        command.env("GRAPEVINE_SECRET", SECRET);
+        command.env("GRAPEVINE_TLS_ROOT_CA_FILE", files.path("ca.pem"));
+        command.env("GRAPEVINE_TLS_CERT", files.path("server.pem"));
+        command.env("GRAPEVINE_TLS_KEY", files.path("server.key"));
+        let running = Running::start(command);
+        eventually("the cause is logged", || running.log().contains("offers no TLS"));
+        lookup.assert_saw_no(&[SECRET]);
+    }
 }
 
 #[test]

@@ -1,15 +1,13 @@
 //! Nodes and gateways with every guard on, and the files that let a client in.
 
-use std::fs::File;
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::Command;
 
 use grapevine_client::Options;
 use rustls::version::TLS13;
-use tempfile::NamedTempFile;
 
 use crate::support::{
-    Certificates, Nsqd, Port, Response, command_of, connect, eventually, eventually_ok,
+    Certificates, Nsqd, Port, Response, Running, command_of, connect, eventually, eventually_ok,
     request_over, run_to_exit,
 };
 
@@ -134,36 +132,6 @@ pub(super) fn output_of(command: Command) -> Result<String, String> {
         Some(0) => Ok(outcome.stdout),
         code => {
             Err(format!("{}{}({line} has ended with {code:?})", outcome.stdout, outcome.stderr))
-        }
-    }
-}
-
-/// A program that runs until it is dropped.
-pub(super) struct Running {
-    child: Child,
-    log: NamedTempFile,
-}
-
-impl Running {
-    pub(super) fn start(mut command: Command) -> Self {
-        let log = NamedTempFile::new().expect("a log file");
-        let file = File::create(&log).expect("a log file");
-        command.stdout(file.try_clone().expect("a log file")).stderr(file);
-        Self { child: command.spawn().expect("the program starts"), log }
-    }
-
-    pub(super) fn log(&self) -> String {
-        String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // The program may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            eprintln!("---- log of process {}:\n{}", self.child.id(), self.log());
         }
     }
 }

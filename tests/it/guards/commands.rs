@@ -8,9 +8,9 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::PRIVATE;
-use super::cluster::{Guarded, Running, grapevine, output_of};
+use super::cluster::{Guarded, grapevine, output_of};
 use super::load::{Load, POLICY};
-use crate::support::{AuthServer, Port, eventually, eventually_ok, get};
+use crate::support::{AuthServer, Port, Running, eventually, eventually_ok, get};
 
 /// The commands that [`run_all`] does not run itself, and why.
 const NOT_RUN: [(&str, &str); 3] = [

@@ -1,7 +1,7 @@
 //! How commands get their CA, certificate and secret, and what they say if one is missing or wrong.
 
-use super::cluster::{Files, GatewayPorts, Node, Running, SECRET_PREFIX, grapevine, output_of};
-use crate::support::{Nsqd, eventually, eventually_ok, is_reference};
+use super::cluster::{Files, GatewayPorts, Node, SECRET_PREFIX, grapevine, output_of};
+use crate::support::{Nsqd, Running, eventually, eventually_ok, is_reference};
 
 /// Command lines that need more than a secret without roles and permits.
 const LINES: [&str; 20] = [

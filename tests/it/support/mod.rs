@@ -14,6 +14,7 @@ mod lookupd;
 mod node;
 pub(crate) mod nsqd_files;
 mod ports;
+mod running;
 mod stock;
 mod system;
 mod trouble;
@@ -31,6 +32,7 @@ pub(crate) use node::{
     Nsqd, Outcome, command_of, is_reference, refusal, run_to_exit, server_command,
 };
 pub(crate) use ports::{FixedPorts, Port};
+pub(crate) use running::Running;
 pub(crate) use stock::{Stock, stock_program};
 pub(crate) use system::{raise_file_limit, socket_folder};
 pub(crate) use trouble::Trouble;

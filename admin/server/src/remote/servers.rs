@@ -139,8 +139,13 @@ impl Servers {
     /// Sends secrets only to the servers that the operator has `named`, and to the members that
     /// these know. Call this after the settings of TLS.
     pub fn among_members_of(self, named: impl Fn() -> Vec<String> + Send + Sync + 'static) -> Self {
-        let members = Members::new(OfNamedServers::new(self.clone(), Box::new(named)));
+        let members = self.members_of(named);
         Self { http: self.http.among(members), ..self }
+    }
+
+    /// The servers that the operator has `named`, and the members that these know.
+    pub fn members_of(&self, named: impl Fn() -> Vec<String> + Send + Sync + 'static) -> Members {
+        Members::new(OfNamedServers::new(self.clone(), Box::new(named)))
     }
 
     /// Sends secrets only to members of a node's cluster. Call this after

@@ -105,6 +105,8 @@ pub struct TlsOptions {
     pub insecure_skip_verify: bool,
     /// Accepted versions of TLS.
     pub versions: Versions,
+    /// With `tls_v1`, whether lookups too get `auth_secret` only over TLS.
+    pub is_required_for_lookups: bool,
     /// Files named so far. They are read when both are known.
     cert: String,
     key: String,

@@ -181,7 +181,8 @@ async fn a_secret_goes_only_to_a_member_that_asks_for_it() {
     let lookups = Lookups::default();
     lookups.answer(&[Some("127.0.0.1:1")]);
     let client = client().among(Members::new(lookups.clone()));
-    assert_eq!(node.publish(&client).await.unwrap(), 401);
+    let error = node.publish(&client).await.unwrap_err();
+    assert!(matches!(error, HttpError::SecretWithheld) && error.is_unsent(), "{error}");
     lookups.answer(&[Some(&node.address)]);
     node.state.is_open_to_all.store(true, Ordering::Relaxed);
     assert_eq!(node.publish(&client).await.unwrap(), 200);

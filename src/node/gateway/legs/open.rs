@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use grapevine_client::ClientError as LegError;
-use grapevine_protocol::{ClientError, request};
+use grapevine_protocol::{ClientError, Code, request};
 use grapevine_replication::HomeRole;
 use tokio::sync::watch;
 use tracing::debug;
@@ -36,6 +36,25 @@ pub(super) enum SubAnswers {
     AllRefused(ClientError),
     /// At least one has accepted, or could not be reached.
     NotAllRefused,
+    /// One has refused a value of the client's IDENTIFY. It may be the one with the messages, such
+    /// as the topic's home, and no retry helps.
+    BeyondLimit(ClientError),
+}
+
+impl SubAnswers {
+    fn note_no_refusal(&mut self) {
+        if !matches!(self, Self::BeyondLimit(_)) {
+            *self = Self::NotAllRefused;
+        }
+    }
+
+    fn note_refusal(&mut self, refusal: ClientError) {
+        if refusal.code == Code::BadBody {
+            *self = Self::BeyondLimit(refusal);
+        } else if matches!(self, Self::None) {
+            *self = Self::AllRefused(refusal);
+        }
+    }
 }
 
 impl Legs {
@@ -147,7 +166,7 @@ impl Legs {
     }
 
     fn add(&mut self, mut to: Connected) {
-        self.sub_answers = SubAnswers::NotAllRefused;
+        self.sub_answers.note_no_refusal();
         if self.is_closing {
             request::cls(to.wire.commands());
         }
@@ -166,14 +185,11 @@ impl Legs {
         self.nodes.ended(node, self.gateway.clock.moment(), rand::random());
         if !relay::is_refusal(error) {
             debug!(%error, "cannot open a gateway connection to a node");
-            self.sub_answers = SubAnswers::NotAllRefused;
+            self.sub_answers.note_no_refusal();
             return;
         }
         self.gateway.metrics.refused(node, &error.cause());
-        if matches!(self.sub_answers, SubAnswers::None) {
-            let passed = ClientError::parse(&error.cause());
-            let refusal = passed.unwrap_or_else(|| ClientError::sub_failed(error));
-            self.sub_answers = SubAnswers::AllRefused(refusal);
-        }
+        let passed = ClientError::parse(&error.cause());
+        self.sub_answers.note_refusal(passed.unwrap_or_else(|| ClientError::sub_failed(error)));
     }
 }
