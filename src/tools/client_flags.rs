@@ -152,6 +152,7 @@ pub(super) fn with_advice(error: &str) -> String {
              in the auth file, for this topic and channel and with the permission subscribe or \
              publish"
         }
+        Denial::NoMember => "name the server itself if you trust it",
     };
     format!("{error}; {advice}")
 }

@@ -25,11 +25,13 @@ pub enum Denial {
     MissingRole,
     /// The secret lacks a permit for a TCP command.
     MissingPermit,
+    /// The server requires a secret, and gets none because it has merely registered.
+    NoMember,
 }
 
 /// The words of rustls, of servers and of the client library for each denial. The first match
 /// counts.
-const SIGNS: [(&str, Denial); 21] = [
+const SIGNS: [(&str, Denial); 22] = [
     ("(TLS required)", Denial::TlsRequired),
     ("the server offers no TLS", Denial::NoTls),
     ("certificate not valid for name", Denial::WrongName),
@@ -51,6 +53,7 @@ const SIGNS: [(&str, Denial); 21] = [
     ("E_AUTH_FAILED", Denial::UnknownSecret),
     ("FORBIDDEN: this needs", Denial::MissingRole),
     ("E_UNAUTHORIZED", Denial::MissingPermit),
+    ("only members of the cluster get one", Denial::NoMember),
 ];
 
 impl Denial {
@@ -77,6 +80,9 @@ impl Denial {
             }
             Self::NoSecret | Self::UnknownSecret | Self::MissingRole | Self::MissingPermit => {
                 "The node runs. Ask with a secret that has the role read in its auth_file."
+            }
+            Self::NoMember => {
+                "The server has merely registered. Let it join by gossip, or stop it."
             }
         }
     }

@@ -276,4 +276,6 @@ fn a_node_that_keeps_the_asker_out_is_not_said_to_hang() {
     let Trouble { text, advice, .. } = &found.troubles[0];
     assert_eq!(text, "b runs, but cannot be asked (received fatal alert: CertificateUnknown)");
     assert!(advice.contains("clientAuth"), "{advice}");
+    let withheld = "the server asks for a secret, but only members of the cluster get one";
+    assert_eq!(Denial::of(withheld), Some(Denial::NoMember));
 }
