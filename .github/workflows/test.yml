@@ -61,7 +61,7 @@ jobs:
         if: ${{ !cancelled() }}
         run: |
           ulimit -n 10240
-          cargo test --locked --package grapevine --lib
+          cargo test --locked --package grapevine --package grapevine-node --package grapevine-tools --package grapevine-process --lib
       # The rest of tests/it relies on /proc, namespaces and LD_PRELOAD.
       - name: Tests with real processes
         if: ${{ !cancelled() }}

@@ -8,17 +8,16 @@ use std::sync::Arc;
 use clap::Parser;
 use grapevine_broker::{FileOptions, Loss, Notice, Settings, StoredTopic, TopicOwner};
 use grapevine_clock::Clock;
+use grapevine_node::Contents;
+use grapevine_process::logging;
+use grapevine_process::terminal::{self, EXIT_FAILURE};
 use grapevine_protocol::TopicName;
 use grapevine_storage::{
     CacheBudget, Damage, DataPath, Disk, DryDisk, Flaw, Journal, Log, LogId, LogOptions, Mode,
     Position, Recovery, SavedPosition, TopicFiles, cut_damage,
 };
+use grapevine_tools::command_line::{self, Started};
 use parking_lot::Mutex;
-
-use crate::logging;
-use crate::node::Contents;
-use crate::terminal::{self, EXIT_FAILURE};
-use crate::tools::command_line::{self, Started};
 
 mod format;
 mod replica;

@@ -6,8 +6,10 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::tools::command_line::{NoFlags, Started, ended, one_folder};
-use crate::{cli, terminal};
+use grapevine_process::terminal;
+use grapevine_tools::command_line::{NoFlags, Started, ended, one_folder};
+
+use crate::cli;
 
 /// The result of making a link.
 #[derive(Debug, Eq, PartialEq)]

@@ -15,10 +15,10 @@ use std::process::ExitCode;
 use clap::{Command, CommandFactory as _};
 use grapevine_config::file::CONFIG_FILE_BYTES_MAX;
 use grapevine_config::{GatewayOptions, LookupdOptions, Options, go_flags, read_text};
+use grapevine_process::terminal::{self, EXIT_USAGE};
 use grapevine_protocol::VERSION;
 
 use self::tool_table::Tool;
-use crate::terminal::{self, EXIT_USAGE};
 
 const HELP: &str = "`grapevine help` lists the commands\n";
 
@@ -67,8 +67,8 @@ const COMMANDS: &[Tool] = &[
     Tool {
         name: "simulate",
         about: "rehearse outages of your cluster (what-if), or run a scenario (run split-brain)",
-        flags: crate::tools::what_if::simulate_flags,
-        main: crate::tools::what_if::simulate,
+        flags: grapevine_tools::what_if::simulate_flags,
+        main: grapevine_tools::what_if::simulate,
     },
 ];
 
@@ -206,7 +206,7 @@ fn program_name(program: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::terminal::EXIT_FAILURE;
+    use grapevine_process::terminal::EXIT_FAILURE;
 
     fn run(words: &[&str]) -> ExitCode {
         main(words.iter().map(OsString::from))

@@ -6,9 +6,9 @@
 use std::io::{self, PipeReader, PipeWriter};
 use std::sync::OnceLock;
 
-use rustix::process::{Signal, getpid, kill_process};
+use grapevine_process::terminal;
 
-use crate::terminal;
+use rustix::process::{Signal, getpid, kill_process};
 
 /// Environment variable that makes a process stop when its standard input ends.
 const WATCH_VARIABLE: &str = "GRAPEVINE_ENDS_WITH_PARENT";

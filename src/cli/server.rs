@@ -7,14 +7,13 @@ use std::sync::Arc;
 use grapevine_config::{
     GatewayOptions, Invocation, LookupdOptions, Options, OptionsError, ServerOptions,
 };
+use grapevine_node::{StartError, preflight};
+use grapevine_process::logging;
+use grapevine_process::terminal::{self, EXIT_FAILURE, EXIT_USAGE};
+use grapevine_process::{raise_file_limit, refuse_huge_pages, systemd};
 use grapevine_protocol::VERSION;
+use grapevine_tools::command_line::stopped;
 use tracing::info;
-
-use crate::logging;
-use crate::node::{self, StartError, preflight};
-use crate::process::{raise_file_limit, refuse_huge_pages, systemd};
-use crate::terminal::{self, EXIT_FAILURE, EXIT_USAGE};
-use crate::tools::command_line::stopped;
 
 /// Runs a node until SIGINT or SIGTERM; `args` are the flags.
 pub(super) fn nsqd(args: Vec<String>) -> ExitCode {
@@ -22,7 +21,7 @@ pub(super) fn nsqd(args: Vec<String>) -> ExitCode {
         let id = options.node_id;
         let cluster = &options.gossip.cluster_name;
         info!(version = VERSION, id, %cluster, "nsqd starting");
-        node::run(Arc::new(options))
+        grapevine_node::run(Arc::new(options))
     })
 }
 
@@ -31,7 +30,7 @@ pub(super) fn nsqlookupd(args: Vec<String>) -> ExitCode {
     main(args, preflight::lookupd, |options: LookupdOptions| {
         let cluster = &options.gossip.cluster_name;
         info!(version = VERSION, %cluster, "nsqlookupd starting");
-        async move { node::run_lookupd(&options).await }
+        async move { grapevine_node::run_lookupd(&options).await }
     })
 }
 
@@ -39,7 +38,7 @@ pub(super) fn nsqlookupd(args: Vec<String>) -> ExitCode {
 pub(super) fn gateway(args: Vec<String>) -> ExitCode {
     main(args, preflight::gateway, |options: GatewayOptions| {
         info!(version = VERSION, "gateway starting");
-        node::run_gateway(options)
+        grapevine_node::run_gateway(options)
     })
 }
 
@@ -104,7 +103,7 @@ where
     };
     raise_file_limit();
     refuse_huge_pages();
-    let runtime = match node::stalls::runtime() {
+    let runtime = match grapevine_node::runtime() {
         Ok(runtime) => runtime,
         Err(error) => return failed(&error.to_string()),
     };

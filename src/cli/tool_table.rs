@@ -4,15 +4,15 @@ use std::process::ExitCode;
 
 use clap::{Command, CommandFactory};
 use grapevine_admin_server::NsqadminOptions;
-
-use super::{check, links, manual, server};
-use crate::tools::any_node::AnyNode;
-use crate::tools::command_line::{NoFlags, NsqTool, command_of_nsq, read, start};
-use crate::tools::plan::ChangeFlags;
-use crate::tools::{
+use grapevine_tools::any_node::AnyNode;
+use grapevine_tools::command_line::{NoFlags, NsqTool, command_of_nsq, read, start};
+use grapevine_tools::plan::ChangeFlags;
+use grapevine_tools::{
     backup, bench, changes, create, dead, key, lookup, members, nsq_stat, nsq_tail, nsq_to_file,
     nsq_to_http, nsq_to_nsq, peek, policy, publish, status, subscribe, to_nsq, topics,
 };
+
+use super::{check, links, manual, server};
 
 /// A command of this program.
 pub(super) struct Tool {

@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-pub(crate) use self::contents::Contents;
+pub use self::contents::Contents;
 use super::registry::Registry;
-use super::upkeep::checkpointer::in_parallel;
-use super::upkeep::crashes::STARTS_FILE;
-use super::upkeep::stops::unix_seconds;
+use crate::background::checkpointer::in_parallel;
+use crate::crashes::STARTS_FILE;
+use crate::peer_reports::stops::unix_seconds;
 
 /// A restored node has not crashed. And it must deliver its replicas however old the backup is,
 /// which it would not if it knew that it has been away for longer than `-forget-after`.

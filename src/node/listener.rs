@@ -18,11 +18,11 @@ use tracing::{debug, error, info};
 
 use super::gateway::Gateway;
 use super::registry::Registry;
-use super::tcp::client::Client;
 use super::tcp::connection::Connection;
 use super::tcp::session::{Session, SessionOptions};
 use super::tcp::transport::Transport;
-use super::upkeep::handles::{Caller, ConnectionQuota, Handles};
+use crate::client::Client;
+use crate::handles::{Caller, ConnectionQuota, Handles};
 
 /// First bytes from a V2 client.
 const MAGIC_V2: &[u8; 4] = b"  V2";

@@ -1,6 +1,10 @@
 //! The topics of this node, and the state that they share.
 
+pub(crate) mod active;
+pub(crate) mod clock_steps;
+mod host;
 mod load;
+pub(crate) mod timer_task;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,25 +24,25 @@ use grapevine_storage::{
 use tokio::sync::{Notify, Semaphore};
 use tracing::info;
 
+use self::active::ActiveTopics;
+use self::clock_steps::ClockWatch;
+use self::timer_task::TimerTask;
 use super::backup::Backups;
 use super::forward::Forwarder;
 use super::history::History;
-use super::lookup::cluster::ClusterLink;
-use super::replication::{Replication, ReplicationOptions};
-use super::tcp::client::Client;
 use super::topic::{QuickSyncs, Topic, full};
-use super::upkeep::active::ActiveTopics;
-use super::upkeep::clock_steps::ClockWatch;
-use super::upkeep::crashes::Crashes;
-use super::upkeep::disk_space::DiskSpace;
-use super::upkeep::drain::Drain;
-use super::upkeep::handles::Handles;
-use super::upkeep::health::{Health, Task};
-use super::upkeep::neighbours::Neighbours;
-use super::upkeep::pauses::ClusterPauses;
-use super::upkeep::policies::PolicyStore;
-use super::upkeep::stops::Stops;
-use super::upkeep::timer_task::TimerTask;
+use crate::client::Client;
+use crate::cluster_link::ClusterLink;
+use crate::cluster_settings::pauses::ClusterPauses;
+use crate::cluster_settings::policies::PolicyStore;
+use crate::crashes::Crashes;
+use crate::disk_space::DiskSpace;
+use crate::drain::Drain;
+use crate::handles::Handles;
+use crate::health::{Health, Task};
+use crate::peer_reports::backlogs::Neighbours;
+use crate::peer_reports::stops::Stops;
+use crate::replicas::{Replication, ReplicationOptions};
 use crate::startup::Startup;
 
 /// Options for the registry and its topics.

@@ -113,7 +113,7 @@ impl Drop for SlotGuard<'_> {
 }
 
 /// Makes the runtime of a server, and starts its watchdog. A process has one.
-pub(crate) fn runtime() -> io::Result<Runtime> {
+pub fn runtime() -> io::Result<Runtime> {
     let wanted = std::env::var("TOKIO_WORKER_THREADS").ok().and_then(|text| text.parse().ok());
     let cores = wanted.or_else(|| std::thread::available_parallelism().ok()).map_or(1, usize::from);
     let runtime = Builder::new_multi_thread()

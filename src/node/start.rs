@@ -1,6 +1,12 @@
 //! Builds a node from its options, runs it, and stops it in order.
 
 mod error;
+pub(crate) mod gateway;
+mod gossip;
+mod listeners;
+pub(crate) mod nsqlookupd;
+pub mod preflight;
+pub(crate) mod settings;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +20,7 @@ use grapevine_executor::{Stop, StopStep};
 use grapevine_gossip::Producer;
 use grapevine_net::sockets::host_port;
 use grapevine_net::task::{self, Tasks};
+use grapevine_process::systemd;
 use grapevine_protocol::VERSION;
 use grapevine_storage::DataPath;
 use rustls::ServerConfig;
@@ -21,28 +28,30 @@ use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 pub use self::error::StartError;
+use self::listeners::Listeners;
+use self::settings::{import_limits, registry_options, session_options};
 use super::gateway::{Gateway, tunnel};
 use super::http::gateway::GatewayBackend;
 use super::listener::{self, Listener, Port};
-use super::listeners::Listeners;
-use super::lookup::cluster::ClusterLink;
-use super::lookup::lookupd::Lookupds;
-use super::lookup::{LookupServer, gossip, tcp};
+use super::lookup::{LookupServer, tcp};
 use super::registry::Registry;
-use super::settings::{import_limits, registry_options, session_options};
+use crate::cluster_link::ClusterLink;
+use crate::cluster_link::lookupd::Lookupds;
 
 use super::tcp::auth::Authenticator;
-use super::tcp::client::Client;
 use super::tcp::upgrade::Tls;
-use super::upkeep::crashes::Crashes;
-use super::upkeep::goodbye::Announcer;
-use super::upkeep::health::Task;
-use super::upkeep::policies::{self, PolicyFile};
-use super::upkeep::stops::unix_seconds;
-use super::upkeep::{alone, checkpointer, dead_letters, neighbours, statsd};
 use super::{forward, http, replication};
+use crate::background::{checkpointer, dead_letters};
+use crate::client::Client;
+use crate::cluster_settings::policies::{self, PolicyFile};
+use crate::crashes::Crashes;
+use crate::health::Task;
 use crate::import::{self, ImportError};
-use crate::process::systemd;
+use crate::peer_reports::backlogs;
+use crate::peer_reports::stop_notice::Announcer;
+use crate::peer_reports::stops::unix_seconds;
+use crate::statsd;
+use crate::troubles::alone;
 
 /// Maximum time for clients' tasks to return their messages when the node stops.
 pub(super) const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -177,7 +186,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     // once. The announcement says whether the node drains.
     gossip.set_producer_info(producer(&options, &node.hostname));
     serve(&node, listeners, tls.server, auth.clone(), &stopped, &mut serving);
-    task::spawn(super::lookup::gossip::check(Arc::clone(&options)));
+    task::spawn(self::gossip::check(Arc::clone(&options)));
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
     let upkeep = start_upkeep(&registry, auth, policy_file, options.sync_timeout);
@@ -199,7 +208,7 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
     let registry = &node.registry;
     let limits = import_limits(&node.options);
     let mut reporting = Tasks::default();
-    reporting.spawn(neighbours::report_loading(Arc::clone(node)));
+    reporting.spawn(backlogs::report_loading(Arc::clone(node)));
     let loading = Arc::clone(registry);
     let addresses = node.addresses();
     let loaded = task::blocking(move || {
@@ -328,12 +337,12 @@ fn start_upkeep(
     }
     tasks.spawn(dead_letters::run(Arc::clone(registry)));
     tasks.spawn(policies::run(Arc::clone(registry)));
-    tasks.spawn(neighbours::run(Arc::clone(registry)));
+    tasks.spawn(backlogs::run(Arc::clone(registry)));
     tasks.spawn(alone::run(Arc::clone(registry)));
-    tasks.spawn(super::upkeep::export::run(Arc::clone(registry)));
+    tasks.spawn(crate::replication::export::run(Arc::clone(registry)));
     let streams = registry.cluster.handle().take_streams(grapevine_gossip::side::REPLICATION);
     tasks.spawn(replication::run(Arc::clone(registry), streams));
-    tasks.spawn(super::upkeep::export::gather(Arc::clone(registry)));
+    tasks.spawn(crate::replication::export::gather(Arc::clone(registry)));
     tasks.spawn(replication::renew_lease(Arc::clone(registry)));
     tasks.spawn(forward::run(Arc::clone(registry)));
     tasks.spawn(replication::scrub(Arc::clone(registry)));

@@ -11,8 +11,8 @@ use tracing::info;
 
 use super::registry::Registry;
 use super::start::{Node, Stopping};
-use super::upkeep::drain;
-use super::upkeep::goodbye::Announcer;
+use crate::drain;
+use crate::peer_reports::stop_notice::Announcer;
 
 /// Waits for a signal or the end of a drain, and then until the node may close its ports.
 pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announcer) {

@@ -45,7 +45,6 @@ use self::replay::Replay;
 use self::replication_state::ReplicationState;
 use self::storage::Storage;
 use super::registry::Registry;
-use super::replication::ChapterWaiters;
 use super::stalls;
 
 mod channels;
@@ -57,7 +56,9 @@ mod group_sync;
 mod home;
 mod keys;
 mod lock_queue;
+mod meter;
 mod metrics;
+mod outcomes;
 mod owner;
 mod publisher;
 mod rates;
@@ -67,15 +68,19 @@ mod storage;
 mod store_error;
 #[cfg(test)]
 mod tests;
+mod waiters;
 
 pub use self::durability::Stored;
 pub(crate) use self::group_sync::{GroupSync, QuickSyncs};
 pub(crate) use self::keys::push_with_keys;
+pub(crate) use self::meter::{Meter, Reading};
 pub(crate) use self::metrics::TopicMetrics;
+pub(crate) use self::outcomes::OutcomeCounters;
 pub(crate) use self::owner::Owner;
 pub(crate) use self::publisher::Source;
 pub(crate) use self::replay::{SeekError, SeekRequest};
 pub use self::store_error::StoreError;
+pub(crate) use self::waiters::ChapterWaiters;
 
 /// Longest wait of the replication driver for a topic's lock, for work that can be done later.
 const DRIVER_PATIENCE: Duration = Duration::from_millis(10);

@@ -9,6 +9,7 @@ use grapevine_admin::words::{listed, plain};
 use grapevine_admin_server::remote::servers::{Servers, Unanswered, escaped, joined};
 use grapevine_clock::wall_ns;
 use grapevine_config::is_host_port;
+use grapevine_process::terminal;
 use grapevine_protocol::documents::{
     LookupDocument, Member, MembersDocument, NodesDocument, Producer,
 };
@@ -16,11 +17,10 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::client_flags::ClientFlags;
 use super::command_line::positive;
-use crate::terminal;
 
 /// Where to ask, and how to answer.
 #[derive(clap::Parser, Clone, Debug)]
-pub(crate) struct AnyNode {
+pub struct AnyNode {
     /// HTTP address of any node, or of an nsqlookupd (may be given multiple times: the first that
     /// answers is asked)
     #[arg(long = "nsqd-http-address")]

@@ -8,6 +8,7 @@ use clap::Parser;
 use grapevine_admin::words::plain;
 use grapevine_admin_server::remote::servers::{Servers, Unanswered};
 use grapevine_net::task::Tasks;
+use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, MembersDocument};
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -17,10 +18,9 @@ use super::command_line::{Started, json_line, positive, run};
 use super::members::find;
 use super::replicated::stopped_nodes;
 use super::table::table;
-use crate::terminal;
 
 #[derive(Clone, Debug, Parser)]
-pub(crate) struct BackupFlags {
+pub struct BackupFlags {
     #[command(flatten)]
     node: AnyNode,
     /// remove the backups from the nodes, which frees their disk space
@@ -40,7 +40,7 @@ enum Done {
 }
 
 /// Backs up the named nodes, or all. Exit code 1 unless each of them has done it.
-pub(crate) fn main(mut flags: BackupFlags, names: &[String]) -> Started {
+pub fn main(mut flags: BackupFlags, names: &[String]) -> Started {
     flags.node.check()?;
     Ok(run("backup", async {
         let view = flags.node.ask::<MembersDocument>(&flags.node.servers(), "/members").await;

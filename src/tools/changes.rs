@@ -67,7 +67,7 @@ impl Action {
 }
 
 #[derive(Clone, Debug, Parser)]
-pub(crate) struct SeekFlags {
+pub struct SeekFlags {
     #[command(flatten)]
     change_flags: ChangeFlags,
     /// drop unfinished messages before POSITION, which is oldest, newest (always drops), an age
@@ -85,7 +85,7 @@ fn channel_and_place(words: &[String]) -> Result<(Queue, &str), String> {
 }
 
 /// Moves a channel. Exit code 1 if that fails on a node.
-pub(crate) fn seek(SeekFlags { mut change_flags, drop }: SeekFlags, words: &[String]) -> Started {
+pub fn seek(SeekFlags { mut change_flags, drop }: SeekFlags, words: &[String]) -> Started {
     let (queue, place) = channel_and_place(words)?;
     // In a script, `newest` or `-drop` is the confirmation.
     change_flags.yes |= !std::io::stdin().is_terminal();
@@ -98,19 +98,19 @@ pub(crate) fn seek(SeekFlags { mut change_flags, drop }: SeekFlags, words: &[Str
     }))
 }
 
-pub(crate) fn pause(change_flags: ChangeFlags, words: &[String]) -> Started {
+pub fn pause(change_flags: ChangeFlags, words: &[String]) -> Started {
     change(Action::Pause, change_flags, words)
 }
 
-pub(crate) fn resume(change_flags: ChangeFlags, words: &[String]) -> Started {
+pub fn resume(change_flags: ChangeFlags, words: &[String]) -> Started {
     change(Action::Resume, change_flags, words)
 }
 
-pub(crate) fn empty(change_flags: ChangeFlags, words: &[String]) -> Started {
+pub fn empty(change_flags: ChangeFlags, words: &[String]) -> Started {
     change(Action::Empty, change_flags, words)
 }
 
-pub(crate) fn delete(change_flags: ChangeFlags, words: &[String]) -> Started {
+pub fn delete(change_flags: ChangeFlags, words: &[String]) -> Started {
     change(Action::Delete, change_flags, words)
 }
 

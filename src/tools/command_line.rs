@@ -11,19 +11,19 @@ use grapevine_client::{Delivery, Options, Subscription};
 use grapevine_config::go_flags::{self, FlagError, Words};
 use grapevine_config::one_kind;
 use grapevine_config::values::{boolean, duration, integer};
+use grapevine_process::logging;
+use grapevine_process::terminal::{self, EXIT_FAILURE, EXIT_USAGE};
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
 use jiff::Zoned;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::client_flags::{ClientFlags, with_advice};
-use crate::logging;
-use crate::terminal::{self, EXIT_FAILURE, EXIT_USAGE};
 
 /// Exit code that a shell reports after SIGPIPE: 128 plus the signal's number.
 pub(super) const EXIT_PIPE: u8 = 141;
 
 /// The flags of one of NSQ's tools.
-pub(crate) trait NsqTool: Parser {
+pub trait NsqTool: Parser {
     /// Checks all flags together, and `rest`, the words after them. Most tools of NSQ ignore
     /// `rest`.
     ///
@@ -37,14 +37,14 @@ pub(crate) trait NsqTool: Parser {
 }
 
 /// The exit code of one of Grapevine's own tools, or the mistake in its command line, in one line.
-pub(crate) type Started = Result<ExitCode, String>;
+pub type Started = Result<ExitCode, String>;
 
 /// The flags of a tool that takes words only.
 #[derive(Parser)]
-pub(crate) struct NoFlags;
+pub struct NoFlags;
 
 /// The flags of one of NSQ's tools, `-version` among them.
-pub(crate) fn command_of_nsq<T: CommandFactory>() -> Command {
+pub fn command_of_nsq<T: CommandFactory>() -> Command {
     let version = Arg::new("version").long("version").value_name("bool").action(ArgAction::Set);
     T::command().arg(version.help("print the version and exit"))
 }
@@ -55,7 +55,7 @@ pub(crate) fn command_of_nsq<T: CommandFactory>() -> Command {
 ///
 /// The exit code, after a message was printed: 0 for `-h` and `-version`, 2 for a wrong flag or
 /// value, 1 for flags that do not fit together. A bad value wins over `-version`.
-pub(crate) fn read<T: NsqTool>(args: Vec<String>) -> Result<T, ExitCode> {
+pub fn read<T: NsqTool>(args: Vec<String>) -> Result<T, ExitCode> {
     let command = command_of_nsq::<T>();
     let mistake = mistake(&command);
     let words = Words::split(&command, args).map_err(|error| mistake(&error.0))?;
@@ -82,7 +82,7 @@ pub(crate) fn read<T: NsqTool>(args: Vec<String>) -> Result<T, ExitCode> {
 }
 
 /// Runs a tool that NSQ does not have: `main` gets its flags and its other words.
-pub(crate) fn start<T: Parser>(
+pub fn start<T: Parser>(
     usage: &'static str,
     args: Vec<String>,
     main: fn(T, &[String]) -> Started,
@@ -125,7 +125,7 @@ fn read_own<T: Parser>(command: &Command, args: Vec<String>) -> Result<(T, Vec<S
 }
 
 /// The only word of a tool, which names a folder for `purpose`.
-pub(crate) fn one_folder<'a>(words: &'a [String], purpose: &str) -> Result<&'a Path, String> {
+pub fn one_folder<'a>(words: &'a [String], purpose: &str) -> Result<&'a Path, String> {
     match words {
         [folder] if !folder.is_empty() => Ok(Path::new(folder)),
         _ => Err(format!("name one directory for {purpose}")),
@@ -138,7 +138,7 @@ pub(super) fn no_more(words: &[String]) -> Result<(), String> {
 }
 
 /// Prints what is wrong with a command line.
-pub(crate) fn mistake(command: &Command) -> impl Fn(&str) -> ExitCode {
+pub fn mistake(command: &Command) -> impl Fn(&str) -> ExitCode {
     move |what| {
         terminal::err(&FlagError(what.to_owned()).with_hint(command));
         ExitCode::from(EXIT_USAGE)
@@ -259,7 +259,7 @@ pub(super) fn positive(text: &str) -> Result<Duration, String> {
 }
 
 /// Resolves at the first SIGTERM or SIGINT after this call, which must be made within a runtime.
-pub(crate) fn stopped() -> impl Future<Output = ()> {
+pub fn stopped() -> impl Future<Output = ()> {
     let caught = |kind| signal(kind).expect("the runtime listens for signals");
     let mut terminated = caught(SignalKind::terminate());
     let mut interrupted = caught(SignalKind::interrupt());
@@ -272,7 +272,7 @@ pub(crate) fn stopped() -> impl Future<Output = ()> {
 }
 
 /// Prints the error of a command, if there is one. Returns its exit code.
-pub(crate) fn ended(command: &str, result: Result<(), String>) -> ExitCode {
+pub fn ended(command: &str, result: Result<(), String>) -> ExitCode {
     let Err(why) = result else { return ExitCode::SUCCESS };
     terminal::err(&format!("grapevine {command}: {}\n", with_advice(&why)));
     ExitCode::from(EXIT_FAILURE)

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use grapevine_admin::words::listed;
 use grapevine_admin_server::remote::patience::{Patience, split};
 use grapevine_admin_server::remote::servers::{Servers, Unanswered, escaped};
+use grapevine_process::terminal;
 use grapevine_protocol::documents::{LookupDocument, Member};
 
 use super::any_node::{AnyNode, in_one_line, nodes_up};
 use super::command_line::{Started, json_line, run};
 use super::queue::Queue;
-use crate::terminal;
 
 /// Longest wait for all nodes to know the new name.
 const SPREAD_TIME_MAX: Duration = Duration::from_secs(10);
@@ -19,7 +19,7 @@ const SPREAD_TIME_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Creates the queue, unless it exists. Exit code 1 if that fails on a node.
-pub(crate) fn main(mut node: AnyNode, words: &[String]) -> Started {
+pub fn main(mut node: AnyNode, words: &[String]) -> Started {
     let queue = Queue::named(words)?;
     if matches!(words, [noun, _] if noun == "topic" || noun == "channel") {
         return Err("write only the name, as in orders or orders/billing".to_owned());

@@ -20,7 +20,7 @@ use super::table::table;
 #[derive(Clone, Debug, Parser)]
 // A node rewrites all letters to take some of them.
 #[command(mut_arg("http_client_request_timeout", |arg| arg.default_value("5m")))]
-pub(crate) struct DeadFlags {
+pub struct DeadFlags {
     #[command(flatten)]
     change_flags: ChangeFlags,
     /// only the dead letter with this id, or with this original id (may be given multiple times)
@@ -47,7 +47,7 @@ const VERBS: [(&str, Verb); 4] =
     [("list", Verb::List), ("return", Verb::Return), ("drop", Verb::Drop), ("make", Verb::Make)];
 
 /// Runs the command. Exit code 1 if a node fails.
-pub(crate) fn main(flags: DeadFlags, words: &[String]) -> Started {
+pub fn main(flags: DeadFlags, words: &[String]) -> Started {
     let DeadFlags { mut change_flags, ids, reason, contains } = flags;
     let (verb, names) = verb(words, &VERBS)?;
     let queue = Queue::channel(names)?;

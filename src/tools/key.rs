@@ -6,16 +6,16 @@ use std::process::ExitCode;
 use clap::Parser;
 use grapevine_config::key_entry;
 use grapevine_config::values::count;
+use grapevine_process::terminal;
 use grapevine_protocol::documents::Member;
 use serde::Serialize;
 
 use super::any_node::AnyNode;
 use super::command_line::{self, Started};
 use super::table::table;
-use crate::terminal;
 
 #[derive(Clone, Debug, Parser)]
-pub(crate) struct KeyFlags {
+pub struct KeyFlags {
     #[command(flatten)]
     node: AnyNode,
     /// new: number of the key, 1 to 255; another one than those of the keys in use
@@ -27,7 +27,7 @@ pub(crate) struct KeyFlags {
 }
 
 /// Prints a new key, or the keys of all nodes. The exit code is 1 if no node answers.
-pub(crate) fn main(mut flags: KeyFlags, words: &[String]) -> Started {
+pub fn main(mut flags: KeyFlags, words: &[String]) -> Started {
     flags.node.check()?;
     if words != ["new"] && words != ["status"] {
         return Err("say `new` or `status`".to_owned());

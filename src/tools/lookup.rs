@@ -1,6 +1,7 @@
 //! `grapevine lookup`: which nodes have a topic.
 
 use grapevine_admin_server::remote::servers::escaped;
+use grapevine_process::terminal;
 use grapevine_protocol::documents::{LookupDocument, TopicsDocument};
 use serde::Serialize;
 
@@ -8,7 +9,6 @@ use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{self, Started};
 use super::queue::Queue;
 use super::table::table;
-use crate::terminal;
 
 /// Maximum number of similar names that are shown for an unknown topic.
 const SIMILAR_MAX: usize = 5;
@@ -25,7 +25,7 @@ struct Found<'a> {
 }
 
 /// Prints the nodes. Exit code 1 if no node has the topic.
-pub(crate) fn main(mut node: AnyNode, words: &[String]) -> Started {
+pub fn main(mut node: AnyNode, words: &[String]) -> Started {
     node.check()?;
     if words.len() != 1 {
         return Err("name one topic".to_owned());

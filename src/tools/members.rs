@@ -10,6 +10,7 @@ use grapevine_admin_server::remote::servers::Servers;
 use grapevine_admin_server::remote::step::Step;
 use grapevine_admin_server::remote::survey;
 use grapevine_config::did_you_mean;
+use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, MemberState, SeekDocument};
 use serde::Deserialize;
 
@@ -18,13 +19,12 @@ use super::command_line::{Started, json_line, run};
 use super::plan::{ChangeFlags, Wording, verb};
 use super::replicated::wait_for_repairs;
 use super::table::table;
-use crate::terminal;
 
 /// Time between two polls of a node that drains.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, Parser)]
-pub(crate) struct DrainFlags {
+pub struct DrainFlags {
     #[command(flatten)]
     change_flags: ChangeFlags,
     /// end the drain: the node accepts publishes again
@@ -85,7 +85,7 @@ pub(super) fn find<'a>(
 }
 
 /// Lists the members, or forgets one. Exit code 1 if that fails.
-pub(crate) fn members(mut change_flags: ChangeFlags, words: &[String]) -> Started {
+pub fn members(mut change_flags: ChangeFlags, words: &[String]) -> Started {
     let forgotten = match words {
         [] => None,
         _ => Some(one_node(verb(words, &[("forget", ())])?.1)?),
@@ -238,7 +238,7 @@ impl Drain {
 }
 
 /// Begins or ends a drain. Exit code 1 if that fails.
-pub(crate) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
+pub fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
     if flags.undo && (flags.wait || flags.exit_when_empty) {
         return Err("-undo goes with neither -wait nor -exit-when-empty".to_owned());
     }

@@ -26,7 +26,7 @@ ingress  egress |   total     mem    disk inflt   def |     req     t-o         
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "nsq_stat")]
-pub(crate) struct StatFlags {
+pub struct StatFlags {
     /// NSQ topic
     #[arg(long, value_name = "string", default_value = "")]
     topic: String,

@@ -15,7 +15,7 @@ use super::printer::{Format, Printing, temporary_channel};
 /// Source: apps/nsq_tail/nsq_tail.go (nsq v1.3.0).
 #[derive(Debug, Parser)]
 #[command(name = "nsq_tail")]
-pub(crate) struct TailFlags {
+pub struct TailFlags {
     /// NSQ topic (may be given multiple times)
     #[arg(long = "topic")]
     topics: Vec<String>,

@@ -4,6 +4,7 @@ use clap::Parser;
 use grapevine_admin_server::remote::patience::{Patience, Replies, split};
 use grapevine_admin_server::remote::servers::query_of;
 use grapevine_config::values::count;
+use grapevine_process::terminal;
 use grapevine_protocol::documents::MessagesDocument;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -12,13 +13,12 @@ use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{Started, json_line};
 use super::queue::Queue;
 use super::table::table;
-use crate::terminal;
 
 /// Characters of a body in the table.
 pub(super) const BODY_CHARS_MAX: usize = 60;
 
 #[derive(Clone, Debug, Parser)]
-pub(crate) struct PeekFlags {
+pub struct PeekFlags {
     #[command(flatten)]
     node: AnyNode,
     /// messages that are waiting, in_flight or deferred; empty: all
@@ -54,7 +54,7 @@ pub(super) fn single_value(flag: &str, mut values: Vec<String>) -> Result<Option
 }
 
 /// Prints messages of a topic or a channel. Exit code 1 if a node does not answer.
-pub(crate) fn main(flags: PeekFlags, words: &[String]) -> Started {
+pub fn main(flags: PeekFlags, words: &[String]) -> Started {
     let PeekFlags { mut node, state, count, contains, id } = flags;
     let queue = Queue::named(words)?;
     let count = count.to_string();

@@ -6,15 +6,15 @@ use grapevine_admin::words::counted;
 use grapevine_admin_server::remote::servers::{Servers, Unanswered};
 use grapevine_admin_server::remote::step::Step;
 use grapevine_config::did_you_mean;
+use grapevine_process::terminal;
 use grapevine_protocol::documents::SeekDocument;
 
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::json_line;
-use crate::terminal;
 
 /// The flags of a command that changes something.
 #[derive(clap::Parser, Clone, Debug)]
-pub(crate) struct ChangeFlags {
+pub struct ChangeFlags {
     #[command(flatten)]
     pub(super) node: AnyNode,
     /// only print what would happen, and change nothing

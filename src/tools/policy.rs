@@ -16,6 +16,7 @@ use grapevine_config::{
     POLICY_BYTES_MAX, check_new_policies, check_readable_by, in_older_spelling, read_text,
     reads_all_spellings,
 };
+use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, PolicyDocument};
 use http::Method;
 
@@ -23,7 +24,6 @@ use super::any_node::{in_one_line, nodes_up};
 use super::command_line::{Started, json_line, no_more, run};
 use super::plan::{ChangeFlags, verb};
 use super::policy_matches::matches;
-use crate::terminal;
 
 const DOCUMENT: &str = "/config/policy?format=json";
 
@@ -54,7 +54,7 @@ const VERBS: [(&str, Verb); 4] =
     [("get", Verb::Get), ("set", Verb::Set), ("edit", Verb::Edit), ("remove", Verb::Remove)];
 
 /// Runs the command. Exit code 1 if it fails.
-pub(crate) fn main(mut change_flags: ChangeFlags, words: &[String]) -> Started {
+pub fn main(mut change_flags: ChangeFlags, words: &[String]) -> Started {
     let (verb, file) = match verb(words, &VERBS)? {
         (Verb::Set, [file]) => (Verb::Set, if file == "-" { "/dev/stdin" } else { file }),
         (Verb::Set, _) => return Err("name one file with policies; - is stdin".to_owned()),

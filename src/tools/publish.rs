@@ -8,12 +8,12 @@ use clap::Parser;
 use grapevine_admin::words::counted;
 use grapevine_admin_server::remote::servers::{Servers, Unanswered, query_of};
 use grapevine_config::values::duration;
+use grapevine_process::terminal;
 use grapevine_protocol::go_duration;
 
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{Started, json_line, run};
 use super::queue::Queue;
-use crate::terminal;
 
 /// Longest message on stdin. Nodes have their own limit, `-max-msg-size`.
 const BODY_BYTES_MAX: u64 = 1 << 30;
@@ -22,7 +22,7 @@ const BODY_BYTES_MAX: u64 = 1 << 30;
 const REPEAT: &str = "repeat: not stored, since the topic has had a message with this id";
 
 #[derive(Clone, Debug, Parser)]
-pub(crate) struct PubFlags {
+pub struct PubFlags {
     #[command(flatten)]
     node: AnyNode,
     /// delay before the message is delivered
@@ -37,10 +37,7 @@ pub(crate) struct PubFlags {
 }
 
 /// Publishes the message. Exit code 1 if no node takes it.
-pub(crate) fn main(
-    PubFlags { node: mut any, defer, key, id }: PubFlags,
-    words: &[String],
-) -> Started {
+pub fn main(PubFlags { node: mut any, defer, key, id }: PubFlags, words: &[String]) -> Started {
     if !matches!(words.len(), 1 | 2) || words.len() == 1 && std::io::stdin().is_terminal() {
         return Err("name a topic and one message in quotes, or pipe the message in".to_owned());
     }

@@ -9,6 +9,7 @@ use grapevine_client::{Options, Subscription};
 use grapevine_config::values::count;
 use grapevine_config::{Live, LogLevel};
 use grapevine_net::Members;
+use grapevine_process::{logging, terminal};
 use grapevine_protocol::documents::{LookupDocument, NodeProducer, NodesDocument, Producer};
 
 use super::any_node::{AnyNode, in_one_line};
@@ -17,7 +18,6 @@ use super::command_line::{Started, block_on, client_option, ended, stopped, user
 use super::printer::{Format, Printing, temporary_channel};
 use super::queue::Queue;
 use super::tls_probe::requires_tls;
-use crate::{logging, terminal};
 
 /// Most messages that are in flight, as in `nsq_tail`.
 const IN_FLIGHT_MAX: usize = 200;
@@ -26,7 +26,7 @@ const IN_FLIGHT_MAX: usize = 200;
 const LOOKUPS: usize = 3;
 
 #[derive(Clone, Debug, Parser)]
-pub(crate) struct SubFlags {
+pub struct SubFlags {
     #[command(flatten)]
     node: AnyNode,
     /// exit after this many messages; 0: run until Ctrl-C
@@ -38,7 +38,7 @@ pub(crate) struct SubFlags {
 }
 
 /// Prints and finishes messages, until a signal or the last one that was asked for.
-pub(crate) fn main(flags: SubFlags, words: &[String]) -> Started {
+pub fn main(flags: SubFlags, words: &[String]) -> Started {
     let SubFlags { mut node, total, consumer_options } = flags;
     let queue = Queue::named(words)?;
     node.check()?;

@@ -30,7 +30,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Parser)]
 #[command(name = NAME)]
-pub(crate) struct ToNsqFlags {
+pub struct ToNsqFlags {
     /// NSQ topic to publish to
     #[arg(long, value_name = "string", default_value = "")]
     topic: String,
@@ -75,7 +75,7 @@ impl ToNsqFlags {
 }
 
 /// Runs `to_nsq`. Flags that do not fit together end it with 1, not with 2.
-pub(crate) fn main(mut flags: ToNsqFlags, _: &[String]) -> Started {
+pub fn main(mut flags: ToNsqFlags, _: &[String]) -> Started {
     let (topic, nodes) = match flags.destination() {
         Ok(destination) => destination,
         Err(why) => return Ok(fail(&why)),

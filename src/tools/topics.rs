@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use grapevine_admin_server::remote::patience::{Patience, split};
 use grapevine_admin_server::remote::servers::escaped;
 use grapevine_admin_server::remote::survey::STATS;
+use grapevine_process::terminal;
 use grapevine_protocol::documents::{ChannelsDocument, StatsDocument, TopicsDocument};
 use serde::Serialize;
 
 use super::any_node::{AnyNode, in_one_line, nodes_up};
 use super::command_line::{Started, json_line, no_more, run};
 use super::table::table;
-use crate::terminal;
 
 /// A topic or a channel, summed over its nodes. `-json` prints a list of these.
 #[derive(Debug, Default, Serialize)]
@@ -96,7 +96,7 @@ impl Rows {
 }
 
 /// Prints the list. Exit code 1 if a node that is up does not answer.
-pub(crate) fn main(mut node: AnyNode, words: &[String]) -> Started {
+pub fn main(mut node: AnyNode, words: &[String]) -> Started {
     no_more(words)?;
     node.check()?;
     Ok(run("topics", async {

@@ -207,12 +207,11 @@ fn cores_cannot_see_a_task_a_socket_or_the_systems_randomness_even_by_accident()
     assert_none(&broken, "cores are built without shells");
 }
 
-/// The modules of the program, from the top. Each may import only from the floors below its own.
-const MODULE_FLOORS: [&[&str]; 5] =
-    [&["cli"], &["node", "tools"], &["import"], &["logging", "process", "startup"], &["terminal"]];
-
-/// The packages between the program and the cores, by the same rule. Cargo refuses only a cycle.
-const PACKAGE_FLOORS: [&[&str]; 4] = [
+/// The packages between the program and the cores, from the top. Each may import only from the
+/// floors below its own. Cargo refuses only a cycle.
+const PACKAGE_FLOORS: &[&[&str]] = &[
+    &["grapevine-node", "grapevine-tools"],
+    &["grapevine-process"],
     &["grapevine-admin-server"],
     &["grapevine-admin", "grapevine-auth"],
     &["grapevine-client", "grapevine-clock", "grapevine-config", "grapevine-http"],
@@ -267,42 +266,19 @@ fn imports_are_found_in_paths_and_in_groups() {
     assert_eq!(names("pub(in crate::node) use other_crate::tools;"), ["node"]);
 }
 
-/// The imports of `source` that do not point to a lower floor of the program.
-fn imports_against_the_floors(source: &Source) -> Vec<String> {
-    let path = &source.path;
-    let Some(file) = path.strip_prefix("src/") else { return Vec::new() };
-    let modules = Vec::from_iter(file.trim_end_matches(".rs").trim_end_matches("/mod").split('/'));
-    let own = modules[0];
-    if ["crates", "lib", "main"].contains(&own) {
-        return Vec::new();
-    }
-    let Some(own_floor) = floor_of(&MODULE_FLOORS, own) else {
-        return vec![format!("{path}: {own} is on no floor")];
-    };
-    // Tests count too, but comments do not.
-    let lines = source.text.lines().map(|line| line.split("//").next().unwrap_or(""));
-    let code = Vec::from_iter(lines).join("\n");
-    let mut names = names_after("crate::", &code);
-    names.extend(names_after(&"super::".repeat(modules.len()), &code));
-    names.retain(|name| {
-        *name != own && floor_of(&MODULE_FLOORS, name).is_some_and(|floor| floor <= own_floor)
-    });
-    names.iter().map(|name| format!("{path} imports {name}")).collect()
-}
-
 #[test]
 fn imports_point_one_way() {
-    let mut broken = Vec::from_iter(sources().iter().flat_map(imports_against_the_floors));
+    let mut broken = Vec::new();
     for package in PACKAGE_FLOORS.concat().into_iter().chain(CORE_PACKAGES) {
-        let own_floor = floor_of(&PACKAGE_FLOORS, package).unwrap_or(PACKAGE_FLOORS.len());
+        let own_floor = floor_of(PACKAGE_FLOORS, package).unwrap_or(PACKAGE_FLOORS.len());
         for used in packages_of(package) {
-            let floor = floor_of(&PACKAGE_FLOORS, &used);
+            let floor = floor_of(PACKAGE_FLOORS, &used);
             if used != package && floor.is_some_and(|floor| floor <= own_floor) {
                 broken.push(format!("{package} is built with {used}"));
             }
         }
     }
-    assert_none(&broken, "modules and packages import only from the floors below them");
+    assert_none(&broken, "packages import only from the floors below them");
 }
 
 #[test]
@@ -455,12 +431,13 @@ fn tests_do_not_depend_on_the_speed_of_the_machine() {
     assert!(!is_needed.contains(&false), "an exception is no longer needed: {is_needed:?}");
 }
 
-/// `.ci/run ignored` builds only the tests of the program and of the simulator's package.
+/// `.ci/run ignored` builds only the tests of the program, the node and the simulator's package.
 #[test]
 fn every_ignored_test_is_run_by_a_script() {
     let is_run = |path: &str| {
-        let folders = ["src/", "tests/it/", "simulations/src/", "simulations/tests/it/"];
-        folders.iter().any(|folder| path.starts_with(folder)) && !path.starts_with("src/crates/")
+        let folders =
+            ["src/cli/", "src/node/", "tests/it/", "simulations/src/", "simulations/tests/it/"];
+        folders.iter().any(|folder| path.starts_with(folder))
     };
     let mut broken = Vec::new();
     for source in sources() {

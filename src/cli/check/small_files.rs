@@ -2,12 +2,12 @@
 
 use std::io;
 
+use grapevine_node::stored_policies;
+use grapevine_process::terminal;
 use grapevine_storage::DataPath;
 use grapevine_storage::checked_files::{self, Fault};
 
 use super::Found;
-use crate::node::stored_policies;
-use crate::terminal;
 
 /// Prints a line for each damaged file. If `repairs`, it restores those whose content is left. The
 /// others count as replicas do, because only a running node can fetch them.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use grapevine_client::{Options, Producer};
 use grapevine_net::task::Tasks;
+use grapevine_process::terminal;
 use grapevine_protocol::documents::LookupDocument;
 use grapevine_protocol::{ChannelName, TopicName};
 use parking_lot::Mutex;
@@ -18,7 +19,6 @@ use tokio::sync::watch;
 use self::consumer::consume;
 use self::tally::{BATCH_LEN, Tally};
 use super::local_node::{ANSWER_MAX, LocalNode};
-use crate::terminal;
 
 const TOPIC: &str = "demo";
 const CHANNEL: &str = "readers";

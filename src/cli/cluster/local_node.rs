@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use grapevine_admin_server::remote::servers::{Servers, Unanswered};
 use grapevine_config::key_entry;
+use grapevine_process::terminal;
 use rustix::process::{Pid, Signal};
 use serde::de::DeserializeOwned;
 use tokio::process::{Child, Command};
 
 use crate::cli::parent;
-use crate::terminal;
 
 /// Time for a node to stop before it is killed.
 const STOP_MAX: Duration = Duration::from_secs(10);

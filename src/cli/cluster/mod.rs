@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use clap::{CommandFactory, Parser};
 use grapevine_config::go_flags::{self, Words};
 use grapevine_config::values::{count, duration};
+use grapevine_process::terminal::{self, EXIT_FAILURE};
 use grapevine_protocol::documents::NodesDocument;
 use grapevine_replication::REPLICAS_MAX;
+use grapevine_tools::command_line::{ended, mistake, stopped};
 
 use self::local_node::LocalNode;
-use crate::terminal::{self, EXIT_FAILURE};
-use crate::tools::command_line::{ended, mistake, stopped};
 
 /// Maximum of `-nodes`. More nodes on one machine show nothing new.
 const NODES_MAX: u64 = 16;
@@ -197,7 +197,7 @@ Ctrl-C stops the nodes and removes their files.
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::terminal::EXIT_USAGE;
+    use grapevine_process::terminal::EXIT_USAGE;
 
     fn read(line: &str) -> Result<ClusterFlags, ExitCode> {
         ClusterFlags::read(line.split_whitespace().map(ToOwned::to_owned))

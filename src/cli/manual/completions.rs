@@ -4,10 +4,11 @@
 
 use std::process::ExitCode;
 
+use grapevine_process::terminal;
+use grapevine_tools::command_line::{NoFlags, Started};
+
 use super::Subcommand;
 use crate::cli::{commands, linked};
-use crate::terminal;
-use crate::tools::command_line::{NoFlags, Started};
 
 const BASH: &str = include_str!("complete.bash");
 const ZSH: &str = include_str!("complete.zsh");

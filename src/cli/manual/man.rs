@@ -4,13 +4,13 @@ use std::fs;
 use std::path::Path;
 
 use grapevine_config::file::key;
+use grapevine_process::terminal;
+use grapevine_tools::command_line::{NoFlags, Started, ended, one_folder};
 use roff::{Inline, Roff, bold, italic, roman};
 
 use super::{Flag, Subcommand};
 use crate::cli::commands;
 use crate::cli::tool_table::Tool;
-use crate::terminal;
-use crate::tools::command_line::{NoFlags, Started, ended, one_folder};
 
 /// Writes the pages and replaces those of an earlier run.
 pub(crate) fn main(_: NoFlags, words: &[String]) -> Started {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 /// The number of unfinished messages in a data path. Channels do not multiply it.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
-pub(crate) struct Contents {
+pub struct Contents {
     /// Those that its node delivers.
     messages: u64,
     /// Those that another node delivers.
@@ -24,7 +24,7 @@ pub(crate) struct Contents {
 
 impl Contents {
     /// Reads as much as a start does: the saved states, and the last segment of each log.
-    pub(crate) fn of(data_path: &DataPath) -> io::Result<Self> {
+    pub fn of(data_path: &DataPath) -> io::Result<Self> {
         let mut contents = Self::default();
         let mut retained = BTreeSet::new();
         for name in data_path.topics()?.iter().filter_map(|name| TopicName::new(name).ok()) {

@@ -13,7 +13,7 @@ use tokio::time::sleep_until;
 
 use super::links::Nodes;
 use super::request::Reply;
-use crate::node::{Registry, StoreError, Topic};
+use crate::{Registry, StoreError, Topic};
 
 /// Where a request is tried next.
 #[derive(Clone, Copy, Debug)]

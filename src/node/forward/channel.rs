@@ -21,8 +21,8 @@ use tracing::error;
 
 use super::attempts::{Attempt, Attempts};
 use super::request::{Kind, Reply, Request, put_name, take_name};
-use crate::node::topic::{SeekError, SeekRequest};
-use crate::node::{Registry, Topic};
+use crate::topic::{SeekError, SeekRequest};
+use crate::{Registry, Topic};
 
 /// The longest wait for a home to be found. A later one has heard of the channel through gossip.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);

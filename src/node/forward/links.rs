@@ -22,7 +22,7 @@ use tracing::debug;
 
 use super::messages::{GREET_MAX, MESSAGES_TOGETHER_MAX, Message, Reader, Writer};
 use super::request::Reply;
-use crate::node::registry::Registry;
+use crate::registry::Registry;
 
 /// A stream that was silent for longer gets no new requests, since their end would be unclear.
 const TRUSTED_SILENCE_MAX: Duration = Duration::from_secs(3);

@@ -9,7 +9,7 @@ use std::io;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use grapevine_broker::PublishError;
 
-use crate::node::StoreError;
+use crate::StoreError;
 
 const NO_ERROR: u8 = 0;
 const NOT_HOME: u8 = 1;
@@ -106,7 +106,7 @@ mod tests {
     use grapevine_protocol::PublishFailure::{Refused, Unclear};
 
     use super::*;
-    use crate::node::topic::full;
+    use crate::topic::full;
 
     fn at_client(error: impl Into<StoreError>) -> Outcome {
         Outcome::decode(&Outcome::failed(error).encode(), 1).unwrap()

@@ -13,8 +13,8 @@ use super::batches;
 use super::messages::MESSAGE_BYTES_MAX;
 use super::outcome::Outcome;
 use super::request::{HEAD_BYTES_MAX, Kind, Reply, Request};
-use crate::node::topic::Source;
-use crate::node::{Registry, StoreError, Topic};
+use crate::topic::Source;
+use crate::{Registry, StoreError, Topic};
 
 /// Stores batches in order at the node that is the home, which may turn out to be this one. Returns
 /// when they are as durable as an `OK` promises. No batch is stored after one that is refused.

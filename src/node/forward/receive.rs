@@ -18,7 +18,7 @@ use super::links::Nodes;
 use super::messages::{GREET_MAX, MESSAGES_TOGETHER_MAX, Message, Reader, Writer};
 use super::request::{Kind, Reply, Request};
 use super::{TOPIC_BYTES_MAX, channel, publish};
-use crate::node::registry::Registry;
+use crate::registry::Registry;
 
 /// Most streams at once. Further ones are closed.
 const STREAMS_MAX: usize = 4_096;

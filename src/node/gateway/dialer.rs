@@ -10,7 +10,7 @@ use grapevine_net::connect_with_hints;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{ANSWER_TIME_MAX, Connected, Gateway, LEG_HEARTBEAT};
-use crate::node::tcp::client::Client;
+use crate::client::Client;
 
 /// The words with which nsqd and Grapevine refuse an `output_buffer_timeout`.
 const BUFFERING_REFUSED: &str = "output buffer timeout";

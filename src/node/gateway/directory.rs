@@ -21,13 +21,13 @@ use rand::seq::SliceRandom as _;
 use tokio::sync::{mpsc, watch};
 
 use super::lookups::{IfLate, Lookups};
-use crate::node::registry::Registry;
+use crate::registry::Registry;
 
 /// Stands for the gateway's own node in a list of addresses.
 pub(crate) const OWN: &str = "this node";
 
 /// Time between two polls of a lookup that does not report changes.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time between two checks of gossip for changes that it does not report.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -93,7 +93,7 @@ impl Directory {
     }
 
     /// `named`: TCP addresses of nodes that count as having every topic.
-    pub(super) fn of_lookups(
+    pub(crate) fn of_lookups(
         lookups: Vec<Lookup>,
         named: Vec<String>,
         http: HttpClient,
@@ -143,7 +143,7 @@ impl Directory {
             Source::Gossip(registry) => self.follow_gossip(registry, topic, report).await,
             Source::Lookups { lookups, named } => {
                 let lookups = lookups.all();
-                let options = Arc::new(super::program::lookup_options());
+                let options = Arc::new(crate::start::gateway::lookup_options());
                 let (found, mut answers) = mpsc::channel(1);
                 let losses = watch::Sender::new(());
                 let mut asking = Tasks::default();

@@ -19,9 +19,9 @@ use tokio::sync::{Mutex, Notify, Semaphore, SemaphorePermit};
 
 use super::deliveries::Deliveries;
 use super::receipt::Receipt;
-use crate::node::registry::Registry;
-use crate::node::tcp::client::{Client, Wake};
-use crate::node::topic::Topic;
+use crate::client::{Client, Wake};
+use crate::registry::Registry;
+use crate::topic::Topic;
 
 /// The consumer's name in `/stats`.
 const NAME: &str = "http";

@@ -26,9 +26,9 @@ use super::directory::OWN;
 use super::in_flight_table::{InFlightTable, Step};
 use super::metrics::GaugeShare;
 use super::{ClientDialer, Connected, Gateway, Purpose};
-use crate::node::Topic;
-use crate::node::tcp::client::Client;
-use crate::node::tcp::session::Answer;
+use crate::Topic;
+use crate::client::Client;
+use crate::tcp::session::Answer;
 
 /// How long a command waits for the nodes.
 const PATIENCE: Duration = Duration::from_secs(1);

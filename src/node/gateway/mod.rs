@@ -33,7 +33,6 @@ mod in_flight_table;
 pub(super) mod legs;
 pub(super) mod lookups;
 pub(super) mod metrics;
-pub(super) mod program;
 mod reachability;
 pub(super) mod receipt;
 pub(super) mod relay;
@@ -65,11 +64,11 @@ use self::reachability::Reachability;
 use self::turns::Turns;
 use super::listener::{self, Listener, Port};
 use super::registry::Registry;
-use super::settings::session_options;
-use super::tcp::client::Client;
 use super::tcp::session::SessionOptions;
 use super::tcp::transport::Transport;
-use super::upkeep::handles::{Caller, Handles, OpenHandle};
+use crate::client::Client;
+use crate::handles::{Caller, Handles, OpenHandle};
+use crate::start::settings::session_options;
 
 /// The longest wait of a take.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -125,7 +124,7 @@ impl Gateway {
         Self::new(options, tls, Some(Port::of_node(registry, open)), directory)
     }
 
-    fn new(
+    pub(crate) fn new(
         options: &Arc<Options>,
         tls: &Arc<ClientConfig>,
         own: Option<Port>,

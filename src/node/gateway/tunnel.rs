@@ -26,10 +26,10 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use super::{ANSWER_TIME_MAX, Gateway, LEG_HEARTBEAT, PIPE_BYTES};
-use crate::node::listener::{self, Port};
-use crate::node::tcp::session::SessionOptions;
-use crate::node::tcp::transport::Transport;
-use crate::node::upkeep::handles::Caller;
+use crate::handles::Caller;
+use crate::listener::{self, Port};
+use crate::tcp::session::SessionOptions;
+use crate::tcp::transport::Transport;
 
 /// The first size of a read, so that idle consumers need little memory.
 const PIECE_BYTES_MIN: usize = 1_024;

@@ -8,7 +8,6 @@
 //! stops the samples nor makes a gap. Answers are translated to the wall clock.
 
 mod events;
-mod meter;
 mod peers;
 mod recorder;
 mod series;
@@ -23,11 +22,11 @@ use grapevine_protocol::Moment;
 use parking_lot::Mutex;
 
 use self::events::Events;
-pub(crate) use self::meter::{Meter, Reading};
 use self::peers::Peers;
 use self::recorder::{HISTORY_BYTES_MAX, HistoryUsage, Recorder};
 use self::tick::Tick;
 use super::registry::Registry;
+use crate::topic::Reading;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 

@@ -12,8 +12,8 @@ use http::StatusCode;
 use serde::Serialize;
 use tracing::warn;
 
-use crate::node::backup::Manifest;
-use crate::node::{Node, Registry};
+use crate::backup::Manifest;
+use crate::{Node, Registry};
 
 #[derive(Debug, Serialize)]
 struct BackupDocument {

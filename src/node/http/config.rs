@@ -8,7 +8,7 @@ use grapevine_admin_server::config_route::{answer, new_value};
 use grapevine_config::SetError;
 use grapevine_http::{ApiError, Outcome};
 
-use crate::node::Node;
+use crate::Node;
 
 /// `GET`: the value as text or JSON.
 pub(super) async fn show(State(node): State<Arc<Node>>, Path(option): Path<String>) -> Outcome {

@@ -18,9 +18,9 @@ use tracing::{error, info};
 
 use super::replay::{contains, readable};
 use super::topics::CHANNEL_NOT_FOUND;
-use crate::node::lookup::api::topic_and_channel;
-use crate::node::upkeep::dead_letters;
-use crate::node::{Node, Topic};
+use crate::background::dead_letters;
+use crate::lookup::api::topic_and_channel;
+use crate::{Node, Topic};
 
 /// Bytes shown of each body, unless the request names one letter.
 const BODY_BYTES_MAX: usize = 1 << 10;

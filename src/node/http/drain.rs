@@ -10,7 +10,7 @@ use grapevine_executor::Need;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use serde::Serialize;
 
-use crate::node::Node;
+use crate::Node;
 
 /// Progress of a drain.
 #[derive(Debug, Serialize)]

@@ -28,9 +28,9 @@ use tokio::sync::Semaphore;
 use self::address::AskedAddress;
 use self::forward::pass_on;
 use super::{message, status};
-use crate::node::Node;
-use crate::node::gateway::Gateway;
-use crate::node::gateway::lookups::IfLate;
+use crate::Node;
+use crate::gateway::Gateway;
+use crate::gateway::lookups::IfLate;
 
 /// The HTTP ports of the nodes are not known without `-lookupd-http-address`.
 const NEEDS_LOOKUP: ApiError =

@@ -8,7 +8,7 @@ use grapevine_admin::history::Request;
 use grapevine_http::{ApiError, Query, json};
 use grapevine_net::task;
 
-use crate::node::Node;
+use crate::Node;
 
 /// `GET /history`
 pub(super) async fn show(

@@ -8,8 +8,8 @@ use grapevine_admin::health::{HomeState, Queue};
 use grapevine_gossip::NodeId;
 use grapevine_replication::HomeRole;
 
-use crate::node::registry::Registry;
-use crate::node::topic::Topic;
+use crate::registry::Registry;
+use crate::topic::Topic;
 
 /// Most topics that a report names as this node's.
 const LISTED_MAX: usize = 10_000;

@@ -44,7 +44,7 @@ use super::lookup::LookupServer;
 use super::start::Node;
 use super::tcp::transport::Transport;
 use super::tcp::upgrade;
-use super::upkeep::handles::{Caller, Handles};
+use crate::handles::{Caller, Handles};
 
 /// The first byte of a TLS handshake. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;

@@ -7,8 +7,8 @@ use grapevine_http::{ApiError, Outcome, Query, empty};
 use grapevine_replication::Subject;
 
 use super::topics::{CHANNEL_NOT_FOUND, TOPIC_NOT_FOUND, topic_name};
-use crate::node::Node;
-use crate::node::lookup::api::topic_and_channel;
+use crate::Node;
+use crate::lookup::api::topic_and_channel;
 
 /// An ephemeral queue ends at each node by itself, so nobody could end the cluster's pause with it.
 const EPHEMERAL: ApiError = ApiError::bad_request("EPHEMERAL_HAS_NO_CLUSTER_PAUSE");

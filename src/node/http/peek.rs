@@ -15,7 +15,7 @@ use tracing::error;
 
 use super::replay::{contains, readable};
 use super::topics::{CHANNEL_NOT_FOUND, topic_name, topic_of_channel};
-use crate::node::{Node, Topic};
+use crate::{Node, Topic};
 
 /// The values of a number in the query.
 #[derive(Clone, Copy)]

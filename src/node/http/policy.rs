@@ -12,7 +12,7 @@ use grapevine_protocol::documents::{ErrorDocument, PolicyDocument};
 use grapevine_protocol::text_of_file;
 use http::StatusCode;
 
-use crate::node::Node;
+use crate::Node;
 
 /// `GET`: the text of the policies. `?format=json` adds their version and origin.
 pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Response {

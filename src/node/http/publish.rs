@@ -18,8 +18,8 @@ use grapevine_storage::Batch;
 use http::{HeaderValue, header};
 
 use super::topics::topic_name;
-use crate::node::topic::push_with_keys;
-use crate::node::{Node, StoreError, Topic, forward};
+use crate::topic::push_with_keys;
+use crate::{Node, StoreError, Topic, forward};
 
 const MSG_TOO_BIG: ApiError = ApiError::too_large("MSG_TOO_BIG");
 pub(super) const BODY_TOO_BIG: ApiError = ApiError::too_large("BODY_TOO_BIG");

@@ -12,8 +12,8 @@ use http::Method;
 use tracing::error;
 
 use super::topics::{CHANNEL_NOT_FOUND, topic_of_channel};
-use crate::node::Node;
-use crate::node::topic::{SeekError, SeekRequest};
+use crate::Node;
+use crate::topic::{SeekError, SeekRequest};
 
 /// `POST /channel/seek?topic=T&channel=C&to=...`: moves the channel. `GET` only counts.
 pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Query) -> Outcome {

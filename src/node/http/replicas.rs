@@ -15,7 +15,7 @@ use grapevine_replication::{REPLICAS_MAX, Report, Role};
 use serde::Serialize;
 
 use super::topics::topic_name;
-use crate::node::Node;
+use crate::Node;
 
 const NODE_IS_ALIVE: ApiError = ApiError::bad_request("NODE_IS_ALIVE");
 

@@ -22,9 +22,9 @@ use grapevine_replication::Shortage;
 use http::request::Parts;
 
 use super::homes;
-use crate::node::registry::Registry;
-use crate::node::upkeep::stops::unix_seconds;
-use crate::node::{Node, Topic};
+use crate::peer_reports::stops::unix_seconds;
+use crate::registry::Registry;
+use crate::{Node, Topic};
 
 /// Most topics or channels in a list of the report.
 const NAMES_MAX: usize = 1_000;

@@ -15,9 +15,9 @@ use grapevine_protocol::Moment;
 use http::StatusCode;
 use tokio::time::timeout;
 
-use crate::node::Node;
-use crate::node::gateway::Gateway;
-use crate::node::gateway::relay::ATTEMPTS_MAX;
+use crate::Node;
+use crate::gateway::Gateway;
+use crate::gateway::relay::ATTEMPTS_MAX;
 
 /// How long after its start a node waits for its cluster before it serves alone. The DNS of
 /// Kubernetes usually caches a missing name for 30 s.

@@ -21,7 +21,7 @@ use jiff::tz::TimeZone;
 
 use super::statistics::{latency_ns, memory};
 use super::status::WithDrain;
-use crate::node::{Client, Node};
+use crate::{Client, Node};
 
 /// `GET /stats`. Unknown names are no error; they match nothing.
 ///

@@ -14,7 +14,7 @@ use grapevine_protocol::documents::{InfoDocument, TroublesDocument};
 use http::{HeaderMap, StatusCode};
 use serde::Serialize;
 
-use crate::node::Node;
+use crate::Node;
 use crate::startup::Startup;
 
 /// Maximum time that `/ping` waits for the end of the start, so that scripts find the topics

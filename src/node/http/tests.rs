@@ -23,9 +23,9 @@ mod repeats;
 mod replay;
 
 use super::*;
-use crate::node::gateway::Gateway;
-use crate::node::tcp::upgrade::Tls;
-use crate::node::{Client, ClusterLink, Registry, RegistryOptions, Task};
+use crate::gateway::Gateway;
+use crate::tcp::upgrade::Tls;
+use crate::{Client, ClusterLink, Registry, RegistryOptions, Task};
 
 /// A node in a folder of its own, and its API.
 struct Bench {
@@ -53,7 +53,7 @@ impl Bench {
             ..grapevine_gossip::agent::Config::default()
         };
         let registry_options = RegistryOptions {
-            replication: crate::node::ReplicationOptions {
+            replication: crate::ReplicationOptions {
                 replicas: options.replicas.clone(),
                 config: Default::default(),
             },

@@ -19,10 +19,10 @@ use tracing::info;
 
 use super::publish::HOME_UNAVAILABLE;
 use super::replay::{drops, refusal};
-use crate::node::forward::{self, ChannelError, ChannelStart, Created};
-use crate::node::lookup::api::topic_and_channel;
-use crate::node::topic::SeekRequest;
-use crate::node::{Node, Topic};
+use crate::forward::{self, ChannelError, ChannelStart, Created};
+use crate::lookup::api::topic_and_channel;
+use crate::topic::SeekRequest;
+use crate::{Node, Topic};
 
 pub(super) const TOPIC_NOT_FOUND: ApiError = ApiError::not_found("TOPIC_NOT_FOUND");
 pub(super) const CHANNEL_NOT_FOUND: ApiError = ApiError::not_found("CHANNEL_NOT_FOUND");

@@ -1,10 +1,6 @@
-//! Tells clients where topics are: the link to gossip, and nsqlookupd's two APIs.
+//! Tells clients where topics are: nsqlookupd's two APIs.
 
 pub(crate) mod api;
-pub(super) mod cluster;
-pub(super) mod gossip;
-pub(super) mod lookupd;
-pub(super) mod nsqlookupd;
 pub(super) mod tcp;
 pub(super) mod watch;
 
@@ -12,8 +8,8 @@ use std::sync::Arc;
 
 use grapevine_auth::http_auth::HttpAuth;
 
-use self::cluster::ClusterLink;
-use super::upkeep::handles::Handles;
+use crate::cluster_link::ClusterLink;
+use crate::handles::Handles;
 use crate::startup::Startup;
 
 /// Answers lookups and accepts registrations.

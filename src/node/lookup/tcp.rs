@@ -21,9 +21,9 @@ use tokio::sync::watch;
 use tracing::{debug, info};
 
 use super::LookupServer;
-use crate::node::listener::Listener;
-use crate::node::tcp::transport::Transport;
-use crate::node::upkeep::handles::Caller;
+use crate::handles::Caller;
+use crate::listener::Listener;
+use crate::tcp::transport::Transport;
 
 /// Maximum number of connected producers; further ones wait to be accepted. A cluster of stock
 /// nsqds has some hundreds of nodes, each with one connection.

@@ -9,8 +9,8 @@ use grapevine_protocol::TopicName;
 use tracing::warn;
 
 use super::Registry;
-use crate::node::topic::{Owner, Topic};
-use crate::node::upkeep::checkpointer::in_parallel;
+use crate::background::checkpointer::in_parallel;
+use crate::topic::{Owner, Topic};
 
 impl Registry {
     /// Loads all topics of the data path. Returns the highest message id found.
@@ -53,10 +53,7 @@ impl Registry {
     /// # Errors
     ///
     /// A file cannot be read. The error names the topic and the file.
-    pub(in crate::node) fn load_topic(
-        self: &Arc<Self>,
-        name: &TopicName,
-    ) -> io::Result<(Arc<Topic>, u64)> {
+    pub(crate) fn load_topic(self: &Arc<Self>, name: &TopicName) -> io::Result<(Arc<Topic>, u64)> {
         let dir = self.data_path.topic_dir(name);
         let options = self.file_options(name);
         let settings = Arc::clone(&self.settings);

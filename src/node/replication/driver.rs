@@ -13,8 +13,9 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::{Replication, members, streams};
-use crate::node::registry::Registry;
+use super::{members, streams};
+use crate::registry::Registry;
+use crate::replicas::{Locked, Replication};
 
 /// Drives the core for ever: passes in events, and carries out its outputs.
 pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<TcpStream>) {
@@ -188,7 +189,7 @@ impl Driver {
     /// Whether an output waits for the device, and not only for the page cache.
     fn waits_for(&self, output: &Output) -> bool {
         match output {
-            Output::Write { .. } => self.registry.is_fsync || crate::node::stalls::is_slow(),
+            Output::Write { .. } => self.registry.is_fsync || crate::stalls::is_slow(),
             // These may create a topic, or wait for one that is being created.
             Output::HomeChanged { .. } | Output::AddIds { .. } | Output::ReadIds(_) => true,
             other => other.is_file_work(),
@@ -220,7 +221,7 @@ impl Driver {
 
     /// Ends the stream to a node. It may be a newer one than the core has given up, so the core is
     /// told.
-    fn close(&self, state: &mut super::Locked, node: NodeId) {
+    fn close(&self, state: &mut Locked, node: NodeId) {
         state.streams.close(node);
         state.core.handle(self.registry.clock.moment(), Input::StreamLost(node));
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::node::registry::Registry;
+use crate::registry::Registry;
 
 /// Time between two renewals of the lease.
 const RENEWAL_PERIOD: Duration = Duration::from_millis(250);

@@ -9,7 +9,7 @@ use grapevine_protocol::documents::MemberState;
 use grapevine_replication::{Input, Member};
 
 use super::streams::{self, Ends};
-use crate::node::registry::Registry;
+use crate::registry::Registry;
 
 /// Time between two calls of `poll` during a drain. A node must see that its partner leaves too,
 /// before it relies on it.

@@ -19,8 +19,8 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tracing::{debug, info};
 
-use super::Replication;
-use crate::node::registry::Registry;
+use crate::registry::Registry;
+use crate::replicas::Replication;
 
 /// Longest time for connecting and greeting.
 const GREET_MAX: Duration = Duration::from_secs(3);
@@ -30,7 +30,7 @@ const FRAMES_TOGETHER_MAX: usize = 64;
 
 /// The open streams, and the nodes to which one is being opened.
 #[derive(Default)]
-pub(super) struct Streams {
+pub(crate) struct Streams {
     open: BTreeMap<NodeId, Open>,
     opening: BTreeMap<NodeId, tokio::time::Instant>,
     count: u64,

@@ -50,7 +50,7 @@ pub enum StartError {
 impl StartError {
     /// This error of the file at `path`, as [`Self::InvalidFile`] if the file is there. One that is
     /// missing or has another owner may still be on its way, so a restart can help.
-    pub(in crate::node) fn of_file(self, path: &str) -> Self {
+    pub(crate) fn of_file(self, path: &str) -> Self {
         match Path::new(path).is_file() && File::open(path).is_ok() {
             true => Self::InvalidFile(self.to_string()),
             false => self,

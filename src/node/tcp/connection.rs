@@ -15,7 +15,7 @@ use super::heartbeats::{HeartbeatTask, Heartbeats};
 use super::session::{Progress, Session};
 use super::transport::Transport;
 use super::upgrade;
-use crate::node::stalls;
+use crate::stalls;
 
 /// Minimum size of a read, for quiet connections.
 const READ_BYTES_MIN: usize = 2 * 1024;
@@ -402,7 +402,7 @@ impl Connection {
 }
 
 /// Returns when the connection must end.
-pub(crate) async fn closed(client: &super::client::Client) {
+pub(crate) async fn closed(client: &crate::client::Client) {
     while !client.wake.is_closed() {
         client.wake.wait().await;
     }

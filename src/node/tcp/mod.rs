@@ -1,7 +1,6 @@
 //! NSQ's TCP protocol: the connection and the session of each client.
 
 pub(super) mod auth;
-pub(super) mod client;
 pub(super) mod connection;
 pub(super) mod heartbeats;
 pub(super) mod session;

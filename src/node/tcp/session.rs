@@ -19,12 +19,12 @@ use self::delivery::Subscription;
 use self::forward::UnderWay;
 use self::publish::PendingPublish;
 use super::auth::Authenticator;
-use super::client::Client;
 use super::upgrade::{Layers, Upgrades};
-use crate::node::gateway::legs::Legs;
-use crate::node::gateway::relay::Relay;
-use crate::node::listener::Port;
-use crate::node::topic::{Stored, Topic};
+use crate::client::Client;
+use crate::gateway::legs::Legs;
+use crate::gateway::relay::Relay;
+use crate::listener::Port;
+use crate::topic::{Stored, Topic};
 
 mod auth;
 mod delivery;

@@ -13,7 +13,7 @@ use grapevine_replication::{Chapter, ReplicaTarget};
 use grapevine_storage::{ChapterName, LogId};
 
 use super::{StoreError, Topic};
-use crate::node::replication::ChapterWaiters;
+use crate::topic::ChapterWaiters;
 
 /// A batch that was stored. It may still be awaiting durability.
 #[derive(Clone)]

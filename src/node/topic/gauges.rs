@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use super::rates::Rates;
-use crate::node::history::{Meter, Reading};
+use crate::topic::{Meter, Reading};
 
 /// After messages have waited for so long, a burst counts as growth too: it may be one of many.
 const BURST_TIME_MAX: Duration = Duration::from_secs(60);

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::publisher::{Publisher, Source};
 use super::{StoreError, Stored, Topic};
-use crate::node::stalls;
+use crate::stalls;
 
 /// Most bytes of batches that are merged. Beyond that, copying costs more than another write.
 const MERGED_BYTES_MAX: usize = 64 * 1024;

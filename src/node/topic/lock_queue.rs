@@ -8,7 +8,7 @@ use grapevine_storage::Lock;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::node::stalls;
+use crate::stalls;
 
 /// Queues tasks in the order of their arrival. Only the first one watches the lock.
 ///

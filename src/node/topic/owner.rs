@@ -7,8 +7,8 @@ use grapevine_protocol::TopicName;
 use grapevine_storage::{Damage, Flaw, JOURNAL_FILE, Recovery};
 use tracing::{error, info, warn};
 
-use crate::node::registry::Registry;
-use crate::node::upkeep::health::Task;
+use crate::health::Task;
+use crate::registry::Registry;
 
 /// The node as the owner of the topic `name`.
 pub(crate) struct Owner<'a> {

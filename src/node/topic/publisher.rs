@@ -8,8 +8,8 @@ use grapevine_replication::Route;
 use grapevine_storage::{Batch, LogId};
 
 use super::{Core, StoreError, Stored, Topic, full};
-use crate::node::registry::Registry;
-use crate::node::upkeep::health::Task;
+use crate::health::Task;
+use crate::registry::Registry;
 
 /// Appends to the chapters of a topic of this node.
 type NodeReplication<'a> = TopicReplication<'a, Registry>;

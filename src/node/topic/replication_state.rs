@@ -9,7 +9,8 @@ use grapevine_replication::{HomeRole, Summary};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::node::replication::{OutcomeCounters, Replication};
+use super::OutcomeCounters;
+use crate::replicas::Replication;
 
 /// The flags and counters of one topic's replication. None of them needs the topic's lock.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use grapevine_storage::DirDisk;
 use tracing::error;
 
 use super::Owner;
-use crate::node::registry::Registry;
+use crate::registry::Registry;
 
 /// Works on the files of a topic. It wakes no consumer and tells no replica.
 #[derive(Clone, Copy)]

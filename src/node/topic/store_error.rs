@@ -5,7 +5,7 @@ use std::io;
 use grapevine_broker::PublishError;
 use grapevine_protocol::{PublishFailure, TopicName};
 
-use crate::node::upkeep::drain::REFUSAL;
+use crate::drain::REFUSAL;
 
 /// Why a batch was not stored, or not as durably as an `OK` promises.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +89,7 @@ mod tests {
     use grapevine_protocol::{ClientError, Verb};
 
     use super::*;
-    use crate::node::topic::full;
+    use crate::topic::full;
 
     #[test]
     fn a_gateway_reads_each_error_frame_as_its_node_means_it() {

@@ -11,8 +11,8 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Batch, DataPath};
 
 use super::*;
-use crate::node::upkeep::checkpointer;
-use crate::node::{ClusterLink, Registry, RegistryOptions, ReplicationOptions, Wake};
+use crate::background::checkpointer;
+use crate::{ClusterLink, Registry, RegistryOptions, ReplicationOptions, Wake};
 use grapevine_clock::Clock;
 use grapevine_config::Durability;
 

@@ -9,8 +9,8 @@ use grapevine_config::is_host_port;
 use grapevine_config::values::{count, duration, size};
 
 use super::workloads::Workload;
-use crate::tools::client_flags::ClientFlags;
-use crate::tools::command_line::{client_option, user_agent};
+use crate::client_flags::ClientFlags;
+use crate::command_line::{client_option, user_agent};
 
 /// Maximum size of a batch. Each connection keeps one in memory.
 const BATCH_BYTES_MAX: u64 = 64 << 20;
@@ -24,7 +24,7 @@ const TRY: &str = "To try it, with a node for this alone:
 /// What is measured, and how.
 #[derive(Clone, Debug, Parser)]
 #[command(after_help = TRY)]
-pub(crate) struct BenchFlags {
+pub struct BenchFlags {
     /// HTTP address of the server, any nsqd
     #[arg(long, value_name = "string", default_value = "127.0.0.1:4151")]
     pub(super) nsqd_http_address: String,

@@ -1,11 +1,11 @@
 //! Stops the bench early, on Ctrl-C or SIGTERM.
 
 use grapevine_net::task;
+use grapevine_process::terminal::{self, EXIT_FAILURE};
 use tokio::sync::watch;
 
 use super::Broken;
-use crate::terminal::{self, EXIT_FAILURE};
-use crate::tools::command_line::stopped;
+use crate::command_line::stopped;
 
 /// Tells every load when the bench must stop.
 #[derive(Clone, Debug)]

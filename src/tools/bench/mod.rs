@@ -23,12 +23,12 @@ use std::process::ExitCode;
 
 use grapevine_admin_server::remote::servers::Unanswered;
 use grapevine_client::ClientError;
+use grapevine_process::raise_file_limit;
+use grapevine_process::terminal;
 
 use super::any_node::Progress;
 use super::command_line::{self, Started, ended, json_line};
-use crate::process::raise_file_limit;
-use crate::terminal;
-pub(crate) use flags::BenchFlags;
+pub use flags::BenchFlags;
 use halt::Halt;
 use results::BenchDocument;
 use target::Target;
@@ -49,7 +49,7 @@ enum Broken {
 }
 
 /// Measures one server, or two in turn. Exit code 1 if one of them is down or refuses the load.
-pub(crate) fn main(mut flags: BenchFlags, words: &[String]) -> Started {
+pub fn main(mut flags: BenchFlags, words: &[String]) -> Started {
     command_line::no_more(words)?;
     flags.check()?;
     Ok(command_line::block_on(async {

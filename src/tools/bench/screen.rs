@@ -5,7 +5,7 @@ use grapevine_format::three_digits;
 use super::flags::BenchFlags;
 use super::results::{BenchDocument, Metric, MetricDocument};
 use super::workloads::{PIPELINED, Workload};
-use crate::tools::table::table;
+use crate::table::table;
 
 /// The whole output. With two servers, a column compares them.
 pub(super) fn text(document: &BenchDocument, flags: &BenchFlags) -> String {
@@ -106,7 +106,7 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::tools::bench::results::ServerDocument;
+    use crate::bench::results::ServerDocument;
 
     #[test]
     fn numbers_have_three_digits_or_all() {

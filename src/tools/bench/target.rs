@@ -14,7 +14,7 @@ use tokio::net::lookup_host;
 use super::flags::BenchFlags;
 use super::process::{Process, Usage};
 use super::{Broken, Halt};
-use crate::tools::tls_probe::requires_tls;
+use crate::tls_probe::requires_tls;
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 /// How destinations take turns.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::tools) enum Mode {
+pub(crate) enum Mode {
     /// One after the other. A failed one is left out for a second.
     RoundRobin,
     /// One after the other. A failed one rests, each time for longer.
@@ -19,7 +19,7 @@ pub(in crate::tools) enum Mode {
 
 impl Mode {
     /// The mode that the value of `-mode` names; an unknown one means `other`.
-    pub(in crate::tools) fn named(name: &str, other: Self) -> Self {
+    pub(crate) fn named(name: &str, other: Self) -> Self {
         match name {
             "round-robin" => Self::RoundRobin,
             "hostpool" => Self::HostPool,

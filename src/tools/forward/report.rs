@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 /// Maximum number of times that are kept for one status line.
-pub(in crate::tools) const STATUS_EVERY_MAX: usize = 1_000_000;
+pub(crate) const STATUS_EVERY_MAX: usize = 1_000_000;
 /// With fewer times than this, the 99th percentile is not accurate.
 const STATUS_EVERY_GOOD: usize = 100;
 /// Minimum time between two lines about failures of one destination.

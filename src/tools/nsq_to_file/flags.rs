@@ -15,13 +15,13 @@ use super::datetime::DateTimeFormat;
 use super::folders;
 use super::names::{FileNames, NameFlags};
 use super::rotation::Rotation;
-use crate::tools::command_line::{NsqTool, Sources, fail, positive};
+use crate::command_line::{NsqTool, Sources, fail, positive};
 
 /// Flags with the official names, defaults and descriptions.
 /// Source: apps/nsq_to_file/nsq_to_file.go (nsq v1.3.0).
 #[derive(Debug, Parser)]
 #[command(name = "nsq_to_file")]
-pub(crate) struct ToFileFlags {
+pub struct ToFileFlags {
     /// nsq topic (may be given multiple times)
     #[arg(long = "topic")]
     topics: Vec<String>,
@@ -202,7 +202,7 @@ fn host(identifier: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::command_line::read;
+    use crate::command_line::read;
 
     fn settings(line: &str) -> Result<Settings, String> {
         let folder = tempfile::tempdir().unwrap();

@@ -28,6 +28,7 @@ use std::time::Duration;
 use grapevine_client::Consumer;
 use grapevine_config::Live;
 use grapevine_net::task::{self, Tasks};
+use grapevine_process::logging;
 use grapevine_protocol::TopicName;
 use grapevine_protocol::documents::TopicsDocument;
 use tokio::signal::unix::{SignalKind, signal};
@@ -36,11 +37,10 @@ use tokio::time::{interval, timeout};
 
 use self::archive::Archive;
 use self::flags::Settings;
-pub(crate) use self::flags::ToFileFlags;
+pub use self::flags::ToFileFlags;
 use self::leftovers::repair_leftovers;
 use self::topic::{Signals, Topic};
 use super::command_line::{block_on, fail, stopped};
-use crate::logging;
 
 /// Time at the end for nodes to stop sending, and for records to be synced. The consumer itself
 /// waits for 30 s.

@@ -10,7 +10,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use super::archive::Archive;
 use super::folders::FileError;
 use super::rotation::Now;
-use crate::tools::command_line::give_back;
+use crate::command_line::give_back;
 
 /// Time to requeue messages that could not be written.
 const GIVE_BACK_WAIT: Duration = Duration::from_secs(1);

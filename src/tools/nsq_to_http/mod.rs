@@ -29,7 +29,7 @@ const AT_ONCE_MAX: i64 = 10_000;
 
 #[derive(Debug, Parser)]
 #[command(name = NAME)]
-pub(crate) struct ToHttpFlags {
+pub struct ToHttpFlags {
     /// nsq topic
     #[arg(long, value_name = "string", default_value = "")]
     topic: String,

@@ -27,7 +27,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Parser)]
 #[command(name = NAME)]
-pub(crate) struct CopyFlags {
+pub struct CopyFlags {
     /// nsq topic (may be given multiple times)
     #[arg(long = "topic")]
     topics: Vec<String>,

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use clap::Parser;
 use grapevine_config::values::count;
+use grapevine_process::terminal::{self, EXIT_FAILURE};
 
 use super::any_node::{AnyNode, Progress};
 use super::command_line::{self, Started, positive};
 use super::replicated::wait_for_cluster;
-use crate::terminal::{self, EXIT_FAILURE};
 
 #[derive(Clone, Debug, Parser)]
 // A node that hangs is named within five seconds.
 #[command(mut_arg("http_client_request_timeout", |arg| arg.default_value("3s")))]
-pub(crate) struct StatusFlags {
+pub struct StatusFlags {
     #[command(flatten)]
     node: AnyNode,
     /// number of channels shown, the deepest first; 0: all
@@ -34,7 +34,7 @@ pub(crate) struct StatusFlags {
 }
 
 /// Shows the cluster. Exit code 1 if it cannot be seen, or something is wrong with it.
-pub(crate) fn main(mut flags: StatusFlags, words: &[String]) -> Started {
+pub fn main(mut flags: StatusFlags, words: &[String]) -> Started {
     command_line::no_more(words)?;
     flags.node.check()?;
     Ok(command_line::block_on(async {

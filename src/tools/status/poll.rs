@@ -13,7 +13,7 @@ use grapevine_admin_server::remote::survey::{self, STATS};
 use grapevine_protocol::documents::{MembersDocument, NodesDocument};
 
 use super::cluster::{ClusterDocument, Disagreement, StatsByNode, disagreements, document};
-use crate::tools::any_node::{AnyNode, Progress, check_admitted, in_one_line, reaching};
+use crate::any_node::{AnyNode, Progress, check_admitted, in_one_line, reaching};
 
 /// Time for a change to reach every node.
 const PROPAGATION_TIME: Duration = Duration::from_secs(1);

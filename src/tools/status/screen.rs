@@ -8,7 +8,7 @@ use grapevine_admin::words::{counted, plain};
 use grapevine_format::lasted_briefly;
 
 use super::cluster::{ChannelStatus, ClusterDocument, Mistake, NodeStatus};
-use crate::tools::table::table;
+use crate::table::table;
 
 /// Maximum number of nodes in the table. Those that need attention come first.
 const NODES_MAX: usize = 20;
@@ -164,7 +164,7 @@ fn more(count: usize, max: usize, what: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::status::cluster::Disagreement;
+    use crate::status::cluster::Disagreement;
 
     fn node(name: &str, state: NodeState, reason: &str) -> NodeStatus {
         NodeStatus {

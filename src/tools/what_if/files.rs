@@ -6,10 +6,10 @@ use std::path::Path;
 use clap::CommandFactory as _;
 use grapevine_config::file::{self, CONFIG_FILE_BYTES_MAX};
 use grapevine_config::{Options, go_flags, read_text};
+use grapevine_process::terminal;
 use grapevine_simulations::cli::ClusterArgs;
 
 use super::{Found, FoundNode, host_names, if_distinct, read_policies};
-use crate::terminal;
 
 /// Number of nodes if one file is for all, and no flag says how many they are.
 const USUAL_NODES: usize = 3;

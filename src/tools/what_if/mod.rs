@@ -67,7 +67,7 @@ struct FoundTopic {
 }
 
 /// The flags of `grapevine simulate`. `what-if` has those of every command that connects to nodes.
-pub(crate) fn simulate_flags() -> Command {
+pub fn simulate_flags() -> Command {
     let client = ClientFlags::augment_args(Command::new("client"));
     // The help lists them beside the address of the node, which is the first flag.
     let client = client.get_arguments().map(|it| it.clone().value_name("FILE").display_order(0));
@@ -80,7 +80,7 @@ pub(crate) fn simulate_flags() -> Command {
 
 /// Runs `grapevine simulate`. `what-if` also takes flags with one dash, as the other commands do
 /// that ask a cluster.
-pub(crate) fn simulate(mut args: Vec<String>) -> ExitCode {
+pub fn simulate(mut args: Vec<String>) -> ExitCode {
     if args.first().is_some_and(|command| command == "what-if") {
         let is_long_flag = |arg: &&mut String| {
             arg.strip_prefix('-')

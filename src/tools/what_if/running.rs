@@ -20,8 +20,8 @@ use serde::de::DeserializeOwned;
 use super::backlogs::{self, Reading};
 use super::settings::{self, Answers};
 use super::{Found, FoundNode, FoundTopic, NAMES_SHOWN_MAX, configured_replicas, host_names};
-use crate::tools::any_node::{AnyNode, in_one_line};
-use crate::tools::client_flags::{ClientFlags, with_advice};
+use crate::any_node::{AnyNode, in_one_line};
+use crate::client_flags::{ClientFlags, with_advice};
 
 /// Time over which rates are measured.
 const MEASURED_FOR: Duration = Duration::from_secs(2);

@@ -11,9 +11,9 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use super::{Leg, Legs, NODE_SCOPE, Reach};
-use crate::node::gateway::directory::{Listed, OWN};
-use crate::node::gateway::in_flight_table::Timeouts;
-use crate::node::gateway::{Connected, relay};
+use crate::gateway::directory::{Listed, OWN};
+use crate::gateway::in_flight_table::Timeouts;
+use crate::gateway::{Connected, relay};
 
 /// The sources of addresses in [`Nodes`]: the directory, and the own node for a new topic.
 const LISTED: usize = 0;

@@ -18,14 +18,14 @@ use http::request::Parts;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{GatewayBackend, NEEDS_LOOKUP, PortState};
-use crate::node::gateway::answer_times::Pace;
-use crate::node::gateway::directory::Peer;
-use crate::node::gateway::lookups::IfLate;
-use crate::node::gateway::relay::ATTEMPTS_MAX;
-use crate::node::gateway::{Gateway, NODE_PATIENCE, WAIT_MAX};
-use crate::node::http::message::{self, NODE_UNREACHABLE, secret_of};
-use crate::node::http::publish::{self, BODY_TOO_BIG, DRAINING, EXITING, QUEUE_FULL};
-use crate::node::lookup::watch::go_duration;
+use crate::gateway::answer_times::Pace;
+use crate::gateway::directory::Peer;
+use crate::gateway::lookups::IfLate;
+use crate::gateway::relay::ATTEMPTS_MAX;
+use crate::gateway::{Gateway, NODE_PATIENCE, WAIT_MAX};
+use crate::http::message::{self, NODE_UNREACHABLE, secret_of};
+use crate::http::publish::{self, BODY_TOO_BIG, DRAINING, EXITING, QUEUE_FULL};
+use crate::lookup::watch::go_duration;
 
 /// No node with `/message/*` is known, only stock ones.
 const NEEDS_GRAPEVINE: ApiError =

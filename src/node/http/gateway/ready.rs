@@ -15,10 +15,10 @@ use http::StatusCode;
 use tokio::time::timeout;
 
 use super::PortState;
-use crate::node::Node;
-use crate::node::gateway::Gateway;
-use crate::node::gateway::lookups::IfLate;
-use crate::node::gateway::relay::ATTEMPTS_MAX;
+use crate::Node;
+use crate::gateway::Gateway;
+use crate::gateway::lookups::IfLate;
+use crate::gateway::relay::ATTEMPTS_MAX;
 
 /// Longest search for a node that no lookup confirms. Kubernetes probes time out after a second.
 const SEARCH_TIME_MAX: Duration = Duration::from_millis(600);

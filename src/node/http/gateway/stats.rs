@@ -23,10 +23,10 @@ use tokio::time::timeout;
 
 use super::sums::sum_topics;
 use super::{GatewayBackend, NEEDS_LOOKUP, PortState};
-use crate::node::gateway::directory::Listing;
-use crate::node::gateway::lookups::IfLate;
-use crate::node::http::message::{NODE_UNREACHABLE, TOO_MANY_WAITING, secret_of};
-use crate::node::http::stats::{Filter, as_text, of_node, select_topics};
+use crate::gateway::directory::Listing;
+use crate::gateway::lookups::IfLate;
+use crate::http::message::{NODE_UNREACHABLE, TOO_MANY_WAITING, secret_of};
+use crate::http::stats::{Filter, as_text, of_node, select_topics};
 
 /// Most requests that ask the nodes at the same time. Each has the answers of all in memory.
 pub(super) const REQUESTS_MAX: usize = 16;

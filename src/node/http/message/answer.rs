@@ -18,11 +18,11 @@ use super::{
     COUNT_MAX, Caller, FINISH_PATH, FORBIDDEN, NODE_UNREACHABLE, REQUEUE_PATH, receipt_parameters,
     time,
 };
-use crate::node::Node;
-use crate::node::gateway::directory::Peer;
-use crate::node::gateway::http_consumer::{AnswerError, Verdict};
-use crate::node::gateway::receipt::Receipt;
-use crate::node::http::publish::{self, BODY_TOO_BIG};
+use crate::Node;
+use crate::gateway::directory::Peer;
+use crate::gateway::http_consumer::{AnswerError, Verdict};
+use crate::gateway::receipt::Receipt;
+use crate::http::publish::{self, BODY_TOO_BIG};
 
 const INVALID_RECEIPT: ApiError = ApiError::bad_request("INVALID_RECEIPT");
 const NOT_IN_FLIGHT: ApiError = ApiError::not_found("NOT_IN_FLIGHT");

@@ -19,9 +19,9 @@ use http::StatusCode;
 use http::request::Parts;
 
 pub(super) use self::take::abandoned::sent_now;
-use crate::node::Node;
-use crate::node::gateway::ANSWER_TIME_MAX;
-use crate::node::lookup::watch::go_duration;
+use crate::Node;
+use crate::gateway::ANSWER_TIME_MAX;
+use crate::lookup::watch::go_duration;
 
 pub(super) const TAKE_PATH: &str = "/message/take";
 const FINISH_PATH: &str = "/message/finish";

@@ -31,13 +31,13 @@ use self::batch::{Batch, Wanted};
 use self::refusal::Refusal;
 use self::remote::{Ask, LateReplies, RemoteChannel, Reply, SILENT_NODE_PAUSE};
 use super::{COUNT_MAX, Caller, TOO_MANY_WAITING, time};
-use crate::node::Node;
-use crate::node::gateway::answer_times::Pace;
-use crate::node::gateway::directory::Peer;
-use crate::node::gateway::http_consumer::HttpConsumer;
-use crate::node::gateway::{NODE_PATIENCE, WAIT_MAX};
-use crate::node::http::publish::EXITING;
-use crate::node::lookup::api::topic_and_channel;
+use crate::Node;
+use crate::gateway::answer_times::Pace;
+use crate::gateway::directory::Peer;
+use crate::gateway::http_consumer::HttpConsumer;
+use crate::gateway::{NODE_PATIENCE, WAIT_MAX};
+use crate::http::publish::EXITING;
+use crate::lookup::api::topic_and_channel;
 
 /// `-max-channel-consumers` leaves no place for the consumer `http`.
 const TOO_MANY_CONSUMERS: ApiError = ApiError::unavailable("TOO_MANY_CONSUMERS");

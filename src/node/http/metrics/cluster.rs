@@ -3,7 +3,7 @@
 use grapevine_protocol::VERSION;
 
 use super::exposition::Exposition;
-use crate::node::ClusterLink;
+use crate::ClusterLink;
 
 /// Writes the metrics of the cluster.
 pub(super) fn write(page: &mut Exposition, link: &ClusterLink) {

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 
 use self::exposition::{Exposition, Format};
 use super::statistics::memory;
-use crate::node::{ClusterLink, Node, stalls};
+use crate::{ClusterLink, Node, stalls};
 
 /// `GET /metrics` of a node. It has all series also while the disk hangs: a topic whose lock is
 /// taken shows its last values.
@@ -77,7 +77,7 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
     );
     let help = "Log lines dropped because the reader of the log did not keep up.";
     page.metric("grapevine_log_dropped_lines_total", help)
-        .add(&[], crate::logging::dropped_lines());
+        .add(&[], grapevine_process::logging::dropped_lines());
     let help = "Troubles that this node detects, as in grapevine status, by kind.";
     let mut samples = page.metric("grapevine_troubles", help);
     let mut counts = BTreeMap::new();

@@ -4,7 +4,7 @@ use grapevine_executor::PublishOutcome;
 use grapevine_replication::Role;
 
 use super::exposition::Exposition;
-use crate::node::Registry;
+use crate::Registry;
 
 /// Writes the metrics of replicas, if this node takes part in replication.
 pub(super) fn write(page: &mut Exposition, registry: &Registry) {

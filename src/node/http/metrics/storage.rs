@@ -3,8 +3,8 @@
 use grapevine_storage::Wait;
 
 use super::exposition::Exposition;
-use crate::node::Registry;
-use crate::node::upkeep::disk_space::size_and_free;
+use crate::Registry;
+use crate::disk_space::size_and_free;
 
 /// Writes the metrics of the disk. If the file system does not answer, its sizes are left out.
 /// Without `may_wait` they are those of the last measurement.

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use grapevine_broker::{ChannelStats, DedupStats, LimitStats, TopicStats};
 
 use super::exposition::Exposition;
-use crate::node::topic::TopicMetrics;
-use crate::node::{Registry, Topic};
+use crate::topic::TopicMetrics;
+use crate::{Registry, Topic};
 
 /// Longest time that a scrape waits for the locks of all topics together.
 const PATIENCE: Duration = Duration::from_millis(100);

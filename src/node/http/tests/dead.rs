@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::receipts::{document, take};
 use super::*;
-use crate::node::upkeep::dead_letters::move_letters;
+use crate::background::dead_letters::move_letters;
 
 /// Publishes `bodies` to `t`, and lets them fail for good in `channel`.
 async fn fail(bench: &Bench, channel: &str, bodies: &'static str) {

@@ -5,7 +5,7 @@ use grapevine_protocol::Moment;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::node::upkeep::checkpointer::round;
+use crate::background::checkpointer::round;
 
 const STEP_NANOS: u64 = 10_000_000_000;
 

@@ -6,7 +6,7 @@ use super::*;
 
 #[tokio::test]
 async fn the_page_of_requests_names_every_one_with_its_role() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/http-api.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/http-api.md");
     let page = std::fs::read_to_string(path).unwrap();
     let bench = Bench::new().await;
     let lookup = lookup_api(bench.node.lookup_server(), false);

@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use tracing::{debug, info, warn};
 
 use super::Question;
-use crate::node::tcp::upgrade::Tls;
+use crate::tcp::upgrade::Tls;
 
 /// Maximum number of queries at once; further ones wait. More would take file handles from clients
 /// when a whole fleet reconnects.

@@ -8,8 +8,8 @@ use grapevine_protocol::{ClientError, Moment, Verb, auth_response};
 use rustc_hash::FxBuildHasher;
 
 use super::Session;
-use crate::node::tcp::auth::{Authenticator, Granted, Question};
-use crate::node::tcp::connection::closed;
+use crate::tcp::auth::{Authenticator, Granted, Question};
+use crate::tcp::connection::closed;
 
 /// Maximum number of topics with stored decisions. Above it, all decisions are dropped.
 const DECISIONS_MAX: usize = 256;

@@ -15,8 +15,8 @@ use grapevine_protocol::{
 use tracing::error;
 
 use super::{PULL_BYTES_MAX, Session};
-use crate::node::gateway::legs::Legs;
-use crate::node::topic::{Core, Topic};
+use crate::gateway::legs::Legs;
+use crate::topic::{Core, Topic};
 
 /// Maximum number of messages in a pull. Limits the time that the topic's lock is held.
 const PULL_MESSAGES_MAX: u64 = 512;

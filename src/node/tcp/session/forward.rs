@@ -12,9 +12,9 @@ use grapevine_storage::Batch;
 
 use super::Session;
 use super::publish::{Commands, PendingPublish};
-use crate::node::forward::{self, Outcome};
-use crate::node::topic::Topic;
-use crate::node::{Registry, StoreError};
+use crate::forward::{self, Outcome};
+use crate::topic::Topic;
+use crate::{Registry, StoreError};
 
 /// Maximum number of commands in a turn whose publishes are forwarded.
 const FORWARDED_COMMANDS_MAX: usize = 8_192;

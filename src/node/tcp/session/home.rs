@@ -13,9 +13,9 @@ use grapevine_replication::HomeRole;
 use tokio::time::timeout;
 
 use super::Session;
-use crate::node::forward;
-use crate::node::gateway::legs::{Legs, NODE_SCOPE};
-use crate::node::registry::Registry;
+use crate::forward;
+use crate::gateway::legs::{Legs, NODE_SCOPE};
+use crate::registry::Registry;
 
 /// How long SUB waits for the home to create its channel. The leg creates it otherwise.
 const CHANNEL_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -7,8 +7,8 @@ use grapevine_protocol::{ClientError, Messages, TopicName, Verb, frame};
 
 use super::Session;
 use super::forward::EarlierBatches;
-use crate::node::StoreError;
-use crate::node::topic::{Topic, push_with_keys};
+use crate::StoreError;
+use crate::topic::{Topic, push_with_keys};
 
 /// Size in bytes at which a batch is stored, even if more messages could be added.
 const BATCH_BYTES_MAX: usize = 1 << 20;

@@ -7,10 +7,10 @@ use bytes::BytesMut;
 use grapevine_protocol::{ClientError, Command, PublishFailure, Verb, request};
 
 use super::Session;
-use crate::node::StoreError;
-use crate::node::gateway::relay::Relay;
-use crate::node::gateway::{Gateway, Purpose};
-use crate::node::tcp::connection::closed;
+use crate::StoreError;
+use crate::gateway::relay::Relay;
+use crate::gateway::{Gateway, Purpose};
+use crate::tcp::connection::closed;
 
 impl Session {
     /// The error for publishes that the own node has not stored. `from`: the place of their first

@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::TlsFacts;
-use crate::node::tcp::transport::Transport;
+use crate::tcp::transport::Transport;
 
 /// Maximum time for a handshake. Source: nsqd/client_v2.go `UpgradeTLS`.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);

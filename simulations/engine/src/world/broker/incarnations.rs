@@ -20,7 +20,7 @@ use crate::plan::{DiskFate, DiskTrouble, Durability};
 use crate::rng::Domain;
 use crate::world::{World, nanos};
 
-/// Time between checkpoints; see `src/node/upkeep/checkpointer.rs`.
+/// Time between checkpoints; see `src/node/background/checkpointer.rs`.
 const ROUND: Duration = Duration::from_secs(1);
 
 /// `--sync-timeout`: nsqd's default.

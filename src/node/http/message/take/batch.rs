@@ -8,7 +8,7 @@ use grapevine_protocol::go_json;
 use tokio::time::Instant;
 
 use super::document::{Taken, TakenMessage, bytes_in_base64, bytes_of};
-use crate::node::gateway::http_consumer::HttpConsumer;
+use crate::gateway::http_consumer::HttpConsumer;
 
 /// How long the first message waits for others, unless half of its timeout is shorter.
 const FILL_TIME_MAX: Duration = Duration::from_secs(1);

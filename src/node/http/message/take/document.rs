@@ -7,7 +7,7 @@ use grapevine_protocol::{MessageId, go_json};
 use http::header::CONTENT_TYPE;
 use serde::{Deserialize, Serialize};
 
-use crate::node::gateway::receipt::Receipt;
+use crate::gateway::receipt::Receipt;
 
 /// Bytes of a message in the answer beside its body, at most.
 const FIELDS_BYTES_MAX: u64 = 512;

@@ -10,7 +10,7 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use super::TOO_MANY_CONSUMERS;
-use crate::node::http::message::{FORBIDDEN, NODE_UNREACHABLE};
+use crate::http::message::{FORBIDDEN, NODE_UNREACHABLE};
 
 /// Most characters of another node's message that are passed on.
 const MESSAGE_CHARS_MAX: usize = 200;

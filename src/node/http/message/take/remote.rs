@@ -17,10 +17,10 @@ use super::abandoned::sent_now;
 use super::batch::Wanted;
 use super::document::{Taken, TakenMessage};
 use super::refusal::Refusal;
-use crate::node::Node;
-use crate::node::gateway::answer_times::Pace;
-use crate::node::gateway::directory::{Peer, escaped};
-use crate::node::http::message::{Caller, REQUEUE_PATH, TAKE_PATH, receipt_parameters};
+use crate::Node;
+use crate::gateway::answer_times::Pace;
+use crate::gateway::directory::{Peer, escaped};
+use crate::http::message::{Caller, REQUEUE_PATH, TAKE_PATH, receipt_parameters};
 
 /// How long a node without a ready notification is left alone, such as a stock nsqd or one that is
 /// down.

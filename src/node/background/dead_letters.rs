@@ -1,0 +1,125 @@
+//! Moves dead letters to topics of their own.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_broker::{DeadLetter, PublishError, dead_topic};
+use grapevine_net::task;
+use grapevine_protocol::documents::LetterView;
+use grapevine_protocol::{ChannelName, MessageId};
+use grapevine_storage::{Batch, StoredMessage};
+use tracing::{error, info};
+
+use crate::registry::Registry;
+use crate::topic::{StoreError, Topic};
+
+/// Time between two checks of the active topics.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Stores dead letters, for ever. Does nothing until a policy has `max_attempts`.
+pub(crate) async fn run(registry: Arc<Registry>) {
+    // Messages that were set aside stay so when the policy goes.
+    let mut logged = String::new();
+    let mut was_used = false;
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        was_used |= registry.policies.policies().has_dead_letters();
+        if !was_used {
+            continue;
+        }
+        let mut failed = String::new();
+        for topic in registry.active.list() {
+            if topic.dead_letters().has_outgoing()
+                && let Err(error) = move_letters(&registry, &topic).await
+            {
+                failed = format!("topic {}: {error}", topic.name());
+            }
+        }
+        // The dead letters stay in their channel, and the next round tries again.
+        if !failed.is_empty() && failed != logged {
+            error!(error = failed, "cannot store dead letters");
+        }
+        logged = failed;
+    }
+}
+
+/// Moves all dead letters of a topic. Each is stored before its channel forgets it.
+pub(crate) async fn move_letters(registry: &Arc<Registry>, topic: &Arc<Topic>) -> io::Result<()> {
+    let _one_at_a_time = topic.dead_letters().lock().await;
+    loop {
+        let reading = Arc::clone(topic);
+        let letters = task::blocking(move || reading.dead_letters().outgoing());
+        let letters = letters.await.map_err(io::Error::other)??;
+        if letters.is_empty() {
+            return Ok(());
+        }
+        let mut by_channel: BTreeMap<&ChannelName, Vec<&DeadLetter>> = BTreeMap::new();
+        for letter in &letters {
+            by_channel.entry(&letter.channel).or_default().push(letter);
+        }
+        let mut result = Ok(());
+        for (channel, letters) in by_channel {
+            // One full topic of dead letters must not keep back those of other channels.
+            let moved = move_letters_of(registry, topic, channel, &letters).await;
+            result = result.and(moved);
+        }
+        result?;
+    }
+}
+
+async fn move_letters_of(
+    registry: &Arc<Registry>,
+    topic: &Arc<Topic>,
+    channel: &ChannelName,
+    letters: &[&DeadLetter],
+) -> io::Result<()> {
+    let name = dead_topic(topic.name(), channel);
+    let dead = registry.topic(&name).await.map_err(io::Error::other)?;
+    let mut result = store(registry, topic, &dead, letters).await;
+    let mut count = if result.is_ok() { letters.len() } else { 0 };
+    if matches!(result, Err(StoreError::Publish(PublishError::Full(_)))) {
+        // Some of them may still fit.
+        for letter in letters {
+            result = store(registry, topic, &dead, &[letter]).await;
+            if result.is_err() {
+                break;
+            }
+            count += 1;
+        }
+    }
+    if count > 0 {
+        info!(topic = %topic.name(), %channel, count, to = %name, "dead letters moved");
+    }
+    result.map_err(io::Error::other)
+}
+
+/// Stores dead letters in their topic. Then the channel forgets them.
+async fn store(
+    registry: &Registry,
+    topic: &Arc<Topic>,
+    dead: &Arc<Topic>,
+    letters: &[&DeadLetter],
+) -> Result<(), StoreError> {
+    let now = registry.now().wall;
+    let first = registry.ids.reserve(letters.len() as u64, now);
+    let mut batch = Batch::new();
+    for (letter, place) in letters.iter().zip(0..) {
+        let id = first + place * grapevine_broker::IdSource::STEP;
+        let origin = LetterView {
+            was: MessageId::from_u64(letter.message.id).to_string(),
+            reason: if letter.is_given_up { "given_up" } else { "max_attempts" }.to_owned(),
+            attempts: letter.attempts,
+            topic: topic.name().to_string(),
+            channel: letter.channel.to_string(),
+            died: now,
+            ..LetterView::default()
+        };
+        let origin = serde_json::to_vec(&origin).unwrap_or_default();
+        batch.push_message(&StoredMessage { id, origin: origin.into(), ..letter.message.moved() });
+    }
+    dead.dead_letters().store(&mut batch).await?;
+    topic.dead_letters().finish(letters);
+    Ok(())
+}

@@ -1,0 +1,20 @@
+//! Regular work on the topics of this node: checkpoints, syncs and dead letters.
+
+pub(crate) mod checkpointer;
+pub(crate) mod dead_letters;
+
+use std::time::Duration;
+
+use grapevine_net::task;
+use tokio::time::MissedTickBehavior;
+
+/// Runs `check`, which may wait for the disk, each second until it panics.
+pub(super) async fn each_second(mut check: impl FnMut() + Send + 'static) {
+    let mut ticks = tokio::time::interval(Duration::from_secs(1));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let Ok(((), again)) = task::blocking(move || (check(), check)).await else { return };
+        check = again;
+    }
+}

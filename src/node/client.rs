@@ -1,0 +1,187 @@
+//! A connected client: its data for `/stats`, and the signal that wakes its connection.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::time::Duration;
+
+use grapevine_auth::Permissions;
+use grapevine_broker::{ConsumerId, Signal};
+use grapevine_protocol::{ChannelName, ClientSettings, ClientState, TopicName};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::tcp::upgrade::Layers;
+
+/// Wakes a connection's task from other tasks.
+#[derive(Debug, Default)]
+pub struct Wake {
+    notify: Notify,
+    is_closed: AtomicBool,
+}
+
+impl Wake {
+    /// Returns after a call of [`Signal::wake`] or [`Signal::close`] since the last return.
+    pub(crate) async fn wait(&self) {
+        self.notify.notified().await;
+    }
+
+    /// Whether the connection must end.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+}
+
+impl Signal for Wake {
+    fn wake(&self) {
+        self.notify.notify_one();
+    }
+
+    fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        self.notify.notify_one();
+    }
+}
+
+/// So a gateway's legs wake the task of their client.
+impl std::task::Wake for Wake {
+    fn wake(self: Arc<Self>) {
+        self.notify.notify_one();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.notify.notify_one();
+    }
+}
+
+/// One connection, from its magic to its end. The connection's task writes, and `/stats` reads.
+#[derive(Debug)]
+pub struct Client {
+    /// Unique within the process.
+    pub id: ConsumerId,
+    /// `ip:port`, or `@` for a unix socket.
+    pub remote_address: String,
+    /// Unix seconds.
+    pub connect_ts: i64,
+    /// Wakes and closes its task.
+    pub wake: Arc<Wake>,
+    state: AtomicU8,
+    settings: Mutex<Arc<ClientSettings>>,
+    /// Whether the `msg_timeout` of the settings is the client's own, and not the node's default.
+    has_own_msg_timeout: AtomicBool,
+    layers: Mutex<Layers>,
+    subscription: Mutex<Option<(TopicName, ChannelName)>>,
+    published: Mutex<BTreeMap<TopicName, u64>>,
+    permissions: Mutex<Option<Arc<Permissions>>>,
+}
+
+impl Client {
+    /// A client that has just come.
+    pub(crate) fn connected(remote_address: String, settings: ClientSettings) -> Arc<Self> {
+        static LAST_ID: AtomicU64 = AtomicU64::new(0);
+        let id = ConsumerId(LAST_ID.fetch_add(1, Ordering::Relaxed) + 1);
+        Arc::new(Self::new(
+            id,
+            remote_address,
+            grapevine_clock::wall_ns() / 1_000_000_000,
+            settings,
+        ))
+    }
+
+    pub(crate) fn new(
+        id: ConsumerId,
+        remote_address: String,
+        connect_ts: i64,
+        settings: ClientSettings,
+    ) -> Self {
+        Self {
+            id,
+            remote_address,
+            connect_ts,
+            wake: Arc::default(),
+            state: AtomicU8::new(0),
+            settings: Mutex::new(Arc::new(settings)),
+            has_own_msg_timeout: AtomicBool::new(false),
+            layers: Mutex::default(),
+            subscription: Mutex::new(None),
+            published: Mutex::new(BTreeMap::new()),
+            permissions: Mutex::new(None),
+        }
+    }
+
+    /// nsqd's number of the state: 0 init, 3 subscribed, 4 closing.
+    pub fn state(&self) -> u8 {
+        self.state.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_state(&self, state: ClientState) {
+        self.state.store(state.as_number(), Ordering::Relaxed);
+    }
+
+    /// The negotiated settings.
+    pub fn settings(&self) -> Arc<ClientSettings> {
+        Arc::clone(&self.settings.lock())
+    }
+
+    pub(crate) fn set_settings(&self, settings: ClientSettings) {
+        *self.settings.lock() = Arc::new(settings);
+    }
+
+    /// The `msg_timeout` that the client has asked for, if any.
+    pub(crate) fn own_msg_timeout(&self) -> Option<Duration> {
+        self.has_own_msg_timeout.load(Ordering::Relaxed).then(|| self.settings().msg_timeout)
+    }
+
+    pub(crate) fn note_own_msg_timeout(&self) {
+        self.has_own_msg_timeout.store(true, Ordering::Relaxed);
+    }
+
+    /// TLS and compression.
+    pub fn layers(&self) -> Layers {
+        self.layers.lock().clone()
+    }
+
+    pub(crate) fn change_layers(&self, change: impl FnOnce(&mut Layers)) {
+        change(&mut self.layers.lock());
+    }
+
+    /// The topic and the channel of the subscription.
+    pub fn subscription(&self) -> Option<(TopicName, ChannelName)> {
+        self.subscription.lock().clone()
+    }
+
+    pub(crate) fn set_subscription(&self, topic: TopicName, channel: ChannelName) {
+        *self.subscription.lock() = Some((topic, channel));
+    }
+
+    /// Permissions that AUTH granted; `None` before it.
+    pub(crate) fn permissions(&self) -> Option<Arc<Permissions>> {
+        self.permissions.lock().clone()
+    }
+
+    pub(crate) fn set_permissions(&self, permissions: &Arc<Permissions>) {
+        *self.permissions.lock() = Some(Arc::clone(permissions));
+    }
+
+    /// Shows the rights, TLS and compression of `other`. A leg in memory has none of its own, and
+    /// must not look like a client without them.
+    pub(crate) fn stand_for(&self, other: &Self) {
+        *self.permissions.lock() = other.permissions();
+        *self.layers.lock() = other.layers();
+    }
+
+    /// Messages published per topic.
+    pub fn published(&self) -> BTreeMap<TopicName, u64> {
+        self.published.lock().clone()
+    }
+
+    pub(crate) fn count_published(&self, topic: &TopicName, count: u64) {
+        let mut published = self.published.lock();
+        match published.get_mut(topic) {
+            Some(before) => *before += count,
+            None => {
+                published.insert(topic.clone(), count);
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Fetches the policies for a node that cannot read its own, before it loads any topic.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_gossip::side::POLICIES;
+use grapevine_net::task::Tasks;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::debug;
+
+use super::Document;
+use super::share::{NOTIFIED_MAX, TEXT_BYTES_MAX, some_members};
+use crate::exchange::Exchange;
+use crate::registry::Registry;
+
+/// How long a start waits for a node that has policies.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// How long one member may take. Lookups, and nodes that are starting, do not answer.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Time between two attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The newest policies of some members; `None` if none has sent any in time. A member that never
+/// had policies does not count: it may have joined while this node was down.
+pub(super) async fn newest(registry: &Arc<Registry>) -> Option<Document> {
+    let end = Instant::now() + WAIT_MAX;
+    // The first member that is known may not be the one with the newest policies.
+    let _ = timeout(ANSWER_TIME_MAX, registry.cluster.handle().first_sync()).await;
+    while Instant::now() < end {
+        let mut calls = Tasks::default();
+        for address in some_members(registry, NOTIFIED_MAX) {
+            let registry = Arc::clone(registry);
+            calls.spawn(async move {
+                let asked = timeout(ANSWER_TIME_MAX, ask(&registry, address)).await;
+                let asked = asked.unwrap_or_else(|late| Err(late.into()));
+                asked.inspect_err(|error| debug!(%address, %error, "cannot fetch policies")).ok()
+            });
+        }
+        let mut newest = Document::default();
+        while let Some(called) = calls.join_next().await {
+            let theirs = called.ok().flatten().and_then(|frame| Document::decode(&frame));
+            newest = theirs.filter(|it| it.replaces(&newest)).unwrap_or(newest);
+        }
+        if newest.version > 0 {
+            return Some(newest);
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+    None
+}
+
+/// Goes through the exchange of `share` with nothing to offer, and returns the member's policies.
+/// The other settings are left for later, because this node has not read its own yet.
+async fn ask(registry: &Registry, address: SocketAddr) -> io::Result<Vec<u8>> {
+    let none = Document::default().encode();
+    let mut stream = Exchange::open(registry.cluster.handle(), POLICIES, address).await?;
+    let in_older_spelling = stream.swap(&none).await?;
+    // An empty digest differs from every other one. Older builds have closed the stream by now.
+    if stream.swap(&[]).await.is_err() {
+        return Ok(in_older_spelling);
+    }
+    let _pauses = stream.swap_text("", TEXT_BYTES_MAX).await?;
+    let _factors = stream.swap_text("", TEXT_BYTES_MAX).await?;
+    stream.swap(&none).await
+}

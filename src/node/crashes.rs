@@ -1,0 +1,80 @@
+//! Notices that the node crashes again and again, although a supervisor restarts it each time.
+//!
+//! A file lists the starts since the last clean stop. So each start but the first follows a crash.
+
+use std::io;
+use std::sync::OnceLock;
+
+use grapevine_admin::words::lasted;
+use grapevine_storage::DataPath;
+use tracing::{debug, warn};
+
+pub(crate) const STARTS_FILE: &str = "starts";
+
+/// So many crashes within [`WINDOW_SECONDS`] are a trouble.
+const CRASHES_MIN: usize = 4;
+const WINDOW_SECONDS: u64 = 600;
+
+/// Most starts in the file.
+const STARTS_MAX: usize = 100;
+
+/// The Unix seconds of the starts that followed a crash.
+#[derive(Debug, Default)]
+pub(crate) struct Crashes(OnceLock<Vec<u64>>);
+
+impl Crashes {
+    /// Adds this start to the file. A failure costs only the trouble, so the node goes on.
+    pub(crate) fn note_start(&self, data_path: &DataPath, now: u64) {
+        let bytes = data_path.read_file(STARTS_FILE).ok().flatten().unwrap_or_default();
+        let mut starts: Vec<u64> = serde_json::from_slice(&bytes).unwrap_or_default();
+        starts.push(now);
+        starts.drain(..starts.len().saturating_sub(STARTS_MAX));
+        let bytes = serde_json::to_vec(&starts).unwrap_or_default();
+        if let Err(error) = data_path.replace_file(STARTS_FILE, &bytes, false) {
+            debug!(%error, "cannot note the start");
+        }
+        self.0.get_or_init(|| starts.split_off(1));
+        if let Some(sentence) = self.trouble(now) {
+            warn!("this node {sentence}");
+        }
+    }
+
+    /// Removes the file, which works on a full disk too.
+    pub(crate) fn note_clean_stop(data_path: &DataPath) {
+        if let Err(error) = std::fs::remove_file(data_path.dir().join(STARTS_FILE))
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            debug!(%error, "cannot note the clean stop");
+        }
+    }
+
+    /// A sentence without the node's name, if it has crashed too often.
+    pub(crate) fn trouble(&self, now: u64) -> Option<String> {
+        let recent = self.0.get()?.iter().filter(|at| now.abs_diff(**at) < WINDOW_SECONDS).count();
+        (recent >= CRASHES_MIN).then(|| {
+            format!("has crashed or was killed {recent} times within {}", lasted(WINDOW_SECONDS))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_crashes_are_a_trouble_until_they_are_old_or_the_node_stops_cleanly() {
+        let dir = tempfile::tempdir().unwrap();
+        let data_path = DataPath::open(dir.path()).unwrap();
+        let start = |now| {
+            let crashes = Crashes::default();
+            crashes.note_start(&data_path, now);
+            crashes
+        };
+        assert!((0..4).all(|now| start(now).trouble(now).is_none()));
+        let crashes = start(4);
+        assert!(crashes.trouble(4).is_some_and(|it| it.contains("4 times")));
+        assert_eq!(crashes.trouble(601), None);
+        Crashes::note_clean_stop(&data_path);
+        assert_eq!(start(5).trouble(5), None);
+    }
+}

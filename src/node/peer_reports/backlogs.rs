@@ -1,0 +1,218 @@
+//! Reports the backlog of this node to two other members, which show it when this node is gone.
+//!
+//! Gossip does not carry the number: it changes each second, and would reach all nodes each time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_admin::health::{Backlog, Kind, Loading, OwnTrouble, ReportedBacklog};
+use grapevine_gossip::agent::Member;
+use grapevine_gossip::{NodeId, side};
+use grapevine_net::task::{self, Tasks};
+use grapevine_protocol::Moment;
+use grapevine_protocol::documents::MemberState;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tracing::debug;
+
+use super::stops::{Entry, Stops, unix_seconds};
+use crate::Node;
+use crate::exchange;
+use crate::peer_reports::stop_notice::Goodbye;
+use crate::registry::Registry;
+
+/// Number of members that get the report. One of them may be gone too.
+const NEIGHBOURS: usize = 2;
+
+/// Most members whose backlogs are remembered. The oldest report goes first.
+const REMEMBERED_MAX: usize = 16;
+
+/// Time after which a number that has not changed is sent again, to members that may be new.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// After a member has come or gone, the number is sent this many times at this interval. A member
+/// that starts listens a little later than it joins.
+const REPEATS_AFTER_CHANGE: u32 = 5;
+const INTERVAL_AFTER_CHANGE: Duration = Duration::from_secs(1);
+
+/// A node that loads its topics says so at this interval, and the others keep that for a while.
+const LOADING_INTERVAL: Duration = Duration::from_secs(1);
+const LOADING_KEPT: Duration = Duration::from_secs(10);
+
+/// What a node sends. Older builds read only the backlog.
+#[derive(Default, Deserialize, Serialize)]
+pub(super) struct Frame {
+    #[serde(flatten)]
+    backlog: Backlog,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    goodbye: Option<Goodbye>,
+    /// The stops of other nodes, which those who have joined since then do not know.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    stops: Vec<(u64, Entry)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    loading: Option<Loading>,
+}
+
+impl Frame {
+    pub(super) fn of_stop(backlog: Backlog, goodbye: Goodbye, stops: &Stops) -> Self {
+        Self { backlog, goodbye: Some(goodbye), stops: stops.to_pass_on(), loading: None }
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+}
+
+/// The backlog of this node, and those that other members have reported.
+#[derive(Debug, Default)]
+pub(crate) struct Neighbours {
+    own: watch::Sender<(Backlog, i64)>,
+    reports: Mutex<BTreeMap<NodeId, (Moment, Backlog)>>,
+    loading: Mutex<BTreeMap<NodeId, (Moment, Loading)>>,
+}
+
+impl Neighbours {
+    /// Notes this node's backlog. `members`: when a member last came or went.
+    pub(crate) fn set_own(&self, backlog: Backlog, members: i64) {
+        self.own.send_if_modified(|own| std::mem::replace(own, (backlog, members)) != *own);
+    }
+
+    /// The backlogs that other members have reported.
+    pub(crate) fn reports(&self, now: Moment) -> Vec<ReportedBacklog> {
+        let report = |(node, &(at, backlog)): (&NodeId, &(Moment, Backlog))| ReportedBacklog {
+            node: node.to_string(),
+            backlog,
+            milliseconds: now.since(at).as_millis() as u64,
+        };
+        self.reports.lock().iter().map(report).collect()
+    }
+
+    /// The last backlog that `node` has reported.
+    pub(super) fn backlog_of(&self, node: NodeId) -> Option<Backlog> {
+        self.reports.lock().get(&node).map(|(_, backlog)| *backlog)
+    }
+
+    /// The members that have just said that they load their topics.
+    pub(crate) fn loading(&self, now: Moment) -> Vec<Loading> {
+        let mut all = self.loading.lock();
+        all.retain(|_, (at, _)| now.since(*at) < LOADING_KEPT);
+        all.values().map(|(_, loading)| loading.clone()).collect()
+    }
+
+    fn note_loading(&self, node: NodeId, loading: Loading, now: Moment) {
+        let mut all = self.loading.lock();
+        all.retain(|_, (at, _)| now.since(*at) < LOADING_KEPT);
+        if all.len() < REMEMBERED_MAX || all.contains_key(&node) {
+            all.insert(node, (now, loading));
+        }
+    }
+
+    fn receive(&self, node: NodeId, backlog: Backlog, now: Moment) {
+        let mut reports = self.reports.lock();
+        reports.insert(node, (now, backlog));
+        let oldest = reports.iter().min_by_key(|(_, (at, _))| *at).map(|(node, _)| *node);
+        if let Some(oldest) = oldest.filter(|_| reports.len() > REMEMBERED_MAX) {
+            reports.remove(&oldest);
+        }
+    }
+}
+
+/// Sends and receives reports, for ever.
+pub(crate) async fn run(registry: Arc<Registry>) {
+    let mut streams = registry.cluster.handle().take_streams(side::BACKLOG);
+    let mut own = registry.neighbours.own.subscribe();
+    let mut calls = Tasks::default();
+    let mut moved_at = 0;
+    let mut repeats = 0_u32;
+    loop {
+        let is_urgent = repeats > 0 || registry.stops.is_lost();
+        let interval = if is_urgent { INTERVAL_AFTER_CHANGE } else { REPEAT_INTERVAL };
+        tokio::select! {
+            Some(stream) = streams.recv() => {
+                task::spawn(listen(Arc::clone(&registry), stream));
+                continue;
+            }
+            _ = tokio::time::timeout(interval, own.changed()) => {}
+        }
+        // A call that still hangs would deliver an outdated backlog.
+        calls.shutdown().await;
+        let (backlog, moved) = *own.borrow_and_update();
+        let is_new = std::mem::replace(&mut moved_at, moved) != moved;
+        repeats = if is_new { REPEATS_AFTER_CHANGE } else { repeats.saturating_sub(1) };
+        let frame = Frame { backlog, ..Frame::default() }.encode();
+        for to in witnesses(registry.cluster.handle().members(), NEIGHBOURS) {
+            let registry = Arc::clone(&registry);
+            let frame = frame.clone();
+            calls.spawn(async move {
+                let gossip = registry.cluster.handle();
+                match exchange::call(gossip, side::BACKLOG, to.address, |_| frame).await {
+                    Ok((_, answer)) => registry.stops.take_answer(&answer),
+                    Err(error) => debug!(%error, "cannot send the backlog to a neighbour"),
+                }
+            });
+        }
+    }
+}
+
+/// Says again and again that this node loads its topics. Until it has, gossip shows it as a lookup.
+pub(crate) async fn report_loading(node: Arc<Node>) {
+    let registry = &node.registry;
+    let gossip = registry.cluster.handle();
+    loop {
+        tokio::time::sleep(LOADING_INTERVAL).await;
+        let mut troubles = vec![OwnTrouble { kind: Kind::Starting, text: registry.startup.text() }];
+        let crashes = registry.crashes.trouble(unix_seconds());
+        troubles.extend(crashes.map(|text| OwnTrouble { kind: Kind::Crashes, text }));
+        let loading = Loading {
+            node: gossip.identity().0.to_string(),
+            name: node.name(),
+            start_time: node.started_at(),
+            troubles,
+        };
+        let frame = Frame { loading: Some(loading), ..Frame::default() }.encode();
+        for to in witnesses(gossip.members(), NEIGHBOURS) {
+            let calling = exchange::call(gossip, side::BACKLOG, to.address, |_| frame.clone());
+            if let Err(error) = calling.await {
+                debug!(%error, "cannot tell a neighbour of the startup");
+            }
+        }
+    }
+}
+
+async fn listen(registry: Arc<Registry>, stream: tokio::net::TcpStream) {
+    let answer = |_| registry.stops.answer();
+    match exchange::accept(registry.cluster.handle(), side::BACKLOG, stream, answer).await {
+        Ok((node, frame)) => {
+            let Ok(Frame { backlog, goodbye, stops, loading }) = serde_json::from_slice(&frame)
+            else {
+                return;
+            };
+            let now = registry.clock.moment();
+            match loading {
+                Some(loading) => registry.neighbours.note_loading(node, loading, now),
+                None => registry.neighbours.receive(node, backlog, now),
+            }
+            registry.stops.take_over(stops);
+            if let Some(goodbye) = goodbye {
+                registry.stops.note(node, goodbye, unix_seconds());
+            }
+        }
+        Err(error) => debug!(%error, "cannot get the backlog of a neighbour"),
+    }
+}
+
+/// The nodes whose ids follow that of the first member, which is this node. One in another zone
+/// comes first: it still answers when this node's zone is gone.
+pub(super) fn witnesses(mut members: Vec<Member>, count: usize) -> Vec<Member> {
+    let zone = |it: &Member| it.record.as_ref().map(|record| record.producer.topology_zone.clone());
+    let Some((me, own_zone)) = members.first().map(|own| (own.node, zone(own))) else {
+        return members;
+    };
+
+    members.retain(|it| it.node != me && it.state == MemberState::Alive && it.stores_messages());
+    members.sort_by_cached_key(|it| (zone(it) == own_zone, it.node.0.wrapping_sub(me.0)));
+    members.truncate(count);
+    members
+}

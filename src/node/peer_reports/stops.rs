@@ -1,0 +1,358 @@
+//! The last clean stop of each node, as far as this node has heard of it (`goodbye.rs`).
+//!
+//! A stop that leaves messages behind is a trouble until the node is back or forgotten, so the
+//! table outlives restarts. A recent stop also explains what a rolling restart does to the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use grapevine_admin::health::{RESTART_SECONDS_MAX, Stop, StopStage};
+use grapevine_clock::wall_ns;
+use grapevine_gossip::NodeId;
+use grapevine_gossip::agent::Member;
+use grapevine_net::sockets::host_port;
+use grapevine_protocol::documents::MemberState;
+use grapevine_storage::checked_files;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tracing::{debug, warn};
+
+use crate::peer_reports::stop_notice::{CONSUMED_MAX, Goodbye};
+use crate::registry::Registry;
+
+const STOPS_FILE: &str = "stopped-nodes";
+
+/// Most nodes in the table. Those without messages go first, then the oldest.
+const NODES_MAX: usize = 256;
+
+/// Most stops that a node passes on. They share a frame with its goodbye.
+const PASSED_ON_MAX: usize = 32;
+
+/// Seconds for which a stop without messages is kept, to correct nodes that know an older one.
+const KEPT_SECONDS: u64 = 7 * 24 * 3_600;
+
+/// Seconds that consumers may take to find their messages after a stop or a return. Stock clients
+/// ask their lookups once a minute, with some jitter.
+const RECONNECT_SECONDS_MAX: u64 = 80;
+
+/// Seconds that a node takes to join, and until it gets replicas.
+pub(crate) const JOIN_SECONDS_MAX: u64 = 3;
+
+/// The last stops, by the ids of their nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Stops {
+    table: Mutex<BTreeMap<u64, Entry>>,
+    is_unsaved: AtomicBool,
+    /// Whether damage has destroyed the file, and no other node has sent its table since.
+    is_lost: AtomicBool,
+    /// The members with messages that are down, and the epochs with which they are in the table.
+    down: Mutex<BTreeMap<NodeId, u64>>,
+}
+
+/// The last stop of one node.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct Entry {
+    goodbye: Goodbye,
+    /// When it came, or when the node returned. Unix seconds.
+    at: u64,
+}
+
+impl Entry {
+    const fn seconds(&self, now: u64) -> u64 {
+        now.saturating_sub(self.at)
+    }
+
+    fn has_messages(&self) -> bool {
+        self.goodbye.stage != StopStage::Settled && self.goodbye.only_here > 0
+    }
+}
+
+/// The channels whose consumers may still be on their way to this node.
+#[derive(Debug, Default)]
+pub(crate) struct Reconnecting {
+    names: BTreeSet<String>,
+    /// A node had more channels than it could name.
+    is_incomplete: bool,
+}
+
+impl Reconnecting {
+    /// `name`: `topic/channel`.
+    pub(crate) fn covers(&self, name: impl FnOnce() -> String) -> bool {
+        self.is_incomplete || !self.names.is_empty() && self.names.contains(&name())
+    }
+}
+
+/// The time for [`Stops`].
+pub(crate) fn unix_seconds() -> u64 {
+    u64::try_from(wall_ns() / 1_000_000_000).unwrap_or(0)
+}
+
+impl Stops {
+    /// Takes a goodbye, unless a later one is known.
+    pub(super) fn note(&self, node: NodeId, goodbye: Goodbye, now: u64) {
+        let mut table = self.table.lock();
+        let order = |it: &Goodbye| (it.epoch, it.stage);
+        if table.get(&node.0).is_some_and(|known| order(&known.goodbye) >= order(&goodbye)) {
+            return;
+        }
+        table.insert(node.0, Entry { goodbye, at: now });
+        if table.len() > NODES_MAX {
+            let least = table.iter().min_by_key(|(_, it)| (it.has_messages(), it.at));
+            if let Some(node) = least.map(|(node, _)| *node) {
+                table.remove(&node);
+            }
+        }
+        self.is_unsaved.store(true, Ordering::Relaxed);
+    }
+
+    /// Some stops with messages, for the nodes that stay when this one stops.
+    pub(super) fn to_pass_on(&self) -> Vec<(u64, Entry)> {
+        let table = self.table.lock();
+        let open = table.iter().filter(|(_, it)| it.has_messages()).take(PASSED_ON_MAX);
+        let without_channels = |it: &Goodbye| Goodbye { consumed: Vec::new(), ..it.clone() };
+        open.map(|(&node, it)| (node, Entry { goodbye: without_channels(&it.goodbye), at: it.at }))
+            .collect()
+    }
+
+    /// Takes what another node has passed on.
+    pub(super) fn take_over(&self, entries: Vec<(u64, Entry)>) {
+        for (node, Entry { goodbye, at }) in entries {
+            self.note(NodeId(node), goodbye, at);
+        }
+    }
+
+    /// Whether the table waits for an [`answer`](Self::answer).
+    pub(super) fn is_lost(&self) -> bool {
+        self.is_lost.load(Ordering::Relaxed)
+    }
+
+    /// The answer to the report of a neighbour, which may have lost its table.
+    pub(super) fn answer(&self) -> Vec<u8> {
+        serde_json::to_vec(&self.to_pass_on()).unwrap_or_default()
+    }
+
+    /// Takes a neighbour's [`answer`](Self::answer), if the table was lost. That of an older build
+    /// is empty.
+    pub(super) fn take_answer(&self, answer: &[u8]) {
+        if self.is_lost()
+            && let Ok(entries) = serde_json::from_slice(answer)
+        {
+            self.is_lost.store(false, Ordering::Relaxed);
+            self.take_over(entries);
+        }
+    }
+
+    /// Gives up the messages of a stopped node.
+    pub(crate) fn forget(&self, node: NodeId) {
+        if let Some(entry) = self.table.lock().get_mut(&node.0) {
+            entry.goodbye.stage = StopStage::Settled;
+            self.is_unsaved.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Notes that a process of `node` runs.
+    fn note_running(&self, node: NodeId, epoch: u64, now: u64) {
+        if let Some(entry) = self.table.lock().get_mut(&node.0)
+            && entry.goodbye.epoch < epoch
+            && entry.goodbye.stage != StopStage::Settled
+        {
+            entry.goodbye.stage = StopStage::Settled;
+            entry.at = now;
+            self.is_unsaved.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Enters members that are down with messages, because gossip forgets them when this node
+    /// restarts. Each leaves the table when gossip no longer lists it as down.
+    fn note_deaths(&self, members: &[Member], only_here: impl Fn(NodeId) -> u64, now: u64) {
+        let mut down = self.down.lock();
+        down.retain(|node, epoch| {
+            let member = members.iter().find(|it| it.node == *node);
+            match member.map(|it| (it.state, it.epoch)) {
+                Some((MemberState::Down, _)) => return true,
+                Some((_, present)) if present > *epoch => {}
+                Some(_) => self.remove(*node),
+                None => self.forget_process(*node, *epoch),
+            }
+            false
+        });
+        for member in members.iter().filter(|it| it.state == MemberState::Down) {
+            let Some(record) = member.record.as_ref().filter(|_| only_here(member.node) > 0) else {
+                continue;
+            };
+            // A node that has closed its ports may count as down until its leave is known.
+            if self.has_closed(member) {
+                continue;
+            }
+            let goodbye = Goodbye {
+                name: host_port(
+                    &record.producer.broadcast_address,
+                    record.producer.http_port.into(),
+                ),
+                epoch: member.epoch,
+                stage: StopStage::Ended,
+                only_here: only_here(member.node),
+                consumed: Vec::new(),
+            };
+            // A death is no restart, so its time of grace is over at once.
+            self.note(member.node, goodbye, now.saturating_sub(RESTART_SECONDS_MAX));
+            down.insert(member.node, member.epoch);
+        }
+    }
+
+    fn has_closed(&self, member: &Member) -> bool {
+        let order = |it: &Entry| (it.goodbye.epoch, it.goodbye.stage);
+        self.table.lock().get(&member.node.0).map(order) >= Some((member.epoch, StopStage::Closing))
+    }
+
+    fn remove(&self, node: NodeId) {
+        self.table.lock().remove(&node.0);
+        self.is_unsaved.store(true, Ordering::Relaxed);
+    }
+
+    fn forget_process(&self, node: NodeId, epoch: u64) {
+        if self.table.lock().get(&node.0).is_some_and(|it| it.goodbye.epoch == epoch) {
+            self.forget(node);
+        }
+    }
+
+    /// Drops what is of no use any more.
+    fn sweep(&self, now: u64) {
+        let mut table = self.table.lock();
+        table.retain(|_, it| it.has_messages() || it.seconds(now) < KEPT_SECONDS);
+        for entry in table.values_mut().filter(|it| it.seconds(now) >= RECONNECT_SECONDS_MAX) {
+            entry.goodbye.consumed = Vec::new();
+        }
+    }
+
+    /// Whether a node has just stopped or returned.
+    pub(crate) fn has_restart(&self, now: u64) -> bool {
+        self.table.lock().values().any(|it| it.seconds(now) < RESTART_SECONDS_MAX)
+    }
+
+    /// Whether a restart explains that the node `me` is alone. Its own one does only for a moment,
+    /// since it may have come back with wrong seeds.
+    pub(crate) fn explains_solitude(&self, me: NodeId, now: u64) -> bool {
+        self.table.lock().iter().any(|(&node, it)| {
+            it.seconds(now) < if node == me.0 { JOIN_SECONDS_MAX } else { RESTART_SECONDS_MAX }
+        })
+    }
+
+    pub(crate) fn reconnecting(&self, now: u64) -> Reconnecting {
+        let mut all = Reconnecting::default();
+        for entry in self.table.lock().values().filter(|it| it.seconds(now) < RECONNECT_SECONDS_MAX)
+        {
+            all.is_incomplete |= entry.goodbye.consumed.len() >= CONSUMED_MAX;
+            all.names.extend(entry.goodbye.consumed.iter().cloned());
+        }
+        all
+    }
+
+    pub(crate) fn reports(&self, now: u64) -> Vec<Stop> {
+        let report = |(&node, entry): (&u64, &Entry)| Stop {
+            node: NodeId(node).to_string(),
+            name: entry.goodbye.name.clone(),
+            epoch: entry.goodbye.epoch,
+            stage: entry.goodbye.stage,
+            seconds: entry.seconds(now),
+            only_here: entry.goodbye.only_here,
+        };
+        self.table.lock().iter().map(report).collect()
+    }
+}
+
+impl Registry {
+    /// Reads the table. The other nodes have it too, so a damaged file does not prevent the start.
+    pub(crate) fn load_stops(&self) {
+        let read = self.data_path().read_file(STOPS_FILE).and_then(|bytes| {
+            bytes.map_or(Ok(BTreeMap::new()), |bytes| Ok(serde_json::from_slice(&bytes)?))
+        });
+        match read {
+            Ok(table) => *self.stops.table.lock() = table,
+            Err(error) if checked_files::is_lost(&error) => {
+                checked_files::warn_of_loss(STOPS_FILE);
+                self.stops.is_lost.store(true, Ordering::Relaxed);
+                self.stops.is_unsaved.store(true, Ordering::Relaxed);
+            }
+            Err(error) => warn!(file = STOPS_FILE, %error, "cannot read which nodes are stopped"),
+        }
+        let (me, epoch) = self.cluster.handle().identity();
+        self.stops.note_running(me, epoch, unix_seconds());
+    }
+
+    /// The step of a round: notes the nodes that are back, and saves changes.
+    pub(crate) fn review_stops(&self) {
+        let now = unix_seconds();
+        self.stops.sweep(now);
+        let members = self.cluster.handle().members();
+        let only_here = |node| self.neighbours.backlog_of(node).map_or(0, |it| it.only_here);
+        self.stops.note_deaths(&members, only_here, now);
+        // A node describes itself when it has loaded its topics. If it is stopped before that, it
+        // says no goodbye, and its messages are still there.
+        for member in members.iter().filter(|member| member.stores_messages()) {
+            self.stops.note_running(member.node, member.epoch, now);
+        }
+        self.save_stops();
+    }
+
+    pub(super) fn save_stops(&self) {
+        if !self.stops.is_unsaved.swap(false, Ordering::Relaxed) {
+            return;
+        }
+        let table = self.stops.table.lock();
+        let is_durable = table.values().any(Entry::has_messages);
+        let bytes = serde_json::to_vec(&*table).unwrap_or_default();
+        drop(table);
+        if let Err(error) = self.data_path().replace_file(STOPS_FILE, &bytes, is_durable) {
+            debug!(%error, "cannot save which nodes are stopped; the next round tries again");
+            self.stops.is_unsaved.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODE: NodeId = NodeId(7);
+
+    fn goodbye(stage: StopStage, only_here: u64) -> Goodbye {
+        let consumed = vec!["t/c".to_owned()];
+        Goodbye { name: "n:4151".to_owned(), epoch: 5, stage, only_here, consumed }
+    }
+
+    #[test]
+    fn messages_are_reported_until_a_later_process_runs() {
+        let stops = Stops::default();
+        stops.note(NODE, goodbye(StopStage::Ended, 3), 100);
+        stops.note(NODE, goodbye(StopStage::Closing, 9), 101);
+        stops.note_running(NODE, 5, 102);
+        let later = 100 + 2 * KEPT_SECONDS;
+        stops.sweep(later);
+        let [stop] = &stops.reports(later)[..] else { panic!("one stop") };
+        assert_eq!((stop.stage, stop.only_here), (StopStage::Ended, 3));
+        stops.note_running(NODE, 6, later);
+        assert!(stops.has_restart(later) && stops.reports(later)[0].stage == StopStage::Settled);
+    }
+
+    #[test]
+    fn a_stop_excuses_only_its_own_channels_and_only_for_a_while() {
+        let stops = Stops::default();
+        stops.note(NODE, goodbye(StopStage::Ended, 0), 100);
+        let covers = |now, name: &str| stops.reconnecting(now).covers(|| name.to_owned());
+        assert!(covers(170, "t/c") && !covers(170, "t/other") && !covers(180, "t/c"));
+        assert!(stops.has_restart(129) && !stops.has_restart(130));
+        assert!(stops.explains_solitude(NodeId(1), 129) && !stops.explains_solitude(NODE, 103));
+    }
+
+    #[test]
+    fn a_full_table_keeps_the_nodes_with_messages() {
+        let stops = Stops::default();
+        stops.note(NODE, goodbye(StopStage::Ended, 3), 0);
+        for node in 100..1_000 {
+            stops.note(NodeId(node), goodbye(StopStage::Ended, 0), node);
+        }
+        let reports = stops.reports(1_000);
+        assert_eq!((reports.len(), reports[0].only_here), (NODES_MAX, 3));
+    }
+}

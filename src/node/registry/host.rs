@@ -1,0 +1,186 @@
+//! Makes the node the [`Host`] of the executor, by giving it the data path, the topics and the
+//! clock.
+
+use std::io;
+use std::ops::DerefMut;
+use std::sync::Arc;
+
+use grapevine_broker::{FileOptions, IdSource, Now, TopicOwner, Wakes};
+use grapevine_executor::{ExecutorState, Host};
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::{Chapter, HomeRole, ReplicaTarget, Replicator, Subject};
+use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions};
+use parking_lot::MutexGuard;
+use tracing::warn;
+
+use crate::health::Task;
+use crate::registry::Registry;
+use crate::topic::{Core, Topic, full};
+
+impl Registry {
+    fn chapter_dir(&self, chapter: &Chapter) -> ChapterDir {
+        self.data_path().chapter_dir(&chapter.topic, &chapter.folder())
+    }
+}
+
+impl Host for Registry {
+    type Topic = Topic;
+
+    fn executor_state(&self) -> &ExecutorState<Topic> {
+        &self.replication.executor_state
+    }
+
+    fn replicator(&self) -> impl DerefMut<Target = Replicator> {
+        MutexGuard::map(self.replication.state.lock(), |state| &mut state.core)
+    }
+
+    fn wake_driver(&self) {
+        self.replication.has_work.notify_one();
+    }
+
+    fn now(&self) -> Now {
+        self.clock.now()
+    }
+
+    fn ids(&self) -> &IdSource {
+        &self.ids
+    }
+
+    fn file_options(&self, topic: &TopicName) -> FileOptions {
+        Self::file_options(self, topic)
+    }
+
+    fn replica_options(&self) -> LogOptions {
+        self.replica_log_options()
+    }
+
+    fn is_fsync(&self) -> bool {
+        self.is_fsync
+    }
+
+    fn replica_target(&self, topic: &TopicName) -> ReplicaTarget {
+        self.replication.replica_target(self.replication_factor(topic))
+    }
+
+    fn factor_changed(&self, topic: &TopicName) {
+        if let Some(found) = self.existing_topic(topic) {
+            found.set_replicas(self.replication_factor(topic));
+        }
+    }
+
+    fn keeps_history(&self, topic: &TopicName) -> bool {
+        self.policies.policies().rules(topic, None).retention.is_some() && !self.disk_space.is_low()
+    }
+
+    fn is_paused_in_cluster(&self, queue: &Subject) -> bool {
+        self.pauses.is_paused(queue)
+    }
+
+    fn chapters(&self) -> io::Result<Vec<Chapter>> {
+        let mut chapters = Vec::new();
+        for (topic, folder) in self.data_path().chapters()? {
+            let Ok(topic) = TopicName::new(&topic) else { continue };
+            match Chapter::in_folder(&topic, &folder) {
+                Some(chapter) => chapters.push(chapter),
+                None => warn!(%topic, folder, "not a chapter directory, ignored"),
+            }
+        }
+        Ok(chapters)
+    }
+
+    fn has_chapter(&self, chapter: &Chapter) -> bool {
+        self.chapter_dir(chapter).path().exists()
+    }
+
+    fn chapter_disk(&self, chapter: &Chapter) -> io::Result<DirDisk> {
+        Ok(self.chapter_dir(chapter).disk())
+    }
+
+    fn create_chapter(&self, chapter: &Chapter) -> io::Result<()> {
+        self.chapter_dir(chapter).create()
+    }
+
+    fn write_state(&self, chapter: &Chapter, state: &[u8], is_durable: bool) -> io::Result<()> {
+        self.mark_format()?;
+        self.chapter_dir(chapter).write_state(state, is_durable)
+    }
+
+    fn remove_chapter(&self, chapter: &Chapter) -> io::Result<()> {
+        self.chapter_dir(chapter).remove_all()
+    }
+
+    fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        self.data_path().read_file(name)
+    }
+
+    fn replace_file(&self, name: &str, bytes: &[u8], is_durable: bool) -> io::Result<()> {
+        self.data_path().replace_file(name, bytes, is_durable)
+    }
+
+    fn check_disk_space(&self) -> io::Result<()> {
+        if self.reserve.is_given_up() { Err(full()) } else { Ok(()) }
+    }
+
+    fn bytes_to_spare(&self) -> Option<u64> {
+        self.disk_space.bytes_to_spare()
+    }
+
+    fn report_write(&self, topic: &TopicName, error: Option<&io::Error>) {
+        self.health.tried(Task::Replica, Some(topic), error);
+    }
+
+    fn topic(&self, name: &TopicName) -> Option<Arc<Topic>> {
+        self.existing_topic(name)
+    }
+
+    fn topic_after_creation(&self, name: &TopicName) -> Option<Arc<Topic>> {
+        self.existing_topic(name).or_else(|| {
+            let _creation = self.creating_one(name);
+            self.existing_topic(name)
+        })
+    }
+
+    fn home_changed(&self, topic: &Topic, role: HomeRole) {
+        topic.set_home_role(role, self.clock.moment());
+    }
+
+    fn export_wanted(&self) {
+        self.replication.export_wanted.notify_one();
+    }
+
+    fn topics(&self) -> Vec<Arc<Topic>> {
+        self.all_topics()
+    }
+
+    fn create_topic(
+        &self,
+        name: &TopicName,
+        prepare: impl FnOnce(&Arc<Topic>),
+    ) -> io::Result<Arc<Topic>> {
+        self.topic_for_failover(name, prepare).map_err(io::Error::other)
+    }
+
+    fn create_known_channels(&self, topic: &Arc<Topic>) {
+        topic.channels().create_known();
+    }
+
+    fn channels_created(&self, topic: &Arc<Topic>, channels: &[ChannelName]) {
+        topic.channels().announce_created(channels);
+    }
+
+    fn with_topic<R>(
+        &self,
+        topic: &Arc<Topic>,
+        work: impl FnOnce(&mut Core, Now, &mut Wakes) -> R,
+    ) -> R {
+        topic.with_at(topic.now(), work)
+    }
+
+    fn try_lock<'t>(&self, topic: &'t Topic) -> Option<LockGuard<'t, Core>> {
+        topic.lock_for_driver()
+    }
+
+    fn owner<'t>(&'t self, topic: &'t Topic) -> impl TopicOwner {
+        topic.owner()
+    }
+}

@@ -1,0 +1,40 @@
+//! `-check-config`: reads the files that a server reads when it starts. Nothing is locked, bound or
+//! written, so the check can run beside the server.
+//!
+//! Each function fails with one line that names the flag, the file and what is wrong.
+
+use grapevine_auth::AuthFile;
+use grapevine_config::{GatewayOptions, LookupdOptions, Options};
+
+use crate::cluster_settings::policies::check_file;
+use crate::start::gossip::check_key_file;
+use crate::tcp::auth::Authenticator;
+use crate::tcp::upgrade::Tls;
+
+/// Checks the files of a node.
+pub fn node(options: &Options) -> Result<(), String> {
+    if !options.data_path.is_dir() {
+        return Err(format!("--data-path {:?} is not a directory", options.data_path));
+    }
+    client_port(options)?;
+    check_key_file(&options.gossip)?;
+    check_file(&options.policy_file)
+}
+
+/// Checks the files of an nsqlookupd.
+pub fn lookupd(options: &LookupdOptions) -> Result<(), String> {
+    if options.http_auth {
+        AuthFile::open(&options.auth_file)?;
+    }
+    check_key_file(&options.gossip)
+}
+
+/// Checks the files of a gateway.
+pub fn gateway(options: &GatewayOptions) -> Result<(), String> {
+    client_port(&options.of_port()?)
+}
+
+fn client_port(options: &Options) -> Result<(), String> {
+    let tls = Tls::open(options)?;
+    Authenticator::open(options, &tls).map(drop)
+}

@@ -1,0 +1,39 @@
+//! Lets the publishers of one chapter wait for its syncs and for its replicas.
+
+use grapevine_executor::{Acknowledged, Waiters};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use crate::topic::GroupSync;
+
+/// The syncs and the replicas of one chapter.
+#[derive(Default)]
+pub struct ChapterWaiters {
+    group_sync: GroupSync,
+    acknowledged: watch::Sender<Acknowledged>,
+}
+
+impl ChapterWaiters {
+    /// The results of the latest syncs of the chapter.
+    pub(crate) const fn group_sync(&self) -> &GroupSync {
+        &self.group_sync
+    }
+
+    /// Waits until the number of nodes that have all records below `end` is known, or until
+    /// `deadline`.
+    pub(crate) async fn wait_for_replicas(&self, end: u64, deadline: Instant) {
+        let mut acknowledged = self.acknowledged.subscribe();
+        let known = acknowledged.wait_for(|it| it.replica_count(end).is_some());
+        drop(timeout_at(deadline, known).await);
+    }
+}
+
+impl Waiters for ChapterWaiters {
+    fn update(&self, change: impl FnOnce(&mut Acknowledged)) {
+        self.acknowledged.send_modify(change);
+    }
+
+    fn acknowledged(&self, end: u64) -> Option<usize> {
+        self.acknowledged.borrow().replica_count(end)
+    }
+}

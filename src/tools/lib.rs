@@ -1,0 +1,39 @@
+//! NSQ's tools, and Grapevine's own. Each is `grapevine <name>`; NSQ's can also be links.
+//!
+//! The table of all commands is in `src/cli`.
+
+#![allow(missing_docs, reason = "clap would print the comment of a struct of flags as its help")]
+
+pub mod any_node;
+mod backlog_warning;
+pub mod backup;
+pub mod bench;
+pub mod changes;
+mod client_flags;
+pub mod command_line;
+pub mod create;
+pub mod dead;
+mod forward;
+pub mod key;
+pub mod lookup;
+pub mod members;
+pub mod nsq_stat;
+pub mod nsq_tail;
+pub mod nsq_to_file;
+pub mod nsq_to_http;
+pub mod nsq_to_nsq;
+pub mod peek;
+pub mod plan;
+pub mod policy;
+mod policy_matches;
+mod printer;
+pub mod publish;
+mod queue;
+mod replicated;
+pub mod status;
+pub mod subscribe;
+mod table;
+mod tls_probe;
+pub mod to_nsq;
+pub mod topics;
+pub mod what_if;
