@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use grapevine_admin::health::{Denial, SurveyedNode};
 use grapevine_admin::words::{listed, plain};
-use grapevine_admin_server::remote::servers::{Servers, Unanswered, escaped, joined};
 use grapevine_clock::wall_ns;
 use grapevine_config::is_host_port;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{
     LookupDocument, Member, MembersDocument, NodesDocument, Producer,
 };
+use grapevine_remote::servers::{Servers, Unanswered, escaped, joined};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::client_flags::ClientFlags;

@@ -7,13 +7,13 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use grapevine_admin::words::counted;
-use grapevine_admin_server::remote::patience::Patience;
-use grapevine_admin_server::remote::servers::{Servers, escaped};
 use grapevine_broker::DEAD_SUFFIX;
 use grapevine_client::{Lookup, Subscription};
 use grapevine_net::task::Tasks;
 use grapevine_protocol::documents::{LookupDocument, Producer, TopicStats};
 use grapevine_protocol::is_ephemeral;
+use grapevine_remote::fan_out::Timeout;
+use grapevine_remote::servers::{Servers, escaped};
 use serde::Deserialize;
 use tracing::warn;
 
@@ -109,7 +109,7 @@ async fn backlog_of(subscription: &Subscription, servers: &Servers) -> Backlog {
     );
     let mut count = 0_u64;
     let mut has_silent_node = false;
-    for (_, answer) in servers.get_all::<NodeStats>(&nodes, &path, Patience::Brief).await {
+    for (_, answer) in servers.get_all::<NodeStats>(&nodes, &path, Timeout::Brief).await {
         match answer {
             Ok(stats) if only_reads && stats.draining.is_some() => {}
             Ok(stats) => count = count.saturating_add(stats.backlog(topic)),

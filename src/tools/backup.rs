@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Parser;
 use grapevine_admin::words::plain;
-use grapevine_admin_server::remote::servers::{Servers, Unanswered};
 use grapevine_net::task::Tasks;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, MembersDocument};
+use grapevine_remote::servers::{Servers, Unanswered};
 use http::Method;
 use serde::{Deserialize, Serialize};
 

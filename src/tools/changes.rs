@@ -3,16 +3,16 @@
 use std::io::IsTerminal;
 
 use clap::Parser;
-use grapevine_admin_server::remote::down::{FOLLOWS_LATER, LEFT_OUT};
-use grapevine_admin_server::remote::patience::Patience;
-use grapevine_admin_server::remote::pause::{CONFIRMS_RESUME, Pause};
-use grapevine_admin_server::remote::replay;
-use grapevine_admin_server::remote::servers::Servers;
-use grapevine_admin_server::remote::step::Step;
-use grapevine_admin_server::remote::survey::STATS;
 use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
 use grapevine_protocol::documents::{LookupDocument, Producer, SeekDocument, StatsDocument};
+use grapevine_remote::down::{FOLLOWS_LATER, LEFT_OUT};
+use grapevine_remote::fan_out::Timeout;
+use grapevine_remote::pause::{CONFIRMS_RESUME, Pause};
+use grapevine_remote::replay;
+use grapevine_remote::servers::Servers;
+use grapevine_remote::step::Step;
+use grapevine_remote::survey::STATS;
 
 use super::any_node::{in_one_line, nodes_up};
 use super::command_line::Started;
@@ -142,7 +142,7 @@ async fn steps(action: Action, queue: &Queue, servers: &Servers, nodes: &[String
         Wording::Keeping(_) => SeekDocument { waiting: count, ..SeekDocument::default() },
         _ => SeekDocument { dropped: count, ..SeekDocument::default() },
     };
-    let stats = servers.get_all(nodes, &format!("{STATS}&{}", queue.query()), Patience::Full).await;
+    let stats = servers.get_all(nodes, &format!("{STATS}&{}", queue.query()), Timeout::Full).await;
     Step::at_each(stats, &action.path(queue), |stats| count(queue, &stats, action).map(counts))
 }
 
@@ -203,7 +203,7 @@ async fn delete_bare_name(
         None => nodes.is_empty(),
         Some(channel) if found.channels.iter().any(|known| known == channel.as_str()) => {
             let stats = format!("{STATS}&{}", queue.query());
-            let replies = servers.get_all(&nodes, &stats, Patience::Full).await;
+            let replies = servers.get_all(&nodes, &stats, Timeout::Full).await;
             let lacks = |stats: &StatsDocument| count(queue, stats, Action::Delete).is_none();
             replies.iter().all(|(_, reply)| reply.as_ref().is_ok_and(lacks))
         }

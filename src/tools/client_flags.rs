@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_admin::health::Denial;
-use grapevine_admin_server::remote::servers::Servers;
 use grapevine_client::Options;
 use grapevine_config::{SecretFlag, flag_or_variable};
 use grapevine_net::Credentials;
 use grapevine_net::tls::{self, CaCertificates, Identity, PemFile, Trusted, Versions};
+use grapevine_remote::servers::Servers;
 use rustls::ClientConfig;
 
 /// The flags of every command that connects to nodes. They have the names that nsqd gives them.

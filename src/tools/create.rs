@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use grapevine_admin::words::listed;
-use grapevine_admin_server::remote::patience::{Patience, split};
-use grapevine_admin_server::remote::servers::{Servers, Unanswered, escaped};
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{LookupDocument, Member};
+use grapevine_remote::fan_out::{Timeout, split};
+use grapevine_remote::servers::{Servers, Unanswered, escaped};
 
 use super::any_node::{AnyNode, in_one_line, nodes_up};
 use super::command_line::{Started, json_line, run};
@@ -112,7 +112,7 @@ async fn wait_until_known(servers: &Servers, mut late: Vec<String>, queue: &Queu
     };
     let end = Instant::now() + SPREAD_TIME_MAX;
     loop {
-        let (found, _) = split(servers.get_all(&late, &queue.lookup(), Patience::Full).await);
+        let (found, _) = split(servers.get_all(&late, &queue.lookup(), Timeout::Full).await);
         late.retain(|node| !found.iter().any(|(at, found)| at == node && knows(found)));
         if late.is_empty() || Instant::now() >= end {
             return late;

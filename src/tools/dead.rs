@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use clap::Parser;
 use grapevine_admin::health::Denial;
 use grapevine_admin::words::{counted, listed};
-use grapevine_admin_server::remote::patience::{Patience, Replies};
-use grapevine_admin_server::remote::servers::{Unanswered, escaped, query_of};
-use grapevine_admin_server::remote::step::Step;
 use grapevine_protocol::documents::{LettersDocument, MessagesDocument, SeekDocument};
+use grapevine_remote::fan_out::{Replies, Timeout};
+use grapevine_remote::servers::{Unanswered, escaped, query_of};
+use grapevine_remote::step::Step;
 
 use super::any_node::nodes_up;
 use super::command_line::Started;
@@ -89,7 +89,7 @@ async fn handle(
     let nodes = nodes_up(&members);
     let query = format!("{}&{filter}", queue.query());
     let mut answers =
-        servers.get_all::<LettersDocument>(&nodes, &format!("/dead?{query}"), Patience::Full).await;
+        servers.get_all::<LettersDocument>(&nodes, &format!("/dead?{query}"), Timeout::Full).await;
     answers.retain(|(_, answer)| match answer {
         Ok(found) => found.count > 0 || !found.channels.is_empty(),
         Err(error) => error.reason != "NO_DEAD_LETTERS",
@@ -142,7 +142,7 @@ async fn make(change_flags: &ChangeFlags, queue: &Queue, id: &str) -> Result<(),
     let query = format!("{}&id={}", queue.query(), escaped(id));
     let (servers, nodes) = change_flags.node.nodes_of(&queue.topic).await?;
     let path = format!("/channel/peek?{query}");
-    let mut found = servers.get_all::<MessagesDocument>(&nodes, &path, Patience::Full).await;
+    let mut found = servers.get_all::<MessagesDocument>(&nodes, &path, Timeout::Full).await;
     let lacks_it = |it: &Unanswered| it.is_refusal() && Denial::of(&it.reason).is_none();
     found.retain(|(_, answer)| !answer.as_ref().is_err_and(lacks_it));
     let has_it = |it: MessagesDocument| (!it.messages.is_empty()).then(SeekDocument::default);

@@ -1,8 +1,8 @@
 //! `grapevine lookup`: which nodes have a topic.
 
-use grapevine_admin_server::remote::servers::escaped;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{LookupDocument, TopicsDocument};
+use grapevine_remote::servers::escaped;
 use serde::Serialize;
 
 use super::any_node::{AnyNode, in_one_line};

@@ -5,13 +5,13 @@ use std::time::Duration;
 use clap::Parser;
 use grapevine_admin::health::{Absent, Backlog, Health, Selection, SurveyedNode};
 use grapevine_admin::words::{counted, escaped};
-use grapevine_admin_server::remote::patience::Patience;
-use grapevine_admin_server::remote::servers::Servers;
-use grapevine_admin_server::remote::step::Step;
-use grapevine_admin_server::remote::survey;
 use grapevine_config::did_you_mean;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, MemberState, SeekDocument};
+use grapevine_remote::fan_out::Timeout;
+use grapevine_remote::servers::Servers;
+use grapevine_remote::step::Step;
+use grapevine_remote::survey;
 use serde::Deserialize;
 
 use super::any_node::{Progress, nodes_up};
@@ -155,7 +155,7 @@ async fn forget(
     name: &str,
 ) -> Result<(), String> {
     let mut heard = survey::all_nodes(Vec::new(), members);
-    survey::ask(servers, &mut heard, &Selection::Troubled, Patience::Page).await;
+    survey::ask(servers, &mut heard, &Selection::Troubled, Timeout::Page).await;
     let Gone { id, name, backlog } = Gone::find(&heard, members, name)?;
     let cost = backlog.map_or(
         "its messages are not known".to_owned(),

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::Parser;
 use grapevine_admin::sums::{self, ChannelSums, HostStats};
-use grapevine_admin_server::remote::patience::Patience;
-use grapevine_admin_server::remote::servers::{Servers, escaped};
 use grapevine_clock::wall_ns;
 use grapevine_config::one_kind;
 use grapevine_protocol::documents::{LookupDocument, StatsDocument};
+use grapevine_remote::fan_out::Timeout;
+use grapevine_remote::servers::{Servers, escaped};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -155,7 +155,7 @@ async fn ask(servers: &Servers, flags: &StatFlags) -> Result<ChannelSums, String
     let of = escaped(channel);
     let path = format!("/stats?format=json&include_clients=false&topic={name}&channel={of}");
     let mut hosts = Vec::new();
-    for (node, stats) in servers.get_all::<StatsDocument>(&nodes, &path, Patience::Full).await {
+    for (node, stats) in servers.get_all::<StatsDocument>(&nodes, &path, Timeout::Full).await {
         let stats = stats.map_err(|error| format!("ERROR: failed to get nsqd stats - {error}"))?;
         hosts.push(HostStats::new(node, String::new(), stats));
     }
@@ -176,7 +176,7 @@ async fn producers(
 ) -> Result<Vec<String>, String> {
     let path = format!("/lookup?topic={}", escaped(topic));
     let mut nodes = Vec::new();
-    for (_, found) in servers.get_all::<LookupDocument>(lookupds, &path, Patience::Full).await {
+    for (_, found) in servers.get_all::<LookupDocument>(lookupds, &path, Timeout::Full).await {
         let found =
             found.map_err(|error| format!("ERROR: failed to get topic producers - {error}"))?;
         for producer in found.producers {

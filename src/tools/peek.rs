@@ -1,11 +1,11 @@
 //! `grapevine peek` shows messages of a topic or a channel on all nodes.
 
 use clap::Parser;
-use grapevine_admin_server::remote::patience::{Patience, Replies, split};
-use grapevine_admin_server::remote::servers::query_of;
 use grapevine_config::values::count;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::MessagesDocument;
+use grapevine_remote::fan_out::{Replies, Timeout, split};
+use grapevine_remote::servers::query_of;
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -66,7 +66,7 @@ pub fn main(flags: PeekFlags, words: &[String]) -> Started {
     let path = format!("/{}/peek?{}&{}", queue.kind(), queue.query(), query_of(&filter));
     Ok(queue.run("peek", &node, async {
         let (servers, nodes) = node.nodes_of(&queue.topic).await?;
-        let mut replies = servers.get_all(&nodes, &path, Patience::Full).await;
+        let mut replies = servers.get_all(&nodes, &path, Timeout::Full).await;
         for (address, reply) in &mut replies {
             let Some(error) = reply.as_mut().err().filter(|it| it.reason == "NOT_FOUND") else {
                 continue;

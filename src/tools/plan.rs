@@ -3,11 +3,11 @@
 use std::io::IsTerminal;
 
 use grapevine_admin::words::counted;
-use grapevine_admin_server::remote::servers::{Servers, Unanswered};
-use grapevine_admin_server::remote::step::Step;
 use grapevine_config::did_you_mean;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::SeekDocument;
+use grapevine_remote::servers::{Servers, Unanswered};
+use grapevine_remote::step::Step;
 
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::json_line;

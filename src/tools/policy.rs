@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use grapevine_admin::words::{counted, listed, plain};
-use grapevine_admin_server::remote::down::down_nodes;
-use grapevine_admin_server::remote::patience::{Patience, split};
-use grapevine_admin_server::remote::policy_effects::{Depths, Effects, depths};
-use grapevine_admin_server::remote::servers::Servers;
 use grapevine_config::{
     POLICY_BYTES_MAX, check_new_policies, check_readable_by, in_older_spelling, read_text,
     reads_all_spellings,
 };
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, PolicyDocument};
+use grapevine_remote::down::down_nodes;
+use grapevine_remote::fan_out::{Timeout, split};
+use grapevine_remote::policy_effects::{Depths, Effects, depths};
+use grapevine_remote::servers::Servers;
 use http::Method;
 
 use super::any_node::{in_one_line, nodes_up};
@@ -128,7 +128,7 @@ async fn edit(
 impl Nodes {
     /// The newest policies, and a node that has them.
     async fn newest(&self) -> Result<(String, PolicyDocument), String> {
-        let answers = self.servers.get_all::<PolicyDocument>(&self.names, DOCUMENT, Patience::Full);
+        let answers = self.servers.get_all::<PolicyDocument>(&self.names, DOCUMENT, Timeout::Full);
         let (found, refused) = split(answers.await);
         // An older node has the same version in another spelling, which is not the user's own.
         // It would also refuse new policies with `scope`.
@@ -218,7 +218,7 @@ impl Nodes {
         let end = Instant::now() + SPREAD_TIME_MAX;
         let mut late = self.names.clone();
         loop {
-            let answers = self.servers.get_all::<PolicyDocument>(&late, DOCUMENT, Patience::Full);
+            let answers = self.servers.get_all::<PolicyDocument>(&late, DOCUMENT, Timeout::Full);
             let (found, _) = split(answers.await);
             late.retain(|node| !found.iter().any(|(at, it)| at == node && it.version > old));
             if late.is_empty() || Instant::now() >= end {

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use grapevine_admin::words::{listed, plain};
-use grapevine_admin_server::remote::policy_effects::Depths;
 use grapevine_broker::Policy;
 use grapevine_config::{did_you_mean, parse_policies};
+use grapevine_remote::policy_effects::Depths;
 
 /// Most queues that one line names.
 const NAMED_MAX: usize = 5;

@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Parser;
 use grapevine_admin::words::counted;
-use grapevine_admin_server::remote::servers::{Servers, Unanswered, query_of};
 use grapevine_config::values::duration;
 use grapevine_process::terminal;
 use grapevine_protocol::go_duration;
+use grapevine_remote::servers::{Servers, Unanswered, query_of};
 
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{Started, json_line, run};

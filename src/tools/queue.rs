@@ -4,11 +4,11 @@ use std::fmt;
 use std::process::ExitCode;
 
 use grapevine_admin::words::{listed, plain};
-use grapevine_admin_server::remote::down::{LEFT_OUT, down_nodes};
-use grapevine_admin_server::remote::servers::{escaped, joined, query_of};
 use grapevine_config::did_you_mean;
 use grapevine_protocol::documents::{LookupDocument, MembersDocument, TopicsDocument};
 use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_remote::down::{LEFT_OUT, down_nodes};
+use grapevine_remote::servers::{escaped, joined, query_of};
 
 use super::any_node::{AnyNode, name_those_that_left};
 use super::command_line::run;

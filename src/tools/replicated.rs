@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use grapevine_admin::health::{Denial, Kind, Report, Selection, SurveyedNode};
 use grapevine_admin::words::{counted, listed};
-use grapevine_admin_server::remote::patience::Patience;
-use grapevine_admin_server::remote::servers::{Servers, Unanswered};
-use grapevine_admin_server::remote::survey;
 use grapevine_protocol::documents::{Member, MembersDocument};
+use grapevine_remote::fan_out::Timeout;
+use grapevine_remote::servers::{Servers, Unanswered};
+use grapevine_remote::survey;
 
 use super::any_node::{AnyNode, Progress, check_admitted, in_one_line, reaching};
 
@@ -103,7 +103,7 @@ async fn poll(any: &AnyNode) -> Result<Shortfall, Vec<Unanswered>> {
     let (asked, view) = any.ask::<MembersDocument>(&servers, "/members").await?;
     let servers = reaching(servers, &asked, &view);
     let mut nodes = survey::all_nodes(Vec::new(), &view.members);
-    survey::ask(&servers, &mut nodes, &Selection::Troubled, Patience::Page).await;
+    survey::ask(&servers, &mut nodes, &Selection::Troubled, Timeout::Page).await;
     check_admitted(&nodes)?;
     Ok(Shortfall::of(&nodes))
 }
@@ -178,7 +178,7 @@ pub(super) async fn wait_for_repairs(
 /// The nodes that the `members` expect back, but do not list: they were stopped without a drain.
 pub(super) async fn stopped_nodes(servers: &Servers, members: &[Member]) -> BTreeSet<String> {
     let mut nodes = survey::all_nodes(Vec::new(), members);
-    survey::ask(servers, &mut nodes, &Selection::Troubled, Patience::Page).await;
+    survey::ask(servers, &mut nodes, &Selection::Troubled, Timeout::Page).await;
     let absent = nodes.iter().filter_map(SurveyedNode::report).flat_map(|it| &it.absent);
     let unlisted = absent.filter(|absent| !members.iter().any(|it| it.node == absent.node));
     unlisted.map(|it| it.name_or_id().to_owned()).collect()

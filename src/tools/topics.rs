@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_admin_server::remote::patience::{Patience, split};
-use grapevine_admin_server::remote::servers::escaped;
-use grapevine_admin_server::remote::survey::STATS;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{ChannelsDocument, StatsDocument, TopicsDocument};
+use grapevine_remote::fan_out::{Timeout, split};
+use grapevine_remote::servers::escaped;
+use grapevine_remote::survey::STATS;
 use serde::Serialize;
 
 use super::any_node::{AnyNode, in_one_line, nodes_up};
@@ -108,7 +108,7 @@ pub fn main(mut node: AnyNode, words: &[String]) -> Started {
             rows.of(&topic, None);
         }
         let (answers, refused) =
-            split(servers.get_all(&nodes_up(&members), STATS, Patience::Full).await);
+            split(servers.get_all(&nodes_up(&members), STATS, Timeout::Full).await);
         for (_, stats) in &answers {
             rows.add(stats);
         }

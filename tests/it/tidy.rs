@@ -213,6 +213,7 @@ const PACKAGE_FLOORS: &[&[&str]] = &[
     &["grapevine-node", "grapevine-tools"],
     &["grapevine-process"],
     &["grapevine-admin-server"],
+    &["grapevine-remote"],
     &["grapevine-admin", "grapevine-auth"],
     &["grapevine-client", "grapevine-clock", "grapevine-config", "grapevine-http"],
     &["grapevine-net"],

@@ -11,6 +11,8 @@ use grapevine_admin::sums::{self, TopicSums};
 use grapevine_clock::wall_ns;
 use grapevine_http::{ApiError, Query, json, read_body};
 use grapevine_protocol::read_go_json;
+use grapevine_remote::fan_out::Timeout;
+use grapevine_remote::servers::{Unanswered, escaped, joined};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tracing::info;
@@ -23,8 +25,6 @@ use super::history::HistoryOf;
 use super::on_behalf::OnBehalf;
 use super::subject::Subject;
 use super::upstreams::{Answers, Host, hosts};
-use crate::remote::patience::Patience;
-use crate::remote::servers::{Unanswered, escaped, joined};
 
 /// Maximum size of a request, which has names and an action.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -62,14 +62,14 @@ pub(super) async fn topics(OnBehalf(admin): OnBehalf, query: Query) -> Answer {
         let found = admin.inactive().await?;
         return Ok(with_warning(BTreeMap::from([("topics", found.value)]), &found.missing));
     }
-    let names = admin.upstreams.topics(Patience::Full).await?;
+    let names = admin.upstreams.topics(Timeout::Full).await?;
     Ok(with_warning(BTreeMap::from([("topics", names.value)]), &names.missing))
 }
 
 impl Admin {
     /// Topics that no node has, with the channels that lookups remember.
     async fn inactive(&self) -> Result<Answers<BTreeMap<String, Vec<String>>>, Failure> {
-        let names = self.inactive_topics(Patience::Full).await?;
+        let names = self.inactive_topics(Timeout::Full).await?;
         let mut found = Answers { value: BTreeMap::new(), missing: names.missing };
         for topic in names.value {
             let channels = self.upstreams.channels(&topic).await?.after(found.missing);
@@ -82,13 +82,13 @@ impl Admin {
     /// Names of topics that no node has. Empty if nodes are named instead of lookups.
     pub(super) async fn inactive_topics(
         &self,
-        patience: Patience,
+        timeout: Timeout,
     ) -> Result<Answers<Vec<String>>, Failure> {
         if self.upstreams.has_only_nodes() {
             return Ok(Answers { value: Vec::new(), missing: Vec::new() });
         }
         let (names, nodes) =
-            tokio::join!(self.upstreams.topics(patience), self.upstreams.nodes(patience));
+            tokio::join!(self.upstreams.topics(timeout), self.upstreams.nodes(timeout));
         let names = names?;
         let nodes = nodes?;
         let inactive = sums::inactive(names.value, &nodes.value);
@@ -99,11 +99,11 @@ impl Admin {
     pub(super) async fn topic(
         &self,
         name: &str,
-        patience: Patience,
+        timeout: Timeout,
     ) -> Result<Answers<Option<TopicSums>>, Failure> {
-        let hosts = self.upstreams.hosts_of(name, patience).await?;
+        let hosts = self.upstreams.hosts_of(name, timeout).await?;
         let which = format!("&include_clients=false&topic={}", escaped(name));
-        let stats = self.upstreams.stats(&hosts.value, &which, patience).await?;
+        let stats = self.upstreams.stats(&hosts.value, &which, timeout).await?;
         let sums = stats.map(|stats| sums::topic(name, &stats, wall_ns()));
         Ok(sums.after(hosts.missing))
     }
@@ -113,11 +113,11 @@ impl Admin {
         &self,
         topic: &str,
         name: &str,
-        patience: Patience,
+        timeout: Timeout,
     ) -> Result<Answers<Option<sums::ChannelSums>>, Failure> {
-        let hosts = self.upstreams.hosts_of(topic, patience).await?;
+        let hosts = self.upstreams.hosts_of(topic, timeout).await?;
         let which = format!("&topic={}&channel={}", escaped(topic), escaped(name));
-        let stats = self.upstreams.stats(&hosts.value, &which, patience).await?;
+        let stats = self.upstreams.stats(&hosts.value, &which, timeout).await?;
         let sums = stats.map(|stats| sums::channel(topic, name, &stats, wall_ns()));
         Ok(sums.after(hosts.missing))
     }
@@ -168,7 +168,7 @@ fn outcome(report: &Result<Report, Failure>) -> String {
 
 /// `GET /api/topics/<topic>`
 pub(super) async fn topic(OnBehalf(admin): OnBehalf, Path(name): Path<String>) -> Answer {
-    let found = admin.topic(&name, Patience::Full).await?;
+    let found = admin.topic(&name, Timeout::Full).await?;
     Ok(with_warning(found.value.ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?, &found.missing))
 }
 
@@ -177,13 +177,13 @@ pub(super) async fn channel(
     OnBehalf(admin): OnBehalf,
     Path((topic, name)): Path<(String, String)>,
 ) -> Answer {
-    let found = admin.channel(&topic, &name, Patience::Full).await?;
+    let found = admin.channel(&topic, &name, Timeout::Full).await?;
     Ok(with_warning(found.value.ok_or(ApiError::not_found("CHANNEL_NOT_FOUND"))?, &found.missing))
 }
 
 /// `GET /api/nodes`
 pub(super) async fn nodes(OnBehalf(admin): OnBehalf) -> Answer {
-    let nodes = admin.upstreams.nodes(Patience::Full).await?;
+    let nodes = admin.upstreams.nodes(Timeout::Full).await?;
     Ok(with_warning(BTreeMap::from([("nodes", nodes.value)]), &nodes.missing))
 }
 
@@ -196,12 +196,12 @@ pub(super) async fn node(OnBehalf(admin): OnBehalf, Path(address): Path<String>)
         total_messages: u64,
         total_clients: i64,
     }
-    let nodes = admin.upstreams.nodes(Patience::Full).await?;
+    let nodes = admin.upstreams.nodes(Timeout::Full).await?;
     let Some(row) = nodes.value.iter().find(|row| row.address == address) else {
         return Err(ApiError::not_found("NODE_NOT_FOUND").into());
     };
     let host = Host { node: address.clone(), hostname: row.producer.hostname.clone() };
-    let stats = admin.upstreams.stats(&[host], "", Patience::Full).await?;
+    let stats = admin.upstreams.stats(&[host], "", Timeout::Full).await?;
     let topics: Vec<TopicSums> =
         stats.value.iter().flat_map(|host| sums::node(host, wall_ns())).collect();
     let channels = topics.iter().flat_map(|topic| &topic.channels);
@@ -259,9 +259,9 @@ async fn judged(admin: &Admin, if_unwell: StatusCode) -> Answer {
 
 /// `GET /api/counter`
 pub(super) async fn counter(OnBehalf(admin): OnBehalf) -> Answer {
-    let nodes = admin.upstreams.nodes(Patience::Full).await?;
+    let nodes = admin.upstreams.nodes(Timeout::Full).await?;
     let hosts = hosts(&nodes.value);
-    let stats = admin.upstreams.stats(&hosts, "&include_clients=false", Patience::Full).await?;
+    let stats = admin.upstreams.stats(&hosts, "&include_clients=false", Timeout::Full).await?;
     let stats = stats.map(|stats| sums::counter(&stats)).after(nodes.missing);
     Ok(with_warning(BTreeMap::from([("stats", stats.value)]), &stats.missing))
 }

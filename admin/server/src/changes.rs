@@ -7,17 +7,17 @@ use grapevine_config::seek_target;
 use grapevine_http::{ApiError, LookupSource, Query};
 use grapevine_protocol::documents::SeekDocument;
 use grapevine_protocol::{ChannelName, TopicName, is_ephemeral};
+use grapevine_remote::down::{FOLLOWS_LATER, LEFT_OUT, down_nodes};
+use grapevine_remote::fan_out::{Replies, Timeout};
+use grapevine_remote::pause::{CONFIRMS_RESUME, Pause};
+use grapevine_remote::replay;
+use grapevine_remote::servers::{Unanswered, escaped, query_of};
+use grapevine_remote::step::Step;
 use http::Method;
 use http::StatusCode;
 
 use super::failure::Failure;
 use super::upstreams::{GOSSIP, Upstreams};
-use crate::remote::down::{FOLLOWS_LATER, LEFT_OUT, down_nodes};
-use crate::remote::patience::{Patience, Replies};
-use crate::remote::pause::{CONFIRMS_RESUME, Pause};
-use crate::remote::replay;
-use crate::remote::servers::{Unanswered, escaped, query_of};
-use crate::remote::step::Step;
 
 /// A change that a user asks for.
 #[derive(Clone, Copy, Debug)]
@@ -134,7 +134,7 @@ impl<'a> Change<'a> {
         let Some(consequence) = self.consequence_for_down_nodes() else {
             return self.make_at_running(upstreams).await;
         };
-        let members = upstreams.members(Patience::Page).await;
+        let members = upstreams.members(Timeout::Page).await;
         let down = down_nodes(&members, consequence);
         match self.make_at_running(upstreams).await {
             Ok(report) => Ok(Report { failed: [report.failed, down].concat(), ..report }),
@@ -280,7 +280,7 @@ impl<'a> Change<'a> {
 
     /// The nodes of the topic, then all others.
     async fn any_nodes(&self, upstreams: &Upstreams) -> Result<Vec<String>, Failure> {
-        let mut nodes = upstreams.nodes(Patience::Page).await?.value;
+        let mut nodes = upstreams.nodes(Timeout::Page).await?.value;
         nodes.sort_by_key(|row| !row.live_topics().any(|topic| topic == self.topic));
         Ok(nodes.into_iter().map(|row| row.address).collect())
     }
@@ -314,7 +314,7 @@ impl<'a> Change<'a> {
 
     async fn change_node(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         // Only known nodes get requests, not any address that a user names.
-        let all = upstreams.all_nodes(Patience::Page).await?.value;
+        let all = upstreams.all_nodes(Timeout::Page).await?.value;
         let named = all.iter().filter(|it| Some(&*it.row.address) == self.node);
         // A new node may have the address of one that is down.
         let named = named.min_by_key(|it| it.is_down != (self.action == Action::Forget));
@@ -377,7 +377,7 @@ impl<'a> Change<'a> {
     async fn tombstone(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         let node = self.node.unwrap_or_default();
         // Only known nodes get requests, not any address that a user names.
-        let nodes = upstreams.nodes(Patience::Full).await?;
+        let nodes = upstreams.nodes(Timeout::Full).await?;
         if !nodes.value.iter().any(|known| known.address == node) {
             return Err(ApiError::not_found("NODE_NOT_FOUND").into());
         }
@@ -426,7 +426,7 @@ impl<'a> Change<'a> {
         upstreams: &Upstreams,
         report: &mut Report,
     ) -> Result<Vec<String>, Failure> {
-        let hosts = upstreams.hosts_of(self.topic, Patience::Full).await?;
+        let hosts = upstreams.hosts_of(self.topic, Timeout::Full).await?;
         report.failed.extend(hosts.missing);
         Ok(hosts.value.into_iter().map(|host| host.node).collect())
     }

@@ -3,9 +3,8 @@
 use axum::response::{IntoResponse, Response};
 use grapevine_http::{ApiError, json};
 use grapevine_protocol::documents::ErrorDocument;
+use grapevine_remote::servers::{Unanswered, joined};
 use http::StatusCode;
-
-use crate::remote::servers::{Unanswered, joined};
 
 /// Why a request failed.
 #[derive(Clone, Debug)]

@@ -8,6 +8,8 @@ use grapevine_auth::http_auth::lead_to;
 use grapevine_config::check_new_policies;
 use grapevine_http::{ApiError, Query, SingleValued, read_body};
 use grapevine_protocol::documents::SeekDocument;
+use grapevine_remote::policy_effects::{Effects, depths};
+use grapevine_remote::servers::{escaped, query_of};
 use http::StatusCode;
 
 use super::advice::advice_on;
@@ -15,8 +17,6 @@ use super::api::Names;
 use super::changes::Change;
 use super::failure::Failure;
 use super::web::{Visit, html};
-use crate::remote::policy_effects::{Effects, depths};
-use crate::remote::servers::{escaped, query_of};
 
 /// Maximum size of a form. The longest have the policies, or a message.
 const FORM_BYTES_MAX: usize = 256 << 10;

@@ -10,6 +10,7 @@ use grapevine_admin::pages::Graphs;
 use grapevine_http::{ApiError, Query, json};
 use grapevine_net::{Answer, HttpClient, HttpError, Limits, tls};
 use grapevine_protocol::read_go_json;
+use grapevine_remote::servers::escaped;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
@@ -19,7 +20,6 @@ use tracing::warn;
 use super::Admin;
 use super::caller::Caller;
 use super::flags::NsqadminOptions;
-use crate::remote::servers::escaped;
 
 /// Maximum size of a picture or a list of metrics.
 const BODY_BYTES_MAX: usize = 32 << 20;

@@ -8,14 +8,14 @@ use grapevine_admin::health::{NodeHealth, NodeState};
 use grapevine_admin::history::{Cause, NodeAnswer, NodeHistory, Request, Scope, Timeline};
 use grapevine_admin::pages::Content;
 use grapevine_http::ApiError;
+use grapevine_remote::fan_out::Timeout;
+use grapevine_remote::servers::escaped;
+use grapevine_remote::survey;
 
 use super::Admin;
 use super::failure::Failure;
 use super::polls::Poll;
 use super::subject::Subject;
-use crate::remote::patience::Patience;
-use crate::remote::servers::escaped;
-use crate::remote::survey;
 
 /// A history that a page or a program wants.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -55,7 +55,7 @@ impl Admin {
         let asked = Vec::from_iter(asked.map(|node| node.row.address.clone()));
         let path = format!("/history?{}", of.request.query());
         let servers = &self.upstreams.servers;
-        let replies = servers.get_all::<NodeHistory>(&asked, &path, Patience::Page).await;
+        let replies = servers.get_all::<NodeHistory>(&asked, &path, Timeout::Page).await;
 
         let mut replies = replies.into_iter().map(|(_, reply)| reply);
         let mut answers = Vec::new();

@@ -20,7 +20,6 @@ mod login;
 mod notify;
 mod on_behalf;
 mod polls;
-pub mod remote;
 mod settings;
 mod subject;
 mod upstreams;
@@ -38,6 +37,7 @@ use grapevine_http::{
 use grapevine_net::task::{self, Tasks};
 use grapevine_net::{Limits, sockets};
 use grapevine_protocol::VERSION;
+use grapevine_remote::servers::Servers;
 use http::StatusCode;
 use rustls::ClientConfig;
 use tokio::sync::watch;
@@ -50,7 +50,6 @@ use self::on_behalf::Callers;
 use self::polls::PollCache;
 use self::subject::Subject;
 use self::upstreams::Upstreams;
-use crate::remote::servers::Servers;
 
 pub use self::flags::NsqadminOptions;
 

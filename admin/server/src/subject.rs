@@ -11,15 +11,15 @@ use grapevine_admin::sums::{self, Cluster, HostStats, MetricSource, TopicRow};
 use grapevine_clock::wall_ns;
 use grapevine_http::ApiError;
 use grapevine_protocol::documents::StatsTotals;
+use grapevine_remote::fan_out::Timeout;
+use grapevine_remote::servers::{Unanswered, escaped};
+use grapevine_remote::survey::{self, TOPICS_MAX, topics_of_others};
 use http::StatusCode;
 
 use super::Admin;
 use super::failure::Failure;
 use super::history::HistoryOf;
 use super::upstreams::{Answers, Host, hosts};
-use crate::remote::patience::Patience;
-use crate::remote::servers::{Unanswered, escaped};
-use crate::remote::survey::{self, TOPICS_MAX, topics_of_others};
 
 /// Maximum number of channels, counted on each of their nodes, that the list of channels sums up.
 const QUEUES_MAX: usize = 30_000;
@@ -124,7 +124,7 @@ impl Subject {
             Self::Node(address) => admin.node(address).await,
             Self::Cluster => Ok(Found::plain(admin.cluster().await?.map(Content::Cluster))),
             Self::Replicas => {
-                let nodes = admin.upstreams.nodes(Patience::Page).await?;
+                let nodes = admin.upstreams.nodes(Timeout::Page).await?;
                 let answers = admin.upstreams.replicas(&nodes.value).await.after(nodes.missing);
                 let content = answers.map(|found| Content::Replicas(sums::replicas(&found)));
                 Ok(Found::plain(content))
@@ -137,7 +137,7 @@ impl Subject {
             Self::Lookup => {
                 let lookups = admin.upstreams.lookups().to_vec();
                 let is_gossip = admin.upstreams.gossip.is_some();
-                let found = admin.inactive_topics(Patience::Page).await?;
+                let found = admin.inactive_topics(Timeout::Page).await?;
                 let content = |inactive| Content::Lookup { lookups, is_gossip, inactive };
                 Ok(Found::plain(found.map(content)))
             }
@@ -167,7 +167,7 @@ impl Admin {
     async fn topic_list(&self, wanted: &Wanted) -> Result<Found, Failure> {
         let upstreams = &self.upstreams;
         let (names, nodes) =
-            tokio::join!(upstreams.topics(Patience::Page), upstreams.nodes(Patience::Page));
+            tokio::join!(upstreams.topics(Timeout::Page), upstreams.nodes(Timeout::Page));
         let names = names?;
         let nodes = nodes?;
         let mut list = TopicList {
@@ -191,7 +191,7 @@ impl Admin {
                 true => NO_CLIENTS.to_owned(),
                 false => format!("{NO_CLIENTS}&topics={}", escaped(&found.join(","))),
             };
-            answers = upstreams.stats(&hosts(&nodes.value), &which, Patience::Page).await?;
+            answers = upstreams.stats(&hosts(&nodes.value), &which, Timeout::Page).await?;
             list.totals = Some(totals(&answers.value));
             stats = Some(answers.value.as_slice());
         }
@@ -210,7 +210,7 @@ impl Admin {
     }
 
     async fn topic_page(&self, name: &str) -> Result<Found, Failure> {
-        let (found, queue) = tokio::join!(self.topic(name, Patience::Page), self.queue(name, ""));
+        let (found, queue) = tokio::join!(self.topic(name, Timeout::Page), self.queue(name, ""));
         let found = or_none(found)?;
         let known = self.known_channels(name, found.value.is_none()).await;
         let nodes = found.value.iter().flat_map(|sums| &sums.nodes);
@@ -221,7 +221,7 @@ impl Admin {
 
     async fn channel_page(&self, topic: &str, name: &str) -> Result<Found, Failure> {
         let (found, queue) =
-            tokio::join!(self.channel(topic, name, Patience::Page), self.queue(topic, name));
+            tokio::join!(self.channel(topic, name, Timeout::Page), self.queue(topic, name));
         let found = or_none(found)?;
         let known = self.known_channels(topic, found.value.is_none()).await;
         let is_known = known.is_some_and(|names| names.iter().any(|it| it == name));
@@ -238,7 +238,7 @@ impl Admin {
         if !is_needed || self.upstreams.has_only_nodes() {
             return None;
         }
-        self.upstreams.hosts_of(topic, Patience::Page).await.ok()?;
+        self.upstreams.hosts_of(topic, Timeout::Page).await.ok()?;
         Some(self.upstreams.channels(topic).await.ok()?.value)
     }
 
@@ -252,7 +252,7 @@ impl Admin {
 
     async fn channel_list(&self, search: &str, sort: &SortOrder) -> Result<Found, Failure> {
         let mut nodes =
-            self.upstreams.nodes(Patience::Page).await?.map(|rows| survey::all_nodes(rows, &[]));
+            self.upstreams.nodes(Timeout::Page).await?.map(|rows| survey::all_nodes(rows, &[]));
         let count = QUEUES_MAX / nodes.value.len().max(1);
         let selection = Selection::List { search: search.to_owned(), sort: sort.clone(), count };
         self.upstreams.survey(&mut nodes.value, &selection).await;
@@ -272,7 +272,7 @@ impl Admin {
     }
 
     async fn all_nodes(&self) -> Result<Found, Failure> {
-        let mut all = self.upstreams.all_nodes(Patience::Page).await?;
+        let mut all = self.upstreams.all_nodes(Timeout::Page).await?;
         self.upstreams.survey(&mut all.value, &Selection::Troubled).await;
         let health = Arc::new(Health::of(&all.value, &survey::clock()));
         let lookups = self.upstreams.lookups().len();
@@ -280,7 +280,7 @@ impl Admin {
     }
 
     async fn node(&self, address: &str) -> Result<Found, Failure> {
-        let nodes = self.upstreams.all_nodes(Patience::Page).await?;
+        let nodes = self.upstreams.all_nodes(Timeout::Page).await?;
         let found = nodes.value.into_iter().find(|it| it.row.address == address);
         let SurveyedNode { row, is_down, .. } =
             found.ok_or(ApiError::not_found("NODE_NOT_FOUND"))?;
@@ -290,7 +290,7 @@ impl Admin {
         }
         let host = Host { node: address.to_owned(), hostname: row.producer.hostname.clone() };
         let mut missing = nodes.missing;
-        let own = match self.upstreams.stats(&[host], NO_CLIENTS, Patience::Brief).await {
+        let own = match self.upstreams.stats(&[host], NO_CLIENTS, Timeout::Brief).await {
             Ok(stats) => {
                 let topics = stats.value.iter().flat_map(|host| sums::node(host, wall_ns()));
                 Some((topics.collect(), totals(&stats.value)))
@@ -308,7 +308,7 @@ impl Admin {
 
     /// The cluster, as the page and the API show it.
     pub(super) async fn cluster(&self) -> Result<Answers<Cluster>, Failure> {
-        let nodes = self.upstreams.nodes(Patience::Page).await?;
+        let nodes = self.upstreams.nodes(Timeout::Page).await?;
         let answers = self.upstreams.views(&nodes.value).await.after(nodes.missing);
         let views: Vec<_> = answers.value.into_iter().map(|(_, view)| view).collect();
         let mut cluster = sums::cluster(&views, wall_ns());
@@ -327,14 +327,14 @@ impl Admin {
     }
 
     async fn counter(&self) -> Result<Found, Failure> {
-        let nodes = self.upstreams.nodes(Patience::Page).await?;
+        let nodes = self.upstreams.nodes(Timeout::Page).await?;
         let count = nodes.value.len();
         if topics_of_others(&nodes.value) > TOPICS_MAX {
             let content = nodes.map(|_| Content::Counter { totals: None, nodes: count });
             return Ok(Found::plain(content));
         }
         let which = format!("{NO_CLIENTS}&topics=");
-        let stats = self.upstreams.stats(&hosts(&nodes.value), &which, Patience::Page).await?;
+        let stats = self.upstreams.stats(&hosts(&nodes.value), &which, Timeout::Page).await?;
         let answered: Vec<String> = stats.value.iter().map(|host| host.node.clone()).collect();
         let totals = Some(totals(&stats.value));
         let content = stats.map(|_| Content::Counter { totals, nodes: count });

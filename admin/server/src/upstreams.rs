@@ -13,12 +13,12 @@ use grapevine_protocol::documents::{
     StatsDocument, TopicsDocument,
 };
 use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_remote::fan_out::{Replies, Timeout, side_by_side, split};
+use grapevine_remote::servers::{Servers, Unanswered, escaped};
+use grapevine_remote::survey;
 use parking_lot::RwLock;
 
 use super::failure::Failure;
-use crate::remote::patience::{Patience, Replies, side_by_side, split};
-use crate::remote::servers::{Servers, Unanswered, escaped};
-use crate::remote::survey;
 
 /// Stands for a lookup's address, if a node uses its own gossip.
 pub(super) const GOSSIP: &str = "gossip";
@@ -113,8 +113,8 @@ impl Upstreams {
     }
 
     /// Every node that is up, with its topics. Lookups name no topics of one that drains.
-    pub(super) async fn nodes(&self, patience: Patience) -> Result<Answers<Vec<NodeRow>>, Failure> {
-        let (listed, members) = tokio::join!(self.listed(patience), self.members(patience));
+    pub(super) async fn nodes(&self, timeout: Timeout) -> Result<Answers<Vec<NodeRow>>, Failure> {
+        let (listed, members) = tokio::join!(self.listed(timeout), self.members(timeout));
         Ok(listed?.map(|mut rows| {
             let draining = members.iter().filter(|it| it.draining && !it.is_down());
             for member in draining.filter(|it| it.producer.http_port > 0) {
@@ -129,9 +129,9 @@ impl Upstreams {
     /// Every node and member, also those that are down.
     pub(super) async fn all_nodes(
         &self,
-        patience: Patience,
+        timeout: Timeout,
     ) -> Result<Answers<Vec<SurveyedNode>>, Failure> {
-        let (listed, members) = tokio::join!(self.listed(patience), self.members(patience));
+        let (listed, members) = tokio::join!(self.listed(timeout), self.members(timeout));
         let Answers { value: mut rows, mut missing } = listed?;
         if self.has_only_nodes() {
             let named = |it: Unanswered| NodeRow { address: it.address, ..NodeRow::default() };
@@ -141,27 +141,27 @@ impl Upstreams {
     }
 
     /// The members that the lookups see. NSQ's own lookups have none.
-    pub(super) async fn members(&self, patience: Patience) -> Vec<Member> {
+    pub(super) async fn members(&self, timeout: Timeout) -> Vec<Member> {
         if let Some(gossip) = &self.gossip {
             return gossip.members().members;
         }
         let views =
-            self.servers.get_all::<MembersDocument>(&self.lookups(), "/members", patience).await;
+            self.servers.get_all::<MembersDocument>(&self.lookups(), "/members", timeout).await;
         views.into_iter().flat_map(|(_, view)| view.unwrap_or_default().members).collect()
     }
 
     /// The nodes that take messages.
-    async fn listed(&self, patience: Patience) -> Result<Answers<Vec<NodeRow>>, Failure> {
+    async fn listed(&self, timeout: Timeout) -> Result<Answers<Vec<NodeRow>>, Failure> {
         if let Some(gossip) = &self.gossip {
             let document = NodesDocument { producers: gossip.nodes() };
             return Ok(certain(sums::nodes(vec![(GOSSIP.to_owned(), document)])));
         }
         let lookups = self.lookups();
         if !lookups.is_empty() {
-            let answers = self.servers.get_all::<NodesDocument>(&lookups, "/nodes", patience).await;
+            let answers = self.servers.get_all::<NodesDocument>(&lookups, "/nodes", timeout).await;
             return Ok(heard("nsqlookupd", answers)?.map(sums::nodes));
         }
-        let rows = side_by_side(&self.named_nodes, patience, |address| {
+        let rows = side_by_side(&self.named_nodes, timeout, |address| {
             let servers = self.servers.clone();
             async move {
                 let info = servers.get::<InfoDocument>(&address, "/info").await?;
@@ -179,7 +179,7 @@ impl Upstreams {
     pub(super) async fn views(&self, nodes: &[NodeRow]) -> Answers<Vec<(String, View)>> {
         let nodes = nodes.iter().map(|row| row.address.clone());
         let addresses = distinct(nodes.chain(self.lookups().iter().cloned()));
-        let answers = side_by_side(&addresses, Patience::Page, |address| {
+        let answers = side_by_side(&addresses, Timeout::Page, |address| {
             let servers = self.servers.clone();
             async move {
                 let (document, age) = servers.get_aged(&address, "/members").await?;
@@ -195,7 +195,7 @@ impl Upstreams {
         nodes: &[NodeRow],
     ) -> Answers<Vec<(String, ReplicasDocument)>> {
         let addresses: Vec<String> = nodes.iter().map(|row| row.address.clone()).collect();
-        of_grapevine(self.servers.get_all(&addresses, "/replicas", Patience::Page).await)
+        of_grapevine(self.servers.get_all(&addresses, "/replicas", Timeout::Page).await)
     }
 
     /// The topics of all nodes, as each of these members knows them.
@@ -204,7 +204,7 @@ impl Upstreams {
         members: &[(String, String)],
     ) -> BTreeMap<String, NodesDocument> {
         let asked = distinct(members.iter().flat_map(|(a, b)| [a, b]).cloned());
-        BTreeMap::from_iter(split(self.servers.get_all(&asked, "/nodes", Patience::Brief).await).0)
+        BTreeMap::from_iter(split(self.servers.get_all(&asked, "/nodes", Timeout::Brief).await).0)
     }
 
     /// Messages that each of these draining nodes still has.
@@ -213,22 +213,22 @@ impl Upstreams {
         struct Drain {
             unfinished: u64,
         }
-        let answers = self.servers.get_all::<Drain>(nodes, "/drain", Patience::Brief).await;
+        let answers = self.servers.get_all::<Drain>(nodes, "/drain", Timeout::Brief).await;
         answers.into_iter().map(|(_, drain)| drain.ok().map(|drain| drain.unfinished)).collect()
     }
 
     /// Names of all topics, in order.
-    pub(super) async fn topics(&self, patience: Patience) -> Result<Answers<Vec<String>>, Failure> {
+    pub(super) async fn topics(&self, timeout: Timeout) -> Result<Answers<Vec<String>>, Failure> {
         if let Some(gossip) = &self.gossip {
             return Ok(certain(gossip.topics()));
         }
         let lookups = self.lookups();
         if lookups.is_empty() {
-            return Ok(self.nodes(patience).await?.map(|nodes| {
+            return Ok(self.nodes(timeout).await?.map(|nodes| {
                 distinct(nodes.iter().flat_map(NodeRow::live_topics).map(ToOwned::to_owned))
             }));
         }
-        let answers = self.servers.get_all::<TopicsDocument>(&lookups, "/topics", patience).await;
+        let answers = self.servers.get_all::<TopicsDocument>(&lookups, "/topics", timeout).await;
         let found = heard("nsqlookupd", answers)?;
         Ok(found.map(|found| distinct(found.into_iter().flat_map(|(_, it)| it.topics))))
     }
@@ -241,7 +241,7 @@ impl Upstreams {
         let path = format!("/channels?topic={}", escaped(topic));
         let lookups = self.lookups();
         let answers =
-            self.servers.get_all::<ChannelsDocument>(&lookups, &path, Patience::Full).await;
+            self.servers.get_all::<ChannelsDocument>(&lookups, &path, Timeout::Full).await;
         let found = heard("nsqlookupd", answers)?;
         Ok(found.map(|found| distinct(found.into_iter().flat_map(|(_, it)| it.channels))))
     }
@@ -254,7 +254,7 @@ impl Upstreams {
     pub(super) async fn hosts_of(
         &self,
         topic: &str,
-        patience: Patience,
+        timeout: Timeout,
     ) -> Result<Answers<Vec<Host>>, Failure> {
         if let Some(gossip) = &self.gossip {
             let found = gossip.lookup(topic).ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
@@ -263,14 +263,14 @@ impl Upstreams {
         let lookups = self.lookups();
         if lookups.is_empty() {
             let answers =
-                self.servers.get_all::<InfoDocument>(&self.named_nodes, "/info", patience).await;
+                self.servers.get_all::<InfoDocument>(&self.named_nodes, "/info", timeout).await;
             return Ok(heard("nsqd", answers)?.map(|answers| {
                 let hosts = answers.into_iter();
                 hosts.map(|(node, info)| Host { node, hostname: info.hostname }).collect()
             }));
         }
         let path = format!("/lookup?topic={}", escaped(topic));
-        let mut answers = self.servers.get_all::<LookupDocument>(&lookups, &path, patience).await;
+        let mut answers = self.servers.get_all::<LookupDocument>(&lookups, &path, timeout).await;
         // A lookup that does not know the topic has answered that there is no node.
         let is_unknown = |answer: &_| is_said(answer, "TOPIC_NOT_FOUND");
         if answers.iter().all(|(_, answer)| is_unknown(answer)) {
@@ -286,11 +286,11 @@ impl Upstreams {
         &self,
         hosts: &[Host],
         which: &str,
-        patience: Patience,
+        timeout: Timeout,
     ) -> Result<Answers<Vec<HostStats>>, Failure> {
         let path = format!("/stats?format=json&include_mem=false{which}");
         let nodes: Vec<String> = hosts.iter().map(|host| host.node.clone()).collect();
-        let answers = self.servers.get_all::<StatsDocument>(&nodes, &path, patience).await;
+        let answers = self.servers.get_all::<StatsDocument>(&nodes, &path, timeout).await;
         let name = |node: &str| {
             let host = hosts.iter().find(|host| host.node == node);
             host.map(|host| host.hostname.clone()).unwrap_or_default()
@@ -308,7 +308,7 @@ impl Upstreams {
         nodes: &[String],
         path: &str,
     ) -> Result<Answers<Vec<(String, MessagesDocument)>>, Failure> {
-        let mut answers = self.servers.get_all(nodes, path, Patience::Page).await;
+        let mut answers = self.servers.get_all(nodes, path, Timeout::Page).await;
         // A node may have the topic without this channel.
         if answers.iter().any(|(_, answer)| answer.is_ok()) {
             answers.retain(|(_, answer)| !is_said(answer, "CHANNEL_NOT_FOUND"));
@@ -319,7 +319,7 @@ impl Upstreams {
     /// The queues that `nodes` report. Stock nsqds have no reports.
     pub(super) async fn queues(&self, nodes: &[String], selection: &Selection) -> Vec<Queue> {
         let path = format!("/health/report{}", selection.query());
-        let reports = self.servers.get_all::<Report>(nodes, &path, Patience::Page).await;
+        let reports = self.servers.get_all::<Report>(nodes, &path, Timeout::Page).await;
         let mut reports = Vec::from_iter(reports.into_iter().filter_map(|(_, it)| it.ok()));
         if self.hides_keys {
             reports.iter_mut().for_each(Report::hide_keys);
@@ -329,7 +329,7 @@ impl Upstreams {
 
     /// Gives each of `nodes` its report, or the reason for the lack of one.
     pub(super) async fn survey(&self, nodes: &mut [SurveyedNode], selection: &Selection) {
-        survey::ask(&self.servers, nodes, selection, Patience::Page).await;
+        survey::ask(&self.servers, nodes, selection, Timeout::Page).await;
         if self.hides_keys {
             let reports = nodes.iter_mut().filter_map(|it| it.answer.as_mut()?.as_mut().ok());
             reports.for_each(Report::hide_keys);
@@ -342,10 +342,10 @@ impl Upstreams {
         topic: &str,
         channel: &str,
     ) -> Result<Answers<Vec<String>>, Failure> {
-        let mut hosts = self.hosts_of(topic, Patience::Page).await?;
+        let mut hosts = self.hosts_of(topic, Timeout::Page).await?;
         // Letters of a node that is gone are served by one that may lack their first topic.
         if let (Ok(topic), Ok(channel)) = (TopicName::new(topic), ChannelName::new(channel))
-            && let Ok(more) = self.hosts_of(&dead_topic(&topic, &channel), Patience::Page).await
+            && let Ok(more) = self.hosts_of(&dead_topic(&topic, &channel), Timeout::Page).await
         {
             hosts.value.extend(more.value);
         }
@@ -359,7 +359,7 @@ impl Upstreams {
         query: &str,
     ) -> Answers<Vec<(String, LettersDocument)>> {
         let mut answers =
-            self.servers.get_all(nodes, &format!("/dead?{query}"), Patience::Page).await;
+            self.servers.get_all(nodes, &format!("/dead?{query}"), Timeout::Page).await;
         answers.retain(|(_, answer)| !is_said(answer, "NO_DEAD_LETTERS"));
         let (value, missing) = split(answers);
         Answers { value, missing }
@@ -367,10 +367,10 @@ impl Upstreams {
 
     /// The policies that each node has, the newest first.
     pub(super) async fn policies(&self) -> Result<Answers<Vec<(String, PolicyDocument)>>, Failure> {
-        let nodes = self.nodes(Patience::Page).await?;
+        let nodes = self.nodes(Timeout::Page).await?;
         let names = Vec::from_iter(nodes.value.into_iter().map(|row| row.address));
         let path = "/config/policy?format=json";
-        let answers = self.servers.get_all::<PolicyDocument>(&names, path, Patience::Page).await;
+        let answers = self.servers.get_all::<PolicyDocument>(&names, path, Timeout::Page).await;
         let mut found = heard("nsqd", answers)?.after(nodes.missing);
         found.value.sort_by_key(|(_, document)| std::cmp::Reverse(document.version));
         Ok(found)
@@ -378,7 +378,7 @@ impl Upstreams {
 
     /// Sends a POST for `path` to each of `addresses`.
     pub(super) async fn post(&self, addresses: &[String], path: &str) -> Replies<SeekDocument> {
-        side_by_side(addresses, Patience::Full, |address| {
+        side_by_side(addresses, Timeout::Full, |address| {
             let servers = self.servers.clone();
             let path = path.to_owned();
             async move { servers.post(&address, &path).await }

@@ -8,6 +8,9 @@ use grapevine_admin::history::{Request, Scope};
 use grapevine_admin::pages::{self, Action, Filter, Frame, Wanted};
 use grapevine_http::{ApiError, EVENT_STREAM, Presence, Query, forwarded_prefix, plain};
 use grapevine_protocol::documents::SeekDocument;
+use grapevine_remote::fan_out::Timeout;
+use grapevine_remote::servers::{Unanswered, query_of};
+use grapevine_remote::survey;
 use http::StatusCode;
 use http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS,
@@ -22,9 +25,6 @@ use super::login::user;
 use super::polls::Poll;
 use super::subject::Subject;
 use super::{Admin, live};
-use crate::remote::patience::Patience;
-use crate::remote::servers::{Unanswered, query_of};
-use crate::remote::survey;
 
 /// Scripts, styles and pictures may only come from this server. Other sites cannot frame a page to
 /// make users press its buttons.
@@ -223,7 +223,7 @@ pub(super) async fn messages(Path(names): Path<Names>, visit: Visit) -> Response
             visit.check_reader()?;
             let upstreams = &visit.admin.upstreams;
             let filter = visit.filter("state");
-            let hosts = upstreams.hosts_of(&topic, Patience::Page).await?;
+            let hosts = upstreams.hosts_of(&topic, Timeout::Page).await?;
             let nodes = Vec::from_iter(hosts.value.into_iter().map(|host| host.node));
             let path = format!("/{kind}/peek?{}", filtered(&topic, &name, "state", &filter));
             let (found, sums) =

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use grapevine_admin_server::remote::servers::{Servers, Unanswered};
 use grapevine_config::key_entry;
 use grapevine_process::terminal;
+use grapevine_remote::servers::{Servers, Unanswered};
 use rustix::process::{Pid, Signal};
 use serde::de::DeserializeOwned;
 use tokio::process::{Child, Command};

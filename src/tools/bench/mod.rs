@@ -21,10 +21,10 @@ mod workloads;
 
 use std::process::ExitCode;
 
-use grapevine_admin_server::remote::servers::Unanswered;
 use grapevine_client::ClientError;
 use grapevine_process::raise_file_limit;
 use grapevine_process::terminal;
+use grapevine_remote::servers::Unanswered;
 
 use super::any_node::Progress;
 use super::command_line::{self, Started, ended, json_line};

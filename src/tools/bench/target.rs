@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use grapevine_admin_server::remote::servers::{Servers, Unanswered, escaped};
 use grapevine_client::{Connection, Options};
 use grapevine_protocol::documents::{InfoDocument, StatsDocument};
 use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_remote::servers::{Servers, Unanswered, escaped};
 use parking_lot::Mutex;
 use tokio::net::lookup_host;
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use grapevine_admin::health::{Health, Selection, SurveyedNode};
 use grapevine_admin::sums;
-use grapevine_admin_server::remote::patience::{Patience, side_by_side, split};
-use grapevine_admin_server::remote::servers::Servers;
-use grapevine_admin_server::remote::survey::{self, STATS};
 use grapevine_protocol::documents::{MembersDocument, NodesDocument};
+use grapevine_remote::fan_out::{Timeout, side_by_side, split};
+use grapevine_remote::servers::Servers;
+use grapevine_remote::survey::{self, STATS};
 
 use super::cluster::{ClusterDocument, Disagreement, StatsByNode, disagreements, document};
 use crate::any_node::{AnyNode, Progress, check_admitted, in_one_line, reaching};
@@ -70,8 +70,8 @@ async fn ask(
     let served = nodes.iter().filter(|it| it.row.producer.http_port > 0);
     let (names, ids): (Vec<_>, Vec<_>) =
         served.map(|it| (it.row.address.clone(), it.id.clone())).unzip();
-    let views = servers.get_all::<MembersDocument>(&names, "/members", Patience::Full);
-    let reports = survey::ask(servers, nodes, &Selection::Troubled, Patience::Full);
+    let views = servers.get_all::<MembersDocument>(&names, "/members", Timeout::Full);
+    let reports = survey::ask(servers, nodes, &Selection::Troubled, Timeout::Full);
     let (stats, views, ()) = tokio::join!(stats_of(servers, &names, progress), views, reports);
     stats_by_node.extend(stats);
     let views = views.into_iter().zip(ids);
@@ -81,7 +81,7 @@ async fn ask(
 /// Asks `nodes` for their statistics, and shows how many have answered or failed.
 async fn stats_of(servers: &Servers, nodes: &[String], progress: &mut Progress) -> StatsByNode {
     let done = Arc::new(AtomicUsize::new(0));
-    let mut asking = std::pin::pin!(side_by_side(nodes, Patience::Full, |address| {
+    let mut asking = std::pin::pin!(side_by_side(nodes, Timeout::Full, |address| {
         let servers = servers.clone();
         let done = Arc::clone(&done);
         async move {
@@ -115,6 +115,6 @@ async fn persistent_disagreements(
     }
     progress.say("nodes disagree; asking again");
     tokio::time::sleep(PROPAGATION_TIME).await;
-    let (now, _) = split(servers.get_all(&names, "/members", Patience::Full).await);
+    let (now, _) = split(servers.get_all(&names, "/members", Timeout::Full).await);
     disagreements(&before, &now)
 }

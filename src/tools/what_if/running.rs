@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use clap::{ArgMatches, FromArgMatches as _, Parser as _};
 use grapevine_admin::health::{Denial, Report};
-use grapevine_admin_server::remote::patience::{Patience, Replies, side_by_side, split};
-use grapevine_admin_server::remote::servers::Servers;
-use grapevine_admin_server::remote::survey::STATS;
 use grapevine_broker::Policies;
 use grapevine_config::{parse_policies, reads_all_spellings};
 use grapevine_format::listed;
 use grapevine_protocol::documents::{Member, PolicyDocument};
 use grapevine_protocol::is_ephemeral;
+use grapevine_remote::fan_out::{Replies, Timeout, side_by_side, split};
+use grapevine_remote::servers::Servers;
+use grapevine_remote::survey::STATS;
 use grapevine_simulations::cli::ClusterArgs;
 
 use serde::de::DeserializeOwned;
@@ -60,7 +60,7 @@ async fn ask(node: &AnyNode) -> Result<Found, String> {
     let began = Instant::now();
     let stats_before = get_all(&servers, &addresses, STATS).await?;
     let before = Reading::of_nodes(stats_before, replicas_before);
-    let options = side_by_side(&addresses, Patience::Full, |it| Answers::ask(servers.clone(), it));
+    let options = side_by_side(&addresses, Timeout::Full, |it| Answers::ask(servers.clone(), it));
     let options = settings::options(&all(options.await)?, &mut notes)?;
     let reports: Vec<Report> = get_all(&servers, &addresses, "/health/report").await?;
     let policies: Vec<PolicyDocument> =
@@ -98,7 +98,7 @@ async fn get_all<T: DeserializeOwned + Send + 'static>(
     addresses: &[String],
     path: &str,
 ) -> Result<Vec<T>, String> {
-    all(servers.get_all(addresses, path, Patience::Full).await)
+    all(servers.get_all(addresses, path, Timeout::Full).await)
 }
 
 /// The answers of all nodes. Without one of them the result could be wrong, so that is an error.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use grapevine_admin_server::remote::servers::{Servers, Unanswered};
 use grapevine_config::{Options, go_flags};
+use grapevine_remote::servers::{Servers, Unanswered};
 use http::Method;
 
 /// The keys of the settings, each with the unit of its answer.

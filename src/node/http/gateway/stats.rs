@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::IntoResponse as _;
-use grapevine_admin_server::remote::patience::{Patience, Replies, late, side_by_side, split};
-use grapevine_admin_server::remote::servers::{Unanswered, query_of};
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::sockets::host_port;
 use grapevine_net::{Credentials, HttpClient};
 use grapevine_protocol::documents::StatsDocument;
 use grapevine_protocol::{VERSION, read_go_json};
+use grapevine_remote::fan_out::{Replies, Timeout, late, side_by_side, split};
+use grapevine_remote::servers::{Unanswered, query_of};
 use http::StatusCode;
 use http::request::Parts;
 use serde::{Deserialize, Serialize};
@@ -118,7 +118,7 @@ async fn ask_nodes(
     addresses.extend(node.as_ref().map(|_| own.clone()));
 
     let filter = Filter { has_clients: false, ..filter.clone() };
-    side_by_side(&Vec::from_iter(addresses), Patience::Full, |address| {
+    side_by_side(&Vec::from_iter(addresses), Timeout::Full, |address| {
         let node = node.clone().filter(|_| address == own);
         let gateway = Arc::clone(gateway);
         let http = http.clone();

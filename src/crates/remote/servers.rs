@@ -15,8 +15,8 @@ use rustls::ClientConfig;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::members::{OfGossip, OfNamedServers};
-use super::patience::{Patience, Replies, side_by_side};
+use crate::fan_out::{Replies, Timeout, side_by_side};
+use crate::members::{OfGossip, OfNamedServers};
 
 /// Maximum size of an answer. `/stats` of a node with a million channels is not longer.
 const BODY_BYTES_MAX: usize = 512 << 20;
@@ -150,7 +150,7 @@ impl Servers {
 
     /// Sends secrets only to members of a node's cluster. Call this after
     /// [`with_own`](Self::with_own).
-    pub(crate) fn among_members_in(self, gossip: Arc<dyn LookupSource>) -> Self {
+    pub fn among_members_in(self, gossip: Arc<dyn LookupSource>) -> Self {
         let own = self.own.as_ref().map(|own| own.1.clone());
         Self { http: self.http.among(Members::new(OfGossip::new(gossip, own))), ..self }
     }
@@ -165,7 +165,7 @@ impl Servers {
     }
 
     /// As [`get`](Self::get), with the time since the node last compared its data, if known.
-    pub(crate) async fn get_aged<T: DeserializeOwned>(
+    pub async fn get_aged<T: DeserializeOwned>(
         &self,
         address: &str,
         path: &str,
@@ -265,9 +265,9 @@ impl Servers {
         &self,
         addresses: &[String],
         path: &str,
-        patience: Patience,
+        timeout: Timeout,
     ) -> Replies<T> {
-        side_by_side(addresses, patience, |address| {
+        side_by_side(addresses, timeout, |address| {
             let servers = self.clone();
             let path = path.to_owned();
             async move { servers.get(&address, &path).await }

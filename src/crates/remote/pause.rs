@@ -5,7 +5,7 @@
 
 use grapevine_protocol::is_ephemeral;
 
-use super::servers::{Servers, Unanswered, query_of};
+use crate::servers::{Servers, Unanswered, query_of};
 
 /// The parameter for nsqd's route after the cluster has taken a resume. Without it, a slow request
 /// would end a pause that has followed.

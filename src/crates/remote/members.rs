@@ -5,20 +5,20 @@ use std::sync::Arc;
 use grapevine_http::LookupSource;
 use grapevine_net::{Credentials, MemberAddresses, MemberAnswers, MemberSource};
 
-use super::patience::Patience;
-use super::servers::Servers;
+use crate::fan_out::Timeout;
+use crate::servers::Servers;
 
 /// The addresses that the operator has named at present.
-pub(super) type Named = Box<dyn Fn() -> Vec<String> + Send + Sync>;
+pub(crate) type Named = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// The members that the operator's servers know.
-pub(super) struct OfNamedServers {
+pub(crate) struct OfNamedServers {
     servers: Servers,
     named: Named,
 }
 
 impl OfNamedServers {
-    pub(super) const fn new(servers: Servers, named: Named) -> Self {
+    pub(crate) const fn new(servers: Servers, named: Named) -> Self {
         Self { servers, named }
     }
 }
@@ -33,7 +33,7 @@ impl MemberSource for OfNamedServers {
             let servers = self.servers.clone();
             let servers = credentials.cloned().into_iter().fold(servers, Servers::with_credentials);
             let named = (self.named)();
-            let replies = servers.get_all(&named, MemberAddresses::PATH, Patience::Page).await;
+            let replies = servers.get_all(&named, MemberAddresses::PATH, Timeout::Page).await;
             let answers = replies.into_iter().filter_map(|(_, reply)| match reply {
                 Ok(addresses) => Some(addresses),
                 Err(error) => (error.status == Some(404)).then(MemberAddresses::default),
@@ -44,14 +44,14 @@ impl MemberSource for OfNamedServers {
 }
 
 /// The members that a node knows from gossip.
-pub(super) struct OfGossip {
+pub(crate) struct OfGossip {
     gossip: Arc<dyn LookupSource>,
     /// The address at which the node reaches itself.
     own: Option<String>,
 }
 
 impl OfGossip {
-    pub(super) const fn new(gossip: Arc<dyn LookupSource>, own: Option<String>) -> Self {
+    pub(crate) const fn new(gossip: Arc<dyn LookupSource>, own: Option<String>) -> Self {
         Self { gossip, own }
     }
 }

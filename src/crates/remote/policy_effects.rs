@@ -8,8 +8,8 @@ use grapevine_config::{parse_policies, settings_of};
 use grapevine_protocol::documents::StatsDocument;
 use grapevine_protocol::is_ephemeral;
 
-use super::patience::{Patience, split};
-use super::servers::Servers;
+use crate::fan_out::{Timeout, split};
+use crate::servers::Servers;
 
 /// Most queues that one sentence names.
 const NAMED_MAX: usize = 5;
@@ -21,7 +21,7 @@ pub type Depths = BTreeMap<QueueName, u64>;
 /// policies stand in.
 pub async fn depths(servers: &Servers, nodes: &[String]) -> Depths {
     let path = "/stats?format=json&include_clients=false&include_mem=false";
-    let (answers, _) = split(servers.get_all::<StatsDocument>(nodes, path, Patience::Full).await);
+    let (answers, _) = split(servers.get_all::<StatsDocument>(nodes, path, Timeout::Full).await);
     let mut depths = Depths::new();
     let mut add = |queue, depth: i64| {
         let sum: &mut u64 = depths.entry(queue).or_default();

@@ -2,7 +2,7 @@
 
 use grapevine_protocol::documents::Member;
 
-use super::servers::Unanswered;
+use crate::servers::Unanswered;
 
 /// The members that are down and may have messages, each once. `consequence` says what that means
 /// for the request. Nobody knows for sure which queues they have, so all of them count.

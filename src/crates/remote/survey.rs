@@ -11,13 +11,13 @@ use grapevine_admin::words::Clock;
 use grapevine_clock::wall_ns;
 use grapevine_protocol::documents::Member;
 use jiff::tz::TimeZone;
-use tokio::time::{Instant, timeout};
+use tokio::time::{self, Instant};
 
-use super::patience::{Patience, late, side_by_side};
-use super::servers::{Servers, Unanswered};
+use crate::fan_out::{Timeout, late, side_by_side};
+use crate::servers::{Servers, Unanswered};
 
 /// Maximum number of topics, counted on each of their nodes, whose statistics are all read at once.
-pub(crate) const TOPICS_MAX: usize = 20_000;
+pub const TOPICS_MAX: usize = 20_000;
 
 /// Time that a page waits for a member that is down, and for any other. The first may only be cut
 /// off from its peers, so it is asked too.
@@ -54,7 +54,7 @@ pub fn all_nodes(listed: Vec<NodeRow>, members: &[Member]) -> Vec<SurveyedNode> 
 }
 
 /// Number of topics on nodes of NSQ, which always send all their topics.
-pub(crate) fn topics_of_others<'a>(nodes: impl IntoIterator<Item = &'a NodeRow>) -> usize {
+pub fn topics_of_others<'a>(nodes: impl IntoIterator<Item = &'a NodeRow>) -> usize {
     nodes.into_iter().filter(|row| !row.is_grapevine()).map(|row| row.topics.len()).sum()
 }
 
@@ -63,15 +63,15 @@ pub async fn ask(
     servers: &Servers,
     all: &mut [SurveyedNode],
     selection: &Selection,
-    patience: Patience,
+    timeout: Timeout,
 ) {
     let began = Instant::now();
-    ask_once(servers, all, selection, patience).await;
+    ask_once(servers, all, selection, timeout).await;
     // A node tells the others of its stop just before it closes its port, which may have been
     // after they answered.
     let is_unexplained = |it: &SurveyedNode| !it.is_down && matches!(it.answer, Some(Err(_)));
     if all.iter().any(is_unexplained) && began.elapsed() < REPEATED_SURVEY_MAX {
-        ask_once(servers, all, selection, patience).await;
+        ask_once(servers, all, selection, timeout).await;
     }
     add_loading(all);
 }
@@ -92,7 +92,7 @@ async fn ask_once(
     servers: &Servers,
     all: &mut [SurveyedNode],
     selection: &Selection,
-    patience: Patience,
+    timeout: Timeout,
 ) {
     // No topic has this name, so a stock nsqd tells its health only.
     let is_many = topics_of_others(all.iter().map(|it| &it.row)) > TOPICS_MAX;
@@ -103,16 +103,18 @@ async fn ask_once(
         *is_up.entry(one.row.address.clone()).or_default() |= !one.is_down;
     }
     let addresses = Vec::from_iter(is_up.keys().cloned());
-    let answers = side_by_side(&addresses, patience, |address| {
+    let answers = side_by_side(&addresses, timeout, |address| {
         let servers = servers.clone();
         let selection = selection.clone();
         let stats = stats.clone();
         let wait = PAGE_WAITS[usize::from(is_up[&address])];
         async move {
             let asking = report(&servers, &address, &selection, &stats);
-            match patience {
-                Patience::Full => asking.await,
-                _ => timeout(wait, asking).await.unwrap_or_else(|_| Err(late(&address, wait))),
+            match timeout {
+                Timeout::Full => asking.await,
+                _ => {
+                    time::timeout(wait, asking).await.unwrap_or_else(|_| Err(late(&address, wait)))
+                }
             }
         }
     });

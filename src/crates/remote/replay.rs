@@ -6,9 +6,9 @@ use grapevine_config::seek_target;
 use grapevine_config::values::duration;
 use jiff::Timestamp;
 
-use super::patience::Patience;
-use super::servers::{Servers, escaped};
-use super::step::Step;
+use crate::fan_out::Timeout;
+use crate::servers::{Servers, escaped};
+use crate::step::Step;
 
 /// The answer of a node that has no message with an id.
 const NO_MESSAGE: &str = "MESSAGE_NOT_FOUND";
@@ -19,7 +19,7 @@ const NO_MESSAGE: &str = "MESSAGE_NOT_FOUND";
 pub async fn plan(servers: &Servers, nodes: &[String], query: &str, to: &str) -> Vec<Step> {
     let ask = async |nodes: &[String], to: &str| {
         let path = format!("/channel/seek?{query}&to={}", escaped(to));
-        Step::at_each(servers.get_all(nodes, &path, Patience::Full).await, &path, Some)
+        Step::at_each(servers.get_all(nodes, &path, Timeout::Full).await, &path, Some)
     };
     // All nodes go to the same time, also if their zones differ.
     let to = match seek_target(to, wall_ns()) {

@@ -2,8 +2,8 @@
 
 use grapevine_protocol::documents::SeekDocument;
 
-use super::patience::Replies;
-use super::servers::Unanswered;
+use crate::fan_out::Replies;
+use crate::servers::Unanswered;
 
 /// A change at one node, not yet made.
 pub struct Step {

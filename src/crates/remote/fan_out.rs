@@ -5,20 +5,20 @@ use std::time::Duration;
 use grapevine_net::task::Tasks;
 use tokio::time::{Instant, timeout_at};
 
-use super::servers::Unanswered;
+use crate::servers::Unanswered;
 
 /// Maximum number of servers that are asked at the same time.
 const ASKED_MAX: usize = 128;
 
 /// Minimum time that a page waits for the slower half of the servers.
-const PATIENCE_MIN: Duration = Duration::from_millis(800);
+const PAGE_WAIT_MIN: Duration = Duration::from_millis(800);
 
 /// Maximum time that a page waits for a detail.
 const BRIEF: Duration = Duration::from_secs(1);
 
 /// How long to wait for the last answers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Patience {
+pub enum Timeout {
     /// As long as the flags say: for programs, and for changes.
     Full,
     /// Four times as long as the faster half of the servers took, because a person waits.
@@ -46,7 +46,7 @@ pub fn split<T>(replies: Replies<T>) -> (Vec<(String, T)>, Vec<Unanswered>) {
 /// Asks all `addresses`. The answers are in the same order.
 pub async fn side_by_side<T, F>(
     addresses: &[String],
-    patience: Patience,
+    timeout: Timeout,
     ask: impl Fn(String) -> F,
 ) -> Replies<T>
 where
@@ -58,7 +58,7 @@ where
     let mut answers: Vec<Option<Result<T, Unanswered>>> = addresses.iter().map(|_| None).collect();
     let mut waiting = addresses.iter().enumerate();
     let mut count = 0;
-    let mut end = (patience == Patience::Brief).then(|| started + BRIEF);
+    let mut end = (timeout == Timeout::Brief).then(|| started + BRIEF);
     loop {
         while asking.len() < ASKED_MAX
             && let Some((index, address)) = waiting.next()
@@ -75,8 +75,8 @@ where
         answers[index] = Some(answer);
         count += 1;
         let is_half = count * 2 >= addresses.len();
-        if patience == Patience::Page && end.is_none() && is_half {
-            end = Some(started + PATIENCE_MIN.max(started.elapsed() * 4));
+        if timeout == Timeout::Page && end.is_none() && is_half {
+            end = Some(started + PAGE_WAIT_MIN.max(started.elapsed() * 4));
         }
     }
     let late = |address: &String| late(address, started.elapsed());
@@ -98,9 +98,9 @@ mod tests {
     use super::*;
 
     /// How many of `count` servers answer; the first `slow` of them take `time`.
-    async fn ask(count: usize, slow: usize, time: Duration, patience: Patience) -> usize {
+    async fn ask(count: usize, slow: usize, time: Duration, timeout: Timeout) -> usize {
         let addresses: Vec<String> = (0..count).map(|number| number.to_string()).collect();
-        let answers = side_by_side(&addresses, patience, |address| async move {
+        let answers = side_by_side(&addresses, timeout, |address| async move {
             if address.parse::<usize>().unwrap() < slow {
                 tokio::time::sleep(time).await;
             }
@@ -116,13 +116,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_page_does_not_wait_for_nodes_that_hang() {
-        assert_eq!(ask(100, 10, Duration::from_secs(600), Patience::Page).await, 90);
+        assert_eq!(ask(100, 10, Duration::from_secs(600), Timeout::Page).await, 90);
     }
 
     #[tokio::test(start_paused = true)]
     async fn programs_get_every_answer_and_so_does_a_page_if_nobody_is_faster() {
-        let time = PATIENCE_MIN + Duration::from_millis(100);
-        assert_eq!(ask(300, 10, time, Patience::Full).await, 300);
-        assert_eq!(ask(1, 1, time, Patience::Page).await, 1);
+        let time = PAGE_WAIT_MIN + Duration::from_millis(100);
+        assert_eq!(ask(300, 10, time, Timeout::Full).await, 300);
+        assert_eq!(ask(1, 1, time, Timeout::Page).await, 1);
     }
 }

@@ -1,0 +1,13 @@
+//! Requests to the nodes and lookups of a cluster, for the commands and the web admin.
+//!
+//! This package is internal to Grapevine: any release may change its items.
+
+pub mod down;
+pub mod fan_out;
+mod members;
+pub mod pause;
+pub mod policy_effects;
+pub mod replay;
+pub mod servers;
+pub mod step;
+pub mod survey;
