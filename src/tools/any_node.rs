@@ -169,12 +169,6 @@ pub(super) fn in_one_line(refused: &[Unanswered]) -> String {
     line
 }
 
-/// The HTTP addresses of those `members` that are up and have messages.
-pub(super) fn nodes_up(members: &[Member]) -> Vec<String> {
-    let up = members.iter().filter(|it| !it.is_down() && it.producer.http_port > 0);
-    up.map(Member::name).collect()
-}
-
 /// How long a member that has stopped cleanly is named, in nanoseconds: an hour.
 const LEFT_NAMED_NS: i64 = 3_600_000_000_000;
 

@@ -9,11 +9,12 @@ use grapevine_admin::words::plain;
 use grapevine_net::task::Tasks;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, MembersDocument};
+use grapevine_remote::down::nodes_up;
 use grapevine_remote::servers::{Servers, Unanswered};
 use http::Method;
 use serde::{Deserialize, Serialize};
 
-use super::any_node::{AnyNode, in_one_line, name_those_that_left, nodes_up, reaching};
+use super::any_node::{AnyNode, in_one_line, name_those_that_left, reaching};
 use super::command_line::{Started, json_line, positive, run};
 use super::members::find;
 use super::replicated::stopped_nodes;

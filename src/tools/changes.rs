@@ -5,66 +5,21 @@ use std::io::IsTerminal;
 use clap::Parser;
 use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
-use grapevine_protocol::documents::{LookupDocument, Producer, SeekDocument, StatsDocument};
-use grapevine_remote::down::{FOLLOWS_LATER, LEFT_OUT};
-use grapevine_remote::fan_out::Timeout;
-use grapevine_remote::pause::{CONFIRMS_RESUME, Pause};
+use grapevine_process::terminal;
+use grapevine_protocol::documents::{LookupDocument, MembersDocument, Producer};
+use grapevine_remote::change::{ChangeReport, Operation, QueueRequest, Targets};
+use grapevine_remote::down::{APPLIES_LATER, LEFT_OUT, down_nodes, nodes_up};
+use grapevine_remote::fan_out::split;
 use grapevine_remote::replay;
-use grapevine_remote::servers::Servers;
-use grapevine_remote::step::Step;
-use grapevine_remote::survey::STATS;
+use grapevine_remote::servers::{Servers, joined};
 
-use super::any_node::{in_one_line, nodes_up};
-use super::command_line::Started;
+use super::any_node::{in_one_line, name_those_that_left, reaching};
+use super::command_line::{Started, run};
 use super::plan::{ChangeFlags, Wording};
 use super::queue::Queue;
 
 const PLACES: &str = "oldest, newest, an age (90m, 2d), yesterday, a time (2026-01-15 08:00), or a \
                       message id";
-
-/// What a command does to a queue.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Action {
-    Pause,
-    Resume,
-    Empty,
-    Delete,
-}
-
-impl Action {
-    /// The word after `grapevine`.
-    const fn command(self) -> &'static str {
-        match self {
-            Self::Pause => "pause",
-            Self::Resume => "resume",
-            Self::Empty => "empty",
-            Self::Delete => "delete",
-        }
-    }
-
-    /// The last segment of nsqd's route.
-    const fn route(self) -> &'static str {
-        match self {
-            Self::Resume => "unpause",
-            Self::Pause | Self::Empty | Self::Delete => self.command(),
-        }
-    }
-
-    /// The request to each node.
-    fn path(self, queue: &Queue) -> String {
-        let name = if self == Self::Delete { "&name=true" } else { "" };
-        format!("/{}/{}?{}{name}", queue.kind(), self.route(), queue.query())
-    }
-
-    const fn wording(self) -> Wording {
-        match self {
-            Self::Pause => Wording::Keeping("paused"),
-            Self::Resume => Wording::Keeping("resumed"),
-            Self::Empty => Wording::Moving("emptied"),
-            Self::Delete => Wording::Moving("deleted"),
-        }
-    }
-}
 
 #[derive(Clone, Debug, Parser)]
 pub struct SeekFlags {
@@ -99,137 +54,166 @@ pub fn seek(SeekFlags { mut change_flags, drop }: SeekFlags, words: &[String]) -
 }
 
 pub fn pause(change_flags: ChangeFlags, words: &[String]) -> Started {
-    change(Action::Pause, change_flags, words)
+    change("pause", Operation::Pause, "paused", change_flags, words)
 }
 
 pub fn resume(change_flags: ChangeFlags, words: &[String]) -> Started {
-    change(Action::Resume, change_flags, words)
+    change("resume", Operation::Resume, "resumed", change_flags, words)
 }
 
 pub fn empty(change_flags: ChangeFlags, words: &[String]) -> Started {
-    change(Action::Empty, change_flags, words)
+    change("empty", Operation::Empty, "emptied", change_flags, words)
 }
 
 pub fn delete(change_flags: ChangeFlags, words: &[String]) -> Started {
-    change(Action::Delete, change_flags, words)
+    change("delete", Operation::Delete, "deleted", change_flags, words)
 }
 
-/// Changes the topic or channel that `words` name. Exit code 1 if that fails on a node.
-fn change(action: Action, mut change_flags: ChangeFlags, words: &[String]) -> Started {
+/// Changes the topic or channel that `words` name. `done` is the word for the result. Exit code 1
+/// if that fails on a node.
+fn change(
+    command: &str,
+    operation: Operation,
+    done: &'static str,
+    mut flags: ChangeFlags,
+    words: &[String],
+) -> Started {
     let queue = Queue::named(words)?;
-    change_flags.node.check()?;
-    let is_pause = matches!(action, Action::Pause | Action::Resume);
-    let consequence = if is_pause && !queue.is_ephemeral() { FOLLOWS_LATER } else { LEFT_OUT };
-    Ok(queue.run_saying(action.command(), &change_flags.node, consequence, async {
-        if is_pause {
-            return set_paused(action, &change_flags, &queue).await;
-        }
-        let path = action.path(&queue);
-        if action == Action::Delete && delete_bare_name(&change_flags, &queue, &path).await? {
-            return Ok(());
-        }
-        let (servers, nodes) = change_flags.node.nodes_of(&queue.topic).await?;
-        match &steps(action, &queue, &servers, &nodes).await[..] {
-            [] => Err(format!("no node has this {}", queue.kind())),
-            steps => change_flags.make(&servers, steps, action.wording()).await,
+    flags.node.check()?;
+    let change = Change { flags: &flags, queue: &queue, operation, done };
+    Ok(run(command, async {
+        let (servers, view) = match flags.node.ask(&flags.node.servers(), "/members").await {
+            Ok((asked, view)) => (reaching(flags.node.servers(), &asked, &view), view),
+            // An nsqlookupd of NSQ knows no members.
+            Err(_) => (flags.node.servers(), MembersDocument::default()),
+        };
+        let changed = change.run(&servers, &view).await;
+        name_those_that_left(&view);
+        match changed {
+            Ok(()) => Ok(()),
+            Err(why) => Err(queue.explained(why, &flags.node).await),
         }
     }))
 }
 
-/// A step for each of `nodes` that has the queue, or does not answer.
-async fn steps(action: Action, queue: &Queue, servers: &Servers, nodes: &[String]) -> Vec<Step> {
-    let counts = |count| match action.wording() {
-        Wording::Keeping(_) => SeekDocument { waiting: count, ..SeekDocument::default() },
-        _ => SeekDocument { dropped: count, ..SeekDocument::default() },
-    };
-    let stats = servers.get_all(nodes, &format!("{STATS}&{}", queue.query()), Timeout::Full).await;
-    Step::at_each(stats, &action.path(queue), |stats| count(queue, &stats, action).map(counts))
+/// A pause, a resume, an `empty` or a deletion, as a command line asks for it.
+struct Change<'a> {
+    flags: &'a ChangeFlags,
+    queue: &'a Queue,
+    operation: Operation,
+    done: &'static str,
 }
 
-/// Pauses or resumes a queue in the cluster, and then at each node that has it.
-async fn set_paused(
-    action: Action,
-    change_flags: &ChangeFlags,
-    queue: &Queue,
-) -> Result<(), String> {
-    let node = &change_flags.node;
-    let servers = node.servers();
-    let found = node.ask::<LookupDocument>(&servers, &queue.lookup()).await;
-    let (asked, found) = found.map_err(|refused| in_one_line(&refused))?;
-    let nodes = Vec::from_iter(found.producers.iter().map(Producer::http_address));
-    let mut told = Ok(None);
-    if !change_flags.dry_run {
-        let members = node.members().await.map(|(_, members)| members).unwrap_or_default();
-        let others = if members.is_empty() { nodes.clone() } else { nodes_up(&members) };
-        let pause = Pause {
-            topic: &queue.topic,
-            channel: queue.channel.as_deref(),
-            is_paused: action == Action::Pause,
+impl Change<'_> {
+    async fn run(&self, servers: &Servers, view: &MembersDocument) -> Result<(), String> {
+        let Self { flags, queue, .. } = self;
+        let found = flags.node.ask::<LookupDocument>(servers, &queue.lookup()).await;
+        let (asked, found) = found.map_err(|refused| in_one_line(&refused))?;
+        let hosts = Vec::from_iter(found.producers.iter().map(Producer::http_address));
+        let others = if view.members.is_empty() { hosts.clone() } else { nodes_up(&view.members) };
+        let coordinators = [vec![asked], others].concat();
+        let members = view.members.clone();
+        let targets = Targets { hosts, coordinators, members, ..Targets::default() };
+        let request = queue.request(self.operation);
+        let report = if flags.dry_run {
+            let channel = queue.channel.as_deref();
+            let is_named = channel.is_none_or(|name| found.channels.iter().any(|it| it == name));
+            dry_run(request, servers, &targets, is_named).await
+        } else {
+            if self.operation.drops_messages() && !flags.yes {
+                self.confirm(request, servers, &targets).await?;
+            }
+            request.make(servers, &targets).await
         };
-        told = pause.tell_cluster(&servers, &[vec![asked], others].concat()).await;
+        self.print(report)
     }
-    let mut steps = steps(action, queue, &servers, &nodes).await;
-    if action == Action::Resume && matches!(told, Ok(Some(_))) {
-        for step in &mut steps {
-            step.path = format!("{}&{CONFIRMS_RESUME}", step.path);
+
+    const fn wording(&self) -> Wording {
+        if self.operation.drops_messages() {
+            Wording::Moving(self.done)
+        } else {
+            Wording::Keeping(self.done)
         }
     }
-    if !steps.is_empty() {
-        change_flags.make(&servers, &steps, action.wording()).await?;
-    }
-    match told.map_err(|error| format!("later nodes will not follow: {error}"))? {
-        _ if !steps.is_empty() => Ok(()),
-        Some(node) => {
-            let done = if action == Action::Pause { "paused" } else { "resumed" };
-            change_flags.say(&format!("{node}: {done}: no running node has {queue}\n"));
-            change_flags.end(&[&node], &[])
+
+    /// Asks before messages are dropped. Those of a node that does not answer cannot be counted,
+    /// but it drops them too when it is back.
+    async fn confirm(
+        &self,
+        request: QueueRequest<'_>,
+        servers: &Servers,
+        targets: &Targets,
+    ) -> Result<(), String> {
+        let (previews, silent) = split(request.preview(servers, &targets.hosts).await);
+        let previews = Vec::from_iter(previews.into_iter().filter_map(|(at, it)| Some((at, it?))));
+        let mut uncounted = Vec::new();
+        if !request.is_ephemeral() {
+            let down = down_nodes(&targets.members, APPLIES_LATER);
+            let silent = silent.into_iter().filter(|it| it.status.is_none());
+            uncounted.extend(silent.chain(down).map(|it| it.address));
         }
-        None => Err(format!("no node has this {}", queue.kind())),
+        self.flags.confirm_drops(&previews, self.wording(), &uncounted)
+    }
+
+    fn print(&self, report: ChangeReport) -> Result<(), String> {
+        let Self { flags, queue, done, .. } = self;
+        let would = if flags.dry_run { "would be " } else { "" };
+        let mut changed = Vec::new();
+        for (node, counts) in &report.done {
+            flags.say(&self.wording().line(node, would, counts, counts));
+            changed.push(node);
+        }
+        if changed.is_empty() && report.failed.is_empty() {
+            let Some(node) = report.accepted_by.first() else {
+                let lacking = format!("no node has this {}", queue.kind());
+                return Err(match conclude(&report) {
+                    Ok(()) => lacking,
+                    Err(why) => format!("{lacking}; {why}"),
+                });
+            };
+            if self.operation == Operation::Delete && report.later.is_empty() {
+                flags.say(&format!("{node}: {would}{done}: only its name was left\n"));
+            } else {
+                flags.say(&format!("{node}: {would}{done}: no running node has {queue}\n"));
+            }
+            changed.push(node);
+        }
+        flags.end(&changed, &[])?;
+        conclude(&report)
     }
 }
 
-/// Deletes a queue that the cluster knows by name, but no running node has. Returns `false` for any
-/// other queue.
-async fn delete_bare_name(
-    change_flags: &ChangeFlags,
-    queue: &Queue,
-    path: &str,
-) -> Result<bool, String> {
-    let servers = change_flags.node.servers();
-    let found = change_flags.node.ask::<LookupDocument>(&servers, &queue.lookup()).await;
-    let (asked, found) = found.map_err(|refused| in_one_line(&refused))?;
-    let nodes = Vec::from_iter(found.producers.iter().map(|producer| producer.http_address()));
-    let is_bare = match &queue.channel {
-        None => nodes.is_empty(),
-        Some(channel) if found.channels.iter().any(|known| known == channel.as_str()) => {
-            let stats = format!("{STATS}&{}", queue.query());
-            let replies = servers.get_all(&nodes, &stats, Timeout::Full).await;
-            let lacks = |stats: &StatsDocument| count(queue, stats, Action::Delete).is_none();
-            replies.iter().all(|(_, reply)| reply.as_ref().is_ok_and(lacks))
-        }
-        Some(_) => false,
-    };
-    if is_bare {
-        let step =
-            Step { node: asked, path: path.to_owned(), preview: Ok(SeekDocument::default()) };
-        change_flags
-            .make(&servers, &[step], Wording::Plain("deleted: only its name was left"))
-            .await?;
+/// What `request` would do, if all nodes follow the cluster's settings. `is_named`: the cluster
+/// knows the queue.
+async fn dry_run(
+    request: QueueRequest<'_>,
+    servers: &Servers,
+    targets: &Targets,
+    is_named: bool,
+) -> ChangeReport {
+    let (previews, failed) = split(request.preview(servers, &targets.hosts).await);
+    let done = previews.into_iter().filter_map(|(node, it)| Some((node, it?))).collect();
+    let mut report = ChangeReport { done, failed, ..ChangeReport::default() };
+    if is_named && !request.is_ephemeral() {
+        report.accepted_by.extend(targets.coordinators.first().cloned());
+        report.later = down_nodes(&targets.members, "and would apply the change when it is back");
+    } else {
+        report.left_out = down_nodes(&targets.members, LEFT_OUT);
     }
-    Ok(is_bare)
+    report
 }
 
-/// The messages that `action` concerns at a node. `None`: the node does not have the queue.
-fn count(queue: &Queue, stats: &StatsDocument, action: Action) -> Option<u64> {
-    let topic = stats.topics.as_ref()?.first()?;
-    let mut channels =
-        topic.channels.iter().map(|it| it.depth + it.in_flight_count + it.deferred_count);
-    let count = match (&queue.channel, action) {
-        (Some(_), _) => channels.next()?,
-        (None, Action::Empty) => topic.depth,
-        (None, _) => topic.depth + channels.sum::<i64>(),
-    };
-    Some(count.unsigned_abs())
+/// Names the nodes that will catch up on a change.
+///
+/// # Errors
+///
+/// A node has failed, or will not learn of the change.
+pub(crate) fn conclude(report: &ChangeReport) -> Result<(), String> {
+    if !report.later.is_empty() {
+        terminal::err(&format!("Note: {}\n", joined(&report.later)));
+    }
+    let errors = [&report.failed[..], &report.left_out[..]].concat();
+    if errors.is_empty() { Ok(()) } else { Err(in_one_line(&errors)) }
 }
 
 #[cfg(test)]

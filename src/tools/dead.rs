@@ -6,11 +6,11 @@ use clap::Parser;
 use grapevine_admin::health::Denial;
 use grapevine_admin::words::{counted, listed};
 use grapevine_protocol::documents::{LettersDocument, MessagesDocument, SeekDocument};
+use grapevine_remote::down::nodes_up;
 use grapevine_remote::fan_out::{Replies, Timeout};
 use grapevine_remote::servers::{Unanswered, escaped, query_of};
 use grapevine_remote::step::Step;
 
-use super::any_node::nodes_up;
 use super::command_line::Started;
 use super::peek::{BODY_CHARS_MAX, OfNode, show, single_value, time};
 use super::plan::{ChangeFlags, Wording, verb};

@@ -8,13 +8,14 @@ use grapevine_admin::words::{counted, escaped};
 use grapevine_config::did_you_mean;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, MemberState, SeekDocument};
+use grapevine_remote::down::nodes_up;
 use grapevine_remote::fan_out::Timeout;
 use grapevine_remote::servers::Servers;
 use grapevine_remote::step::Step;
 use grapevine_remote::survey;
 use serde::Deserialize;
 
-use super::any_node::{Progress, nodes_up};
+use super::any_node::Progress;
 use super::command_line::{Started, json_line, run};
 use super::plan::{ChangeFlags, Wording, verb};
 use super::replicated::wait_for_repairs;

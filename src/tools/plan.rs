@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use grapevine_admin::words::counted;
+use grapevine_admin::words::{counted, listed};
 use grapevine_config::did_you_mean;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::SeekDocument;
@@ -39,7 +39,13 @@ pub(super) enum Wording {
 }
 
 impl Wording {
-    fn line(self, node: &str, would: &str, preview: &SeekDocument, made: &SeekDocument) -> String {
+    pub(super) fn line(
+        self,
+        node: &str,
+        would: &str,
+        preview: &SeekDocument,
+        made: &SeekDocument,
+    ) -> String {
         match self {
             Self::Plain(done) => format!("{node}: {would}{done}\n"),
             Self::Moving(done) => format!("{node}: {would}{done}: {made}\n"),
@@ -80,6 +86,34 @@ impl ChangeFlags {
         }
     }
 
+    /// Asks if a change would drop messages: those in the `previews` of nodes, or unknown ones at
+    /// the `uncounted` nodes.
+    ///
+    /// # Errors
+    ///
+    /// It was not allowed.
+    pub(super) fn confirm_drops(
+        &self,
+        previews: &[(String, SeekDocument)],
+        wording: Wording,
+        uncounted: &[String],
+    ) -> Result<(), String> {
+        let dropped: u64 = previews.iter().map(|(_, it)| it.dropped).sum();
+        if dropped == 0 && uncounted.is_empty() {
+            return Ok(());
+        }
+        let lines = previews.iter().map(|(node, it)| wording.line(node, "would be ", it, it));
+        let what = match wording {
+            Wording::Letters(_) => "dead letters",
+            Wording::Moving(_) | Wording::Keeping(_) | Wording::Plain(_) => "unfinished messages",
+        };
+        let mut risk = format!("this drops {dropped} {what} permanently");
+        if !uncounted.is_empty() {
+            risk += &format!(", and those at {}, which cannot be counted", listed(uncounted, 5));
+        }
+        self.confirm(&String::from_iter(lines), &risk)
+    }
+
     /// Asks if messages would be dropped, then makes the change at each node that can make it.
     ///
     /// # Errors
@@ -91,27 +125,15 @@ impl ChangeFlags {
         steps: &[Step],
         wording: Wording,
     ) -> Result<(), String> {
-        let previews = steps.iter().filter_map(|it| Some((&it.node, it.preview.as_ref().ok()?)));
-        let dropped: u64 = previews.clone().map(|(_, it)| it.dropped).sum();
-        if dropped > 0 {
-            let plan = String::from_iter(
-                previews.map(|(node, it)| wording.line(node, "would be ", it, it)),
-            );
-            let what = if let Wording::Letters(_) = wording {
-                "dead letters"
-            } else {
-                "unfinished messages"
-            };
-            self.confirm(&plan, &format!("this drops {dropped} {what} permanently"))?;
-        }
+        let previews =
+            steps.iter().filter_map(|it| Some((it.node.clone(), it.preview.clone().ok()?)));
+        self.confirm_drops(&Vec::from_iter(previews), wording, &[])?;
         let would = if self.dry_run { "would be " } else { "" };
         let mut changed = Vec::new();
         let mut refused = Vec::new();
-        for Step { node, path, preview } in steps {
-            let made = match preview {
-                Ok(_) if !self.dry_run => servers.post(node, path).await,
-                _ => preview.clone(),
-            };
+        for step in steps {
+            let Step { node, preview, .. } = step;
+            let made = if self.dry_run { preview.clone() } else { step.make(servers).await };
             match made {
                 Ok(made) => {
                     self.say(&wording.line(node, would, preview.as_ref().unwrap_or(&made), &made));

@@ -14,13 +14,13 @@ use grapevine_config::{
 };
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, PolicyDocument};
-use grapevine_remote::down::down_nodes;
+use grapevine_remote::down::{down_nodes, nodes_up};
 use grapevine_remote::fan_out::{Timeout, split};
 use grapevine_remote::policy_effects::{Depths, Effects, depths};
 use grapevine_remote::servers::Servers;
 use http::Method;
 
-use super::any_node::{in_one_line, nodes_up};
+use super::any_node::in_one_line;
 use super::command_line::{Started, json_line, no_more, run};
 use super::plan::{ChangeFlags, verb};
 use super::policy_matches::matches;

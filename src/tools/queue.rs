@@ -7,6 +7,7 @@ use grapevine_admin::words::{listed, plain};
 use grapevine_config::did_you_mean;
 use grapevine_protocol::documents::{LookupDocument, MembersDocument, TopicsDocument};
 use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_remote::change::{Operation, QueueRequest};
 use grapevine_remote::down::{LEFT_OUT, down_nodes};
 use grapevine_remote::servers::{escaped, joined, query_of};
 
@@ -52,8 +53,8 @@ impl Queue {
         if self.channel.is_some() { "channel" } else { "topic" }
     }
 
-    pub(super) fn is_ephemeral(&self) -> bool {
-        self.topic.is_ephemeral() || self.channel.as_ref().is_some_and(ChannelName::is_ephemeral)
+    pub(super) fn request(&self, operation: Operation) -> QueueRequest<'_> {
+        QueueRequest::new(operation, &self.topic, self.channel.as_deref())
     }
 
     pub(super) fn query(&self) -> String {
@@ -77,33 +78,29 @@ impl Queue {
         node: &AnyNode,
         work: impl Future<Output = Result<(), String>>,
     ) -> ExitCode {
-        self.run_saying(command, node, LEFT_OUT, work)
-    }
-
-    /// The same. `consequence` says what the command means for a node that is down.
-    pub(super) fn run_saying(
-        &self,
-        command: &str,
-        node: &AnyNode,
-        consequence: &str,
-        work: impl Future<Output = Result<(), String>>,
-    ) -> ExitCode {
         run(command, async {
             // An nsqlookupd of NSQ knows no members.
             let view = node.ask::<MembersDocument>(&node.servers(), "/members").await;
             let view = view.map(|(_, view)| view).unwrap_or_default();
             let mut errors = Vec::new();
             if let Err(why) = work.await {
-                errors.push(why);
-                errors.extend(self.absence(node).await);
+                errors.push(self.explained(why, node).await);
             }
             name_those_that_left(&view);
-            let down = down_nodes(&view.members, consequence);
+            let down = down_nodes(&view.members, LEFT_OUT);
             if !down.is_empty() {
                 errors.push(joined(&down));
             }
             if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
         })
+    }
+
+    /// Adds the queue's [absence](Self::absence) to the reason of a failure.
+    pub(super) async fn explained(&self, why: String, node: &AnyNode) -> String {
+        match self.absence(node).await {
+            Some(absence) => format!("{why}; {absence}"),
+            None => why,
+        }
     }
 
     /// Says that the cluster does not know this queue, and which one may be meant. `None`: the

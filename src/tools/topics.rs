@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{ChannelsDocument, StatsDocument, TopicsDocument};
+use grapevine_remote::down::nodes_up;
 use grapevine_remote::fan_out::{Timeout, split};
 use grapevine_remote::servers::escaped;
 use grapevine_remote::survey::STATS;
 use serde::Serialize;
 
-use super::any_node::{AnyNode, in_one_line, nodes_up};
+use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{Started, json_line, no_more, run};
 use super::table::table;
 

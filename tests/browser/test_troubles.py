@@ -234,8 +234,8 @@ def test_the_login_counts_on_another_node(site, browser):
     site.proxy.node = site.cluster.nodes[1]
     browser.open(site.proxy, "/topics/mails")
     browser.press("Pause")
-    is_whole = site.trouble == "drained"
-    browser.shows("Paused on every node." if is_whole else "follows the cluster's pauses when it is back")
+    browser.shows("Paused on every node.")
+    assert ("will apply this when it is back" in browser.text()) == (site.trouble != "drained")
     assert all(node.topics()["mails"]["paused"] for node in site.reached)
     site.proxy.node = site.cluster.nodes[0]
 

@@ -74,7 +74,7 @@ fn a_node_that_comes_back_follows_the_pause_and_the_resume_that_it_has_missed() 
         for (command, is_to_pause) in [("pause t/c", true), ("resume t/c", false)] {
             kill(&mut cluster, away);
             let name = cluster.nodes[away].http();
-            assert_says(&cluster.nodes[1 - away], command, 1, &format!("{name}: the node is down"));
+            assert_says(&cluster.nodes[1 - away], command, 0, &format!("{name}: the node is down"));
             cluster.nodes[away].launch();
             if away == 0 {
                 cluster.wait_until_known(&[0, 1]);
@@ -190,14 +190,15 @@ fn commands_and_the_admin_name_a_node_that_is_down() {
     kill(&mut cluster, 1);
     let node = &cluster.nodes[0];
     let down = format!("{}: the node is down", cluster.nodes[1].http());
-    for command in ["peek t/c", "dead list t/c", "seek t/c newest", "empty t/c"] {
+    for command in ["peek t/c", "dead list t/c", "seek t/c newest", "empty -yes t/c"] {
         assert_says(node, command, 1, &down);
     }
     assert!(admin(node, "POST", r#"{"action":"pause"}"#).contains(&down));
     assert!(begins_paused(&cluster.nodes[2]));
     assert!(admin(node, "DELETE", "").contains(&down));
     assert!(!begins_paused(node));
-    assert_says(node, "delete t", 1, &down);
+    assert_says(node, "delete t", 1, "which cannot be counted; -yes allows it");
+    assert_says(node, "delete -yes t", 1, &down);
 }
 
 #[test]

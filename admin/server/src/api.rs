@@ -276,7 +276,8 @@ async fn request(caller: &Caller, mut body: Body) -> Result<Request, Failure> {
 
 async fn answer(admin: &Admin, caller: &Caller, change: &Change<'_>) -> Answer {
     let report = admin.change(caller, change).await?;
-    Ok(with_warning(BTreeMap::<&str, ()>::new(), &[report.failed, report.lacking].concat()))
+    let warnings = [report.failed, report.lacking, report.later].concat();
+    Ok(with_warning(BTreeMap::<&str, ()>::new(), &warnings))
 }
 
 /// `POST /api/topics`

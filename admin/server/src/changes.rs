@@ -5,14 +5,13 @@ use grapevine_admin::pages::Action;
 use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
 use grapevine_http::{ApiError, LookupSource, Query};
-use grapevine_protocol::documents::SeekDocument;
-use grapevine_protocol::{ChannelName, TopicName, is_ephemeral};
-use grapevine_remote::down::{FOLLOWS_LATER, LEFT_OUT, down_nodes};
+use grapevine_protocol::documents::{Member, SeekDocument};
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_remote::change::{Operation, QueueRequest, Targets};
+use grapevine_remote::down::{LEFT_OUT, down_nodes};
 use grapevine_remote::fan_out::{Replies, Timeout};
-use grapevine_remote::pause::{CONFIRMS_RESUME, Pause};
 use grapevine_remote::replay;
 use grapevine_remote::servers::{Unanswered, escaped, query_of};
-use grapevine_remote::step::Step;
 use http::Method;
 use http::StatusCode;
 
@@ -43,6 +42,8 @@ pub(super) struct Report {
     pub(super) failed: Vec<Unanswered>,
     /// Nodes that have the topic without the channel. Only the JSON API names them, as NSQ's does.
     pub(super) lacking: Vec<Unanswered>,
+    /// Nodes that are down, and will apply the change when they are back.
+    pub(super) later: Vec<Unanswered>,
     /// What the change has done to messages, on all servers together.
     pub(super) counts: SeekDocument,
 }
@@ -125,56 +126,26 @@ impl<'a> Change<'a> {
         format!("/{kind}/{action}?{names}{and}{}", self.more)
     }
 
-    /// Makes the change on every server that it concerns. Nodes that are down count as failed.
+    /// Makes the change on every server that it concerns.
     ///
     /// # Errors
     ///
     /// No server has made it.
     pub(super) async fn make(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
-        let Some(consequence) = self.consequence_for_down_nodes() else {
-            return self.make_at_running(upstreams).await;
-        };
-        let members = upstreams.members(Timeout::Page).await;
-        let down = down_nodes(&members, consequence);
-        match self.make_at_running(upstreams).await {
-            Ok(report) => Ok(Report { failed: [report.failed, down].concat(), ..report }),
-            // A node that is down may have what the running ones lack.
-            Err(Failure::Refused(error))
-                if error.status == StatusCode::NOT_FOUND && !down.is_empty() =>
-            {
-                Err(Failure::Upstream { kind: "nsqd", errors: down })
-            }
-            Err(failure) => Err(failure),
-        }
-    }
-
-    /// What the change means for a node that is down; `None` if it needs no such node.
-    fn consequence_for_down_nodes(&self) -> Option<&'static str> {
-        let is_durable = !is_ephemeral(self.topic) && !self.channel.is_some_and(is_ephemeral);
         match self.action {
-            Action::Pause | Action::Unpause if is_durable => Some(FOLLOWS_LATER),
-            Action::Create if self.channel.is_some() => Some(LEFT_OUT),
-            Action::Pause | Action::Unpause | Action::Empty | Action::Delete => Some(LEFT_OUT),
+            Action::Create => self.change_queue(upstreams, Operation::Create).await,
+            Action::Pause => self.change_queue(upstreams, Operation::Pause).await,
+            Action::Unpause => self.change_queue(upstreams, Operation::Resume).await,
+            Action::Empty => self.change_queue(upstreams, Operation::Empty).await,
+            Action::Delete => self.change_queue(upstreams, Operation::Delete).await,
+            Action::Seek => without_down_nodes(upstreams, self.seek(upstreams, false)).await,
             // The selected letters were listed by nodes that answer.
-            Action::Return | Action::Drop if self.selects_letters() => None,
-            Action::Seek | Action::Return | Action::Drop => Some(LEFT_OUT),
-            _ => None,
-        }
-    }
-
-    fn selects_letters(&self) -> bool {
-        Query::parse(Some(self.more))
-            .is_ok_and(|it| it.first("id").is_some_and(|id| !id.is_empty()))
-    }
-
-    async fn make_at_running(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
-        match self.action {
-            Action::Create => self.create(upstreams).await,
-            Action::Delete => self.delete(upstreams).await,
-            Action::Seek => self.seek(upstreams, false).await,
-            Action::Pause | Action::Unpause => self.set_paused(upstreams).await,
-            Action::Empty => self.act(upstreams).await,
-            Action::Return | Action::Drop => self.take_letters(upstreams).await,
+            Action::Return | Action::Drop if self.selects_letters() => {
+                self.take_letters(upstreams).await
+            }
+            Action::Return | Action::Drop => {
+                without_down_nodes(upstreams, self.take_letters(upstreams)).await
+            }
             Action::Make => self.make_letter(upstreams).await,
             Action::Tombstone => self.tombstone(upstreams).await,
             Action::Publish => self.publish(upstreams).await,
@@ -184,97 +155,91 @@ impl<'a> Change<'a> {
         }
     }
 
-    async fn create(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
-        let topic = Self { channel: None, ..*self };
+    fn selects_letters(&self) -> bool {
+        Query::parse(Some(self.more))
+            .is_ok_and(|it| it.first("id").is_some_and(|id| !id.is_empty()))
+    }
+
+    /// Makes one of the changes that the commands make too. An admin for some named nodes changes
+    /// only these.
+    async fn change_queue(
+        &self,
+        upstreams: &Upstreams,
+        operation: Operation,
+    ) -> Result<Report, Failure> {
         let mut report = Report::default();
-        if upstreams.has_only_nodes() {
-            let nodes = &upstreams.named_nodes;
-            report.add(upstreams.post(nodes, &topic.path("create")).await, &[]);
-            if self.channel.is_some() {
-                report.add(upstreams.post(nodes, &self.path("create")).await, &[]);
+        let hosts = match self.nodes(upstreams, &mut report).await {
+            Ok(hosts) => Some(hosts),
+            Err(Failure::Refused(_)) => None,
+            Err(failure) => return Err(failure),
+        };
+        let is_known = hosts.is_some();
+        let members = upstreams.members(Timeout::Page).await;
+        let mut targets =
+            Targets { hosts: hosts.unwrap_or_default(), members, ..Targets::default() };
+        if !upstreams.has_only_nodes() {
+            if operation != Operation::Create || !self.is_name_enough(&targets, is_known) {
+                targets.coordinators = self.any_nodes(upstreams).await?;
             }
-            return report.or_failure("nsqd", "TOPIC_NOT_FOUND");
+            if is_known {
+                targets.lookups = upstreams.lookups().to_vec();
+            }
+            if operation == Operation::Create {
+                report = self.register(upstreams, report).await?;
+            }
         }
-        report.add(topic.tell_lookups(upstreams).await, &[]);
+        let request = QueueRequest::new(operation, self.topic, self.channel);
+        let made = request.make(&upstreams.servers, &targets).await;
+        if made.done.is_empty() {
+            let accepted = made.accepted_by.into_iter();
+            report.add(accepted.map(|it| (it, Ok(SeekDocument::default()))).collect(), &[]);
+        }
+        // The page of the queue shows how many messages wait.
+        let done =
+            made.done.into_iter().map(|(at, it)| (at, Ok(SeekDocument { waiting: 0, ..it })));
+        let failed = made.failed.into_iter().chain(made.left_out);
+        report.add(done.chain(failed.map(|it| (it.address.clone(), Err(it)))).collect(), &[]);
+        report.later = made.later;
+        if operation != Operation::Delete {
+            report.lacking = made.lacking;
+        }
+        report.or_failure("nsqd", if is_known { self.not_found() } else { "TOPIC_NOT_FOUND" })
+    }
+
+    /// As in NSQ, a new topic is only a name until a client brings it to a node. But a member that
+    /// is away may have the topic, and learns of a new channel only from the cluster's settings.
+    fn is_name_enough(&self, targets: &Targets, is_known: bool) -> bool {
+        if self.channel.is_none() || targets.members.is_empty() {
+            return true;
+        }
+        !is_known && !targets.members.iter().any(Member::is_down)
+    }
+
+    /// Gives the lookups the names of a new queue.
+    async fn register(&self, upstreams: &Upstreams, mut report: Report) -> Result<Report, Failure> {
+        report.add(Self { channel: None, ..*self }.tell_lookups(upstreams).await, &[]);
         if self.channel.is_some() {
             report.add(self.tell_lookups(upstreams).await, &[]);
-            let nodes = self.nodes(upstreams, &mut report).await?;
-            report.add(upstreams.post(&nodes, &self.path("create")).await, &[]);
         }
         report.or_failure("nsqlookupd", "TOPIC_NOT_FOUND")
-    }
-
-    async fn delete(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
-        let mut report = Report::default();
-        // The nodes come first, because the lookups forget which nodes have the topic.
-        let mut nodes = self.nodes(upstreams, &mut report).await?;
-        report.add(self.tell_lookups(upstreams).await, GONE);
-        let mut path = self.path("delete");
-        if !upstreams.has_only_nodes() {
-            // The cluster's pause ends with the name, and some node must hear of that.
-            path += "&name=true";
-            if nodes.is_empty() {
-                nodes.extend(self.any_nodes(upstreams).await.into_iter().flatten().next());
-            }
-        }
-        report.add(upstreams.post(&nodes, &path).await, GONE);
-        report.or_failure("nsqd", self.not_found())
-    }
-
-    /// Sends the change to the nodes of the topic. `expected` is as for [`Report::add`].
-    async fn post(&self, upstreams: &Upstreams, expected: &[&str]) -> Result<Report, Failure> {
-        let mut report = Report::default();
-        let nodes = self.nodes(upstreams, &mut report).await?;
-        report.add(upstreams.post(&nodes, &self.path(self.action.name())).await, expected);
-        Ok(report)
-    }
-
-    async fn act(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
-        // A node from the command line may not have the topic.
-        let mut report = self.post(upstreams, &["TOPIC_NOT_FOUND"]).await?;
-        if !report.done.is_empty() {
-            let lacks = |error: &mut Unanswered| error.reason == "CHANNEL_NOT_FOUND";
-            report.lacking = report.failed.extract_if(.., lacks).collect();
-        }
-        report.or_failure("nsqd", self.not_found())
-    }
-
-    /// Tells the cluster, and then each node of the topic. An admin for some named nodes changes
-    /// only these.
-    async fn set_paused(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
-        if upstreams.has_only_nodes() {
-            return self.act(upstreams).await;
-        }
-        let is_paused = self.action == Action::Pause;
-        let pause = Pause { topic: self.topic, channel: self.channel, is_paused };
-        let told = pause.tell_cluster(&upstreams.servers, &self.any_nodes(upstreams).await?).await;
-        let more = if !is_paused && matches!(told, Ok(Some(_))) { CONFIRMS_RESUME } else { "" };
-        let at_each_node = Self { more, ..*self };
-        match (at_each_node.act(upstreams).await, told) {
-            (Ok(mut report), Err(error)) if report.failed.is_empty() => {
-                report.failed.push(error);
-                Ok(report)
-            }
-            // No running node has the queue.
-            (Err(failure), Ok(Some(node))) if failure.refusal().is_some() => {
-                Ok(Report { done: vec![node], ..Report::default() })
-            }
-            (report, _) => report,
-        }
     }
 
     async fn take_letters(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         let nodes =
             upstreams.hosts_of_letters(self.topic, self.channel.unwrap_or_default()).await?;
         let mut report = Report { failed: nodes.missing, ..Report::default() };
-        let answers = upstreams.post(&nodes.value, &self.path(self.action.name())).await;
+        let answers =
+            upstreams.servers.post_all(&nodes.value, &self.path(self.action.name())).await;
         report.add(answers, &["NO_DEAD_LETTERS"]);
         report.or_failure("nsqd", "NO_DEAD_LETTERS")
     }
 
     /// One node has the message.
     async fn make_letter(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
-        let report = self.post(upstreams, &["TOPIC_NOT_FOUND", "MESSAGE_NOT_FOUND"]).await?;
+        let mut report = Report::default();
+        let nodes = self.nodes(upstreams, &mut report).await?;
+        let answers = upstreams.servers.post_all(&nodes, &self.path("make")).await;
+        report.add(answers, &["TOPIC_NOT_FOUND", "MESSAGE_NOT_FOUND"]);
         report.or_failure("nsqd", "MESSAGE_NOT_FOUND")
     }
 
@@ -304,7 +269,7 @@ impl<'a> Change<'a> {
     async fn set_replication_factor(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         let mut report = Report::default();
         for node in self.any_nodes(upstreams).await? {
-            report.add(upstreams.post(&[node], &self.path("replicas")).await, &[]);
+            report.add(upstreams.servers.post_all(&[node], &self.path("replicas")).await, &[]);
             if !report.done.is_empty() {
                 return Ok(Report { failed: Vec::new(), ..report });
             }
@@ -333,7 +298,7 @@ impl<'a> Change<'a> {
         };
         let nodes = Vec::from_iter(nodes.into_iter().map(|it| it.row.address.clone()));
         let mut report = Report::default();
-        report.add(upstreams.post(&nodes, &path).await, &[]);
+        report.add(upstreams.servers.post_all(&nodes, &path).await, &[]);
         report.or_failure("nsqd", "NODE_NOT_FOUND")
     }
 
@@ -358,14 +323,9 @@ impl<'a> Change<'a> {
         let nodes = self.nodes(upstreams, &mut report).await?;
         let channel = escaped(self.channel.unwrap_or_default());
         let query = format!("topic={}&channel={channel}", escaped(self.topic));
-        for Step { node, path, preview } in
-            replay::plan(servers, &nodes, &query, self.to.unwrap_or_default()).await
-        {
-            let made = match preview {
-                Ok(_) if !is_preview => servers.post(&node, &path).await,
-                _ => preview,
-            };
-            report.add(vec![(node, made)], GONE);
+        for step in replay::plan(servers, &nodes, &query, self.to.unwrap_or_default()).await {
+            let made = if is_preview { step.preview } else { step.make(servers).await };
+            report.add(vec![(step.node, made)], GONE);
         }
         let is_said = |code: &&str| report.failed.iter().any(|error| error.reason == *code);
         match NO_PLACE.into_iter().find(is_said).filter(|_| report.done.is_empty()) {
@@ -385,7 +345,8 @@ impl<'a> Change<'a> {
         // A node of Grapevine that serves as a lookup learns of the deletion by itself.
         let known = ["TOPIC_NOT_FOUND", "NOT_FOUND"];
         report.add(self.tell_lookups(upstreams).await, &known);
-        report.add(upstreams.post(&[node.to_owned()], &self.path("delete")).await, GONE);
+        report
+            .add(upstreams.servers.post_all(&[node.to_owned()], &self.path("delete")).await, GONE);
         report.or_failure("nsqd", "TOPIC_NOT_FOUND")
     }
 
@@ -400,7 +361,7 @@ impl<'a> Change<'a> {
                 self.say(gossip);
                 vec![(GOSSIP.to_owned(), Ok(SeekDocument::default()))]
             }
-            None => upstreams.post(&upstreams.lookups(), &path).await,
+            None => upstreams.servers.post_all(&upstreams.lookups(), &path).await,
         }
     }
 
@@ -411,10 +372,6 @@ impl<'a> Change<'a> {
         match (self.action, channel) {
             (Action::Create, None) => gossip.create_topic(&topic),
             (Action::Create, Some(channel)) => gossip.create_channel(&topic, &channel),
-            (Action::Delete, None) => gossip.delete_topic(&topic),
-            (Action::Delete, Some(channel)) => {
-                gossip.delete_channel(&topic, &channel);
-            }
             (Action::Tombstone, _) => gossip.tombstone(&topic, self.node.unwrap_or_default()),
             _ => {}
         }
@@ -448,5 +405,23 @@ impl<'a> Change<'a> {
             (_, Some(_)) => vec![format!("{action}_channel")],
             (_, None) => vec![format!("{action}_topic")],
         }
+    }
+}
+
+/// Makes a `change` that only running nodes get. Nodes that are down count as failed.
+async fn without_down_nodes(
+    upstreams: &Upstreams,
+    change: impl Future<Output = Result<Report, Failure>>,
+) -> Result<Report, Failure> {
+    let down = down_nodes(&upstreams.members(Timeout::Page).await, LEFT_OUT);
+    match change.await {
+        Ok(report) => Ok(Report { failed: [report.failed, down].concat(), ..report }),
+        // A node that is down may have what the running ones lack.
+        Err(Failure::Refused(error))
+            if error.status == StatusCode::NOT_FOUND && !down.is_empty() =>
+        {
+            Err(Failure::Upstream { kind: "nsqd", errors: down })
+        }
+        Err(failure) => Err(failure),
     }
 }

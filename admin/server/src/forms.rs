@@ -71,10 +71,12 @@ impl<'a> Form<'a> {
         let visit = self.visit;
         let action = change.action;
         let report = visit.admin.change(&visit.caller, &change).await?;
+        let later = report.later.len() as u64;
         if report.failed.is_empty() {
             let mut to = format!("{}{back}?done={}", visit.admin.options.base_path, action.name());
             let SeekDocument { again, dropped, waiting, .. } = report.counts;
-            for (name, count) in [("again", again), ("dropped", dropped), ("waiting", waiting)] {
+            let counts = [("again", again), ("dropped", dropped), ("waiting", waiting)];
+            for (name, count) in counts.into_iter().chain([("later", later)]) {
                 if count > 0 {
                     to += &format!("&{name}={count}");
                 }
@@ -91,7 +93,7 @@ impl<'a> Form<'a> {
         let what = format!("{} {names}", action.title());
         let back = format!("{}{back}", visit.base);
         let frame = visit.frame(&[]).await;
-        let notice = action.partial_notice(&report.counts);
+        let notice = action.partial_notice(&report.counts).or_else(|| Action::later_notice(later));
         let page =
             pages::outcome(&frame, &what, &report.done, notice.as_deref(), &failed, &back, again);
         Ok(html(StatusCode::OK, page))

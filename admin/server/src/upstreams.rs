@@ -9,8 +9,8 @@ use grapevine_broker::dead_topic;
 use grapevine_http::{ApiError, LookupSource};
 use grapevine_protocol::documents::{
     ChannelsDocument, InfoDocument, LettersDocument, LookupDocument, Member, MembersDocument,
-    MessagesDocument, NodesDocument, PolicyDocument, Producer, ReplicasDocument, SeekDocument,
-    StatsDocument, TopicsDocument,
+    MessagesDocument, NodesDocument, PolicyDocument, Producer, ReplicasDocument, StatsDocument,
+    TopicsDocument,
 };
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_remote::fan_out::{Replies, Timeout, side_by_side, split};
@@ -374,16 +374,6 @@ impl Upstreams {
         let mut found = heard("nsqd", answers)?.after(nodes.missing);
         found.value.sort_by_key(|(_, document)| std::cmp::Reverse(document.version));
         Ok(found)
-    }
-
-    /// Sends a POST for `path` to each of `addresses`.
-    pub(super) async fn post(&self, addresses: &[String], path: &str) -> Replies<SeekDocument> {
-        side_by_side(addresses, Timeout::Full, |address| {
-            let servers = self.servers.clone();
-            let path = path.to_owned();
-            async move { servers.post(&address, &path).await }
-        })
-        .await
     }
 }
 

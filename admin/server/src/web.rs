@@ -100,6 +100,7 @@ impl Visit {
                 waiting: number("waiting"),
                 timestamp: 0,
             },
+            later: number("later"),
             user: self.caller.visitor.as_ref().map(user),
             graphs: self.admin.graphite.as_ref().map(|found| found.graphs(&self.admin.options)),
             ..Frame::default()

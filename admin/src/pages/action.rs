@@ -61,10 +61,16 @@ impl Action {
 
     /// Whether each node must be asked for it. A node that is away misses such a change.
     pub(super) const fn asks_each_node(self) -> bool {
-        matches!(
-            self,
-            Self::Pause | Self::Unpause | Self::Empty | Self::Seek | Self::Return | Self::Drop
-        )
+        matches!(self, Self::Seek | Self::Return | Self::Drop)
+    }
+
+    /// Says that this many nodes are down, and will catch up on a change. `None` for no node.
+    pub fn later_notice(nodes: u64) -> Option<String> {
+        match nodes {
+            0 => None,
+            1 => Some("1 node is down, and will apply this when it is back.".to_owned()),
+            _ => Some(format!("{nodes} nodes are down, and will apply this when they are back.")),
+        }
     }
 
     /// What it has done on the servers that took part, if it counts messages.

@@ -31,6 +31,8 @@ pub struct Frame {
     pub done: Option<Action>,
     /// What that action has done to messages.
     pub counts: SeekDocument,
+    /// The number of nodes that are down, and will apply that action when they are back.
+    pub later: u64,
     /// Graphite's pictures of the last day, if there are any.
     pub graphs: Option<Graphs>,
     /// The recent values of this page's metrics.
@@ -187,7 +189,8 @@ impl Frame {
         let Some(done) = self.done else { return html! {} };
         html! { p class="notice good" role="status" {
             (done.notice(&self.counts))
-            @if done.asks_each_node() { " " b { (self.without_away("This leaves out")) } }
+            @if let Some(later) = Action::later_notice(self.later) { " " b { (later) } }
+            @else if done.asks_each_node() { " " b { (self.without_away("This leaves out")) } }
         } }
     }
 

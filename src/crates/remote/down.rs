@@ -1,4 +1,4 @@
-//! The nodes that a request about a queue leaves out, because no lookup lists them.
+//! Which members a request reaches, and which it leaves out because they are down.
 
 use grapevine_protocol::documents::Member;
 
@@ -18,8 +18,14 @@ pub fn down_nodes(members: &[Member], consequence: &str) -> Vec<Unanswered> {
     names.into_iter().map(unanswered).collect()
 }
 
-/// The consequence for a pause or a resume.
-pub const FOLLOWS_LATER: &str = "and follows the cluster's pauses when it is back";
+/// The HTTP addresses of those `members` that are up and have messages.
+pub fn nodes_up(members: &[Member]) -> Vec<String> {
+    let up = members.iter().filter(|it| !it.is_down() && it.producer.http_port > 0);
+    up.map(Member::name).collect()
+}
+
+/// The consequence of a change that the cluster has recorded.
+pub const APPLIES_LATER: &str = "and will apply the change when it is back";
 
 /// The consequence for all other requests.
 pub const LEFT_OUT: &str = "and was left out; repeat this when it is back";

@@ -2,10 +2,10 @@
 //!
 //! This package is internal to Grapevine: any release may change its items.
 
+pub mod change;
 pub mod down;
 pub mod fan_out;
 mod members;
-pub mod pause;
 pub mod policy_effects;
 pub mod replay;
 pub mod servers;

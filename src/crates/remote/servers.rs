@@ -274,6 +274,16 @@ impl Servers {
         })
         .await
     }
+
+    /// Sends a POST for `path` to many servers at the same time, in the order of `addresses`.
+    pub async fn post_all(&self, addresses: &[String], path: &str) -> Replies<SeekDocument> {
+        side_by_side(addresses, Timeout::Full, |address| {
+            let servers = self.clone();
+            let path = path.to_owned();
+            async move { servers.post(&address, &path).await }
+        })
+        .await
+    }
 }
 
 /// The beginning of an answer that is not in NSQ's format, on one line.

@@ -3,7 +3,7 @@
 use grapevine_protocol::documents::SeekDocument;
 
 use crate::fan_out::Replies;
-use crate::servers::Unanswered;
+use crate::servers::{Servers, Unanswered};
 
 /// A change at one node, not yet made.
 pub struct Step {
@@ -26,5 +26,11 @@ impl Step {
             Some(Self { node, path: path.to_owned(), preview: reply.map(&count).transpose()? })
         });
         steps.collect()
+    }
+
+    /// Makes the change, unless the node has refused the preview. Returns what it has done.
+    pub async fn make(&self, servers: &Servers) -> Result<SeekDocument, Unanswered> {
+        self.preview.clone()?;
+        servers.post(&self.node, &self.path).await
     }
 }

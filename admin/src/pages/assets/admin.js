@@ -3,7 +3,7 @@
   "use strict";
   const here = new URL(location.href);
   if (here.searchParams.has("done")) {
-    for (const name of ["done", "again", "dropped", "waiting"]) here.searchParams.delete(name);
+    for (const name of ["done", "again", "dropped", "waiting", "later"]) here.searchParams.delete(name);
     history.replaceState(null, "", here);
   }
   // Without HTTPS the server has only the name of the host to tell this page's forms from those of other sites.

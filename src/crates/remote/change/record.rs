@@ -1,0 +1,72 @@
+//! Has one node record a change in the settings of its cluster.
+
+use grapevine_protocol::VERSION;
+use grapevine_protocol::documents::{Member, MembersDocument};
+
+use super::QueueRequest;
+use crate::servers::{Servers, Unanswered};
+
+/// The release whose nodes follow the cluster's pauses, but no other change of a queue.
+const VERSION_WITH_PAUSES_ONLY: &str = "1.3.0+grapevine.0.2.0";
+
+/// A change that the cluster has recorded.
+pub(super) struct Record {
+    /// The node that has taken it, by its name among the members.
+    coordinator: String,
+    /// The members of that node's cluster that apply it, now or when they are back.
+    followers: Vec<Member>,
+}
+
+impl Record {
+    /// Gives the request to the first of `coordinators` that takes it. `None`: the queue is
+    /// ephemeral or unknown, or no node with such a route answers.
+    ///
+    /// # Errors
+    ///
+    /// A node has refused the request, or may have recorded it without saying so.
+    pub(super) async fn make(
+        request: QueueRequest<'_>,
+        servers: &Servers,
+        coordinators: &[String],
+    ) -> Result<Option<Self>, Unanswered> {
+        if request.is_ephemeral() {
+            return Ok(None);
+        }
+        let path = format!("/cluster/{}?{}", request.operation.route(), request.query());
+        let mut failure = None;
+        for node in coordinators {
+            // This comes first, so that no request waits at a node that hangs. It would be
+            // recorded at some later time, and drop the messages of that time.
+            let Ok(view) = servers.get::<MembersDocument>(node, "/members").await else { continue };
+            match servers.post(node, &path).await {
+                Ok(_) => return Ok(Some(Self::new(request, node, view))),
+                // It lacks the route, or has not heard of the queue yet.
+                Err(error) if error.status == Some(404) => {}
+                Err(error) if error.is_refusal() || error.status.is_none() => return Err(error),
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        failure.map_or(Ok(None), Err)
+    }
+
+    fn new(request: QueueRequest<'_>, asked: &str, view: MembersDocument) -> Self {
+        let own = view.members.iter().find(|it| it.node == view.node);
+        let coordinator = own.map_or_else(|| asked.to_owned(), Member::name);
+        let mut followers = view.members;
+        // A member that is down cannot be asked for its routes, so its version has to tell.
+        if !request.operation.is_pause_or_resume() {
+            followers.retain(|it| {
+                it.producer.version == VERSION || it.producer.version != VERSION_WITH_PAUSES_ONLY
+            });
+        }
+        Self { coordinator, followers }
+    }
+
+    pub(super) fn coordinator(&self) -> &str {
+        &self.coordinator
+    }
+
+    pub(super) fn followers(&self) -> &[Member] {
+        &self.followers
+    }
+}
