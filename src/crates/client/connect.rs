@@ -39,7 +39,7 @@ pub struct Dialer {
     /// Whether the node must not get the secret.
     withholds_secret: bool,
     /// Whether nodes are asked for ready notifications.
-    rings: bool,
+    asks_for_notifications: bool,
     on_behalf: Option<Arc<OnBehalf>>,
 }
 
@@ -80,8 +80,8 @@ struct IdentifyRequest<'a> {
     snappy: bool,
     tls_v1: bool,
     user_agent: &'a str,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    rings: bool,
+    #[serde(rename = "rings", skip_serializing_if = "std::ops::Not::not")]
+    ready_notifications: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     origin: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,7 +103,8 @@ struct IdentifyResponse {
     deflate: bool,
     snappy: bool,
     auth_required: bool,
-    rings: bool,
+    #[serde(rename = "rings")]
+    ready_notifications: bool,
 }
 
 impl Dialer {
@@ -124,7 +125,7 @@ impl Dialer {
             tls,
             requires_tls: false,
             withholds_secret: false,
-            rings: false,
+            asks_for_notifications: false,
             on_behalf: None,
         }
     }
@@ -158,7 +159,7 @@ impl Dialer {
     /// for it.
     #[must_use]
     pub fn with_ready_notifications(self) -> Self {
-        Self { rings: true, ..self }
+        Self { asks_for_notifications: true, ..self }
     }
 
     /// An older name of [`with_ready_notifications`](Self::with_ready_notifications).
@@ -246,7 +247,7 @@ impl Dialer {
         wire.max_msg_timeout = time(response.max_msg_timeout);
         let ready_max =
             if response.max_rdy_count == 0 { READY_MAX } else { response.max_rdy_count };
-        Ok((wire, Terms { ready_max, rings: response.rings }))
+        Ok((wire, Terms { ready_max, rings: response.ready_notifications }))
     }
 
     fn identify_request(&self) -> Vec<u8> {
@@ -269,7 +270,7 @@ impl Dialer {
             snappy: options.snappy,
             tls_v1: self.tls.is_some(),
             user_agent: &options.user_agent,
-            rings: self.rings,
+            ready_notifications: self.asks_for_notifications,
             origin: on_behalf.map(|of| &*of.origin),
             topology_zone: on_behalf.map(|of| &*of.topology_zone),
             topology_region: on_behalf.map(|of| &*of.topology_region),

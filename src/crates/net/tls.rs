@@ -42,10 +42,6 @@ pub struct PemFile<'a> {
 #[derive(Clone, Debug)]
 pub struct CaCertificates(Vec<CertificateDer<'static>>);
 
-/// An older name of [`CaCertificates`]. A public field of the client has this type.
-#[doc(hidden)]
-pub type Authorities = CaCertificates;
-
 impl CaCertificates {
     /// Reads a file of certificates.
     ///

@@ -97,7 +97,7 @@ pub struct Options {
 /// `tls_root_ca_file`, `tls_cert`, `tls_key`, `tls_insecure_skip_verify`, `tls_min_version`.
 #[derive(Clone, Debug, Default)]
 pub struct TlsOptions {
-    /// Authorities for the nodes' certificates. Default: the system's.
+    /// The CAs of the nodes' certificates. Default: the system's.
     pub authorities: Option<CaCertificates>,
     /// The certificate for nodes that ask for one.
     pub identity: Option<Identity>,

@@ -9,7 +9,7 @@ use super::*;
 
 #[derive(Clone, Default)]
 struct FakeNode {
-    rings: bool,
+    notifies: bool,
     has_notified: bool,
     ready: usize,
     in_flight: usize,
@@ -27,13 +27,13 @@ struct Bench {
 }
 
 impl Bench {
-    fn new(count: usize, nodes: usize, rings: bool) -> Self {
+    fn new(count: usize, nodes: usize, notifies: bool) -> Self {
         let mut credits = Credits::new(VISIT);
         credits.allow(count);
         for id in 0..nodes {
-            credits.opened(id as u64, Terms { ready_max: 2_500, rings });
+            credits.opened(id as u64, Terms { ready_max: 2_500, rings: notifies });
         }
-        let nodes = vec![FakeNode { rings, ..FakeNode::default() }; nodes];
+        let nodes = vec![FakeNode { notifies, ..FakeNode::default() }; nodes];
         let mut bench =
             Self { credits, nodes, now: Moment(1 << 40), unanswered: [].into(), updates: 0 };
         bench.run(1, 0);
@@ -63,7 +63,7 @@ impl Bench {
                     self.credits.received(id as u64, 1, self.now);
                     self.unanswered.push_back(id);
                 }
-                if node.rings
+                if node.notifies
                     && node.waiting > 0
                     && !std::mem::replace(&mut node.has_notified, true)
                 {
@@ -90,8 +90,8 @@ fn nodes_begin_with_equal_shares_and_need_no_rdy_while_idle() {
 
 #[test]
 fn credits_go_where_they_are_used_and_each_node_keeps_one() {
-    for rings in [false, true] {
-        let mut bench = Bench::new(100, 3, rings);
+    for notifies in [false, true] {
+        let mut bench = Bench::new(100, 3, notifies);
         bench.nodes[1].waiting = 1 << 20;
         bench.run(300, 10);
         assert_eq!(bench.ready(), [1, 98, 1]);
@@ -126,8 +126,8 @@ fn idle_nodes_without_a_notification_are_visited_and_do_not_hold_up_a_backlog() 
 
 #[test]
 fn busy_nodes_take_turns() {
-    for rings in [false, true] {
-        let mut bench = Bench::new(2, 5, rings);
+    for notifies in [false, true] {
+        let mut bench = Bench::new(2, 5, notifies);
         for node in bench.nodes.iter_mut() {
             node.waiting = 1 << 20;
         }
