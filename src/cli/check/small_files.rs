@@ -4,41 +4,48 @@ use std::io;
 
 use grapevine_node::stored_policies;
 use grapevine_process::terminal;
-use grapevine_storage::DataPath;
-use grapevine_storage::checked_files::{self, Fault};
+use grapevine_storage::checked_files::Fault;
+use grapevine_storage::{DataPath, SmallFile};
 
 use super::Found;
 
 /// Prints a line for each damaged file. If `repairs`, it restores those whose content is left. The
 /// others count as replicas do, because only a running node can fetch them.
 pub(super) fn check(data_path: &DataPath, repairs: bool) -> io::Result<Found> {
-    let disk = data_path.disk();
+    let files = data_path.small_files();
     let mut found = Found::default();
     let mut are_policies_lost = false;
-    for &name in checked_files::NAMES {
-        let fault = checked_files::fault(&disk, name)
-            .map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;
-        let Some(fault) = fault else { continue };
-        terminal::out(&format!("{name}: {fault}; {}\n", consequence(name, fault)));
-        *if fault == Fault::Lost { &mut found.replicas } else { &mut found.own } += 1;
-        are_policies_lost |= (name, fault) == ("policies", Fault::Lost);
+    for file in SmallFile::ALL {
+        let Some(fault) = files.fault(file)? else { continue };
+        terminal::out(&format!("{}: {fault}; {}\n", file.name(), consequence(file, fault)));
+        if fault == Fault::Lost {
+            found.replicas += 1;
+            are_policies_lost |= file == SmallFile::Policies;
+        } else {
+            found.own += 1;
+        }
     }
     // The file of an older build has no checksum, but may be unreadable all the same.
     if !are_policies_lost && let Err(why) = stored_policies(data_path) {
-        terminal::out(&format!("policies: {why}; {}\n", consequence("policies", Fault::Lost)));
+        let consequence = consequence(SmallFile::Policies, Fault::Lost);
+        terminal::out(&format!("policies: {why}; {consequence}\n"));
         found.own += 1;
     }
     if repairs {
-        checked_files::repair(&disk)?;
+        files.repair()?;
     }
     Ok(found)
 }
 
-fn consequence(name: &str, fault: Fault) -> &'static str {
-    match (name, fault) {
+fn consequence(file: SmallFile, fault: Fault) -> &'static str {
+    match (file, fault) {
         (_, Fault::File | Fault::Copy) => "nothing is lost",
-        ("policies", Fault::Lost) => "the node starts only if another node sends it the policies",
-        ("policies.file", Fault::Lost) => "the node will take -policy-file as at its first start",
+        (SmallFile::Policies, Fault::Lost) => {
+            "the node starts only if another node sends it the policies"
+        }
+        (SmallFile::PolicyFileText, Fault::Lost) => {
+            "the node will take -policy-file as at its first start"
+        }
         (_, Fault::Lost) => "the node will fetch the content from the other nodes",
     }
 }

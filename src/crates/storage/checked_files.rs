@@ -20,23 +20,10 @@ use std::io;
 use tracing::warn;
 
 use crate::disk::{Disk, of_file};
-
-/// The files that have a checksum. Their readers must expect an error that [`is_lost`].
-pub const NAMES: &[&str] = &[
-    "cluster-pauses",
-    "cluster.id",
-    "expected-nodes",
-    "gossip.names",
-    "homes",
-    "pauses-and-deletions",
-    "policies",
-    "policies.file",
-    "replicas-of-topics",
-    "stopped-nodes",
-];
+use crate::small_files::SmallFile;
 
 /// The file with gossip's epoch.
-pub const EPOCH_FILE: &str = "gossip.epoch";
+pub const EPOCH_FILE: &str = SmallFile::GossipEpoch.name();
 
 /// Older builds read this as the sign of the number, and do not write it. No flipped bit, zeroed
 /// byte or truncation turns it into a digit. Call [`repair`] before it is written.
@@ -44,7 +31,7 @@ pub const EPOCH_MARK: char = '+';
 
 /// Without this file a node would remove retained messages, so it is restored while its copy
 /// exists.
-const NEVER_REMOVED: &str = "policies";
+const NEVER_REMOVED: &str = SmallFile::Policies.name();
 
 const COPY_SUFFIX: &str = ".checked";
 
@@ -73,13 +60,13 @@ enum Compared {
     Lost,
 }
 
-/// Reads a small file of the node; `None` if there is none. It need not be one of [`NAMES`].
+/// Reads a small file of the node; `None` if there is none.
 ///
 /// # Errors
 ///
 /// The disk's error, or one that [`is_lost`].
 pub fn read(disk: &impl Disk, name: &str) -> io::Result<Option<Vec<u8>>> {
-    if !NAMES.contains(&name) {
+    if !has_checksum(name) {
         return disk.read(name);
     }
     match compare(disk, name)? {
@@ -103,7 +90,7 @@ pub fn warn_of_loss(file: &str) {
     warn!(file, "a file is damaged; its content is fetched from the other nodes");
 }
 
-/// Replaces a small file of the node, like [`Disk::replace`]. It need not be one of [`NAMES`].
+/// Replaces a small file of the node, like [`Disk::replace`].
 ///
 /// # Errors
 ///
@@ -123,13 +110,13 @@ pub fn replace_with(
     content: &[u8],
     write: impl Fn(&str, &[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    if NAMES.contains(&name) {
+    if has_checksum(name) {
         write(&copy_name(name), &copy_of(content))?;
     }
     write(name, content)
 }
 
-/// What is wrong with one of [`NAMES`]. It changes nothing.
+/// What is wrong with a file that has a checksum. It changes nothing.
 ///
 /// # Errors
 ///
@@ -151,7 +138,8 @@ pub fn fault(disk: &impl Disk, name: &str) -> io::Result<Option<Fault>> {
 /// An outdated copy cannot be removed, so [`EPOCH_MARK`] must not be written. Failed writes are
 /// only logged, because a node must start on a full disk.
 pub fn repair(disk: &impl Disk) -> io::Result<()> {
-    for &name in NAMES {
+    for file in SmallFile::ALL.into_iter().filter(|file| file.has_checksum()) {
+        let name = file.name();
         let copy = copy_name(name);
         let written = match compare(disk, name) {
             Ok(Compared::Intact(_) | Compared::Lost) => Ok(()),
@@ -175,6 +163,10 @@ pub fn repair(disk: &impl Disk) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+fn has_checksum(name: &str) -> bool {
+    SmallFile::ALL.iter().any(|file| file.has_checksum() && file.name() == name)
 }
 
 fn compare(disk: &impl Disk, name: &str) -> io::Result<Compared> {

@@ -8,7 +8,7 @@
 //! <data>/backup/                                          see `backup`
 //! <data>/importing/                                       see `staging` and `format`
 //! <data>/reserve                                          see `reserve`
-//! <data>/<name>                                           the node's own; see `checked_files`
+//! <data>/<name>                                           the node's own; see `small_files`
 //! ```
 //! `topic_folders` has the exact names of the folders of topics.
 
@@ -27,6 +27,7 @@ use crate::files::{
 };
 use crate::journal::{JOURNAL_FILE, Journal, TopicFiles};
 use crate::open_files::OpenFiles;
+use crate::small_files::SmallFiles;
 use crate::snapshot::Snapshots;
 use crate::topic_folders::{Case, TOPIC_SUFFIX, TopicFolders, topic_of_folder};
 use crate::waiting::Wait;
@@ -42,6 +43,7 @@ pub struct DataPath {
     open_files: Arc<OpenFiles>,
     folders: Arc<TopicFolders>,
     snapshots: Arc<Snapshots>,
+    small_files: SmallFiles<DirDisk>,
 }
 
 /// A directory that this process has locked.
@@ -106,12 +108,15 @@ impl DataPath {
         let case = probe_case(dir)
             .map_err(|error| DataPathError::NotWritable { dir: dir.to_owned(), error })?;
         let folders = Arc::new(TopicFolders::find(dir, case).map_err(open_error)?);
+        let open_files = Arc::default();
+        let small_files = SmallFiles::new(DirDisk::sharing(dir, Arc::clone(&open_files)), dir);
         Ok(Self {
             dir: dir.into(),
             lock: Arc::new(lock),
-            open_files: Arc::default(),
+            open_files,
             folders,
             snapshots: Arc::default(),
+            small_files,
         })
     }
 
@@ -125,7 +130,7 @@ impl DataPath {
 
     /// Writes and removes a file of `bytes` bytes, to test whether the directory is writable.
     pub fn probe(&self, bytes: usize) -> io::Result<()> {
-        self.replace_file(PROBE_FILE, &vec![0; bytes], false)?;
+        self.disk().replace(PROBE_FILE, &vec![0; bytes], false)?;
         remove_file(&self.dir.join(PROBE_FILE))
     }
 
@@ -168,6 +173,11 @@ impl DataPath {
     /// The directory as a disk, for files of the node itself.
     pub fn disk(&self) -> DirDisk {
         DirDisk::sharing(&*self.dir, Arc::clone(&self.open_files))
+    }
+
+    /// The files that describe the node and its cluster.
+    pub const fn small_files(&self) -> &SmallFiles<DirDisk> {
+        &self.small_files
     }
 
     /// A file of the node itself; `None` if there is none. See [`checked_files::read`].

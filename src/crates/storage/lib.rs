@@ -36,6 +36,7 @@
 //! | `open_files` | [`OpenFiles`]: the node-wide limit on open segment files |
 //! | `chapter_dir` | [`ChapterDir`]: the files of a replicated log |
 //! | `data_path` | [`DataPath`]: the lock, and the files of the data path |
+//! | `small_files` | [`SmallFiles`]: the files that describe the node and its cluster |
 //! | [`checked_files`] | checksums of the small files whose content travels to other nodes |
 //! | `topic_folders` | the names of topics' folders, also where capitals make no difference |
 //! | `format` | the number of its format, and the note that keeps older builds out |
@@ -82,6 +83,7 @@ mod salvage;
 mod saved;
 mod segment;
 mod segment_files;
+mod small_files;
 mod snapshot;
 mod staging;
 mod tail;
@@ -126,5 +128,6 @@ pub use saved::{
     SavedMessage, SavedPosition, SavedTopic,
 };
 pub use segment::SegmentInfo;
+pub use small_files::{SharedText, SmallFile, SmallFiles};
 pub use staging::Staging;
 pub use waiting::{Runner, Wait, set_runner};

@@ -1,0 +1,117 @@
+//! The list of a node's small files.
+
+/// A file that describes the node or its cluster, and that is always written whole.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum SmallFile {
+    /// The last steps of the wall clock.
+    ClockSteps,
+    /// The id of the cluster.
+    ClusterId,
+    /// The pauses of the whole cluster.
+    ClusterPauses,
+    /// Whether the node drains.
+    Drain,
+    /// The nodes that have joined, and whether each is still expected.
+    ExpectedNodes,
+    /// Gossip's epoch, which grows with each start.
+    GossipEpoch,
+    /// The names of topics and channels that gossip keeps.
+    GossipNames,
+    /// The addresses of members.
+    GossipPeers,
+    /// The homes of topics.
+    Homes,
+    /// When the node last ran.
+    LastAlive,
+    /// The id of the node.
+    NodeId,
+    /// The pauses and deletions that failovers follow.
+    PausesAndDeletions,
+    /// The newest known policies.
+    Policies,
+    /// The last text of `-policy-file`.
+    PolicyFileText,
+    /// The replication factors that operators have set.
+    ReplicationFactors,
+    /// The starts since the last clean stop.
+    Starts,
+    /// The last clean stops of other nodes.
+    StoppedNodes,
+}
+
+impl SmallFile {
+    /// All of them, in the order above.
+    pub const ALL: [Self; 17] = [
+        Self::ClockSteps,
+        Self::ClusterId,
+        Self::ClusterPauses,
+        Self::Drain,
+        Self::ExpectedNodes,
+        Self::GossipEpoch,
+        Self::GossipNames,
+        Self::GossipPeers,
+        Self::Homes,
+        Self::LastAlive,
+        Self::NodeId,
+        Self::PausesAndDeletions,
+        Self::Policies,
+        Self::PolicyFileText,
+        Self::ReplicationFactors,
+        Self::Starts,
+        Self::StoppedNodes,
+    ];
+
+    /// Its name in the data path.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::ClockSteps => "clock-steps",
+            Self::ClusterId => "cluster.id",
+            Self::ClusterPauses => "cluster-pauses",
+            Self::Drain => "drain",
+            Self::ExpectedNodes => "expected-nodes",
+            Self::GossipEpoch => "gossip.epoch",
+            Self::GossipNames => "gossip.names",
+            Self::GossipPeers => "gossip.peers",
+            Self::Homes => "homes",
+            Self::LastAlive => "last-alive",
+            Self::NodeId => "node.id",
+            Self::PausesAndDeletions => "pauses-and-deletions",
+            Self::Policies => "policies",
+            Self::PolicyFileText => "policies.file",
+            Self::ReplicationFactors => "replicas-of-topics",
+            Self::Starts => "starts",
+            Self::StoppedNodes => "stopped-nodes",
+        }
+    }
+
+    /// Whether it has a copy with a checksum, because damage to it could reach other nodes.
+    ///
+    /// A further file cannot simply get one. dd3dc62 would change that file without its copy, and
+    /// the outdated copy would count after the next upgrade.
+    pub const fn has_checksum(self) -> bool {
+        match self {
+            Self::ClusterId
+            | Self::ClusterPauses
+            | Self::ExpectedNodes
+            | Self::GossipNames
+            | Self::Homes
+            | Self::PausesAndDeletions
+            | Self::Policies
+            | Self::PolicyFileText
+            | Self::ReplicationFactors
+            | Self::StoppedNodes => true,
+            Self::ClockSteps
+            | Self::Drain
+            | Self::GossipEpoch
+            | Self::GossipPeers
+            | Self::LastAlive
+            | Self::NodeId
+            | Self::Starts => false,
+        }
+    }
+
+    /// Whether a node cannot start unless it can write this file.
+    pub(super) const fn is_needed_to_start(self) -> bool {
+        matches!(self, Self::GossipEpoch | Self::NodeId)
+    }
+}
