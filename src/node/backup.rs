@@ -6,9 +6,8 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use grapevine_executor::ALIVE_FILE;
 use grapevine_protocol::Moment;
-use grapevine_storage::{BackupError, DataPath};
+use grapevine_storage::{BackupError, DataPath, SmallFile};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
@@ -16,12 +15,11 @@ use tracing::{info, warn};
 pub use self::contents::Contents;
 use super::registry::Registry;
 use crate::background::checkpointer::in_parallel;
-use crate::crashes::STARTS_FILE;
 use crate::peer_reports::stops::unix_seconds;
 
 /// A restored node has not crashed. And it must deliver its replicas however old the backup is,
 /// which it would not if it knew that it has been away for longer than `-forget-after`.
-const LEFT_OUT: [&str; 2] = [STARTS_FILE, ALIVE_FILE];
+const LEFT_OUT: [&str; 2] = [SmallFile::Starts.name(), SmallFile::LastAlive.name()];
 
 /// How long after a backup no replicated message is compacted. Compaction finishes a message in its
 /// old place. A slightly later backup of another node would say so, and might lack the new place.

@@ -12,14 +12,12 @@ use grapevine_replication::{
     HomeChange, HomeDuty, HomePolicy, HomeProgress, HomeRole, Input, MOVE_REST_BYTES_MAX,
     SavedHomes, Term,
 };
+use grapevine_storage::{SharedText, SmallFile};
 use parking_lot::Mutex;
 use tracing::{debug, info, warn};
 
 use crate::host::DiskOf;
 use crate::{Executor, Host, HostedTopic as _};
-
-/// File with the other members, and one line for each claim: topic, number, node, epoch.
-const HOMES_FILE: &str = "homes";
 
 /// The first word of the line with the members. No topic has this name.
 const MEMBERS_WORD: &str = "+members";
@@ -261,27 +259,31 @@ impl<H: Host> Executor<'_, H> {
         self.host().replicator().has_left_homes()
     }
 
-    /// Writes the claims to their file, if they have changed.
+    /// Writes the other members and the claims to their file, if they have changed.
     pub(crate) fn save_homes(self) {
-        let Some(saved) = self.host().replicator().take_unsaved_homes() else { return };
-        let text = encode(&saved);
-        if let Err(error) = self.host().replace_file(HOMES_FILE, text.as_bytes(), false) {
-            self.host().replicator().homes_not_saved();
-            debug!(%error, "cannot store the homes of topics on this node");
-        }
+        let files = self.host().small_files();
+        let mut replicator = self.host().replicator();
+        let Some(saved) = replicator.take_unsaved_homes() else { return };
+        files.stage(SmallFile::Homes, encode(&saved), false);
+        drop(replicator);
+        files.flush(SmallFile::Homes);
     }
 
     /// Reads the claims from before this start. Other nodes know them too, so damage costs nothing.
     /// Returns whether it has destroyed them.
     pub(crate) fn load_homes(self) -> io::Result<bool> {
-        let Some(text) = self.read_unless_lost(HOMES_FILE)? else {
+        let SharedText::Intact(text) = self.host().small_files().read_shared(SmallFile::Homes)?
+        else {
             self.host().replicator().homes_not_saved();
             return Ok(true);
         };
         let mut saved = SavedHomes::default();
         for line in text.lines() {
             if decode_line(line, &mut saved).is_none() {
-                warn!(file = HOMES_FILE, line, "not the home of a topic; line skipped");
+                warn!(
+                    file = SmallFile::Homes.name(),
+                    line, "not the home of a topic; line skipped"
+                );
             }
         }
         self.host().replicator().restore_homes(saved);

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use grapevine_broker::{FileOptions, IdSource, Now, StoredTopic, Topic, TopicOwner, Wakes};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Chapter, HomeRole, ReplicaTarget, Replicator, Subject};
-use grapevine_storage::{Disk, LockGuard, LogOptions};
+use grapevine_storage::{Disk, LockGuard, LogOptions, SmallFiles};
 
 use crate::{ExecutorState, Waiters};
 
@@ -118,6 +118,9 @@ pub trait Host {
 
     /// Removes the folder of a chapter.
     fn remove_chapter(&self, chapter: &Chapter) -> io::Result<()>;
+
+    /// The small files of the node. The host retries their failed writes.
+    fn small_files(&self) -> &SmallFiles<DiskOf<Self>>;
 
     /// Reads a small file of the node itself, as [`grapevine_storage::checked_files::read`] does.
     fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>>;

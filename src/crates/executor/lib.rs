@@ -66,7 +66,7 @@ pub use export::ExportStep;
 pub use export_schedule::EXPORT_PERIOD;
 pub use grapevine_replication::HOME_MOVE_MAX;
 pub use host::{Host, HostedTopic, TopicFlags};
-pub use load::{ALIVE_FILE, ALIVE_PERIOD};
+pub use load::ALIVE_PERIOD;
 pub use publish::TopicReplication;
 pub use repeats::Originals;
 pub use scrub::{SCRUB_PERIOD, ScrubMetrics};

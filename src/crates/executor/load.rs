@@ -10,8 +10,8 @@ use std::time::Duration;
 use grapevine_broker::{KnownChapter, ReplicaLog};
 use grapevine_hooks::mutant;
 use grapevine_replication::{Chapter, ChapterState, Input, Leaving};
-use grapevine_storage::{Disk as _, Salvage, format_1, has_records, read_chapter_state};
-use tracing::{debug, error, warn};
+use grapevine_storage::{Disk as _, Salvage, SmallFile, format_1, has_records, read_chapter_state};
+use tracing::{error, warn};
 
 use crate::host::DiskOf;
 use crate::places::Place;
@@ -20,8 +20,6 @@ use crate::{Executor, Host, HostedTopic as _};
 /// Time between two calls of [`Executor::note_alive`].
 pub const ALIVE_PERIOD: Duration = Duration::from_secs(60);
 
-/// When this node ran last, in Unix seconds.
-pub const ALIVE_FILE: &str = "last-alive";
 const NS_PER_SECOND: i64 = 1_000_000_000;
 
 impl<H: Host> Executor<'_, H> {
@@ -205,25 +203,19 @@ impl<H: Host> Executor<'_, H> {
 
     /// How long this node was stopped before this start, to a minute.
     fn time_away(self) -> io::Result<Duration> {
-        let last = self.host().read_file(ALIVE_FILE)?;
+        let last = self.host().small_files().read(SmallFile::LastAlive)?;
         let last = last.and_then(|file| String::from_utf8(file).ok()?.trim().parse::<i64>().ok());
         let away = last.map_or(0, |last| self.host().now().wall / NS_PER_SECOND - last);
         Ok(Duration::from_secs(u64::try_from(away).unwrap_or(0)))
     }
 
-    /// Writes the present time to a file, for the next start.
+    /// Writes the present time to a file, in Unix seconds, for the next start.
     pub fn note_alive(self) {
         // The next start must recognise stale replicas again.
         if self.host().replicator().has_stale_replicas() {
             return;
         }
         let now = (self.host().now().wall / NS_PER_SECOND).to_string();
-        if let Err(error) = self.host().replace_file(ALIVE_FILE, now.as_bytes(), false) {
-            debug!(
-                %error,
-                "cannot record the time; after a restart this node will not know how long it was \
-                 offline"
-            );
-        }
+        self.host().small_files().save(SmallFile::LastAlive, now, false);
     }
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{FactorSetting, Input, REPLICAS_MAX, Setting, Subject};
-use grapevine_storage::checked_files;
+use grapevine_storage::{SharedText, SmallFile, checked_files};
 use tracing::{debug, error, warn};
 
 use crate::{Executor, Host};
@@ -19,9 +19,6 @@ const SETTINGS_FILE: &str = "pauses-and-deletions";
 
 /// File with one line for each factor setting: topic, time, node, replication factor.
 const FACTORS_FILE: &str = "replicas-of-topics";
-
-/// File with one line for each node that has joined the cluster, and whether it is still expected.
-const NODES_FILE: &str = "expected-nodes";
 
 const NS_PER_MS: i64 = 1_000_000;
 
@@ -149,18 +146,22 @@ impl<H: Host> Executor<'_, H> {
 
     fn save_nodes(self) {
         let host = self.host();
-        let Some(text) = host.replicator().take_unsaved_nodes() else { return };
-        if let Err(error) = host.replace_file(NODES_FILE, text.as_bytes(), host.is_fsync()) {
-            host.replicator().nodes_not_saved();
-            debug!(%error, "cannot store which nodes are expected; trying again");
-        }
+        let mut replicator = host.replicator();
+        let Some(text) = replicator.take_unsaved_nodes() else { return };
+        host.small_files().stage(SmallFile::ExpectedNodes, text, host.is_fsync());
+        drop(replicator);
+        host.small_files().flush(SmallFile::ExpectedNodes);
     }
 
     /// Reads which nodes are expected. Returns whether damage has destroyed that.
     fn load_nodes(self, addresses: Vec<String>) -> io::Result<bool> {
-        let saved = self.read_unless_lost(NODES_FILE)?;
-        self.host().replicator().restore_nodes(saved.as_deref().unwrap_or_default(), addresses);
-        Ok(saved.is_none())
+        let saved = self.host().small_files().read_shared(SmallFile::ExpectedNodes)?;
+        let text = match &saved {
+            SharedText::Intact(text) => text.as_str(),
+            SharedText::Lost => "",
+        };
+        self.host().replicator().restore_nodes(text, addresses);
+        Ok(saved == SharedText::Lost)
     }
 
     /// Reads the settings, replication factors, claims and expected nodes from before this start.

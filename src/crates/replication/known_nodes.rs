@@ -160,7 +160,7 @@ impl KnownNodes {
         Some(lines.collect())
     }
 
-    /// Notes that the result of [`take_unsaved`](Self::take_unsaved) was not saved.
+    /// Has [`take_unsaved`](Self::take_unsaved) return the table, although no entry has changed.
     pub(crate) const fn note_not_saved(&mut self) {
         self.is_unsaved = true;
     }

@@ -91,6 +91,7 @@ pub(crate) fn round(registry: &Registry, checks_ages: bool) {
         visit(topic);
     }
     in_parallel(&busy, visit);
+    registry.data_path().small_files().retry();
     retry_failed_tasks(registry);
     let members = registry.cluster.handle().recent_transitions().first().map_or(0, |it| it.at);
     registry.neighbours.set_own(registry.backlog(), members);
@@ -168,6 +169,7 @@ impl Registry {
         if let Err(error) = self.save_ids() {
             error!(%error, "cannot store the message id mark");
         }
+        self.data_path().small_files().retry();
         topics.retain(|topic| topic.storage().is_unsynced());
         info!(topics = topics.len(), "everything is written; syncing what changed");
         if topics.len() > SINGLY_MAX {

@@ -9,7 +9,7 @@ use grapevine_broker::{FileOptions, IdSource, Now, TopicOwner, Wakes};
 use grapevine_executor::{ExecutorState, Host};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Chapter, HomeRole, ReplicaTarget, Replicator, Subject};
-use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions};
+use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions, SmallFiles};
 use parking_lot::MutexGuard;
 use tracing::warn;
 
@@ -107,6 +107,10 @@ impl Host for Registry {
 
     fn remove_chapter(&self, chapter: &Chapter) -> io::Result<()> {
         self.chapter_dir(chapter).remove_all()
+    }
+
+    fn small_files(&self) -> &SmallFiles<DirDisk> {
+        self.data_path().small_files()
     }
 
     fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {

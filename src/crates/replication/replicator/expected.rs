@@ -56,11 +56,6 @@ impl Replicator {
         self.nodes.take_unsaved(self.new_until.map(|_| self.me))
     }
 
-    /// Notes that the result of [`take_unsaved_nodes`](Self::take_unsaved_nodes) was not saved.
-    pub const fn nodes_not_saved(&mut self) {
-        self.nodes.note_not_saved();
-    }
-
     /// Whether a node is part of the cluster: it runs, or is waited for.
     pub(super) fn expects(&self, node: NodeId) -> bool {
         mutant!(ExpectsRemovedNode, return self.nodes.status(node) != NodeStatus::Forgotten);

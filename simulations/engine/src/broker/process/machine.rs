@@ -11,7 +11,7 @@ use grapevine_executor::{ExecutorState, Host};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Chapter, ReplicaTarget, Replicator};
 use grapevine_storage::{
-    CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, MemoryDisk, checked_files,
+    CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, MemoryDisk, SmallFiles, checked_files,
 };
 
 use super::files::NoLog;
@@ -125,6 +125,10 @@ impl Host for Machine<'_> {
     fn remove_chapter(&self, chapter: &Chapter) -> io::Result<()> {
         self.store.borrow_mut().remove_chapter(chapter);
         Ok(())
+    }
+
+    fn small_files(&self) -> &SmallFiles<MemoryDisk> {
+        self.replication.small_files()
     }
 
     fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {

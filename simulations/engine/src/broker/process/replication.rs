@@ -9,7 +9,7 @@ use grapevine_executor::ExecutorState;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Chapter, Config, ReplicaTarget, Replicator};
-use grapevine_storage::Ranges;
+use grapevine_storage::{MemoryDisk, Ranges, SmallFiles};
 
 use super::{Process, SimulatedTopic, TopicOptions};
 use crate::broker::names;
@@ -26,6 +26,7 @@ pub(crate) struct ReplicationOptions {
 pub(crate) struct Replication {
     replicator: RefCell<Replicator>,
     replicas: ExecutorState<SimulatedTopic>,
+    small_files: SmallFiles<MemoryDisk>,
     wanted: ReplicaTarget,
     named_topics: Vec<TopicOptions>,
 }
@@ -37,6 +38,10 @@ impl Replication {
 
     pub(crate) const fn replicas(&self) -> &ExecutorState<SimulatedTopic> {
         &self.replicas
+    }
+
+    pub(crate) const fn small_files(&self) -> &SmallFiles<MemoryDisk> {
+        &self.small_files
     }
 
     /// The replication factor of a topic: as an operator has asked, or as the flags say.
@@ -54,12 +59,13 @@ impl Replication {
 
 impl Process {
     /// Gives the process a replicator, if messages have replicas.
-    pub(crate) fn start_replication(&mut self, me: NodeId, epoch: u64) {
+    pub(crate) fn start_replication(&mut self, me: NodeId, epoch: u64, disk: MemoryDisk) {
         self.replication = self.options.replication.map(|ReplicationOptions { wanted, config }| {
             let replicator = RefCell::new(Replicator::new(me, epoch, config));
             let replicas = ExecutorState::new(me, config);
             let named_topics = self.options.named_topics.clone();
-            Rc::new(Replication { replicator, replicas, wanted, named_topics })
+            let small_files = SmallFiles::new(disk, "");
+            Rc::new(Replication { replicator, replicas, small_files, wanted, named_topics })
         });
     }
 

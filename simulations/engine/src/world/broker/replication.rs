@@ -68,7 +68,7 @@ impl World<'_> {
         host.answers_received.clear();
         host.publishers.clear();
         for process in host.process.iter_mut() {
-            process.start_replication(node.id, node.epoch);
+            process.start_replication(node.id, node.epoch, host.store.node());
         }
         let home_policies = b.plan.may_have_homes().then(|| b.options(index).policies);
         let earlier = b.named.as_ref().and_then(|it| it.earlier_homes(index, node.id, self.now));
@@ -151,6 +151,7 @@ impl World<'_> {
             self.tidy_up(b, index);
             self.on_machine(b, index, |machine| {
                 let executor = Executor::new(machine);
+                machine.small_files().retry();
                 executor.save_settings();
                 if !has_io_batch && !machine.replicator().has_work() {
                     for it in executor.background_jobs(&machine.topics()) {

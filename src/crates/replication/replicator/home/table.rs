@@ -278,7 +278,7 @@ impl Replicator {
         Some(SavedHomes { claims: claims.collect(), members: members.collect() })
     }
 
-    /// Notes that the result of [`take_unsaved_homes`](Self::take_unsaved_homes) was not saved.
+    /// Has the claims saved again, because damage has destroyed their file.
     pub const fn homes_not_saved(&mut self) {
         self.homes.is_unsaved = true;
     }
