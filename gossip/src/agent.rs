@@ -17,13 +17,13 @@ mod watches;
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use grapevine_net::sockets::{self, Datagrams};
 use grapevine_net::task;
 use grapevine_protocol::Moment;
+use grapevine_storage::{DirDisk, SmallFiles};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
@@ -70,9 +70,9 @@ pub struct Config {
     pub profile: Profile,
     /// Keys that encrypt gossip. Without keys it is not encrypted, and open to all.
     pub keys: Option<Keyring>,
-    /// Directory of `node.id`, `cluster.id`, `gossip.epoch` and `gossip.peers`. Without it, each
-    /// start makes a new node.
-    pub state_dir: Option<PathBuf>,
+    /// The node's small files, whose failed writes the caller retries. Without them, each start
+    /// makes a new node.
+    pub files: Option<SmallFiles<DirDisk>>,
     /// Whether topics are on this node's disk. A node with topics changes to no other cluster.
     pub has_topics: bool,
     /// This node's nsqd. It is not listed while both ports are 0; [`Handle::set_producer_info`]
@@ -94,7 +94,7 @@ impl Default for Config {
             cluster_name: "default".to_owned(),
             profile: Profile::Lan,
             keys: None,
-            state_dir: None,
+            files: None,
             has_topics: false,
             producer: Producer::default(),
             inactive_producer_timeout: Duration::from_secs(45),
@@ -115,13 +115,8 @@ pub enum StartError {
         source: std::io::Error,
     },
     /// A state file cannot be read or written. Nothing was sent to other nodes.
-    #[error("cannot store gossip state in {path}: {source}")]
-    State {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        source: std::io::Error,
-    },
+    #[error("cannot store gossip state in {0}")]
+    State(#[source] io::Error),
 }
 
 /// Starts gossip.
@@ -131,7 +126,7 @@ pub enum StartError {
 /// [`StartError`] if the address or a state file cannot be used.
 pub async fn start(config: Config) -> Result<Handle, StartError> {
     let started = Instant::now();
-    let state = StateDir::new(config.state_dir.clone());
+    let state = StateDir::new(config.files.clone());
     let (socket, listener, bound) =
         bind(config.bind).map_err(|source| StartError::Bind { address: config.bind, source })?;
     let (addr, source) = address::advertised(&config, bound).await;

@@ -146,7 +146,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let membership = gossip::Membership {
         options: &options.gossip,
         is_port_named: options.basics.given.contains_key("gossip-address"),
-        state_dir: Some(&options.data_path),
+        files: Some(data_path.small_files()),
         has_topics: !data_path.topics().map_err(StartError::Load)?.is_empty(),
         inactive_producer_timeout: options.inactive_producer_timeout,
         tombstone_lifetime: options.tombstone_lifetime,

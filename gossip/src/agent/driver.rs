@@ -39,8 +39,8 @@ const WARN_PERIOD: Duration = Duration::from_secs(60);
 /// Timeout for resolving a seed's name. The next round tries again.
 const RESOLVE_MAX: Duration = Duration::from_secs(5);
 
-/// Pause before a failed write of the epoch is retried. The epoch is announced once it is stored.
-const PERSIST_RETRY: Duration = Duration::from_secs(1);
+/// Time between two checks of an epoch whose write has failed. It is announced once it is stored.
+const PERSIST_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// A leaving node's goodbye is a datagram of its own, and may come after the report that it is
 /// down.
@@ -301,15 +301,10 @@ impl Driver {
     fn persist(&self, epoch: u64) {
         let events = self.events.clone();
         let state = self.state.clone();
+        state.store_epoch(epoch);
         task::spawn(async move {
-            loop {
-                let state = state.clone();
-                match task::blocking(move || state.write_epoch(epoch)).await {
-                    Ok(Ok(())) => break,
-                    Ok(Err(error)) => tracing::error!(%error, "cannot write the gossip epoch"),
-                    Err(error) => tracing::error!(%error, "cannot write the gossip epoch"),
-                }
-                tokio::time::sleep(PERSIST_RETRY).await;
+            while !state.has_stored_epoch().await {
+                tokio::time::sleep(PERSIST_CHECK_PERIOD).await;
             }
             let _ = events.send(StreamEvent::Persisted(epoch)).await;
         });
@@ -410,7 +405,6 @@ impl Driver {
     fn warn_if_due(&mut self) {
         if self.warn_at <= Instant::now() {
             self.warn_at = Instant::now() + WARN_PERIOD;
-            self.state.write_later();
             if self.shared.is_open_to_others() {
                 tracing::warn!(
                     "gossip is open to other machines: anyone who can reach its port can join. Set \

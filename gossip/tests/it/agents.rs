@@ -2,10 +2,12 @@
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "tests of the shell")]
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use grapevine_gossip::agent::{Config, ask_for_port, start};
 use grapevine_gossip::{Handle, Producer, ProducerId};
+use grapevine_storage::{DirDisk, SmallFiles};
 use tokio::runtime::Runtime;
 
 use crate::wait::eventually;
@@ -109,13 +111,16 @@ fn a_thousand_topics_reach_everyone() {
     eventually("a newcomer knows them", || newcomer.handle.view().topics().len() == 1000);
 }
 
+fn files_in(dir: &Path) -> SmallFiles<DirDisk> {
+    SmallFiles::new(DirDisk::new(dir), dir)
+}
+
 #[test]
 fn a_killed_node_is_gone_and_comes_back_once() {
     let directory = tempfile::tempdir().unwrap();
     let mut nodes = Node::cluster(3);
     let seed = nodes[0].handle.local_address();
-    let state_dir = Some(directory.path().to_path_buf());
-    let keeps = |config: &mut Config| config.state_dir.clone_from(&state_dir);
+    let keeps = |config: &mut Config| config.files = Some(files_in(directory.path()));
     let mut victim = Node::start_with(4, &[seed], keeps);
     victim.handle.topic_created("orders");
     eventually("listed", || nodes.iter().all(|node| node.producers("orders") == Some(vec![4])));
@@ -152,7 +157,7 @@ fn a_node_that_leaves_is_gone_by_its_goodbye() {
 #[test]
 fn a_channel_that_is_created_right_before_the_stop_is_kept_and_stored() {
     let directory = tempfile::tempdir().unwrap();
-    let keeps = |config: &mut Config| config.state_dir = Some(directory.path().to_path_buf());
+    let keeps = |config: &mut Config| config.files = Some(files_in(directory.path()));
     let heir = Node::start_with(1, &[], keeps);
     let leaving = Node::start(2, &[heir.handle.local_address()]);
     eventually("they have met", || heir.listed() == [1, 2] && leaving.listed() == [1, 2]);

@@ -12,8 +12,8 @@
 //! except for the policies.
 //!
 //! An older build changes a file without its copy. That cannot be told from damage by the file, but
-//! by [`EPOCH_FILE`], which every build writes at its start: only builds that keep the copies put
-//! [`EPOCH_MARK`] before the number.
+//! by the file with gossip's epoch, which every build writes at its start: only builds that keep
+//! the copies put [`EPOCH_MARK`] before the number.
 
 use std::io;
 
@@ -23,10 +23,10 @@ use crate::disk::{Disk, of_file};
 use crate::small_files::SmallFile;
 
 /// The file with gossip's epoch.
-pub const EPOCH_FILE: &str = SmallFile::GossipEpoch.name();
+const EPOCH_FILE: &str = SmallFile::GossipEpoch.name();
 
 /// Older builds read this as the sign of the number, and do not write it. No flipped bit, zeroed
-/// byte or truncation turns it into a digit. Call [`repair`] before it is written.
+/// byte or truncation turns it into a digit. Repair the other files before it is written.
 pub const EPOCH_MARK: char = '+';
 
 /// Without this file a node would remove retained messages, so it is restored while its copy
@@ -96,24 +96,11 @@ pub fn warn_of_loss(file: &str) {
 ///
 /// The disk's error. A later [`read`] gives the old content or the new one.
 pub fn replace(disk: &impl Disk, name: &str, content: &[u8], durable: bool) -> io::Result<()> {
-    // A power failure would empty a first copy that is not synced, which looks like damage.
-    replace_with(name, content, |file, bytes| disk.replace(file, bytes, durable || file != name))
-}
-
-/// The same for a caller with its own way to `write` a file durably.
-///
-/// # Errors
-///
-/// The first one of `write`.
-pub fn replace_with(
-    name: &str,
-    content: &[u8],
-    write: impl Fn(&str, &[u8]) -> io::Result<()>,
-) -> io::Result<()> {
     if has_checksum(name) {
-        write(&copy_name(name), &copy_of(content))?;
+        // A power failure would empty a first copy that is not synced, which looks like damage.
+        disk.replace(&copy_name(name), &copy_of(content), true)?;
     }
-    write(name, content)
+    disk.replace(name, content, durable)
 }
 
 /// What is wrong with a file that has a checksum. It changes nothing.
@@ -121,7 +108,7 @@ pub fn replace_with(
 /// # Errors
 ///
 /// The disk's error.
-pub fn fault(disk: &impl Disk, name: &str) -> io::Result<Option<Fault>> {
+pub(crate) fn fault(disk: &impl Disk, name: &str) -> io::Result<Option<Fault>> {
     Ok(match compare(disk, name)? {
         Compared::Missing | Compared::Intact(_) | Compared::Unchecked(_) => None,
         Compared::DamagedFile(_) => Some(Fault::File),
@@ -130,14 +117,8 @@ pub fn fault(disk: &impl Disk, name: &str) -> io::Result<Option<Fault>> {
     })
 }
 
-/// Restores damaged files and copies from each other, and gives the files of older builds their
-/// copies. A lost file stays as it is, so that its reader fetches the content.
-///
-/// # Errors
-///
-/// An outdated copy cannot be removed, so [`EPOCH_MARK`] must not be written. Failed writes are
-/// only logged, because a node must start on a full disk.
-pub fn repair(disk: &impl Disk) -> io::Result<()> {
+/// See [`SmallFiles::repair`](crate::SmallFiles::repair).
+pub(crate) fn repair(disk: &impl Disk) -> io::Result<()> {
     for file in SmallFile::ALL.into_iter().filter(|file| file.has_checksum()) {
         let name = file.name();
         let copy = copy_name(name);
@@ -367,11 +348,7 @@ mod tests {
     fn a_crash_between_the_two_writes_leaves_the_old_content_or_the_new() {
         for (before, after) in [(&[][..], None), (&[OLD], Some(NEW))] {
             let disk = written(before);
-            let crashed = replace_with(NAME, NEW, |file, bytes| match file {
-                NAME => Err(io::ErrorKind::Interrupted.into()),
-                _ => disk.replace(file, bytes, true),
-            });
-            assert!(crashed.is_err());
+            disk.replace(COPY, &copy_of(NEW), true).unwrap();
             start(&disk);
             assert_eq!(read(&disk, NAME).unwrap().as_deref(), after);
             assert_eq!(disk.read(NAME).unwrap().as_deref(), after);

@@ -3,13 +3,13 @@
 mod keys;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_config::{Address, GossipOptions, Options};
 use grapevine_gossip::{Handle, Producer, agent};
 use grapevine_net::{sockets, task};
+use grapevine_storage::{DirDisk, SmallFiles};
 use tracing::{info, warn};
 
 use self::keys::KeyFile;
@@ -36,8 +36,8 @@ pub(crate) struct Membership<'a> {
     pub(crate) options: &'a GossipOptions,
     /// Whether the operator has chosen the port.
     pub(crate) is_port_named: bool,
-    /// Directory for the node's identity. Without it, the identity changes with each start.
-    pub(crate) state_dir: Option<&'a Path>,
+    /// The files with the node's identity. Without them, the identity changes with each start.
+    pub(crate) files: Option<&'a SmallFiles<DirDisk>>,
     /// Whether topics are on disk.
     pub(crate) has_topics: bool,
     pub(crate) inactive_producer_timeout: Duration,
@@ -68,7 +68,7 @@ impl Membership<'_> {
             cluster_name: self.options.cluster_name.clone(),
             profile: self.options.profile,
             keys,
-            state_dir: self.state_dir.map(Path::to_owned),
+            files: self.files.cloned(),
             has_topics: self.has_topics,
             producer: Producer::default(),
             inactive_producer_timeout: self.inactive_producer_timeout,

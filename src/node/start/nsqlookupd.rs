@@ -109,7 +109,7 @@ fn membership(options: &LookupdOptions) -> Membership<'_> {
     Membership {
         options: &options.gossip,
         is_port_named: options.basics.given.contains_key("gossip-address"),
-        state_dir: None,
+        files: None,
         has_topics: false,
         inactive_producer_timeout: options.inactive_producer_timeout,
         tombstone_lifetime: options.tombstone_lifetime,
