@@ -2,14 +2,11 @@
 //!
 //! A file lists the starts since the last clean stop. So each start but the first follows a crash.
 
-use std::io;
 use std::sync::OnceLock;
 
 use grapevine_admin::words::lasted;
-use grapevine_storage::DataPath;
-use tracing::{debug, warn};
-
-pub(crate) const STARTS_FILE: &str = "starts";
+use grapevine_storage::{DataPath, SmallFile};
+use tracing::warn;
 
 /// So many crashes within [`WINDOW_SECONDS`] are a trouble.
 const CRASHES_MIN: usize = 4;
@@ -25,14 +22,16 @@ pub(crate) struct Crashes(OnceLock<Vec<u64>>);
 impl Crashes {
     /// Adds this start to the file. A failure costs only the trouble, so the node goes on.
     pub(crate) fn note_start(&self, data_path: &DataPath, now: u64) {
-        let bytes = data_path.read_file(STARTS_FILE).ok().flatten().unwrap_or_default();
+        let files = data_path.small_files();
+        let bytes = files.read(SmallFile::Starts).unwrap_or_else(|error| {
+            warn!(%error, "cannot read the earlier starts, so their crashes are not counted");
+            None
+        });
+        let bytes = bytes.unwrap_or_default();
         let mut starts: Vec<u64> = serde_json::from_slice(&bytes).unwrap_or_default();
         starts.push(now);
         starts.drain(..starts.len().saturating_sub(STARTS_MAX));
-        let bytes = serde_json::to_vec(&starts).unwrap_or_default();
-        if let Err(error) = data_path.replace_file(STARTS_FILE, &bytes, false) {
-            debug!(%error, "cannot note the start");
-        }
+        files.save(SmallFile::Starts, serde_json::to_vec(&starts).unwrap_or_default(), false);
         self.0.get_or_init(|| starts.split_off(1));
         if let Some(sentence) = self.trouble(now) {
             warn!("this node {sentence}");
@@ -41,11 +40,7 @@ impl Crashes {
 
     /// Removes the file, which works on a full disk too.
     pub(crate) fn note_clean_stop(data_path: &DataPath) {
-        if let Err(error) = std::fs::remove_file(data_path.dir().join(STARTS_FILE))
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            debug!(%error, "cannot note the clean stop");
-        }
+        data_path.small_files().remove(SmallFile::Starts);
     }
 
     /// A sentence without the node's name, if it has crashed too often.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use grapevine_executor::DRAIN_PERIOD;
 use grapevine_net::task;
 use grapevine_replication::TooFewNodes;
-use grapevine_storage::{DataPath, Lock};
+use grapevine_storage::{Lock, SmallFile};
 
 use tokio::sync::Notify;
 use tracing::{info, warn};
@@ -26,13 +26,10 @@ pub(crate) const REFUSAL: &str = "draining: this node accepts no new messages";
 /// exit from a crash.
 const EXIT_DELAY: Duration = Duration::from_secs(1);
 
-/// File that marks a draining node. The end of the drain empties it.
-const FILE: &str = "drain";
-
-/// Content of the file if the node exits when it is empty.
+/// Content of the drain's file if the node exits when it is empty.
 const EXIT_WHEN_EMPTY: &str = "exit-when-empty";
 
-/// Content of the file otherwise.
+/// Content of the file otherwise. The end of the drain empties it.
 const STAY: &str = "stay";
 
 /// State of the drain.
@@ -103,7 +100,7 @@ impl Registry {
     ///
     /// The file cannot be read.
     pub(crate) fn resume_drain(&self) -> io::Result<()> {
-        let content = self.data_path().read_file(FILE)?.unwrap_or_default();
+        let content = self.data_path().small_files().read(SmallFile::Drain)?.unwrap_or_default();
         if !content.is_empty() {
             let exits_when_empty = content.trim_ascii() == EXIT_WHEN_EMPTY.as_bytes();
             self.set_drain(true, exits_when_empty);
@@ -146,12 +143,13 @@ impl Registry {
         }
     }
 
-    /// Saves the state of the drain. Errors are only logged: a failing disk is a reason to drain.
+    /// Saves the state of the drain. It goes on without the write: a failing disk is a reason to
+    /// drain.
     fn remember_drain(&self, content: &str) {
-        let data_path: &DataPath = self.data_path();
-        let is_known = content.is_empty() && matches!(data_path.read_file(FILE), Ok(None));
-        if !is_known && let Err(error) = data_path.replace_file(FILE, content.as_bytes(), true) {
-            warn!(%error, "cannot store the drain state; a restart will not restore it");
+        let files = self.data_path().small_files();
+        let is_known = content.is_empty() && matches!(files.read(SmallFile::Drain), Ok(None));
+        if !is_known {
+            files.save(SmallFile::Drain, content, true);
         }
     }
 }

@@ -1,11 +1,12 @@
-//! Damage to the small files whose content travels to other nodes.
+//! Damage to the small files of a node, and writes of them that fail.
 
 use std::fs;
 
 use tempfile::TempDir;
 
 use crate::support::{
-    Cluster, Nsqd, command_of, eventually, is_reference, policy, run_to_exit, set_policy,
+    Cluster, Nsqd, Trouble, command_of, eventually, is_reference, policy, request, run_to_exit,
+    set_policy,
 };
 
 const RETENTION: &str = "retention = '7d'";
@@ -243,4 +244,75 @@ fn the_stopped_nodes_with_messages_are_fetched_again() {
     stopped.post_ok("/mpub?topic=t", b"a\nb\nc");
     stop(stopped);
     assert_is_fetched(damaged, "stopped-nodes", r#""only_here":3"#);
+}
+
+#[test]
+fn a_table_of_stopped_nodes_that_cannot_be_parsed_is_fetched_again() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = Cluster::of(3);
+    let [_, damaged, stopped] = &mut cluster.nodes[..] else { unreachable!() };
+    stopped.post_ok("/mpub?topic=t", b"a\nb\nc");
+    stop(stopped);
+    let has_stop = |node: &Nsqd| content(node, "stopped-nodes").contains(r#""only_here":3"#);
+    eventually("the stop is saved", || has_stop(damaged));
+    stop(damaged);
+    fs::remove_file(damaged.data_path().join("stopped-nodes.checked")).unwrap();
+    fs::write(damaged.data_path().join("stopped-nodes"), "{").unwrap();
+    damaged.launch();
+    eventually("the stop is saved again", || has_stop(damaged));
+}
+
+#[test]
+fn a_drain_that_began_on_a_full_disk_is_saved_once_there_is_space() {
+    if is_reference() {
+        return;
+    }
+    let disk = Trouble::new("DISK_FULL");
+    let mut node = disk.node();
+    disk.begin();
+    for _ in 0..2 {
+        node.post_ok("/drain", b"");
+    }
+    assert_eq!(content(&node, "drain"), "");
+    disk.end();
+    eventually("the drain is saved", || content(&node, "drain") == "stay");
+    let log = node.log();
+    let is_warning = |line: &&str| line.contains("cannot write a file") && line.contains("/drain");
+    assert_eq!(log.lines().filter(is_warning).count(), 1, "{log}");
+    node.kill();
+    node.launch();
+    assert_eq!(node.post("/pub?topic=t", b"x").status, 503);
+}
+
+#[test]
+fn a_drain_that_began_and_ended_on_a_full_disk_does_not_come_back() {
+    if is_reference() {
+        return;
+    }
+    let disk = Trouble::new("DISK_FULL");
+    let mut node = disk.node();
+    disk.begin();
+    node.post_ok("/drain", b"");
+    assert_eq!(request(&node.http(), "DELETE", "/drain", &[], b"").unwrap().status, 200);
+    disk.end();
+    node.restart();
+    node.post_ok("/pub?topic=t", b"x");
+}
+
+#[test]
+fn a_step_of_the_clock_is_saved_once_the_disk_works_again() {
+    if is_reference() {
+        return;
+    }
+    let clock = Trouble::new("CLOCK_AHEAD=7200");
+    let node = clock.node();
+    // No file can take the place of a folder.
+    let path = node.data_path().join("clock-steps");
+    fs::create_dir(&path).unwrap();
+    clock.begin();
+    eventually("the write fails", || node.log().contains("cannot write a file"));
+    fs::remove_dir(&path).unwrap();
+    eventually("the step is saved", || content(&node, "clock-steps").lines().count() == 1);
 }

@@ -6,7 +6,8 @@
 
 use std::io;
 
-use crate::data_path::DataPath;
+use crate::data_path::{DataPath, of_path};
+use crate::disk::Disk as _;
 use crate::files::{create_dir, read_file, remove_file, replace_file, sync_dir};
 use crate::staging::{COMMIT_FILE, STAGING_DIR};
 
@@ -44,7 +45,7 @@ impl DataPath {
     ///
     /// A newer build has written it, or the file cannot be read.
     pub fn check_format(&self) -> io::Result<()> {
-        let text = self.read_file(FILE)?.unwrap_or_default();
+        let text = self.read_format()?.unwrap_or_default();
         match String::from_utf8_lossy(&text).trim_matches(|c: char| !c.is_ascii_digit()).parse() {
             Ok::<u64, _>(format) if format > FORMAT_WITH_SUFFIXES.into() => {
                 Err(io::Error::other(format!(
@@ -54,6 +55,10 @@ impl DataPath {
             }
             Ok(_) | Err(_) => Ok(()),
         }
+    }
+
+    fn read_format(&self) -> io::Result<Option<Vec<u8>>> {
+        self.disk().read(FILE).map_err(|error| of_path(&self.dir().join(FILE), error))
     }
 
     /// The format that [`mark_format`](Self::mark_format) would write now. It grows when the first
@@ -70,8 +75,8 @@ impl DataPath {
     /// The disk's error. Then no journal must be written.
     pub fn mark_format(&self) -> io::Result<()> {
         let number = format!("{}\n", self.format());
-        if self.read_file(FILE)?.is_none_or(|text| text != number.as_bytes()) {
-            self.replace_file(FILE, number.as_bytes(), true)?;
+        if self.read_format()?.is_none_or(|text| text != number.as_bytes()) {
+            self.disk().replace(FILE, number.as_bytes(), true)?;
         }
         self.write_note(NOTE_END)
     }
@@ -122,7 +127,7 @@ mod tests {
 
         data_path.mark_format_1().unwrap();
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
-        data_path.replace_file(FILE, b"4\r\n", false).unwrap();
+        data_path.disk().replace(FILE, b"4\r\n", false).unwrap();
         let error = data_path.check_format().unwrap_err().to_string();
         assert!(error.contains("has format 4"), "{error}");
     }
@@ -134,7 +139,7 @@ mod tests {
             let data_path = DataPath::open(folder.path()).unwrap();
             data_path.check_format().unwrap();
             data_path.mark_format().unwrap();
-            data_path.read_file(FILE).unwrap().unwrap()
+            data_path.read_format().unwrap().unwrap()
         };
         let topic = folder.path().join("topics/Orders+1.topic");
         std::fs::create_dir_all(&topic).unwrap();

@@ -10,7 +10,7 @@ use grapevine_format::{count, counted};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, ChapterState};
-use grapevine_storage::{DataPath, DryDisk, Log, LogOptions, Mode, TopicFiles};
+use grapevine_storage::{DataPath, DryDisk, Log, LogOptions, Mode, SmallFile, TopicFiles};
 use serde::{Deserialize, Serialize};
 
 /// The number of unfinished messages in a data path. Channels do not multiply it.
@@ -99,7 +99,7 @@ impl fmt::Display for Contents {
 }
 
 fn node_id(data_path: &DataPath) -> io::Result<Option<NodeId>> {
-    let file = data_path.read_file("node.id")?.unwrap_or_default();
+    let file = data_path.small_files().read(SmallFile::NodeId)?.unwrap_or_default();
     Ok(u64::from_str_radix(String::from_utf8_lossy(&file).trim(), 16).ok().map(NodeId))
 }
 

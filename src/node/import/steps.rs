@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use grapevine_broker::{IDS_FILE, IdSource};
-use grapevine_storage::{DataPath, Staging};
+use grapevine_storage::{DataPath, Disk as _, Staging};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
@@ -151,7 +151,7 @@ impl<'a> Import<'a> {
         self.ids.raise(highest_id);
         let dir = self.data_path.dir();
         let mark = self.ids.mark().to_string();
-        let noted = self.data_path.replace_file(IDS_FILE, mark.as_bytes(), true);
+        let noted = self.data_path.disk().replace(IDS_FILE, mark.as_bytes(), true);
         noted.map_err(ImportError::at(&dir.join(IDS_FILE)))?;
         step()?;
         let old_files = files::free_old_files_dir(dir)?;

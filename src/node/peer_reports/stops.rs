@@ -4,6 +4,7 @@
 //! table outlives restarts. A recent stop also explains what a rolling restart does to the others.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use grapevine_admin::health::{RESTART_SECONDS_MAX, Stop, StopStage};
@@ -12,15 +13,13 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::agent::Member;
 use grapevine_net::sockets::host_port;
 use grapevine_protocol::documents::MemberState;
-use grapevine_storage::checked_files;
+use grapevine_storage::{SharedText, SmallFile};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tracing::{debug, warn};
+use tracing::warn;
 
 use crate::peer_reports::stop_notice::{CONSUMED_MAX, Goodbye};
 use crate::registry::Registry;
-
-const STOPS_FILE: &str = "stopped-nodes";
 
 /// Most nodes in the table. Those without messages go first, then the oldest.
 const NODES_MAX: usize = 256;
@@ -42,7 +41,8 @@ pub(crate) const JOIN_SECONDS_MAX: u64 = 3;
 #[derive(Debug, Default)]
 pub(crate) struct Stops {
     table: Mutex<BTreeMap<u64, Entry>>,
-    is_unsaved: AtomicBool,
+    /// Whether the table has changed since it was last saved.
+    has_changed: AtomicBool,
     /// Whether damage has destroyed the file, and no other node has sent its table since.
     is_lost: AtomicBool,
     /// The members with messages that are down, and the epochs with which they are in the table.
@@ -102,7 +102,7 @@ impl Stops {
                 table.remove(&node);
             }
         }
-        self.is_unsaved.store(true, Ordering::Relaxed);
+        self.has_changed.store(true, Ordering::Relaxed);
     }
 
     /// Some stops with messages, for the nodes that stay when this one stops.
@@ -146,7 +146,7 @@ impl Stops {
     pub(crate) fn forget(&self, node: NodeId) {
         if let Some(entry) = self.table.lock().get_mut(&node.0) {
             entry.goodbye.stage = StopStage::Settled;
-            self.is_unsaved.store(true, Ordering::Relaxed);
+            self.has_changed.store(true, Ordering::Relaxed);
         }
     }
 
@@ -158,7 +158,7 @@ impl Stops {
         {
             entry.goodbye.stage = StopStage::Settled;
             entry.at = now;
-            self.is_unsaved.store(true, Ordering::Relaxed);
+            self.has_changed.store(true, Ordering::Relaxed);
         }
     }
 
@@ -207,7 +207,7 @@ impl Stops {
 
     fn remove(&self, node: NodeId) {
         self.table.lock().remove(&node.0);
-        self.is_unsaved.store(true, Ordering::Relaxed);
+        self.has_changed.store(true, Ordering::Relaxed);
     }
 
     fn forget_process(&self, node: NodeId, epoch: u64) {
@@ -264,20 +264,30 @@ impl Stops {
 impl Registry {
     /// Reads the table. The other nodes have it too, so a damaged file does not prevent the start.
     pub(crate) fn load_stops(&self) {
-        let read = self.data_path().read_file(STOPS_FILE).and_then(|bytes| {
-            bytes.map_or(Ok(BTreeMap::new()), |bytes| Ok(serde_json::from_slice(&bytes)?))
-        });
-        match read {
-            Ok(table) => *self.stops.table.lock() = table,
-            Err(error) if checked_files::is_lost(&error) => {
-                checked_files::warn_of_loss(STOPS_FILE);
+        match self.stored_stops() {
+            Some(table) => *self.stops.table.lock() = table,
+            None => {
                 self.stops.is_lost.store(true, Ordering::Relaxed);
-                self.stops.is_unsaved.store(true, Ordering::Relaxed);
+                self.stops.has_changed.store(true, Ordering::Relaxed);
             }
-            Err(error) => warn!(file = STOPS_FILE, %error, "cannot read which nodes are stopped"),
         }
         let (me, epoch) = self.cluster.handle().identity();
         self.stops.note_running(me, epoch, unix_seconds());
+    }
+
+    /// `None` if the table must come from a neighbour.
+    fn stored_stops(&self) -> Option<BTreeMap<u64, Entry>> {
+        let file = SmallFile::StoppedNodes;
+        let table = match self.data_path().small_files().read_shared(file) {
+            Ok(SharedText::Lost) => return None,
+            Ok(SharedText::Intact(text)) if text.is_empty() => Ok(BTreeMap::new()),
+            Ok(SharedText::Intact(text)) => serde_json::from_str(&text).map_err(io::Error::from),
+            Err(error) => Err(error),
+        };
+        if let Err(error) = &table {
+            warn!(file = file.name(), %error, "cannot read which nodes are stopped");
+        }
+        table.ok()
     }
 
     /// The step of a round: notes the nodes that are back, and saves changes.
@@ -296,17 +306,16 @@ impl Registry {
     }
 
     pub(super) fn save_stops(&self) {
-        if !self.stops.is_unsaved.swap(false, Ordering::Relaxed) {
+        if !self.stops.has_changed.swap(false, Ordering::Relaxed) {
             return;
         }
         let table = self.stops.table.lock();
         let is_durable = table.values().any(Entry::has_messages);
         let bytes = serde_json::to_vec(&*table).unwrap_or_default();
+        let files = self.data_path().small_files();
+        files.stage(SmallFile::StoppedNodes, bytes, is_durable);
         drop(table);
-        if let Err(error) = self.data_path().replace_file(STOPS_FILE, &bytes, is_durable) {
-            debug!(%error, "cannot save which nodes are stopped; the next round tries again");
-            self.stops.is_unsaved.store(true, Ordering::Relaxed);
-        }
+        files.flush(SmallFile::StoppedNodes);
     }
 }
 

@@ -5,13 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use grapevine_broker::{ClockStep, Now};
 use grapevine_protocol::Moment;
+use grapevine_storage::SmallFile;
 use parking_lot::Mutex;
 use tracing::warn;
 
 use crate::registry::Registry;
-
-/// File in the data path. Each line is a step: `below_id started from to` of [`ClockStep`].
-const FILE: &str = "clock-steps";
 
 const NS_PER_SECOND: i64 = 1_000_000_000;
 
@@ -89,13 +87,12 @@ impl Registry {
         if !self.clock_watch.has_new_step.swap(false, Ordering::AcqRel) {
             return;
         }
-        let steps = self.settings().clock_steps.all();
-        let line =
-            |it: &ClockStep| format!("{} {} {} {}\n", it.below_id, it.started, it.from, it.to);
-        let text: String = steps.iter().map(line).collect();
-        if let Err(error) = self.data_path().replace_file(FILE, text.as_bytes(), true) {
-            warn!(%error, "cannot record the clock change for the next startup");
-        }
+        let files = self.data_path().small_files();
+        let noting = self.clock_watch.noting.lock();
+        let text: String = self.settings().clock_steps.all().iter().map(line).collect();
+        files.stage(SmallFile::ClockSteps, text, true);
+        drop(noting);
+        files.flush(SmallFile::ClockSteps);
         for topic in self.all_topics().iter() {
             topic.clock_was_set();
         }
@@ -103,12 +100,16 @@ impl Registry {
 
     /// Reads the steps of earlier processes. Damaged lines are left out.
     pub(crate) fn load_clock_steps(&self) -> io::Result<()> {
-        let text = self.data_path().read_file(FILE)?.unwrap_or_default();
+        let text = self.data_path().small_files().read(SmallFile::ClockSteps)?.unwrap_or_default();
         for step in String::from_utf8_lossy(&text).lines().filter_map(parse) {
             self.settings().clock_steps.add(step);
         }
         Ok(())
     }
+}
+
+fn line(step: &ClockStep) -> String {
+    format!("{} {} {} {}\n", step.below_id, step.started, step.from, step.to)
 }
 
 fn parse(line: &str) -> Option<ClockStep> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use grapevine_storage::{
     Batch, DataPath, DataPathError, DirDisk, Disk, Frame, Journal, Log, LogId, LogOptions, Mode,
-    Position, SavedChannel, SavedTopic, format_1,
+    Position, SavedChannel, SavedTopic, SmallFile, format_1,
 };
 
 fn temporary() -> tempfile::TempDir {
@@ -127,12 +127,13 @@ fn what_is_removed_is_gone_and_removing_it_again_is_fine() {
 fn a_file_is_replaced_whole_and_for_this_user_only() {
     let dir = temporary();
     let data_path = DataPath::open(dir.path()).unwrap();
-    assert_eq!(data_path.read_file("node.ids").unwrap(), None);
+    let files = data_path.small_files();
+    assert_eq!(files.read(SmallFile::NodeId).unwrap(), None);
     for (i, durable) in [true, false].into_iter().enumerate() {
-        data_path.replace_file("node.ids", &[i as u8; 3], durable).unwrap();
-        assert_eq!(data_path.read_file("node.ids").unwrap().unwrap(), [i as u8; 3]);
+        files.save(SmallFile::NodeId, [i as u8; 3], durable);
+        assert_eq!(files.read(SmallFile::NodeId).unwrap().unwrap(), [i as u8; 3]);
     }
-    assert_eq!(mode_of(&dir.path().join("node.ids")), 0o600);
+    assert_eq!(mode_of(&dir.path().join("node.id")), 0o600);
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "no temporary file stays");
 }
 
