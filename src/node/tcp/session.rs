@@ -16,8 +16,8 @@ use tracing::debug;
 use self::auth::SessionAuth;
 pub(crate) use self::delivery::Answer;
 use self::delivery::Subscription;
+use self::destination::Destination;
 use self::forward::UnderWay;
-use self::publish::PendingPublish;
 use super::auth::Authenticator;
 use super::upgrade::{Layers, Upgrades};
 use crate::client::Client;
@@ -28,6 +28,7 @@ use crate::topic::{Stored, Topic};
 
 mod auth;
 mod delivery;
+mod destination;
 mod forward;
 mod home;
 mod publish;
@@ -85,7 +86,8 @@ pub(crate) struct Session {
     client: Arc<Client>,
     settings: ClientSettings,
     decoder: Decoder,
-    gate: Gate,
+    /// Decides which commands the decoder allows.
+    protocol: Gate,
     bytes_wanted: usize,
     is_input_ended: bool,
     upgrades: Option<Upgrades>,
@@ -97,19 +99,13 @@ pub(crate) struct Session {
     ready: u64,
     /// Whether a ready notification was sent since the last message and the last RDY.
     has_notified: bool,
-    /// Takes the publishes at a gateway, while the own node does not.
-    relay: Option<Box<Relay>>,
     /// Where the current command begins in the input.
     command_at: usize,
-    /// From here on the input must run again, through the relay.
-    again_from: Option<usize>,
     answers: Vec<Answer>,
     batch: Batch,
-    pending: Option<PendingPublish>,
+    destination: Destination,
     /// The publishes of the last turn, while their home has not answered.
     under_way: Option<Box<UnderWay>>,
-    /// Whether the pending publishes fill a request to their home.
-    must_end_turn: bool,
     /// The topic of the last publish.
     recent: Option<Arc<Topic>>,
     /// Publishes that are acknowledged once they are synced, or have their replicas.
@@ -127,21 +123,24 @@ impl Session {
         let options = &port.options;
         let settings = (*client.settings()).clone();
         let auth = options.auth.as_ref().map(|auth| Box::new(SessionAuth::new(Arc::clone(auth))));
-        let gate = Gate { tls_missing: options.is_tls_required, ..Gate::default() };
-        let alone = port.gateway.as_ref().filter(|_| port.registry.is_none());
-        let relay = alone.map(|gateway| Relay::new(gateway, "no node is reachable".to_owned()));
+        let protocol = Gate { tls_missing: options.is_tls_required, ..Gate::default() };
+        let destination = match (&port.gateway, &port.registry) {
+            (Some(gateway), None) => {
+                let relay = Relay::new(gateway, "no node is reachable".to_owned());
+                Destination::Relay { relay, again_from: None }
+            }
+            _ => Destination::Undecided,
+        };
         Self {
             port,
-            relay,
             command_at: 0,
-            again_from: None,
             legs: None,
             ready: 0,
             has_notified: false,
             client,
             settings,
             decoder: Decoder::default(),
-            gate,
+            protocol,
             bytes_wanted: 0,
             is_input_ended: false,
             upgrades: None,
@@ -149,9 +148,8 @@ impl Session {
             subscription: None,
             answers: Vec::new(),
             batch: Batch::new(),
-            pending: None,
+            destination,
             under_way: None,
-            must_end_turn: false,
             recent: None,
             awaiting_durability: Vec::new(),
             output: BytesMut::new(),
@@ -243,11 +241,12 @@ impl Session {
         let mut commands = 0;
         let progress = loop {
             let is_long = commands >= COMMANDS_PER_TURN_MAX && !self.may_extend_turn(commands);
-            if is_long || self.must_end_turn {
+            if is_long || self.destination.is_full() {
                 break Progress::MayContinue;
             }
             self.command_at = consumed;
-            match self.decoder.decode(&input[consumed..], self.gate, &self.port.options.limits) {
+            match self.decoder.decode(&input[consumed..], self.protocol, &self.port.options.limits)
+            {
                 Ok(Decoded::Command { command, consumed: length }) => {
                     let result = self.execute(command).await;
                     consumed += length;
@@ -281,7 +280,9 @@ impl Session {
             }
         };
         let mut progress = self.end_of_turn(progress).await;
-        if let Some(from) = self.again_from.take() {
+        if let Destination::Relay { again_from, .. } = &mut self.destination
+            && let Some(from) = again_from.take()
+        {
             consumed = from;
             progress = Progress::MayContinue;
             self.decoder = Decoder::default();
@@ -291,7 +292,6 @@ impl Session {
     }
 
     async fn end_of_turn(&mut self, progress: Progress) -> Progress {
-        self.must_end_turn = false;
         let stored = match progress {
             Progress::Over => Box::pin(self.await_home()).await,
             _ if self.may_read_ahead() => Box::pin(self.begin_forward()).await,
@@ -321,7 +321,7 @@ impl Session {
 
     /// Writes an error frame. Returns `true` if the error ends the connection.
     fn fail(&mut self, error: &ClientError) -> bool {
-        if self.again_from.is_some() {
+        if matches!(self.destination, Destination::Relay { again_from: Some(_), .. }) {
             return true;
         }
         debug!(client = %self.client.remote_address, %error, "command refused");
@@ -351,7 +351,7 @@ impl Session {
             Box::pin(legs.catch_up(&mut self.output)).await;
         }
         let answer = match command {
-            _ if is_publish && self.relay.is_some() => {
+            _ if is_publish && matches!(self.destination, Destination::Relay { .. }) => {
                 return Box::pin(self.pass_on(command)).await;
             }
             Command::Pub { topic, body } => return self.publish(Verb::Pub, topic, body, 0).await,
@@ -365,14 +365,14 @@ impl Session {
             }
             Command::Nop => return Ok(()),
             other => {
-                if !is_publish || self.has_unsent_publishes() && !self.may_forward_more() {
+                if !is_publish || self.destination.has_unsent() && !self.may_forward_more() {
                     self.store_batch().await?;
                 }
                 self.apply_answers();
                 return self.execute_rarely(other).await;
             }
         };
-        if self.has_unsent_publishes() {
+        if self.destination.has_unsent() {
             self.store_batch().await?;
         }
         // The next pull applies it under the same lock.
@@ -394,8 +394,8 @@ impl Session {
             }
             Command::Sub { topic, channel } => self.subscribe(topic, channel).await,
             Command::Cls => {
-                self.gate.state = ClientState::Closing;
-                self.client.set_state(self.gate.state);
+                self.protocol.state = ClientState::Closing;
+                self.client.set_state(self.protocol.state);
                 if let Some(legs) = &mut self.legs {
                     Box::pin(legs.close(&mut self.output)).await;
                 }
@@ -428,7 +428,7 @@ impl Session {
         let offer = layers.offer(&self.port.options.server);
         let answer = negotiate(&request, &offer, &mut self.settings)?;
         self.upgrades = Upgrades::of(&answer, self.port.options.tls.as_ref());
-        self.gate.heartbeats_enabled = self.settings.heartbeat_interval.is_some();
+        self.protocol.heartbeats_enabled = self.settings.heartbeat_interval.is_some();
         self.client.set_settings(self.settings.clone());
         if request.msg_timeout != 0 {
             self.client.note_own_msg_timeout();
@@ -445,7 +445,7 @@ impl Session {
     /// Records a finished upgrade. The client gets `OK` through the new layer.
     pub(crate) fn upgraded(&mut self, change: impl FnOnce(&mut Layers)) {
         self.client.change_layers(change);
-        self.gate.tls_missing &= self.client.layers().tls.is_none();
+        self.protocol.tls_missing &= self.client.layers().tls.is_none();
         self.respond(frame::OK);
     }
 

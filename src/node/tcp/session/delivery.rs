@@ -95,7 +95,7 @@ impl Session {
 
     fn subscribed(&mut self) {
         self.client.set_state(ClientState::Subscribed);
-        self.gate.state = ClientState::Subscribed;
+        self.protocol.state = ClientState::Subscribed;
         self.respond(frame::OK);
     }
 

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use grapevine_net::task::Tasks;
-use grapevine_protocol::{ClientError, Verb, frame};
+use grapevine_protocol::{ClientError, frame};
 use grapevine_storage::Batch;
 
 use super::Session;
-use super::publish::{Commands, PendingPublish};
+use super::destination::{Commands, Destination, HomeRequest, PendingPublish};
 use crate::forward::{self, Outcome};
 use crate::topic::Topic;
 use crate::{Registry, StoreError};
@@ -22,33 +22,6 @@ const FORWARDED_COMMANDS_MAX: usize = 8_192;
 /// Size in bytes from which a request stays under way while the next publishes are read. For a
 /// smaller one, the extra task would cost more than it saves.
 const READ_AHEAD_BYTES_MIN: usize = 32 * 1024;
-
-/// Complete batches that wait to be forwarded with the next one, and the commands of each.
-#[derive(Default)]
-pub(super) struct EarlierBatches {
-    batches: Vec<Batch>,
-    commands: Vec<Commands>,
-    bytes: usize,
-}
-
-impl EarlierBatches {
-    pub(super) fn push(&mut self, mut batch: Batch, commands: Commands) {
-        if commands.verb == Verb::Pub {
-            batch.make_divisible();
-        }
-        self.bytes += batch.bytes();
-        self.batches.push(batch);
-        self.commands.push(commands);
-    }
-
-    pub(super) const fn is_empty(&self) -> bool {
-        self.batches.is_empty()
-    }
-
-    pub(super) const fn bytes(&self) -> usize {
-        self.bytes
-    }
-}
 
 /// What is needed to answer the commands of one request to a home.
 struct Unanswered {
@@ -86,8 +59,8 @@ impl Session {
     }
 
     /// Stores the pending batches at their home, and acknowledges their commands.
-    pub(super) async fn forward(&mut self, pending: PendingPublish) -> Result<(), ClientError> {
-        let (registry, unanswered, mut batches) = self.take_request(pending).await?;
+    pub(super) async fn forward(&mut self, request: HomeRequest) -> Result<(), ClientError> {
+        let (registry, unanswered, mut batches) = self.take_request(request).await?;
         let outcome = forward::publish(&registry, &unanswered.topic, &mut batches).await;
         self.batch = batches.pop().unwrap_or_default();
         self.batch.clear();
@@ -99,12 +72,11 @@ impl Session {
     /// Not at a gateway, which needs the commands of a refused publish to be still in the input.
     /// Not for a consumer either, which may get an error between two turns.
     pub(super) fn may_read_ahead(&self) -> bool {
-        let Some(pending) = &self.pending else { return false };
-        let is_large = pending.earlier.bytes() + self.batch.bytes() >= READ_AHEAD_BYTES_MIN;
+        let Destination::Home(request) = &self.destination else { return false };
+        let is_large = request.bytes_with(&self.batch) >= READ_AHEAD_BYTES_MIN;
         // The answers to earlier commands need not wait for this home.
         let has_earlier = self.has_responses || self.awaits_home();
         (is_large || has_earlier)
-            && pending.is_forwarded()
             && self.port.gateway.is_none()
             && self.subscription.is_none()
             && !self.is_input_ended
@@ -115,8 +87,10 @@ impl Session {
     /// reads the next publishes while the home stores these.
     pub(super) async fn begin_forward(&mut self) -> Result<(), ClientError> {
         self.await_home().await?;
-        let Some(pending) = self.pending.take() else { return Ok(()) };
-        let (registry, unanswered, mut batches) = self.take_request(pending).await?;
+        let Destination::Home(request) = std::mem::take(&mut self.destination) else {
+            unreachable!("only publishes for a home are read ahead");
+        };
+        let (registry, unanswered, mut batches) = self.take_request(request).await?;
         // The next batch is likely to be as large, give or take a message.
         let bytes = batches.last().map_or(0, Batch::bytes);
         self.batch = Batch::with_capacity(bytes + bytes / 8);
@@ -134,7 +108,7 @@ impl Session {
         let outcome = under_way.task.join_next().await.and_then(Result::ok);
         let outcome = outcome.unwrap_or_else(|| Outcome::failed(StoreError::NoAnswer));
         self.acknowledge(&under_way.unanswered, outcome).inspect_err(|_| {
-            self.pending = None;
+            self.destination = Destination::Undecided;
             self.batch.clear();
         })
     }
@@ -142,11 +116,12 @@ impl Session {
     /// Completes the pending batches, once all that must come before them is settled.
     async fn take_request(
         &mut self,
-        pending: PendingPublish,
+        request: HomeRequest,
     ) -> Result<(Arc<Registry>, Unanswered, Vec<Batch>), ClientError> {
-        let PendingPublish { topic, commands: last, mut earlier, .. } = pending;
+        let HomeRequest { last, mut earlier, .. } = request;
+        let PendingPublish { topic, commands: last, .. } = last;
         earlier.push(std::mem::take(&mut self.batch), last);
-        let EarlierBatches { batches, commands, .. } = earlier;
+        let (batches, commands) = earlier.into_parts();
         self.settle_own_publishes(&topic).await?;
         let Some(registry) = self.port.registry.clone() else {
             return Err(self.refused(last.verb, &StoreError::Draining, last.from));

@@ -74,7 +74,7 @@ impl Session {
     fn leg_to_home(&self) -> Option<Box<Legs>> {
         let subscription = self.subscription.as_ref()?;
         let gateway = self.port.to_homes.as_ref()?;
-        if gateway.is_stopping() || self.gate.state == ClientState::Closing {
+        if gateway.is_stopping() || self.protocol.state == ClientState::Closing {
             return None;
         }
         let topic = &subscription.topic;

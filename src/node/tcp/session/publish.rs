@@ -2,42 +2,16 @@
 
 use std::sync::Arc;
 
-use grapevine_broker::{KeyExtractor, Named, PublishError};
+use grapevine_broker::{Named, PublishError};
 use grapevine_protocol::{ClientError, Messages, TopicName, Verb, frame};
 
 use super::Session;
-use super::forward::EarlierBatches;
+use super::destination::{Commands, Destination, HomeRequest};
 use crate::StoreError;
 use crate::topic::{Topic, push_with_keys};
 
 /// Size in bytes at which a batch is stored, even if more messages could be added.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-
-/// Publishes of one topic that are stored together.
-pub(super) struct PendingPublish {
-    pub(super) topic: Arc<Topic>,
-    extractor: Option<Arc<KeyExtractor>>,
-    /// Those of the session's batch.
-    pub(super) commands: Commands,
-    /// Empty, unless the topic's home is another node.
-    pub(super) earlier: EarlierBatches,
-}
-
-/// The commands whose messages are one batch: successive PUBs, one MPUB or one DPUB.
-#[derive(Clone, Copy)]
-pub(super) struct Commands {
-    pub(super) verb: Verb,
-    /// Number of commands to acknowledge.
-    pub(super) count: usize,
-    /// Where the first of them begins in the input.
-    pub(super) from: usize,
-}
-
-impl PendingPublish {
-    pub(super) fn is_forwarded(&self) -> bool {
-        !self.earlier.is_empty() || !self.topic.stores_here()
-    }
-}
 
 impl Session {
     /// Adds a message to the batch. The batch is stored and acknowledged at the end of the turn at
@@ -57,7 +31,7 @@ impl Session {
         }
         self.check_words(verb).await?;
         self.prepare_batch(verb, topic).await?;
-        let extractor = self.pending.as_ref().and_then(|pending| pending.extractor.as_deref());
+        let extractor = self.destination.extractor();
         match self.decoder.words() {
             [] if extractor.is_none() => self.batch.push(body, deliver_at),
             words => {
@@ -83,10 +57,10 @@ impl Session {
             self.store_batch().await?;
         }
         self.prepare_batch(Verb::Mpub, topic).await?;
-        let extractor = self.pending.as_ref().and_then(|pending| pending.extractor.as_deref());
+        let extractor = self.destination.extractor();
         let named = Named::in_words(Verb::Mpub, self.decoder.words())?;
         if extractor.is_some_and(|it| it.has_ids) && named.has_id() {
-            self.pending = None;
+            self.destination = Destination::Undecided;
             return Err(ClientError::publish_failed(
                 Verb::Mpub,
                 "one id= cannot name several messages",
@@ -101,15 +75,19 @@ impl Session {
     /// Stores a batch that takes no more messages, or leaves it to the end of the turn, which then
     /// comes at once.
     async fn store_full_batch(&mut self) -> Result<(), ClientError> {
-        self.must_end_turn = self.may_read_ahead();
-        if self.must_end_turn { Ok(()) } else { self.store_batch().await }
+        if self.may_read_ahead()
+            && let Destination::Home(request) = &mut self.destination
+        {
+            request.is_full = true;
+            return Ok(());
+        }
+        self.store_batch().await
     }
 
-    /// Whether the pending publishes go to another node, and may wait for more to go with them.
+    /// Whether the pending publishes go to their home, and may wait for more to go with them.
     pub(super) fn may_forward_more(&self) -> bool {
-        self.pending.as_ref().is_some_and(|pending| {
-            pending.is_forwarded() && pending.earlier.bytes() + self.batch.bytes() < BATCH_BYTES_MAX
-        })
+        let Destination::Home(request) = &self.destination else { return false };
+        request.bytes_with(&self.batch) < BATCH_BYTES_MAX
     }
 
     /// Refuses a publish whose key or id is unclear, after the publishes before it are answered.
@@ -130,27 +108,32 @@ impl Session {
         verb: Verb,
         topic: &str,
     ) -> Result<(), ClientError> {
-        if let Some(pending) = &mut self.pending {
-            if **pending.topic.name() == *topic {
-                if verb == Verb::Pub && pending.commands.verb == verb {
-                    pending.commands.count += 1;
-                    return Ok(());
-                }
-                if pending.is_forwarded() {
-                    let next = Commands { verb, count: 1, from: self.command_at };
-                    let commands = std::mem::replace(&mut pending.commands, next);
-                    pending.earlier.push(std::mem::take(&mut self.batch), commands);
-                    return Ok(());
-                }
-            }
+        if self.join_pending(verb, topic) {
+            return Ok(());
+        }
+        if self.destination.has_unsent() {
             self.store_batch().await?;
         }
         let topic = self.topic(verb, topic).await?;
-        let extractor = topic.keys().extractor();
         let commands = Commands { verb, count: 1, from: self.command_at };
-        let earlier = EarlierBatches::default();
-        self.pending = Some(PendingPublish { topic, extractor, commands, earlier });
+        self.destination = Destination::of(topic, commands);
         Ok(())
+    }
+
+    /// Adds the current command to the pending ones, if it may be sent with them.
+    fn join_pending(&mut self, verb: Verb, topic: &str) -> bool {
+        match &mut self.destination {
+            Destination::ThisNode(pending) => pending.is_for(topic) && pending.join(verb),
+            Destination::Home(request) if request.last.is_for(topic) => {
+                if !request.last.join(verb) {
+                    let next = Commands { verb, count: 1, from: self.command_at };
+                    let commands = std::mem::replace(&mut request.last.commands, next);
+                    request.earlier.push(std::mem::take(&mut self.batch), commands);
+                }
+                true
+            }
+            Destination::Home(_) | Destination::Undecided | Destination::Relay { .. } => false,
+        }
     }
 
     /// The topic to publish to, created if it does not exist.
@@ -180,9 +163,12 @@ impl Session {
     /// Checks permissions and creates the topic before the body of an MPUB is read, as in nsqd.
     pub(super) async fn mpub_started(&mut self, topic: &str) -> Result<(), ClientError> {
         // An MPUB goes to another node together with the publishes before it.
-        let is_same_topic = self.pending.as_ref().is_some_and(|it| **it.topic.name() == *topic);
-        let joins_earlier = self.relay.is_some() || is_same_topic && self.may_forward_more();
-        if !joins_earlier && self.has_unsent_publishes() {
+        let joins_earlier = match &self.destination {
+            Destination::Relay { .. } => true,
+            Destination::Home(request) => request.last.is_for(topic) && self.may_forward_more(),
+            Destination::Undecided | Destination::ThisNode(_) => false,
+        };
+        if !joins_earlier && self.destination.has_unsent() {
             self.store_batch().await?;
         }
         if !self.is_permitted(Verb::Mpub, topic) {
@@ -194,25 +180,27 @@ impl Session {
         Ok(())
     }
 
-    /// Whether publishes were collected that are neither stored nor on their way.
-    pub(super) fn has_unsent_publishes(&self) -> bool {
-        self.pending.is_some() || self.has_relayed_publishes()
-    }
-
     /// Stores the batch, here, at its home or through the relay, and acknowledges its commands and
     /// all publishes before them.
     pub(super) async fn store_batch(&mut self) -> Result<(), ClientError> {
         if self.awaits_home() {
             Box::pin(self.await_home()).await?;
         }
-        let Some(pending) = self.pending.take() else {
-            if self.has_relayed_publishes() {
+        if !self.destination.has_unsent() {
+            return Ok(());
+        }
+        let pending = match std::mem::take(&mut self.destination) {
+            Destination::Undecided => return Ok(()),
+            Destination::ThisNode(pending) => pending,
+            Destination::Home(request) => return Box::pin(self.forward(request)).await,
+            Destination::Relay { relay, again_from } => {
+                self.destination = Destination::Relay { relay, again_from };
                 return Box::pin(self.flush_relay()).await;
             }
-            return Ok(());
         };
-        if pending.is_forwarded() {
-            return Box::pin(self.forward(pending)).await;
+        // The home may have moved since the batch began, or may move until the topic is locked.
+        if !pending.topic.stores_here() {
+            return Box::pin(self.forward(HomeRequest::new(pending))).await;
         }
         let Commands { verb, count, from } = pending.commands;
         let sent = self.batch.len();
@@ -221,7 +209,7 @@ impl Session {
         }
         let stored = pending.topic.commit(&mut self.batch).await;
         if matches!(stored, Err(StoreError::Publish(PublishError::NotHome))) {
-            return Box::pin(self.forward(pending)).await;
+            return Box::pin(self.forward(HomeRequest::new(pending))).await;
         }
         let name = pending.topic.name();
         // An ephemeral topic drops what does not fit, and still says OK.

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use grapevine_protocol::{ClientError, Command, PublishFailure, Verb, request};
 
 use super::Session;
+use super::destination::Destination;
 use crate::StoreError;
 use crate::gateway::relay::Relay;
 use crate::gateway::{Gateway, Purpose};
@@ -19,8 +20,9 @@ impl Session {
         if let Some(gateway) = &self.port.gateway
             && error.failure() == PublishFailure::Unavailable
         {
-            self.relay = Some(Relay::new(gateway, error.reason()));
-            self.again_from = Some(from);
+            debug_assert!(!self.destination.has_unsent());
+            let relay = Relay::new(gateway, error.reason());
+            self.destination = Destination::Relay { relay, again_from: Some(from) };
         }
         ClientError::publish_failed(verb, error.reason())
     }
@@ -51,20 +53,15 @@ impl Session {
         if !self.is_permitted(verb, topic) {
             self.permit(verb, topic, "").await?;
         }
-        let Some(relay) = &mut self.relay else { return Ok(()) };
+        let Destination::Relay { relay, .. } = &mut self.destination else { return Ok(()) };
         relay.push(verb, bytes);
         if relay.is_full() { self.flush_relay().await } else { Ok(()) }
-    }
-
-    /// Whether publishes wait for the relay to send them.
-    pub(super) fn has_relayed_publishes(&self) -> bool {
-        self.relay.as_ref().is_some_and(|relay| !relay.is_empty())
     }
 
     /// Sends the publishes that wait for another node, and answers them.
     pub(super) async fn flush_relay(&mut self) -> Result<(), ClientError> {
         let secret = self.secret().to_vec();
-        let Some(relay) = &mut self.relay else { return Ok(()) };
+        let Destination::Relay { relay, .. } = &mut self.destination else { return Ok(()) };
         let client = &self.client;
         let dialer = |gateway: &Gateway| gateway.dialer(client, &secret, Purpose::Publish);
         self.has_responses = true;
@@ -74,6 +71,10 @@ impl Session {
     /// Lets the own node try the next publish, if it seems to take them again. Call this between
     /// two turns, when no publish waits.
     pub(super) fn end_needless_relay(&mut self) {
-        self.relay.take_if(|relay| relay.is_needless());
+        if let Destination::Relay { relay, .. } = &self.destination
+            && relay.is_needless()
+        {
+            self.destination = Destination::Undecided;
+        }
     }
 }
