@@ -11,7 +11,27 @@ use grapevine_protocol::{ChannelName, ClientSettings, ClientState, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::tcp::upgrade::Layers;
+/// The layers between a client's frames and its socket, as `/stats` shows them.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Layers {
+    /// `None`: no TLS.
+    pub tls: Option<TlsFacts>,
+    /// Snappy, on top of TLS if there is any.
+    pub is_snappy: bool,
+    /// Deflate, on top of TLS if there is any.
+    pub is_deflate: bool,
+}
+
+/// Result of a TLS handshake.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct TlsFacts {
+    /// `TLS1.2` or `TLS1.3`.
+    pub version: &'static str,
+    /// The IANA name, as `TLS_AES_128_GCM_SHA256`.
+    pub cipher_suite: String,
+    /// Common name of the client's certificate; empty without one.
+    pub common_name: String,
+}
 
 /// Wakes a connection's task from other tasks.
 #[derive(Debug, Default)]

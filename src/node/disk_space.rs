@@ -1,14 +1,12 @@
 //! Disk space: the limit of `-max-disk-bytes`, and an alarm before the disk is full.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_admin::health::Disk;
+use grapevine_storage::DataPath;
 use parking_lot::Mutex;
 use rustix::fs::statvfs;
 use tracing::{info, warn};
-
-use crate::registry::Registry;
 
 /// The alarm begins when less than one part in `LOW_SHARE` is left.
 const LOW_SHARE: u64 = 10;
@@ -33,6 +31,8 @@ pub(crate) struct DiskSpace {
     is_over: AtomicBool,
     is_low: AtomicBool,
     has_deleted_history: AtomicBool,
+    /// Whether there was a backup when disk space was last found to be low.
+    has_backup: AtomicBool,
     disk: Mutex<Option<Disk>>,
 }
 
@@ -77,8 +77,42 @@ impl DiskSpace {
         self.disk.lock().iter().copied().chain(limit).min_by_key(|it| it.free)
     }
 
+    /// The bytes of retained messages that must go, if messages have `used` bytes.
+    pub(crate) fn bytes_to_free(&self, used: u64, disk: Option<Disk>) -> u64 {
+        let lacking =
+            |it: Disk| (it.size / SPARE_SHARE).min(SPARE_BYTES_MAX).saturating_sub(it.free);
+        let of_limit = self.limit_and_used().map_or(0, |(max, _)| {
+            lacking(Disk { size: max, free: max.saturating_sub(used) }) + used.saturating_sub(max)
+        });
+        of_limit.max(disk.map_or(0, lacking))
+    }
+
+    /// Warns the first time that retained messages are deleted early.
+    pub(crate) fn note_deleted_history(&self) {
+        if !self.has_deleted_history.swap(true, Ordering::Relaxed) {
+            warn!(
+                "deleting the oldest retained messages to free disk space; replays cannot go back \
+                as far as retention says"
+            );
+        }
+    }
+
+    /// Looks for a backup on a disk that is nearly full.
+    pub(crate) fn look_for_backup(&self, data_path: &DataPath) {
+        let has_backup = matches!(data_path.backup_manifest(), Ok(Some(_)));
+        self.has_backup.store(has_backup, Ordering::Relaxed);
+    }
+
+    /// The end of a trouble about disk space. A backup keeps the files of finished messages.
+    pub(crate) fn advice(&self) -> &'static str {
+        match self.has_backup.load(Ordering::Relaxed) {
+            true => "; grapevine backup -remove frees the space of its backup",
+            false => "",
+        }
+    }
+
     /// Takes a new measurement: bytes of messages, and size and free bytes of the disk.
-    fn update(&self, used: u64, disk: Option<Disk>) {
+    pub(crate) fn update(&self, used: u64, disk: Option<Disk>) {
         let bytes_max = self.bytes_max.load(Ordering::Relaxed);
         self.used.store(used, Ordering::Relaxed);
         *self.disk.lock() = disk;
@@ -104,58 +138,12 @@ impl DiskSpace {
 }
 
 /// Size and free bytes of the data path's file system; `None` if it does not answer.
-pub(crate) fn size_and_free(registry: &Registry) -> Option<Disk> {
-    let disk = statvfs(registry.data_path().dir()).ok()?;
+pub(crate) fn size_and_free(data_path: &DataPath) -> Option<Disk> {
+    let disk = statvfs(data_path.dir()).ok()?;
     Some(Disk {
         size: disk.f_blocks.saturating_mul(disk.f_frsize),
         free: disk.f_bavail.saturating_mul(disk.f_frsize),
     })
-}
-
-/// Measures how much space is left, and deletes retained messages in time to free some.
-pub(crate) fn measure(registry: &Registry) {
-    let limit = registry.disk_space.limit_and_used();
-    let (topics, idle) = limit.map(|_| registry.active.with_idle_usage()).unwrap_or_default();
-    let used =
-        idle.disk_bytes + topics.iter().map(|topic| topic.storage().disk_bytes()).sum::<u64>();
-    let disk = size_and_free(registry);
-    let lacking = |it: Disk| (it.size / SPARE_SHARE).min(SPARE_BYTES_MAX).saturating_sub(it.free);
-    let of_limit = limit.map_or(0, |(max, _)| {
-        lacking(Disk { size: max, free: max.saturating_sub(used) }) + used.saturating_sub(max)
-    });
-    let freed = give_up_history(registry, of_limit.max(disk.map_or(0, lacking)));
-    // Retained messages that are about to be deleted are no reason to refuse publishes.
-    let history =
-        idle.history_bytes + topics.iter().map(|it| it.storage().history_bytes()).sum::<u64>();
-    registry.disk_space.update(used.saturating_sub(freed.min(history)), disk);
-    if registry.disk_space.is_low() || registry.health.is_disk_full() {
-        registry.backups.look_for_backup(registry.data_path());
-    }
-}
-
-/// Deletes the oldest retained messages of all topics, until `bytes` are freed. Returns the bytes
-/// freed.
-fn give_up_history(registry: &Registry, bytes: u64) -> u64 {
-    if bytes == 0 || registry.policies.policies().is_empty() {
-        return 0;
-    }
-    let topics = registry.all_topics();
-    let oldest = |index: usize| Some((topics[index].storage().oldest_history()?, index));
-    let mut by_age: BTreeSet<_> = (0..topics.len()).filter_map(oldest).collect();
-    let mut freed = 0;
-    while freed < bytes
-        && let Some((_, index)) = by_age.pop_first()
-    {
-        freed += topics[index].storage().give_up_history();
-        by_age.extend(oldest(index));
-    }
-    if freed > 0 && !registry.disk_space.has_deleted_history.swap(true, Ordering::Relaxed) {
-        warn!(
-            "deleting the oldest retained messages to free disk space; replays cannot go back as \
-            far as retention says"
-        );
-    }
-    freed
 }
 
 #[cfg(test)]

@@ -1,22 +1,14 @@
-//! What is wrong with the node, for the log, `/ping`, `/stats`, `/health` and the metrics.
+//! The failures of storage tasks, for the log, `/ping`, `/stats`, `/health` and the metrics.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use grapevine_admin::health::{Backlog, Kind, OwnTrouble};
-use grapevine_admin::words::{count, counted, lasted};
-use grapevine_gossip::agent::TransitionKind;
+use grapevine_broker::FileTask;
 use grapevine_protocol::TopicName;
-use grapevine_protocol::documents::MemberState;
-use grapevine_replication::Shortage;
 use grapevine_storage::{is_disk_full, lacks_handles};
 use parking_lot::Mutex;
 use tracing::{error, info};
-
-use crate::peer_reports::stops::{JOIN_SECONDS_MAX, unix_seconds};
-use crate::registry::Registry;
-use crate::stalls;
 
 /// A storage task of the node.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -87,6 +79,16 @@ impl Task {
             Self::Compaction => "old messages can be compacted again",
             Self::Ids => "the message id mark can be stored again",
             Self::Replica => "replicas can be written again",
+        }
+    }
+}
+
+impl From<FileTask> for Task {
+    fn from(task: FileTask) -> Self {
+        match task {
+            FileTask::Sync => Self::Sync,
+            FileTask::Checkpoint => Self::Checkpoint,
+            FileTask::Compaction => Self::Compaction,
         }
     }
 }
@@ -250,174 +252,6 @@ impl Health {
 const TROUBLES_MAX: usize = 10_000;
 /// Maximum number of topics that the log names for the same error: a full disk affects all.
 const TOPICS_LOGGED_MAX: usize = 10;
-
-const TOO_FEW_NODES: &str = "too few nodes are reachable for -min-replicas; publishes are refused";
-const LIMIT_REACHED: &str = "-max-disk-bytes is reached; publishes are refused";
-const DISK_LOW: &str = "less than a tenth of the disk space for messages is left";
-fn wrong_key(caller: std::net::IpAddr) -> String {
-    format!("a node at {caller} with another -gossip-key-file tries to join, and is refused")
-}
-
-impl Registry {
-    /// Why publishers should go to other nodes; `None` if this one is ready.
-    pub(crate) fn why_not_ready(&self) -> Option<String> {
-        let gossip = self.cluster.handle();
-        // The empty name matches only rules for all topics.
-        let all_are_replicated = || self.replication_factor("") > 1;
-        Some(match self.startup.is_over() {
-            false => self.startup.text(),
-            true if self.drain.is_on() => "DRAINING".to_owned(),
-            true if !self.health.is_ok() => self.health.text(),
-            true if self.disk_space.is_over() => format!("NOK - {LIMIT_REACHED}"),
-            true if self.replication.lacks_nodes(self.clock.moment()) && all_are_replicated() => {
-                format!("NOK - {TOO_FEW_NODES}")
-            }
-            // Consumers that ask the cluster would not find the messages.
-            true => format!("NOK - {}", gossip.why_shut_out()?),
-        })
-    }
-
-    /// The unfinished messages of all topics at the last round.
-    pub(crate) fn backlog(&self) -> Backlog {
-        let (active, idle) = self.active.with_idle_usage();
-        let mut unfinished = idle.unfinished;
-        let mut only_here = idle.only_here + self.replication.under_replicated_as_primary();
-        for backlog in active.iter().map(|topic| topic.gauges().backlog()) {
-            unfinished += backlog.unfinished;
-            only_here += backlog.only_here;
-        }
-        Backlog { unfinished, only_here: only_here.min(unfinished) }
-    }
-
-    /// The sentence about unfinished messages that are damaged in this node's replicas.
-    fn damage_trouble(&self) -> Option<String> {
-        let damage = self.replication.damage();
-        let outlook = match damage.unrepairable {
-            0 => "they are being fetched from another replica",
-            _ => "they wait for an absent node with another replica; check this disk",
-        };
-        let messages = counted(damage.messages, "damaged message");
-        (damage.messages > 0).then(|| format!("its replicas have {messages}; {outlook}"))
-    }
-
-    fn drain_trouble(&self, unfinished: u64) -> String {
-        let is_needed = unfinished == 0 && !self.drain.is_complete();
-        let more = if is_needed { ", but other nodes still need it" } else { "" };
-        format!("draining, and accepts no new messages; {} left{more}", count(unfinished))
-    }
-
-    /// The sentence about messages of an absent node whose topic was deleted meanwhile.
-    fn withheld_trouble(&self) -> Option<String> {
-        let messages = self.replication.withheld_messages();
-        let (me, _) = self.replication.identity();
-        (messages > 0).then(|| {
-            format!(
-                "holds back {} of a deleted topic; POST /replicas/serve?node={me} delivers them",
-                counted(messages, "message")
-            )
-        })
-    }
-
-    /// The sentence about messages of which this node cannot learn whether they are finished.
-    fn old_replicas_trouble(&self) -> Option<String> {
-        let messages = self.replication.stale_messages();
-        let (me, _) = self.replication.identity();
-        (messages > 0).then(|| {
-            format!(
-                "holds back {} in old replicas, which may be finished or nowhere else; \
-                 POST /replicas/serve?node={me} delivers them",
-                counted(messages, "message")
-            )
-        })
-    }
-
-    /// The sentence about unfinished messages that lack replicas.
-    fn replication_trouble(&self) -> Option<String> {
-        let why = match self.replication.why_under_replicated(self.clock.moment())? {
-            Shortage::Copying => "they are being copied".to_owned(),
-            Shortage::Backlog => "they are being copied, which needs disk space here, and with \
-                in_order a moment in which consumers hold none"
-                .to_owned(),
-            Shortage::Failover => {
-                "the node that delivered them is away, and a failover is due".to_owned()
-            }
-            Shortage::RepairIn(time) => format!(
-                "a node with replicas is away, and is replaced in {} (-repair-after)",
-                lasted(time.as_secs())
-            ),
-            Shortage::TooFewNodes => "too few nodes are reachable or have disk space".to_owned(),
-        };
-        let missing = self.replication.under_replicated_messages();
-        let messages = counted(missing, "message");
-        (missing > 0).then(|| format!("{messages} with fewer replicas than configured; {why}"))
-    }
-
-    /// Missing replicas are only a notice while a node restarts or joins, unless one is down.
-    fn kind_of_missing_replicas(&self, now: u64) -> Kind {
-        let gossip = self.cluster.handle();
-        let has_just_joined = gossip.recent_transitions().first().is_some_and(|it| {
-            let at = u64::try_from(it.at / 1_000_000_000).unwrap_or(0);
-            it.kind == TransitionKind::Up && now.abs_diff(at) < JOIN_SECONDS_MAX
-        });
-        let is_expected = has_just_joined || self.stops.has_restart(now);
-        if is_expected && !self.has_member_down() { Kind::Restart } else { Kind::Replicas }
-    }
-
-    /// The same for a node that is alone.
-    fn kind_of_solitude(&self, now: u64) -> Kind {
-        let is_expected = self.stops.explains_solitude(self.replication.identity().0, now);
-        if is_expected && !self.has_member_down() { Kind::Restart } else { Kind::Alone }
-    }
-
-    fn has_member_down(&self) -> bool {
-        self.cluster.handle().members().iter().any(|it| it.state == MemberState::Down)
-    }
-
-    /// What an operator should know about the node itself, one sentence each. `unfinished`: its
-    /// messages.
-    pub(crate) fn troubles(&self, unfinished: u64) -> Vec<OwnTrouble> {
-        let gossip = self.cluster.handle();
-        let now = unix_seconds();
-
-        let storage = || match self.health.is_disk_full() {
-            true => format!("the disk is full; publishes are refused{}", self.backups.advice()),
-            false => self.health.text().trim_start_matches("NOK - ").to_owned(),
-        };
-        let is_ok = self.health.is_ok();
-        let seeds = gossip.troubles();
-        let disk_low = format!("{DISK_LOW}{}", self.backups.advice());
-        let fixed = [
-            (self.disk_space.is_over(), Kind::DiskBound, LIMIT_REACHED),
-            (self.replication.lacks_nodes(self.clock.moment()), Kind::TooFewNodes, TOO_FEW_NODES),
-            (stalls::is_slow(), Kind::DiskSlow, "the disk is slow; clients wait for it"),
-            (
-                is_ok && self.disk_space.is_low() && !self.disk_space.is_over(),
-                Kind::DiskLow,
-                &disk_low,
-            ),
-        ];
-        let refused = gossip.refused_caller().filter(|_| seeds.is_empty());
-        let own = [
-            gossip.network_trouble().map(|text| (Kind::Network, text)),
-            refused.map(|caller| (Kind::WrongKey, wrong_key(caller))),
-            (!is_ok).then(|| (Kind::Storage, storage())),
-            self.crashes.trouble(now).map(|text| (Kind::Crashes, text)),
-            self.why_alone().map(|text| (self.kind_of_solitude(now), text)),
-            self.damage_trouble().map(|text| (Kind::Damaged, text)),
-            self.withheld_trouble().map(|text| (Kind::HeldBack, text)),
-            self.old_replicas_trouble().map(|text| (Kind::HeldBack, text)),
-            self.replication_trouble().map(|text| (self.kind_of_missing_replicas(now), text)),
-            (!self.startup.is_over()).then(|| (Kind::Starting, self.startup.text())),
-            self.drain.is_on().then(|| (Kind::Draining, self.drain_trouble(unfinished))),
-        ];
-        let fixed =
-            fixed.into_iter().filter(|it| it.0).map(|(_, kind, text)| (kind, text.to_owned()));
-        let all = own.into_iter().flatten().chain(fixed);
-        let all = all.chain(seeds.into_iter().map(|text| (Kind::Seeds, text)));
-        let all = all.chain(gossip.link_troubles().into_iter().map(|text| (Kind::Link, text)));
-        all.map(|(kind, text)| OwnTrouble { kind, text }).collect()
-    }
-}
 
 #[cfg(test)]
 mod tests {

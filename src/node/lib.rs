@@ -1,4 +1,7 @@
 //! The node: sockets, clocks and tasks around the cores, with their start and their ordered stop.
+//!
+//! Its modules have floors: topics and the [`Registry`] below, work between nodes above them, then
+//! TCP and HTTP, then the start and the stop. `tests/it/tidy/node_floors.rs` lists them.
 
 mod background;
 mod backup;
@@ -18,6 +21,7 @@ mod http;
 mod import;
 mod listener;
 mod lookup;
+mod node;
 mod peer_reports;
 mod registry;
 mod replicas;
@@ -32,21 +36,19 @@ mod topic;
 mod troubles;
 
 pub use backup::Contents;
-pub use client::{Client, Wake};
+pub use client::{Client, Layers, TlsFacts, Wake};
 pub use cluster_link::ClusterLink;
 pub use cluster_link::lookupd::Lookupds;
 pub use cluster_settings::policies::stored as stored_policies;
-pub(crate) use handles::process_limit;
 pub use health::{Health, Task};
 pub use import::{ImportError, ImportLimits, import_data_path};
 pub use listener::Listener;
-pub use registry::timer_task::TimerTask;
+pub use node::Node;
 pub use registry::{Registry, RegistryOptions};
 pub use replicas::ReplicationOptions;
 pub use stalls::runtime;
 pub use start::gateway::run_gateway;
 pub use start::nsqlookupd::run_lookupd;
-pub use start::{Node, StartError, preflight, run};
+pub use start::{StartError, preflight, run};
 pub use startup::Startup;
-pub use tcp::upgrade::{Layers, TlsFacts};
 pub use topic::{StoreError, Stored, Topic};

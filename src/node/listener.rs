@@ -16,6 +16,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::watch;
 use tracing::{debug, error, info};
 
+use super::forward::Forwarder;
 use super::gateway::Gateway;
 use super::registry::Registry;
 use super::tcp::connection::Connection;
@@ -156,6 +157,8 @@ pub(crate) struct Port {
     pub(crate) options: Arc<SessionOptions>,
     /// `None` in `grapevine gateway`.
     pub(crate) registry: Option<Arc<Registry>>,
+    /// `None` there too.
+    pub(crate) forwarder: Option<Arc<Forwarder>>,
     /// `None`: the port serves this node's messages alone.
     pub(crate) gateway: Option<Arc<Gateway>>,
     /// Opens legs for consumers whose topic has its home at another node; `None`: they get none.
@@ -165,10 +168,15 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    pub(crate) fn of_node(registry: &Arc<Registry>, options: Arc<SessionOptions>) -> Self {
+    pub(crate) fn of_node(
+        registry: &Arc<Registry>,
+        forwarder: &Arc<Forwarder>,
+        options: Arc<SessionOptions>,
+    ) -> Self {
         let clock = registry.clock();
         let registry = Some(Arc::clone(registry));
-        Self { clock, options, registry, gateway: None, to_homes: None, behind: None }
+        let forwarder = Some(Arc::clone(forwarder));
+        Self { clock, options, registry, forwarder, gateway: None, to_homes: None, behind: None }
     }
 }
 

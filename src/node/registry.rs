@@ -1,10 +1,18 @@
-//! The topics of this node, and the state that they share.
+//! The topics and clients of this node, and the state that they share.
+//!
+//! All methods of [`Registry`] are in this module, one subject in each file. Work between nodes and
+//! for clients gets the registry as an argument, and keeps its own state.
 
-pub(crate) mod active;
-pub(crate) mod clock_steps;
+mod active;
+mod clock_steps;
+mod disk;
 mod host;
 mod load;
-pub(crate) mod timer_task;
+pub(crate) mod readiness;
+mod replication;
+mod rounds;
+mod settings;
+mod timer_task;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,38 +20,35 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dashmap::DashMap;
-use grapevine_broker::{ConsumerId, FileOptions, IdSource, PublishError, Settings, StoredTopic};
+use grapevine_admin::history::Event;
+use grapevine_broker::{
+    ConsumerId, FileOptions, IdSource, Now, PublishError, Settings, StoredTopic,
+};
 use grapevine_clock::Clock;
-use grapevine_config::{Durability, ReplicasRule};
+use grapevine_config::Durability;
 use grapevine_net::task;
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_replication::Subject;
 use grapevine_storage::{
     CacheBudget, DataPath, DirDisk, Lock, LockGuard, LogOptions, Mode, Reserve, TopicFiles,
 };
-use tokio::sync::{Notify, Semaphore};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, broadcast};
 use tracing::info;
 
 use self::active::ActiveTopics;
 use self::clock_steps::ClockWatch;
+pub(crate) use self::rounds::in_parallel;
 use self::timer_task::TimerTask;
-use super::backup::Backups;
-use super::forward::Forwarder;
-use super::history::History;
-use super::topic::{QuickSyncs, Topic, full};
 use crate::client::Client;
 use crate::cluster_link::ClusterLink;
 use crate::cluster_settings::pauses::ClusterPauses;
 use crate::cluster_settings::policies::PolicyStore;
-use crate::crashes::Crashes;
 use crate::disk_space::DiskSpace;
-use crate::drain::Drain;
-use crate::handles::Handles;
 use crate::health::{Health, Task};
-use crate::peer_reports::backlogs::Neighbours;
-use crate::peer_reports::stops::Stops;
 use crate::replicas::{Replication, ReplicationOptions};
 use crate::startup::Startup;
+use crate::topic::{Syncs, Topic};
 
 /// Options for the registry and its topics.
 #[derive(Clone, Debug)]
@@ -75,39 +80,36 @@ pub struct Registry {
     creation_queues: [tokio::sync::Mutex<()>; CREATION_LOCKS],
     numbers: AtomicU64,
     is_exiting: AtomicBool,
+    is_draining: AtomicBool,
     data_path: DataPath,
     /// The format that the data path is known to be marked with.
     marked_format: Lock<Option<u32>>,
     options: RegistryOptions,
     settings: Arc<Settings>,
     cache: Arc<CacheBudget>,
-    pub(crate) clock: Clock,
-    pub(super) clock_watch: ClockWatch,
-    pub(crate) ids: IdSource,
-    pub(crate) health: Health,
-    pub(crate) reserve: Reserve,
-    pub(crate) handles: Arc<Handles>,
-    pub(crate) startup: Arc<Startup>,
-    pub(crate) drain: Drain,
-    pub(crate) timer_task: Arc<TimerTask>,
-    pub(crate) cluster: ClusterLink,
-    pub(crate) sync_every: u64,
-    pub(crate) sync_wanted: Notify,
-    /// Limits the syncs for publishers. Each may have a file open.
-    pub(crate) syncs: Semaphore,
-    pub(crate) quick_syncs: QuickSyncs,
-    pub(crate) active: ActiveTopics,
-    pub(crate) is_fsync: bool,
-    pub(crate) replication: Replication,
-    pub(crate) forwarder: Forwarder,
+    clock: Clock,
+    clock_watch: ClockWatch,
+    timer_task: Arc<TimerTask>,
+    ids: IdSource,
+    health: Health,
+    reserve: Reserve,
+    disk_space: DiskSpace,
+    startup: Arc<Startup>,
+    cluster: ClusterLink,
+    active: ActiveTopics,
+    syncs: Syncs,
+    /// Wakes the task that syncs in the background.
+    sync_wanted: Notify,
+    holds_compaction_until: Mutex<Moment>,
+    /// Events for the history of the node.
+    events: broadcast::Sender<(Event, Now)>,
+    replication: Replication,
+    /// Whether topics get homes. They do once the start has loaded everything.
+    has_homes: AtomicBool,
+    /// Held while a request saves the settings, so that an older text never comes last.
+    saving_settings: Lock<()>,
     pub(crate) policies: PolicyStore,
     pub(crate) pauses: ClusterPauses,
-    pub(crate) disk_space: DiskSpace,
-    pub(crate) neighbours: Neighbours,
-    pub(crate) stops: Stops,
-    pub(crate) crashes: Crashes,
-    pub(crate) history: History,
-    pub(crate) backups: Backups,
 }
 
 impl Registry {
@@ -126,15 +128,14 @@ impl Registry {
             clients: DashMap::new(),
             creation: [const { Lock::new(()) }; CREATION_LOCKS],
             creation_queues: [const { tokio::sync::Mutex::const_new(()) }; CREATION_LOCKS],
-            quick_syncs: QuickSyncs::default(),
             active: ActiveTopics::default(),
-            syncs: Semaphore::new((super::process_limit() / 16).clamp(8, 512)),
+            syncs: Syncs::new(),
             numbers: AtomicU64::new(1),
             is_exiting: AtomicBool::new(false),
+            is_draining: AtomicBool::new(false),
             marked_format: Lock::new(None),
             reserve: Reserve::open(data_path.dir()),
             startup: Arc::default(),
-            handles: Handles::of_process(Arc::clone(data_path.open_files())),
             data_path,
             settings: Arc::new(options.settings.clone()),
             cache: Arc::new(CacheBudget::new(CACHE_BYTES_MAX)),
@@ -142,22 +143,17 @@ impl Registry {
             clock_watch: ClockWatch::new(clock.now()),
             ids,
             health: Health::default(),
-            drain: Drain::default(),
-            forwarder: Forwarder::default(),
             policies: PolicyStore::default(),
             pauses: ClusterPauses::default(),
             disk_space: DiskSpace::default(),
-            neighbours: Neighbours::default(),
-            stops: Stops::default(),
-            crashes: Crashes::default(),
-            history: History::new(clock.now()),
-            backups: Backups::default(),
             replication: Replication::new(me, epoch, options.replication.clone()),
+            has_homes: AtomicBool::new(false),
+            saving_settings: Lock::new(()),
+            holds_compaction_until: Mutex::default(),
+            events: broadcast::Sender::new(Event::KEPT_MAX),
             timer_task: Arc::default(),
             cluster,
-            sync_every: options.sync_every,
             sync_wanted: Notify::new(),
-            is_fsync: options.durability == Durability::Fsync,
             options,
         })
     }
@@ -186,6 +182,47 @@ impl Registry {
         &self.cluster
     }
 
+    /// The source of message ids.
+    pub(crate) const fn ids(&self) -> &IdSource {
+        &self.ids
+    }
+
+    /// The progress of the start.
+    pub(crate) const fn startup(&self) -> &Arc<Startup> {
+        &self.startup
+    }
+
+    /// The disk space at the last round.
+    pub(crate) const fn disk_space(&self) -> &DiskSpace {
+        &self.disk_space
+    }
+
+    /// The replicas of this node.
+    pub(crate) const fn replication(&self) -> &Replication {
+        &self.replication
+    }
+
+    /// The syncs for publishers.
+    pub(crate) const fn syncs(&self) -> &Syncs {
+        &self.syncs
+    }
+
+    /// Whether an `OK` promises that the message is synced.
+    pub(crate) const fn is_fsync(&self) -> bool {
+        matches!(self.options.durability, Durability::Fsync)
+    }
+
+    /// Passes an event to the history of the node.
+    pub(crate) fn note_event(&self, event: Event) {
+        // This fails if no history is kept.
+        let _ = self.events.send((event, self.clock.now()));
+    }
+
+    /// The events that are noted from now on, each with the time of that call.
+    pub(crate) fn subscribe_to_events(&self) -> broadcast::Receiver<(Event, Now)> {
+        self.events.subscribe()
+    }
+
     /// Settings of every topic.
     pub(crate) fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.settings)
@@ -194,11 +231,6 @@ impl Registry {
     /// `--init-grace`.
     pub(crate) const fn init_grace(&self) -> Duration {
         self.options.init_grace
-    }
-
-    /// The highest replication factor that `--replicas` gives to any topic.
-    pub(crate) fn most_replicas(&self) -> u8 {
-        ReplicasRule::most_replicas(&self.options.replication.replicas)
     }
 
     /// Options of a log that is a replica for another node. It is always written at once.
@@ -219,34 +251,8 @@ impl Registry {
         let log = LogOptions { mode, segment_bytes_max, cache: Arc::clone(&cache) };
         // Small, so that files with few unfinished messages can be removed.
         let segment_bytes_max = segment_bytes_max.min(COMPACTED_SEGMENT_BYTES_MAX);
-        let side = LogOptions { mode: Mode::WriteThrough, segment_bytes_max, cache };
-        FileOptions { log, compacted: side, is_fsync: self.is_fsync }
-    }
-
-    fn loaded(&self, topic: Arc<Topic>) {
-        self.cluster.topic_created(topic.name());
-        for channel in topic.channels().names() {
-            self.cluster.channel_created(topic.name(), &channel);
-        }
-        topic.expire();
-        self.active.insert(&topic);
-        self.topics.insert(topic.name().clone(), topic);
-        self.startup.advance(1);
-    }
-
-    /// Keeps out older builds, which cannot read this build's files.
-    ///
-    /// # Errors
-    ///
-    /// The disk's error. No such file must be written then.
-    pub(crate) fn mark_format(&self) -> std::io::Result<()> {
-        let mut marked = self.marked_format.lock();
-        let format = Some(self.data_path.format());
-        if *marked != format {
-            self.data_path.mark_format()?;
-            *marked = format;
-        }
-        Ok(())
+        let compacted = LogOptions { mode: Mode::WriteThrough, segment_bytes_max, cache };
+        FileOptions { log, compacted, is_fsync: self.is_fsync() }
     }
 
     /// The topic, created if it does not exist.
@@ -323,10 +329,8 @@ impl Registry {
         }
         let dir = (!name.is_ephemeral()).then(|| self.data_path.topic_dir(name));
         if let Some(dir) = &dir {
-            if self.reserve.is_given_up() {
-                return Err(PublishError::Disk(full()));
-            }
-            dir.create(self.is_fsync)?;
+            self.check_disk_space().map_err(PublishError::Disk)?;
+            dir.create(self.is_fsync())?;
         }
         // Never used: the log of an ephemeral topic stays in memory.
         let no_disk = || DirDisk::new("");
@@ -346,7 +350,7 @@ impl Registry {
         for channel in &channels {
             topic.channels().create(channel);
         }
-        if self.pauses.is_paused(&Subject::Topic(name.clone())) {
+        if self.is_paused_in_cluster(&Subject::Topic(name.clone())) {
             topic.set_paused(true);
         }
         prepare(&topic);
@@ -355,16 +359,6 @@ impl Registry {
         self.topics.insert(name.clone(), Arc::clone(&topic));
         drop(creation);
         Ok(topic)
-    }
-
-    /// Tests whether the disk can store messages of a topic again.
-    ///
-    /// # Errors
-    ///
-    /// The current error of the disk.
-    pub(crate) fn try_disk(&self, name: &TopicName) -> std::io::Result<()> {
-        let _creation = self.creating_one(name);
-        self.data_path.topic_dir(name).probe(PROBE_BYTES, self.existing_topic(name).is_some())
     }
 
     /// The topic, if it exists.
@@ -377,6 +371,26 @@ impl Registry {
         let mut topics: Vec<_> = self.topics.iter().map(|topic| Arc::clone(&topic)).collect();
         topics.sort_unstable_by(|a, b| a.name().cmp(b.name()));
         topics
+    }
+
+    /// The topics that regular work must visit, oldest first.
+    pub(crate) fn active_topics(&self) -> Vec<Arc<Topic>> {
+        self.active.list()
+    }
+
+    /// Has regular work visit a topic again.
+    pub(crate) fn note_activity(&self, topic: &Arc<Topic>) {
+        self.active.insert(topic);
+    }
+
+    /// Has a topic handle its timeouts and deferred messages at `due`.
+    pub(crate) fn schedule(&self, due: Moment, topic: &Arc<Topic>) {
+        self.timer_task.schedule(due, topic);
+    }
+
+    /// Runs the timer of all topics, for ever.
+    pub(crate) fn run_timers(&self) -> impl Future<Output = ()> + use<> {
+        Arc::clone(&self.timer_task).run(self.clock)
     }
 
     /// Deletes a topic with its channels and messages; `false` if there is none.
@@ -453,7 +467,7 @@ impl Registry {
 
     /// Saves which message ids were given out.
     pub(crate) fn save_ids(&self) -> std::io::Result<()> {
-        self.ids.save_mark(&self.data_path.disk(), self.is_fsync)
+        self.ids.save_mark(&self.data_path.disk(), self.is_fsync())
     }
 }
 
@@ -464,10 +478,6 @@ const CREATION_LOCKS: usize = 256;
 fn creation_lock_of(name: &str) -> usize {
     crc32c::crc32c(name.as_bytes()) as usize % CREATION_LOCKS
 }
-
-/// Bytes that must fit on the disk before a failing topic counts as healthy: space for some
-/// messages, not only for a directory entry.
-const PROBE_BYTES: usize = 64 * 1024;
 
 /// Maximum size of a compacted log's segment, in bytes.
 const COMPACTED_SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;

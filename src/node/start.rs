@@ -6,7 +6,7 @@ mod gossip;
 mod listeners;
 pub(crate) mod nsqlookupd;
 pub mod preflight;
-pub(crate) mod settings;
+mod settings;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use grapevine_admin_server::PATH_OF_NODE;
 use grapevine_auth::http_auth::HttpAuth;
 use grapevine_broker::IdSource;
 use grapevine_clock::Clock;
+use grapevine_clock::unix_seconds;
 use grapevine_config::{Options, TlsRequired};
 use grapevine_executor::{Stop, StopStep};
 use grapevine_gossip::Producer;
-use grapevine_net::sockets::host_port;
 use grapevine_net::task::{self, Tasks};
 use grapevine_process::systemd;
 use grapevine_protocol::VERSION;
@@ -29,98 +29,32 @@ use tracing::{error, info, warn};
 
 pub use self::error::StartError;
 use self::listeners::Listeners;
-use self::settings::{import_limits, registry_options, session_options};
-use super::gateway::{Gateway, tunnel};
+use self::settings::{import_limits, registry_options};
+use super::gateway::tunnel;
 use super::http::gateway::GatewayBackend;
 use super::listener::{self, Listener, Port};
-use super::lookup::{LookupServer, tcp};
+use super::lookup::tcp;
 use super::registry::Registry;
-use crate::cluster_link::ClusterLink;
-use crate::cluster_link::lookupd::Lookupds;
-
 use super::tcp::auth::Authenticator;
 use super::tcp::upgrade::Tls;
 use super::{forward, http, replication};
 use crate::background::{checkpointer, dead_letters};
-use crate::client::Client;
+use crate::backup;
+use crate::cluster_link::ClusterLink;
+use crate::cluster_link::lookupd::Lookupds;
 use crate::cluster_settings::policies::{self, PolicyFile};
 use crate::crashes::Crashes;
 use crate::health::Task;
 use crate::import::{self, ImportError};
+use crate::node::Node;
 use crate::peer_reports::backlogs;
 use crate::peer_reports::stop_notice::Announcer;
-use crate::peer_reports::stops::unix_seconds;
 use crate::statsd;
+use crate::tcp::options::session_options;
 use crate::troubles::alone;
 
 /// Maximum time for clients' tasks to return their messages when the node stops.
 pub(super) const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
-
-/// A running node, as its HTTP handlers see it.
-pub struct Node {
-    /// Topics and clients.
-    pub registry: Arc<Registry>,
-    /// The options as given.
-    pub options: Arc<Options>,
-    /// Start of the node, in Unix seconds.
-    pub start_time: i64,
-    /// The hostname, as in `/info`.
-    pub hostname: String,
-    /// Port of `-tcp-address`; `None` for a unix socket.
-    pub tcp_port: Option<u16>,
-    /// Port of `-http-address`; `None` if it is off or a unix socket.
-    pub http_port: Option<u16>,
-    /// Port of `-https-address`; `None` if there is no HTTPS or it is a unix socket.
-    pub https_port: Option<u16>,
-    /// Port of `-lookup-http-address`; `None` if it is off or a unix socket.
-    pub lookup_http_port: Option<u16>,
-    /// Checks HTTP requests; `None`: all requests are allowed.
-    pub(crate) http_auth: Option<Arc<HttpAuth>>,
-    /// Reaches the other nodes for clients.
-    pub(crate) gateway: Arc<Gateway>,
-}
-
-impl Node {
-    /// Start of the node in Unix seconds, by the clock as it is set now.
-    pub fn started_at(&self) -> i64 {
-        self.start_time + self.registry.seconds_stepped()
-    }
-
-    /// Its HTTP address, by which operators know it.
-    pub(crate) fn name(&self) -> String {
-        host_port(&self.options.broadcast_address, self.options.advertised_http_port().into())
-    }
-
-    /// The addresses by which a successor is recognised. If a node announces only the IP address of
-    /// its machine, its hostname counts too: a pod that is replaced keeps that, and gets another
-    /// address.
-    fn addresses(&self) -> Vec<String> {
-        let mut addresses = vec![self.name()];
-        let ip = self.options.broadcast_address.parse::<std::net::IpAddr>();
-        if ip.is_ok_and(|ip| !ip.is_loopback()) && !self.hostname.is_empty() {
-            addresses.push(host_port(&self.hostname, self.options.advertised_http_port().into()));
-        }
-        addresses
-    }
-
-    /// Connected clients, by id.
-    pub fn clients(&self) -> Vec<Arc<Client>> {
-        self.registry.all_clients()
-    }
-
-    pub(crate) fn lookup_server(&self) -> LookupServer {
-        LookupServer {
-            cluster: self.registry.cluster().clone(),
-            handles: Arc::clone(&self.registry.handles),
-            startup: Arc::clone(&self.registry.startup),
-            http_auth: self.http_auth.clone(),
-            broadcast_address: self.options.broadcast_address.clone(),
-            hostname: self.hostname.clone(),
-            // nsqd's own HTTP port answers lookups too.
-            http_port: self.lookup_http_port.or(self.http_port).unwrap_or(0),
-        }
-    }
-}
 
 /// Runs a node until SIGTERM or SIGINT, or the end of a drain.
 ///
@@ -137,7 +71,6 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
         .map_err(|why| StartError::Auth(why).of_file(&options.auth_file))?;
     let mut listeners = Listeners::open(&options, tls.server.is_some()).await?;
     let clock = Clock::start();
-    let hostname = gethostname::gethostname().to_string_lossy().into_owned();
     let ids = message_ids(&data_path, &options).map_err(StartError::Load)?;
     let port = |listener: &Option<Listener>| listener.as_ref().and_then(Listener::port);
     let tcp_port = port(&listeners.tcp);
@@ -153,25 +86,22 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     };
     let gossip = membership.start(&mut listeners.conflicts).await?;
     listeners.conflicts.report(!options.gossip.seed_addresses.is_empty());
-    let lookupds = Lookupds::new(&options, &tls);
+    let lookupds = Lookupds::new(&options, &tls.client);
     let link = ClusterLink::new(gossip.clone()).with_lookupds(Arc::clone(&lookupds));
     let registry = Registry::new(data_path, registry_options(&options), clock, ids, link);
-    registry.disk_space.set_max(options.max_disk_bytes);
-    registry.load_clock_steps().and_then(|()| registry.resume_drain()).map_err(StartError::Load)?;
-    let policy_file = policies::open(&registry, &options.policy_file).await?;
-    let (stop, stopped) = watch::channel(false);
+    registry.disk_space().set_max(options.max_disk_bytes);
+    registry.load_clock_steps().map_err(StartError::Load)?;
     let node = Arc::new(Node {
-        registry: Arc::clone(&registry),
-        start_time: grapevine_clock::wall_ns() / 1_000_000_000,
-        hostname,
         tcp_port,
         http_port,
         https_port: port(&listeners.https),
         lookup_http_port: port(&listeners.lookup_http),
         http_auth: http_auth(&options, auth.as_deref()),
-        gateway: Gateway::of_node(&options, &tls.peer, &registry),
-        options: Arc::clone(&options),
+        ..Node::new(Arc::clone(&registry), Arc::clone(&options), &tls.peer)
     });
+    node.drain.resume().map_err(StartError::Load)?;
+    let policy_file = open_policies(&registry, &options.policy_file).await?;
+    let (stop, stopped) = watch::channel(false);
     let mut serving = Tasks::default();
     // Probes must be answered during a long start, or a supervisor ends it again and again.
     serve_http(&node, &mut listeners, tls.server.clone(), &stopped, &mut serving);
@@ -189,12 +119,22 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     task::spawn(self::gossip::check(Arc::clone(&options)));
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
-    let upkeep = start_upkeep(&registry, auth, policy_file, options.sync_timeout);
+    let background = start_tasks(&node, auth, policy_file);
     let (steps, announcer) = super::stop::wait(&node, &mut stopping).await;
     stop.send_replace(true);
-    shut_down(&registry, &mut serving, upkeep, steps, announcer).await;
+    shut_down(&registry, &mut serving, background, steps, announcer).await;
     info!("stopped");
     Ok(())
+}
+
+/// Reads the policies of the data path, and the file of `-policy-file` if `path` names one.
+async fn open_policies(
+    registry: &Arc<Registry>,
+    path: &str,
+) -> Result<Option<PolicyFile>, StartError> {
+    policies::open(registry).await.map_err(StartError::Policies)?;
+    let file = (!path.is_empty()).then(|| PolicyFile::open(path, registry)).transpose();
+    file.map_err(|why| StartError::Policies(why).of_file(path))
 }
 
 /// Checks HTTP requests, if `-http-auth` is set.
@@ -208,19 +148,21 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
     let registry = &node.registry;
     let limits = import_limits(&node.options);
     let mut reporting = Tasks::default();
-    reporting.spawn(backlogs::report_loading(Arc::clone(node)));
-    let loading = Arc::clone(registry);
-    let addresses = node.addresses();
+    let described = Arc::clone(node);
+    let describe = move || described.loading();
+    reporting.spawn(backlogs::report_loading(Arc::clone(&node.peer_reports), describe));
+    let node = Arc::clone(node);
     let loaded = task::blocking(move || {
+        let loading = &node.registry;
         loading.data_path().check_format().map_err(StartError::Load)?;
-        loading.crashes.note_start(loading.data_path(), unix_seconds());
-        loading.load_stops();
-        loading.clean_up_backups();
-        import::import_data_path(loading.data_path(), &loading.ids, &limits, &loading.startup)?;
+        node.crashes.note_start(loading.data_path(), unix_seconds());
+        node.peer_reports.load_stops();
+        backup::clean_up(loading);
+        import::import_data_path(loading.data_path(), loading.ids(), &limits, loading.startup())?;
         // On a full disk the node starts all the same. The first journal tries again.
         drop(loading.mark_format());
 
-        if loading.executor().load_settings(addresses).map_err(StartError::Load)? {
+        if loading.executor().load_settings(node.addresses()).map_err(StartError::Load)? {
             loading.activate_replication(); // its streams bring what is lost
         }
 
@@ -233,14 +175,14 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
     let loaded = tokio::select! {
         loaded = &mut loaded => loaded,
         reason = stopping.wait() => {
-            registry.startup.cancel();
+            registry.startup().cancel();
             info!(reason, "stopping during startup");
             loaded.await
         }
     };
     let highest_id = match loaded.map_err(|error| StartError::Load(std::io::Error::other(error)))? {
         Ok(_) | Err(StartError::Import(ImportError::Interrupted))
-            if registry.startup.is_cancelled() =>
+            if registry.startup().is_cancelled() =>
         {
             return Ok(false);
         }
@@ -249,7 +191,7 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
         }
         loaded => loaded?,
     };
-    registry.ids.raise(highest_id);
+    registry.ids().raise(highest_id);
     if let Err(error) = registry.save_ids() {
         // No reason to stop: only consumers can empty a full disk. New ids also follow the clock.
         registry.health().failed(Task::Ids, None, &error);
@@ -292,14 +234,17 @@ fn serve(
 ) {
     let options = &node.options;
     if (tls.is_some() || auth.is_some()) && options.gossip.key_file.is_empty() {
-        node.registry.forwarder.warn_of_clear_text();
+        node.forwarder.warn_of_clear_text();
     }
     let session = session_options(options, tls, auth);
-    let handles = &node.registry.handles;
+    let handles = &node.handles;
     if let Some(listener) = listeners.tcp {
         info!(address = listener.address(), "TCP: listening");
         let to_homes = Some(Arc::clone(&node.gateway));
-        let port = Port { to_homes, ..Port::of_node(&node.registry, Arc::clone(&session)) };
+        let port = Port {
+            to_homes,
+            ..Port::of_node(&node.registry, &node.forwarder, Arc::clone(&session))
+        };
         tasks.spawn(listener::serve(listener, port, Arc::clone(handles), stopped.clone()));
     }
     tasks.spawn(tunnel::accept(Arc::clone(&node.gateway), stopped.clone()));
@@ -315,39 +260,41 @@ fn serve(
         info!(address = options.statsd_address, "statsd: pushing");
         tasks.spawn(statsd::run(Arc::clone(node), stopped.clone()));
     }
-    node.registry.history.note_start(node.name());
-    node.registry.startup.finish();
+    node.history.note_start(node.name());
+    node.registry.startup().finish();
     systemd::notify_ready();
 }
 
-fn start_upkeep(
-    registry: &Arc<Registry>,
+/// Starts the tasks that run until the node stops.
+fn start_tasks(
+    node: &Arc<Node>,
     auth: Option<Arc<Authenticator>>,
     policy_file: Option<PolicyFile>,
-    sync_timeout: Duration,
 ) -> Tasks<()> {
+    let registry = &node.registry;
     let mut tasks = Tasks::default();
     if let Some(auth) = auth {
         tasks.spawn(auth.watch());
     }
-    tasks.spawn(Arc::clone(&registry.timer_task).run(registry.clock()));
-    tasks.spawn(checkpointer::run(Arc::clone(registry)));
+    tasks.spawn(registry.run_timers());
+    let sampled = Arc::clone(node);
+    tasks.spawn(checkpointer::run(Arc::clone(registry), Arc::new(move || sampled.after_round())));
     if let Some(file) = policy_file {
         tasks.spawn(file.watch(Arc::clone(registry)));
     }
     tasks.spawn(dead_letters::run(Arc::clone(registry)));
     tasks.spawn(policies::run(Arc::clone(registry)));
-    tasks.spawn(backlogs::run(Arc::clone(registry)));
+    tasks.spawn(backlogs::run(Arc::clone(&node.peer_reports)));
     tasks.spawn(alone::run(Arc::clone(registry)));
-    tasks.spawn(crate::replication::export::run(Arc::clone(registry)));
-    let streams = registry.cluster.handle().take_streams(grapevine_gossip::side::REPLICATION);
+    tasks.spawn(replication::export::run(Arc::clone(registry), Arc::clone(&node.drain)));
+    let streams = registry.cluster().handle().take_streams(grapevine_gossip::side::REPLICATION);
     tasks.spawn(replication::run(Arc::clone(registry), streams));
-    tasks.spawn(crate::replication::export::gather(Arc::clone(registry)));
+    tasks.spawn(replication::export::gather(Arc::clone(registry)));
     tasks.spawn(replication::renew_lease(Arc::clone(registry)));
-    tasks.spawn(forward::run(Arc::clone(registry)));
+    tasks.spawn(forward::run(Arc::clone(&node.forwarder)));
     tasks.spawn(replication::scrub(Arc::clone(registry)));
-    if !registry.is_fsync {
-        tasks.spawn(checkpointer::run_syncs(Arc::clone(registry), sync_timeout));
+    if !registry.is_fsync() {
+        tasks.spawn(checkpointer::run_syncs(Arc::clone(registry), node.options.sync_timeout));
     }
     tasks
 }
@@ -356,7 +303,7 @@ fn start_upkeep(
 async fn shut_down(
     registry: &Arc<Registry>,
     serving: &mut Tasks<()>,
-    mut upkeep: Tasks<()>,
+    mut background: Tasks<()>,
     mut steps: Stop,
     mut announcer: Announcer,
 ) {
@@ -370,7 +317,7 @@ async fn shut_down(
         // Not after the clients: the node may be killed while it waits for them.
         let written = task::blocking(move || writing.write_logs());
         let closed_by =
-            registry.clock.instant(steps.end()).min(tokio::time::Instant::now() + CLOSE_TIME_MAX);
+            registry.clock().instant(steps.end()).min(tokio::time::Instant::now() + CLOSE_TIME_MAX);
         let closed = tokio::time::timeout_at(closed_by, async {
             while serving.join_next().await.is_some() {}
             while registry.client_count() > 0 {
@@ -383,7 +330,7 @@ async fn shut_down(
                 redelivered after the restart"
             );
         }
-        upkeep.shutdown().await;
+        background.shutdown().await;
         let saved = task::blocking(move || saving.save_all()).await;
         if let Err(error) = written.await.and(saved) {
             error!(%error, "cannot store the topics");

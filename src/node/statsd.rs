@@ -13,7 +13,7 @@ use tracing::{error, info, warn};
 
 use self::report::{Report, Reported};
 use crate::http::statistics;
-use crate::start::Node;
+use crate::node::Node;
 
 mod report;
 

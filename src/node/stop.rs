@@ -4,13 +4,12 @@
 //! which give their messages back. Meanwhile the node leaves the cluster. It then writes logs and
 //! checkpoints, tells the others which messages stay here, and exits with 0.
 
-use std::sync::Arc;
-
 use grapevine_executor::{Stop, StopStep};
 use tracing::info;
 
+use super::node::Node;
 use super::registry::Registry;
-use super::start::{Node, Stopping};
+use super::start::Stopping;
 use crate::drain;
 use crate::peer_reports::stop_notice::Announcer;
 
@@ -19,19 +18,18 @@ pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announc
     let registry = &node.registry;
     let signal = tokio::select! {
         signal = stopping.wait() => Some(signal),
-        () = drain::watch(Arc::clone(registry)) => None,
+        () = drain::watch(&node.drain) => None,
     };
     let drain_on_stop = signal.map(|_| node.options.drain_on_stop).unwrap_or_default();
-    let mut stop =
-        Stop::begin(registry.clock.moment(), drain_on_stop, registry.drain.is_complete());
-    let mut announcer = Announcer::new(registry, node.name());
+    let mut stop = Stop::begin(registry.clock().moment(), drain_on_stop, node.drain.is_complete());
+    let mut announcer = Announcer::new(&node.peer_reports, node.name());
     if stop.drains() {
-        registry.begin_drain_of_stop(drain_on_stop);
+        node.drain.begin_for_stop(drain_on_stop);
     }
     let steps = async {
         // The gateway stops last, because its clients may be the only consumers.
         advance(registry, &mut stop, StopStep::EndDeliveries).await;
-        let answers = node.gateway.stop(registry.clock.instant(stop.end_of_answers()));
+        let answers = node.gateway.stop(registry.clock().instant(stop.end_of_answers()));
         tokio::join!(answers, advance(registry, &mut stop, StopStep::ClosePorts));
     };
     let is_hurried = tokio::select! {
@@ -50,7 +48,7 @@ pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announc
 pub(super) async fn advance(registry: &Registry, stop: &mut Stop, next: StopStep) {
     loop {
         match stop.step(registry.executor()) {
-            StopStep::WaitUntil(at) => tokio::time::sleep_until(registry.clock.instant(at)).await,
+            StopStep::WaitUntil(at) => tokio::time::sleep_until(registry.clock().instant(at)).await,
             step => return debug_assert_eq!(step, next),
         }
     }

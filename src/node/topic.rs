@@ -71,7 +71,7 @@ mod tests;
 mod waiters;
 
 pub use self::durability::Stored;
-pub(crate) use self::group_sync::{GroupSync, QuickSyncs};
+pub(crate) use self::group_sync::{GroupSync, Syncs};
 pub(crate) use self::keys::push_with_keys;
 pub(crate) use self::meter::{Meter, Reading};
 pub(crate) use self::metrics::TopicMetrics;
@@ -122,7 +122,7 @@ impl Topic {
         dir: Option<TopicDir>,
         registry: Arc<Registry>,
     ) -> Arc<Self> {
-        let policies = registry.policies.policies();
+        let policies = registry.policies();
         if !policies.is_empty() {
             core.lock().set_policies(&policies);
         }
@@ -150,7 +150,7 @@ impl Topic {
         let weak = Arc::downgrade(&topic);
         topic.core.on_activity(move || {
             if let Some(topic) = weak.upgrade() {
-                topic.registry.active.insert(&topic);
+                topic.registry.note_activity(&topic);
             }
         });
         topic
@@ -288,7 +288,7 @@ impl Topic {
     /// Notes that the topic may have updates for its replicas, which get them within 100 ms.
     fn note_updates(self: &Arc<Self>) {
         if self.replication.mark_updated() {
-            self.registry.replication.note_updates(self);
+            self.registry.replication().note_updates(self);
         }
     }
 
@@ -304,7 +304,7 @@ impl Topic {
     fn schedule(self: &Arc<Self>, due: Moment) {
         let before = self.scheduled.fetch_min(due.as_nanos(), Ordering::AcqRel);
         if due.as_nanos() < before {
-            self.registry.timer_task.schedule(due, self);
+            self.registry.schedule(due, self);
         }
     }
 
@@ -416,7 +416,7 @@ impl Topic {
         if has_worked {
             self.keys.log_warnings(&self.name, || self.core.lock().dedup_stats(self.now()));
         }
-        let lacks_sync = !self.registry.is_fsync && self.core.unsynced_messages() > 0;
+        let lacks_sync = !self.registry.is_fsync() && self.core.unsynced_messages() > 0;
         is_compacting
             || lacks_sync
             || !self.core.is_idle()
@@ -451,10 +451,10 @@ impl Topic {
                 error!(topic = %self.name, %error, "cannot remove the topic's files");
             }
         });
-        if self.registry.replication.is_active() {
+        if self.registry.replication().is_active() {
             self.registry.executor().delete_chapters(self);
         }
-        self.registry.health.forget(&self.name);
+        self.registry.health().forget(&self.name);
         close_all(deleted);
     }
 

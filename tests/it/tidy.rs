@@ -1,5 +1,7 @@
 //! Rules of the code that can be checked by reading the sources.
 
+mod node_floors;
+
 use std::path::{Path, PathBuf};
 
 /// Cores have no such limit: a state machine stays in one file, with private fields.
@@ -222,49 +224,6 @@ const PACKAGE_FLOORS: &[&[&str]] = &[
 /// The floor of `name`, counted from the top.
 fn floor_of(floors: &[&[&str]], name: &str) -> Option<usize> {
     floors.iter().position(|floor| floor.contains(&name))
-}
-
-/// The first names of all paths in `code` that begin with `prefix`, also those in a group.
-fn names_after<'a>(prefix: &str, code: &'a str) -> Vec<&'a str> {
-    let is_in_name = |c: char| c.is_alphanumeric() || c == '_';
-    let first_name =
-        |path: &'a str| path.trim_start().split(|c| !is_in_name(c)).next().unwrap_or("");
-    let mut names = Vec::new();
-    for (start, _) in code.match_indices(prefix) {
-        if code[..start].ends_with(is_in_name) {
-            continue;
-        }
-        let path = &code[start + prefix.len()..];
-        if !path.starts_with('{') {
-            names.push(first_name(path));
-            continue;
-        }
-        let mut depth = 0;
-        for (index, character) in path.char_indices() {
-            match character {
-                '{' => depth += 1,
-                '}' => depth -= 1,
-                _ => {}
-            }
-            if depth == 0 {
-                break;
-            }
-            if depth == 1 && matches!(character, '{' | ',') {
-                names.push(first_name(&path[index + 1..]));
-            }
-        }
-    }
-    names.retain(|name| !name.is_empty());
-    names
-}
-
-#[test]
-fn imports_are_found_in_paths_and_in_groups() {
-    let names = |code| names_after("crate::", code);
-    assert_eq!(names("use crate::node::{Node, Topic}; crate::cli::main()"), ["node", "cli"]);
-    let group = "use crate::{\n import::{self, a::{b, c}},\n terminal,\n}; f(x, y)";
-    assert_eq!(names(group), ["import", "terminal"]);
-    assert_eq!(names("pub(in crate::node) use other_crate::tools;"), ["node"]);
 }
 
 #[test]

@@ -45,6 +45,11 @@ pub fn wall_ns() -> i64 {
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }
 
+/// The wall clock in Unix seconds.
+pub fn unix_seconds() -> u64 {
+    u64::try_from(wall_ns() / 1_000_000_000).unwrap_or(0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -25,12 +25,12 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     let mut was_used = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        was_used |= registry.policies.policies().has_dead_letters();
+        was_used |= registry.policies().has_dead_letters();
         if !was_used {
             continue;
         }
         let mut failed = String::new();
-        for topic in registry.active.list() {
+        for topic in registry.active_topics() {
             if topic.dead_letters().has_outgoing()
                 && let Err(error) = move_letters(&registry, &topic).await
             {
@@ -103,7 +103,7 @@ async fn store(
     letters: &[&DeadLetter],
 ) -> Result<(), StoreError> {
     let now = registry.now().wall;
-    let first = registry.ids.reserve(letters.len() as u64, now);
+    let first = registry.ids().reserve(letters.len() as u64, now);
     let mut batch = Batch::new();
     for (letter, place) in letters.iter().zip(0..) {
         let id = first + place * grapevine_broker::IdSource::STEP;

@@ -126,7 +126,7 @@ impl Registry {
     fn note_request(&self, queue: &Subject, is_paused: bool) -> bool {
         let _changing = self.pauses.changing.lock();
         let state = if is_paused { State::Paused } else { State::Resumed };
-        let (node, _) = self.replication.identity();
+        let (node, _) = self.replication().identity();
         let now = u64::try_from(wall_ns() / 1_000_000).unwrap_or(0);
         if !self.pauses.table.lock().request(queue, state, node, now) {
             return false;
@@ -209,7 +209,7 @@ impl Registry {
 
     /// Whether the cluster knows a topic or a channel.
     pub(crate) fn is_named(&self, queue: &Subject) -> bool {
-        let view = self.cluster.view();
+        let view = self.cluster().view();
         match queue {
             Subject::Channel(topic, channel) => {
                 view.channels(topic).iter().any(|known| known == channel.as_str())

@@ -19,7 +19,6 @@ use grapevine_storage::{DataPath, Disk as _, checked_files};
 use tokio::sync::{Notify, OnceCell};
 use tracing::{error, info, warn};
 
-use crate::StartError;
 use crate::registry::Registry;
 
 mod fetch;
@@ -119,19 +118,15 @@ impl PolicyStore {
     }
 }
 
-/// Reads the policies of the data path, and the file of `-policy-file` if `path` names one. Call it
-/// before topics are loaded.
+/// Reads the policies of the data path. Call it before topics are loaded.
 ///
 /// # Errors
 ///
-/// One line that names the flag or the file, and what is wrong.
-pub(crate) async fn open(
-    registry: &Arc<Registry>,
-    path: &str,
-) -> Result<Option<PolicyFile>, StartError> {
+/// One line that names the file, and what is wrong.
+pub(crate) async fn open(registry: &Arc<Registry>) -> Result<(), String> {
     let known = match stored(registry.data_path()) {
         Ok(known) => known,
-        Err(why) => Some(fetch_again(registry, &why).await.map_err(StartError::Policies)?),
+        Err(why) => Some(fetch_again(registry, &why).await?),
     };
     if let Some((document, policies)) = known {
         registry
@@ -140,8 +135,7 @@ pub(crate) async fn open(
             .store(Arc::new(Snapshot { document, policies: Arc::new(policies) }));
     }
     forget_lost_text(registry.data_path());
-    let file = (!path.is_empty()).then(|| PolicyFile::open(path, registry)).transpose();
-    file.map_err(|why| StartError::Policies(why).of_file(path))
+    Ok(())
 }
 
 /// Replaces the policies that cannot be read with those of another node. A node must not start
@@ -257,7 +251,7 @@ impl Registry {
             info!(origin = document.origin, version = document.version, "policies changed");
             let at = (document.version / 1_000).cast_signed();
             let name = document.origin.clone();
-            self.history.note(Event { at, kind: EventKind::Policies, name }, self.clock.now());
+            self.note_event(Event { at, kind: EventKind::Policies, name });
         }
         let snapshot = Snapshot { document, policies: Arc::clone(&policies) };
         self.policies.current.store(Arc::new(snapshot));
@@ -301,7 +295,7 @@ impl PolicyFile {
     /// # Errors
     ///
     /// One line that names the flag, the file and what is wrong.
-    fn open(path: &str, registry: &Registry) -> Result<Self, String> {
+    pub(crate) fn open(path: &str, registry: &Registry) -> Result<Self, String> {
         let path = PathBuf::from(path);
         // The stamp comes first, so that the next check finds any later change.
         let seen = FileStamp::of(&path).ok();

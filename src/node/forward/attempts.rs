@@ -11,9 +11,10 @@ use grapevine_replication::{Forward, ForwardAnswer, ForwardStep, HomeRole};
 use tokio::sync::watch;
 use tokio::time::sleep_until;
 
+use super::Forwarder;
 use super::links::Nodes;
 use super::request::Reply;
-use crate::{Registry, StoreError, Topic};
+use crate::{StoreError, Topic};
 
 /// Where a request is tried next.
 #[derive(Clone, Copy, Debug)]
@@ -26,16 +27,16 @@ pub(super) enum Attempt {
 
 /// The attempts of one request to reach the home of its topic.
 pub(super) struct Attempts<'a> {
-    registry: &'a Arc<Registry>,
+    forwarder: &'a Arc<Forwarder>,
     topic: &'a Topic,
     roles: watch::Receiver<HomeRole>,
     forward: Forward,
 }
 
 impl<'a> Attempts<'a> {
-    pub(super) fn begin(registry: &'a Arc<Registry>, topic: &'a Topic) -> Self {
-        let forward = Forward::new(registry.clock.moment());
-        Self { registry, topic, roles: topic.watch_home(), forward }
+    pub(super) fn begin(forwarder: &'a Arc<Forwarder>, topic: &'a Topic) -> Self {
+        let forward = Forward::new(forwarder.registry.clock().moment());
+        Self { forwarder, topic, roles: topic.watch_home(), forward }
     }
 
     /// Waits until an attempt can be made. Call it first, and after [`refused`](Self::refused).
@@ -60,7 +61,7 @@ impl<'a> Attempts<'a> {
 
     /// Sends the request of an attempt, and waits for as long as a reply may come.
     pub(super) async fn send(&mut self, next_hop: NodeId, request: Bytes) -> Reply {
-        let mut reply = pin!(Nodes::new(self.registry).call(next_hop, request));
+        let mut reply = pin!(Nodes::new(self.forwarder).call(next_hop, request));
         while let ForwardStep::Wait(until) = self.step() {
             tokio::select! {
                 biased;
@@ -73,18 +74,22 @@ impl<'a> Attempts<'a> {
 
     /// Notes that the last attempt has found no home.
     pub(super) fn refused(&mut self) {
-        self.forward.answered(ForwardAnswer::NotHome, self.registry.clock.moment());
+        self.forward.answered(ForwardAnswer::NotHome, self.forwarder.registry.clock().moment());
     }
 
     fn step(&mut self) -> ForwardStep {
         let route = self.roles.borrow_and_update().route();
-        self.forward.step(route, &Nodes::new(self.registry), self.registry.clock.moment())
+        self.forward.step(
+            route,
+            &Nodes::new(self.forwarder),
+            self.forwarder.registry.clock().moment(),
+        )
     }
 
     async fn wait(&mut self, until: Moment) {
         tokio::select! {
             Ok(()) = self.roles.changed() => {}
-            () = sleep_until(self.registry.clock.instant(until)) => {}
+            () = sleep_until(self.forwarder.registry.clock().instant(until)) => {}
         }
     }
 }

@@ -19,6 +19,7 @@ use grapevine_replication::Route;
 use tokio::time::timeout;
 use tracing::error;
 
+use super::Forwarder;
 use super::attempts::{Attempt, Attempts};
 use super::request::{Kind, Reply, Request, put_name, take_name};
 use crate::topic::{SeekError, SeekRequest};
@@ -68,7 +69,7 @@ pub(crate) enum ChannelError {
 ///
 /// [`ChannelError`].
 pub(crate) async fn create_channel(
-    registry: &Arc<Registry>,
+    forwarder: &Arc<Forwarder>,
     topic: &Topic,
     channel: &ChannelName,
     start: Option<ChannelStart<'_>>,
@@ -80,7 +81,7 @@ pub(crate) async fn create_channel(
     if channel.is_ephemeral() || !has_other_home() {
         return Ok(Created::NotNeeded);
     }
-    let asked = timeout(ANSWER_TIME_MAX, ask(registry, topic, channel, start)).await;
+    let asked = timeout(ANSWER_TIME_MAX, ask(forwarder, topic, channel, start)).await;
     match asked.unwrap_or(Err(ChannelError::Unreachable)) {
         Err(ChannelError::Unreachable) if !has_other_home() => Ok(Created::NotNeeded),
         result => result,
@@ -88,12 +89,12 @@ pub(crate) async fn create_channel(
 }
 
 async fn ask(
-    registry: &Arc<Registry>,
+    forwarder: &Arc<Forwarder>,
     topic: &Topic,
     channel: &ChannelName,
     start: Option<ChannelStart<'_>>,
 ) -> Result<Created, ChannelError> {
-    let mut attempts = Attempts::begin(registry, topic);
+    let mut attempts = Attempts::begin(forwarder, topic);
     loop {
         let attempt = attempts.next().await.map_err(|_| ChannelError::Unreachable)?;
         let Attempt::There { home, next_hop } = attempt else { return Ok(Created::NotNeeded) };

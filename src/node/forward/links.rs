@@ -20,9 +20,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
+use super::Forwarder;
 use super::messages::{GREET_MAX, MESSAGES_TOGETHER_MAX, Message, Reader, Writer};
 use super::request::Reply;
-use crate::registry::Registry;
 
 /// A stream that was silent for longer gets no new requests, since their end would be unclear.
 const TRUSTED_SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -86,21 +86,21 @@ impl Links {
 /// The other nodes, as far as requests can reach them.
 #[derive(Clone, Copy)]
 pub(super) struct Nodes<'a> {
-    registry: &'a Arc<Registry>,
+    forwarder: &'a Arc<Forwarder>,
 }
 
 impl<'a> Nodes<'a> {
-    pub(super) const fn new(registry: &'a Arc<Registry>) -> Self {
-        Self { registry }
+    pub(super) const fn new(forwarder: &'a Arc<Forwarder>) -> Self {
+        Self { forwarder }
     }
 
     /// Sends a request to `node`. The reply is [`Reply::NotHome`] if it never leaves this node.
     pub(super) fn call(self, node: NodeId, request: Bytes) -> impl Future<Output = Reply> + use<> {
         let (reply, replied) = oneshot::channel();
-        let mut by_node = self.registry.forwarder.links.by_node.lock();
+        let mut by_node = self.forwarder.links.by_node.lock();
         let link = by_node.entry(node).or_insert_with(|| {
             let (calls, queue) = mpsc::unbounded_channel();
-            task::spawn(run_link(Arc::clone(self.registry), node, queue));
+            task::spawn(run_link(Arc::clone(self.forwarder), node, queue));
             let now = Instant::now();
             Link { calls, usable_until: now + GREET_MAX, wanted_at: now }
         });
@@ -114,8 +114,8 @@ impl<'a> Nodes<'a> {
 
     /// The other members that run and store messages.
     fn living(self) -> impl Iterator<Item = Member> {
-        let (me, _) = self.registry.replication.identity();
-        self.registry.cluster.handle().members().into_iter().filter(move |member| {
+        let (me, _) = self.forwarder.registry.replication().identity();
+        self.forwarder.registry.cluster().handle().members().into_iter().filter(move |member| {
             member.node != me && member.state != MemberState::Down && member.stores_messages()
         })
     }
@@ -132,22 +132,27 @@ impl Peers for Nodes<'_> {
 
     /// A living node counts as reachable until an attempt has shown otherwise.
     fn has_stream(&self, node: NodeId) -> bool {
-        self.registry.forwarder.links.is_usable(node).unwrap_or_else(|| self.is_alive(node))
+        self.forwarder.links.is_usable(node).unwrap_or_else(|| self.is_alive(node))
     }
 
     fn connected(&self) -> Vec<NodeId> {
-        let links = &self.registry.forwarder.links;
+        let links = &self.forwarder.links;
         let nodes = self.living().map(|member| member.node);
         nodes.filter(|node| links.is_usable(*node).unwrap_or(true)).collect()
     }
 }
 
 /// Keeps a stream to `node` open, while that node lives and requests ask for it.
-async fn run_link(registry: Arc<Registry>, node: NodeId, mut calls: mpsc::UnboundedReceiver<Call>) {
-    let links = &registry.forwarder.links;
-    registry.forwarder.note_use();
-    while let Some(address) = Nodes::new(&registry).address(node).filter(|_| !links.is_idle(node)) {
-        if let Err(error) = converse(&registry, node, address, &mut calls).await {
+async fn run_link(
+    forwarder: Arc<Forwarder>,
+    node: NodeId,
+    mut calls: mpsc::UnboundedReceiver<Call>,
+) {
+    let links = &forwarder.links;
+    forwarder.note_use();
+    while let Some(address) = Nodes::new(&forwarder).address(node).filter(|_| !links.is_idle(node))
+    {
+        if let Err(error) = converse(&forwarder, node, address, &mut calls).await {
             debug!(%node, %address, %error, "a stream for forwarding has failed");
         }
         links.set_usable_for(node, Duration::ZERO);
@@ -166,17 +171,17 @@ fn refuse_all(calls: &mut mpsc::UnboundedReceiver<Call>) {
 
 /// Opens a stream, and runs it until it fails or is idle. Requests without a reply are then lost.
 async fn converse(
-    registry: &Registry,
+    forwarder: &Forwarder,
     node: NodeId,
     address: SocketAddr,
     calls: &mut mpsc::UnboundedReceiver<Call>,
 ) -> io::Result<()> {
-    let gossip = registry.cluster.handle();
+    let gossip = forwarder.registry.cluster().handle();
     let mut stream = timeout(GREET_MAX, Stream::open(gossip, side::FORWARDING, address)).await??;
     if stream.peer().node != node {
         return Err(io::Error::other("another node has the address"));
     }
-    let links = &registry.forwarder.links;
+    let links = &forwarder.links;
     let unanswered = Unanswered::default();
     let is_idle = || links.is_idle(node);
     let conversed = stream.run(|reader, writer| async {

@@ -29,12 +29,14 @@ mod publish;
 mod receive;
 mod request;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tracing::warn;
 
 use self::budgets::Budgets;
 use self::links::Links;
+use crate::registry::Registry;
 
 pub(crate) use self::channel::{ChannelError, ChannelStart, Created, create_channel};
 pub(crate) use self::outcome::Outcome;
@@ -46,22 +48,22 @@ const TOPIC_BYTES_MAX: u32 = 4 << 20;
 
 /// What the forwarded requests of a node share.
 pub(crate) struct Forwarder {
+    registry: Arc<Registry>,
     links: Links,
     budgets: Budgets,
     must_warn_of_clear_text: AtomicBool,
 }
 
-impl Default for Forwarder {
-    fn default() -> Self {
+impl Forwarder {
+    pub(crate) fn new(registry: &Arc<Registry>) -> Self {
         Self {
+            registry: Arc::clone(registry),
             links: Links::default(),
             budgets: Budgets::new(TOPIC_BYTES_MAX),
             must_warn_of_clear_text: AtomicBool::new(false),
         }
     }
-}
 
-impl Forwarder {
     /// Notes that clients use TLS or secrets, while the streams between nodes are not encrypted.
     /// The first stream then logs a warning.
     pub(crate) fn warn_of_clear_text(&self) {

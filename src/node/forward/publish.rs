@@ -8,6 +8,7 @@ use grapevine_replication::{FORWARD_WAIT_MAX, Route};
 use grapevine_storage::Batch;
 use tokio::time::timeout;
 
+use super::Forwarder;
 use super::attempts::{Attempt, Attempts};
 use super::batches;
 use super::messages::MESSAGE_BYTES_MAX;
@@ -19,7 +20,7 @@ use crate::{Registry, StoreError, Topic};
 /// Stores batches in order at the node that is the home, which may turn out to be this one. Returns
 /// when they are as durable as an `OK` promises. No batch is stored after one that is refused.
 pub(crate) async fn publish(
-    registry: &Arc<Registry>,
+    forwarder: &Arc<Forwarder>,
     topic: &Arc<Topic>,
     mut batches: &mut [Batch],
 ) -> Outcome {
@@ -27,8 +28,8 @@ pub(crate) async fn publish(
     if size > MESSAGE_BYTES_MAX - HEAD_BYTES_MAX {
         return Outcome::failed(StoreError::TooLargeToForward);
     }
-    let mut attempts = Attempts::begin(registry, topic);
-    let budget = registry.forwarder.budgets.take(topic.name(), size);
+    let mut attempts = Attempts::begin(forwarder, topic);
+    let budget = forwarder.budgets.take(topic.name(), size);
     let Ok(_permit) = timeout(FORWARD_WAIT_MAX, budget).await else {
         return Outcome::failed(StoreError::NoHome);
     };

@@ -13,12 +13,12 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::debug;
 
+use super::Forwarder;
 use super::budgets::Budgets;
 use super::links::Nodes;
 use super::messages::{GREET_MAX, MESSAGES_TOGETHER_MAX, Message, Reader, Writer};
 use super::request::{Kind, Reply, Request};
 use super::{TOPIC_BYTES_MAX, channel, publish};
-use crate::registry::Registry;
 
 /// Most streams at once. Further ones are closed.
 const STREAMS_MAX: usize = 4_096;
@@ -31,15 +31,15 @@ const REPLIES_WAITING_MAX: usize = 1_024;
 const RECEIVED_BYTES_MAX: u32 = 2 * TOPIC_BYTES_MAX;
 
 /// Serves the requests of other nodes.
-pub(crate) async fn run(registry: Arc<Registry>) {
-    let mut sockets = registry.cluster.handle().take_streams(side::FORWARDING);
+pub(crate) async fn run(forwarder: Arc<Forwarder>) {
+    let mut sockets = forwarder.registry.cluster().handle().take_streams(side::FORWARDING);
     let mut streams = Tasks::default();
     while let Some(socket) = sockets.recv().await {
         while streams.try_join_next().is_some() {}
         if streams.len() < STREAMS_MAX {
-            let registry = Arc::clone(&registry);
+            let forwarder = Arc::clone(&forwarder);
             streams.spawn(async move {
-                if let Err(error) = serve(&registry, socket).await {
+                if let Err(error) = serve(&forwarder, socket).await {
                     debug!(%error, "a stream of forwarded requests has ended");
                 }
             });
@@ -48,13 +48,13 @@ pub(crate) async fn run(registry: Arc<Registry>) {
 }
 
 /// Serves one stream. The requests that still wait at its end are dropped.
-async fn serve(registry: &Arc<Registry>, socket: TcpStream) -> io::Result<()> {
-    let greeting = Stream::accept(registry.cluster.handle(), side::FORWARDING, socket);
+async fn serve(forwarder: &Arc<Forwarder>, socket: TcpStream) -> io::Result<()> {
+    let greeting = Stream::accept(forwarder.registry.cluster().handle(), side::FORWARDING, socket);
     let mut stream = timeout(GREET_MAX, greeting).await??;
     let (replies, queue) = mpsc::channel(REPLIES_WAITING_MAX);
     let served = stream.run(|reader, writer| async {
         tokio::select! {
-            ended = read_requests(registry, Reader::new(reader), replies) => ended,
+            ended = read_requests(forwarder, Reader::new(reader), replies) => ended,
             ended = write_replies(Writer::new(writer), queue) => ended,
         }
     });
@@ -62,7 +62,7 @@ async fn serve(registry: &Arc<Registry>, socket: TcpStream) -> io::Result<()> {
 }
 
 async fn read_requests(
-    registry: &Arc<Registry>,
+    forwarder: &Arc<Forwarder>,
     mut reader: Reader<'_>,
     replies: mpsc::Sender<Message>,
 ) -> io::Result<()> {
@@ -78,10 +78,10 @@ async fn read_requests(
                 replies.send(refusal).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
                 continue;
             };
-            let registry = Arc::clone(registry);
+            let forwarder = Arc::clone(forwarder);
             let replies = replies.clone();
             running.spawn(async move {
-                let bytes = answer(&registry, request, bytes).await.encode();
+                let bytes = answer(&forwarder, request, bytes).await.encode();
                 // This fails if the stream has just ended.
                 let _ = replies.send(Message { number, bytes }).await;
                 drop(permit);
@@ -106,9 +106,9 @@ async fn write_replies(
 }
 
 /// Carries a request out, or passes it on. `encoded` is the request as it has arrived.
-async fn answer(registry: &Arc<Registry>, request: Request, encoded: Bytes) -> Reply {
-    let (me, _) = registry.replication.identity();
-    let nodes = Nodes::new(registry);
+async fn answer(forwarder: &Arc<Forwarder>, request: Request, encoded: Bytes) -> Reply {
+    let (me, _) = forwarder.registry.replication().identity();
+    let nodes = Nodes::new(forwarder);
     match Arrival::of(request.home, me, &nodes) {
         Arrival::Refuse => Reply::NotHome,
         Arrival::PassOn => {
@@ -117,10 +117,10 @@ async fn answer(registry: &Arc<Registry>, request: Request, encoded: Bytes) -> R
         }
         Arrival::Store => {
             drop(encoded);
-            registry.wait_for_policies().await;
+            forwarder.registry.wait_for_policies().await;
             match request.kind {
-                Kind::Publish => publish::at_home(registry, request).await,
-                Kind::CreateChannel => channel::at_home(registry, request).await,
+                Kind::Publish => publish::at_home(&forwarder.registry, request).await,
+                Kind::CreateChannel => channel::at_home(&forwarder.registry, request).await,
             }
         }
     }

@@ -143,7 +143,7 @@ impl Directory {
             Source::Gossip(registry) => self.follow_gossip(registry, topic, report).await,
             Source::Lookups { lookups, named } => {
                 let lookups = lookups.all();
-                let options = Arc::new(crate::start::gateway::lookup_options());
+                let options = Arc::new(lookup_options());
                 let (found, mut answers) = mpsc::channel(1);
                 let losses = watch::Sender::new(());
                 let mut asking = Tasks::default();
@@ -373,4 +373,11 @@ fn delivering(registry: &Registry, role: HomeRole, have_topic: Vec<Peer>) -> Vec
 /// A name as a value in a query.
 pub(crate) fn escaped(name: &str) -> impl std::fmt::Display {
     percent_encoding::utf8_percent_encode(name, percent_encoding::NON_ALPHANUMERIC)
+}
+
+/// How the lookups are asked.
+pub(crate) fn lookup_options() -> grapevine_client::Options {
+    let lookupd_poll_interval = POLL_INTERVAL;
+    let lookupd_poll_timeout = POLL_INTERVAL;
+    grapevine_client::Options { lookupd_poll_interval, lookupd_poll_timeout, ..Default::default() }
 }

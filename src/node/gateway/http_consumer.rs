@@ -234,7 +234,7 @@ impl HttpConsumer {
     ) -> io::Result<bool> {
         let channel = &self.channel;
         let by = self.client.id;
-        let (node, _) = self.registry.replication.identity();
+        let (node, _) = self.registry.replication().identity();
         let limits = PullLimits { messages_max: 1, bytes_max: 64 * 1024 };
         self.topic.with_at(self.registry.now(), |core, now, wakes| {
             self.need_for(timeout, now.mono);

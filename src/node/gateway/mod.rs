@@ -62,13 +62,14 @@ use self::http_consumer::HttpConsumers;
 use self::metrics::GatewayMetrics;
 use self::reachability::Reachability;
 use self::turns::Turns;
+use super::forward::Forwarder;
 use super::listener::{self, Listener, Port};
 use super::registry::Registry;
 use super::tcp::session::SessionOptions;
 use super::tcp::transport::Transport;
 use crate::client::Client;
 use crate::handles::{Caller, Handles, OpenHandle};
-use crate::start::settings::session_options;
+use crate::tcp::options::session_options;
 
 /// The longest wait of a take.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -116,12 +117,14 @@ impl Gateway {
         options: &Arc<Options>,
         tls: &Arc<ClientConfig>,
         registry: &Arc<Registry>,
+        forwarder: &Arc<Forwarder>,
+        handles: Arc<Handles>,
     ) -> Arc<Self> {
         // The gateway's port has checked the client's certificate and secret.
         let open = session_options(options, None, None);
         let open = Arc::new(SessionOptions { is_tls_required: false, ..(*open).clone() });
         let directory = Directory::of_node(Arc::clone(registry), Arc::clone(options));
-        Self::new(options, tls, Some(Port::of_node(registry, open)), directory)
+        Self::new(options, tls, Some(Port::of_node(registry, forwarder, open)), directory, handles)
     }
 
     pub(crate) fn new(
@@ -129,6 +132,7 @@ impl Gateway {
         tls: &Arc<ClientConfig>,
         own: Option<Port>,
         directory: Directory,
+        handles: Arc<Handles>,
     ) -> Arc<Self> {
         // JSON needs up to six bytes for each byte of a body.
         let body_bytes = options.max_body_size.max(options.max_msg_size).saturating_mul(7);
@@ -139,7 +143,6 @@ impl Gateway {
                 .unwrap_or(usize::MAX),
         };
         let registry = own.as_ref().and_then(|port| port.registry.as_ref());
-        let handles = registry.map(|registry| Arc::clone(&registry.handles));
         let hints = registry.map(|registry| -> Arc<dyn AddressHints> {
             Arc::new(GossipAddresses::new(registry.cluster().handle().clone()))
         });
@@ -149,7 +152,7 @@ impl Gateway {
             .requiring_tls(options.tls_required == TlsRequired::Yes)
             .among(members.clone());
         Arc::new(Self {
-            handles: handles.unwrap_or_else(|| Handles::of_process(Arc::default())),
+            handles,
             options: Arc::clone(options),
             clock: own.as_ref().map_or_else(Clock::start, |port| port.clock),
             own,
@@ -229,6 +232,10 @@ impl Gateway {
         self.own.as_ref()?.registry.as_ref()
     }
 
+    fn forwarder(&self) -> Option<&Arc<Forwarder>> {
+        self.own.as_ref()?.forwarder.as_ref()
+    }
+
     /// Serves `-gateway-tcp-address` until the gateway stops.
     pub(super) fn serve(
         self: &Arc<Self>,
@@ -238,9 +245,17 @@ impl Gateway {
     ) {
         info!(address = listener.address(), "gateway TCP: listening");
         let registry = self.registry().cloned();
+        let forwarder = self.forwarder().cloned();
         let gateway = Some(Arc::clone(self));
-        let port =
-            Port { clock: self.clock, options, registry, gateway, to_homes: None, behind: None };
+        let port = Port {
+            clock: self.clock,
+            options,
+            registry,
+            forwarder,
+            gateway,
+            to_homes: None,
+            behind: None,
+        };
         tasks.spawn(listener::serve(listener, port, self.handles(), self.stop.subscribe()));
     }
 
@@ -272,7 +287,7 @@ impl Gateway {
             let source = Arc::new(io::Error::other("the home is no member"));
             return Err(ClientError::Io { address: home.into(), source });
         };
-        registry.forwarder.note_use();
+        self.forwarder().expect("a gateway with a registry can forward").note_use();
         let opening = || tunnel::open(registry.cluster().handle(), member.node, member.address);
         let address = member.address.to_string();
         let mut connected = self.connect_within_limits(dialer.clone(), &address, opening).await?;

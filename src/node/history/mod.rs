@@ -20,6 +20,7 @@ use grapevine_admin::history::{Event, EventKind, NodeHistory, Request, Sample, S
 use grapevine_broker::Now;
 use grapevine_protocol::Moment;
 use parking_lot::Mutex;
+use tokio::sync::broadcast;
 
 use self::events::Events;
 use self::peers::Peers;
@@ -39,16 +40,20 @@ pub(crate) struct History {
     recorder: Mutex<Recorder>,
     peers: Mutex<Peers>,
     events: Mutex<Events>,
+    /// The events that the registry has noted.
+    noted: Mutex<broadcast::Receiver<(Event, Now)>>,
 }
 
 impl History {
-    pub(crate) fn new(now: Now) -> Self {
+    pub(crate) fn new(registry: &Registry) -> Self {
+        let now = registry.clock().now();
         let recorder = Recorder::new(Tick::at(now.wall / NANOS_PER_SECOND), HISTORY_BYTES_MAX);
         Self {
             origin: now.wall - now.mono.as_nanos().cast_signed(),
             recorder: Mutex::new(recorder),
             peers: Mutex::default(),
             events: Mutex::default(),
+            noted: Mutex::new(registry.subscribe_to_events()),
         }
     }
 
@@ -63,12 +68,24 @@ impl History {
     }
 
     /// Remembers an event whose time is by the wall clock.
-    pub(crate) fn note(&self, event: Event, now: Now) {
+    fn note(&self, event: Event, now: Now) {
         self.events.lock().push(Event { at: event.at - self.clock_offset(now), ..event });
+    }
+
+    /// Remembers the events that the registry has noted since the last call.
+    fn take_noted(&self) {
+        let mut noted = self.noted.lock();
+        while !noted.is_empty() {
+            // An error only says that older events were pushed out.
+            if let Ok((event, now)) = noted.try_recv() {
+                self.note(event, now);
+            }
+        }
     }
 
     /// Takes a sample, if one is due.
     pub(crate) fn sample(&self, registry: &Registry, now: Now) {
+        self.take_noted();
         let tick = Tick::at(self.seconds(now.mono));
         let mut recorder = self.recorder.lock();
         let steps = tick.steps_since(recorder.tick(), Span::Hour) as u64;
@@ -132,6 +149,7 @@ impl History {
 
     /// `GET /history`. It may wait for a sample, so it must not run in a task.
     pub(crate) fn answer(&self, registry: &Registry, request: &Request, now: Now) -> NodeHistory {
+        self.take_noted();
         let span = request.span;
         let offset = self.clock_offset(now);
         let since = self.seconds(now.mono) - span.seconds();

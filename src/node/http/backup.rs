@@ -12,7 +12,7 @@ use http::StatusCode;
 use serde::Serialize;
 use tracing::warn;
 
-use crate::backup::Manifest;
+use crate::backup::{self, Manifest};
 use crate::{Node, Registry};
 
 #[derive(Debug, Serialize)]
@@ -25,7 +25,7 @@ struct BackupDocument {
 /// `GET /backup`
 pub(super) async fn show(State(node): State<Arc<Node>>) -> Response {
     answer(&node, "read", |registry| {
-        Ok(match registry.last_backup()? {
+        Ok(match backup::last(registry)? {
             Some(manifest) => document(registry, manifest),
             None => ApiError::not_found("NO_BACKUP").into_response(),
         })
@@ -35,7 +35,7 @@ pub(super) async fn show(State(node): State<Arc<Node>>) -> Response {
 
 /// `POST /backup`: answers when the backup is complete.
 pub(super) async fn make(State(node): State<Arc<Node>>) -> Response {
-    answer(&node, "make", |registry| Ok(document(registry, registry.back_up()?))).await
+    answer(&node, "make", |registry| Ok(document(registry, backup::make(registry)?))).await
 }
 
 /// `DELETE /backup`

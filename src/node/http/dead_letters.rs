@@ -204,7 +204,7 @@ impl Selection {
         if letters.is_empty() {
             return Ok(());
         }
-        let first = node.registry.ids.reserve(letters.len() as u64, wall_ns());
+        let first = node.registry.ids().reserve(letters.len() as u64, wall_ns());
         let mut batch = Batch::new();
         for (letter, place) in letters.iter().zip(0..) {
             let origin = serde_json::to_vec(&self.origin(letter)).unwrap_or_default();
@@ -265,8 +265,7 @@ pub(super) async fn make(State(node): State<Arc<Node>>, query: Query) -> Outcome
     let id = id.and_then(|id| id.as_u64()).ok_or(ApiError::bad_request("INVALID_ARG_ID"))?;
     let topic =
         node.registry.existing_topic(&topic).ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
-    if node.registry.policies.policies().rules(topic.name(), Some(&channel)).in_order != Some(true)
-    {
+    if node.registry.policies().rules(topic.name(), Some(&channel)).in_order != Some(true) {
         return Err(ApiError::bad_request("CHANNEL_IS_NOT_IN_ORDER"));
     } else if channel.is_ephemeral() {
         return Err(ApiError::bad_request("EPHEMERAL_HAS_NO_DEAD_LETTERS"));

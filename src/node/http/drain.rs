@@ -53,20 +53,20 @@ pub(super) async fn begin(State(node): State<Arc<Node>>, query: Query) -> Outcom
         Some("true" | "1" | "") => Some(true),
         Some(_) => return Err(ApiError::bad_request("INVALID_EXIT_WHEN_EMPTY")),
     };
-    node.registry.begin_drain(exits_when_empty);
+    node.drain.begin(exits_when_empty);
     Ok(document(&node))
 }
 
 /// `DELETE /drain`, `POST /undrain`.
 pub(super) async fn end(State(node): State<Arc<Node>>) -> Response {
-    node.registry.end_drain();
+    node.drain.end();
     document(&node)
 }
 
 fn document(node: &Node) -> Response {
     let registry = &node.registry;
     // Read before the messages are counted: during a drain their number can only shrink.
-    let draining = registry.drain.is_on();
+    let draining = registry.is_draining();
     let executor = registry.executor();
     let needs = executor.needs();
     let left = Vec::from_iter(executor.unfinished().into_iter().map(|it| Messages {
@@ -85,12 +85,12 @@ fn document(node: &Node) -> Response {
     });
     json(&DrainDocument {
         draining,
-        exit_when_empty: registry.drain.exits_when_empty(),
-        drained: registry.drain.is_complete() && needs.is_empty() && left.is_empty(),
+        exit_when_empty: node.drain.exits_when_empty(),
+        drained: node.drain.is_complete() && needs.is_empty() && left.is_empty(),
         unfinished: left.iter().map(|left| left.messages).sum(),
         left,
         awaiting_replicas,
-        warning: registry.drain_warning(),
+        warning: node.drain.warning(),
         waits_for: needs.iter().map(sentence).collect(),
         retained: retained.collect(),
     })

@@ -18,13 +18,13 @@ pub(super) async fn show(
     let request = Request::of(&query)?;
     let answer = task::blocking(move || {
         let registry = &node.registry;
-        json(&registry.history.answer(registry, &request, registry.clock().now()))
+        json(&node.history.answer(registry, &request, registry.clock().now()))
     });
     answer.await.map_err(|_| ApiError::INTERNAL_ERROR)
 }
 
 /// `GET /history/usage`
 pub(super) async fn usage(State(node): State<Arc<Node>>) -> Result<Response, ApiError> {
-    let answer = task::blocking(move || json(&node.registry.history.usage()));
+    let answer = task::blocking(move || json(&node.history.usage()));
     answer.await.map_err(|_| ApiError::INTERNAL_ERROR)
 }

@@ -57,7 +57,7 @@ pub(super) fn at_this_node(topics: &[Arc<Topic>]) -> Vec<String> {
 pub(super) fn troubled(registry: &Registry) -> Vec<HomeState> {
     let names = NodeNames::new(registry);
     let now = registry.clock().moment();
-    let mut reports = registry.replication.home_reports();
+    let mut reports = registry.replication().home_reports();
     // Nobody waits at a node that only knows a claim.
     reports.retain(|it| !it.missing.is_empty() || registry.existing_topic(&it.topic).is_some());
     let states = reports.into_iter().map(|report| HomeState {
@@ -74,8 +74,8 @@ pub(super) fn troubled(registry: &Registry) -> Vec<HomeState> {
 
 /// The members that are too old for homes, if a topic of this node needs one.
 pub(super) fn older_builds(registry: &Registry) -> Vec<String> {
-    let older = registry.replication.members_without_homes();
-    let policies = registry.policies.policies();
+    let older = registry.replication().members_without_homes();
+    let policies = registry.policies();
     let matters = !older.is_empty()
         && registry.all_topics().iter().any(|topic| policies.needs_home(topic.name()));
     if matters { NodeNames::new(registry).of_all(&older) } else { Vec::new() }

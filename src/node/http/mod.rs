@@ -41,10 +41,10 @@ use tracing::debug;
 
 use super::listener::Listener;
 use super::lookup::LookupServer;
-use super::start::Node;
 use super::tcp::transport::Transport;
 use super::tcp::upgrade;
 use crate::handles::{Caller, Handles};
+use crate::node::Node;
 
 /// The first byte of a TLS handshake. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -92,7 +92,7 @@ pub(crate) async fn serve(
         api = api.refusing_plain_http(node.https_port.unwrap_or(0));
     }
     let tls = tls.map_or(Encryption::None, Encryption::All);
-    accept_until(listener, &node.registry.handles, api, tls, stop).await;
+    accept_until(listener, &node.handles, api, tls, stop).await;
 }
 
 /// Serves nsqlookupd's API until `stop`. Stock clients cannot use TLS there, so `tls` is optional.
@@ -146,7 +146,7 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
     };
     let pages = grapevine_admin_server::of_node(cluster.clone(), &host);
     let guard = node.http_auth.as_ref().map(|auth| auth.guard(is_tls));
-    let startup = Arc::clone(&node.registry.startup);
+    let startup = Arc::clone(node.registry.startup());
     let view = super::lookup::api::view(cluster);
     let metrics = metrics::of_node(Arc::clone(&node));
     let own = nsqd_routes().with_state(Arc::clone(&node));

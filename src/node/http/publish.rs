@@ -110,7 +110,7 @@ async fn answer_of_node(
 /// Whether this node would store the publish with this query, and is at the limit of its disk.
 pub(super) fn lacks_space_for(node: &Node, query: Option<&str>) -> bool {
     let topic = || node.registry.existing_topic(Query::parse(query).ok()?.first("topic")?);
-    node.registry.disk_space.is_over() && topic().is_none_or(|topic| topic.stores_here())
+    node.registry.disk_space().is_over() && topic().is_none_or(|topic| topic.stores_here())
 }
 
 pub(super) async fn store_one(
@@ -183,7 +183,7 @@ async fn store(node: &Node, topic: &Arc<Topic>, mut batch: Batch) -> Result<Publ
             Err(error) => return Err(refusal(&error)),
         }
     }
-    let outcome = Box::pin(forward::publish(&node.registry, topic, &mut [batch])).await;
+    let outcome = Box::pin(forward::publish(&node.forwarder, topic, &mut [batch])).await;
     match outcome.error {
         None => Ok(Published { repeats: outcome.repeats }),
         Some(error) => Err(refusal(&error)),
@@ -246,7 +246,7 @@ fn named(query: &Query) -> Named<'_> {
 /// The topic of the query, created if it does not exist.
 async fn topic(node: &Node, query: &Query) -> Result<Arc<Topic>, ApiError> {
     let name = topic_name(query)?;
-    if node.registry.drain.is_on() {
+    if node.registry.is_draining() {
         return Err(DRAINING);
     }
     node.registry.wait_for_policies().await;

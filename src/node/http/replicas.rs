@@ -21,7 +21,7 @@ const NODE_IS_ALIVE: ApiError = ApiError::bad_request("NODE_IS_ALIVE");
 
 /// `GET /replicas[?topic=T]`.
 pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Response {
-    let replication = &node.registry.replication;
+    let replication = node.registry.replication();
     let topic = query.first("topic").unwrap_or_default();
     let reports = replication.report().into_iter();
     let wanted = reports.filter(|report| topic.is_empty() || *report.chapter.topic == *topic);
@@ -48,11 +48,11 @@ pub(super) async fn serve(State(node): State<Arc<Node>>, query: Query) -> Outcom
 pub(super) async fn forget(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let id = absent_node(&node, &query)?;
     let registry = &node.registry;
-    if id == registry.replication.identity().0 {
+    if id == registry.replication().identity().0 {
         return Err(NODE_IS_ALIVE);
     }
     registry.cluster().handle().forget(id);
-    registry.stops.forget(id);
+    node.peer_reports.stops().forget(id);
     let chapters = registry.executor().forget_node(id);
     Ok(json(&serde_json::json!({ "chapters": chapters })))
 }
@@ -65,7 +65,7 @@ pub(super) async fn forget_member(State(node): State<Arc<Node>>, query: Query) -
             node.registry.executor().forget_node(id);
             Ok(grapevine_http::empty())
         }
-        false if id == node.registry.replication.identity().0 => Err(NODE_IS_ALIVE),
+        false if id == node.registry.replication().identity().0 => Err(NODE_IS_ALIVE),
         false => Err(ApiError::not_found("NODE_NOT_FOUND")),
     }
 }
@@ -103,7 +103,7 @@ pub(super) async fn set_factor(State(node): State<Arc<Node>>, query: Query) -> O
 }
 
 fn factor_setting(node: &Node, topic: &TopicName) -> Response {
-    let replication = &node.registry.replication;
+    let replication = node.registry.replication();
     let (replicas, source) = node.registry.replication_factor_with_source(topic);
     json(&FactorDocument {
         topic: topic.to_string(),
@@ -121,7 +121,7 @@ fn absent_node(node: &Node, query: &Query) -> Result<NodeId, ApiError> {
     let members = node.registry.cluster().handle().members();
     let is_alive =
         members.iter().any(|member| member.node == id && member.state != MemberState::Down);
-    if is_alive && id != node.registry.replication.identity().0 {
+    if is_alive && id != node.registry.replication().identity().0 {
         return Err(NODE_IS_ALIVE);
     }
     Ok(id)

@@ -12,6 +12,7 @@ use grapevine_admin::health::{
 use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
 use grapevine_auth::http_auth::Visitor;
+use grapevine_clock::unix_seconds;
 use grapevine_clock::wall_ns;
 use grapevine_config::settings_of;
 use grapevine_gossip::agent::TransitionKind;
@@ -22,7 +23,6 @@ use grapevine_replication::Shortage;
 use http::request::Parts;
 
 use super::homes;
-use crate::peer_reports::stops::unix_seconds;
 use crate::registry::Registry;
 use crate::{Node, Topic};
 
@@ -57,11 +57,11 @@ fn report(node: &Node, selection: &Selection) -> Report {
     let registry = &node.registry;
     let now = node.registry.clock().now();
     let topics = registry.all_topics();
-    let reconnecting = registry.stops.reconnecting(unix_seconds());
+    let reconnecting = node.peer_reports.stops().reconnecting(unix_seconds());
     let mut queues = Vec::new();
     for topic in &topics {
         for mut queue in topic.gauges().queues(topic.name(), now) {
-            homes::excuse_consumers(&mut queue, topic.home_role(), registry.drain.is_on());
+            homes::excuse_consumers(&mut queue, topic.home_role(), registry.is_draining());
             if queue.consumers == 0 && reconnecting.covers(|| queue.name()) {
                 queue.lag = 0;
             }
@@ -77,24 +77,24 @@ fn report(node: &Node, selection: &Selection) -> Report {
         queues.push(Queue { topic, channel, settings, ..Queue::default() });
     }
     let backlog = registry.backlog();
-    let mut troubles = registry.troubles(backlog.unfinished);
+    let mut troubles = crate::troubles::of(node, backlog.unfinished);
     let unreached = node.gateway.reachability().troubles(Instant::now());
     troubles.extend(unreached.into_iter().map(|text| OwnTrouble { kind: Kind::Link, text }));
     Report {
-        node: registry.replication.identity().0.to_string(),
+        node: registry.replication().identity().0.to_string(),
         start_time: node.started_at(),
         troubles,
-        disk: registry.disk_space.disk(),
+        disk: registry.disk_space().disk(),
         backlog,
-        under_replicated: registry.replication.under_replicated_messages(),
-        lacks_nodes: registry.replication.why_under_replicated(now.mono)
+        under_replicated: registry.replication().under_replicated_messages(),
+        lacks_nodes: registry.replication().why_under_replicated(now.mono)
             == Some(Shortage::TooFewNodes),
         absent: absent(registry, now.mono),
         down: down(registry, now.wall),
-        neighbours: registry.neighbours.reports(now.mono),
-        loading: registry.neighbours.loading(now.mono),
+        neighbours: node.peer_reports.backlogs().reports(now.mono),
+        loading: node.peer_reports.backlogs().loading(now.mono),
         long_jobs: long_jobs(&topics, now.mono),
-        stops: registry.stops.reports(unix_seconds()),
+        stops: node.peer_reports.stops().reports(unix_seconds()),
         replicas: replication_factors(registry, &topics),
         home_of: homes::at_this_node(&topics),
         homes: homes::troubled(registry),
@@ -106,7 +106,7 @@ fn report(node: &Node, selection: &Selection) -> Report {
 }
 
 fn absent(registry: &Registry, now: Moment) -> Vec<Absent> {
-    let nodes = registry.replication.absent_nodes(now).into_iter().take(NAMES_MAX);
+    let nodes = registry.replication().absent_nodes(now).into_iter().take(NAMES_MAX);
     nodes
         .map(|it| Absent { node: it.node.to_string(), name: it.address.unwrap_or_default() })
         .collect()
@@ -149,7 +149,7 @@ fn down(registry: &Registry, now: i64) -> Vec<Down> {
 
 /// The settings that apply to a topic or to its channel, each with its origin.
 fn settings(registry: &Registry, topic: &str, channel: &str) -> Vec<String> {
-    let policies = registry.policies.policies();
+    let policies = registry.policies();
     let mut names = vec!["replicas"];
     let mut settings = Vec::new();
     for (number, policy) in policies.matching(topic, Some(channel).filter(|it| !it.is_empty())) {

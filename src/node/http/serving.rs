@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use crate::Node;
 use crate::gateway::Gateway;
 use crate::gateway::relay::ATTEMPTS_MAX;
+use crate::troubles::alone::why_alone;
 
 /// How long after its start a node waits for its cluster before it serves alone. The DNS of
 /// Kubernetes usually caches a missing name for 30 s.
@@ -36,8 +37,8 @@ pub(super) async fn serving(State(node): State<Arc<Node>>) -> Response {
 
 async fn why_not_serving(node: &Node) -> Option<String> {
     let registry = &node.registry;
-    if !registry.startup.is_over() {
-        return Some(registry.startup.text());
+    if !registry.startup().is_over() {
+        return Some(registry.startup().text());
     }
     if node.gateway.is_stopping() {
         return Some("EXITING".to_owned());
@@ -45,7 +46,7 @@ async fn why_not_serving(node: &Node) -> Option<String> {
     if let Some(reason) = registry.cluster().handle().why_shut_out() {
         return Some(format!("NOK - {reason}"));
     }
-    if registry.clock.moment().since(Moment::default()) < JOIN_TIME_MAX
+    if registry.clock().moment().since(Moment::default()) < JOIN_TIME_MAX
         && let Some(reason) = why_not_joined(node).await
     {
         return Some(format!("JOINING: {reason}"));
@@ -67,7 +68,7 @@ async fn why_not_joined(node: &Node) -> Option<String> {
         return Some("no seed has answered yet".to_owned());
     }
     // A name that DNS has cached with only this node's address makes it seem the first of all.
-    node.registry.why_alone()
+    why_alone(&node.registry)
 }
 
 /// Whether another node takes publishes. Gossip tells only which nodes drain, so they are asked.

@@ -36,7 +36,7 @@ pub(super) async fn stats(
     document.memory = is_wanted(&query, "include_mem").then(memory).flatten();
     select_topics(&mut document, &query);
     if query.first("format") == Some("json") {
-        let draining = node.registry.drain.is_on();
+        let draining = node.registry.is_draining();
         return Ok(json(&WithDrain { document, draining }));
     }
     Ok(as_text(&document))
@@ -124,7 +124,7 @@ pub(super) async fn of_node(node: &Node, filter: &Filter) -> StatsDocument {
     }
     let clients = Clients::of(node, filter, &gathered);
     let quantiles = &node.options.e2e_processing_latency_percentiles;
-    let summaries = registry.replication.summaries();
+    let summaries = registry.replication().summaries();
     let shown = gathered.into_iter().map(|topic| {
         let at = topics.binary_search_by(|known| known.name().cmp(&topic.name));
         let summary = summaries.get(&topic.name);

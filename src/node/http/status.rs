@@ -31,7 +31,7 @@ pub(super) async fn ping(State(node): State<Arc<Node>>, headers: HeaderMap) -> R
         let refusal = format!(r#"{{"message": "TLS_REQUIRED", "https_port": {port}}}"#);
         return v1_json_text(StatusCode::FORBIDDEN, refusal.into());
     }
-    node.registry.startup.wait(PING_HOLD_MAX).await;
+    node.registry.startup().wait(PING_HOLD_MAX).await;
     let health = node.registry.health();
     let status = match health.is_ok() {
         true => StatusCode::OK,
@@ -52,7 +52,8 @@ pub(super) async fn ready(State(node): State<Arc<Node>>) -> Response {
 
 /// All that is wrong with the node itself.
 pub(super) async fn troubles(State(node): State<Arc<Node>>) -> Response {
-    let own = node.registry.troubles(0).into_iter().filter(|it| it.kind.level() < Level::Notice);
+    let own =
+        crate::troubles::of(&node, 0).into_iter().filter(|it| it.kind.level() < Level::Notice);
     json(&TroublesDocument { troubles: own.map(|it| it.text).collect() })
 }
 
@@ -78,7 +79,7 @@ pub(super) async fn info(State(node): State<Arc<Node>>) -> Response {
         start_time: node.started_at(),
         ..info_of(&node.options)
     };
-    json(&WithDrain { document: info, draining: node.registry.drain.is_on() })
+    json(&WithDrain { document: info, draining: node.registry.is_draining() })
 }
 
 /// The fields of `/info` that come from the options.

@@ -23,7 +23,6 @@ mod repeats;
 mod replay;
 
 use super::*;
-use crate::gateway::Gateway;
 use crate::tcp::upgrade::Tls;
 use crate::{Client, ClusterLink, Registry, RegistryOptions, Task};
 
@@ -37,7 +36,7 @@ struct Bench {
 impl Bench {
     async fn with(flags: &[&str]) -> Self {
         let bench = Self::starting(flags).await;
-        bench.node.registry.startup.finish();
+        bench.node.registry.startup().finish();
         bench
     }
 
@@ -82,17 +81,13 @@ impl Bench {
             HttpAuth::new(file, Some(PATH_OF_NODE))
         });
         let options: Arc<grapevine_config::Options> = Arc::from(options);
+        let tls = Tls::open(&options).unwrap();
         let node = Arc::new(Node {
-            gateway: Gateway::of_node(&options, &Tls::open(&options).unwrap().peer, &registry),
-            registry,
-            options,
             start_time: 1_700_000_000,
             hostname: "host".to_owned(),
             tcp_port: Some(4150),
-            http_port: None,
-            https_port: None,
-            lookup_http_port: None,
             http_auth,
+            ..Node::new(registry, options, &tls.peer)
         });
         Self { api: nsqd_api(Arc::clone(&node), false), node, _folder: folder }
     }
@@ -336,7 +331,7 @@ async fn a_node_is_live_whatever_it_lacks_and_ready_when_it_takes_messages() {
     let bench = Bench::starting(&[]).await;
     let registry = &bench.node.registry;
     let lookups = lookup_api(bench.node.lookup_server(), false);
-    registry.startup.begin("topics loaded", 7);
+    registry.startup().begin("topics loaded", 7);
     let assert_ready = async |node: &str, lookup: &str| {
         assert_eq!(bench.ask("GET", "/health/live", "").await, "200 OK");
         assert_eq!(bench.ask("GET", "/health/ready", "").await, node);
@@ -349,11 +344,11 @@ async fn a_node_is_live_whatever_it_lacks_and_ready_when_it_takes_messages() {
     assert_ready(loading, loading).await;
     let metrics = bench.ask("GET", "/metrics", "").await;
     assert!(metrics.contains("\ngrapevine_ready 0\n"), "{metrics}");
-    registry.startup.finish();
+    registry.startup().finish();
     assert_ready("200 OK", "200 OK").await;
-    registry.begin_drain(None);
+    bench.node.drain.begin(None);
     assert_ready("503 DRAINING", "200 OK").await;
-    registry.end_drain();
+    bench.node.drain.end();
     registry.health().failed(Task::Ids, None, &std::io::Error::other("full"));
     assert_ready("503 NOK - full: cannot store the message id mark", "200 OK").await;
 }

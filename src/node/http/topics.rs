@@ -109,7 +109,7 @@ async fn create_at_home(
     channel: &ChannelName,
     start: Option<ChannelStart<'_>>,
 ) -> Result<Created, ApiError> {
-    let created = forward::create_channel(&node.registry, topic, channel, start).await;
+    let created = forward::create_channel(&node.forwarder, topic, channel, start).await;
     created.map_err(|error| match error {
         ChannelError::Unreachable => HOME_UNAVAILABLE,
         ChannelError::Refused(error) => refusal(&error),

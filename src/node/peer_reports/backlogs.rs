@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_admin::health::{Backlog, Kind, Loading, OwnTrouble, ReportedBacklog};
+use grapevine_admin::health::{Backlog, Loading, ReportedBacklog};
+use grapevine_clock::unix_seconds;
 use grapevine_gossip::agent::Member;
 use grapevine_gossip::{NodeId, side};
 use grapevine_net::task::{self, Tasks};
@@ -17,14 +18,13 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::stops::{Entry, Stops, unix_seconds};
-use crate::Node;
+use super::PeerReports;
+use super::stop_notice::StopNotice;
+use super::stops::{Entry, Stops};
 use crate::exchange;
-use crate::peer_reports::stop_notice::Goodbye;
-use crate::registry::Registry;
 
 /// Number of members that get the report. One of them may be gone too.
-const NEIGHBOURS: usize = 2;
+const RECIPIENTS: usize = 2;
 
 /// Most members whose backlogs are remembered. The oldest report goes first.
 const REMEMBERED_MAX: usize = 16;
@@ -46,8 +46,8 @@ const LOADING_KEPT: Duration = Duration::from_secs(10);
 pub(super) struct Frame {
     #[serde(flatten)]
     backlog: Backlog,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    goodbye: Option<Goodbye>,
+    #[serde(default, rename = "goodbye", skip_serializing_if = "Option::is_none")]
+    notice: Option<StopNotice>,
     /// The stops of other nodes, which those who have joined since then do not know.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     stops: Vec<(u64, Entry)>,
@@ -56,8 +56,8 @@ pub(super) struct Frame {
 }
 
 impl Frame {
-    pub(super) fn of_stop(backlog: Backlog, goodbye: Goodbye, stops: &Stops) -> Self {
-        Self { backlog, goodbye: Some(goodbye), stops: stops.to_pass_on(), loading: None }
+    pub(super) fn of_stop(backlog: Backlog, notice: StopNotice, stops: &Stops) -> Self {
+        Self { backlog, notice: Some(notice), stops: stops.to_pass_on(), loading: None }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -67,15 +67,15 @@ impl Frame {
 
 /// The backlog of this node, and those that other members have reported.
 #[derive(Debug, Default)]
-pub(crate) struct Neighbours {
+pub(crate) struct Backlogs {
     own: watch::Sender<(Backlog, i64)>,
     reports: Mutex<BTreeMap<NodeId, (Moment, Backlog)>>,
     loading: Mutex<BTreeMap<NodeId, (Moment, Loading)>>,
 }
 
-impl Neighbours {
+impl Backlogs {
     /// Notes this node's backlog. `members`: when a member last came or went.
-    pub(crate) fn set_own(&self, backlog: Backlog, members: i64) {
+    pub(super) fn set_own(&self, backlog: Backlog, members: i64) {
         self.own.send_if_modified(|own| std::mem::replace(own, (backlog, members)) != *own);
     }
 
@@ -120,18 +120,18 @@ impl Neighbours {
 }
 
 /// Sends and receives reports, for ever.
-pub(crate) async fn run(registry: Arc<Registry>) {
-    let mut streams = registry.cluster.handle().take_streams(side::BACKLOG);
-    let mut own = registry.neighbours.own.subscribe();
+pub(crate) async fn run(reports: Arc<PeerReports>) {
+    let mut streams = reports.registry.cluster().handle().take_streams(side::BACKLOG);
+    let mut own = reports.backlogs.own.subscribe();
     let mut calls = Tasks::default();
     let mut moved_at = 0;
     let mut repeats = 0_u32;
     loop {
-        let is_urgent = repeats > 0 || registry.stops.is_lost();
+        let is_urgent = repeats > 0 || reports.stops.is_lost();
         let interval = if is_urgent { INTERVAL_AFTER_CHANGE } else { REPEAT_INTERVAL };
         tokio::select! {
             Some(stream) = streams.recv() => {
-                task::spawn(listen(Arc::clone(&registry), stream));
+                task::spawn(listen(Arc::clone(&reports), stream));
                 continue;
             }
             _ = tokio::time::timeout(interval, own.changed()) => {}
@@ -142,14 +142,14 @@ pub(crate) async fn run(registry: Arc<Registry>) {
         let is_new = std::mem::replace(&mut moved_at, moved) != moved;
         repeats = if is_new { REPEATS_AFTER_CHANGE } else { repeats.saturating_sub(1) };
         let frame = Frame { backlog, ..Frame::default() }.encode();
-        for to in witnesses(registry.cluster.handle().members(), NEIGHBOURS) {
-            let registry = Arc::clone(&registry);
+        for to in recipients(reports.registry.cluster().handle().members(), RECIPIENTS) {
+            let reports = Arc::clone(&reports);
             let frame = frame.clone();
             calls.spawn(async move {
-                let gossip = registry.cluster.handle();
+                let gossip = reports.registry.cluster().handle();
                 match exchange::call(gossip, side::BACKLOG, to.address, |_| frame).await {
-                    Ok((_, answer)) => registry.stops.take_answer(&answer),
-                    Err(error) => debug!(%error, "cannot send the backlog to a neighbour"),
+                    Ok((_, answer)) => reports.stops.take_answer(&answer),
+                    Err(error) => debug!(%error, "cannot send the backlog to another node"),
                 }
             });
         }
@@ -157,55 +157,46 @@ pub(crate) async fn run(registry: Arc<Registry>) {
 }
 
 /// Says again and again that this node loads its topics. Until it has, gossip shows it as a lookup.
-pub(crate) async fn report_loading(node: Arc<Node>) {
-    let registry = &node.registry;
-    let gossip = registry.cluster.handle();
+pub(crate) async fn report_loading(reports: Arc<PeerReports>, describe: impl Fn() -> Loading) {
+    let gossip = reports.registry.cluster().handle();
     loop {
         tokio::time::sleep(LOADING_INTERVAL).await;
-        let mut troubles = vec![OwnTrouble { kind: Kind::Starting, text: registry.startup.text() }];
-        let crashes = registry.crashes.trouble(unix_seconds());
-        troubles.extend(crashes.map(|text| OwnTrouble { kind: Kind::Crashes, text }));
-        let loading = Loading {
-            node: gossip.identity().0.to_string(),
-            name: node.name(),
-            start_time: node.started_at(),
-            troubles,
-        };
-        let frame = Frame { loading: Some(loading), ..Frame::default() }.encode();
-        for to in witnesses(gossip.members(), NEIGHBOURS) {
+        let frame = Frame { loading: Some(describe()), ..Frame::default() }.encode();
+        for to in recipients(gossip.members(), RECIPIENTS) {
             let calling = exchange::call(gossip, side::BACKLOG, to.address, |_| frame.clone());
             if let Err(error) = calling.await {
-                debug!(%error, "cannot tell a neighbour of the startup");
+                debug!(%error, "cannot tell another node of the startup");
             }
         }
     }
 }
 
-async fn listen(registry: Arc<Registry>, stream: tokio::net::TcpStream) {
-    let answer = |_| registry.stops.answer();
-    match exchange::accept(registry.cluster.handle(), side::BACKLOG, stream, answer).await {
+async fn listen(reports: Arc<PeerReports>, stream: tokio::net::TcpStream) {
+    let answer = |_| reports.stops.answer();
+    match exchange::accept(reports.registry.cluster().handle(), side::BACKLOG, stream, answer).await
+    {
         Ok((node, frame)) => {
-            let Ok(Frame { backlog, goodbye, stops, loading }) = serde_json::from_slice(&frame)
+            let Ok(Frame { backlog, notice, stops, loading }) = serde_json::from_slice(&frame)
             else {
                 return;
             };
-            let now = registry.clock.moment();
+            let now = reports.registry.clock().moment();
             match loading {
-                Some(loading) => registry.neighbours.note_loading(node, loading, now),
-                None => registry.neighbours.receive(node, backlog, now),
+                Some(loading) => reports.backlogs.note_loading(node, loading, now),
+                None => reports.backlogs.receive(node, backlog, now),
             }
-            registry.stops.take_over(stops);
-            if let Some(goodbye) = goodbye {
-                registry.stops.note(node, goodbye, unix_seconds());
+            reports.stops.take_over(stops);
+            if let Some(notice) = notice {
+                reports.stops.note(node, notice, unix_seconds());
             }
         }
-        Err(error) => debug!(%error, "cannot get the backlog of a neighbour"),
+        Err(error) => debug!(%error, "cannot get the backlog of another node"),
     }
 }
 
 /// The nodes whose ids follow that of the first member, which is this node. One in another zone
 /// comes first: it still answers when this node's zone is gone.
-pub(super) fn witnesses(mut members: Vec<Member>, count: usize) -> Vec<Member> {
+pub(super) fn recipients(mut members: Vec<Member>, count: usize) -> Vec<Member> {
     let zone = |it: &Member| it.record.as_ref().map(|record| record.producer.topology_zone.clone());
     let Some((me, own_zone)) = members.first().map(|own| (own.node, zone(own))) else {
         return members;

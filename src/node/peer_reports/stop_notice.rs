@@ -5,32 +5,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_admin::health::StopStage;
+use grapevine_clock::unix_seconds;
 use grapevine_gossip::side;
 use grapevine_net::task::{self, Tasks};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, error, warn};
 
-use super::stops::unix_seconds;
+use super::PeerReports;
 use crate::exchange;
-use crate::peer_reports::backlogs::{Frame, witnesses};
+use crate::peer_reports::backlogs::{Frame, recipients};
 use crate::registry::Registry;
 
-/// Most channels that a goodbye names. So many of the longest names fit into a frame.
+/// Most channels that a stop notice names. So many of the longest names fit into a frame.
 pub(super) const CONSUMED_MAX: usize = 300;
 
-/// Most nodes that get a goodbye.
-const WITNESSES_MAX: usize = 32;
+/// Most nodes that get a stop notice.
+const RECIPIENTS_MAX: usize = 32;
 
-/// How long a stop waits for each of its goodbyes to be taken.
+/// How long a stop waits for each of its stop notices to be taken.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// The same for the last goodbye of a node with messages, until one node has taken it.
+/// The same for the last stop notice of a node with messages, until one node has taken it.
 const UNHEARD_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The state of a stop.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(super) struct Goodbye {
+pub(super) struct StopNotice {
     /// The HTTP address of the node.
     pub(super) name: String,
     pub(super) epoch: u64,
@@ -43,90 +44,95 @@ pub(super) struct Goodbye {
 
 /// Tells the other nodes of each stage of this node's stop.
 pub(crate) struct Announcer {
-    registry: Arc<Registry>,
-    goodbye: Goodbye,
+    reports: Arc<PeerReports>,
+    notice: StopNotice,
     /// Gossip has no members any more at the last stage.
-    witnesses: Vec<SocketAddr>,
+    recipients: Vec<SocketAddr>,
     /// The messages in chapters that no other node has, since the handover.
     unreplicated_in_chapters: u64,
 }
 
 impl Announcer {
     /// Call it when the stop begins, while the consumers are still there.
-    pub(crate) fn new(registry: &Arc<Registry>, name: String) -> Self {
+    pub(crate) fn new(reports: &Arc<PeerReports>, name: String) -> Self {
+        let registry = &reports.registry;
         let topics = registry.all_topics();
         let consumed = topics.iter().flat_map(|topic| {
             let channels = topic.gauges().consumed_channels().into_iter();
             channels.map(move |channel| format!("{}/{channel}", topic.name()))
         });
-        let goodbye = Goodbye {
+        let notice = StopNotice {
             name,
-            epoch: registry.cluster.handle().identity().1,
+            epoch: registry.cluster().handle().identity().1,
             stage: StopStage::Draining,
             only_here: 0,
             consumed: consumed.take(CONSUMED_MAX).collect(),
         };
         let mut announcer = Self {
-            registry: Arc::clone(registry),
-            goodbye,
-            witnesses: Vec::new(),
+            reports: Arc::clone(reports),
+            notice,
+            recipients: Vec::new(),
             unreplicated_in_chapters: 0,
         };
-        announcer.choose_witnesses();
+        announcer.choose_recipients();
         announcer
     }
 
     /// Says that the ports are about to close. The node may be killed before it can say more.
     pub(crate) async fn closing(&mut self) {
-        self.choose_witnesses();
+        self.choose_recipients();
         self.note_handover();
-        self.goodbye.stage = StopStage::Closing;
-        self.goodbye.only_here = self.unreplicated_in_chapters + without_replicas(&self.registry);
+        self.notice.stage = StopStage::Closing;
+        self.notice.only_here =
+            self.unreplicated_in_chapters + without_replicas(&self.reports.registry);
         self.announce().await;
     }
 
     /// Counts the chapters that have stayed here. Later the streams to their replicas are closed.
     pub(crate) fn note_handover(&mut self) {
-        self.unreplicated_in_chapters = self.registry.replication.messages_only_here();
+        self.unreplicated_in_chapters = self.reports.registry.replication().messages_only_here();
     }
 
     /// Says what is left on the disk. Call it when all topics are saved.
     pub(crate) async fn ended(mut self) {
-        self.goodbye.stage = StopStage::Ended;
-        let is_alone_and_idle = self.witnesses.is_empty() && self.goodbye.consumed.is_empty();
-        let registry = Arc::clone(&self.registry);
-        let own = self.goodbye.clone();
+        self.notice.stage = StopStage::Ended;
+        let is_alone_and_idle = self.recipients.is_empty() && self.notice.consumed.is_empty();
+        let reports = Arc::clone(&self.reports);
+        let own = self.notice.clone();
         let counted = task::blocking(move || {
+            let registry = &reports.registry;
             // The next start of this node must know whose return to expect.
-            let (me, _) = registry.replication.identity();
+            let (me, _) = registry.replication().identity();
             if !is_alone_and_idle {
-                registry.stops.note(me, Goodbye { only_here: 0, ..own }, unix_seconds());
+                reports.stops.note(me, StopNotice { only_here: 0, ..own }, unix_seconds());
             }
-            registry.save_stops();
-            for topic in registry.active.list() {
+            reports.save_stops();
+            for topic in registry.active_topics() {
                 topic.measure(true);
             }
-            without_replicas(&registry)
+            without_replicas(registry)
         });
         match counted.await {
-            Ok(count) => self.goodbye.only_here = count + self.unreplicated_in_chapters,
+            Ok(count) => self.notice.only_here = count + self.unreplicated_in_chapters,
             Err(error) => error!(%error, "cannot count the messages that stay on this node"),
         }
         self.announce().await;
     }
 
-    fn choose_witnesses(&mut self) {
-        let members = witnesses(self.registry.cluster.handle().members(), WITNESSES_MAX);
-        self.witnesses = members.into_iter().map(|member| member.address).collect();
+    fn choose_recipients(&mut self) {
+        let members =
+            recipients(self.reports.registry.cluster().handle().members(), RECIPIENTS_MAX);
+        self.recipients = members.into_iter().map(|member| member.address).collect();
     }
 
     /// Sends the present stage.
     pub(crate) async fn announce(&self) {
-        let stops = &self.registry.stops;
-        let frame = Frame::of_stop(self.registry.backlog(), self.goodbye.clone(), stops).encode();
+        let stops = &self.reports.stops;
+        let frame =
+            Frame::of_stop(self.reports.registry.backlog(), self.notice.clone(), stops).encode();
         let mut calls = Tasks::default();
-        for &address in &self.witnesses {
-            let gossip = self.registry.cluster.handle().clone();
+        for &address in &self.recipients {
+            let gossip = self.reports.registry.cluster().handle().clone();
             let frame = frame.clone();
             calls.spawn(async move {
                 let called = exchange::call(&gossip, side::BACKLOG, address, |_| frame).await;
@@ -138,16 +144,16 @@ impl Announcer {
             });
         }
         let began = Instant::now();
-        let must_be_heard = self.goodbye.stage == StopStage::Ended && self.goodbye.only_here > 0;
+        let must_be_heard = self.notice.stage == StopStage::Ended && self.notice.only_here > 0;
         let mut is_heard = false;
         loop {
             let wait = if must_be_heard && !is_heard { UNHEARD_WAIT_MAX } else { WAIT_MAX };
             let Ok(Some(called)) = timeout_at(began + wait, calls.join_next()).await else { break };
             is_heard |= called.unwrap_or(false);
         }
-        if must_be_heard && !is_heard && !self.witnesses.is_empty() {
+        if must_be_heard && !is_heard && !self.recipients.is_empty() {
             warn!(
-                messages = self.goodbye.only_here,
+                messages = self.notice.only_here,
                 "no other node has answered, so grapevine status may not name the messages that \
                  stay on this node"
             );

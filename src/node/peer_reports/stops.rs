@@ -1,4 +1,4 @@
-//! The last clean stop of each node, as far as this node has heard of it (`goodbye.rs`).
+//! The last clean stop of each node, as far as this node has heard of it (`stop_notice.rs`).
 //!
 //! A stop that leaves messages behind is a trouble until the node is back or forgotten, so the
 //! table outlives restarts. A recent stop also explains what a rolling restart does to the others.
@@ -8,7 +8,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use grapevine_admin::health::{RESTART_SECONDS_MAX, Stop, StopStage};
-use grapevine_clock::wall_ns;
+use grapevine_clock::unix_seconds;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::agent::Member;
 use grapevine_net::sockets::host_port;
@@ -18,13 +18,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::peer_reports::stop_notice::{CONSUMED_MAX, Goodbye};
-use crate::registry::Registry;
+use super::PeerReports;
+use super::stop_notice::{CONSUMED_MAX, StopNotice};
 
 /// Most nodes in the table. Those without messages go first, then the oldest.
 const NODES_MAX: usize = 256;
 
-/// Most stops that a node passes on. They share a frame with its goodbye.
+/// Most stops that a node passes on. They share a frame with its stop notice.
 const PASSED_ON_MAX: usize = 32;
 
 /// Seconds for which a stop without messages is kept, to correct nodes that know an older one.
@@ -52,7 +52,8 @@ pub(crate) struct Stops {
 /// The last stop of one node.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Entry {
-    goodbye: Goodbye,
+    #[serde(rename = "goodbye")]
+    notice: StopNotice,
     /// When it came, or when the node returned. Unix seconds.
     at: u64,
 }
@@ -63,7 +64,7 @@ impl Entry {
     }
 
     fn has_messages(&self) -> bool {
-        self.goodbye.stage != StopStage::Settled && self.goodbye.only_here > 0
+        self.notice.stage != StopStage::Settled && self.notice.only_here > 0
     }
 }
 
@@ -82,20 +83,15 @@ impl Reconnecting {
     }
 }
 
-/// The time for [`Stops`].
-pub(crate) fn unix_seconds() -> u64 {
-    u64::try_from(wall_ns() / 1_000_000_000).unwrap_or(0)
-}
-
 impl Stops {
-    /// Takes a goodbye, unless a later one is known.
-    pub(super) fn note(&self, node: NodeId, goodbye: Goodbye, now: u64) {
+    /// Takes a stop notice, unless a later one is known.
+    pub(super) fn note(&self, node: NodeId, notice: StopNotice, now: u64) {
         let mut table = self.table.lock();
-        let order = |it: &Goodbye| (it.epoch, it.stage);
-        if table.get(&node.0).is_some_and(|known| order(&known.goodbye) >= order(&goodbye)) {
+        let order = |it: &StopNotice| (it.epoch, it.stage);
+        if table.get(&node.0).is_some_and(|known| order(&known.notice) >= order(&notice)) {
             return;
         }
-        table.insert(node.0, Entry { goodbye, at: now });
+        table.insert(node.0, Entry { notice, at: now });
         if table.len() > NODES_MAX {
             let least = table.iter().min_by_key(|(_, it)| (it.has_messages(), it.at));
             if let Some(node) = least.map(|(node, _)| *node) {
@@ -109,15 +105,15 @@ impl Stops {
     pub(super) fn to_pass_on(&self) -> Vec<(u64, Entry)> {
         let table = self.table.lock();
         let open = table.iter().filter(|(_, it)| it.has_messages()).take(PASSED_ON_MAX);
-        let without_channels = |it: &Goodbye| Goodbye { consumed: Vec::new(), ..it.clone() };
-        open.map(|(&node, it)| (node, Entry { goodbye: without_channels(&it.goodbye), at: it.at }))
+        let without_channels = |it: &StopNotice| StopNotice { consumed: Vec::new(), ..it.clone() };
+        open.map(|(&node, it)| (node, Entry { notice: without_channels(&it.notice), at: it.at }))
             .collect()
     }
 
     /// Takes what another node has passed on.
     pub(super) fn take_over(&self, entries: Vec<(u64, Entry)>) {
-        for (node, Entry { goodbye, at }) in entries {
-            self.note(NodeId(node), goodbye, at);
+        for (node, Entry { notice, at }) in entries {
+            self.note(NodeId(node), notice, at);
         }
     }
 
@@ -126,12 +122,12 @@ impl Stops {
         self.is_lost.load(Ordering::Relaxed)
     }
 
-    /// The answer to the report of a neighbour, which may have lost its table.
+    /// The answer to the report of another node, which may have lost its table.
     pub(super) fn answer(&self) -> Vec<u8> {
         serde_json::to_vec(&self.to_pass_on()).unwrap_or_default()
     }
 
-    /// Takes a neighbour's [`answer`](Self::answer), if the table was lost. That of an older build
+    /// Takes another node's [`answer`](Self::answer), if the table was lost. That of an older build
     /// is empty.
     pub(super) fn take_answer(&self, answer: &[u8]) {
         if self.is_lost()
@@ -145,7 +141,7 @@ impl Stops {
     /// Gives up the messages of a stopped node.
     pub(crate) fn forget(&self, node: NodeId) {
         if let Some(entry) = self.table.lock().get_mut(&node.0) {
-            entry.goodbye.stage = StopStage::Settled;
+            entry.notice.stage = StopStage::Settled;
             self.has_changed.store(true, Ordering::Relaxed);
         }
     }
@@ -153,10 +149,10 @@ impl Stops {
     /// Notes that a process of `node` runs.
     fn note_running(&self, node: NodeId, epoch: u64, now: u64) {
         if let Some(entry) = self.table.lock().get_mut(&node.0)
-            && entry.goodbye.epoch < epoch
-            && entry.goodbye.stage != StopStage::Settled
+            && entry.notice.epoch < epoch
+            && entry.notice.stage != StopStage::Settled
         {
-            entry.goodbye.stage = StopStage::Settled;
+            entry.notice.stage = StopStage::Settled;
             entry.at = now;
             self.has_changed.store(true, Ordering::Relaxed);
         }
@@ -184,7 +180,7 @@ impl Stops {
             if self.has_closed(member) {
                 continue;
             }
-            let goodbye = Goodbye {
+            let notice = StopNotice {
                 name: host_port(
                     &record.producer.broadcast_address,
                     record.producer.http_port.into(),
@@ -195,13 +191,13 @@ impl Stops {
                 consumed: Vec::new(),
             };
             // A death is no restart, so its time of grace is over at once.
-            self.note(member.node, goodbye, now.saturating_sub(RESTART_SECONDS_MAX));
+            self.note(member.node, notice, now.saturating_sub(RESTART_SECONDS_MAX));
             down.insert(member.node, member.epoch);
         }
     }
 
     fn has_closed(&self, member: &Member) -> bool {
-        let order = |it: &Entry| (it.goodbye.epoch, it.goodbye.stage);
+        let order = |it: &Entry| (it.notice.epoch, it.notice.stage);
         self.table.lock().get(&member.node.0).map(order) >= Some((member.epoch, StopStage::Closing))
     }
 
@@ -211,7 +207,7 @@ impl Stops {
     }
 
     fn forget_process(&self, node: NodeId, epoch: u64) {
-        if self.table.lock().get(&node.0).is_some_and(|it| it.goodbye.epoch == epoch) {
+        if self.table.lock().get(&node.0).is_some_and(|it| it.notice.epoch == epoch) {
             self.forget(node);
         }
     }
@@ -221,7 +217,7 @@ impl Stops {
         let mut table = self.table.lock();
         table.retain(|_, it| it.has_messages() || it.seconds(now) < KEPT_SECONDS);
         for entry in table.values_mut().filter(|it| it.seconds(now) >= RECONNECT_SECONDS_MAX) {
-            entry.goodbye.consumed = Vec::new();
+            entry.notice.consumed = Vec::new();
         }
     }
 
@@ -242,8 +238,8 @@ impl Stops {
         let mut all = Reconnecting::default();
         for entry in self.table.lock().values().filter(|it| it.seconds(now) < RECONNECT_SECONDS_MAX)
         {
-            all.is_incomplete |= entry.goodbye.consumed.len() >= CONSUMED_MAX;
-            all.names.extend(entry.goodbye.consumed.iter().cloned());
+            all.is_incomplete |= entry.notice.consumed.len() >= CONSUMED_MAX;
+            all.names.extend(entry.notice.consumed.iter().cloned());
         }
         all
     }
@@ -251,17 +247,17 @@ impl Stops {
     pub(crate) fn reports(&self, now: u64) -> Vec<Stop> {
         let report = |(&node, entry): (&u64, &Entry)| Stop {
             node: NodeId(node).to_string(),
-            name: entry.goodbye.name.clone(),
-            epoch: entry.goodbye.epoch,
-            stage: entry.goodbye.stage,
+            name: entry.notice.name.clone(),
+            epoch: entry.notice.epoch,
+            stage: entry.notice.stage,
             seconds: entry.seconds(now),
-            only_here: entry.goodbye.only_here,
+            only_here: entry.notice.only_here,
         };
         self.table.lock().iter().map(report).collect()
     }
 }
 
-impl Registry {
+impl PeerReports {
     /// Reads the table. The other nodes have it too, so a damaged file does not prevent the start.
     pub(crate) fn load_stops(&self) {
         match self.stored_stops() {
@@ -271,14 +267,14 @@ impl Registry {
                 self.stops.has_changed.store(true, Ordering::Relaxed);
             }
         }
-        let (me, epoch) = self.cluster.handle().identity();
+        let (me, epoch) = self.registry.cluster().handle().identity();
         self.stops.note_running(me, epoch, unix_seconds());
     }
 
-    /// `None` if the table must come from a neighbour.
+    /// `None` if the table must come from another node.
     fn stored_stops(&self) -> Option<BTreeMap<u64, Entry>> {
         let file = SmallFile::StoppedNodes;
-        let table = match self.data_path().small_files().read_shared(file) {
+        let table = match self.registry.data_path().small_files().read_shared(file) {
             Ok(SharedText::Lost) => return None,
             Ok(SharedText::Intact(text)) if text.is_empty() => Ok(BTreeMap::new()),
             Ok(SharedText::Intact(text)) => serde_json::from_str(&text).map_err(io::Error::from),
@@ -291,14 +287,14 @@ impl Registry {
     }
 
     /// The step of a round: notes the nodes that are back, and saves changes.
-    pub(crate) fn review_stops(&self) {
+    pub(super) fn review_stops(&self) {
         let now = unix_seconds();
         self.stops.sweep(now);
-        let members = self.cluster.handle().members();
-        let only_here = |node| self.neighbours.backlog_of(node).map_or(0, |it| it.only_here);
+        let members = self.registry.cluster().handle().members();
+        let only_here = |node| self.backlogs.backlog_of(node).map_or(0, |it| it.only_here);
         self.stops.note_deaths(&members, only_here, now);
         // A node describes itself when it has loaded its topics. If it is stopped before that, it
-        // says no goodbye, and its messages are still there.
+        // sends no stop notice, and its messages are still there.
         for member in members.iter().filter(|member| member.stores_messages()) {
             self.stops.note_running(member.node, member.epoch, now);
         }
@@ -312,7 +308,7 @@ impl Registry {
         let table = self.stops.table.lock();
         let is_durable = table.values().any(Entry::has_messages);
         let bytes = serde_json::to_vec(&*table).unwrap_or_default();
-        let files = self.data_path().small_files();
+        let files = self.registry.data_path().small_files();
         files.stage(SmallFile::StoppedNodes, bytes, is_durable);
         drop(table);
         files.flush(SmallFile::StoppedNodes);
@@ -325,16 +321,16 @@ mod tests {
 
     const NODE: NodeId = NodeId(7);
 
-    fn goodbye(stage: StopStage, only_here: u64) -> Goodbye {
+    fn notice(stage: StopStage, only_here: u64) -> StopNotice {
         let consumed = vec!["t/c".to_owned()];
-        Goodbye { name: "n:4151".to_owned(), epoch: 5, stage, only_here, consumed }
+        StopNotice { name: "n:4151".to_owned(), epoch: 5, stage, only_here, consumed }
     }
 
     #[test]
     fn messages_are_reported_until_a_later_process_runs() {
         let stops = Stops::default();
-        stops.note(NODE, goodbye(StopStage::Ended, 3), 100);
-        stops.note(NODE, goodbye(StopStage::Closing, 9), 101);
+        stops.note(NODE, notice(StopStage::Ended, 3), 100);
+        stops.note(NODE, notice(StopStage::Closing, 9), 101);
         stops.note_running(NODE, 5, 102);
         let later = 100 + 2 * KEPT_SECONDS;
         stops.sweep(later);
@@ -347,7 +343,7 @@ mod tests {
     #[test]
     fn a_stop_excuses_only_its_own_channels_and_only_for_a_while() {
         let stops = Stops::default();
-        stops.note(NODE, goodbye(StopStage::Ended, 0), 100);
+        stops.note(NODE, notice(StopStage::Ended, 0), 100);
         let covers = |now, name: &str| stops.reconnecting(now).covers(|| name.to_owned());
         assert!(covers(170, "t/c") && !covers(170, "t/other") && !covers(180, "t/c"));
         assert!(stops.has_restart(129) && !stops.has_restart(130));
@@ -357,9 +353,9 @@ mod tests {
     #[test]
     fn a_full_table_keeps_the_nodes_with_messages() {
         let stops = Stops::default();
-        stops.note(NODE, goodbye(StopStage::Ended, 3), 0);
+        stops.note(NODE, notice(StopStage::Ended, 3), 0);
         for node in 100..1_000 {
-            stops.note(NodeId(node), goodbye(StopStage::Ended, 0), node);
+            stops.note(NodeId(node), notice(StopStage::Ended, 0), node);
         }
         let reports = stops.reports(1_000);
         assert_eq!((reports.len(), reports[0].only_here), (NODES_MAX, 3));

@@ -13,15 +13,15 @@ use crate::topic::Topic;
 
 /// What topics add to the statistics of the whole node.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Usage {
+pub(super) struct Usage {
     /// Unfinished messages.
-    pub(crate) unfinished: u64,
+    pub(super) unfinished: u64,
     /// Those of them in logs without replicas.
-    pub(crate) only_here: u64,
+    pub(super) only_here: u64,
     /// Bytes of segments.
-    pub(crate) disk_bytes: u64,
+    pub(super) disk_bytes: u64,
     /// Those of them that only retention keeps.
-    pub(crate) history_bytes: u64,
+    pub(super) history_bytes: u64,
 }
 
 impl Usage {
@@ -53,7 +53,7 @@ impl Usage {
 /// Each topic of the node is either active or idle. An idle topic becomes active by itself when
 /// anything happens to it, and the round of checkpoints makes it idle again.
 #[derive(Default)]
-pub(crate) struct ActiveTopics(Mutex<State>);
+pub(super) struct ActiveTopics(Mutex<State>);
 
 /// Topics are known by their numbers, since a deleted one may have the name of a new one.
 #[derive(Default)]
@@ -74,7 +74,7 @@ impl State {
 
 impl ActiveTopics {
     /// Makes a topic active. Returns whether it was not.
-    pub(crate) fn insert(&self, topic: &Arc<Topic>) -> bool {
+    pub(super) fn insert(&self, topic: &Arc<Topic>) -> bool {
         let mut state = self.0.lock();
         if topic.is_exiting() {
             return false;
@@ -84,7 +84,7 @@ impl ActiveTopics {
     }
 
     /// Makes a topic idle, unless something has happened to it since its round.
-    pub(crate) fn set_idle(&self, topic: &Topic) {
+    pub(super) fn set_idle(&self, topic: &Topic) {
         let usage = Usage::of(topic);
         let mut state = self.0.lock();
         // Activity marks the topic first, and then takes this lock. So none is missed.
@@ -95,19 +95,19 @@ impl ActiveTopics {
     }
 
     /// Forgets a topic that is deleted.
-    pub(crate) fn remove(&self, topic: &Topic) {
+    pub(super) fn remove(&self, topic: &Topic) {
         let mut state = self.0.lock();
         state.active.remove(&topic.number());
         state.remove_idle(topic);
     }
 
     /// The active topics, oldest first.
-    pub(crate) fn list(&self) -> Vec<Arc<Topic>> {
+    pub(super) fn list(&self) -> Vec<Arc<Topic>> {
         self.with_idle_usage().0
     }
 
     /// The same, and the usage of all other topics together.
-    pub(crate) fn with_idle_usage(&self) -> (Vec<Arc<Topic>>, Usage) {
+    pub(super) fn with_idle_usage(&self) -> (Vec<Arc<Topic>>, Usage) {
         let state = self.0.lock();
         (state.active.values().filter_map(Weak::upgrade).collect(), state.idle_usage)
     }

@@ -18,7 +18,7 @@ const STEP_MIN: u64 = 500_000_000;
 
 /// Compares the wall clock with the monotonic one. Only a step or a suspension makes them differ.
 #[derive(Debug)]
-pub(crate) struct ClockWatch {
+pub(super) struct ClockWatch {
     /// The start of the process in Unix nanoseconds, by the wall clock as it was then.
     first: i64,
     /// The same by the present wall clock.
@@ -29,7 +29,7 @@ pub(crate) struct ClockWatch {
 }
 
 impl ClockWatch {
-    pub(crate) fn new(now: Now) -> Self {
+    pub(super) fn new(now: Now) -> Self {
         let first = start_by(now);
         Self { first, started: first.into(), noting: Mutex::new(()), has_new_step: false.into() }
     }
@@ -82,7 +82,7 @@ impl Registry {
     }
 
     /// Passes new steps to the topics and to the disk.
-    pub(crate) fn follow_clock(&self) {
+    pub(super) fn follow_clock(&self) {
         self.now();
         if !self.clock_watch.has_new_step.swap(false, Ordering::AcqRel) {
             return;

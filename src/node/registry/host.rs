@@ -15,7 +15,7 @@ use tracing::warn;
 
 use crate::health::Task;
 use crate::registry::Registry;
-use crate::topic::{Core, Topic, full};
+use crate::topic::{Core, Topic};
 
 impl Registry {
     fn chapter_dir(&self, chapter: &Chapter) -> ChapterDir {
@@ -27,15 +27,15 @@ impl Host for Registry {
     type Topic = Topic;
 
     fn executor_state(&self) -> &ExecutorState<Topic> {
-        &self.replication.executor_state
+        self.replication.executor_state()
     }
 
     fn replicator(&self) -> impl DerefMut<Target = Replicator> {
-        MutexGuard::map(self.replication.state.lock(), |state| &mut state.core)
+        MutexGuard::map(self.replication.lock(), |state| &mut state.core)
     }
 
     fn wake_driver(&self) {
-        self.replication.has_work.notify_one();
+        self.replication.wake_driver();
     }
 
     fn now(&self) -> Now {
@@ -55,7 +55,7 @@ impl Host for Registry {
     }
 
     fn is_fsync(&self) -> bool {
-        self.is_fsync
+        Self::is_fsync(self)
     }
 
     fn replica_target(&self, topic: &TopicName) -> ReplicaTarget {
@@ -69,11 +69,11 @@ impl Host for Registry {
     }
 
     fn keeps_history(&self, topic: &TopicName) -> bool {
-        self.policies.policies().rules(topic, None).retention.is_some() && !self.disk_space.is_low()
+        self.policies().rules(topic, None).retention.is_some() && !self.disk_space.is_low()
     }
 
     fn is_paused_in_cluster(&self, queue: &Subject) -> bool {
-        self.pauses.is_paused(queue)
+        Self::is_paused_in_cluster(self, queue)
     }
 
     fn chapters(&self) -> io::Result<Vec<Chapter>> {
@@ -122,7 +122,7 @@ impl Host for Registry {
     }
 
     fn check_disk_space(&self) -> io::Result<()> {
-        if self.reserve.is_given_up() { Err(full()) } else { Ok(()) }
+        Self::check_disk_space(self)
     }
 
     fn bytes_to_spare(&self) -> Option<u64> {
@@ -149,7 +149,7 @@ impl Host for Registry {
     }
 
     fn export_wanted(&self) {
-        self.replication.export_wanted.notify_one();
+        self.replication.want_export();
     }
 
     fn topics(&self) -> Vec<Arc<Topic>> {

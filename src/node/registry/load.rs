@@ -8,8 +8,7 @@ use grapevine_broker::StoredTopic;
 use grapevine_protocol::TopicName;
 use tracing::warn;
 
-use super::Registry;
-use crate::background::checkpointer::in_parallel;
+use super::{Registry, in_parallel};
 use crate::topic::{Owner, Topic};
 
 impl Registry {
@@ -66,5 +65,16 @@ impl Registry {
         let topic = Topic::new(name.clone(), core, Some(dir), Arc::clone(self));
         topic.storage().recall_ids().map_err(in_place)?;
         Ok((topic, highest_id))
+    }
+
+    fn loaded(&self, topic: Arc<Topic>) {
+        self.cluster.topic_created(topic.name());
+        for channel in topic.channels().names() {
+            self.cluster.channel_created(topic.name(), &channel);
+        }
+        topic.expire();
+        self.active.insert(&topic);
+        self.topics.insert(topic.name().clone(), topic);
+        self.startup.advance(1);
     }
 }

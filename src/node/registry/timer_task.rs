@@ -16,14 +16,14 @@ use crate::topic::Topic;
 ///
 /// A topic has an entry for its earliest deadline. An entry that comes too early costs one check.
 #[derive(Default)]
-pub struct TimerTask {
+pub(super) struct TimerTask {
     due: Mutex<BTreeMap<(Moment, u64), Weak<Topic>>>,
     changed: Notify,
 }
 
 impl TimerTask {
     /// Schedules a check of `topic` for `due`.
-    pub fn schedule(&self, due: Moment, topic: &Arc<Topic>) {
+    pub(super) fn schedule(&self, due: Moment, topic: &Arc<Topic>) {
         let is_first = {
             let mut all = self.due.lock();
             all.insert((due, topic.number()), Arc::downgrade(topic));
@@ -45,7 +45,7 @@ impl TimerTask {
     }
 
     /// Checks topics at their deadlines, for ever.
-    pub async fn run(self: Arc<Self>, clock: Clock) {
+    pub(super) async fn run(self: Arc<Self>, clock: Clock) {
         loop {
             while let Some(topic) = self.take_due(clock.moment()) {
                 if let Some(topic) = topic.upgrade() {

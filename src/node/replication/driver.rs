@@ -19,7 +19,7 @@ use crate::replicas::{Locked, Replication};
 
 /// Drives the core for ever: passes in events, and carries out its outputs.
 pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<TcpStream>) {
-    let cluster = registry.cluster.clone();
+    let cluster = registry.cluster().clone();
     let now = Instant::now();
     let grace = registry.init_grace();
     let poll_members_at = now;
@@ -51,7 +51,7 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
                 driver.is_in_cluster = true;
                 driver.poll_members_at = Instant::now();
             }
-            () = driver.registry.replication.has_work.notified() => {}
+            () = driver.registry.replication().has_work() => {}
             Some(stream) = accepted.recv() => {
                 task::spawn(streams::accept(Arc::clone(&driver.registry), stream));
             }
@@ -67,7 +67,7 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
 pub(crate) async fn scrub(registry: Arc<Registry>) {
     loop {
         tokio::time::sleep(SCRUB_PERIOD).await;
-        if registry.replication.is_active() {
+        if registry.replication().is_active() {
             let registry = Arc::clone(&registry);
             if let Err(error) = task::blocking(move || registry.executor().scrub()).await {
                 error!(%error, "cannot scrub the replicas");
@@ -90,7 +90,7 @@ struct Driver {
 
 impl Driver {
     fn replication(&self) -> &Replication {
-        &self.registry.replication
+        self.registry.replication()
     }
 
     fn wake_at(&self) -> Instant {
@@ -99,8 +99,8 @@ impl Driver {
         if !self.replication().is_active() {
             return Instant::now() + IDLE;
         }
-        let clock = self.registry.clock;
-        let wake = self.replication().state.lock().core.next_wake(clock.moment());
+        let clock = self.registry.clock();
+        let wake = self.replication().lock().core.next_wake(clock.moment());
         let wake = wake.map_or(self.poll_members_at, |at| clock.instant(at));
         wake.min(self.poll_members_at).min(self.send_updates_at)
     }
@@ -110,12 +110,10 @@ impl Driver {
             return;
         }
         let now = Instant::now();
-        self.replication().executor_state.stalls(self.registry.clock.moment());
+        self.replication().executor_state().stalls(self.registry.clock().moment());
         if self.send_updates_at <= now {
             self.send_updates_at = now + UPDATES_PERIOD;
-            let topics_with_updates =
-                std::mem::take(&mut *self.replication().topics_with_updates.lock());
-            for topic in topics_with_updates {
+            for topic in self.replication().take_topics_with_updates() {
                 topic.send_updates();
             }
             self.registry.executor().review_homes();
@@ -127,7 +125,7 @@ impl Driver {
             self.registry.executor().note_alive();
         }
         if self.poll_members_at <= now {
-            let is_draining = self.registry.drain.is_on();
+            let is_draining = self.registry.is_draining();
             self.poll_members_at =
                 now + if is_draining { members::DRAIN_PERIOD } else { MEMBERS_PERIOD };
             self.registry.executor().save_settings();
@@ -136,15 +134,15 @@ impl Driver {
             }
             self.run_background_jobs().await;
         }
-        self.replication().submit(self.registry.clock.moment(), Input::Wake);
+        self.replication().submit(self.registry.clock().moment(), Input::Wake);
     }
 
     /// Attaches and detaches the chapters that no output concerns. No output is carried out
     /// meanwhile.
     async fn run_background_jobs(&mut self) {
         let topics = match std::mem::take(&mut self.includes_idle_topics) {
-            true => self.replication().executor_state.topics(),
-            false => self.registry.active.list(),
+            true => self.replication().executor_state().topics(),
+            false => self.registry.active_topics(),
         };
         let mut jobs = self.registry.executor().background_jobs(&topics).into_iter().peekable();
         while jobs.peek().is_some() {
@@ -158,7 +156,7 @@ impl Driver {
     async fn carry_out_all(&self) {
         loop {
             let output = {
-                let mut state = self.replication().state.lock();
+                let mut state = self.replication().lock();
                 match state.core.poll() {
                     // Sent under the lock, so that the frame goes to the current stream.
                     Some(Output::Send { to, frame }) => {
@@ -189,7 +187,7 @@ impl Driver {
     /// Whether an output waits for the device, and not only for the page cache.
     fn waits_for(&self, output: &Output) -> bool {
         match output {
-            Output::Write { .. } => self.registry.is_fsync || crate::stalls::is_slow(),
+            Output::Write { .. } => self.registry.is_fsync() || crate::stalls::is_slow(),
             // These may create a topic, or wait for one that is being created.
             Output::HomeChanged { .. } | Output::AddIds { .. } | Output::ReadIds(_) => true,
             other => other.is_file_work(),
@@ -199,7 +197,7 @@ impl Driver {
     /// Carries out `first`, and beside it the work on other chapters' files. A device does many
     /// syncs in little more than the time of one.
     async fn carry_out_io_batch(&self, first: Output) {
-        let jobs = self.replication().state.lock().core.io_batch(first, IO_BATCH_JOBS_MAX);
+        let jobs = self.replication().lock().core.io_batch(first, IO_BATCH_JOBS_MAX);
         self.run_in_parallel(jobs, |it, job| it.do_job(job)).await;
     }
 
@@ -223,6 +221,6 @@ impl Driver {
     /// told.
     fn close(&self, state: &mut Locked, node: NodeId) {
         state.streams.close(node);
-        state.core.handle(self.registry.clock.moment(), Input::StreamLost(node));
+        state.core.handle(self.registry.clock().moment(), Input::StreamLost(node));
     }
 }

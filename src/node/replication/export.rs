@@ -7,6 +7,7 @@ use grapevine_executor::{EXPORT_PERIOD, ExportStep, HostedTopic as _};
 use grapevine_net::task;
 use tracing::warn;
 
+use crate::drain::Drain;
 use crate::registry::Registry;
 use crate::topic::Topic;
 
@@ -14,21 +15,21 @@ use crate::topic::Topic;
 const TOPICS_AT_ONCE_MAX: usize = 8;
 
 /// Exports for drains and for replicas, for ever.
-pub(crate) async fn run(registry: Arc<Registry>) {
+pub(crate) async fn run(registry: Arc<Registry>, drain: Arc<Drain>) {
     loop {
-        if registry.drain.is_on() || registry.executor().has_backlogs_to_replicate() {
+        if registry.is_draining() || registry.executor().has_backlogs_to_replicate() {
             let looking = Arc::clone(&registry);
             let Ok(due) = task::blocking(move || due(&looking)).await else { return };
             export_all(&registry, due).await;
         }
-        let _ = tokio::time::timeout(EXPORT_PERIOD, registry.drain.begun()).await;
+        let _ = tokio::time::timeout(EXPORT_PERIOD, drain.begun()).await;
     }
 }
 
 /// Exports the messages that must go to their homes, for ever.
 pub(crate) async fn gather(registry: Arc<Registry>) {
     loop {
-        registry.replication.export_wanted().await;
+        registry.replication().export_wanted().await;
         let looking = Arc::clone(&registry);
         let Ok(due) = task::blocking(move || looking.executor().topics_to_gather()).await else {
             return;
@@ -40,8 +41,8 @@ pub(crate) async fn gather(registry: Arc<Registry>) {
 fn due(registry: &Registry) -> Vec<Arc<Topic>> {
     // Without replicas, a node has no streams until a drain needs them.
     let has_messages = |topic: &Arc<Topic>| topic.stored().lock().unexported() > 0;
-    if registry.drain.is_on()
-        && !registry.replication.is_active()
+    if registry.is_draining()
+        && !registry.replication().is_active()
         && registry.all_topics().iter().any(has_messages)
     {
         registry.activate_replication();

@@ -8,8 +8,9 @@ use grapevine_net::task;
 use grapevine_protocol::documents::MemberState;
 use grapevine_replication::{Input, Member};
 
-use super::streams::{self, Ends};
+use super::streams;
 use crate::registry::Registry;
+use crate::replicas::Ends;
 
 /// Time between two calls of `poll` during a drain. A node must see that its partner leaves too,
 /// before it relies on it.
@@ -17,38 +18,39 @@ pub(super) const DRAIN_PERIOD: Duration = Duration::from_millis(200);
 
 /// Tells the core which members are alive, and opens missing streams.
 pub(super) fn poll(registry: &Arc<Registry>) {
-    let replication = &registry.replication;
-    let all = registry.cluster.handle().members();
+    let replication = registry.replication();
+    let (me, _) = replication.identity();
+    let all = registry.cluster().handle().members();
     let zone = |member: &agent::Member| {
         let record = member.record.as_ref();
         record.map(|record| record.producer.topology_zone.clone()).unwrap_or_default()
     };
-    let own_zone = all.iter().find(|member| member.node == replication.me).map(zone);
+    let own_zone = all.iter().find(|member| member.node == me).map(zone);
     let own_zone = own_zone.unwrap_or_default();
-    let others = all.iter().filter(|member| member.node != replication.me);
+    let others = all.iter().filter(|member| member.node != me);
     let others =
         others.filter(|member| member.stores_messages() && member.state != MemberState::Down);
     let others: Vec<&agent::Member> = others.collect();
-    let own_address = registry.cluster.handle().local_address();
+    let own_address = registry.cluster().handle().local_address();
     for member in &others {
         let present = Ends::of(own_address, member);
-        let mut state = replication.state.lock();
+        let mut state = replication.lock();
         if state.streams.close_if_outdated(member.node, &present) {
-            state.core.handle(registry.clock.moment(), Input::StreamLost(member.node));
+            state.core.handle(registry.clock().moment(), Input::StreamLost(member.node));
         }
     }
     let members = others.iter().map(|member| Member {
         node: member.node,
-        epoch: replication.state.lock().streams.start_epoch(member),
+        epoch: replication.lock().streams.start_epoch(member),
         accepts_replicas: !member.is_draining(),
         is_suspect: member.state == MemberState::Suspect,
         is_same_zone: !own_zone.is_empty() && zone(member) == own_zone,
         wire: member.record.as_ref().map_or(0, |record| record.wire),
     });
     let members = members.collect();
-    replication.submit(registry.clock.moment(), Input::Members(members));
+    replication.submit(registry.clock().moment(), Input::Members(members));
     for member in others {
-        if replication.state.lock().streams.begin_opening(member.node) {
+        if replication.lock().streams.begin_opening(member.node) {
             task::spawn(streams::open(Arc::clone(registry), member.node, member.address));
         }
     }

@@ -8,7 +8,7 @@ mod driver;
 pub(crate) mod export;
 mod homes;
 mod members;
-pub(crate) mod streams;
+mod streams;
 
 pub(crate) use self::driver::{run, scrub};
 pub(crate) use self::homes::renew_lease;

@@ -15,24 +15,18 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::gateway::Gateway;
-use crate::gateway::directory::{Directory, POLL_INTERVAL};
+use crate::gateway::directory::{Directory, POLL_INTERVAL, lookup_options};
+use crate::handles::Handles;
 use crate::http::gateway::GatewayBackend;
 use crate::start::listeners::GatewayListeners;
-use crate::start::settings::session_options;
 use crate::start::{CLOSE_TIME_MAX, StartError, Stopping};
+use crate::tcp::options::session_options;
 
 use crate::tcp::auth::Authenticator;
 use crate::tcp::upgrade::Tls;
 
 /// Longest answer of a lookup.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-
-/// How the lookups are asked.
-pub(crate) fn lookup_options() -> grapevine_client::Options {
-    let lookupd_poll_interval = POLL_INTERVAL;
-    let lookupd_poll_timeout = POLL_INTERVAL;
-    grapevine_client::Options { lookupd_poll_interval, lookupd_poll_timeout, ..Default::default() }
-}
 
 /// The lookups of the flags, with the gateway's own certificate and secret.
 fn lookups(
@@ -103,7 +97,8 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
         http = http.requiring_tls_for_secrets();
     }
     let directory = Directory::of_lookups(lookups, flags.nodes, http, Arc::clone(&options));
-    let gateway = Gateway::new(&options, &tls.peer, None, directory);
+    let gateway =
+        Gateway::new(&options, &tls.peer, None, directory, Handles::of_process(Arc::default()));
     let listeners = GatewayListeners::open(&options).await?;
     let file = auth.as_ref().filter(|_| options.http_auth).and_then(|auth| auth.file());
     let backend = GatewayBackend {

@@ -261,7 +261,7 @@ impl Connection {
         if let Some(compression) = upgrades.compression {
             let early = self.input.split().freeze();
             self.transport = compression.wrap(self.transport.detach(), early);
-            self.session.upgraded(|layers| layers.add(compression));
+            self.session.upgraded(|layers| upgrade::add(layers, compression));
             self.flush().await?;
         }
         Ok(false)

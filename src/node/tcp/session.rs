@@ -19,8 +19,8 @@ use self::delivery::Subscription;
 use self::destination::Destination;
 use self::forward::UnderWay;
 use super::auth::Authenticator;
-use super::upgrade::{Layers, Upgrades};
-use crate::client::Client;
+use super::upgrade::{self, Upgrades};
+use crate::client::{Client, Layers};
 use crate::gateway::legs::Legs;
 use crate::gateway::relay::Relay;
 use crate::listener::Port;
@@ -425,7 +425,7 @@ impl Session {
         // A gateway has no ready notification of its own.
         request.rings &= self.port.gateway.is_none();
         let layers = self.client.layers();
-        let offer = layers.offer(&self.port.options.server);
+        let offer = upgrade::offer(&layers, &self.port.options.server);
         let answer = negotiate(&request, &offer, &mut self.settings)?;
         self.upgrades = Upgrades::of(&answer, self.port.options.tls.as_ref());
         self.protocol.heartbeats_enabled = self.settings.heartbeat_interval.is_some();

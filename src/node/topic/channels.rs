@@ -80,7 +80,7 @@ impl<'a> Channels<'a> {
             let created = core.create_channels(channels, now, wakes);
             for channel in &created {
                 let queue = Subject::Channel(topic.name.clone(), channel.clone());
-                if topic.registry.pauses.is_paused(&queue) {
+                if topic.registry.is_paused_in_cluster(&queue) {
                     core.set_channel_paused(channel, true, wakes);
                 }
             }
@@ -90,7 +90,7 @@ impl<'a> Channels<'a> {
     }
 
     fn known(self) -> Vec<ChannelName> {
-        let known = self.topic.registry.cluster.channels_for_new_topic(&self.topic.name);
+        let known = self.topic.registry.cluster().channels_for_new_topic(&self.topic.name);
         known.iter().flat_map(ChannelName::new).collect()
     }
 
@@ -104,7 +104,7 @@ impl<'a> Channels<'a> {
             // true, even if the channel is created and deleted at the same time.
             topic.core.unless_gone(|| {
                 if self.contains(channel) {
-                    topic.registry.cluster.channel_created(&topic.name, channel);
+                    topic.registry.cluster().channel_created(&topic.name, channel);
                 }
             });
         }
@@ -135,7 +135,7 @@ impl<'a> Channels<'a> {
         topic.core.save_channel(channel, topic.now(), &topic.owner());
         topic.core.unless_gone(|| {
             if !self.contains(channel) {
-                topic.registry.cluster.channel_deleted(&topic.name, channel);
+                topic.registry.cluster().channel_deleted(&topic.name, channel);
             }
         });
     }

@@ -80,7 +80,7 @@ impl<'a> DeadLetters<'a> {
         let topic = self.topic;
         let publisher = Publisher::new(topic);
         let destination = if topic.replication.wants_replicas()
-            && topic.registry.replication.all_speak_version_3()
+            && topic.registry.replication().all_speak_version_3()
         {
             Destination::Chapter
         } else {
@@ -149,7 +149,7 @@ impl<'a> DeadLetters<'a> {
         let mut wakes = Wakes::default();
         for letter in &mut letters {
             // The same letter may be stored twice, so each gets a new id.
-            letter.id = self.topic.registry.ids.reserve(1, now.wall);
+            letter.id = self.topic.registry.ids().reserve(1, now.wall);
         }
         let mut handle = self.topic.registry.executor().replication_handle(self.topic, now);
         let wanted = self

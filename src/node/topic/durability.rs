@@ -36,7 +36,7 @@ impl Stored {
     ///
     /// The sync fails, or there are fewer replicas than `-min-replicas`.
     pub async fn durable(mut self, topic: &Arc<Topic>) -> Result<(), StoreError> {
-        let clock = &topic.registry.clock;
+        let clock = topic.registry.clock();
         loop {
             match self.0.step(topic.as_ref()) {
                 DurabilityStep::Sync { log_id, end } => {
@@ -67,7 +67,7 @@ impl Stored {
 
 /// Syncs a log outside of its group, which remembers an earlier failure for the same records.
 async fn sync_alone(topic: &Arc<Topic>, log_id: LogId) -> io::Result<()> {
-    let _permit = topic.registry.syncs.acquire().await;
+    let _permit = topic.registry.syncs().permit().await;
     let topic = Arc::clone(topic);
     let synced = task::blocking(move || topic.core.sync(log_id, &topic.owner())).await;
     synced.map_err(io::Error::other).flatten()
@@ -76,7 +76,7 @@ async fn sync_alone(topic: &Arc<Topic>, log_id: LogId) -> io::Result<()> {
 impl Topic {
     /// Counts a publish by its number of replicas, for the topic and for the node.
     pub(super) fn count_publish(&self, replicated: Replicated) {
-        self.replication.count_publish(&self.name, &self.registry.replication, replicated);
+        self.replication.count_publish(&self.name, self.registry.replication(), replicated);
     }
 
     /// Counts a publish that gets no `OK`, and returns its error.
@@ -96,15 +96,15 @@ impl DurabilityHost for Topic {
     type Waiters = ChapterWaiters;
 
     fn moment(&self) -> Moment {
-        self.registry.clock.moment()
+        self.registry.clock().moment()
     }
 
     fn is_fsync(&self) -> bool {
-        self.registry.is_fsync
+        self.registry.is_fsync()
     }
 
     fn replica_target(&self) -> ReplicaTarget {
-        self.registry.replication.replica_target(self.replication.factor())
+        self.registry.replication().replica_target(self.replication.factor())
     }
 
     fn is_synced(&self, place: Place) -> bool {
@@ -112,7 +112,7 @@ impl DurabilityHost for Topic {
     }
 
     fn waiters(&self, chapter: ChapterName) -> Option<Arc<ChapterWaiters>> {
-        self.registry.replication.executor_state().waiters(&Chapter::of(&self.name, chapter))
+        self.registry.replication().executor_state().waiters(&Chapter::of(&self.name, chapter))
     }
 
     fn originals(&self, place: Place, ids: &[u128]) -> io::Result<Originals> {

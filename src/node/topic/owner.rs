@@ -2,12 +2,11 @@
 
 use std::io;
 
-use grapevine_broker::{FileTask, Loss, Notice, TopicOwner};
+use grapevine_broker::{Loss, Notice, TopicOwner};
 use grapevine_protocol::TopicName;
 use grapevine_storage::{Damage, Flaw, JOURNAL_FILE, Recovery};
 use tracing::{error, info, warn};
 
-use crate::health::Task;
 use crate::registry::Registry;
 
 /// The node as the owner of the topic `name`.
@@ -19,7 +18,7 @@ pub(crate) struct Owner<'a> {
 impl TopicOwner for Owner<'_> {
     fn tell(&self, notice: Notice<'_>) {
         let topic = self.name;
-        let health = &self.registry.health;
+        let health = self.registry.health();
         match notice {
             Notice::Tried(task, it) => health.tried(task.into(), Some(topic), it.as_ref().err()),
             Notice::Deleted => health.forget(topic),
@@ -38,16 +37,6 @@ impl TopicOwner for Owner<'_> {
 
     fn before_journal(&self) -> io::Result<()> {
         self.registry.mark_format()
-    }
-}
-
-impl From<FileTask> for Task {
-    fn from(task: FileTask) -> Self {
-        match task {
-            FileTask::Sync => Self::Sync,
-            FileTask::Checkpoint => Self::Checkpoint,
-            FileTask::Compaction => Self::Compaction,
-        }
     }
 }
 

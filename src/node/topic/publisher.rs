@@ -84,7 +84,7 @@ impl<'a> Publisher<'a> {
         match &result {
             Ok(_) => self.note_stored(count),
             Err(StoreError::Publish(PublishError::Disk(error))) => {
-                topic.registry.health.failed(Task::Write, Some(&topic.name), error);
+                topic.registry.health().failed(Task::Write, Some(&topic.name), error);
             }
             Err(StoreError::Publish(PublishError::TooFew)) => {
                 topic.count_publish(Replicated::of(0, topic.replica_target()));
@@ -101,15 +101,14 @@ impl<'a> Publisher<'a> {
         let destination = self.destination();
         if destination == Destination::Chapter
             && merged.has_keys()
-            && registry.replication.has_older_member()
+            && registry.replication().has_older_member()
         {
             return None;
         }
         let now = self.topic.now();
         let mut handle = self.replication_handle(destination, now);
         let stored = self.topic.with_at(now, |core, now, wakes| {
-            let lacks_space = registry.disk_space.is_over() || registry.reserve.is_given_up();
-            if registry.drain.is_on() || lacks_space || !core.may_merge_batches() {
+            if registry.is_draining() || registry.lacks_space() || !core.may_merge_batches() {
                 return None;
             }
             self.append(core, handle.as_mut(), merged, now, wakes).ok()
@@ -145,7 +144,7 @@ impl<'a> Publisher<'a> {
     /// A member is an older build, and a policy needs the keys or the ids.
     fn check_keys(self, batch: &mut Batch) -> Result<(), StoreError> {
         let topic = self.topic;
-        if !topic.registry.replication.has_older_member() {
+        if !topic.registry.replication().has_older_member() {
             return Ok(());
         }
         if topic.keys.extractor().is_none() && !topic.core.lock().is_ordered() {
@@ -162,12 +161,12 @@ impl<'a> Publisher<'a> {
         let registry = &self.topic.registry;
         // Checked under the lock: once a draining node has found a topic empty, no publish that was
         // accepted earlier may fill it.
-        if registry.drain.is_on() && source == Source::Publisher {
+        if registry.is_draining() && source == Source::Publisher {
             return Err(StoreError::Draining);
         }
         // Messages from another topic free as much space there.
-        let is_over = source != Source::Topic && registry.disk_space.is_over();
-        let lacks_space = is_over || registry.reserve.is_given_up();
+        let is_over = source != Source::Topic && registry.disk_space().is_over();
+        let lacks_space = is_over || registry.is_disk_full();
         // The disk of this node is no reason to refuse what the home will store.
         if lacks_space && source != Source::Topic && !self.topic.stores_here() {
             return Err(PublishError::NotHome.into());
@@ -177,7 +176,7 @@ impl<'a> Publisher<'a> {
             core.count_rejected(batch.len() as u64);
             return Err(StoreError::DiskLimit);
         }
-        if registry.reserve.is_given_up() && needs_disk(core) {
+        if registry.is_disk_full() && needs_disk(core) {
             return Err(PublishError::Disk(full()).into());
         }
         Ok(())
@@ -194,7 +193,7 @@ impl<'a> Publisher<'a> {
         let (place, waiters) = match handle {
             Some(handle) => (handle.publish(core, batch, wakes)?, handle.waiters()),
             None => {
-                let end = core.publish(batch, &self.topic.registry.ids, now, wakes)?;
+                let end = core.publish(batch, self.topic.registry.ids(), now, wakes)?;
                 (Place { log_id: LogId::OWN, name: None, end }, None)
             }
         };
@@ -204,10 +203,7 @@ impl<'a> Publisher<'a> {
     /// Clears any trouble with writes, and asks for a background sync if `-sync-every` is reached.
     fn note_stored(self, count: u64) {
         let registry = &self.topic.registry;
-        registry.health.succeeded(Task::Write, Some(&self.topic.name));
-        let unsynced = self.topic.core.appended(count);
-        if unsynced >= registry.sync_every && unsynced - count < registry.sync_every {
-            registry.sync_wanted.notify_one();
-        }
+        registry.health().succeeded(Task::Write, Some(&self.topic.name));
+        registry.note_unsynced(self.topic.core.appended(count), count);
     }
 }

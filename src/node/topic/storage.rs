@@ -69,8 +69,7 @@ impl<'a> Storage<'a> {
     /// Whether a compaction of replicated messages must wait, because other nodes may be making
     /// their backups. One that has begun is in this node's backup, and may end.
     pub(super) fn waits_for_backups(self) -> bool {
-        self.registry.backups.holds_compaction(self.registry.clock.moment())
-            && !self.core.lock().is_compacting()
+        self.registry.holds_compaction() && !self.core.lock().is_compacting()
     }
 
     /// The last save. The stopping node syncs all topics together afterwards.

@@ -5,13 +5,11 @@ use std::io;
 use grapevine_broker::PublishError;
 use grapevine_protocol::{PublishFailure, TopicName};
 
-use crate::drain::REFUSAL;
-
 /// Why a batch was not stored, or not as durably as an `OK` promises.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The node is draining.
-    #[error("{REFUSAL}")]
+    #[error("draining: this node accepts no new messages")]
     Draining,
     /// The node has reached `-max-disk-bytes`.
     #[error("-max-disk-bytes is full")]

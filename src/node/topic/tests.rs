@@ -11,7 +11,6 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Batch, DataPath};
 
 use super::*;
-use crate::background::checkpointer;
 use crate::{ClusterLink, Registry, RegistryOptions, ReplicationOptions, Wake};
 use grapevine_clock::Clock;
 use grapevine_config::Durability;
@@ -108,7 +107,7 @@ async fn finished_segments_go_even_if_no_checkpoint_can_be_written() {
     publish_and_finish(&topic);
     assert!(segments(folder.path()) > 10);
     topic.round(false);
-    assert!(!topic.registry.health.is_ok());
+    assert!(!topic.registry.health().is_ok());
     assert!(segments(folder.path()) <= 2, "a full disk would stay full");
 
     for it in in_the_way.iter() {
@@ -151,13 +150,13 @@ async fn a_topic_whose_folder_cannot_be_made_is_told_until_it_can() {
     std::fs::create_dir(folder.path().join("topics")).unwrap();
     std::fs::write(&in_the_way, "").unwrap();
     registry.topic(&name).await.err().expect("its folder cannot be made");
-    assert!(registry.health.text().contains("(topic t)"), "{}", registry.health.text());
+    assert!(registry.health().text().contains("(topic t)"), "{}", registry.health().text());
     registry.try_disk(&name).unwrap_err();
     std::fs::remove_file(&in_the_way).unwrap();
     registry.try_disk(&name).unwrap();
     assert!(!in_the_way.exists(), "it was only tried");
     registry.topic(&name).await.unwrap();
-    assert!(registry.health.is_ok());
+    assert!(registry.health().is_ok());
 }
 
 /// A copy of the files that `topic` has written.
@@ -227,7 +226,7 @@ async fn a_sync_under_way_when_its_topic_is_deleted_is_no_trouble() {
     topic.publish(&mut batch, topic.registry.now()).unwrap();
     assert!(topic.registry.delete_topic("t"));
     assert!(topic.storage().sync_now(), "there was something to bring to the device");
-    assert_eq!(topic.registry.health.text(), "OK");
+    assert_eq!(topic.registry.health().text(), "OK");
     assert!(!folder.path().join("topics/t.topic").exists());
 }
 
@@ -247,14 +246,14 @@ async fn rounds_leave_out_2000_quiet_topics_and_still_count_their_messages() {
         topic.storage().sync_now();
     }
     for _ in 0..2 * QUIET_ROUNDS_MAX {
-        checkpointer::round(&registry, false);
+        registry.round(false);
     }
-    assert_eq!((registry.active.list().len(), registry.backlog().unfinished), (0, 2_000));
+    assert_eq!((registry.active_topics().len(), registry.backlog().unfinished), (0, 2_000));
 
     publish(&registry.existing_topic("t7#ephemeral").unwrap());
     assert!(registry.delete_topic("t8#ephemeral") && registry.delete_topic("t9#ephemeral"));
-    checkpointer::round(&registry, false);
-    assert_eq!((registry.active.list().len(), registry.backlog().unfinished), (1, 1_999));
+    registry.round(false);
+    assert_eq!((registry.active_topics().len(), registry.backlog().unfinished), (1, 1_999));
 }
 
 #[tokio::test]

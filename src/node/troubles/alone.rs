@@ -12,20 +12,19 @@ const PATIENCE: u32 = 3;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-impl Registry {
-    /// A sentence for the operator, if this node has no other node for its replicas.
-    pub(crate) fn why_alone(&self) -> Option<String> {
-        // The empty name matches only the rules and policies for all topics.
-        let replicas = self.replication_factor("").max(self.most_replicas());
-        let is_alone =
-            replicas > 1 && self.startup.is_over() && !self.cluster.handle().has_other_nodes();
-        is_alone.then(|| {
-            format!(
-                "this node is alone, so new messages have 1 replica instead of {replicas}; start \
-                 another node, or check -gossip-seed-address"
-            )
-        })
-    }
+/// A sentence for the operator, if this node has no other node for its replicas.
+pub(crate) fn why_alone(registry: &Registry) -> Option<String> {
+    // The empty name matches only the rules and policies for all topics.
+    let replicas = registry.replication_factor("").max(registry.most_replicas());
+    let is_alone = replicas > 1
+        && registry.startup().is_over()
+        && !registry.cluster().handle().has_other_nodes();
+    is_alone.then(|| {
+        format!(
+            "this node is alone, so new messages have 1 replica instead of {replicas}; start \
+             another node, or check -gossip-seed-address"
+        )
+    })
 }
 
 /// Logs when the node is alone, and when that ends.
@@ -33,7 +32,7 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     let mut checks_alone = 0_u32;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let Some(sentence) = registry.why_alone() else {
+        let Some(sentence) = why_alone(&registry) else {
             if std::mem::take(&mut checks_alone) >= PATIENCE {
                 info!("this node is no longer alone");
             }

@@ -1,3 +1,161 @@
-//! What is wrong with the node, for the log, `/ping`, `/stats`, `/health` and the metrics.
+//! What an operator should know about this node, for `/health/report` and `grapevine status`.
 
 pub(crate) mod alone;
+
+use grapevine_admin::health::{Kind, OwnTrouble};
+use grapevine_admin::words::{count, counted, lasted};
+use grapevine_clock::unix_seconds;
+use grapevine_gossip::agent::TransitionKind;
+use grapevine_protocol::documents::MemberState;
+use grapevine_replication::Shortage;
+
+use self::alone::why_alone;
+use crate::node::Node;
+use crate::peer_reports::stops::JOIN_SECONDS_MAX;
+use crate::registry::Registry;
+use crate::registry::readiness::{LIMIT_REACHED, TOO_FEW_NODES};
+use crate::stalls;
+
+const DISK_LOW: &str = "less than a tenth of the disk space for messages is left";
+
+fn wrong_key(caller: std::net::IpAddr) -> String {
+    format!("a node at {caller} with another -gossip-key-file tries to join, and is refused")
+}
+
+/// The sentence about unfinished messages that are damaged in this node's replicas.
+fn damage_trouble(registry: &Registry) -> Option<String> {
+    let damage = registry.replication().damage();
+    let outlook = match damage.unrepairable {
+        0 => "they are being fetched from another replica",
+        _ => "they wait for an absent node with another replica; check this disk",
+    };
+    let messages = counted(damage.messages, "damaged message");
+    (damage.messages > 0).then(|| format!("its replicas have {messages}; {outlook}"))
+}
+
+fn drain_trouble(node: &Node, unfinished: u64) -> String {
+    let is_needed = unfinished == 0 && !node.drain.is_complete();
+    let more = if is_needed { ", but other nodes still need it" } else { "" };
+    format!("draining, and accepts no new messages; {} left{more}", count(unfinished))
+}
+
+/// The sentence about messages of an absent node whose topic was deleted meanwhile.
+fn withheld_trouble(registry: &Registry) -> Option<String> {
+    let messages = registry.replication().withheld_messages();
+    let (me, _) = registry.replication().identity();
+    (messages > 0).then(|| {
+        format!(
+            "holds back {} of a deleted topic; POST /replicas/serve?node={me} delivers them",
+            counted(messages, "message")
+        )
+    })
+}
+
+/// The sentence about messages of which this node cannot learn whether they are finished.
+fn old_replicas_trouble(registry: &Registry) -> Option<String> {
+    let messages = registry.replication().stale_messages();
+    let (me, _) = registry.replication().identity();
+    (messages > 0).then(|| {
+        format!(
+            "holds back {} in old replicas, which may be finished or nowhere else; \
+             POST /replicas/serve?node={me} delivers them",
+            counted(messages, "message")
+        )
+    })
+}
+
+/// The sentence about unfinished messages that lack replicas.
+fn replication_trouble(registry: &Registry) -> Option<String> {
+    let why = match registry.replication().why_under_replicated(registry.clock().moment())? {
+        Shortage::Copying => "they are being copied".to_owned(),
+        Shortage::Backlog => "they are being copied, which needs disk space here, and with \
+            in_order a moment in which consumers hold none"
+            .to_owned(),
+        Shortage::Failover => {
+            "the node that delivered them is away, and a failover is due".to_owned()
+        }
+        Shortage::RepairIn(time) => format!(
+            "a node with replicas is away, and is replaced in {} (-repair-after)",
+            lasted(time.as_secs())
+        ),
+        Shortage::TooFewNodes => "too few nodes are reachable or have disk space".to_owned(),
+    };
+    let missing = registry.replication().under_replicated_messages();
+    let messages = counted(missing, "message");
+    (missing > 0).then(|| format!("{messages} with fewer replicas than configured; {why}"))
+}
+
+/// Missing replicas are only a notice while a node restarts or joins, unless one is down.
+fn kind_of_missing_replicas(node: &Node, now: u64) -> Kind {
+    let registry = &node.registry;
+    let gossip = registry.cluster().handle();
+    let has_just_joined = gossip.recent_transitions().first().is_some_and(|it| {
+        let at = u64::try_from(it.at / 1_000_000_000).unwrap_or(0);
+        it.kind == TransitionKind::Up && now.abs_diff(at) < JOIN_SECONDS_MAX
+    });
+    let is_expected = has_just_joined || node.peer_reports.stops().has_restart(now);
+    if is_expected && !has_member_down(registry) { Kind::Restart } else { Kind::Replicas }
+}
+
+/// The same for a node that is alone.
+fn kind_of_solitude(node: &Node, now: u64) -> Kind {
+    let registry = &node.registry;
+    let is_expected =
+        node.peer_reports.stops().explains_solitude(registry.replication().identity().0, now);
+    if is_expected && !has_member_down(registry) { Kind::Restart } else { Kind::Alone }
+}
+
+fn has_member_down(registry: &Registry) -> bool {
+    registry.cluster().handle().members().iter().any(|it| it.state == MemberState::Down)
+}
+
+/// What an operator should know about the node itself, one sentence each. `unfinished`: its
+/// messages.
+pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
+    let registry = &node.registry;
+    let gossip = registry.cluster().handle();
+    let now = unix_seconds();
+
+    let storage = || match registry.health().is_disk_full() {
+        true => {
+            format!("the disk is full; publishes are refused{}", registry.disk_space().advice())
+        }
+        false => registry.health().text().trim_start_matches("NOK - ").to_owned(),
+    };
+    let is_ok = registry.health().is_ok();
+    let seeds = gossip.troubles();
+    let disk_low = format!("{DISK_LOW}{}", registry.disk_space().advice());
+    let fixed = [
+        (registry.disk_space().is_over(), Kind::DiskBound, LIMIT_REACHED),
+        (
+            registry.replication().lacks_nodes(registry.clock().moment()),
+            Kind::TooFewNodes,
+            TOO_FEW_NODES,
+        ),
+        (stalls::is_slow(), Kind::DiskSlow, "the disk is slow; clients wait for it"),
+        (
+            is_ok && registry.disk_space().is_low() && !registry.disk_space().is_over(),
+            Kind::DiskLow,
+            &disk_low,
+        ),
+    ];
+    let refused = gossip.refused_caller().filter(|_| seeds.is_empty());
+    let own = [
+        gossip.network_trouble().map(|text| (Kind::Network, text)),
+        refused.map(|caller| (Kind::WrongKey, wrong_key(caller))),
+        (!is_ok).then(|| (Kind::Storage, storage())),
+        node.crashes.trouble(now).map(|text| (Kind::Crashes, text)),
+        why_alone(registry).map(|text| (kind_of_solitude(node, now), text)),
+        damage_trouble(registry).map(|text| (Kind::Damaged, text)),
+        withheld_trouble(registry).map(|text| (Kind::HeldBack, text)),
+        old_replicas_trouble(registry).map(|text| (Kind::HeldBack, text)),
+        replication_trouble(registry).map(|text| (kind_of_missing_replicas(node, now), text)),
+        (!registry.startup().is_over()).then(|| (Kind::Starting, registry.startup().text())),
+        registry.is_draining().then(|| (Kind::Draining, drain_trouble(node, unfinished))),
+    ];
+    let fixed = fixed.into_iter().filter(|it| it.0).map(|(_, kind, text)| (kind, text.to_owned()));
+    let all = own.into_iter().flatten().chain(fixed);
+    let all = all.chain(seeds.into_iter().map(|text| (Kind::Seeds, text)));
+    let all = all.chain(gossip.link_troubles().into_iter().map(|text| (Kind::Link, text)));
+    all.map(|(kind, text)| OwnTrouble { kind, text }).collect()
+}

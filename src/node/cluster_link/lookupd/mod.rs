@@ -14,6 +14,7 @@ use grapevine_net::{HttpClient, Limits};
 use grapevine_protocol::{ChannelName, LookupIdentity, PeerInfo, TopicName, VERSION, read_go_json};
 use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use rustls::ClientConfig;
 use serde::Deserialize;
 use tokio::sync::{Semaphore, watch};
 use tracing::{info, warn};
@@ -21,7 +22,6 @@ use tracing::{info, warn};
 use self::peer::Peer;
 pub(crate) use self::registrations::Registrations;
 use self::states::{LookupdState, LookupdStates};
-use crate::tcp::upgrade::Tls;
 
 mod peer;
 mod registrations;
@@ -48,7 +48,7 @@ pub struct Lookupds {
 
 impl Lookupds {
     /// Does not connect before [`run`](Self::run).
-    pub(crate) fn new(options: &Options, tls: &Tls) -> Arc<Self> {
+    pub(crate) fn new(options: &Options, tls: &Arc<ClientConfig>) -> Arc<Self> {
         let limits = Limits {
             connect_timeout: options.http_client_connect_timeout,
             request_timeout: options.http_client_request_timeout,
@@ -58,7 +58,7 @@ impl Lookupds {
             registrations: Mutex::default(),
             changed: watch::Sender::default(),
             states: LookupdStates::new(&options.live.nsqlookupd_tcp_addresses()),
-            http: HttpClient::new(limits, Some(Arc::clone(&tls.client))),
+            http: HttpClient::new(limits, Some(Arc::clone(tls))),
             requests: Semaphore::new(REQUESTS_MAX),
             request_timeout: options.http_client_request_timeout,
         })

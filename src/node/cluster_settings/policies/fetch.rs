@@ -29,7 +29,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) async fn newest(registry: &Arc<Registry>) -> Option<Document> {
     let end = Instant::now() + WAIT_MAX;
     // The first member that is known may not be the one with the newest policies.
-    let _ = timeout(ANSWER_TIME_MAX, registry.cluster.handle().first_sync()).await;
+    let _ = timeout(ANSWER_TIME_MAX, registry.cluster().handle().first_sync()).await;
     while Instant::now() < end {
         let mut calls = Tasks::default();
         for address in some_members(registry, NOTIFIED_MAX) {
@@ -57,7 +57,7 @@ pub(super) async fn newest(registry: &Arc<Registry>) -> Option<Document> {
 /// The other settings are left for later, because this node has not read its own yet.
 async fn ask(registry: &Registry, address: SocketAddr) -> io::Result<Vec<u8>> {
     let none = Document::default().encode();
-    let mut stream = Exchange::open(registry.cluster.handle(), POLICIES, address).await?;
+    let mut stream = Exchange::open(registry.cluster().handle(), POLICIES, address).await?;
     let in_older_spelling = stream.swap(&none).await?;
     // An empty digest differs from every other one. Older builds have closed the stream by now.
     if stream.swap(&[]).await.is_err() {

@@ -61,7 +61,7 @@ impl Registry {
             return;
         }
         let wait = async || {
-            if timeout(FIRST_SYNC_TIME_MAX, self.cluster.handle().first_sync()).await.is_ok() {
+            if timeout(FIRST_SYNC_TIME_MAX, self.cluster().handle().first_sync()).await.is_ok() {
                 self.first_exchange_of_policies().await;
             }
         };
@@ -128,14 +128,14 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     let first_exchange = async {
         // The wait counts from the start, and not from the first publish.
         registry.wait_for_policies().await;
-        registry.cluster.handle().first_sync().await;
+        registry.cluster().handle().first_sync().await;
         registry.first_exchange_of_policies().await;
     };
     tokio::join!(first_exchange, exchange_regularly(&registry));
 }
 
 async fn exchange_regularly(registry: &Arc<Registry>) {
-    let mut streams = registry.cluster.handle().take_streams(POLICIES);
+    let mut streams = registry.cluster().handle().take_streams(POLICIES);
     let mut rounds = tokio::time::interval(EXCHANGE_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut searches = tokio::time::interval(ARRIVALS_INTERVAL);
@@ -189,11 +189,11 @@ impl Arrivals {
 }
 
 async fn exchange_with(registry: Arc<Registry>, address: SocketAddr) {
-    exchange(&registry, Exchange::open(registry.cluster.handle(), POLICIES, address)).await;
+    exchange(&registry, Exchange::open(registry.cluster().handle(), POLICIES, address)).await;
 }
 
 async fn answer(registry: Arc<Registry>, stream: TcpStream) {
-    exchange(&registry, Exchange::answer(registry.cluster.handle(), POLICIES, stream)).await;
+    exchange(&registry, Exchange::answer(registry.cluster().handle(), POLICIES, stream)).await;
 }
 
 async fn exchange(registry: &Arc<Registry>, opening: impl Future<Output = io::Result<Exchange>>) {

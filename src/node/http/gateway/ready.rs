@@ -39,7 +39,7 @@ pub(super) async fn ready(State(state): State<Arc<PortState>>) -> Response {
 
 async fn why_not_ready(node: &Node) -> Option<String> {
     // A draining node will leave. If all nodes drain, their consumers still need a way in.
-    if node.registry.drain.is_on() && !node.gateway.directory().peers().await.is_empty() {
+    if node.registry.is_draining() && !node.gateway.directory().peers().await.is_empty() {
         return Some("DRAINING".to_owned());
     }
     Some(format!("NOK - {}", node.registry.cluster().handle().why_shut_out()?))

@@ -127,7 +127,7 @@ async fn ask_nodes(
             let asking = async {
                 let Some(node) = &node else { return ask_node(&http, &address, &filter).await };
                 let document = of_node(node, &filter).await;
-                Ok(NodeStats { document, draining: Some(node.registry.drain.is_on()) })
+                Ok(NodeStats { document, draining: Some(node.registry.is_draining()) })
             };
             let reply = timeout(ANSWER_TIME_MAX, asking).await;
             let reply = reply.unwrap_or_else(|_| Err(late(&address, ANSWER_TIME_MAX)));

@@ -147,7 +147,7 @@ pub(super) async fn answer(
         1..=COUNT_MAX => {}
         _ => return Err(ApiError::bad_request("TOO_MANY_RECEIPTS")),
     }
-    let (own, _) = node.registry.replication.identity();
+    let (own, _) = node.registry.replication().identity();
     let mut answered = Answered::default();
     let mut far = BTreeMap::<_, Vec<_>>::new();
     for text in texts {

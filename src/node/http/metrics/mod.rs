@@ -42,7 +42,7 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
     }
     let is_well = registry.health().is_ok();
     let is_ready = registry.why_not_ready().is_none();
-    let is_draining = registry.drain.is_on();
+    let is_draining = registry.is_draining();
     gauge(
         "grapevine_ready",
         "1 if the node accepts messages, as in /health/ready.",

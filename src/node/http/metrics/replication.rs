@@ -8,7 +8,7 @@ use crate::Registry;
 
 /// Writes the metrics of replicas, if this node takes part in replication.
 pub(super) fn write(page: &mut Exposition, registry: &Registry) {
-    let replication = &registry.replication;
+    let replication = registry.replication();
     if !replication.is_active() {
         return;
     }

@@ -10,16 +10,16 @@ use crate::disk_space::size_and_free;
 /// Without `may_wait` they are those of the last measurement.
 pub(super) fn write(page: &mut Exposition, registry: &Registry, may_wait: bool) {
     let disk = match may_wait {
-        true => Wait::Unlikely.run(|| size_and_free(registry)),
-        false => registry.disk_space.size_and_free(),
+        true => Wait::Unlikely.run(|| size_and_free(registry.data_path())),
+        false => registry.disk_space().size_and_free(),
     };
     let help = "Size of the file system of the data path.";
     page.metric("grapevine_disk_size_bytes", help).maybe(disk.map(|disk| disk.size));
     let help = "Disk space available to the node on that file system.";
     page.metric("grapevine_disk_available_bytes", help).maybe(disk.map(|disk| disk.free));
     let help = "1 if less than a tenth of the disk or of -max-disk-bytes is left.";
-    page.metric("grapevine_disk_low", help).add(&[], u64::from(registry.disk_space.is_low()));
-    let (bytes_max, used) = registry.disk_space.limit_and_used().unzip();
+    page.metric("grapevine_disk_low", help).add(&[], u64::from(registry.disk_space().is_low()));
+    let (bytes_max, used) = registry.disk_space().limit_and_used().unzip();
     let help = "Limit on the bytes of messages on disk (-max-disk-bytes).";
     page.metric("grapevine_disk_max_bytes", help).maybe(bytes_max);
     let help = "Bytes of messages on disk, if -max-disk-bytes is set.";

@@ -102,7 +102,7 @@ fn write_queues(page: &mut Exposition, registry: &Registry, all: &[Measured], na
     let topics = named.len() as u64;
     let channels: usize = named.iter().map(|(topic, _)| topic.channels.len()).sum();
     let unsynced =
-        all.iter().filter(|_| !registry.is_fsync).map(|(it, _)| it.storage().unsynced_messages());
+        all.iter().filter(|_| !registry.is_fsync()).map(|(it, _)| it.storage().unsynced_messages());
     let unsynced = unsynced.sum();
     let unnamed = keep_names(&mut named, names_max);
     let mut gauge = |name, help, value: u64| page.metric(name, help).add(&[], value);
@@ -173,7 +173,7 @@ fn write_policies(
     topics.sort_by_key(|(topic, _)| topic.name().is_ephemeral());
     write_keys(page, &topics, names_max);
     let lossy = topics.iter().filter_map(|(topic, metrics)| {
-        let may_count = registry.disk_space.limit_and_used().is_some() || metrics.has_limits();
+        let may_count = registry.disk_space().limit_and_used().is_some() || metrics.has_limits();
         let metrics = metrics.limits().clone();
         (may_count || metrics != LimitStats::default()).then(|| (topic.name().clone(), metrics))
     });

@@ -5,17 +5,16 @@ use grapevine_protocol::Moment;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::background::checkpointer::round;
 
 const STEP_NANOS: u64 = 10_000_000_000;
 
 /// Runs a round, and takes the sample that is due so many steps after `start`.
 fn sample(bench: &Bench, start: Now, steps: u64) {
     let registry = &bench.node.registry;
-    round(registry, false);
+    registry.round(false);
     let nanos = steps * STEP_NANOS;
     let now = Now { mono: Moment(start.mono.as_nanos() + nanos), wall: start.wall + nanos as i64 };
-    registry.history.sample(registry, now);
+    bench.node.history.sample(registry, now);
 }
 
 async fn history(bench: &Bench, query: &str) -> Value {
@@ -81,7 +80,7 @@ async fn a_wall_clock_that_is_set_back_moves_the_times_and_loses_no_sample() {
     sample(&bench, start, 1);
     sample(&bench, set_back, 2);
     assert_eq!(last(&bench, "", "waiting").await, json!([0, 0]));
-    let end = |now| registry.history.answer(registry, &Default::default(), now).end;
+    let end = |now| bench.node.history.answer(registry, &Default::default(), now).end;
     assert_eq!(end(start) - end(set_back), 7_200);
 }
 

@@ -79,7 +79,7 @@ impl Session {
                 Ok(()) => {
                     self.client.set_subscription(topic, channel.clone());
                     self.subscription = Some(Subscription { topic: found, channel });
-                    Box::pin(self.subscribe_at_home(&registry)).await?;
+                    Box::pin(self.subscribe_at_home()).await?;
                     self.subscribed();
                     return Ok(());
                 }

@@ -12,9 +12,9 @@ use grapevine_storage::Batch;
 
 use super::Session;
 use super::destination::{Commands, Destination, HomeRequest, PendingPublish};
-use crate::forward::{self, Outcome};
+use crate::StoreError;
+use crate::forward::{self, Forwarder, Outcome};
 use crate::topic::Topic;
-use crate::{Registry, StoreError};
 
 /// Maximum number of commands in a turn whose publishes are forwarded.
 const FORWARDED_COMMANDS_MAX: usize = 8_192;
@@ -60,8 +60,8 @@ impl Session {
 
     /// Stores the pending batches at their home, and acknowledges their commands.
     pub(super) async fn forward(&mut self, request: HomeRequest) -> Result<(), ClientError> {
-        let (registry, unanswered, mut batches) = self.take_request(request).await?;
-        let outcome = forward::publish(&registry, &unanswered.topic, &mut batches).await;
+        let (forwarder, unanswered, mut batches) = self.take_request(request).await?;
+        let outcome = forward::publish(&forwarder, &unanswered.topic, &mut batches).await;
         self.batch = batches.pop().unwrap_or_default();
         self.batch.clear();
         self.acknowledge(&unanswered, outcome)
@@ -90,13 +90,13 @@ impl Session {
         let Destination::Home(request) = std::mem::take(&mut self.destination) else {
             unreachable!("only publishes for a home are read ahead");
         };
-        let (registry, unanswered, mut batches) = self.take_request(request).await?;
+        let (forwarder, unanswered, mut batches) = self.take_request(request).await?;
         // The next batch is likely to be as large, give or take a message.
         let bytes = batches.last().map_or(0, Batch::bytes);
         self.batch = Batch::with_capacity(bytes + bytes / 8);
         let topic = Arc::clone(&unanswered.topic);
         let mut task = Tasks::default();
-        task.spawn(async move { forward::publish(&registry, &topic, &mut batches).await });
+        task.spawn(async move { forward::publish(&forwarder, &topic, &mut batches).await });
         self.under_way = Some(Box::new(UnderWay { unanswered, task }));
         Ok(())
     }
@@ -117,17 +117,17 @@ impl Session {
     async fn take_request(
         &mut self,
         request: HomeRequest,
-    ) -> Result<(Arc<Registry>, Unanswered, Vec<Batch>), ClientError> {
+    ) -> Result<(Arc<Forwarder>, Unanswered, Vec<Batch>), ClientError> {
         let HomeRequest { last, mut earlier, .. } = request;
         let PendingPublish { topic, commands: last, .. } = last;
         earlier.push(std::mem::take(&mut self.batch), last);
         let (batches, commands) = earlier.into_parts();
         self.settle_own_publishes(&topic).await?;
-        let Some(registry) = self.port.registry.clone() else {
+        let Some(forwarder) = self.port.forwarder.clone() else {
             return Err(self.refused(last.verb, &StoreError::Draining, last.from));
         };
         let lengths = Vec::from_iter(batches.iter().map(Batch::len));
-        Ok((registry, Unanswered { topic, commands, lengths, last }, batches))
+        Ok((forwarder, Unanswered { topic, commands, lengths, last }, batches))
     }
 
     /// Answers the commands of a request, up to the first one that has failed.

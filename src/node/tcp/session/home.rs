@@ -4,7 +4,6 @@
 //! home, and a leg brings the home's messages instead. So nothing has to be moved when the home
 //! changes: each answer goes to the side that has its message, and both sides know the RDY.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::Signal as _;
@@ -15,7 +14,6 @@ use tokio::time::timeout;
 use super::Session;
 use crate::forward;
 use crate::gateway::legs::{Legs, NODE_SCOPE};
-use crate::registry::Registry;
 
 /// How long SUB waits for the home to create its channel. The leg creates it otherwise.
 const CHANNEL_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -26,10 +24,7 @@ impl Session {
     /// # Errors
     ///
     /// The home refuses the consumer.
-    pub(super) async fn subscribe_at_home(
-        &mut self,
-        registry: &Arc<Registry>,
-    ) -> Result<(), ClientError> {
+    pub(super) async fn subscribe_at_home(&mut self) -> Result<(), ClientError> {
         if self.decoder.words() == NODE_SCOPE {
             // A gateway finds the home itself. Two nodes that took each other for the home would
             // open legs without end.
@@ -39,8 +34,9 @@ impl Session {
         if subscription.topic.home_role() == HomeRole::NoHome {
             return Ok(());
         }
+        let forwarder = self.port.forwarder.as_ref().expect("a port with topics can forward");
         let created =
-            forward::create_channel(registry, &subscription.topic, &subscription.channel, None);
+            forward::create_channel(forwarder, &subscription.topic, &subscription.channel, None);
         drop(timeout(CHANNEL_WAIT_MAX, created).await);
         self.follow_home();
         match &mut self.legs {

@@ -142,7 +142,7 @@ impl Session {
         verb: Verb,
         name: &str,
     ) -> Result<Arc<Topic>, ClientError> {
-        let Some(registry) = self.port.registry.as_ref().filter(|it| !it.drain.is_on()) else {
+        let Some(registry) = self.port.registry.as_ref().filter(|it| !it.is_draining()) else {
             return Err(self.refused(verb, &StoreError::Draining, self.command_at));
         };
         if let Some(recent) = &self.recent

@@ -15,7 +15,7 @@ use tokio::time::Sleep;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::TlsFacts;
+use crate::client::TlsFacts;
 use crate::tcp::transport::Transport;
 
 /// Maximum time for a handshake. Source: nsqd/client_v2.go `UpgradeTLS`.

@@ -14,55 +14,25 @@ use grapevine_protocol::{Negotiated, ServerSettings};
 use rustls::ServerConfig;
 
 use super::transport::Transport;
+use crate::client::Layers;
 
 pub(crate) use self::handshake::{TlsSocket, accept};
 pub(crate) use self::tls::Tls;
 
-/// The layers between a client's frames and its socket, as `/stats` shows them.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Layers {
-    /// `None`: no TLS.
-    pub tls: Option<TlsFacts>,
-    /// Snappy, on top of TLS if there is any.
-    pub is_snappy: bool,
-    /// Deflate, on top of TLS if there is any.
-    pub is_deflate: bool,
-}
-
-/// Result of a TLS handshake.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct TlsFacts {
-    /// `TLS1.2` or `TLS1.3`.
-    pub version: &'static str,
-    /// The IANA name, as `TLS_AES_128_GCM_SHA256`.
-    pub cipher_suite: String,
-    /// Common name of the client's certificate; empty without one.
-    pub common_name: String,
-}
-
-impl Layers {
-    pub(crate) const fn add(&mut self, compression: Compression) {
-        match compression {
-            Compression::Snappy => self.is_snappy = true,
-            Compression::Deflate(_) => self.is_deflate = true,
-        }
+/// The upgrades that IDENTIFY can still negotiate. Each kind is offered once, so that a client
+/// cannot stack layers without end. Later requests for it are answered with `false`.
+pub(crate) fn offer<'a>(layers: &Layers, server: &'a ServerSettings) -> Cow<'a, ServerSettings> {
+    let is_packed = layers.is_snappy || layers.is_deflate;
+    if layers.tls.is_none() && !is_packed {
+        return Cow::Borrowed(server);
     }
-
-    /// The upgrades that IDENTIFY can still negotiate. Each kind is offered once, so that a client
-    /// cannot stack layers without end. Later requests for it are answered with `false`.
-    pub(crate) fn offer<'a>(&self, server: &'a ServerSettings) -> Cow<'a, ServerSettings> {
-        let is_packed = self.is_snappy || self.is_deflate;
-        if self.tls.is_none() && !is_packed {
-            return Cow::Borrowed(server);
-        }
-        // TLS must be below compression, so it cannot be added after it.
-        Cow::Owned(ServerSettings {
-            tls_v1: false,
-            snappy: server.snappy && !is_packed,
-            deflate: server.deflate && !is_packed,
-            ..server.clone()
-        })
-    }
+    // TLS must be below compression, so it cannot be added after it.
+    Cow::Owned(ServerSettings {
+        tls_v1: false,
+        snappy: server.snappy && !is_packed,
+        deflate: server.deflate && !is_packed,
+        ..server.clone()
+    })
 }
 
 /// The upgrades that follow an IDENTIFY, in their order.
@@ -113,16 +83,25 @@ impl Upgrades {
     }
 }
 
+/// Notes a compression among the `layers`.
+pub(crate) const fn add(layers: &mut Layers, compression: Compression) {
+    match compression {
+        Compression::Snappy => layers.is_snappy = true,
+        Compression::Deflate(_) => layers.is_deflate = true,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::TlsFacts;
 
     #[test]
     fn every_kind_of_layer_is_offered_once() {
         let server =
             ServerSettings { tls_v1: true, snappy: true, deflate: true, ..Default::default() };
         let offer = |layers: Layers| {
-            let offer = layers.offer(&server).into_owned();
+            let offer = super::offer(&layers, &server).into_owned();
             (offer.tls_v1, offer.snappy, offer.deflate)
         };
         let tls = Some(TlsFacts { version: "TLS1.3", ..TlsFacts::default() });

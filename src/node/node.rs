@@ -1,0 +1,142 @@
+//! The parts of a running node: the registry, and everything that works on it.
+
+use std::sync::Arc;
+
+use grapevine_admin::health::{Kind, Loading, OwnTrouble};
+use grapevine_auth::http_auth::HttpAuth;
+use grapevine_clock::unix_seconds;
+use grapevine_config::Options;
+use grapevine_net::sockets::host_port;
+use rustls::ClientConfig;
+
+use crate::client::Client;
+use crate::crashes::Crashes;
+use crate::drain::Drain;
+use crate::forward::Forwarder;
+use crate::gateway::Gateway;
+use crate::handles::Handles;
+use crate::history::History;
+use crate::lookup::LookupServer;
+use crate::peer_reports::PeerReports;
+use crate::registry::Registry;
+
+/// A running node, as its HTTP handlers, its start and its stop see it.
+pub struct Node {
+    /// Topics and clients.
+    pub registry: Arc<Registry>,
+    /// The options as given.
+    pub options: Arc<Options>,
+    /// Start of the node, in Unix seconds.
+    pub start_time: i64,
+    /// The hostname, as in `/info`.
+    pub hostname: String,
+    /// Port of `-tcp-address`; `None` for a unix socket.
+    pub tcp_port: Option<u16>,
+    /// Port of `-http-address`; `None` if it is off or a unix socket.
+    pub http_port: Option<u16>,
+    /// Port of `-https-address`; `None` if there is no HTTPS or it is a unix socket.
+    pub https_port: Option<u16>,
+    /// Port of `-lookup-http-address`; `None` if it is off or a unix socket.
+    pub lookup_http_port: Option<u16>,
+    /// Checks HTTP requests; `None`: all requests are allowed.
+    pub(crate) http_auth: Option<Arc<HttpAuth>>,
+    /// Reaches the other nodes for clients.
+    pub(crate) gateway: Arc<Gateway>,
+    pub(crate) forwarder: Arc<Forwarder>,
+    pub(crate) drain: Arc<Drain>,
+    pub(crate) peer_reports: Arc<PeerReports>,
+    pub(crate) handles: Arc<Handles>,
+    pub(crate) crashes: Crashes,
+    pub(crate) history: History,
+}
+
+impl Node {
+    /// A node without ports, which allows all HTTP requests. `tls`: for connections to other nodes.
+    pub(crate) fn new(
+        registry: Arc<Registry>,
+        options: Arc<Options>,
+        tls: &Arc<ClientConfig>,
+    ) -> Self {
+        let forwarder = Arc::new(Forwarder::new(&registry));
+        let handles = Handles::of_process(Arc::clone(registry.data_path().open_files()));
+        Self {
+            start_time: unix_seconds().cast_signed(),
+            hostname: gethostname::gethostname().to_string_lossy().into_owned(),
+            tcp_port: None,
+            http_port: None,
+            https_port: None,
+            lookup_http_port: None,
+            http_auth: None,
+            gateway: Gateway::of_node(&options, tls, &registry, &forwarder, Arc::clone(&handles)),
+            forwarder,
+            drain: Arc::new(Drain::new(&registry)),
+            peer_reports: Arc::new(PeerReports::new(&registry)),
+            handles,
+            crashes: Crashes::default(),
+            history: History::new(&registry),
+            registry,
+            options,
+        }
+    }
+
+    /// Passes on the statistics that a round of checkpoints has left.
+    pub(crate) fn after_round(&self) {
+        self.peer_reports.review();
+        self.history.sample(&self.registry, self.registry.clock().now());
+    }
+
+    /// What other nodes are told while this one loads its topics.
+    pub(crate) fn loading(&self) -> Loading {
+        let starting = OwnTrouble { kind: Kind::Starting, text: self.registry.startup().text() };
+        let mut troubles = vec![starting];
+        if let Some(text) = self.crashes.trouble(unix_seconds()) {
+            troubles.push(OwnTrouble { kind: Kind::Crashes, text });
+        }
+        Loading {
+            node: self.registry.cluster().handle().identity().0.to_string(),
+            name: self.name(),
+            start_time: self.started_at(),
+            troubles,
+        }
+    }
+
+    /// Start of the node in Unix seconds, by the clock as it is set now.
+    pub fn started_at(&self) -> i64 {
+        self.start_time + self.registry.seconds_stepped()
+    }
+
+    /// Its HTTP address, by which operators know it.
+    pub(crate) fn name(&self) -> String {
+        host_port(&self.options.broadcast_address, self.options.advertised_http_port().into())
+    }
+
+    /// The addresses by which a successor is recognised. If a node announces only the IP address of
+    /// its machine, its hostname counts too: a pod that is replaced keeps that, and gets another
+    /// address.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        let mut addresses = vec![self.name()];
+        let ip = self.options.broadcast_address.parse::<std::net::IpAddr>();
+        if ip.is_ok_and(|ip| !ip.is_loopback()) && !self.hostname.is_empty() {
+            addresses.push(host_port(&self.hostname, self.options.advertised_http_port().into()));
+        }
+        addresses
+    }
+
+    /// Connected clients, by id.
+    pub fn clients(&self) -> Vec<Arc<Client>> {
+        self.registry.all_clients()
+    }
+
+    pub(crate) fn lookup_server(&self) -> LookupServer {
+        LookupServer {
+            cluster: self.registry.cluster().clone(),
+            handles: Arc::clone(&self.handles),
+            startup: Arc::clone(self.registry.startup()),
+            http_auth: self.http_auth.clone(),
+            broadcast_address: self.options.broadcast_address.clone(),
+            hostname: self.hostname.clone(),
+            // nsqd's own HTTP port answers lookups too.
+            http_port: self.lookup_http_port.or(self.http_port).unwrap_or(0),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The disk below all topics: its space, its failures, and the format of its files.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use grapevine_protocol::TopicName;
+
+use super::Registry;
+use crate::disk_space::size_and_free;
+use crate::health::Task;
+use crate::topic::full;
+
+/// Bytes that must fit on the disk before a failing topic counts as healthy: space for some
+/// messages, not only for a directory entry.
+const PROBE_BYTES: usize = 64 * 1024;
+
+impl Registry {
+    /// Whether the disk is so full that the reserve was given up, and nothing new may be written.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.reserve.is_given_up()
+    }
+
+    /// Whether the disk is full, or `-max-disk-bytes` is reached.
+    pub(crate) fn lacks_space(&self) -> bool {
+        self.disk_space.is_over() || self.is_disk_full()
+    }
+
+    /// Checks that new files may be written.
+    pub(super) fn check_disk_space(&self) -> io::Result<()> {
+        if self.is_disk_full() { Err(full()) } else { Ok(()) }
+    }
+
+    /// Frees what space it can, at the beginning of a round.
+    pub(super) fn review_disk(&self) {
+        if self.health.is_disk_full() {
+            self.reserve.give_up();
+        }
+        self.measure_disk();
+    }
+
+    /// Measures how much space is left, and deletes retained messages in time to free some.
+    fn measure_disk(&self) {
+        let limit = self.disk_space.limit_and_used();
+        let (topics, idle) = limit.map(|_| self.active.with_idle_usage()).unwrap_or_default();
+        let used =
+            idle.disk_bytes + topics.iter().map(|topic| topic.storage().disk_bytes()).sum::<u64>();
+        let disk = size_and_free(&self.data_path);
+        let freed = self.give_up_history(self.disk_space.bytes_to_free(used, disk));
+        // Retained messages that are about to be deleted are no reason to refuse publishes.
+        let history =
+            idle.history_bytes + topics.iter().map(|it| it.storage().history_bytes()).sum::<u64>();
+        self.disk_space.update(used.saturating_sub(freed.min(history)), disk);
+        if self.disk_space.is_low() || self.health.is_disk_full() {
+            self.disk_space.look_for_backup(self.data_path());
+        }
+    }
+
+    /// Deletes the oldest retained messages of all topics, until `bytes` are freed. Returns the bytes
+    /// freed.
+    fn give_up_history(&self, bytes: u64) -> u64 {
+        if bytes == 0 || self.policies().is_empty() {
+            return 0;
+        }
+        let topics = self.all_topics();
+        let oldest = |index: usize| Some((topics[index].storage().oldest_history()?, index));
+        let mut by_age: BTreeSet<_> = (0..topics.len()).filter_map(oldest).collect();
+        let mut freed = 0;
+        while freed < bytes
+            && let Some((_, index)) = by_age.pop_first()
+        {
+            freed += topics[index].storage().give_up_history();
+            by_age.extend(oldest(index));
+        }
+        if freed > 0 {
+            self.disk_space.note_deleted_history();
+        }
+        freed
+    }
+
+    /// Tests the disk for tasks that failed and were not tried since. The topics' own rounds end the
+    /// other troubles.
+    pub(super) fn retry_failed_tasks(&self) {
+        let was_full = self.reserve.is_given_up();
+        let has_space = self.reserve.restore();
+        for (task, topic) in self.health.quiet(has_space, was_full) {
+            let Some(topic) = topic else { continue };
+            let can_try = match task {
+                Task::Create | Task::Write => true,
+                Task::Replica => !self.replication.executor_state().has_failed_sync(&topic),
+                Task::Sync | Task::Checkpoint | Task::Compaction | Task::Ids => false,
+            };
+            if can_try {
+                self.health.tried(task, Some(&topic), self.try_disk(&topic).err().as_ref());
+            }
+        }
+    }
+
+    /// Tests whether the disk can store messages of a topic again.
+    ///
+    /// # Errors
+    ///
+    /// The current error of the disk.
+    pub(crate) fn try_disk(&self, name: &TopicName) -> io::Result<()> {
+        let _creation = self.creating_one(name);
+        self.data_path.topic_dir(name).probe(PROBE_BYTES, self.existing_topic(name).is_some())
+    }
+
+    /// Keeps out older builds, which cannot read this build's files.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error. No such file must be written then.
+    pub(crate) fn mark_format(&self) -> io::Result<()> {
+        let mut marked = self.marked_format.lock();
+        let format = Some(self.data_path.format());
+        if *marked != format {
+            self.data_path.mark_format()?;
+            *marked = format;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,45 @@
+//! Whether this node takes publishes: a drain, and the other reasons why it does not.
+
+use std::sync::atomic::Ordering;
+
+use super::Registry;
+
+pub(crate) const TOO_FEW_NODES: &str =
+    "too few nodes are reachable for -min-replicas; publishes are refused";
+pub(crate) const LIMIT_REACHED: &str = "-max-disk-bytes is reached; publishes are refused";
+
+impl Registry {
+    /// Whether publishes are refused because the node drains.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Acquire)
+    }
+
+    /// Refuses or accepts publishes from now on, and tells the cluster.
+    pub(crate) fn set_draining(&self, is_draining: bool) {
+        // Publishes are refused for as long as chapters may be handed over.
+        self.is_draining.fetch_or(is_draining, Ordering::AcqRel);
+        if self.replication.is_active() {
+            self.executor().set_draining(is_draining);
+        }
+        self.is_draining.store(is_draining, Ordering::Release);
+        self.cluster.handle().write(|own| own.set_draining(is_draining));
+    }
+
+    /// Why publishers should go to other nodes; `None` if this one is ready.
+    pub(crate) fn why_not_ready(&self) -> Option<String> {
+        let gossip = self.cluster.handle();
+        // The empty name matches only rules for all topics.
+        let all_are_replicated = || self.replication_factor("") > 1;
+        Some(match self.startup.is_over() {
+            false => self.startup.text(),
+            true if self.is_draining() => "DRAINING".to_owned(),
+            true if !self.health.is_ok() => self.health.text(),
+            true if self.disk_space.is_over() => format!("NOK - {LIMIT_REACHED}"),
+            true if self.replication.lacks_nodes(self.clock.moment()) && all_are_replicated() => {
+                format!("NOK - {TOO_FEW_NODES}")
+            }
+            // Consumers that ask the cluster would not find the messages.
+            true => format!("NOK - {}", gossip.why_shut_out()?),
+        })
+    }
+}

@@ -1,0 +1,168 @@
+//! The work on the files of all topics: a round of checkpoints, a sync, and the save at a stop.
+//!
+//! When the node stops, it first writes all topics and then syncs them. A supervisor kills a node
+//! that stops too slowly. Written data survives that, but data in the node's memory does not. So
+//! the slow part comes last.
+//!
+//! Work on the files of many topics runs in parallel, because it mostly waits: for a freed block,
+//! or for a flush. A file system does this for several files in nearly the time of one.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use grapevine_admin::health::Backlog;
+use tracing::{error, info, warn};
+
+use super::Registry;
+use crate::topic::Topic;
+
+/// With more topics, one call syncs the whole file system.
+///
+/// Measured on a virtual disk with ext4: 3,000 topics take 1 s file by file and 0.15 s together.
+/// For a few topics that call may be slow, because it also waits for writes of other programs.
+const SINGLY_MAX: usize = 64;
+
+impl Registry {
+    /// Gives each active topic its round. `checks_ages`: idle ones drop what has become too old.
+    pub(crate) fn round(&self, checks_ages: bool) {
+        self.follow_clock();
+        self.review_disk();
+        let lacks_space = self.lacks_space();
+        if lacks_space || checks_ages {
+            for topic in self.all_topics() {
+                if (lacks_space || topic.storage().ages())
+                    && self.active.insert(&topic)
+                    && checks_ages
+                {
+                    topic.storage().schedule_expiry();
+                }
+            }
+        }
+        let visit = |topic: &Arc<Topic>| {
+            if !topic.round(lacks_space) {
+                self.active.set_idle(topic);
+            }
+        };
+        let (busy, quiet): (Vec<_>, Vec<_>) =
+            self.active.list().into_iter().partition(|topic| topic.storage().is_touched());
+        for topic in quiet.iter() {
+            visit(topic);
+        }
+        in_parallel(&busy, visit);
+        self.data_path.small_files().retry();
+        self.retry_failed_tasks();
+    }
+
+    /// The unfinished messages of all topics at the last round.
+    pub(crate) fn backlog(&self) -> Backlog {
+        let (active, idle) = self.active.with_idle_usage();
+        let mut unfinished = idle.unfinished;
+        let mut only_here = idle.only_here + self.replication.under_replicated_as_primary();
+        for backlog in active.iter().map(|topic| topic.gauges().backlog()) {
+            unfinished += backlog.unfinished;
+            only_here += backlog.only_here;
+        }
+        Backlog { unfinished, only_here: only_here.min(unfinished) }
+    }
+
+    /// Lets no compaction of replicated messages begin for some `time`.
+    pub(crate) fn hold_compaction(&self, time: Duration) {
+        *self.holds_compaction_until.lock() = self.clock.moment() + time;
+    }
+
+    /// Whether no compaction of replicated messages may begin.
+    pub(crate) fn holds_compaction(&self) -> bool {
+        self.clock.moment() < *self.holds_compaction_until.lock()
+    }
+
+    /// Asks for a background sync if a topic has reached `-sync-every` with its last `count`
+    /// messages.
+    pub(crate) fn note_unsynced(&self, unsynced: u64, count: u64) {
+        if unsynced >= self.options.sync_every && unsynced - count < self.options.sync_every {
+            self.sync_wanted.notify_one();
+        }
+    }
+
+    /// Returns when a topic has reached `-sync-every`.
+    pub(crate) async fn sync_wanted(&self) {
+        self.sync_wanted.notified().await;
+    }
+
+    /// Syncs the messages that were published or replicated since the last call.
+    pub(crate) fn sync_logs(&self) {
+        let mut topics = self.active.list();
+        topics.retain(|topic| topic.storage().unsynced_messages() > 0);
+        in_parallel(&topics, |topic| {
+            topic.storage().sync_now();
+        });
+        self.executor().sync_replicas();
+    }
+
+    /// Writes all messages that are only in memory.
+    pub(crate) fn write_logs(&self) {
+        in_parallel(&self.all_topics(), |topic| topic.storage().write_log());
+    }
+
+    /// Writes and syncs all changes. The node ends after this.
+    pub(crate) fn save_all(&self) {
+        self.write_logs();
+        self.follow_clock();
+        let mut topics = self.all_topics();
+        in_parallel(&topics, |topic| topic.storage().save_last());
+        if let Err(error) = self.save_ids() {
+            error!(%error, "cannot store the message id mark");
+        }
+        self.data_path.small_files().retry();
+        topics.retain(|topic| topic.storage().is_unsynced());
+        info!(topics = topics.len(), "everything is written; syncing what changed");
+        if topics.len() > SINGLY_MAX {
+            match self.data_path().sync_file_system() {
+                Ok(()) => return,
+                Err(error) if error.kind() == ErrorKind::Unsupported => {}
+                Err(error) => warn!(%error, "cannot sync the file system; syncing each topic"),
+            }
+        }
+        in_parallel(&topics, |topic| topic.storage().sync_all());
+    }
+}
+
+/// Maximum number of threads. More gain nothing (measured on ext4).
+const THREADS_MAX: usize = 8;
+
+/// Minimum number of items for a thread. Starting one costs as much as a few small files.
+const ITEMS_MIN: usize = 8;
+
+/// Runs `work` for every item, in any order, and returns when all are done.
+pub(crate) fn in_parallel<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
+    let threads = (items.len() / ITEMS_MIN).clamp(1, THREADS_MAX);
+    let next = AtomicUsize::new(0);
+    let work = || {
+        while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
+            work(item);
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 1..threads {
+            scope.spawn(work);
+        }
+        work();
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_item_is_worked_on_once() {
+        for count in [0, 1, 9, 1_000] {
+            let items: Vec<AtomicUsize> = (0..count).map(|_| AtomicUsize::new(0)).collect();
+            in_parallel(&items, |item| {
+                item.fetch_add(1, Ordering::Relaxed);
+            });
+            assert!(items.iter().all(|item| item.load(Ordering::Relaxed) == 1), "{count}");
+        }
+    }
+}

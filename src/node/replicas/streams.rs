@@ -1,0 +1,199 @@
+//! Which stream the replicator uses for each other node.
+//!
+//! Either node may open one. Of two, the one that the smaller node id opened stays. If the same
+//! node opened both, the newer one stays. A stream ends when either node gets another address,
+//! because TCP would take minutes to notice that.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use grapevine_gossip::identity::ProcessId;
+use grapevine_gossip::{NodeId, agent};
+use tokio::sync::mpsc;
+
+/// Longest time for connecting and greeting.
+pub(crate) const GREET_MAX: Duration = Duration::from_secs(3);
+
+/// The open streams, and the nodes to which one is being opened.
+#[derive(Default)]
+pub(crate) struct Streams {
+    open: BTreeMap<NodeId, Open>,
+    opening: BTreeMap<NodeId, tokio::time::Instant>,
+    count: u64,
+    /// Members whose gossip has taken a new epoch since their start.
+    starts: BTreeMap<NodeId, Start>,
+}
+
+/// The epoch in which a process has started. Its terms and greetings carry this one.
+#[derive(Clone, Copy)]
+struct Start {
+    epoch: u64,
+    /// The epoch that gossip had for the same process.
+    gossip_epoch: u64,
+}
+
+/// The two ends of a stream, as gossip knows them.
+#[derive(Clone, Copy)]
+pub(crate) struct Ends {
+    own_address: SocketAddr,
+    /// `None`: the other node was no member yet.
+    address: Option<SocketAddr>,
+    epoch: u64,
+}
+
+impl Ends {
+    pub(crate) const fn of(own_address: SocketAddr, member: &agent::Member) -> Self {
+        Self { own_address, address: Some(member.address), epoch: member.epoch }
+    }
+
+    /// The ends of a stream to a process that has greeted with `epoch`. `member`: the newest process
+    /// of its node in gossip.
+    pub(crate) fn of_greeting(
+        own_address: SocketAddr,
+        member: Option<&agent::Member>,
+        epoch: u64,
+    ) -> Self {
+        Self {
+            own_address,
+            address: member.filter(|it| it.epoch >= epoch).map(|it| it.address),
+            epoch: member.map_or(epoch, |it| it.epoch.max(epoch)),
+        }
+    }
+
+    /// Whether a stream that was opened between these ends is useless, now that gossip has the
+    /// `present` ones.
+    fn are_outdated(&self, present: &Self) -> bool {
+        self.own_address != present.own_address
+            || self.address.is_some() && self.address != present.address
+            || self.epoch < present.epoch
+    }
+}
+
+struct Open {
+    number: u64,
+    opener: NodeId,
+    ends: Ends,
+    frames: mpsc::UnboundedSender<Vec<u8>>,
+}
+
+impl Streams {
+    /// Notes a new stream to `peer`. Returns its number, or `None` if the existing one stays.
+    pub(crate) fn insert(
+        &mut self,
+        peer: ProcessId,
+        opener: NodeId,
+        ends: Ends,
+        frames: mpsc::UnboundedSender<Vec<u8>>,
+    ) -> Option<u64> {
+        let stays = |open: &Open| open.opener < opener && !open.ends.are_outdated(&ends);
+        if self.open.get(&peer.node).is_some_and(stays) {
+            return None;
+        }
+        self.note_start(peer.node, peer.epoch, ends.epoch);
+        self.count += 1;
+        self.open.insert(peer.node, Open { number: self.count, opener, ends, frames });
+        Some(self.count)
+    }
+
+    /// Whether the stream with this number is still the one to `node`.
+    pub(crate) fn is_current(&self, node: NodeId, number: u64) -> bool {
+        self.open.get(&node).is_some_and(|open| open.number == number)
+    }
+
+    /// Sends a frame, if there is a stream.
+    pub(crate) fn send(&self, to: NodeId, frame: Vec<u8>) {
+        if let Some(open) = self.open.get(&to) {
+            // This fails if the stream has just ended, which its task reports.
+            let _ = open.frames.send(frame);
+        }
+    }
+
+    /// Ends the stream to `node`.
+    pub(crate) fn close(&mut self, node: NodeId) {
+        self.open.remove(&node);
+    }
+
+    /// Ends the stream to `node` if it is not between the `present` ends. Returns whether it did.
+    pub(crate) fn close_if_outdated(&mut self, node: NodeId, present: &Ends) -> bool {
+        let is_outdated = self.open.get(&node).is_some_and(|open| open.ends.are_outdated(present));
+        if is_outdated {
+            self.close(node);
+        }
+        is_outdated
+    }
+
+    /// The epoch in which the process of `member` has started. A new address gives a process a new
+    /// epoch in gossip, and that must not look like a restart.
+    pub(crate) fn start_epoch(&self, member: &agent::Member) -> u64 {
+        let start = self.starts.get(&member.node).filter(|it| it.gossip_epoch == member.epoch);
+        start.map_or(member.epoch, |start| start.epoch)
+    }
+
+    /// Notes that a process has greeted with `epoch`, while gossip had `gossip_epoch` for it.
+    fn note_start(&mut self, node: NodeId, epoch: u64, gossip_epoch: u64) {
+        if epoch < gossip_epoch {
+            self.starts.insert(node, Start { epoch, gossip_epoch });
+        } else {
+            self.starts.remove(&node);
+        }
+    }
+
+    /// Returns whether to open a stream to `node` now, and notes the attempt.
+    pub(crate) fn begin_opening(&mut self, node: NodeId) -> bool {
+        let now = tokio::time::Instant::now();
+        let is_recent = |at: &tokio::time::Instant| now.duration_since(*at) < GREET_MAX;
+        if self.open.contains_key(&node) || self.opening.get(&node).is_some_and(is_recent) {
+            return false;
+        }
+        self.opening.insert(node, now);
+        true
+    }
+
+    /// Notes that the attempt to open a stream to `node` is over.
+    pub(crate) fn end_opening(&mut self, node: NodeId) {
+        self.opening.remove(&node);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_protocol::documents::MemberState;
+
+    use super::*;
+
+    const NODE: NodeId = NodeId(2);
+
+    fn address(host: u8) -> SocketAddr {
+        SocketAddr::from(([10, 0, 0, host], 4162))
+    }
+
+    fn member(host: u8, epoch: u64) -> agent::Member {
+        let address = address(host);
+        let state = MemberState::Alive;
+        agent::Member { node: NODE, address, state, epoch, version: 1, record: None }
+    }
+
+    #[test]
+    fn a_stream_ends_when_either_node_has_another_address() {
+        for (own, other, is_closed) in
+            [(1, member(2, 5), false), (9, member(2, 5), true), (1, member(9, 6), true)]
+        {
+            let mut streams = Streams::default();
+            let ends = Ends::of(address(1), &member(2, 5));
+            let frames = mpsc::unbounded_channel().0;
+            streams.open.insert(NODE, Open { number: 1, opener: NODE, ends, frames });
+            assert_eq!(streams.close_if_outdated(NODE, &Ends::of(address(own), &other)), is_closed);
+            assert_eq!(streams.begin_opening(NODE), is_closed);
+        }
+    }
+
+    #[test]
+    fn a_new_epoch_of_gossip_is_a_restart_unless_the_same_process_greets() {
+        let mut streams = Streams::default();
+        assert_eq!(streams.start_epoch(&member(9, 6)), 6);
+        streams.note_start(NODE, 5, 6);
+        assert_eq!(streams.start_epoch(&member(9, 6)), 5);
+        assert_eq!(streams.start_epoch(&member(9, 7)), 7);
+    }
+}
