@@ -4,8 +4,6 @@ package main
 import (
 	"fmt"
 	"os"
-	"os/exec"
-	"strings"
 	"time"
 )
 
@@ -51,12 +49,6 @@ func eventually(check func() error) {
 	}
 }
 
-func isFirstRelease(program string) bool {
-	version, err := exec.Command(program, "version").Output()
-	must(err)
-	return strings.HasPrefix(string(version), "grapevine v0.1.0 ")
-}
-
 // The settings of one run.
 type setup struct {
 	replicas  int
@@ -96,20 +88,13 @@ func thereAndBack(last, present string, it setup) {
 	var longestStop time.Duration
 	replace := func(node *node, program string) {
 		began := time.Now()
-		if isFirstRelease(last) {
-			ordered.excuseStop(node)
-		} else {
-			node.stop()
-		}
+		node.stop()
 		node.start(program)
 		longestStop = longer(longestStop, time.Since(began))
 		eventually(nodes.agree)
 		load.flows()
 		ordered.flows(working)
-		// The gateway of version 0.1.0 has no /stats.
-		if !isFirstRelease(last) {
-			nodes.checkCrossing()
-		}
+		nodes.checkCrossing()
 	}
 	for _, node := range nodes {
 		replace(node, present)

@@ -48,15 +48,8 @@ type orderedLoad struct {
 	stopping   atomic.Bool
 	publishers sync.WaitGroup
 	consumers  []*nsq.Consumer
-	// Whether publishers change the node with each publish. Version 0.1.0 needs one node for each key.
-	roams atomic.Bool
 
 	sync.Mutex
-	// A downgrade ends the promises of order and of `once`.
-	isChecked bool
-	// The TCP address of a node of version 0.1.0 that is being replaced. That version can deliver a new message
-	// while it hands an older one of that key over.
-	stoppingAt   string
 	acknowledged []payment
 	// The message id of each finished delivery. A repeat that is stored has another.
 	finished       map[delivery]nsq.MessageID
@@ -64,7 +57,7 @@ type orderedLoad struct {
 }
 
 func startOrderedLoad(nodes cluster) *orderedLoad {
-	l := &orderedLoad{nodes: nodes, isChecked: true, finished: map[delivery]nsq.MessageID{}}
+	l := &orderedLoad{nodes: nodes, finished: map[delivery]nsq.MessageID{}}
 	l.consume(working)
 	for first := range nodes {
 		l.publishers.Add(1)
@@ -82,9 +75,7 @@ func (l *orderedLoad) publish(first int) {
 		for index := 0; index < burst; index++ {
 			message := payment{Key: first*keysPerNode + turn%keysPerNode, Number: turn/keysPerNode*burst + index}
 			for repeat := 0; repeat < 2; repeat++ {
-				if l.roams.Load() {
-					at = (at + 1) % len(producers)
-				}
+				at = (at + 1) % len(producers)
 				l.deliver(producers[at], message)
 			}
 			l.Lock()
@@ -119,10 +110,7 @@ func (l *orderedLoad) deliver(producer *nsq.Producer, message payment) {
 
 func (l *orderedLoad) consume(channel string) {
 	handle := func(m *nsq.Message) { l.receive(channel, m) }
-	config := l.nodes.config()
-	// Version 0.1.0 holds the next message of a key back in the output buffer.
-	config.OutputBufferSize = -1
-	l.consumers = append(l.consumers, l.nodes.consumer(orderedTopic, channel, config, handle))
+	l.consumers = append(l.consumers, l.nodes.consumer(orderedTopic, channel, l.nodes.config(), handle))
 }
 
 func (l *orderedLoad) receive(channel string, m *nsq.Message) {
@@ -131,10 +119,10 @@ func (l *orderedLoad) receive(channel string, m *nsq.Message) {
 	before := delivery{channel, payment{it.Key, it.Number - 1}}
 	l.Lock()
 	_, isInTurn := l.finished[before]
-	if l.isChecked && it.Number > 0 && !isInTurn && m.NSQDAddress != l.stoppingAt {
+	if it.Number > 0 && !isInTurn {
 		fail("%+v has come from %s before its predecessor was finished", it, m.NSQDAddress)
 	}
-	if id, isKnown := l.finished[it]; l.isChecked && isKnown && id != m.ID {
+	if id, isKnown := l.finished[it]; isKnown && id != m.ID {
 		fail("%+v was stored twice, as %s and %s", it, id[:], m.ID[:])
 	}
 	l.Unlock()
@@ -147,18 +135,6 @@ func (l *orderedLoad) receive(channel string, m *nsq.Message) {
 	l.Lock()
 	defer l.Unlock()
 	l.finished[it] = m.ID
-}
-
-// Stops a node, whose deliveries meanwhile need not be in turn.
-func (l *orderedLoad) excuseStop(n *node) {
-	excuse := func(address string) {
-		l.Lock()
-		defer l.Unlock()
-		l.stoppingAt = address
-	}
-	excuse(n.host + ":4150")
-	defer excuse("")
-	n.stop()
 }
 
 // Waits until further messages are acknowledged, and the channels have finished them and all earlier ones.
@@ -191,10 +167,9 @@ func (l *orderedLoad) hasFinished(count int, channels []string) error {
 	return nil
 }
 
-// Checks that the upgraded nodes are one queue, with the backlog and the ids that each had.
+// Checks that the upgraded nodes are one queue, which still has its backlog and its ids.
 func (l *orderedLoad) checkOneQueue() {
 	eventually(func() error { return l.nodes.hasOneHome(orderedTopic) })
-	l.roams.Store(true)
 	l.Lock()
 	oldest := append([]payment{}, l.acknowledged[:messagesPerStep]...)
 	l.Unlock()
@@ -205,9 +180,6 @@ func (l *orderedLoad) checkOneQueue() {
 	}
 	l.consume(gathered)
 	l.flows(working, gathered)
-	l.Lock()
-	defer l.Unlock()
-	l.isChecked = false
 }
 
 // Ends the load when all channels have had every acknowledged message.
