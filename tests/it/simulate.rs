@@ -226,7 +226,10 @@ fn mistakes_end_with_two_and_say_what_would_be_right() {
         (&["run"], &["SCENARIO"]),
         (&["nothing"], &["nothing"]),
         (&["explain", "Z9"], &["Z9", "E1"]),
-        (&["mutants"], &["--features mutants"]),
+        (&["mutants", "--bug-set", "homes"], &["--features mutants"]),
+        // Earlier releases have offered these two flags.
+        (&["mutants", "--shelf", "homes"], &["--features mutants"]),
+        (&["report", "--fidelity", "real.json", "--only", "kil"], &["kill"]),
     ] {
         let outcome = simulate(dir.path(), words);
         assert_eq!(outcome.code, Some(2), "{words:?}: {outcome:?}");

@@ -279,6 +279,7 @@ impl Format {
 
 /// Flags of `simulate mutants`.
 #[derive(Clone, Debug, Args)]
+#[command(after_long_help = "Deprecated:\n      --shelf  Another name for --bug-set")]
 pub struct MutantsArgs {
     /// The scenario to run
     #[arg(default_value = "swarm")]
@@ -287,8 +288,8 @@ pub struct MutantsArgs {
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub sets: Vec<String>,
     /// The set of planted bugs to look for
-    #[arg(long = "shelf", value_name = "SHELF", value_enum, default_value = "first")]
-    pub set: SetName,
+    #[arg(long, alias = "shelf", value_name = "SET", value_enum, default_value = "first")]
+    pub bug_set: SetName,
     /// Look only for this bug, such as M07; may be given several times
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     pub only: Vec<String>,
@@ -355,6 +356,7 @@ fn stop(text: &str) -> Result<Stop, String> {
 
 /// Flags of `simulate report`.
 #[derive(Clone, Debug, Args)]
+#[command(after_long_help = "Deprecated:\n      --fidelity  Has no effect")]
 pub struct ReportArgs {
     /// A scenario with [report]; its metrics along one axis replace the standard report
     pub scenario: Option<String>,
@@ -364,8 +366,8 @@ pub struct ReportArgs {
     /// What is measured.
     #[command(flatten)]
     pub settings: convergence::Settings,
-    /// Has no effect; docs/benchmarks.md compares real processes with simulated ones
-    #[arg(long, value_name = "FILE", conflicts_with = "scenario")]
+    /// Has no effect
+    #[arg(long, hide = true, value_name = "FILE")]
     pub fidelity: Option<PathBuf>,
     /// Also write the report as a self-contained HTML page
     #[arg(long, value_name = "FILE")]

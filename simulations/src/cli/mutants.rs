@@ -62,7 +62,7 @@ pub(super) fn run(args: &MutantsArgs, answer: &mut Answer) -> Ending {
 
 fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
     if args.only.is_empty() {
-        let sets: &[Set] = match args.set {
+        let sets: &[Set] = match args.bug_set {
             SetName::First => &[Set::First, Set::Canary],
             SetName::Second => &[Set::Second, Set::Canary],
             SetName::Rules => &[Set::Rules, Set::Canary],

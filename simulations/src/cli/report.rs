@@ -30,11 +30,6 @@ pub(super) fn run(args: &ReportArgs, answer: &mut Answer) -> Ending {
 fn beside_targets(args: &ReportArgs, answer: &mut Answer) -> Ending {
     let settings = &args.settings;
     refuse_unknown(&settings.only)?;
-    if args.fidelity.is_some() {
-        answer::err(
-            "--fidelity has no effect; docs/benchmarks.md compares real and simulated nodes\n",
-        );
-    }
     let bar = answer::bar(settings.total(), "runs");
     let report = Report::make(settings, &|| bar.inc(1));
     bar.finish_and_clear();
