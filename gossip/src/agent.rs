@@ -7,8 +7,8 @@ mod driver;
 mod handle;
 mod metrics;
 mod names;
+pub mod peer_stream;
 mod port;
-pub mod side;
 mod state;
 mod stream;
 mod successors;
@@ -169,8 +169,8 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
         wake_task: Notify::new(),
         synced: watch::Sender::new(false),
         left: watch::Sender::new(false),
-        sides: side::Sides::default(),
-        open_streams: side::OpenStreams::default(),
+        accept_queues: peer_stream::AcceptQueues::default(),
+        open_streams: peer_stream::OpenStreams::default(),
     });
     let handle = Handle { shared: Arc::clone(&shared) };
     handle.set_producer_info(config.producer);
@@ -226,8 +226,8 @@ struct Shared {
     wake_task: Notify,
     synced: watch::Sender<bool>,
     left: watch::Sender<bool>,
-    sides: side::Sides,
-    open_streams: side::OpenStreams,
+    accept_queues: peer_stream::AcceptQueues,
+    open_streams: peer_stream::OpenStreams,
 }
 
 impl Shared {

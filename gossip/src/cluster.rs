@@ -79,7 +79,7 @@ use sync_schedule::SyncSchedule;
 
 pub(crate) use periodic::STALL;
 
-pub use self::envelopes::SideKeys;
+pub use self::envelopes::PeerStreamKeys;
 pub use self::seeds::{SeedFailure, SeedTrouble};
 pub use self::troubles::PathTrouble;
 

@@ -90,7 +90,7 @@ use codec::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "agent")]
-pub use agent::{Handle, side};
+pub use agent::{Handle, peer_stream};
 pub use node_state::ProducerId;
 pub use producer::Producer;
 pub use view::{Lookup, LookupView, NodeEntry};

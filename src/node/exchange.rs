@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use grapevine_gossip::side::{Kind, PIECE_BYTES, Stream};
+use grapevine_gossip::peer_stream::{Kind, PIECE_BYTES, Stream};
 use grapevine_gossip::{Handle, NodeId};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -287,7 +287,8 @@ fn start_tasks(
     tasks.spawn(backlogs::run(Arc::clone(&node.peer_reports)));
     tasks.spawn(alone::run(Arc::clone(registry)));
     tasks.spawn(replication::export::run(Arc::clone(registry), Arc::clone(&node.drain)));
-    let streams = registry.cluster().handle().take_streams(grapevine_gossip::side::REPLICATION);
+    let streams =
+        registry.cluster().handle().take_streams(grapevine_gossip::peer_stream::REPLICATION);
     tasks.spawn(replication::run(Arc::clone(registry), streams));
     tasks.spawn(replication::export::gather(Arc::clone(registry)));
     tasks.spawn(replication::renew_lease(Arc::clone(registry)));

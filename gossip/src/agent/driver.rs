@@ -42,9 +42,9 @@ const RESOLVE_MAX: Duration = Duration::from_secs(5);
 /// Time between two checks of an epoch whose write has failed. It is announced once it is stored.
 const PERSIST_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// A leaving node's goodbye is a datagram of its own, and may come after the report that it is
+/// A node's leave message is a datagram of its own, and may come after the report that it is
 /// down.
-const GOODBYE_LATE_MAX: Duration = Duration::from_millis(200);
+const LEAVE_LATE_MAX: Duration = Duration::from_millis(200);
 
 /// Shortest time between two checks of names, successors and seeds.
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
@@ -68,7 +68,7 @@ pub(super) struct Driver {
     warn_at: Instant,
     check_at: Instant,
     uptimes: Uptimes,
-    /// Members that went down, each with the time until which its goodbye may still come.
+    /// Members that went down, each with the time until which its leave message may still come.
     pending_downs: Vec<(Instant, Identity)>,
 
     names: NamesFile,
@@ -229,7 +229,7 @@ impl Driver {
         let events = self.events.clone();
         let shared = Arc::clone(&self.shared);
         task::spawn(async move {
-            if let Some(stream) = shared.sides.dispatch(stream).await {
+            if let Some(stream) = shared.accept_queues.dispatch(stream).await {
                 sockets::ready(&stream);
                 stream::run(conn, stream, frames, &events).await;
             }
@@ -332,7 +332,7 @@ impl Driver {
                 tracing::info!(node = %id.node, address = %id.addr, "member up");
             }
             ClusterEvent::MemberDown(id) => {
-                self.pending_downs.push((Instant::now() + GOODBYE_LATE_MAX, *id));
+                self.pending_downs.push((Instant::now() + LEAVE_LATE_MAX, *id));
             }
             // The node is back, and it was an earlier process of it that left.
             ClusterEvent::MemberLeft(node)

@@ -281,7 +281,7 @@ mod tests {
 
     /// Otherwise each stop would take all of [`LEAVE_MAX`].
     #[tokio::test]
-    async fn the_task_reports_that_it_has_said_goodbye() {
+    async fn the_task_reports_that_it_has_left() {
         let config = Config { bind: ([127, 0, 0, 1], 0).into(), ..Config::default() };
         let handle = start(config).await.unwrap();
         handle.leave().await;

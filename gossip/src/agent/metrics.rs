@@ -147,7 +147,7 @@ pub enum TransitionKind {
     Up,
     /// It was found to be dead.
     Down,
-    /// It said goodbye.
+    /// It has left.
     Left,
 }
 

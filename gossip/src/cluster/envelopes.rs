@@ -94,9 +94,9 @@ impl Envelopes {
         self.codec.wrap_in(version, sender, body)
     }
 
-    /// Returns the keys for a new stream that is not gossip.
-    pub(super) fn side_keys(&mut self) -> SideKeys {
-        SideKeys {
+    /// Returns the keys for a new peer stream.
+    pub(super) fn peer_stream_keys(&mut self) -> PeerStreamKeys {
+        PeerStreamKeys {
             codec: self.codec.clone(),
             ring: self.keys().cloned(),
             nonce: self.cipher.as_mut().map_or([0; KEY_BYTES], |cipher| cipher.nonce()),
@@ -109,9 +109,9 @@ impl Envelopes {
     }
 }
 
-/// Keys and envelopes for one stream that is not gossip.
+/// Keys and envelopes for one peer stream.
 #[derive(Debug)]
-pub struct SideKeys {
+pub struct PeerStreamKeys {
     /// Envelopes without a key.
     pub codec: EnvelopeCodec,
     /// The keys of this node, if it has any.

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use grapevine_protocol::Moment;
 
-use super::{Cluster, ClusterTime, SideKeys};
+use super::{Cluster, ClusterTime, PeerStreamKeys};
 use crate::envelope::{KEY_BYTES, Keyring, OpenError, claimed_sender};
 use crate::node_state::ProducerId;
 use crate::producer::KeyIds;
@@ -55,9 +55,9 @@ impl Cluster {
         self.envelopes.is_open()
     }
 
-    /// Returns the keys for a new stream that is not gossip.
-    pub fn side_keys(&mut self) -> SideKeys {
-        self.envelopes.side_keys()
+    /// Returns the keys for a new peer stream.
+    pub fn peer_stream_keys(&mut self) -> PeerStreamKeys {
+        self.envelopes.peer_stream_keys()
     }
 
     /// Counts a refused envelope. With a key at either end, also logs each reason once a minute.

@@ -110,7 +110,7 @@ pub(super) struct Conn {
 enum Role {
     /// Opened by this node to compare all node states, or to request some.
     Opener(Purpose),
-    /// Opened by this node to deliver change requests or a goodbye.
+    /// Opened by this node to deliver change requests or a leave message.
     Messenger,
     /// Opened by this node to find out whether a member is alive.
     Probe { identity: Identity, attempt: ProbeAttempt },
@@ -186,8 +186,8 @@ impl Cluster {
         self.open(conn);
     }
 
-    /// Sends `peer` a change request or a goodbye, if possible by a stream that is still being
-    /// opened.
+    /// Sends `peer` a change request or a leave message, if possible by a stream that is still
+    /// being opened.
     pub(super) fn send_by_stream(&mut self, now: Moment, peer: Identity, message: Message) {
         let waiting = self.streams.conns.values_mut().find(|conn| {
             matches!(conn.role, Role::Messenger)

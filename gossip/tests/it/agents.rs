@@ -140,7 +140,7 @@ fn a_killed_node_is_gone_and_comes_back_once() {
 }
 
 #[test]
-fn a_node_that_leaves_is_gone_by_its_goodbye() {
+fn a_node_that_leaves_is_gone_by_its_leave_message() {
     let nodes = Node::cluster(4);
     nodes[3].handle.channel_created("orders", "audit");
     eventually("listed", || nodes.iter().all(|node| node.producers("orders") == Some(vec![4])));
@@ -268,7 +268,7 @@ fn a_foreign_producer_is_known_everywhere_until_it_disconnects_and_its_names_sta
 }
 
 #[test]
-fn members_that_agree_have_equal_hashes_and_a_goodbye_is_no_failure() {
+fn members_that_agree_have_equal_hashes_and_leaving_is_no_failure() {
     let mut nodes = Node::cluster(4);
     let hashes = |node: &Node| {
         let metrics = node.handle.metrics();

@@ -60,7 +60,7 @@ fn a_node_without_udp_stays_a_member_and_both_sides_name_it_until_udp_is_back() 
 }
 
 #[test]
-fn topics_and_a_goodbye_pass_a_firewall_without_udp() {
+fn topics_and_a_leave_message_pass_a_firewall_without_udp() {
     let mut net = cluster(4);
     net.without_udp.insert(addr(4));
     net.run(5 * SECOND);

@@ -221,7 +221,7 @@ fn members_beyond_the_maximum_are_not_taken_up() {
 }
 
 #[test]
-fn the_latest_goodbyes_are_remembered() {
+fn the_nodes_that_left_last_are_remembered() {
     let now = Moment(SECOND);
     let mut membership = membership();
     // Later nodes have lower ids.

@@ -209,7 +209,7 @@ fn a_node_that_has_left_frees_its_port_and_answers_no_more() {
     let addr = other.addr();
     other.leave();
     eventually("the other forgets it", || node.lists(1));
-    // A second goodbye and late calls do no harm.
+    // Leaving twice and late calls do no harm.
     other.leave();
     other.handle.topic_created("late");
     eventually("the port is free", || TcpStream::connect(addr).is_err());

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::agent::Member;
-use grapevine_gossip::side::{self, Stream};
+use grapevine_gossip::peer_stream::{self, Stream};
 use grapevine_net::task;
 use grapevine_protocol::documents::MemberState;
 use grapevine_replication::Peers;
@@ -177,7 +177,8 @@ async fn converse(
     calls: &mut mpsc::UnboundedReceiver<Call>,
 ) -> io::Result<()> {
     let gossip = forwarder.registry.cluster().handle();
-    let mut stream = timeout(GREET_MAX, Stream::open(gossip, side::FORWARDING, address)).await??;
+    let mut stream =
+        timeout(GREET_MAX, Stream::open(gossip, peer_stream::FORWARDING, address)).await??;
     if stream.peer().node != node {
         return Err(io::Error::other("another node has the address"));
     }

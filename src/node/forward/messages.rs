@@ -10,7 +10,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use grapevine_gossip::side::{self, PIECE_BYTES};
+use grapevine_gossip::peer_stream::{self, PIECE_BYTES};
 use tokio::time::timeout;
 
 /// Longest time for connecting and greeting.
@@ -45,13 +45,13 @@ pub(super) struct Message {
 
 /// Receives messages.
 pub(super) struct Reader<'a> {
-    frames: &'a mut side::Reader,
+    frames: &'a mut peer_stream::Reader,
     /// Grows with the bytes that arrive, whatever length a message claims.
     content: BytesMut,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(frames: &'a mut side::Reader) -> Self {
+    pub(super) fn new(frames: &'a mut peer_stream::Reader) -> Self {
         Self { frames, content: BytesMut::new() }
     }
 
@@ -85,13 +85,13 @@ impl<'a> Reader<'a> {
 
 /// Sends messages.
 pub(super) struct Writer<'a> {
-    frames: &'a mut side::Writer,
+    frames: &'a mut peer_stream::Writer,
     /// The content of the next frame.
     piece: Vec<u8>,
 }
 
 impl<'a> Writer<'a> {
-    pub(super) const fn new(frames: &'a mut side::Writer) -> Self {
+    pub(super) const fn new(frames: &'a mut peer_stream::Writer) -> Self {
         Self { frames, piece: Vec::new() }
     }
 
@@ -142,7 +142,7 @@ fn too_long() -> io::Error {
 #[cfg(test)]
 mod tests {
     use grapevine_gossip::agent;
-    use grapevine_gossip::side::{FORWARDING, Stream};
+    use grapevine_gossip::peer_stream::{FORWARDING, Stream};
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grapevine_gossip::side::{self, Stream};
+use grapevine_gossip::peer_stream::{self, Stream};
 use grapevine_net::task::Tasks;
 use grapevine_replication::{Arrival, FORWARD_WAIT_MAX};
 use tokio::net::TcpStream;
@@ -32,7 +32,7 @@ const RECEIVED_BYTES_MAX: u32 = 2 * TOPIC_BYTES_MAX;
 
 /// Serves the requests of other nodes.
 pub(crate) async fn run(forwarder: Arc<Forwarder>) {
-    let mut sockets = forwarder.registry.cluster().handle().take_streams(side::FORWARDING);
+    let mut sockets = forwarder.registry.cluster().handle().take_streams(peer_stream::FORWARDING);
     let mut streams = Tasks::default();
     while let Some(socket) = sockets.recv().await {
         while streams.try_join_next().is_some() {}
@@ -49,7 +49,8 @@ pub(crate) async fn run(forwarder: Arc<Forwarder>) {
 
 /// Serves one stream. The requests that still wait at its end are dropped.
 async fn serve(forwarder: &Arc<Forwarder>, socket: TcpStream) -> io::Result<()> {
-    let greeting = Stream::accept(forwarder.registry.cluster().handle(), side::FORWARDING, socket);
+    let greeting =
+        Stream::accept(forwarder.registry.cluster().handle(), peer_stream::FORWARDING, socket);
     let mut stream = timeout(GREET_MAX, greeting).await??;
     let (replies, queue) = mpsc::channel(REPLIES_WAITING_MAX);
     let served = stream.run(|reader, writer| async {

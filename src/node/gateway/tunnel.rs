@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_gossip::side::{self, PIECE_BYTES, Reader, Stream, Writer};
+use grapevine_gossip::peer_stream::{self, PIECE_BYTES, Reader, Stream, Writer};
 use grapevine_gossip::{Handle, NodeId};
 use grapevine_net::sockets;
 use grapevine_net::task::{self, Tasks};
@@ -49,7 +49,7 @@ pub(super) async fn open(
     home: NodeId,
     address: SocketAddr,
 ) -> io::Result<DuplexStream> {
-    let stream = Stream::open(gossip, side::LEG, address).await?;
+    let stream = Stream::open(gossip, peer_stream::LEG, address).await?;
     if stream.peer().node != home {
         return Err(io::Error::other("another node has the address"));
     }
@@ -63,7 +63,7 @@ pub(crate) async fn accept(gateway: Arc<Gateway>, mut stop: watch::Receiver<bool
     let (Some(port), Some(registry)) = (&gateway.own, gateway.registry()) else { return };
     let port = for_tunnels(port);
     let gossip = registry.cluster().handle();
-    let mut sockets = gossip.take_streams(side::LEG);
+    let mut sockets = gossip.take_streams(peer_stream::LEG);
     let quota = gateway.handles.quota(Caller::Client, usize::MAX);
     let down = watch::Sender::new(BTreeSet::new());
     let mut watching = Tasks::default();
@@ -112,7 +112,8 @@ async fn serve(
     mut down: watch::Receiver<Processes>,
 ) -> io::Result<()> {
     let remote = sockets::canonical(socket.peer_addr()?).to_string();
-    let stream = timeout(ANSWER_TIME_MAX, Stream::accept(&gossip, side::LEG, socket)).await??;
+    let stream =
+        timeout(ANSWER_TIME_MAX, Stream::accept(&gossip, peer_stream::LEG, socket)).await??;
     let (near, far) = tokio::io::duplex(PIPE_BYTES);
     task::spawn(listener::welcome(Transport::Pipe(near), remote, port, stop));
     // The heartbeats of a leg are too rare to tell that its node is gone.

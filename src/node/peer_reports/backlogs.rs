@@ -9,7 +9,7 @@ use std::time::Duration;
 use grapevine_admin::health::{Backlog, Loading, ReportedBacklog};
 use grapevine_clock::unix_seconds;
 use grapevine_gossip::agent::Member;
-use grapevine_gossip::{NodeId, side};
+use grapevine_gossip::{NodeId, peer_stream};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::Moment;
 use grapevine_protocol::documents::MemberState;
@@ -121,7 +121,7 @@ impl Backlogs {
 
 /// Sends and receives reports, for ever.
 pub(crate) async fn run(reports: Arc<PeerReports>) {
-    let mut streams = reports.registry.cluster().handle().take_streams(side::BACKLOG);
+    let mut streams = reports.registry.cluster().handle().take_streams(peer_stream::BACKLOG);
     let mut own = reports.backlogs.own.subscribe();
     let mut calls = Tasks::default();
     let mut moved_at = 0;
@@ -147,7 +147,7 @@ pub(crate) async fn run(reports: Arc<PeerReports>) {
             let frame = frame.clone();
             calls.spawn(async move {
                 let gossip = reports.registry.cluster().handle();
-                match exchange::call(gossip, side::BACKLOG, to.address, |_| frame).await {
+                match exchange::call(gossip, peer_stream::BACKLOG, to.address, |_| frame).await {
                     Ok((_, answer)) => reports.stops.take_answer(&answer),
                     Err(error) => debug!(%error, "cannot send the backlog to another node"),
                 }
@@ -163,7 +163,8 @@ pub(crate) async fn report_loading(reports: Arc<PeerReports>, describe: impl Fn(
         tokio::time::sleep(LOADING_INTERVAL).await;
         let frame = Frame { loading: Some(describe()), ..Frame::default() }.encode();
         for to in recipients(gossip.members(), RECIPIENTS) {
-            let calling = exchange::call(gossip, side::BACKLOG, to.address, |_| frame.clone());
+            let calling =
+                exchange::call(gossip, peer_stream::BACKLOG, to.address, |_| frame.clone());
             if let Err(error) = calling.await {
                 debug!(%error, "cannot tell another node of the startup");
             }
@@ -173,7 +174,13 @@ pub(crate) async fn report_loading(reports: Arc<PeerReports>, describe: impl Fn(
 
 async fn listen(reports: Arc<PeerReports>, stream: tokio::net::TcpStream) {
     let answer = |_| reports.stops.answer();
-    match exchange::accept(reports.registry.cluster().handle(), side::BACKLOG, stream, answer).await
+    match exchange::accept(
+        reports.registry.cluster().handle(),
+        peer_stream::BACKLOG,
+        stream,
+        answer,
+    )
+    .await
     {
         Ok((node, frame)) => {
             let Ok(Frame { backlog, notice, stops, loading }) = serde_json::from_slice(&frame)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_admin::health::StopStage;
 use grapevine_clock::unix_seconds;
-use grapevine_gossip::side;
+use grapevine_gossip::peer_stream;
 use grapevine_net::task::{self, Tasks};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
@@ -135,7 +135,8 @@ impl Announcer {
             let gossip = self.reports.registry.cluster().handle().clone();
             let frame = frame.clone();
             calls.spawn(async move {
-                let called = exchange::call(&gossip, side::BACKLOG, address, |_| frame).await;
+                let called =
+                    exchange::call(&gossip, peer_stream::BACKLOG, address, |_| frame).await;
                 called
                     .inspect_err(
                         |error| debug!(%address, %error, "cannot tell a member of the stop"),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use grapevine_gossip::NodeId;
 use grapevine_gossip::identity::ProcessId;
-use grapevine_gossip::side::{self, Reader, Stream, Writer};
+use grapevine_gossip::peer_stream::{self, Reader, Stream, Writer};
 use grapevine_net::sockets;
 use grapevine_replication::Input;
 use tokio::net::TcpStream;
@@ -46,7 +46,8 @@ async fn greet(registry: &Registry, socket: TcpStream, is_opener: bool) -> io::R
     sockets::limit_unread(&socket);
     let (node, epoch) = registry.replication().identity();
     let me = ProcessId { node, epoch };
-    Stream::greet(registry.cluster().handle(), side::REPLICATION, socket, me, is_opener).await
+    Stream::greet(registry.cluster().handle(), peer_stream::REPLICATION, socket, me, is_opener)
+        .await
 }
 
 async fn run_stream(registry: Arc<Registry>, mut stream: Stream, is_opener: bool) {

@@ -55,8 +55,8 @@ impl Witness {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct StoredNames {
     witnesses: Vec<Witness>,
-    /// Whether the node has said goodbye. Older builds inherit its own names only then, so only
-    /// then does a witness prove that these were deleted.
+    /// Whether the node has left the cluster. Only then may a witness prove that the node's own
+    /// names were deleted. After a crash they are all registered again.
     has_left: bool,
     created: BTreeSet<Key>,
     pub(super) inherited: BTreeSet<Key>,

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_gossip::side::POLICIES;
+use grapevine_gossip::peer_stream::POLICIES;
 use grapevine_net::task::Tasks;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;

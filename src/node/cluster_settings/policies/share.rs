@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_gossip::side::POLICIES;
+use grapevine_gossip::peer_stream::POLICIES;
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::documents::MemberState;
 use grapevine_protocol::stable_hash;

@@ -1,4 +1,4 @@
-//! Streams at the gossip address for replication, policies, backlogs, forwarding or legs.
+//! Peer streams, at the gossip address: for replication, policies, backlogs, forwarding or legs.
 //!
 //! ```text
 //! opener    "gvcp", "plcy", "bklg", "frwd" or "legs" | greeting | frame, ...
@@ -87,11 +87,11 @@ const FIRST_BYTE_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of accepted streams in the queue. Further ones are closed.
 const WAITING_MAX: usize = 1_024;
 
-/// The queue for streams that are not gossip.
+/// The queues of accepted peer streams, by the first byte of their kind.
 #[derive(Debug, Default)]
-pub(super) struct Sides(Mutex<BTreeMap<u8, mpsc::Sender<TcpStream>>>);
+pub(super) struct AcceptQueues(Mutex<BTreeMap<u8, mpsc::Sender<TcpStream>>>);
 
-impl Sides {
+impl AcceptQueues {
     /// Returns the stream if it is gossip. Puts other streams into the queue.
     pub(super) async fn dispatch(&self, stream: TcpStream) -> Option<TcpStream> {
         let queues = self.0.lock().clone();
@@ -153,7 +153,7 @@ impl Stream {
         is_opener: bool,
     ) -> io::Result<Self> {
         sockets::ready(&socket);
-        let keys = gossip.shared.cluster.lock().side_keys();
+        let keys = gossip.shared.cluster.lock().peer_stream_keys();
         let format = keys.codec.format();
         let greeted = greeting::exchange(&mut socket, kind, keys, me, is_opener).await?;
         let (registration, new_keys, revoked) = keys::register(&gossip.shared, &greeted)?;
@@ -209,7 +209,7 @@ impl Handle {
     /// Returns a queue of the streams of one `kind` that other nodes open.
     pub fn take_streams(&self, kind: Kind) -> mpsc::Receiver<TcpStream> {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        self.shared.sides.0.lock().insert(kind.name[0], sender);
+        self.shared.accept_queues.0.lock().insert(kind.name[0], sender);
         receiver
     }
 }

@@ -1,4 +1,4 @@
-//! Streams between real agents, and with an end that acts as an older build.
+//! Streams between real agents, and with an end that acts as release 0.2.0.
 
 use std::future::pending;
 
@@ -172,7 +172,7 @@ async fn a_node_reports_the_old_key_until_it_has_read_that_its_streams_have_left
     eventually("a closed stream is forgotten", || shown_key(&nodes[0], &nodes[0]) == Some(2)).await;
 }
 
-/// An opener with the bytes of an older build. It never changes its key, and never hangs up.
+/// An opener with the bytes of release 0.2.0. It never changes its key, and never hangs up.
 struct Older {
     socket: TcpStream,
     me: ProcessId,

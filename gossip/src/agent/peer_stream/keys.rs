@@ -4,7 +4,7 @@
 //! |---|---|
 //! | is no longer accepted | ends |
 //! | one of the two nodes uses | goes on |
-//! | neither uses, and is an older build | ends, because only a new stream can have another key |
+//! | neither uses, and runs 0.2.0 | ends, because only a new stream can have another key |
 //! | neither uses, and its change is unread | goes on, and this node reports that key as used |
 //!
 //! The last row keeps `grapevine key status` from saying that the key may be removed.

@@ -1,8 +1,8 @@
 //! The beginning of a stream.
 //!
 //! The greetings are those of gossip's encrypted streams, with the key that the opener uses.
-//! Without a key, each is an envelope with a nonce, so that the stream can get a key later. Older
-//! builds leave that envelope empty, and ignore its content.
+//! Without a key, each is an envelope with a nonce, so that the stream can get a key later. Release
+//! 0.2.0 leaves that envelope empty, and ignores its content.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 
 use super::frames::{put_envelope, read_envelope};
 use super::{Kind, invalid};
-use crate::cluster::SideKeys;
+use crate::cluster::PeerStreamKeys;
 use crate::envelope::stream::{Direction, EncryptedStream, Greeting};
 use crate::envelope::{HEADER_BYTES, Key, Keyring, OpenError, Sender};
 use crate::envelope::{claimed_sender, is_encrypted};
@@ -23,8 +23,8 @@ const GREETING_BYTES_MAX: usize = 256;
 /// The content of the first frame of both ends, which proves that they have the key.
 const PROOF: &[u8] = b"gvcp";
 
-/// The first bytes of the nonce of an end that can change the key of an open stream. Older builds
-/// take them for random bytes, like the mark in the `ServerHello.random` of TLS 1.3.
+/// The first bytes of the nonce of an end that can change the key of an open stream. Release 0.2.0
+/// takes them for random bytes, like the mark in the `ServerHello.random` of TLS 1.3.
 const CHANGES_KEYS: &[u8] = b"gvrekey1";
 
 /// What the greetings have settled.
@@ -42,7 +42,7 @@ pub(super) struct Greeted {
 pub(super) async fn exchange(
     socket: &mut TcpStream,
     kind: Kind,
-    mut keys: SideKeys,
+    mut keys: PeerStreamKeys,
     me: ProcessId,
     is_opener: bool,
 ) -> io::Result<Greeted> {
@@ -73,7 +73,7 @@ pub(super) async fn exchange(
 /// The other end's greeting, and the directions in which this end sends and takes.
 type Begun = (Vec<u8>, [Direction; 2]);
 
-async fn call(socket: &mut TcpStream, keys: &SideKeys, me: ProcessId) -> io::Result<Begun> {
+async fn call(socket: &mut TcpStream, keys: &PeerStreamKeys, me: ProcessId) -> io::Result<Begun> {
     let Some(ring) = keys.ring.as_ref().filter(|ring| ring.used() != 0) else {
         let mine = keys.codec.wrap(Sender::new(me, 0), &keys.nonce);
         write(socket, |bytes| bytes.extend(&mine)).await?;
@@ -89,7 +89,7 @@ async fn call(socket: &mut TcpStream, keys: &SideKeys, me: ProcessId) -> io::Res
     Ok((theirs, encrypted.into_directions()))
 }
 
-async fn answer(socket: &mut TcpStream, keys: &SideKeys, me: ProcessId) -> io::Result<Begun> {
+async fn answer(socket: &mut TcpStream, keys: &PeerStreamKeys, me: ProcessId) -> io::Result<Begun> {
     let theirs = read(socket).await?;
     let (mine, directions) = if is_encrypted(&theirs) {
         let ring = keys.ring.as_ref().ok_or_else(|| invalid(OpenError::Key))?;
