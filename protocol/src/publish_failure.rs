@@ -37,10 +37,8 @@ impl PublishFailure {
             reason if reason.ends_with(Self::NO_OTHER_NODE) => Self::Refused,
             "exiting" | "-max-disk-bytes is full" => Self::Unavailable,
             reason if reason.starts_with("draining") => Self::Unavailable,
-            // Older builds have the same words for a failed write and a failed sync. Only a lack of
-            // space is taken for the first.
-            reason if reason.starts_with("No space left on device") => Self::Unavailable,
             reason if reason.ends_with(" is full") => Self::Refused,
+            // This, and `NODES_NEED_UPGRADE` over HTTP, comes only from release 0.2.0.
             "keys and ids need all nodes to be upgraded" => Self::Refused,
             _ => Self::Unclear,
         }
@@ -70,7 +68,7 @@ mod tests {
     fn a_frame_that_does_not_say_what_was_stored_is_unclear() {
         for (text, failure) in [
             ("E_MPUB_FAILED MPUB failed exiting", Unavailable),
-            ("E_PUB_FAILED PUB failed No space left on device (os error 28)", Unavailable),
+            ("E_PUB_FAILED PUB failed No space left on device; nothing was stored", Unavailable),
             ("E_PUB_FAILED PUB failed channel draining is full", Refused),
             ("E_BAD_MESSAGE PUB message too big 9 > 8", Refused),
             ("E_PUB_FAILED PUB failed Input/output error (os error 5)", Unclear),

@@ -154,11 +154,6 @@ impl Replication {
         self.state.lock().core.all_speak_version_3()
     }
 
-    /// See [`Replicator::has_older_member`].
-    pub(crate) fn has_older_member(&self) -> bool {
-        self.state.lock().core.has_older_member()
-    }
-
     /// See [`Replicator::damage`].
     pub(crate) fn damage(&self) -> DamageSummary {
         self.state.lock().core.damage()

@@ -75,8 +75,6 @@ pub fn main(flags: PeekFlags, words: &[String]) -> Started {
             let info = servers.get::<serde::de::IgnoredAny>(address, "/info").await;
             if info.is_err_and(|it| it.reason == "NOT_FOUND") {
                 error.reason = "a gateway shows no messages; name a node of the cluster".to_owned();
-            } else if queue.channel.is_none() {
-                error.reason = "this node is too old to show a topic; name a channel".to_owned();
             }
         }
         show(replies, node.json, text)

@@ -32,7 +32,7 @@ def sample(part, step, count):
 class Recorded(ThreadingHTTPServer):
     """Stands for `node` at the address `http`, and has the story as its history.
 
-    `since` is the part of the span at which it has started. With None, it is an older build, which has no history.
+    `since` is the part of the span at which it has started. With None, it is a stock nsqd, which has no history.
     """
 
     def __init__(self, node, since):

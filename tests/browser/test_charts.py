@@ -124,13 +124,13 @@ def test_keys_move_through_a_chart_and_fresh_figures_leave_the_cursor(admin, unw
     assert not tip(browser)
 
 
-def test_an_older_build_is_missing_and_not_zero(unwatched, nodes, browser):
-    with closing(Recorded(unwatched.nodes[1], None)) as older, closing(Admin([nodes[0], older])) as admin:
+def test_a_stock_nsqd_is_missing_and_not_zero(unwatched, nodes, browser):
+    with closing(Recorded(unwatched.nodes[1], None)) as stock, closing(Admin([nodes[0], stock])) as admin:
         browser.open(admin, "/history")
-        browser.shows(f"{older.http} is missing. A stock nsqd or an older build keeps no history.")
+        browser.shows(f"{stock.http} is missing. A stock nsqd keeps no history.")
         solid, dashed = browser.run(LINES)
         assert dashed and not solid
-        browser.open(admin, f"/nodes/{older.http}")
+        browser.open(admin, f"/nodes/{stock.http}")
         browser.shows("keeps no history")
         assert not browser.all(".chart")
         browser.leave()

@@ -31,7 +31,6 @@ const ADVICE: &[(&str, &str, &str)] = &[
     ("INVALID_BODY", "The form is too large", "Use the command line for larger input."),
     ("MESSAGE_NOT_FOUND", "No node has a message with this id", UNCHANGED),
     ("TIME_IS_IN_THE_FUTURE", "That time is in the future", "Add Z to a time for UTC."),
-    ("TOPIC_HAS_COPIES", "A replicated topic cannot be replayed", "Upgrade its nodes first."),
     ("EPHEMERAL_HAS_NO_PAST", "An ephemeral channel cannot be replayed", UNCHANGED),
     ("TOPIC_IS_EPHEMERAL", "An ephemeral topic has no replicas", UNCHANGED),
     ("MESSAGES_FORBIDDEN", "You may not read messages", "That needs permission to make changes."),

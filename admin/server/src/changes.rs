@@ -55,8 +55,7 @@ const REPEAT: ApiError = ApiError { status: StatusCode::CONFLICT, code: "MESSAGE
 const GONE: &[&str] = &["TOPIC_NOT_FOUND", "CHANNEL_NOT_FOUND"];
 
 /// Errors which mean that a channel cannot go to a place.
-const NO_PLACE: [&str; 4] =
-    ["MESSAGE_NOT_FOUND", "TIME_IS_IN_THE_FUTURE", "TOPIC_HAS_COPIES", "EPHEMERAL_HAS_NO_PAST"];
+const NO_PLACE: [&str; 3] = ["MESSAGE_NOT_FOUND", "TIME_IS_IN_THE_FUTURE", "EPHEMERAL_HAS_NO_PAST"];
 
 impl Report {
     /// Adds answers. A refusal for a reason in `expected` is neither done nor failed.

@@ -21,7 +21,7 @@ const SKEW_SECONDS_MIN: i64 = 5;
 pub enum Cause {
     /// The node is down, or does not answer.
     NoAnswer,
-    /// It is a stock nsqd or an older build.
+    /// It is a stock nsqd.
     Unsupported,
     /// It has no memory for this queue.
     LeftOut,

@@ -148,7 +148,7 @@ fn gap_in_words(gap: &Gap, clock: &Clock) -> String {
     };
     let why = match gap.cause {
         Cause::NoAnswer => "A node that does not answer cannot send its history.",
-        Cause::Unsupported => "A stock nsqd or an older build keeps no history.",
+        Cause::Unsupported => "A stock nsqd keeps no history.",
         Cause::LeftOut => "The memory limit for history is reached there.",
         Cause::Gone => "A node that leaves takes its history with it.",
         Cause::NotRecorded => "A node has no history from before its start, or while it hangs.",

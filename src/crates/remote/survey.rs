@@ -152,7 +152,7 @@ async fn report(
             let ahead = report.now.saturating_sub(asked) as f64 / 1e9;
             Ok((report, ahead.round() as i64))
         }
-        // A stock nsqd, or an older build.
+        // A stock nsqd.
         Err(error) if error.status == Some(404) => {
             let mut report = Report::of_stats(servers.get(address, stats).await?);
             report.found = selection.apply(&mut report.queues);

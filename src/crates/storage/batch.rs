@@ -149,11 +149,6 @@ impl Batch {
         self.has_keys
     }
 
-    /// Takes the keys and ids out of new messages.
-    pub fn drop_keys(&mut self) {
-        self.rebuild(|_| Some(MessageKeys::default()));
-    }
-
     /// Takes out the new messages at these indexes, which are ascending.
     pub fn drop_repeats(&mut self, repeats: Vec<usize>) {
         if !repeats.is_empty() {

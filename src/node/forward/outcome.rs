@@ -16,6 +16,7 @@ const NOT_HOME: u8 = 1;
 const FULL: u8 = 2;
 const TOO_FEW_NODES: u8 = 3;
 const TOO_FEW_REPLICAS: u8 = 4;
+/// Only a home of release 0.2.0 sends this, when it refuses keys because of an older member.
 const OLDER_MEMBER: u8 = 5;
 const DISK_LIMIT: u8 = 6;
 const FAILED: u8 = 7;
@@ -72,9 +73,8 @@ impl Outcome {
             FULL => Some(PublishError::Full(text).into()),
             TOO_FEW_NODES => Some(PublishError::TooFew.into()),
             TOO_FEW_REPLICAS => Some(StoreError::TooFewReplicas),
-            OLDER_MEMBER => Some(StoreError::OlderMember),
             DISK_LIMIT => Some(StoreError::HomeDiskLimit),
-            FAILED => Some(StoreError::HomeFailed(text)),
+            FAILED | OLDER_MEMBER => Some(StoreError::HomeFailed(text)),
             NOT_SYNCED => Some(StoreError::NotSynced(io::Error::other(text))),
             _ => Some(StoreError::NoAnswer),
         };
@@ -92,7 +92,6 @@ fn code_and_text(error: &StoreError) -> (u8, String) {
         | StoreError::NoHome => NOT_HOME,
         StoreError::Publish(PublishError::TooFew) => TOO_FEW_NODES,
         StoreError::TooFewReplicas => TOO_FEW_REPLICAS,
-        StoreError::OlderMember => OLDER_MEMBER,
         StoreError::DiskLimit | StoreError::HomeDiskLimit => DISK_LIMIT,
         StoreError::Publish(PublishError::Disk(_)) | StoreError::TooLargeToForward => FAILED,
         StoreError::NotSynced(_) => NOT_SYNCED,

@@ -1,7 +1,7 @@
 //! Names one delivery of a message over HTTP. Any node passes a receipt on to the one that made it.
 //!
-//! A receipt is no secret: permissions count. Older builds pass receipts on too, so the number of
-//! fields and their sizes cannot change.
+//! A receipt is no secret: permissions count. Nodes of the previous release pass receipts on too,
+//! so the number of fields and their sizes cannot change.
 
 use std::fmt;
 

@@ -88,7 +88,7 @@ impl Selection {
 
     fn has(&self, letter: &StoredMessage<'_>) -> bool {
         let origin = self.origin(letter);
-        // Consumers of the dead-letter topic see the id of the record, and older builds list it.
+        // Consumers of the dead-letter topic see the id of the record.
         let record_id = MessageId::from_u64(letter.id).to_string();
         let is_named =
             [&origin.id, &origin.was, &record_id].iter().any(|id| self.ids.contains(*id));

@@ -45,7 +45,6 @@ const MAY_BE_STORED: ApiError = ApiError::unavailable("MAY_BE_STORED");
 const NOT_ENOUGH_REPLICAS: ApiError = ApiError::unavailable("NOT_ENOUGH_REPLICAS");
 
 /// Not stored: a member could not read the key and the id in its replica.
-const NODES_NEED_UPGRADE: ApiError = ApiError::unavailable("NODES_NEED_UPGRADE");
 
 /// The parameters of a publish, each with the error for two different values.
 const PARAMETERS: [(&str, &str); 5] = [
@@ -257,7 +256,6 @@ async fn topic(node: &Node, query: &Query) -> Result<Arc<Topic>, ApiError> {
 fn refusal(error: &StoreError) -> ApiError {
     match error {
         StoreError::Draining => DRAINING,
-        StoreError::OlderMember => NODES_NEED_UPGRADE,
         StoreError::Publish(PublishError::TooFew) | StoreError::TooFewReplicas => {
             NOT_ENOUGH_REPLICAS
         }

@@ -41,7 +41,7 @@ const INTERVAL_AFTER_CHANGE: Duration = Duration::from_secs(1);
 const LOADING_INTERVAL: Duration = Duration::from_secs(1);
 const LOADING_KEPT: Duration = Duration::from_secs(10);
 
-/// What a node sends. Older builds read only the backlog.
+/// What a node sends.
 #[derive(Default, Deserialize, Serialize)]
 pub(super) struct Frame {
     #[serde(flatten)]

@@ -15,7 +15,7 @@ pub(crate) struct KeyPolicy {
     has_extractor: AtomicBool,
     extractor: RwLock<Option<Arc<KeyExtractor>>>,
     /// Whether each [`Warning`] has been logged.
-    is_logged: [AtomicBool; 4],
+    is_logged: [AtomicBool; 3],
 }
 
 /// What keeps a policy from working. Each is logged once for a topic.
@@ -24,7 +24,6 @@ enum Warning {
     MissingKey,
     MissingId,
     TooManyIds,
-    OlderMember,
 }
 
 impl KeyPolicy {
@@ -46,13 +45,6 @@ impl KeyPolicy {
     pub(super) fn set_extractor(&self, extractor: Option<Arc<KeyExtractor>>) {
         self.has_extractor.store(extractor.is_some(), Ordering::Relaxed);
         *self.extractor.write() = extractor;
-    }
-
-    /// Logs once that publishes are refused because a member is an older build.
-    pub(super) fn warn_of_older_member(&self, topic: &TopicName) {
-        if self.is_first(Warning::OlderMember) {
-            warn!(%topic, "publishes with keys or ids are refused until all nodes are upgraded");
-        }
     }
 
     /// Logs once what keeps a policy from working. `stats` is called only if there is a policy.

@@ -72,9 +72,6 @@ impl<'a> Publisher<'a> {
     ) -> Result<Stored, StoreError> {
         let topic = self.topic;
         let count = batch.len() as u64;
-        if destination == Destination::Chapter && batch.has_keys() && source != Source::Topic {
-            self.check_keys(batch)?;
-        }
         let mut handle = self.replication_handle(destination, now);
         let result = topic.with_at(now, |core, now, wakes| {
             self.admit(core, source, batch)?;
@@ -99,12 +96,6 @@ impl<'a> Publisher<'a> {
     pub(super) fn publish_merged(self, merged: &mut Batch) -> Option<Stored> {
         let registry = &self.topic.registry;
         let destination = self.destination();
-        if destination == Destination::Chapter
-            && merged.has_keys()
-            && registry.replication().has_older_member()
-        {
-            return None;
-        }
         let now = self.topic.now();
         let mut handle = self.replication_handle(destination, now);
         let stored = self.topic.with_at(now, |core, now, wakes| {
@@ -134,26 +125,6 @@ impl<'a> Publisher<'a> {
                 Some(self.topic.registry.executor().replication_handle(self.topic, now))
             }
         }
-    }
-
-    /// Checks that all members can read the keys and ids of a batch that gets replicas. A node that
-    /// knows no members yet has no replicas either, so it stores them as it does when it is alone.
-    ///
-    /// # Errors
-    ///
-    /// A member is an older build, and a policy needs the keys or the ids.
-    fn check_keys(self, batch: &mut Batch) -> Result<(), StoreError> {
-        let topic = self.topic;
-        if !topic.registry.replication().has_older_member() {
-            return Ok(());
-        }
-        if topic.keys.extractor().is_none() && !topic.core.lock().is_ordered() {
-            // No policy reads the key that the publisher has named.
-            batch.drop_keys();
-            return Ok(());
-        }
-        topic.keys.warn_of_older_member(&topic.name);
-        Err(StoreError::OlderMember)
     }
 
     /// Checks that the node takes a batch.

@@ -23,9 +23,6 @@ pub enum StoreError {
     /// Too few nodes have stored a replica in time. The messages may still be delivered.
     #[error("not enough replicas")]
     TooFewReplicas,
-    /// A member could not read the keys and ids in its replica, and a policy needs them.
-    #[error("keys and ids need all nodes to be upgraded")]
-    OlderMember,
     /// No node has taken the batch as the topic's home in time.
     #[error("the topic's home is not available")]
     NoHome,
@@ -58,7 +55,6 @@ impl StoreError {
                 PublishFailure::Unavailable
             }
             Self::Publish(PublishError::Full(_) | PublishError::TooFew | PublishError::NotHome)
-            | Self::OlderMember
             | Self::NoHome
             | Self::HomeDiskLimit
             | Self::HomeFailed(_)
@@ -94,7 +90,6 @@ mod tests {
         for error in [
             StoreError::Draining,
             StoreError::DiskLimit,
-            StoreError::OlderMember,
             StoreError::TooFewReplicas,
             StoreError::NoHome,
             StoreError::NoAnswer,

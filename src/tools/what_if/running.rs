@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::{ArgMatches, FromArgMatches as _, Parser as _};
 use grapevine_admin::health::{Denial, Report};
 use grapevine_broker::Policies;
-use grapevine_config::{parse_policies, reads_all_spellings};
+use grapevine_config::parse_policies;
 use grapevine_format::listed;
 use grapevine_protocol::documents::{Member, PolicyDocument};
 use grapevine_protocol::is_ephemeral;
@@ -18,7 +18,7 @@ use grapevine_simulations::cli::ClusterArgs;
 use serde::de::DeserializeOwned;
 
 use super::backlogs::{self, Reading};
-use super::settings::{self, Answers};
+use super::settings;
 use super::{Found, FoundNode, FoundTopic, NAMES_SHOWN_MAX, configured_replicas, host_names};
 use crate::any_node::{AnyNode, in_one_line};
 use crate::client_flags::{ClientFlags, with_advice};
@@ -49,7 +49,7 @@ async fn ask(node: &AnyNode) -> Result<Found, String> {
     let (servers, mut members) = node.members().await.map_err(with_hint)?;
     members.retain(|member| member.producer.http_port > 0);
     members.sort_by_key(Member::name);
-    let mut notes = notes_on(&members);
+    let notes = notes_on(&members);
     members.retain(|member| !member.is_down());
     if members.is_empty() {
         return Err("no node that stores messages is up".to_owned());
@@ -60,8 +60,9 @@ async fn ask(node: &AnyNode) -> Result<Found, String> {
     let began = Instant::now();
     let stats_before = get_all(&servers, &addresses, STATS).await?;
     let before = Reading::of_nodes(stats_before, replicas_before);
-    let options = side_by_side(&addresses, Timeout::Full, |it| Answers::ask(servers.clone(), it));
-    let options = settings::options(&all(options.await)?, &mut notes)?;
+    let flags = side_by_side(&addresses, Timeout::Full, |it| settings::ask(servers.clone(), it));
+    let options: Vec<_> =
+        all(flags.await)?.iter().map(settings::options).collect::<Result<_, _>>()?;
     let reports: Vec<Report> = get_all(&servers, &addresses, "/health/report").await?;
     let policies: Vec<PolicyDocument> =
         get_all(&servers, &addresses, "/config/policy?format=json").await?;
@@ -120,10 +121,6 @@ fn notes_on(members: &[Member]) -> Vec<String> {
         note(
             |it| it.draining && !it.is_down(),
             "Nodes that drain are simulated as if they did not",
-        ),
-        note(
-            |it| !reads_all_spellings(&it.producer.version) && !it.is_down(),
-            "Nodes of an older version are simulated as if they had this one",
         ),
     ];
     notes.into_iter().flatten().collect()

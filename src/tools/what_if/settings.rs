@@ -1,7 +1,5 @@
 //! Reads the settings of running nodes, as far as they matter in an outage.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
 use grapevine_config::{Options, go_flags};
 use grapevine_remote::servers::{Servers, Unanswered};
@@ -21,50 +19,21 @@ const SETTINGS: [(&str, &str); 10] = [
     ("drain_on_stop", "ns"),
 ];
 
-/// What one node has answered: the values of the flag for each key that it shows.
-pub(super) struct Answers(BTreeMap<&'static str, Vec<String>>);
+/// The settings of one node, as flags with their values.
+type Flags = Vec<(String, String)>;
 
-impl Answers {
-    pub(super) async fn ask(servers: Servers, address: String) -> Result<Self, Unanswered> {
-        let mut values = BTreeMap::new();
-        for (key, unit) in SETTINGS {
-            let path = format!("/config/{key}");
-            let body = match servers.send(Method::GET, &address, &path, Bytes::new()).await {
-                Ok(answer) => answer.body,
-                // An older version does not show all its settings.
-                Err(refusal) if refusal.reason == "INVALID_OPTION" => continue,
-                Err(refusal) => return Err(refusal),
-            };
-            let one = || vec![format!("{}{unit}", String::from_utf8_lossy(&body).trim())];
-            values.insert(key, serde_json::from_slice(&body).unwrap_or_else(|_| one()));
-        }
-        Ok(Self(values))
+pub(super) async fn ask(servers: Servers, address: String) -> Result<Flags, Unanswered> {
+    let mut flags = Vec::new();
+    for (key, unit) in SETTINGS {
+        let path = format!("/config/{key}");
+        let body = servers.send(Method::GET, &address, &path, Bytes::new()).await?.body;
+        let one = || vec![format!("{}{unit}", String::from_utf8_lossy(&body).trim())];
+        let values: Vec<String> = serde_json::from_slice(&body).unwrap_or_else(|_| one());
+        flags.extend(values.into_iter().map(|value| (key.replace('_', "-"), value)));
     }
+    Ok(flags)
 }
 
-/// The options of each node. What one does not show is taken from another, and `notes` says so.
-pub(super) fn options(all: &[Answers], notes: &mut Vec<String>) -> Result<Vec<Options>, String> {
-    let mut unknown = BTreeSet::new();
-    let mut options = Vec::new();
-    for own in all {
-        let mut flags = Vec::new();
-        for (key, _) in SETTINGS {
-            if !own.0.contains_key(key) {
-                unknown.insert(key);
-            }
-            let values = own.0.get(key).or_else(|| all.iter().find_map(|other| other.0.get(key)));
-            flags
-                .extend(values.into_iter().flatten().map(|it| (key.replace('_', "-"), it.clone())));
-        }
-        let read = go_flags::values(&flags);
-        options.push(read.map_err(|error| format!("a node's settings cannot be read: {error}"))?);
-    }
-    if !unknown.is_empty() {
-        notes.push(format!(
-            "Older nodes do not show {}, so they get the values of the others, or the defaults. \
-             --config reads the real ones.",
-            Vec::from_iter(unknown).join(", ")
-        ));
-    }
-    Ok(options)
+pub(super) fn options(flags: &Flags) -> Result<Options, String> {
+    go_flags::values(flags).map_err(|error| format!("a node's settings cannot be read: {error}"))
 }

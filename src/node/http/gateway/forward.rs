@@ -91,7 +91,7 @@ async fn at_another_node(
     let until = Instant::now() + wait;
     let mut peers = gateway.directory().peers().await;
     peers.sort_by_cached_key(|peer| gateway.answer_times().pace(&peer.http) == Pace::Overdue);
-    // A stock nsqd or an older build would not refuse a parameter with two values.
+    // A stock nsqd or release 0.2.0 would not refuse a parameter with two values.
     if is_publish && let Some(key) = &routing_key(&publish::parse_query(request.uri.query())?) {
         // Without a home, `in_order` and `once` hold for each node by itself.
         let hasher = BuildHasherDefault::<DefaultHasher>::default();

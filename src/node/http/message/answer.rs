@@ -30,20 +30,9 @@ const TIMEOUT_TOO_LONG: ApiError = ApiError::bad_request("TIMEOUT_TOO_LONG");
 const INVALID_DELAY: ApiError = ApiError::bad_request("INVALID_ARG_DELAY");
 const INVALID_TIMEOUT: ApiError = ApiError::bad_request("INVALID_ARG_TIMEOUT");
 
-/// The node that has the message runs an older build, which ignores the `timeout` of a touch.
-const TIMEOUT_NOT_SUPPORTED: ApiError =
-    ApiError { status: StatusCode::NOT_IMPLEMENTED, code: "TIMEOUT_NOT_SUPPORTED" };
-
 /// The errors with which a single receipt is refused.
-const REFUSALS: [ApiError; 7] = [
-    INVALID_RECEIPT,
-    NOT_IN_FLIGHT,
-    FORBIDDEN,
-    INVALID_DELAY,
-    INVALID_TIMEOUT,
-    TIMEOUT_TOO_LONG,
-    TIMEOUT_NOT_SUPPORTED,
-];
+const REFUSALS: [ApiError; 6] =
+    [INVALID_RECEIPT, NOT_IN_FLIGHT, FORBIDDEN, INVALID_DELAY, INVALID_TIMEOUT, TIMEOUT_TOO_LONG];
 
 /// Longest body: far more than [`COUNT_MAX`] receipts need.
 const BODY_BYTES_MAX: usize = 64 * 1024;
@@ -55,7 +44,7 @@ struct Answered {
     message: String,
     done: usize,
     refused: Vec<Refused>,
-    /// Tells the node that has passed a touch on that its `timeout` was understood.
+    /// A node of release 0.2.0 that has passed a touch with a `timeout` on fails without this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     knows_timeout: bool,
 }
@@ -94,7 +83,6 @@ fn refusal_named(code: &str) -> ApiError {
 /// What a request does with its messages. A time that its route has no use for is refused.
 fn verdict(node: &Node, path: &str, query: &Query) -> Result<Verdict, ApiError> {
     let delay = time(query, "delay", node.options.max_req_timeout, INVALID_DELAY.code)?;
-    // Older builds pass each answer on with a delay of 0.
     let delay = delay.unwrap_or_default();
     let timeout = time(query, "timeout", node.options.max_msg_timeout, INVALID_TIMEOUT.code)?;
     let is_unseen = query.first("scope").is_some() && query.first("unseen") == Some("true");
@@ -172,10 +160,7 @@ pub(super) async fn answer(
     let target = format!("{path}?scope=node{time}");
     let names_timeout = matches!(verdict, Verdict::Touch(Some(_)));
     answered.knows_timeout = names_timeout && query.first("scope").is_some();
-    for Passed { texts, answer: mut passed } in pass_all_on(&node, &caller, &target, far).await {
-        if names_timeout && passed.as_ref().is_ok_and(|it| it.done > 0 && !it.knows_timeout) {
-            passed = Err(TIMEOUT_NOT_SUPPORTED);
-        }
+    for Passed { texts, answer: passed } in pass_all_on(&node, &caller, &target, far).await {
         match passed {
             Ok(Answered { done, refused, .. }) => {
                 answered.done += done;

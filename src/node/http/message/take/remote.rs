@@ -192,7 +192,6 @@ impl Drop for Reply {
         let receipts = receipt_parameters(self.messages.iter().map(TakenMessage::receipt));
         let RemoteChannel { node, caller, peer, .. } = self.from.clone();
         task::spawn(async move {
-            // Older builds ignore `unseen`, and count an attempt.
             let url =
                 format!("http://{}{REQUEUE_PATH}?scope=node&unseen=true{receipts}", peer.http);
             // If this fails, the messages come back after their timeout.
