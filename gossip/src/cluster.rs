@@ -453,7 +453,6 @@ impl Cluster {
                 Change::Up(id) => {
                     came += 1;
                     self.seeds.member_came(id.addr);
-                    self.speak_oldest();
                     self.catalogue.member_up(id.node, id.epoch);
                     self.event(ClusterEvent::MemberUp(id));
                 }

@@ -25,23 +25,14 @@ pub use self::datagram::{WINDOW_COUNTERS, Window};
 pub use self::keyring::TAG_BYTES;
 pub use keyring::{KEY_BYTES, KEYS_MAX, Key, Keyring, KeyringError};
 
-/// Version of the wire format, envelope and body.
-///
-/// Gossip has the same bytes in versions 2 to 4. The number in a node's record tells the others
-/// which frames of replication it knows.
+/// Version of the wire format, envelope and body. A node announces it in its record.
 pub const WIRE_VERSION: u8 = 4;
 
-/// The oldest version that newer nodes can speak. Version 1 is not compatible.
-const FIRST_SHARED_VERSION: u8 = 2;
-
-/// The newest version that has the bytes of that one.
-const LAST_SAME_VERSION: u8 = 4;
-
-/// Returns the oldest version that a node speaks besides `newest`: the first one with the same
-/// bytes, or else the previous one.
-pub const fn oldest_spoken(newest: u8) -> u8 {
-    if newest <= LAST_SAME_VERSION { FIRST_SHARED_VERSION } else { newest - 1 }
-}
+/// The version in the header of a call to join, and the lowest one that a node opens.
+///
+/// Gossip has had the same bytes since then, and a node of release 0.2.0 writes this version until
+/// it knows all members. So a header does not show that a node is too old; its record does.
+pub const JOIN_VERSION: u8 = 2;
 
 /// Bytes before the body.
 pub const HEADER_BYTES: usize = 34;
@@ -157,7 +148,7 @@ impl WireFormat {
 
     /// Whether the node opens envelopes of this version.
     pub fn speaks(&self, version: u8) -> bool {
-        (oldest_spoken(self.newest)..=self.newest).contains(&version)
+        (JOIN_VERSION..=self.newest).contains(&version)
     }
 }
 
@@ -176,26 +167,14 @@ impl EnvelopeCodec {
         hasher.write(name.as_bytes());
         let hash = hasher.finish();
         let [a, b, c, d, ..] = hash.to_be_bytes();
-        // A node that starts does not know yet what the others speak.
-        let version = oldest_spoken(WIRE_VERSION);
-        let format = WireFormat { cluster: [a, b, c, d], version, newest: WIRE_VERSION };
+        let cluster = [a, b, c, d];
+        let format = WireFormat { cluster, version: WIRE_VERSION, newest: WIRE_VERSION };
         Self { cluster: hash, format }
     }
 
-    /// The newest version that this node speaks.
-    pub fn newest(&self) -> u8 {
-        self.format.newest
-    }
-
-    /// Opens versions up to `newest`, and creates envelopes in the oldest of them.
-    pub fn set_newest(&mut self, newest: u8) {
-        self.format.newest = newest;
-        self.speak(oldest_spoken(newest));
-    }
-
-    /// Creates envelopes in this version.
-    pub fn speak(&mut self, version: u8) {
-        self.format.version = version;
+    /// See [`Cluster::pretend_version`](crate::cluster::Cluster::pretend_version).
+    pub(crate) fn pretend_version(&mut self, newest: u8) {
+        self.format = WireFormat { version: JOIN_VERSION, newest, ..self.format };
     }
 
     /// A number that differs between clusters, for keyed hashes.

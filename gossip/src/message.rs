@@ -236,8 +236,7 @@ pub enum Frame {
     /// The end of the sender's turn.
     End,
     /// A change request or a goodbye for a member that datagrams may not reach. It is sent in a
-    /// pull of its own, besides the datagram. So a node that does not know this frame loses nothing
-    /// by closing the stream, and the frame needs no new wire version.
+    /// pull of its own, besides the datagram.
     Message(Message),
 }
 

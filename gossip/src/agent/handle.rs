@@ -188,7 +188,7 @@ impl Handle {
     }
 
     /// Members that are alive, suspected or down, this node first. Members that left are not
-    /// included.
+    /// included. One that is too old counts as down, even while other members can reach it.
     pub fn members(&self) -> Vec<Member> {
         let cluster = self.shared.cluster.lock();
         let membership = cluster.membership();
@@ -196,7 +196,9 @@ impl Handle {
         let down = membership.down();
         let members = membership.states().into_iter().filter_map(|member| {
             let identity = member.identity;
+            let is_refused = cluster.is_older_process(identity.node, identity.epoch);
             let state = match member.liveness {
+                Liveness::Alive | Liveness::Suspect if is_refused => MemberState::Down,
                 Liveness::Alive => MemberState::Alive,
                 Liveness::Suspect => MemberState::Suspect,
                 Liveness::Down if down.contains(&identity) => MemberState::Down,
@@ -215,6 +217,11 @@ impl Handle {
             })
         });
         members.collect()
+    }
+
+    /// See [`Cluster::older_nodes`].
+    pub fn older_nodes(&self) -> Vec<NodeId> {
+        self.shared.cluster.lock().older_nodes().collect()
     }
 
     /// Makes all nodes forget a member that is down. Returns `false` if `node` is not down.
@@ -278,6 +285,34 @@ impl Member {
 mod tests {
     use super::*;
     use crate::agent::{Config, start};
+
+    #[tokio::test]
+    async fn a_node_that_is_too_old_is_down_while_another_member_still_reaches_it() {
+        let node = async |version: Option<u8>, seed: Option<&Handle>| {
+            let seeds = Vec::from_iter(seed.map(|seed| seed.local_address().to_string()));
+            let config = Config { bind: ([127, 0, 0, 1], 0).into(), seeds, ..Config::default() };
+            let handle = start(config).await.unwrap();
+            if let Some(version) = version {
+                handle.change(|cluster, _| cluster.pretend_version(version));
+            }
+            handle.set_producer_info(Producer { tcp_port: 1, ..Producer::default() });
+            handle
+        };
+        let old = node(Some(3), None).await;
+        let previous = node(Some(4), Some(&old)).await;
+        let new = node(None, Some(&previous)).await;
+        let named = async {
+            while new.older_nodes() != [old.identity().0] {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(120), named).await.unwrap();
+        let is_down = |other: &Handle| {
+            let member = new.members().into_iter().find(|it| it.node == other.identity().0);
+            member.unwrap().state == MemberState::Down
+        };
+        assert!(is_down(&old) && !is_down(&previous));
+    }
 
     /// Otherwise each stop would take all of [`LEAVE_MAX`].
     #[tokio::test]

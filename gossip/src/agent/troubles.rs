@@ -79,7 +79,7 @@ fn seed_sentence(name: &str, failure: SeedFailure) -> String {
         SeedTrouble::Silent => "does not answer",
         SeedTrouble::Closes => {
             "closes the connection without an answer: it is a load balancer without a ready node, \
-             not a gossip port, or an older node with another -gossip-key-file or -cluster-name"
+             or not a gossip port"
         }
         SeedTrouble::Http => {
             "is an HTTP port; a seed needs the port of -gossip-address, 4162 by default"
@@ -94,7 +94,8 @@ fn seed_sentence(name: &str, failure: SeedFailure) -> String {
             "refuses this node, because it has another cluster name: compare -cluster-name"
         }
         SeedTrouble::OtherVersion => {
-            "refuses this node, because it speaks another version of gossip: upgrade the older node"
+            "speaks another version of gossip: upgrade one release at a time, or stop all nodes \
+             before you upgrade them"
         }
         SeedTrouble::OtherCluster => {
             "refuses this node, because it belongs to another cluster of the same name: compare \

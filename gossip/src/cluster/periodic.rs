@@ -177,7 +177,7 @@ impl Cluster {
         }
         self.hurry_if_alone(at);
         self.draw_id_if_due(at);
-        self.choose_version();
+        self.log_older_nodes();
         if self.periodic.next_peers <= at {
             self.remember_peers();
             let has_some = !self.periodic.peers.is_empty();

@@ -31,7 +31,7 @@ pub enum SeedTrouble {
     OtherKey,
     /// It has another cluster name.
     OtherName,
-    /// It speaks no wire version that this node speaks.
+    /// It is too old for this node, or this node for it.
     OtherVersion,
     /// Its cluster has the same name, but another id.
     OtherCluster,

@@ -303,6 +303,10 @@ impl Cluster {
         let is_opener = matches!(conn.role, Role::Opener(_));
         let is_join = conn.is_join();
         if let Frame::Hello { identity, purpose, cluster } = frame {
+            if self.is_older_process(identity.node, identity.epoch) {
+                self.refuse_older_node(id);
+                return false;
+            }
             return self.take_hello(now, id, identity, purpose, cluster);
         }
         let Some((peer, _)) = conn.hello else {

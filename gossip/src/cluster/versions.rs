@@ -1,39 +1,54 @@
-//! Chooses the wire version to speak. A node also speaks the previous version, so nodes can be
-//! upgraded one by one.
+//! Refuses nodes that are older than the previous release.
+//!
+//! Such a node cannot open this node's datagrams or peer streams. It does take part in a join,
+//! which has a [lower version](crate::envelope::JOIN_VERSION), and so this node gets its record.
+//! From then on all that it sends is dropped, and it is soon down like any silent member.
 
 use super::Cluster;
-use crate::envelope::{WIRE_VERSION, oldest_spoken};
-use crate::node_state::ProducerId;
+use crate::NodeId;
+use crate::envelope::WIRE_VERSION;
+use crate::node_state::{NodeState, ProducerId};
 
 impl Cluster {
-    /// Speaks versions up to `newest`. Tests use this for an upgrade to a version that does not
-    /// exist yet. The messages stay those of the current version.
+    /// Acts as a node of an earlier release, for tests. It announces and opens versions up to
+    /// `newest`, and writes the lowest one.
     pub fn pretend_version(&mut self, newest: u8) {
-        self.envelopes.codec_mut().set_newest(newest);
+        self.envelopes.codec_mut().pretend_version(newest);
         self.producers.wire = newest;
     }
 
-    /// Sends in the oldest version until [`choose_version`](Self::choose_version), because a new
-    /// member may not speak a newer one.
-    pub(super) fn speak_oldest(&mut self) {
-        let codec = self.envelopes.codec_mut();
-        codec.speak(oldest_spoken(codec.newest()));
+    /// The nodes that this one refuses, because they are too old.
+    pub fn older_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let states = self.catalogue.remote_states();
+        states.filter(|(_, remote)| self.is_too_old(&remote.node_state)).map(|(node, _)| node)
     }
 
-    /// Sends in the newest version that all members speak.
-    pub(super) fn choose_version(&mut self) {
-        let newest = self.envelopes.codec().newest();
-        let oldest = oldest_spoken(newest);
-        if oldest == newest {
-            return;
+    /// Whether this process is known to be too old. A later one of its node may be upgraded.
+    pub fn is_older_process(&self, node: NodeId, epoch: u64) -> bool {
+        let node_state = self.catalogue.node_state(node);
+        node_state.is_some_and(|it| it.epoch == epoch && self.is_too_old(it))
+    }
+
+    /// Whether the owner of `node_state` cannot open what this node writes.
+    fn is_too_old(&self, node_state: &NodeState) -> bool {
+        let written = self.envelopes.codec().format().version;
+        node_state.record(ProducerId::NSQD).is_some_and(|record| record.wire < written)
+    }
+
+    /// Logs the nodes that are too old, once for each node.
+    pub(super) fn log_older_nodes(&mut self) {
+        for node in Vec::from_iter(self.older_nodes()) {
+            let record = self.catalogue.node_state(node).and_then(|it| it.record(ProducerId::NSQD));
+            if let Some(record) = record
+                && self.refusals.note_foreign(node)
+            {
+                tracing::warn!(
+                    %node, name = %record.producer.node(), version = %record.producer.version,
+                    "a node is too old for this one, and is refused; upgrade all nodes to release \
+                     0.2.0 first, or stop all nodes before you upgrade them"
+                );
+            }
         }
-        let speaks = |node| {
-            let node_state = self.catalogue.node_state(node)?;
-            Some(node_state.record(ProducerId::NSQD)?.wire)
-        };
-        let members = self.membership.active().keys();
-        let common = members.map(|&node| speaks(node).unwrap_or(0)).min().unwrap_or(0);
-        self.envelopes.codec_mut().speak(common.clamp(oldest, newest));
     }
 
     /// Logs a node of this cluster that speaks another version, once for each node. `bytes` is a
@@ -44,8 +59,8 @@ impl Cluster {
         if self.refusals.note_foreign(node) {
             tracing::warn!(
                 %node, version, own_version = WIRE_VERSION,
-                "a node speaks another version of gossip; it is ignored until both run the same or \
-                 adjacent versions"
+                "a node speaks another version of gossip, and is refused; upgrade one release at a \
+                 time, or stop all nodes before you upgrade them"
             );
         }
     }

@@ -8,7 +8,8 @@ use grapevine_gossip::cluster::{ConnId, Input, Output};
 use grapevine_gossip::envelope::datagram::DatagramCipher;
 use grapevine_gossip::envelope::stream::{EncryptedStream, Greeting};
 use grapevine_gossip::envelope::{
-    EnvelopeCodec, HEADER_BYTES, KEY_BYTES, Key, Keyring, OpenError, Sender, TAG_BYTES, WireFormat,
+    EnvelopeCodec, HEADER_BYTES, JOIN_VERSION, KEY_BYTES, Key, Keyring, OpenError, Sender,
+    TAG_BYTES, WireFormat,
 };
 use grapevine_gossip::identity::ProcessId;
 use grapevine_gossip::registrar::Registrar;
@@ -38,7 +39,7 @@ fn process(node: u64, epoch: u64) -> ProcessId {
 }
 
 fn format() -> WireFormat {
-    EnvelopeCodec::new("test").format()
+    EnvelopeCodec::new("test").format().in_version(JOIN_VERSION)
 }
 
 fn sender(epoch: u64, counter: u64) -> Sender {

@@ -9,7 +9,7 @@ use grapevine_gossip::change_request::{ChangeKind, ChangeRequest};
 use grapevine_gossip::cluster::{Boot, Cluster, ClusterTime, ConnId, Input, Output};
 use grapevine_gossip::codec::{SwimCodec, decode_datagram, decode_frame, encode};
 use grapevine_gossip::config::Timings;
-use grapevine_gossip::envelope::{EnvelopeCodec, HEADER_BYTES, OpenError, Sender};
+use grapevine_gossip::envelope::{EnvelopeCodec, HEADER_BYTES, JOIN_VERSION, OpenError, Sender};
 use grapevine_gossip::identity::{ClusterId, Identity};
 use grapevine_gossip::message::{
     Ask, Datagram, Frame, Head, Liveness, MemberState, Message, OwnedDelta, Purpose, describe,
@@ -193,7 +193,7 @@ fn a_digest_beside_a_probe_counts_if_its_sender_was_a_member_before() {
 #[test]
 fn the_bytes_of_an_envelope_do_not_change_by_accident() {
     let sender = Sender { node: NodeId(1), epoch: 2, counter: 3 };
-    let envelope = EnvelopeCodec::new("grapevine").wrap(sender, b"body");
+    let envelope = EnvelopeCodec::new("grapevine").wrap_in(JOIN_VERSION, sender, b"body");
     assert_eq!(hex(&envelope), ENVELOPE);
     assert_eq!(EnvelopeCodec::new("grapevine").open(&envelope), Ok((sender, &b"body"[..])));
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use crate::cluster::{Cluster, ConnId, Output};
 use crate::envelope::stream::{EncryptedStream, Greeting};
-use crate::envelope::{OpenError, is_encrypted};
+use crate::envelope::{JOIN_VERSION, OpenError, is_encrypted};
 
 /// How the frames of a stream are encrypted.
 #[derive(Debug)]
@@ -28,6 +28,7 @@ impl Cluster {
         let format = self.envelopes.codec().format();
         let me = self.membership.me();
         let Some(conn) = self.streams.conns.get_mut(&id) else { return false };
+        let format = if conn.is_join() { format.in_version(JOIN_VERSION) } else { format };
         conn.version = Some(format.version);
         let Some(cipher) = self.envelopes.cipher_mut().filter(|_| encrypts) else {
             conn.encryption = StreamEncryption::Plain;

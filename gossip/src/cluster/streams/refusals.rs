@@ -8,7 +8,7 @@ use crate::envelope::OpenError;
 
 /// The last frame for a caller whose envelopes this node cannot open. It has no envelope, since the
 /// two share none. It tells a stranger nothing about the node, and only selects the text of the
-/// caller's warning. Older nodes take it for a truncated frame.
+/// caller's warning.
 const NOTICES: [(SeedTrouble, &[u8]); 3] = [
     (SeedTrouble::OtherKey, b"refused: key"),
     (SeedTrouble::OtherName, b"refused: name"),
@@ -43,6 +43,14 @@ impl Cluster {
         };
         if self.envelopes.has_keys() || matches!(error, OpenError::Key | OpenError::Cluster) {
             self.refuse_envelope(now, origin, bytes, error);
+        }
+    }
+
+    /// Notes that the other end is too old. The stream ends afterwards.
+    #[cold]
+    pub(super) fn refuse_older_node(&mut self, id: ConnId) {
+        if let Some(conn) = self.streams.conn(id) {
+            conn.trouble = Some(SeedTrouble::OtherVersion);
         }
     }
 
