@@ -235,8 +235,8 @@ pub enum Frame {
     },
     /// The end of the sender's turn.
     End,
-    /// A change request or a goodbye for a member that datagrams may not reach. It is sent in a
-    /// pull of its own, besides the datagram.
+    /// A change request or a leave message for a member that datagrams may not reach. It is sent in
+    /// a pull of its own, besides the datagram.
     Message(Message),
 }
 

@@ -222,11 +222,6 @@ impl Replication {
         self.state.lock().core.home_reports()
     }
 
-    /// See [`Replicator::members_without_homes`].
-    pub(crate) fn members_without_homes(&self) -> Vec<NodeId> {
-        self.state.lock().core.members_without_homes()
-    }
-
     /// Notes that a topic may have messages to export for its home.
     pub(crate) fn want_export(&self) {
         self.export_wanted.notify_one();

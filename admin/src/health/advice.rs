@@ -43,7 +43,7 @@ impl Kind {
             Self::HeldBack => {
                 "Have them delivered. If nobody needs them, delete their topic afterwards."
             }
-            Self::OlderBuild => "Upgrade the named nodes.",
+            Self::OlderBuild => "Upgrade the named nodes to 0.2.0.",
             Self::Expiring => "Add consumers, or raise message_ttl with `grapevine policy`.",
             Self::Blocked => {
                 "Let a consumer finish the message, or run `grapevine dead make -id ID QUEUE`."

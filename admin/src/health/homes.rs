@@ -107,8 +107,8 @@ fn incomplete(topic: &str, missing: Vec<String>) -> Trouble {
 
 fn older_builds(nodes: Vec<String>) -> Trouble {
     let text = format!(
-        "{}: an older build, so in_order and once do not hold across nodes; finish the upgrade, \
-         or give the topics scope = \"node\"",
+        "{}: an older build than 0.2.0, which newer nodes refuse; upgrade all nodes to 0.2.0 \
+         first, or stop all nodes before you upgrade them",
         listed(&nodes, NODES_MAX)
     );
     Trouble::of_nodes(Kind::OlderBuild, nodes, text)

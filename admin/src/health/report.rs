@@ -47,7 +47,7 @@ pub struct Report {
     pub home_of: Vec<String>,
     /// Some of its topics whose home waits for a node, or has gone on without one.
     pub homes: Vec<HomeState>,
-    /// The names of the members that are too old for homes, if one of its topics needs a home.
+    /// The names of the members that are older than release 0.2.0.
     pub older_builds: Vec<String>,
     /// Number of queues that the request selects.
     pub found: usize,

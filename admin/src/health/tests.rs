@@ -211,12 +211,6 @@ fn a_missing_node_and_an_older_build_are_warnings() {
     assert!(!found.is_well && [missing.level, older.level] == [Level::Warning; 2]);
 }
 
-#[test]
-fn the_report_of_an_older_build_has_no_homes() {
-    let report: Report = serde_json::from_str(r#"{"node":"1","found":0,"queues":[]}"#).unwrap();
-    assert!(report.homes.is_empty() && report.older_builds.is_empty());
-}
-
 /// A node that knows of a stop of `c`, which had 5,000 messages.
 fn witness(name: &str, epoch: u64, stage: StopStage, seconds: u64) -> SurveyedNode {
     let stop = Stop { node: "c".into(), name: "c".into(), epoch, stage, seconds, only_here: 5_000 };
@@ -256,7 +250,7 @@ fn nodes_are_named_whose_factor_for_a_common_topic_is_lower() {
         with_factor("a", Some(2), &["same", "t", "u"]),
         with_factor("b", Some(1), &["same", "t", "u"]),
         with_factor("other topics", Some(1), &["v"]),
-        with_factor("older build", None, &["t"]),
+        with_factor("stock nsqd", None, &["t"]),
     ];
     assert_eq!(texts(&heard), ["b: replicas is 1 for 2 topics (t, u), but 2 at other nodes"]);
 }

@@ -72,13 +72,9 @@ pub(super) fn troubled(registry: &Registry) -> Vec<HomeState> {
     states
 }
 
-/// The members that are too old for homes, if a topic of this node needs one.
+/// The members that gossip refuses, because they are too old.
 pub(super) fn older_builds(registry: &Registry) -> Vec<String> {
-    let older = registry.replication().members_without_homes();
-    let policies = registry.policies();
-    let matters = !older.is_empty()
-        && registry.all_topics().iter().any(|topic| policies.needs_home(topic.name()));
-    if matters { NodeNames::new(registry).of_all(&older) } else { Vec::new() }
+    NodeNames::new(registry).of_all(&registry.cluster().handle().older_nodes())
 }
 
 /// Keeps a queue from blaming consumers for messages that wait for a home, or are on their way
