@@ -305,6 +305,34 @@ pub enum Input<'a> {
     Wake,
 }
 
+impl Input<'_> {
+    /// The chapter of an input that means nothing without this node's replica of it.
+    pub(crate) const fn replica(&self) -> Option<&Chapter> {
+        match *self {
+            Self::SetAside { chapter, .. }
+            | Self::Assumed { chapter, .. }
+            | Self::LastRecord { chapter, .. }
+            | Self::Damaged { chapter, .. }
+            | Self::Diverged { chapter, .. }
+            | Self::Appended { chapter, .. }
+            | Self::Ended { chapter, .. }
+            | Self::Saved { chapter, .. }
+            | Self::Finished { chapter, .. }
+            | Self::Attempts { chapter, .. }
+            | Self::Verified(chapter)
+            | Self::Suspended(chapter)
+            | Self::DeliveryFailed(chapter)
+            | Self::RetryDelivery(chapter)
+            | Self::DeliveryStarted(chapter)
+            | Self::MustSave(chapter)
+            | Self::Failback(chapter)
+            | Self::NoConsumers(chapter) => Some(chapter),
+            // The other results of file work also concern a stream, a metric or a new chapter.
+            _ => None,
+        }
+    }
+}
+
 /// Work for the caller, which must carry out all outputs in order.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Output {

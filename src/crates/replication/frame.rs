@@ -108,6 +108,22 @@ pub(crate) enum Payload<'a> {
     ConsumersWait,
 }
 
+impl Payload<'_> {
+    /// Whether the frame means nothing to a node without a replica of its chapter.
+    pub(crate) const fn needs_replica(&self) -> bool {
+        matches!(
+            self,
+            Self::NoReplica
+                | Self::Stored { .. }
+                | Self::LastRecord { .. }
+                | Self::Diverged
+                | Self::Missing { .. }
+                | Self::FailbackRequest
+                | Self::ConsumersWait
+        )
+    }
+}
+
 /// The content of a [`Payload::Home`].
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
 pub(crate) struct HomeStatus {

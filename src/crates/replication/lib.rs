@@ -32,9 +32,9 @@
 //! | file in `replicator/` | holds |
 //! |---|---|
 //! | `replica`, `replica_map` | this node's replicas, and what is known about the others |
-//! | `state_file` | which version of a chapter's state is saved |
 //! | `stream` | the state of the stream to one node |
 //! | `publish` | beginning chapters, and acknowledging publishes |
+//! | `ending` | when the state of other nodes ends a chapter |
 //! | `receive`, `send` | handling and sending frames |
 //! | `replicate` | sending records to other nodes |
 //! | `attempts` | sending the attempts and delays of unfinished messages |

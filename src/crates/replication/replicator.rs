@@ -12,6 +12,7 @@ pub(crate) mod damage;
 #[cfg(test)]
 mod disk_tests;
 pub(crate) mod diverge;
+pub(crate) mod ending;
 pub(crate) mod expected;
 pub(crate) mod export;
 pub(crate) mod failover;
@@ -38,7 +39,6 @@ pub(crate) mod replicate;
 pub(crate) mod report;
 pub(crate) mod send;
 pub(crate) mod settings;
-pub(crate) mod state_file;
 pub(crate) mod stream;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -54,15 +54,15 @@ use self::diverge::Diverged;
 use self::home::Homes;
 use self::idle::ActiveSet;
 use self::io_batch::IO_BATCH_JOBS_MAX;
-use self::replica::{Replica, Role};
+use self::replica::{Joined, Replica, Role};
 use self::replica_map::ReplicaMap;
 use self::replicate::RateLimiter;
 use self::report::{Metrics, Unreplicated};
 use self::settings::{FactorSetting, Settings};
-use self::state_file::StateFile;
 use self::stream::Stream;
 use crate::chapter::{ASSUMED, Chapter, ChapterState};
 use crate::events::{Config, Input, Leaving, Member, Output};
+use crate::frame::StatusKind;
 use crate::known_nodes::{KnownNode, KnownNodes, NodeStatus};
 
 /// Decides which replicas a node stores and sends, and of which chapters it is the primary.
@@ -125,9 +125,6 @@ const ROUND_PERIOD: Duration = Duration::from_secs(1);
 /// Time after which changes are sent to other nodes, and late in-sync replicas are noticed.
 const UPDATE_PERIOD: Duration = Duration::from_millis(100);
 
-/// Time after which a delivery that could not start is tried again.
-const DELIVERY_RETRY_AFTER: Duration = Duration::from_secs(10);
-
 impl Replicator {
     /// Creates the replicator of node `me` in this epoch, without any replica.
     pub fn new(me: NodeId, epoch: u64, config: Config) -> Self {
@@ -172,7 +169,10 @@ impl Replicator {
     /// Handles an event.
     pub fn handle(&mut self, now: Moment, input: Input<'_>) {
         self.activate_for(&input);
-        self.dispatch(now, input);
+        // A replica may be removed while the caller works on it, or still delivers its log.
+        if input.replica().is_none_or(|chapter| self.replicas.contains_key(chapter)) {
+            self.dispatch(now, input);
+        }
         if self.homes.has_marked() {
             self.review_homes(now);
         }
@@ -186,26 +186,28 @@ impl Replicator {
             Input::Frame { from, bytes } => self.receive(now, from, bytes),
             Input::Found { chapter, state, end, is_stale } => {
                 self.found(now, chapter.clone(), state, end);
-                if let Some(replica) = self.replicas.get_mut(&chapter) {
-                    replica.is_stale = is_stale;
-                }
+                self.replicas[&chapter].set_stale(is_stale);
             }
             Input::Failback(chapter) => self.begin_failback(now, chapter),
             Input::NoConsumers(chapter) => {
                 sometimes!("failback_for_consumers");
                 self.receive_failback_request(now, chapter.writer, chapter);
             }
-            Input::LastRecord { chapter, fingerprint } => self.note_last(chapter, fingerprint),
+            Input::LastRecord { chapter, fingerprint } => {
+                self.replicas[chapter].note_last_record(fingerprint);
+            }
             Input::Damaged { chapter, spans } => self.damaged(now, chapter, spans),
             Input::Fetched { chapter, to, from, records } => {
                 self.fetched(now, chapter, to, from, records)
             }
             Input::Repaired { chapter, messages } => self.repaired(now, chapter, messages),
-            Input::Verified(chapter) => self.verified(now, chapter),
+            Input::Verified(chapter) => self.replicas[chapter].damage_mut().note_verified(now),
             Input::Diverged { chapter, from } => self.diverge(now, chapter, Some(from)),
             Input::Suspended(chapter) => self.suspended(now, chapter),
-            Input::SetAside { chapter, end } => self.set_aside(now, chapter, end),
-            Input::Assumed { chapter, channels } => self.assume(chapter, channels),
+            Input::SetAside { chapter, end } => self.replicas[chapter].note_hole(now, end),
+            Input::Assumed { chapter, channels } => {
+                self.replicas[chapter].assume_channels(channels);
+            }
             Input::Salvaged { chapter, salvaged } => self.salvaged(now, chapter, salvaged),
             Input::Appended { chapter, end } => self.appended(now, chapter, end),
             Input::Ended { chapter, end } => self.ended(now, chapter, end),
@@ -217,7 +219,7 @@ impl Replicator {
             }
             Input::Saved { chapter, version, is_saved: true } => self.saved(now, chapter, version),
             Input::Saved { chapter, is_saved: false, .. } => self.not_saved(now, chapter),
-            Input::DeliveryFailed(chapter) => self.delivery_failed(now, chapter),
+            Input::DeliveryFailed(chapter) => self.replicas[chapter].note_failed_delivery(now),
             Input::RetryDelivery(chapter) => self.retry_delivery(now, chapter),
             Input::DeliveryStarted(chapter) => self.delivery_started(chapter),
             Input::Finished { chapter, channel, done } => self.finish(now, chapter, channel, done),
@@ -249,17 +251,8 @@ impl Replicator {
         self.announce_leaving();
     }
 
-    fn delivery_failed(&mut self, now: Moment, chapter: &Chapter) {
-        if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.is_delivering = false;
-            replica.retry_delivery_at = now + DELIVERY_RETRY_AFTER;
-        }
-    }
-
     fn retry_delivery(&mut self, now: Moment, chapter: &Chapter) {
-        if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.retry_delivery_at = now;
-        }
+        self.replicas[chapter].allow_delivery(now);
         self.start_delivery(now, chapter);
     }
 
@@ -271,7 +264,7 @@ impl Replicator {
     /// When to pass in [`Input::Wake`]; `None`: there is nothing to wait for.
     pub fn next_wake(&self, now: Moment) -> Option<Moment> {
         let is_waiting = |chapter: &Chapter| {
-            self.replicas.get(chapter).is_some_and(|replica| replica.acknowledged < replica.end.seq)
+            self.replicas.get(chapter).is_some_and(Replica::has_waiting_publishers)
         };
         let has_repairs = self.streams.values().any(|stream| !stream.repairs.is_empty());
         if has_repairs
@@ -304,7 +297,7 @@ impl Replicator {
                 self.gone.entry(node).or_insert(now);
                 // Its stream may still be open. Ask soon, to find out whether it answers.
                 let affected =
-                    self.replicas.values_mut().filter(|replica| replica.state.term.primary == node);
+                    self.replicas.values_mut().filter(|replica| replica.term().primary == node);
                 for replica in affected {
                     replica.ask_soon(now);
                 }
@@ -340,14 +333,14 @@ impl Replicator {
         self.send_all_factor_settings(node);
         self.send_all_settings();
         let is_concerned = |replica: &Replica| {
-            replica.role == Role::Candidate
-                || replica.state.term.primary == node
-                || replica.role == Role::Primary && replica.state.replica_nodes.contains(&node)
+            replica.role() == Role::Candidate
+                || replica.term().primary == node
+                || replica.is_primary() && replica.state().replica_nodes.contains(&node)
         };
         let chapters = self.replicas.iter().filter(|(_, replica)| is_concerned(replica));
         let chapters: Vec<Chapter> = chapters.map(|(chapter, _)| chapter.clone()).collect();
         for chapter in &chapters {
-            self.send_status(now, node, chapter, crate::frame::StatusKind::Ask);
+            self.send_status(now, node, chapter, StatusKind::Ask);
         }
     }
 
@@ -390,14 +383,12 @@ impl Replicator {
     }
 
     fn found(&mut self, now: Moment, chapter: Chapter, state: ChapterState, end: Position) {
-        let mut replica = Replica::new(state, end, now);
-        replica.state_file = StateFile::found(replica.version);
+        let mut replica = Replica::found(now, state, end);
         if chapter.writer == self.me {
             replica.assume_unconfirmed(self.me);
         }
         if mutant!(ReopensChapterOnRestart) && chapter.writer == self.me {
-            replica.role = Role::Primary;
-            replica.is_open = true;
+            replica.open(now, 1);
             self.open.insert(chapter.clone());
         }
         self.active.insert(&chapter);
@@ -405,16 +396,16 @@ impl Replicator {
     }
 
     fn finish(&mut self, now: Moment, chapter: &Chapter, channel: &ChannelName, done: &Ranges) {
-        let Some(replica) = self.replicas.get(chapter) else { return };
-        if **channel == *BACKLOG && !replica.state.channels.contains_key(BACKLOG) {
+        let replica = &self.replicas[chapter];
+        if **channel == *BACKLOG && !replica.state().channels.contains_key(BACKLOG) {
             // An older build would take the backlog for a real channel, and give messages to it.
-            let is_finished = !replica.is_open && done.first_missing(0) >= replica.end.seq;
-            if !(self.all_speak_version_3() || is_finished && replica.state.channels.is_empty()) {
+            let is_finished = !replica.is_open() && done.first_missing(0) >= replica.end().seq;
+            if !(self.all_speak_version_3() || is_finished && replica.state().channels.is_empty()) {
                 return;
             }
         }
         let mut channels = BTreeMap::from([(channel.clone(), done.clone())]);
-        if replica.state.lacks_channels() {
+        if replica.state().lacks_channels() {
             channels.extend(ChannelName::new(ASSUMED).map(|name| (name, Ranges::all())));
         }
         self.apply_updates(
@@ -429,7 +420,7 @@ impl Replicator {
         self.set_ordered(topic, false);
         self.unreplicated.remove(topic);
         self.topic_deleted(now, topic);
-        let affected = self.chapters_of(topic).filter(|(_, replica)| replica.role == Role::Primary);
+        let affected = self.chapters_of(topic).filter(|(_, replica)| replica.is_primary());
         for chapter in Vec::from_iter(affected.map(|(chapter, _)| chapter.clone())) {
             self.active.insert(&chapter);
             self.delete_chapter(now, &chapter);
@@ -439,8 +430,11 @@ impl Replicator {
     /// Deletes a chapter whose primary is this node, with all replicas. The deletion covers only
     /// the records that this node has: the writer may have accepted more (rule K4).
     fn delete_chapter(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.is_delivering = false;
+        let replica = &mut self.replicas[chapter];
+        // The deletion of an earlier chapter may have led to the handover of this one.
+        if replica.is_primary() {
+            replica.set_delivering(false);
+        }
         if (chapter.writer, chapter.epoch) == (self.me, self.epoch) {
             self.apply_updates(
                 now,
@@ -450,9 +444,9 @@ impl Replicator {
             );
         } else {
             let backlog =
-                ChannelName::new(BACKLOG).ok().filter(|_| replica.state.channels.is_empty());
-            let names = replica.state.channels.keys().cloned().chain(backlog);
-            let channels = names.map(|name| (name, Ranges::below(replica.end.seq))).collect();
+                ChannelName::new(BACKLOG).ok().filter(|_| replica.state().channels.is_empty());
+            let names = replica.state().channels.keys().cloned().chain(backlog);
+            let channels = names.map(|name| (name, Ranges::below(replica.end().seq))).collect();
             self.apply_updates(
                 now,
                 chapter,
@@ -481,22 +475,16 @@ impl Replicator {
         updates: &ChapterState,
         from: Option<NodeId>,
     ) {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        let before = (replica.state.replica_nodes.len(), replica.state.channels.len());
-        let Some(channels) = replica.apply_updates(updates, from) else { return };
-        replica.ask_soon(now);
-        replica.forget_attempts(&channels);
-        // This must survive a crash. A replica that is not in the file would bring the chapter
-        // back, and a lost deletion the channel's messages. A lost channel would lose its messages.
-        let all = Ranges::all();
-        let is_deleted = channels.keys().any(|name| replica.state.channels.get(name) == Some(&all));
-        if is_deleted || (replica.state.replica_nodes.len(), replica.state.channels.len()) != before
-        {
+        let replica = &mut self.replicas[chapter];
+        let Some(Joined { channels, must_sync }) = replica.apply_updates(now, updates, from) else {
+            return;
+        };
+        let is_for_consumers = replica.is_primary() && from.is_some() && !channels.is_empty();
+        if must_sync {
             self.save(chapter, true);
         }
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
         self.unsent_updates.insert(chapter.clone());
-        if replica.role == Role::Primary && from.is_some() && !channels.is_empty() {
+        if is_for_consumers {
             self.outputs.push_back(Output::Updated { chapter: chapter.clone(), channels });
         }
         self.sync_if_finished(chapter);
@@ -504,7 +492,7 @@ impl Replicator {
 
     /// Syncs the state once all records are finished, so that the replica can be forgotten.
     fn sync_if_finished(&mut self, chapter: &Chapter) {
-        if self.replicas.get_mut(chapter).is_some_and(Replica::begins_final_save) {
+        if self.replicas[chapter].begins_final_save() {
             self.save(chapter, true);
         }
     }
@@ -513,22 +501,14 @@ impl Replicator {
     /// behind them, so a round saves only as many as one batch takes. Files of finished records go
     /// only after this.
     fn save_progress(&mut self, now: Moment) {
-        let is_due = |replica: &Replica| {
-            let is_left_out = replica.is_stale
-                || mutant!(SkipsRecordsBeforeCheckpoint) && replica.role == Role::Secondary;
-            !replica.state_file.has(replica.version)
-                && !replica.state_file.is_refused()
-                && !is_left_out
-        };
-        let due = self.active_replicas().filter(|(_, replica)| is_due(replica));
-        let mut due =
-            Vec::from_iter(due.map(|(chapter, replica)| (replica.progress_saved, chapter)));
+        let due = self
+            .active_replicas()
+            .filter_map(|(chapter, replica)| Some((replica.unsaved_since()?, chapter)));
+        let mut due = Vec::from_iter(due);
         due.sort_unstable();
         let first = due.into_iter().take(IO_BATCH_JOBS_MAX);
         for chapter in Vec::from_iter(first.map(|(_, chapter)| chapter.clone())) {
-            if let Some(replica) = self.replicas.get_mut(&chapter) {
-                replica.progress_saved = now;
-            }
+            self.replicas[&chapter].note_saved_by_round(now);
             self.save(&chapter, false);
         }
     }
@@ -538,24 +518,17 @@ impl Replicator {
         let is_replaced = |output: &mut Output| {
             matches!(output, Output::Save { .. }) && output.chapter() == Some(chapter)
         };
-        if self.replicas.contains_key(chapter)
-            && let Some(Output::Save { is_durable: was_durable, .. }) =
-                self.outputs.pop_back_if(is_replaced)
+        if let Some(Output::Save { is_durable: was_durable, .. }) =
+            self.outputs.pop_back_if(is_replaced)
         {
             is_durable |= was_durable;
         }
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        let keeps_files = replica.state.may_lack_channels() || replica.retain_files_until.is_some();
-        let free_max = replica.unconfirmed.values().copied().fold(replica.end.seq, u64::min);
-        replica.state_file.begin(replica.version, |freed| match keeps_files {
-            true => freed,
-            false => replica.state.first_retained(freed, free_max.max(freed)),
-        });
-        let mut state = replica.state.encode();
-        let version = replica.version;
-        if mutant!(SavesNewReplicaLate) && replica.role == Role::Primary && !replica.is_finished() {
+        let replica = &mut self.replicas[chapter];
+        let version = replica.begin_save();
+        let mut state = replica.state().encode();
+        if mutant!(SavesNewReplicaLate) && replica.is_primary() && !replica.is_finished() {
             let replica_nodes = std::iter::once(self.me).collect();
-            state = ChapterState { replica_nodes, ..replica.state.clone() }.encode();
+            state = ChapterState { replica_nodes, ..replica.state().clone() }.encode();
         }
         self.outputs.push_back(Output::Save {
             chapter: chapter.clone(),
@@ -568,8 +541,7 @@ impl Replicator {
     /// The disk refuses the state of a chapter. Records that rely on the state are not written, and
     /// none are sent.
     fn not_saved(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.state_file.refused();
+        self.replicas[chapter].state_file_mut().refused();
         let relies_on_it = |output: &Output| match output {
             Output::Read { chapter: of, .. } | Output::Write { chapter: of, .. } => of == chapter,
             _ => false,
@@ -590,23 +562,22 @@ impl Replicator {
     }
 
     fn saved(&mut self, now: Moment, chapter: &Chapter, version: u64) {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        if replica.state_file.set_on_disk(true) {
+        if self.replicas[chapter].state_file_mut().set_on_disk(true) {
             self.acknowledge(now, chapter);
         }
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        let (is_finished, below) = replica.state_file.done(version);
+        let (is_finished, below) = self.replicas[chapter].state_file_mut().done(version);
         if let Some(below) = below {
             self.outputs.push_back(Output::Free { chapter: chapter.clone(), below });
         }
         self.sync_if_finished(chapter); // the log may have grown meanwhile
-        let Some(replica) = self.replicas.get_mut(chapter).filter(|_| is_finished) else { return };
-        match replica.role {
-            Role::Primary => self.reconcile(now, chapter),
-            Role::Secondary | Role::Candidate => {
-                let primary = replica.state.term.primary;
-                self.send_status(now, primary, chapter, crate::frame::StatusKind::Update);
-            }
+        if !is_finished {
+            return;
+        }
+        let replica = &self.replicas[chapter];
+        if replica.is_primary() {
+            self.reconcile(now, chapter);
+        } else {
+            self.send_status(now, replica.term().primary, chapter, StatusKind::Update);
         }
     }
 

@@ -8,47 +8,14 @@ use std::collections::BTreeMap;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Attempt, PRIOR_ATTEMPTS_MAX, PriorAttempts, Ranges};
+use grapevine_storage::{Attempt, PriorAttempts};
 
 use super::Replicator;
-use super::replica::{Peer, Replica, Role};
 use crate::chapter::Chapter;
 use crate::frame::{FrameError, Payload, WireAttempt};
 
 /// Most attempts in one frame. Older builds refuse more.
 const FRAME_ATTEMPTS_MAX: usize = 1_000;
-
-impl Replica {
-    /// Adds the attempts of unfinished messages. Returns the new ones.
-    fn join_attempts(
-        &mut self,
-        channel: &ChannelName,
-        mut prior_attempts: PriorAttempts,
-    ) -> PriorAttempts {
-        let Some(done) = self.state.channels.get(channel) else { return PriorAttempts::new() };
-        let known = self.prior_attempts.entry(channel.clone()).or_default();
-        prior_attempts.retain(|&seq, attempt| {
-            let before = known.get(&seq);
-            let has_capacity = before.is_some() || known.len() < PRIOR_ATTEMPTS_MAX;
-            let is_new = has_capacity && !done.contains(seq) && attempt.is_after(before);
-            if is_new {
-                known.insert(seq, *attempt);
-            }
-            is_new
-        });
-        prior_attempts
-    }
-
-    /// Forgets the attempts of messages that are finished.
-    pub(super) fn forget_attempts(&mut self, finished: &BTreeMap<ChannelName, Ranges>) {
-        for (channel, done) in finished {
-            let Some(known) = self.prior_attempts.get_mut(channel) else { continue };
-            for (from, until) in done.iter() {
-                for _forgotten in known.extract_if(from..until, |_, _| true) {}
-            }
-        }
-    }
-}
 
 impl Replicator {
     /// Takes the attempts of this node's consumers, and sends new ones to the replicas.
@@ -58,37 +25,27 @@ impl Replicator {
         channel: &ChannelName,
         prior_attempts: PriorAttempts,
     ) {
-        let replica =
-            self.replicas.get_mut(chapter).filter(|replica| replica.role == Role::Primary);
-        let Some(replica) = replica else { return };
+        let replica = &mut self.replicas[chapter];
+        if !replica.is_primary() {
+            return;
+        }
         let updates =
             BTreeMap::from([(channel.clone(), replica.join_attempts(channel, prior_attempts))]);
         // Replicas that know no attempts yet get all of them in the next round.
-        let informed =
-            replica.peers.iter().filter(|(_, peer)| peer.knows_attempts).map(|(&node, _)| node);
-        for node in Vec::from_iter(informed) {
+        for node in replica.nodes_with_attempts() {
             self.send_attempts(node, chapter, &updates);
         }
     }
 
     /// Sends all attempts to replicas that have got none on their present stream.
     pub(super) fn send_all_attempts(&mut self, chapter: &Chapter) {
-        let Some(replica) =
-            self.replicas.get_mut(chapter).filter(|replica| !replica.prior_attempts.is_empty())
-        else {
+        let replica = &mut self.replicas[chapter];
+        let nodes = replica.take_nodes_without_attempts();
+        if nodes.is_empty() {
             return;
-        };
-        let holds = |peer: &Peer| peer.has.is_some_and(|end| end.seq > 0);
-        let uninformed =
-            replica.peers.iter_mut().filter(|(_, peer)| holds(peer) && !peer.knows_attempts);
-        let uninformed = uninformed.map(|(&node, peer)| {
-            peer.knows_attempts = true;
-            node
-        });
-        let uninformed = Vec::from_iter(uninformed);
-        let prior_attempts =
-            if uninformed.is_empty() { BTreeMap::new() } else { replica.prior_attempts.clone() };
-        for node in uninformed {
+        }
+        let prior_attempts = replica.prior_attempts().clone();
+        for node in nodes {
             self.send_attempts(node, chapter, &prior_attempts);
         }
     }
@@ -127,7 +84,7 @@ impl Replicator {
             return Err(FrameError::TooLong);
         }
         if let Some(replica) =
-            self.replicas.get_mut(chapter).filter(|replica| replica.role != Role::Primary)
+            self.replicas.get_mut(chapter).filter(|replica| !replica.is_primary())
         {
             let prior_attempts = prior_attempts
                 .into_iter()

@@ -8,7 +8,7 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
-use super::replica::{Replica, Role};
+use super::replica::Replica;
 use crate::chapter::Chapter;
 
 impl Replicator {
@@ -39,8 +39,7 @@ impl Replicator {
         }
         let mut earlier =
             self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
-        let oldest =
-            earlier.find(|(_, replica)| replica.role == Role::Primary && !replica.is_finished());
+        let oldest = earlier.find(|(_, replica)| replica.is_primary() && !replica.is_finished());
         let Some((_, oldest)) = oldest else { return Vec::new() };
         let is_healthy = |node: &NodeId| {
             let member = self.members.as_ref().and_then(|members| members.get(node));
@@ -49,7 +48,7 @@ impl Replicator {
                 && !self.is_silent(*node)
                 && oldest.is_complete_at(*node)
         };
-        let healthy = oldest.in_sync.iter().copied().filter(is_healthy);
+        let healthy = oldest.in_sync().iter().copied().filter(is_healthy);
         let followed = Vec::from_iter(healthy.take(factor.saturating_sub(1)));
         // A new home collects the chapters from any nodes, so another zone is worth more to it.
         let prefers_zone = self.has_home(&chapter.topic) && self.lack_other_zone(now, &followed);
@@ -64,6 +63,6 @@ impl Replicator {
         replica: &Replica,
     ) -> bool {
         let followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, replica));
-        followed.iter().any(|node| !replica.in_sync.contains(node))
+        followed.iter().any(|node| !replica.in_sync().contains(node))
     }
 }

@@ -26,7 +26,6 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{DamagedSpan, Position, Ranges, Span};
 
 use super::Replicator;
-use super::replica::Role;
 use super::report::DamageSummary;
 use super::stream::Run;
 use crate::chapter::{Chapter, ChapterState};
@@ -44,7 +43,7 @@ const VERIFIED_FOR: Duration = Duration::from_secs(60);
 
 /// The damage in one replica.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Damage {
+pub(crate) struct Damage {
     /// By the place where the damage begins.
     spans: BTreeMap<Position, Search>,
     /// The request that awaits its answer: the node asked, the damaged position, and when.
@@ -104,12 +103,14 @@ impl Damage {
             search.lacking.remove(&node);
         }
     }
-}
 
-impl Replicator {
-    pub(super) fn damaged(&mut self, now: Moment, chapter: &Chapter, spans: Vec<DamagedSpan>) {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        let mut known = std::mem::take(&mut replica.damage.spans);
+    pub(super) const fn note_verified(&mut self, now: Moment) {
+        self.verification = Verification::EndedAt(now);
+    }
+
+    /// Takes all damage that is not repaired. Searches for the same spans go on.
+    fn set_spans(&mut self, now: Moment, spans: Vec<DamagedSpan>) {
+        let mut known = std::mem::take(&mut self.spans);
         for DamagedSpan { span, is_skipped } in spans {
             let same = known.remove(&span.first).filter(|search| search.span == span);
             let search = same.unwrap_or_else(|| Search {
@@ -121,24 +122,52 @@ impl Replicator {
                 lacking: BTreeSet::new(),
                 round_at: now,
             });
-            replica.damage.spans.insert(span.first, search);
+            self.spans.insert(span.first, search);
         }
+    }
+
+    fn search_mut(&mut self, first: Position) -> &mut Search {
+        self.spans.get_mut(&first).expect("only an input changes the spans")
+    }
+
+    fn note_missing(&mut self, node: NodeId, first: Position) {
+        self.question.take_if(|(asked, at, _)| (*asked, *at) == (node, first));
+        if let Some(search) = self.spans.get_mut(&first).filter(|it| it.asked.contains(&node)) {
+            search.lacking.insert(node);
+        }
+    }
+
+    fn note_repaired(&mut self, now: Moment, messages: u64) {
+        self.question = None;
+        // Readers wait for the other spans as long as the repair makes progress.
+        if messages > 0 {
+            for search in self.spans.values_mut() {
+                search.waits_since = now;
+            }
+        }
+    }
+}
+
+impl Replicator {
+    pub(super) fn damaged(&mut self, now: Moment, chapter: &Chapter, spans: Vec<DamagedSpan>) {
+        self.replicas[chapter].damage_mut().set_spans(now, spans);
         self.fetch_damaged(now, chapter);
     }
 
     /// Asks the next node for damaged records, unless a request waits for its answer. Lets readers
     /// skip those that no node within reach has.
     pub(super) fn fetch_damaged(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(replica) = self.replicas.get_mut(chapter).filter(|it| !it.damage.spans.is_empty())
-        else {
+        let replica = &mut self.replicas[chapter];
+        if replica.damage().spans.is_empty() {
             return;
-        };
-        replica.damage.question.take_if(|(.., since)| now.since(*since) >= ANSWER_WAIT);
-        let others =
-            Vec::from_iter(replica.state.replica_nodes.iter().copied().filter(|it| *it != self.me));
+        }
+        replica.damage_mut().question.take_if(|(.., since)| now.since(*since) >= ANSWER_WAIT);
+        let others = Vec::from_iter(
+            replica.state().replica_nodes.iter().copied().filter(|it| *it != self.me),
+        );
         // Those that readers wait for come first.
         let mut firsts =
-            Vec::from_iter(replica.damage.spans.iter().map(|(at, it)| (it.is_skipped, *at)));
+            Vec::from_iter(replica.damage().spans.iter().map(|(at, it)| (it.is_skipped, *at)));
         firsts.sort_unstable();
         for (_, first) in firsts {
             self.ask_for_records(now, chapter, first, &others);
@@ -156,17 +185,14 @@ impl Replicator {
         mutant!(GivesUpWithoutAsking, return);
         let mut in_reach = vec![self.me];
         in_reach.extend(others.iter().filter(|it| self.knows_revision(**it)));
-        let Some(replica) =
-            self.replicas.get_mut(chapter).filter(|it| it.damage.question.is_none())
-        else {
+        let replica = &mut self.replicas[chapter];
+        if replica.damage().question.is_some() {
             return;
-        };
-        let Some(search) = replica.damage.spans.get_mut(&first) else { return };
+        }
+        let is_needed = replica.damage().spans[&first].needed(replica.state()) > 0;
+        let search = replica.damage_mut().search_mut(first);
         let is_round_over = in_reach.iter().all(|node| search.asked.contains(node));
-        if is_round_over
-            && now.since(search.round_at) >= ASK_AGAIN_AFTER
-            && search.needed(&replica.state) > 0
-        {
+        if is_round_over && now.since(search.round_at) >= ASK_AGAIN_AFTER && is_needed {
             // Only a start sets records aside, so this node's own answer stays true.
             search.lacking.retain(|node| *node == self.me);
             search.asked.clone_from(&search.lacking);
@@ -175,8 +201,8 @@ impl Replicator {
         let Some(node) = in_reach.into_iter().find(|node| search.asked.insert(*node)) else {
             return;
         };
-        replica.damage.question = Some((node, first, now));
         let end = search.span.end;
+        replica.damage_mut().question = Some((node, first, now));
         if node == self.me {
             self.receive_fetch(node, chapter.clone(), first..end);
         } else {
@@ -188,10 +214,11 @@ impl Replicator {
     /// if it never will.
     fn skip_records(&mut self, now: Moment, chapter: &Chapter, first: Position, others: &[NodeId]) {
         let timeout = self.repair_timeout();
-        let Some(replica) = self.replicas.get(chapter).filter(|_| self.members.is_some()) else {
+        if self.members.is_none() {
             return;
-        };
-        let Some(search) = replica.damage.spans.get(&first) else { return };
+        }
+        let replica = &self.replicas[chapter];
+        let search = &replica.damage().spans[&first];
         let mut unknown = others.iter().filter(|node| !search.lacking.contains(node));
         let is_gone_for_long = |node: &NodeId| {
             let since = self.gone.get(node).copied().or(self.members_since);
@@ -202,17 +229,14 @@ impl Replicator {
         let is_lost = is_lacking_here && unknown.all(|node| self.is_forgotten(now, *node))
             || mutant!(GivesUpWhileReplicaAway) && is_out_of_reach;
         // A file without a header may have them, and only its salvage reads that.
-        let is_lost = is_lost && replica.repair.is_none() || mutant!(GivesUpWithoutAsking);
+        let is_lost = is_lost && !replica.has_hole() || mutant!(GivesUpWithoutAsking);
         let span = search.span;
-        let needed = search.needed(&replica.state);
+        let needed = search.needed(replica.state());
         let is_overdue = now.since(search.waits_since) >= timeout;
         let must_skip =
             !search.is_skipped && (is_lost || is_out_of_reach || is_overdue || needed == 0);
-        let must_finish = is_lost && needed > 0 && replica.role == Role::Primary;
-        let replica = self.replicas.get_mut(chapter);
-        let Some(search) = replica.and_then(|replica| replica.damage.spans.get_mut(&first)) else {
-            return;
-        };
+        let must_finish = is_lost && needed > 0 && replica.is_primary();
+        let search = self.replicas[chapter].damage_mut().search_mut(first);
         if must_skip || must_finish && !search.is_reported_lost {
             search.is_skipped = true;
             let needed = if must_finish { 0 } else { needed };
@@ -232,12 +256,12 @@ impl Replicator {
     }
 
     fn finish_lost(&mut self, now: Moment, chapter: &Chapter, span: Span) {
-        let Some(replica) = self.replicas.get(chapter).filter(|it| !it.state.channels.is_empty())
-        else {
+        let replica = &self.replicas[chapter];
+        if replica.state().channels.is_empty() {
             return;
-        };
+        }
         let lost = Ranges::from_iter([(span.first.seq, span.end.seq)]);
-        let names = replica.state.channels.keys();
+        let names = replica.state().channels.keys();
         let channels = BTreeMap::from_iter(names.map(|name| (name.clone(), lost.clone())));
         let updates = ChapterState { channels: channels.clone(), ..ChapterState::default() };
         self.apply_updates(now, chapter, &updates, None);
@@ -267,7 +291,10 @@ impl Replicator {
                     let chapter = chapter.clone();
                     self.outputs.push_back(Output::Repair { chapter, span, bytes: bytes.to_vec() });
                 }
-                None => self.receive_missing(now, to, chapter, from),
+                None if self.replicas.contains_key(chapter) => {
+                    self.receive_missing(now, to, chapter, from);
+                }
+                None => {} // the replica was removed meanwhile
             }
             return;
         }
@@ -287,7 +314,7 @@ impl Replicator {
             return;
         }
         // Otherwise they may be in a file without a header, which is about to be salvaged.
-        if self.replicas.get(chapter).is_none_or(|replica| replica.repair.is_none()) {
+        if self.replicas.get(chapter).is_none_or(|replica| !replica.has_hole()) {
             // The asking node must know all replicas before it calls the records lost.
             self.send_status(now, to, chapter, StatusKind::Update);
             self.send(to, chapter, Payload::Missing { first: from.into() });
@@ -301,20 +328,15 @@ impl Replicator {
         chapter: &Chapter,
         first: Position,
     ) {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.damage.question.take_if(|(asked, at, _)| (*asked, *at) == (node, first));
-        if let Some(search) =
-            replica.damage.spans.get_mut(&first).filter(|it| it.asked.contains(&node))
-        {
-            search.lacking.insert(node);
-        }
+        self.replicas[chapter].damage_mut().note_missing(node, first);
         self.fetch_damaged(now, chapter);
     }
 
     pub(super) fn receive_repair(&mut self, from: NodeId, run: Run) {
         let Run { chapter, span, bytes, .. } = run;
+        // The replica may have been removed since it asked.
         let Some(replica) = self.replicas.get(&chapter) else { return };
-        if replica.damage.spans.values().any(|search| search.asked.contains(&from)) {
+        if replica.damage().spans.values().any(|search| search.asked.contains(&from)) {
             sometimes!("damage_repaired");
             self.outputs.push_back(Output::Repair { chapter, span, bytes });
         }
@@ -322,38 +344,27 @@ impl Replicator {
 
     pub(super) fn repaired(&mut self, now: Moment, chapter: &Chapter, messages: u64) {
         self.metrics.repaired_messages += messages;
-        if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.damage.question = None;
-            // Readers wait for the other spans as long as the repair makes progress.
-            let waiting = replica.damage.spans.values_mut().filter(|_| messages > 0);
-            for search in waiting {
-                search.waits_since = now;
-            }
-        }
+        // The replica may have been removed during the repair.
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        replica.damage_mut().note_repaired(now, messages);
         self.fetch_damaged(now, chapter);
         self.replicate_to_all(now, chapter);
     }
 
     /// Whether a scrub has just found all needed records of a replica whole. If not, asks for one.
     pub(super) fn is_verified(&mut self, now: Moment, chapter: &Chapter) -> bool {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return false };
-        if replica.damage.summary(&replica.state).messages > 0 {
+        let replica = &mut self.replicas[chapter];
+        if replica.damage().summary(replica.state()).messages > 0 {
             return false;
         }
-        match replica.damage.verification {
+        match replica.damage().verification {
             Verification::EndedAt(then) if now.since(then) < VERIFIED_FOR => return true,
             Verification::Running => {}
             Verification::None | Verification::EndedAt(_) => {
-                replica.damage.verification = Verification::Running;
+                replica.damage_mut().verification = Verification::Running;
                 self.outputs.push_back(Output::Verify(chapter.clone()));
             }
         }
         false
-    }
-
-    pub(super) fn verified(&mut self, now: Moment, chapter: &Chapter) {
-        if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.damage.verification = Verification::EndedAt(now);
-        }
     }
 }

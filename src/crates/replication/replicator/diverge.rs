@@ -5,29 +5,20 @@
 //! frames about a chapter on a stream. If these differ, each moves all its records into a new
 //! chapter. Nothing counts as finished there, because the two may have mixed their states already.
 
-use std::time::Duration;
-
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
 use grapevine_storage::{Fingerprint, Position};
 
 use super::Replicator;
-use super::repair::RETRY_AFTER;
-use super::replica::Replica;
+use super::replica::{Comparison, RETRY_AFTER};
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
 use crate::frame::Payload;
 use crate::salvage::{SalvageJob, Salvaged};
 
-/// How long no file is freed while another node compares the last record of this one.
-const COMPARISON_WAIT: Duration = Duration::from_secs(2);
-
 /// More chapters than a process begins between a snapshot and its restore.
 const NUMBERS_SKIPPED: u32 = 1 << 20;
-
-/// Records that a start keeps for comparisons, at the end of each chapter that this node wrote.
-const UNCONFIRMED_ASSUMED: u64 = 1024;
 
 /// A replica whose records are being moved into a new chapter.
 #[derive(Debug)]
@@ -35,16 +26,6 @@ pub(super) struct Diverged {
     state: ChapterState,
     /// The earliest time for the next attempt. `Moment::MAX` while one runs.
     next_at: Moment,
-}
-
-impl Replica {
-    /// Keeps the last records of a chapter that an earlier process of this node has written, until
-    /// each replica has compared its log. No file says what they had acknowledged.
-    pub(super) fn assume_unconfirmed(&mut self, me: NodeId) {
-        let first = self.end.seq.saturating_sub(UNCONFIRMED_ASSUMED);
-        let others = self.state.replica_nodes.iter().filter(|node| **node != me);
-        self.unconfirmed.extend(others.map(|&node| (node, first)));
-    }
 }
 
 impl Replicator {
@@ -56,37 +37,16 @@ impl Replicator {
         }
     }
 
-    pub(super) fn note_last(&mut self, chapter: &Chapter, fingerprint: Fingerprint) {
-        if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.last_record = Some(fingerprint);
-        }
-    }
-
     /// Sends the last record of a replica, once on each stream.
     pub(super) fn send_last_record(&mut self, to: NodeId, chapter: &Chapter) {
-        let knows_revision = self.knows_revision(to);
-        let Some(replica) = self.replicas.get_mut(chapter).filter(|_| knows_revision) else {
-            return;
-        };
-        if let Some(Fingerprint { at, checksum }) = replica.last_record
-            && !std::mem::replace(&mut replica.peer(to).is_compared, true)
+        if self.knows_revision(to)
+            && let Some(Fingerprint { at, checksum }) = self.replicas[chapter].last_record_for(to)
         {
             self.send(to, chapter, Payload::LastRecord { at: at.into(), checksum });
         }
     }
 
-    /// Keeps the files of a replica for a while, if `node` has not compared it yet. What that node
-    /// calls finished may be other messages.
-    pub(super) fn await_comparison(&mut self, now: Moment, node: NodeId, chapter: &Chapter) {
-        if let Some(replica) = self.replicas.get_mut(chapter).filter(|it| it.last_record.is_some())
-            && !replica.peers.get(&node).is_some_and(|peer| peer.is_compared)
-        {
-            replica.retain_files_until = Some(now + COMPARISON_WAIT);
-        }
-    }
-
-    /// Handles the last record of another replica. Of two nodes, the one with the longer log
-    /// compares.
+    /// Handles the last record of another replica.
     pub(super) fn compare(
         &mut self,
         now: Moment,
@@ -96,20 +56,13 @@ impl Replicator {
     ) {
         mutant!(ComparesOnlyLengths, return);
         self.send_last_record(with, chapter);
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.unconfirmed.remove(&with);
-        match replica.last_record {
-            Some(own) if own == other => {}
-            Some(own) if own.at.seq == other.at.seq => self.diverge(now, chapter, Some(with)),
-            _ if replica.sent_end.is_some_and(|sent_end| other.at.seq >= sent_end) => {
-                self.diverge(now, chapter, Some(with));
-            }
-            _ if other.at.seq < replica.next.seq => {
+        match self.replicas[chapter].compare(now, with, other) {
+            Comparison::NoConflict => {}
+            Comparison::Diverged => self.diverge(now, chapter, Some(with)),
+            Comparison::NeedsRecord => {
                 let chapter = chapter.clone();
                 self.outputs.push_back(Output::Compare { chapter, with, fingerprint: other });
             }
-            Some(_) => replica.retain_files_until = Some(now + COMPARISON_WAIT),
-            None => {}
         }
     }
 
@@ -122,48 +75,21 @@ impl Replicator {
         chapter: &Chapter,
         end: Position,
     ) -> bool {
-        let sent_end = self.replicas.get(chapter).and_then(|replica| replica.sent_end);
-        if sent_end.is_some_and(|sent_end| end.seq > sent_end) && !mutant!(ComparesOnlyLengths) {
+        let is_too_long = self.replicas.get(chapter).is_some_and(|it| it.has_never_sent(end));
+        if is_too_long && !mutant!(ComparesOnlyLengths) {
             self.diverge(now, chapter, Some(node));
         }
         self.diverged.contains_key(chapter)
     }
 
-    /// Whether the `updates` of `node`, whose log ends at `end`, show that this process has gone
-    /// back to a snapshot: they call records finished that no other node can have delivered.
-    pub(super) fn has_forgotten_records(
-        &self,
-        node: NodeId,
-        chapter: &Chapter,
-        updates: &ChapterState,
-        end: Position,
-    ) -> bool {
-        let Some(replica) = self.replicas.get(chapter) else { return false };
-        let Some(sent_end) = replica.sent_end else { return false };
-        let term = updates.term.max(replica.state.term);
-        let deliverable_end = match term.number {
-            // This process has been the only primary, so it knows all finished records.
-            0 => 0,
-            // The only other primary has delivered from its own log.
-            1 if term.primary == node => end.seq.min(sent_end),
-            _ => sent_end,
-        };
-        updates.channels.iter().any(|(name, finished)| {
-            let Some(known) = replica.state.channels.get(name) else { return false };
-            let last_unknown = finished.without(known).iter().last();
-            // A deleted channel has finished all records that there will ever be.
-            last_unknown.is_some_and(|(_, until)| until > deliverable_end && until != u64::MAX)
-        })
-    }
-
     /// Takes a replica out of its chapter. `other`: a node with another history, to be told.
     pub(super) fn diverge(&mut self, now: Moment, chapter: &Chapter, other: Option<NodeId>) {
-        let Some(replica) = self.replicas.remove(chapter) else { return };
+        let replica = self.replicas.remove(chapter).expect("a replica is removed once");
         if let Some(other) = other.filter(|other| self.knows_revision(*other)) {
             self.send(other, chapter, Payload::Diverged);
         }
         // Idle replicas would take minutes to notice that their primary has given the chapter up.
-        for &node in replica.state.replica_nodes.iter().filter(|node| Some(**node) != other) {
+        for &node in replica.state().replica_nodes.iter().filter(|node| Some(**node) != other) {
             self.send(node, chapter, Payload::NoReplica);
         }
         // If this process was restored, other nodes have chapters with its next numbers too.
@@ -182,13 +108,14 @@ impl Replicator {
                 *replicas = 1;
             }
         }
-        if replica.sent_end.is_some() {
+        if replica.is_original() {
             let chapter = chapter.clone();
-            let through = replica.end.seq.max(replica.acknowledged);
+            let through = replica.end().seq;
             self.outputs.push_back(Output::Acknowledge { chapter, through, replicas: 1 });
         }
         self.metrics.diverged += 1;
-        self.diverged.insert(chapter.clone(), Diverged { state: replica.state, next_at: now });
+        let state = replica.state().clone();
+        self.diverged.insert(chapter.clone(), Diverged { state, next_at: now });
         self.rename_diverged(now);
     }
 

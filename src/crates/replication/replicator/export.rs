@@ -11,8 +11,7 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Position, PriorAttempts};
 
 use super::Replicator;
-use super::replica::{Replica, Role};
-use super::state_file::StateFile;
+use super::replica::Replica;
 use crate::chapter::{Chapter, ChapterState, Term};
 
 impl Replicator {
@@ -36,11 +35,7 @@ impl Replicator {
         end: Position,
         prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
     ) {
-        let mut replica = Replica::new(state, end, now);
-        replica.state_file = StateFile::found(replica.version);
-        replica.role = Role::Primary;
-        replica.sent_end = Some(0);
-        replica.prior_attempts = prior_attempts;
+        let replica = Replica::exported(now, state, end, prior_attempts);
         self.replicas.insert(chapter.clone(), replica);
         self.active.insert(chapter);
         self.sync_if_finished(chapter);
@@ -73,12 +68,12 @@ impl Replicator {
     /// replicas, after handing it over. Only the new primary knows what was finished since, so this
     /// node must not take over without having heard from it.
     pub(super) fn is_leftover(&self, chapter: &Chapter, replica: &Replica) -> bool {
-        let term = replica.state.term;
+        let term = replica.term();
         chapter.writer == self.me
             && chapter.epoch != self.epoch
             && term.primary != self.me
-            && replica.vacant_term != Some(term)
-            && replica.remote_end == 0
+            && !replica.is_vacant()
+            && !replica.has_heard_of_records()
             && self.factor_of(chapter, replica) == 1
     }
 
@@ -87,17 +82,17 @@ impl Replicator {
     pub fn incoming_bytes(&self, chapter: &Chapter) -> Option<u64> {
         let is_incoming = |chapter: &Chapter, replica: &Replica| {
             chapter.writer != self.me
-                && !replica.is_delivering
+                && !replica.is_delivering()
                 && self.factor_of(chapter, replica) == 1
         };
         self.replicas.get(chapter).filter(|replica| is_incoming(chapter, replica))?;
         let all = self.replicas.iter().filter(|(chapter, replica)| is_incoming(chapter, replica));
-        Some(all.filter(|(_, it)| !it.is_finished()).map(|(_, it)| it.end.offset).sum())
+        Some(all.filter(|(_, it)| !it.is_finished()).map(|(_, it)| it.end().offset).sum())
     }
 
     /// The number of unfinished messages of a chapter whose primary is this node.
     pub fn unfinished_as_primary(&self, chapter: &Chapter) -> u64 {
-        let replica = self.replicas.get(chapter).filter(|replica| replica.role == Role::Primary);
-        replica.map_or(0, |replica| replica.state.count_needed(0, replica.end.seq))
+        let replica = self.replicas.get(chapter).filter(|replica| replica.is_primary());
+        replica.map_or(0, |replica| replica.state().count_needed(0, replica.end().seq))
     }
 }

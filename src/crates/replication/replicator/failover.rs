@@ -14,6 +14,7 @@ use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
+use super::ending::Occasion;
 use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
@@ -22,32 +23,15 @@ use crate::frame::StatusKind;
 /// How much longer the secondary of the next rank waits before it begins a term.
 pub(super) const FAILOVER_STEP: Duration = Duration::from_secs(1);
 
-/// Shortest and longest time between two questions about a chapter without changes.
-const ASK_PERIOD_MIN: Duration = Duration::from_secs(1);
-const ASK_PERIOD_MAX: Duration = Duration::from_secs(64);
-
-impl Replica {
-    /// Lets an idle replica wait for the longest period before it asks again.
-    pub(super) fn ask_rarely(&mut self, now: Moment) {
-        if self.ask_every < ASK_PERIOD_MAX {
-            self.ask_every = ASK_PERIOD_MAX;
-            self.ask_at = now + ASK_PERIOD_MAX;
-        }
-    }
-}
-
 impl Replicator {
     /// Does the regular work for a replica, according to this node's role.
     pub(super) fn reconcile(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        for peer in replica.peers.values_mut() {
-            peer.has_refused = false;
-        }
-        let role = replica.role;
+        let replica = &mut self.replicas[chapter];
+        replica.forget_refusals();
+        let role = replica.role();
         self.homes.mark(&chapter.topic);
-        let was_refused = replica.state_file.is_refused();
-        let is_comparison_over =
-            replica.retain_files_until.take_if(|until| *until <= now).is_some();
+        let was_refused = replica.state_file().is_refused();
+        let is_comparison_over = replica.ends_comparison(now);
         if was_refused || is_comparison_over {
             self.save(chapter, was_refused);
         }
@@ -62,35 +46,37 @@ impl Replicator {
 
     /// Acts on the answers that have arrived.
     pub(super) fn act_on_answers(&mut self, now: Moment, chapter: &Chapter) {
-        match self.replicas.get(chapter).map(|replica| replica.role) {
-            Some(Role::Candidate) => self.promote_if_answered(now, chapter),
-            Some(Role::Primary) if !self.forget_if_finished(now, chapter) => {
-                self.hand_over(now, chapter)
+        match self.replicas[chapter].role() {
+            Role::Candidate => self.promote_if_answered(now, chapter),
+            Role::Primary => {
+                if !self.forget_if_finished(now, chapter) {
+                    self.hand_over(now, chapter);
+                }
             }
-            Some(Role::Primary | Role::Secondary) | None => {}
+            Role::Secondary => {}
         }
     }
 
     /// Whether another node seems to be the primary of a replica's chapter.
     pub(super) fn has_other_primary(&self, replica: &Replica) -> bool {
-        let term = replica.state.term;
-        replica.vacant_term != Some(term)
+        let term = replica.term();
+        !replica.is_vacant()
             && term.primary != self.me
             && self.expects(term.primary)
             && self.is_alive(term.primary, term.epoch)
     }
 
     pub(super) fn reconcile_secondary(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(replica) = self.replicas.get(chapter) else { return };
-        if replica.is_open {
+        let replica = &self.replicas[chapter];
+        if replica.is_open() {
             return; // the caller has not ended it yet
         }
-        if replica.is_stale {
+        if replica.is_stale() {
             let others = self.streams.keys().copied().collect();
             return self.ask(now, chapter, &others);
         }
         if self.may_take_over_as_home(chapter, replica) {
-            let is_failover = replica.state.term.primary != self.me;
+            let is_failover = replica.term().primary != self.me;
             let has_taken_over = self.take_over(now, chapter);
             self.metrics.failovers += u64::from(has_taken_over && is_failover);
             return;
@@ -100,9 +86,8 @@ impl Replicator {
             self.take_over(now, chapter);
             return;
         }
-        let Some(replica) = self.replicas.get(chapter) else { return };
-        let term = replica.state.term;
-        let is_vacant = replica.vacant_term == Some(replica.state.term);
+        let replica = &self.replicas[chapter];
+        let term = replica.term();
         let keeps_crashing = self.crash_loops.has(now, term.primary)
             && !self.streams.contains_key(&term.primary)
             && !has_home;
@@ -111,12 +96,11 @@ impl Replicator {
             // The primary may leave too. Then this node must learn that another one has it all.
             let is_needed = self.leaving != Leaving::No
                 && self.awaiting_replicas(chapter, replica, usize::MAX) > 0;
-            if let Some(replica) = self.replicas.get_mut(chapter) {
-                replica.gone_since = None;
-                if is_needed {
-                    asked.extend(&replica.state.replica_nodes);
-                    replica.ask_soon(now);
-                }
+            let replica = &mut self.replicas[chapter];
+            replica.note_primary_alive();
+            if is_needed {
+                asked.extend(&replica.state().replica_nodes);
+                replica.ask_soon(now);
             }
             return self.ask(now, chapter, &asked);
         }
@@ -124,7 +108,7 @@ impl Replicator {
         let timeout = if has_home {
             // The home takes the chapter over. This node does so only for what the home cannot get.
             self.config.takeover_after + FAILOVER_STEP + turn
-        } else if is_vacant {
+        } else if replica.is_vacant() {
             turn
         } else if term.primary == self.me {
             Duration::ZERO
@@ -139,9 +123,7 @@ impl Replicator {
         } else {
             self.config.takeover_after + turn
         };
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        let since = *replica.gone_since.get_or_insert(now);
-        if now.since(since) >= timeout {
+        if self.replicas[chapter].note_primary_gone(now) >= timeout {
             let has_taken_over = self.take_over(now, chapter);
             self.metrics.failovers += u64::from(has_taken_over && term.primary != self.me);
         }
@@ -151,7 +133,7 @@ impl Replicator {
     /// is back. The other replicas follow by rank.
     fn failover_turn(&self, chapter: &Chapter, replica: &Replica) -> Duration {
         let in_reach =
-            replica.state.replica_nodes.iter().filter(|node| self.streams.contains_key(node));
+            replica.state().replica_nodes.iter().filter(|node| self.streams.contains_key(node));
         let rank = |node: NodeId| (rank(writer_seed(chapter), node), node);
         let before = in_reach.filter(|&&node| rank(node) < rank(self.me)).count();
         FAILOVER_STEP * before as u32
@@ -160,8 +142,8 @@ impl Replicator {
     /// Begins a term for a chapter without a primary, unless this node's replica may be long
     /// outdated. Returns whether it did.
     fn take_over(&mut self, now: Moment, chapter: &Chapter) -> bool {
-        if self.replicas.get(chapter).is_some_and(|replica| self.is_leftover(chapter, replica)) {
-            self.replicas.entry(chapter.clone()).and_modify(|replica| replica.is_stale = true);
+        if self.is_leftover(chapter, &self.replicas[chapter]) {
+            self.replicas[chapter].set_stale(true);
             return false;
         }
         self.begin_term(now, chapter);
@@ -170,26 +152,20 @@ impl Replicator {
 
     /// Begins a term with this node as the primary, and asks all known nodes about the chapter.
     pub(super) fn begin_term(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(replica) = self.replicas.get(chapter) else { return };
+        let replica = &self.replicas[chapter];
         // A term for this process may be an outdated one. A higher number would then take the
         // chapter from its primary, without a handover.
-        let known = replica.state.term;
-        let is_own = (known.primary, known.epoch) == (self.me, self.epoch)
-            && replica.vacant_term != Some(known);
+        let known = replica.term();
+        let is_own = (known.primary, known.epoch) == (self.me, self.epoch) && !replica.is_vacant();
         let term =
             Term { number: known.number + u32::from(!is_own), primary: self.me, epoch: self.epoch };
-        if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.is_stale = false;
-        }
         self.apply_updates(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
-        self.change_role(now, chapter, Role::Candidate);
+        self.become_candidate(now, chapter);
     }
 
     /// Outbids a greater term that has just arrived, while this node stays the primary.
     pub(super) fn renew_term(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(known) = self.replicas.get(chapter).map(|replica| replica.state.term) else {
-            return;
-        };
+        let known = self.replicas[chapter].term();
         if (known.primary, known.epoch) != (self.me, self.epoch) {
             let term = Term { number: known.number + 1, primary: self.me, epoch: self.epoch };
             self.apply_updates(
@@ -203,33 +179,35 @@ impl Replicator {
 
     /// Notes that the caller delivers a chapter without an [`Output::StartDelivery`].
     pub(super) fn delivery_started(&mut self, chapter: &Chapter) {
-        match self.replicas.get_mut(chapter) {
-            Some(replica) if replica.role == Role::Primary => replica.is_delivering = true,
-            Some(_) => self.outputs.push_back(Output::StopDelivery(chapter.clone())),
-            None => {}
+        let replica = &mut self.replicas[chapter];
+        if replica.is_primary() {
+            replica.set_delivering(true);
+        } else {
+            self.outputs.push_back(Output::StopDelivery(chapter.clone()));
         }
     }
 
-    /// Changes this node's role at the start of a term.
-    pub(super) fn change_role(&mut self, now: Moment, chapter: &Chapter, role: Role) {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        let before = replica.role;
-        let primary = replica.state.term.primary;
-        replica.set_role(role, now);
-        if role == Role::Secondary {
-            replica.in_sync = vec![primary]; // publishers wait for the primary's replica
+    /// Follows a new term of another process.
+    pub(super) fn become_secondary(&mut self, now: Moment, chapter: &Chapter) {
+        self.step_down(now, chapter);
+        self.replicas[chapter].become_secondary(now);
+    }
+
+    /// Asks all nodes about a chapter, in a new term of this process.
+    pub(super) fn become_candidate(&mut self, now: Moment, chapter: &Chapter) {
+        self.step_down(now, chapter);
+        self.replicas[chapter].become_candidate(now);
+        for node in self.nodes_to_ask(chapter) {
+            self.send_status(now, node, chapter, StatusKind::Ask);
         }
-        if replica.is_open && !std::mem::replace(&mut replica.is_ending, true) {
-            self.outputs.push_back(Output::End(chapter.clone()));
-        }
-        if before == Role::Primary && std::mem::take(&mut replica.is_delivering) {
+        self.act_on_answers(now, chapter);
+    }
+
+    /// Ends what this node did as the primary of the last term, if it was that.
+    fn step_down(&mut self, now: Moment, chapter: &Chapter) {
+        self.end_if_due(now, chapter, Occasion::NewTerm);
+        if self.replicas[chapter].is_delivering() {
             self.outputs.push_back(Output::StopDelivery(chapter.clone()));
-        }
-        if role == Role::Candidate {
-            for node in self.nodes_to_ask(chapter) {
-                self.send_status(now, node, chapter, StatusKind::Ask);
-            }
-            self.act_on_answers(now, chapter);
         }
     }
 
@@ -238,14 +216,10 @@ impl Replicator {
     fn nodes_to_ask(&self, chapter: &Chapter) -> BTreeSet<NodeId> {
         let members = self.members.iter().flatten().map(|(&node, _)| node);
         let mut asked: BTreeSet<NodeId> = members.chain(self.streams.keys().copied()).collect();
-        let replica_nodes = self.replicas.get(chapter).map(|replica| &replica.state.replica_nodes);
         mutant!(
             AsksOnlyKnownReplicas,
-            asked.retain(
-                |node| replica_nodes.is_some_and(|replica_nodes| replica_nodes.contains(node))
-            )
+            asked.retain(|node| self.replicas[chapter].state().replica_nodes.contains(node))
         );
-        let _ = replica_nodes;
         asked.remove(&self.me);
         asked
     }
@@ -253,20 +227,9 @@ impl Replicator {
     /// Makes a candidate the primary, once all other nodes have answered or are late.
     fn promote_if_answered(&mut self, now: Moment, chapter: &Chapter) {
         let asked = self.nodes_to_ask(chapter);
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        let is_late = now.since(replica.role_since) >= self.config.asking_max;
-        let is_being_written = replica.next != replica.end || replica.is_open;
-        if is_being_written
-            || !(is_late || asked.is_subset(&replica.answered) || mutant!(FailsOverWithoutAnswers))
-        {
+        if !self.replicas[chapter].promote(now, &asked, self.config.asking_max) {
             return;
         }
-        if !asked.is_subset(&replica.answered) {
-            sometimes!("failover_without_all_answers");
-        }
-        replica.role = Role::Primary;
-        replica.failback_since = None;
-        replica.ask_soon(now);
         self.forget_failback_requests(chapter);
         self.start_delivery(now, chapter);
         self.reconcile(now, chapter);
@@ -274,34 +237,25 @@ impl Replicator {
 
     /// Starts to deliver a chapter whose primary is this node, if it has unfinished records.
     pub(super) fn start_delivery(&mut self, now: Moment, chapter: &Chapter) {
-        let is_due = |replica: &Replica| {
-            replica.role == Role::Primary
-                && !replica.is_delivering
-                && replica.retry_delivery_at <= now
-                && !replica.is_finished()
-                && !replica.handover.is_suspended()
-        };
-        if !self.replicas.get(chapter).is_some_and(is_due) || self.is_catching_up(now, chapter) {
+        let is_ordered = self.ordered_topics.contains(&chapter.topic);
+        let order_timeout = is_ordered.then(|| self.repair_timeout());
+        let replica = &mut self.replicas[chapter];
+        if !replica.begins_delivery(now, order_timeout) {
             return;
         }
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.is_delivering = true;
         self.outputs.push_back(Output::StartDelivery {
             chapter: chapter.clone(),
-            channels: replica.state.channels.clone(),
-            began_as_backlog: replica.state.began_as_backlog,
-            prior_attempts: replica.prior_attempts.clone(),
+            channels: replica.state().channels.clone(),
+            began_as_backlog: replica.state().began_as_backlog,
+            prior_attempts: replica.prior_attempts().clone(),
         });
     }
 
-    /// Asks `nodes` about a chapter, if `ask_at` has come.
+    /// Asks `nodes` about a chapter, if that is due.
     pub(super) fn ask(&mut self, now: Moment, chapter: &Chapter, nodes: &BTreeSet<NodeId>) {
-        let Some(replica) = self.replicas.get_mut(chapter).filter(|replica| replica.ask_at <= now)
-        else {
+        if !self.replicas[chapter].begins_question(now) {
             return;
-        };
-        replica.ask_every = (replica.ask_every * 2).clamp(ASK_PERIOD_MIN, ASK_PERIOD_MAX);
-        replica.ask_at = now + replica.ask_every;
+        }
         for &node in nodes {
             self.send_status(now, node, chapter, StatusKind::Ask);
         }
@@ -312,8 +266,8 @@ impl Replicator {
     pub(super) fn fail_over_from(&mut self, now: Moment, node: NodeId) {
         let me = self.me;
         let is_waiting = |replica: &Replica| {
-            let is_of_node = replica.state.term.primary == node || node == me && replica.is_stale;
-            replica.role == Role::Secondary && !replica.is_open && is_of_node
+            let is_of_node = replica.term().primary == node || node == me && replica.is_stale();
+            replica.role() == Role::Secondary && !replica.is_open() && is_of_node
         };
         let of_node = self.replicas.iter().filter(|(_, replica)| is_waiting(replica));
         for chapter in Vec::from_iter(of_node.map(|(chapter, _)| chapter.clone())) {

@@ -28,7 +28,7 @@ const ASKING_WAIT: Duration = Duration::from_secs(2);
 
 /// How far the primary has got with the handover of one chapter.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(super) struct Handover {
+pub(crate) struct Handover {
     step: Step,
     failback: Option<FailbackRequest>,
 }
@@ -50,6 +50,11 @@ struct FailbackRequest {
 }
 
 impl Handover {
+    /// Whether none is under way or requested.
+    pub(super) fn is_idle(&self) -> bool {
+        *self == Self::default()
+    }
+
     pub(super) fn is_suspended(&self) -> bool {
         self.step != Step::Delivering
     }
@@ -73,9 +78,10 @@ impl Replicator {
 
     /// The unfinished chapters that this node has written for a topic, and whose primary it is not.
     pub fn own_chapters_for_failback(&self, topic: &TopicName) -> Vec<Chapter> {
-        let all = self.written_by(topic, self.me).filter(|_| !self.has_home(topic));
-        let all =
-            all.filter(|(_, it)| it.role != Role::Primary && !it.is_stale && !it.is_finished());
+        if self.has_home(topic) {
+            return Vec::new();
+        }
+        let all = self.written_by(topic, self.me).filter(|(_, it)| it.may_fail_back());
         all.map(|(chapter, _)| chapter.clone()).collect()
     }
 
@@ -93,9 +99,9 @@ impl Replicator {
     /// Whether a chapter has unfinished messages for a channel.
     pub fn has_messages_for(&self, chapter: &Chapter, channel: &ChannelName) -> bool {
         self.replicas.get(chapter).is_some_and(|replica| {
-            match replica.state.channels.get(channel) {
-                Some(done) => done.first_missing(0) < replica.end.seq,
-                None => replica.state.began_as_backlog,
+            match replica.state().channels.get(channel) {
+                Some(done) => done.first_missing(0) < replica.end().seq,
+                None => replica.state().began_as_backlog,
             }
         })
     }
@@ -104,15 +110,14 @@ impl Replicator {
     /// primary hands it back only if it has none itself, so call this in each round.
     pub fn note_waiting_consumers(&mut self, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
-        let primary = replica.state.term.primary;
+        let primary = replica.term().primary;
         if self.leaving == Leaving::No && self.has_revision(primary, NODES_REVISION) {
             self.send(primary, chapter, Payload::ConsumersWait);
         }
     }
 
     pub(super) fn receive_consumers_wait(&mut self, from: NodeId, chapter: Chapter) {
-        let is_primary = self.replicas.get(&chapter).is_some_and(|it| it.role == Role::Primary);
-        if is_primary && chapter.writer == from {
+        if self.replicas[&chapter].is_primary() && chapter.writer == from {
             self.outputs.push_back(Output::ConsumersWait(chapter));
         }
     }
@@ -120,10 +125,9 @@ impl Replicator {
     /// Whether this node is the primary of a chapter, or may be about to become it.
     pub fn is_expected(&self, chapter: &Chapter) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return false };
-        let is_wanted = replica.failback_since.is_some() && self.needs_failback(chapter);
+        let is_wanted = replica.wants_failback() && self.needs_failback(chapter);
         let lacks_primary = self.members.is_some() && !self.has_other_primary(replica);
-        replica.state.term.primary == self.me
-            || (is_wanted || lacks_primary) && !replica.is_stale && !replica.is_finished()
+        replica.term().primary == self.me || (is_wanted || lacks_primary) && replica.is_needed()
     }
 
     /// Whether later messages here would overtake those of a chapter that this node wrote and
@@ -135,17 +139,11 @@ impl Replicator {
         !self.has_home(&chapter.topic)
             && (self.leaving == Leaving::No
                 || self.awaits_export(chapter)
-                || later.any(|(_, it)| it.role != Role::Secondary && !it.is_finished()))
+                || later.any(|(_, it)| it.role() != Role::Secondary && !it.is_finished()))
     }
 
     pub(super) fn begin_failback(&mut self, now: Moment, chapter: &Chapter) {
-        let has_home = self.has_home(&chapter.topic);
-        let replica = self.replicas.get_mut(chapter).filter(|_| !has_home);
-        if let Some(replica) =
-            replica.filter(|it| it.role != Role::Primary && !it.is_stale && !it.is_finished())
-            && replica.failback_since.is_none()
-        {
-            replica.failback_since = Some(now);
+        if !self.has_home(&chapter.topic) && self.replicas[chapter].begin_failback(now) {
             self.next_round = now;
         }
     }
@@ -154,15 +152,12 @@ impl Replicator {
     /// primary to ask, so that this node must begin a term.
     pub(super) fn request_failback(&mut self, now: Moment, chapter: &Chapter) -> bool {
         let is_leaving = self.leaving == Leaving::Stops || !self.needs_failback(chapter);
-        let Some(replica) = self.replicas.get_mut(chapter) else { return false };
-        if replica.is_finished() {
-            replica.failback_since = None;
-        }
+        let replica = &mut self.replicas[chapter];
         // A node that drains keeps its replica for the end of the drain.
-        let Some(since) = replica.failback_since.filter(|_| !is_leaving) else { return false };
+        let Some(since) = replica.review_failback().filter(|_| !is_leaving) else { return false };
         replica.ask_soon(now); // the primary may be another node by now
-        let primary = replica.state.term.primary;
-        if self.replicas.get(chapter).is_none_or(|replica| !self.has_other_primary(replica)) {
+        let primary = replica.term().primary;
+        if !self.has_other_primary(&self.replicas[chapter]) {
             return true;
         }
         if !self.knows_revision(primary) {
@@ -180,13 +175,16 @@ impl Replicator {
         writer: NodeId,
         chapter: &Chapter,
     ) {
-        let replica = self.replicas.get_mut(chapter).filter(|_| chapter.writer == writer);
-        let Some(replica) = replica.filter(|replica| replica.role == Role::Primary) else { return };
-        if replica.handover.failback.is_none() {
+        // The writer may not know of a new term yet.
+        let Some(handover) = self.replicas[chapter].handover_mut() else { return };
+        if chapter.writer != writer {
+            return;
+        }
+        if handover.failback.is_none() {
             self.next_round = self.next_round.min(now + super::UPDATE_PERIOD);
         }
-        let first_at = replica.handover.failback.map_or(now, |failback| failback.first_at);
-        replica.handover.failback = Some(FailbackRequest { writer, first_at, last_at: now });
+        let first_at = handover.failback.map_or(now, |failback| failback.first_at);
+        handover.failback = Some(FailbackRequest { writer, first_at, last_at: now });
     }
 
     /// Forgets the requests of a writer, because this node has got another of its chapters. A
@@ -194,16 +192,24 @@ impl Replicator {
     pub(super) fn forget_failback_requests(&mut self, chapter: &Chapter) {
         let all = self
             .written_by(&chapter.topic, chapter.writer)
-            .filter(|(_, it)| it.handover.failback.is_some());
+            .filter(|(_, it)| it.handover().failback.is_some());
         for chapter in Vec::from_iter(all.map(|(chapter, _)| chapter.clone())) {
-            self.replicas.entry(chapter).and_modify(|replica| replica.handover.failback = None);
+            self.forget_failback_request(&chapter);
+        }
+    }
+
+    fn forget_failback_request(&mut self, chapter: &Chapter) {
+        if let Some(handover) = self.replicas[chapter].handover_mut() {
+            handover.failback = None;
         }
     }
 
     pub(super) fn suspended(&mut self, now: Moment, chapter: &Chapter) {
-        let replica = self.replicas.get_mut(chapter);
-        if let Some(replica) = replica.filter(|replica| replica.handover.step == Step::Suspending) {
-            replica.handover.step = Step::Suspended;
+        // The handover may be off by now.
+        if let Some(handover) = self.replicas[chapter].handover_mut()
+            && handover.step == Step::Suspending
+        {
+            handover.step = Step::Suspended;
             self.hand_over(now, chapter);
         }
     }
@@ -216,29 +222,24 @@ impl Replicator {
         if self.has_home(&chapter.topic) && !is_for_older_build {
             // The topic may have got its home in the middle of a handover.
             self.set_suspended(chapter, false);
-            self.replicas.entry(chapter.clone()).and_modify(|it| it.handover.failback = None);
+            self.forget_failback_request(chapter);
             return;
         }
-        let Some(replica) = self.replicas.get_mut(chapter).filter(|it| it.role == Role::Primary)
-        else {
-            return;
-        };
-        if self.leaving == Leaving::No && replica.handover == Handover::default() {
+        let handover = self.replicas[chapter].handover_mut().expect("only a primary hands over");
+        if self.leaving == Leaving::No && handover.is_idle() {
             return;
         }
         let has_stream = self.streams.contains_key(&chapter.writer);
-        replica
-            .handover
+        handover
             .failback
             .take_if(|failback| !has_stream || now.since(failback.last_at) >= REQUEST_LIFETIME);
         let is_new_request =
             |failback: FailbackRequest| now.since(failback.first_at) < super::UPDATE_PERIOD;
-        if self.leaving == Leaving::No && replica.handover.failback.is_some_and(is_new_request) {
+        if self.leaving == Leaving::No && handover.failback.is_some_and(is_new_request) {
             return;
         }
-        let delivered = self
-            .written_by(&chapter.topic, chapter.writer)
-            .filter(|(_, it)| it.role == Role::Primary);
+        let delivered =
+            self.written_by(&chapter.topic, chapter.writer).filter(|(_, it)| it.is_primary());
         let all = Vec::from_iter(
             delivered.map(|(it, replica)| (it.clone(), self.successors(now, it, replica))),
         );
@@ -250,9 +251,8 @@ impl Replicator {
         for (chapter, nodes) in &all {
             self.set_suspended(chapter, is_ready && nodes.is_some());
         }
-        let has_suspended = |chapter| {
-            self.replicas.get(chapter).is_some_and(|it| it.handover.step == Step::Suspended)
-        };
+        let has_suspended =
+            |chapter: &Chapter| self.replicas[chapter].handover().step == Step::Suspended;
         let is_done = moving().all(|(chapter, nodes)| {
             !nodes.is_empty() && (has_suspended(chapter) || mutant!(HandsOverWithInFlight))
         });
@@ -269,7 +269,7 @@ impl Replicator {
         // The node that has earlier chapters of the writer can keep the order.
         let unfinished =
             self.written_by(&chapter.topic, chapter.writer).filter(|(_, it)| !it.is_finished());
-        let primaries = Vec::from_iter(unfinished.map(|(_, replica)| replica.state.term.primary));
+        let primaries = Vec::from_iter(unfinished.map(|(_, replica)| replica.term().primary));
         let candidates = || moving().flat_map(|(_, nodes)| nodes).filter(has_all);
         let common =
             candidates().find(|node| primaries.contains(node)).or_else(|| candidates().next());
@@ -287,16 +287,17 @@ impl Replicator {
         }
         let mut nodes = match self.leaving {
             Leaving::No => {
-                let failback = replica.handover.failback?;
+                let failback = replica.handover().failback?;
                 // Its disk may refuse the records that it lacks.
                 let is_overdue = now.since(failback.first_at) >= self.repair_timeout();
-                Vec::from_iter(
-                    (replica.is_complete_at(failback.writer) || is_overdue)
-                        .then_some(failback.writer),
-                )
+                if is_overdue || replica.is_complete_at(failback.writer) {
+                    vec![failback.writer]
+                } else {
+                    Vec::new()
+                }
             }
             Leaving::Stops => {
-                replica.in_sync.iter().copied().filter(|it| replica.is_complete_at(*it)).collect()
+                replica.in_sync().iter().copied().filter(|it| replica.is_complete_at(*it)).collect()
             }
             // Earlier chapters that are on their way back must go together with this one.
             Leaving::Drains
@@ -304,49 +305,44 @@ impl Replicator {
                     && !self.awaits_earlier_failback(chapter)
                     && !self.awaits_export(chapter) =>
             {
-                replica.in_sync.clone()
+                replica.in_sync().to_vec()
             }
             Leaving::Drains => Vec::new(),
         };
-        nodes.retain(|node| !replica.is_open && self.streams.contains_key(node));
+        nodes.retain(|node| !replica.is_open() && self.streams.contains_key(node));
         Some(nodes)
     }
 
     fn awaits_earlier_failback(&self, chapter: &Chapter) -> bool {
         let mut earlier =
             self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
-        earlier.any(|(_, replica)| replica.failback_since.is_some() && !replica.is_finished())
+        earlier.any(|(_, replica)| replica.wants_failback() && !replica.is_finished())
     }
 
     fn set_suspended(&mut self, chapter: &Chapter, is_suspended: bool) {
-        let replica = self.replicas.get_mut(chapter);
-        let Some(replica) =
-            replica.filter(|replica| replica.handover.is_suspended() != is_suspended)
-        else {
+        let handover = self.replicas[chapter].handover_mut().expect("only a primary hands over");
+        if handover.is_suspended() == is_suspended {
             return;
-        };
-        replica.handover.step = if is_suspended { Step::Suspending } else { Step::Delivering };
+        }
+        handover.step = if is_suspended { Step::Suspending } else { Step::Delivering };
         let output = if is_suspended { Output::Suspend } else { Output::Resume };
         self.outputs.push_back(output(chapter.clone()));
     }
 
     /// Whether this node has got a chapter from a running primary, and not by a failover.
     pub fn was_handed_over(&self, chapter: &Chapter) -> bool {
-        self.replicas.get(chapter).is_some_and(|replica| replica.was_handed_over)
+        self.replicas.get(chapter).is_some_and(Replica::was_handed_over)
     }
 
     /// Makes `node` the primary of a chapter.
     pub(super) fn hand_over_to(&mut self, now: Moment, chapter: &Chapter, node: NodeId) {
-        let Some((replica, stream)) = self.replicas.get(chapter).zip(self.streams.get(&node))
-        else {
-            return;
-        };
-        let term =
-            Term { number: replica.state.term.number + 1, primary: node, epoch: stream.epoch };
+        let Some(stream) = self.streams.get(&node) else { return };
+        let number = self.replicas[chapter].term().number + 1;
+        let term = Term { number, primary: node, epoch: stream.epoch };
         sometimes!("chapter_handed_over");
         self.send_all_attempts(chapter);
         self.apply_updates(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
-        self.change_role(now, chapter, Role::Secondary);
+        self.become_secondary(now, chapter);
         self.send_status(now, node, chapter, StatusKind::Update);
         // If both nodes stop now, the new primary must go on: only its journal has the attempts.
         self.save(chapter, false);

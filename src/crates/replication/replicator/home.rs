@@ -96,7 +96,7 @@ enum Stance {
 
 /// A node that must get all records of a chapter, whatever the replication factor.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Target {
+pub(crate) enum Target {
     /// The topic's home, which this node has followed since then.
     Home { node: NodeId, since: Moment },
     /// The node to which this home is about to move.
@@ -264,8 +264,10 @@ impl Replicator {
         self.end_hopeless_waits(now, topic);
         let Stance::Asking(Some(wait)) = &self.homes.get(topic)?.stance else { return None };
         let (is_over, asked_at) = (wait.is_over(), wait.since());
+        if !is_over {
+            return Some(Review::waiting(HomeRole::Unknown));
+        }
         match claim.filter(|claim| claim.primary != self.me) {
-            _ if !is_over => {}
             Some(claim) => {
                 self.adopt(now, topic, claim);
                 // That home has not replied, so its time to return has already begun.
@@ -406,29 +408,23 @@ impl Replicator {
     /// Sends a node all records of a chapter that it lacks, from now on.
     fn send_to_target(&mut self, now: Moment, chapter: &Chapter, target: Target) {
         let node = target.node();
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.target = Some(target);
-        if !self.streams.contains_key(&node) {
-            return;
-        }
-        if !std::mem::replace(&mut replica.peer(node).is_asked_as_target, true) {
+        let is_in_reach = self.streams.contains_key(&node);
+        if self.replicas[chapter].set_target(target, is_in_reach) {
             // The state names the node before it gets records.
             let updates = ChapterState { replica_nodes: [node].into(), ..ChapterState::default() };
             self.apply_updates(now, chapter, &updates, None);
             self.send_status(now, node, chapter, StatusKind::Ask);
         }
-        self.active.insert(chapter);
-        self.replicate(now, chapter, node);
+        if is_in_reach {
+            self.active.insert(chapter);
+            self.replicate(now, chapter, node);
+        }
     }
 
     fn clear_targets(&mut self, topic: &TopicName) {
         for chapter in self.chapter_names(topic) {
             self.active.insert(&chapter);
-            let Some(replica) = self.replicas.get_mut(&chapter) else { continue };
-            replica.target = None;
-            for peer in replica.peers.values_mut() {
-                peer.is_asked_as_target = false;
-            }
+            self.replicas[&chapter].clear_target();
         }
     }
 }

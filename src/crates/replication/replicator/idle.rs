@@ -12,7 +12,6 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::Moment;
 
 use super::Replicator;
-use super::handover::Handover;
 use super::replica::{Replica, Role};
 use super::replica_map::ReplicaMap;
 use crate::chapter::Chapter;
@@ -62,6 +61,8 @@ impl ActiveSet {
             self.insert(chapter);
             self.swept = Some(chapter.clone());
         }
+        // Frames also name chapters of which this node has no replica.
+        self.chapters.retain(|chapter| replicas.contains_key(chapter));
         self.chapters.iter().cloned().collect()
     }
 }
@@ -115,8 +116,11 @@ impl Replicator {
 
     /// All replicas that may not be idle.
     pub(super) fn active_replicas(&self) -> impl Iterator<Item = (&Chapter, &Replica)> {
-        let all = self.active.has_all.then(|| self.replicas.iter());
-        let some = (!self.active.has_all).then(|| self.active.chapters.iter());
+        let (all, some) = if self.active.has_all {
+            (Some(self.replicas.iter()), None)
+        } else {
+            (None, Some(&self.active.chapters))
+        };
         let some = some.into_iter().flatten().filter_map(|it| self.replicas.get_key_value(it));
         all.into_iter().flatten().chain(some)
     }
@@ -124,66 +128,46 @@ impl Replicator {
     /// Takes the idle ones of `chapters` out of the rounds.
     pub(super) fn end_round(&mut self, now: Moment, chapters: &[Chapter]) {
         for chapter in chapters {
+            // The round may have removed it.
             if let Some(replica) = self.replicas.get(chapter) {
                 replica.assert_invariants(chapter.writer == self.me);
                 if !self.is_idle(now, chapter, replica) {
                     continue;
                 }
+                self.replicas[chapter].ask_rarely(now);
             }
             self.active.chapters.remove(chapter);
-            if let Some(replica) = self.replicas.get_mut(chapter) {
-                replica.ask_rarely(now);
-            }
         }
     }
 
     fn is_idle(&self, now: Moment, chapter: &Chapter, replica: &Replica) -> bool {
-        let is_stored = replica.state_file.has(replica.version)
-            && replica.state_file.is_on_disk()
-            && replica.next == replica.end
-            && replica.repair.is_none()
-            && replica.damage.is_settled(&replica.state)
-            && replica.handover == Handover::default();
-        let is_due = replica.ask_at <= now
-            || replica.is_stale
-            || replica.failback_since.is_some()
-            || replica.is_finished();
-        if !is_stored || is_due || self.members.is_none() || self.leaving != Leaving::No {
+        if !replica.is_settled(now) || self.members.is_none() || self.leaving != Leaving::No {
             return false;
         }
-        let term = replica.state.term;
-        match replica.role {
+        let term = replica.term();
+        match replica.role() {
             Role::Candidate => false,
             Role::Secondary => {
                 let is_served = term.primary != self.me
-                    && replica.vacant_term != Some(term)
+                    && !replica.is_vacant()
                     && self.streams.contains_key(&term.primary)
                     // A primary that gossip has lost must be asked often, to notice its silence.
                     && self.members.as_ref().is_some_and(|all| all.contains_key(&term.primary))
                     && self.is_alive(term.primary, term.epoch);
-                is_served && !replica.is_open && replica.is_in_step_with_peers()
+                is_served && !replica.is_open()
             }
             Role::Primary => {
                 let available_nodes = self.available_nodes(now);
-                let is_replica = |node| available_nodes.contains(node) && replica.has_all_at(*node);
-                replica.is_delivering
-                    && replica.acknowledged >= replica.end.seq
-                    && replica.in_sync.len() + 1 >= self.factor_of(chapter, replica)
-                    && replica.in_sync.iter().all(is_replica)
+                let is_replica = |node: &NodeId| {
+                    available_nodes.contains(node)
+                        && replica.end_at(*node).is_some_and(|has| has.seq >= replica.end().seq)
+                };
+                replica.is_delivering()
+                    && !replica.has_waiting_publishers()
+                    && replica.in_sync().len() + 1 >= self.factor_of(chapter, replica)
+                    && replica.in_sync().iter().all(is_replica)
                     && !self.breaks_colocation(now, chapter, replica)
-                    && replica.is_in_step_with_peers()
             }
         }
-    }
-}
-
-impl Replica {
-    fn has_all_at(&self, node: NodeId) -> bool {
-        self.peers.get(&node).and_then(|peer| peer.has).is_some_and(|has| has.seq >= self.end.seq)
-    }
-
-    /// Whether no other node is being sent records, has refused some, or is dropping its replica.
-    fn is_in_step_with_peers(&self) -> bool {
-        self.peers.values().all(|peer| !peer.is_reading && !peer.has_refused && !peer.is_leaving)
     }
 }

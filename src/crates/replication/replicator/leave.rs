@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
-use grapevine_storage::Position;
 
 use super::Replicator;
 use super::expected::AbsentNode;
@@ -52,15 +51,16 @@ impl Replicator {
         let staying = self.staying_nodes(now).count();
         let mut all = BTreeMap::new();
         for (chapter, replica) in self.replicas.iter() {
-            let messages = match replica.role {
+            let messages = match replica.role() {
                 Role::Primary => {
-                    replica.state.count_needed(replica.end.seq, replica.end_with_salvage())
+                    replica.state().count_needed(replica.end().seq, replica.end_with_salvage())
                 }
                 Role::Secondary | Role::Candidate if self.leaving == Leaving::Drains => {
                     self.awaiting_replicas(chapter, replica, staying)
                 }
                 Role::Secondary | Role::Candidate => {
-                    lacking(chapter, replica, 1, |node| self.streams.contains_key(&node))
+                    replica
+                        .count_lacking(chapter.writer, 1, |node| self.streams.contains_key(&node))
                 }
             };
             if messages > 0 {
@@ -94,7 +94,7 @@ impl Replicator {
     }
 
     fn greatest_factor(&self) -> Option<usize> {
-        let unfinished = self.replicas.iter().filter(|(_, it)| !it.is_stale && !it.is_finished());
+        let unfinished = self.replicas.iter().filter(|(_, it)| it.is_needed());
         unfinished.map(|(chapter, it)| self.factor_of(chapter, it)).max()
     }
 
@@ -113,9 +113,9 @@ impl Replicator {
         replica: &Replica,
         nodes_max: usize,
     ) -> u64 {
-        mutant!(DrainIgnoresReplicas && replica.role != Role::Primary, return 0);
+        mutant!(DrainIgnoresReplicas && !replica.is_primary(), return 0);
         let wanted = self.factor_of(chapter, replica).min(nodes_max).max(1);
-        lacking(chapter, replica, wanted, |node| self.stays_in_reach(node))
+        replica.count_lacking(chapter.writer, wanted, |node| self.stays_in_reach(node))
     }
 
     fn stays_in_reach(&self, node: NodeId) -> bool {
@@ -140,30 +140,30 @@ impl Replicator {
         chapter: &Chapter,
         replica: &Replica,
     ) -> Option<NodeId> {
-        if !replica.is_finished() || replica.is_stale || self.has_other_primary(replica) {
+        if !replica.is_finished() || replica.is_stale() || self.has_other_primary(replica) {
             return None;
         }
-        let holders = &replica.state.replica_nodes;
+        let replica_nodes = &replica.state().replica_nodes;
         let may_return = |node: &NodeId| {
             *node != self.me && !self.streams.contains_key(node) && !self.is_forgotten(now, *node)
         };
-        let is_kept = replica.peers.iter().any(|(node, peer)| {
-            self.stays_in_reach(*node) && peer.has_saved_as_finished(replica.last())
-        });
-        if is_kept || !holders.iter().any(may_return) {
+        let is_kept = replica.saved_as_finished_at().any(|node| self.stays_in_reach(node));
+        if is_kept || !replica_nodes.iter().any(may_return) {
             return None;
         }
         let mut nodes = self.available_nodes(now);
         nodes.retain(|node| self.has_revision(*node, NODES_REVISION));
         nodes
             .into_iter()
-            .min_by_key(|node| (!holders.contains(node), rank(writer_seed(chapter), *node)))
+            .min_by_key(|node| (!replica_nodes.contains(node), rank(writer_seed(chapter), *node)))
     }
 
     /// Sends the state of a finished chapter to a node that stays, if this one drains.
     pub(super) fn hand_over_finished(&mut self, now: Moment, chapter: &Chapter) {
-        let replica = self.replicas.get(chapter).filter(|_| self.leaving == Leaving::Drains);
-        let Some(replica) = replica else { return };
+        if self.leaving != Leaving::Drains {
+            return;
+        }
+        let replica = &self.replicas[chapter];
         let Some(successor) = self.successor_for_finished(now, chapter, replica) else { return };
         sometimes!("finished_handed_over");
         let end = replica.last();
@@ -189,40 +189,13 @@ impl Replicator {
         }
         if !self.replicas.contains_key(chapter) {
             state.replica_nodes.extend([from, self.me]);
-            self.replicas
-                .insert(chapter.clone(), Replica::new(state.clone(), Position::default(), now));
+            self.replicas.insert(chapter.clone(), Replica::empty(now, state.clone()));
             self.save(chapter, true);
         }
         self.join(now, from, chapter, Some(state));
-        let replica = self.replicas.get_mut(chapter).expect("a join removes no replica");
-        replica.remote_end = replica.remote_end.max(end);
+        // A new term may have led to its removal.
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        replica.note_remote_end(end);
         self.sync_if_finished(chapter);
     }
-}
-
-/// Number of unfinished messages of a replica that are on fewer than `wanted` of the nodes that
-/// `counts` selects.
-fn lacking(
-    chapter: &Chapter,
-    replica: &Replica,
-    wanted: usize,
-    counts: impl Fn(NodeId) -> bool,
-) -> u64 {
-    debug_assert!(wanted > 0);
-    if replica.is_stale {
-        return 0; // it is never copied, so only an operator can end a wait for it
-    }
-    let mut ends = Vec::new();
-    for (&node, peer) in
-        replica.peers.iter().filter(|(node, peer)| counts(**node) && !peer.is_leaving)
-    {
-        // The process that writes a chapter has all of it, and does not report each new end.
-        let is_writing = node == chapter.writer
-            && replica.state.term.number == 0
-            && replica.vacant_term.is_none();
-        ends.push(if is_writing { u64::MAX } else { peer.has.unwrap_or_default().seq });
-    }
-    ends.sort_unstable_by(|a, b| b.cmp(a));
-    let stored = ends.get(wanted - 1).copied().unwrap_or(0);
-    replica.state.count_needed(stored, replica.end_with_salvage())
 }

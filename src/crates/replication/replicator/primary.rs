@@ -12,27 +12,13 @@ use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::Moment;
 
 use super::Replicator;
+use super::ending::Occasion;
 use super::failover::{rank, writer_seed};
 use super::home::Target;
-use super::replica::{Replica, Role};
+use super::replica::Replica;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::{Leaving, Output};
 use crate::frame::StatusKind;
-
-/// A chapter ends when its state has more ranges of finished records, because each save writes all
-/// of them. Builds that read at most 2^20 ranges can then follow as long as consumers keep up.
-const OPEN_RANGES_MAX: usize = 1 << 18;
-
-impl Replica {
-    /// Whether `node` has all records that a replica must have.
-    pub(super) fn is_complete_at(&self, node: NodeId) -> bool {
-        let peer = self.peers.get(&node);
-        let has = peer.and_then(|peer| peer.has).unwrap_or_default().seq;
-        let has_peer = peer.is_some_and(|peer| peer.has.is_some());
-        has_peer && self.state.first_retained(has, self.end.seq) == self.end.seq
-            || mutant!(CountsIncompleteReplicas)
-    }
-}
 
 impl Replicator {
     /// Does the regular work for a chapter whose primary is this node.
@@ -43,31 +29,19 @@ impl Replicator {
         self.hand_over_finished(now, chapter);
         self.start_delivery(now, chapter); // records may have come from another replica
         let in_sync = self.choose_in_sync_replicas(now, chapter);
-        let leaving = self.leaving_for(&chapter.topic);
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.in_sync.clone_from(&in_sync);
-        let is_safe =
-            leaving == Leaving::No || in_sync.iter().any(|it| replica.is_complete_at(*it));
-        replica.successor = in_sync.first().copied().filter(|_| !is_safe);
-        if replica.is_open && !replica.is_ending && replica.state.range_count() > OPEN_RANGES_MAX {
-            replica.is_ending = true;
-            self.outputs.push_back(Output::End(chapter.clone()));
-        }
-        let in_sync: BTreeSet<NodeId> = in_sync.into_iter().collect();
-        if !in_sync.is_subset(&replica.state.replica_nodes) {
+        let replica_nodes = BTreeSet::from_iter(in_sync.iter().copied());
+        let is_leaving = self.leaving_for(&chapter.topic) != Leaving::No;
+        self.replicas[chapter].choose_in_sync(in_sync, is_leaving);
+        self.end_if_due(now, chapter, Occasion::Round);
+        if !replica_nodes.is_subset(&self.replicas[chapter].state().replica_nodes) {
             sometimes!("replica_rebuilt");
-            let replica_nodes = in_sync.clone();
             // Saves the new in-sync replicas before they get records.
-            self.apply_updates(
-                now,
-                chapter,
-                &ChapterState { replica_nodes, ..ChapterState::default() },
-                None,
-            );
+            let updates = ChapterState { replica_nodes, ..ChapterState::default() };
+            self.apply_updates(now, chapter, &updates, None);
         }
-        let Some(replica) = self.replicas.get(chapter) else { return };
+        let replica = &self.replicas[chapter];
         let others =
-            replica.state.replica_nodes.iter().copied().filter(|&node| node != self.me).collect();
+            replica.state().replica_nodes.iter().copied().filter(|&node| node != self.me).collect();
         self.ask(now, chapter, &others);
         self.replicate_to_all(now, chapter);
         self.send_all_attempts(chapter);
@@ -78,17 +52,16 @@ impl Replicator {
     /// Forgets a finished chapter once no node can return with an older replica. Returns whether
     /// the chapter is gone.
     pub(super) fn forget_if_finished(&mut self, now: Moment, chapter: &Chapter) -> bool {
-        let Some(replica) = self.replicas.get(chapter) else { return true };
+        let replica = &self.replicas[chapter];
         if !replica.is_finished() {
             return false;
         }
         let has_finished = |node: &NodeId| {
-            let finished_mark = replica.peers.get(node).map_or(0, |peer| peer.finished_mark);
-            finished_mark > replica.end.seq
+            replica.is_finished_at(*node)
                 || self.is_forgotten(now, *node)
                 || mutant!(ForgetsChapterTooEarly) && !self.streams.contains_key(node)
         };
-        let others = replica.state.replica_nodes.iter().copied().filter(|&node| node != self.me);
+        let others = replica.state().replica_nodes.iter().copied().filter(|&node| node != self.me);
         let others: Vec<NodeId> = others.collect();
         if !others.iter().all(has_finished) || self.asks_again(now, chapter, &others) {
             return false;
@@ -104,63 +77,54 @@ impl Replicator {
     /// primary may have sent records to a replica that had already answered. Returns whether
     /// answers are missing.
     fn asks_again(&mut self, now: Moment, chapter: &Chapter, replica_nodes: &[NodeId]) -> bool {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return false };
-        if std::mem::replace(&mut replica.is_asked_again, true) {
+        if !self.replicas[chapter].begins_second_question() {
             return false;
         }
         let in_reach = replica_nodes.iter().filter(|node| self.streams.contains_key(node));
         let in_reach: Vec<NodeId> = in_reach.copied().collect();
         for &node in &in_reach {
             self.send_status(now, node, chapter, StatusKind::Ask);
-            let sent = self.streams.get(&node).map_or(0, |stream| stream.sent);
-            if let Some(replica) = self.replicas.get_mut(chapter) {
-                let peer = replica.peer(node);
-                peer.pending_frame = sent;
-                peer.finished_mark = 0;
-            }
+            self.replicas[chapter].await_answer(node, self.streams[&node].sent);
         }
         !in_reach.is_empty()
     }
 
     pub(super) fn remove(&mut self, chapter: &Chapter) {
-        let Some(replica) = self.replicas.remove(chapter) else { return };
-        if replica.acknowledged < replica.end.seq {
+        let replica = self.replicas.remove(chapter).expect("a replica is removed once");
+        if replica.has_waiting_publishers() {
             // All records are finished, so publishers need no replicas.
-            let through = replica.end.seq;
-            let replicas = usize::from(replica.state.factor);
+            let through = replica.end().seq;
+            let replicas = usize::from(replica.state().factor);
             self.outputs.push_back(Output::Acknowledge {
                 chapter: chapter.clone(),
                 through,
                 replicas,
             });
         }
+        self.open.remove(chapter);
         self.unsent_updates.remove(chapter);
-        let is_history = replica.role == Role::Primary && !replica.state.is_deleted;
+        let is_history = replica.is_primary() && !replica.state().is_deleted;
         let output = if is_history { Output::Forget } else { Output::Remove };
         self.outputs.push_back(output(chapter.clone()));
     }
 
     /// Chooses the other nodes that should have a replica. Nodes that have most of it come first.
     fn choose_in_sync_replicas(&self, now: Moment, chapter: &Chapter) -> Vec<NodeId> {
-        let Some(replica) = self.replicas.get(chapter) else { return Vec::new() };
-        if replica.is_open {
-            return replica.in_sync.clone(); // only a new chapter gets other in-sync replicas
+        let replica = &self.replicas[chapter];
+        if replica.is_open() {
+            return replica.in_sync().to_vec(); // only a new chapter gets other in-sync replicas
         }
-        if matches!(replica.target, Some(Target::Home { .. })) {
-            return replica.in_sync.clone(); // the home chooses them, once it is the primary
+        if matches!(replica.target(), Some(Target::Home { .. })) {
+            return replica.in_sync().to_vec(); // the home chooses them, once it is the primary
         }
         if replica.is_finished() {
             return Vec::new();
         }
         let drains = self.leaving_for(&chapter.topic) == Leaving::Drains;
         let wanted = self.factor_of(chapter, replica).saturating_sub(usize::from(!drains));
-        let replica_nodes = &replica.state.replica_nodes;
+        let replica_nodes = &replica.state().replica_nodes;
         let mut all = self.available_nodes(now);
-        all.retain(|node| replica.peers.get(node).is_none_or(|peer| !peer.is_leaving));
-        let missing = |node: NodeId| {
-            let has = replica.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
-            replica.end.offset.saturating_sub(has.offset)
-        };
+        all.retain(|node| !replica.is_dropped_at(*node));
         let available = all.clone();
         let mut followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, replica));
         followed.retain(|node| all.contains(node));
@@ -168,7 +132,7 @@ impl Replicator {
             let place = rank(writer_seed(chapter), node);
             let breaks_colocation = !followed.contains(&node);
             (
-                missing(node),
+                replica.bytes_behind(node),
                 breaks_colocation,
                 !replica_nodes.contains(&node),
                 self.is_same_zone(node),
@@ -200,7 +164,11 @@ impl Replicator {
         if self.leaving == Leaving::No && self.should_leave_zone(now, chapter, &all) {
             let elsewhere = available.into_iter().filter(|node| self.is_healthy_elsewhere(*node));
             let order = |&node: &NodeId| {
-                (missing(node), !replica_nodes.contains(&node), rank(writer_seed(chapter), node))
+                (
+                    replica.bytes_behind(node),
+                    !replica_nodes.contains(&node),
+                    rank(writer_seed(chapter), node),
+                )
             };
             all.extend(elsewhere.min_by_key(order));
         }
@@ -218,35 +186,27 @@ impl Replicator {
             Leaving::Drains => self.replicas_for_handover(chapter, replica),
             Leaving::No | Leaving::Stops => self.factor_of(chapter, replica).saturating_sub(1),
         };
-        replica.in_sync.len() >= others
-            && replica.in_sync.iter().all(|&node| replica.is_complete_at(node))
+        replica.in_sync().len() >= others
+            && replica.in_sync().iter().all(|&node| replica.is_complete_at(node))
     }
 
     /// Tells all other nodes to drop their replicas, once the in-sync replicas are complete.
     fn drop_others(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(replica) = self.replicas.get(chapter) else { return };
-        let may_drop = replica.role == Role::Primary && !replica.is_open && !replica.is_finished();
+        let replica = &self.replicas[chapter];
+        let may_drop = replica.is_primary() && !replica.is_open() && !replica.is_finished();
         // Only the home knows which replicas of its chapters it still needs.
         let may_drop = may_drop && (!self.has_home(&chapter.topic) || self.is_home(&chapter.topic));
         if !may_drop || self.leaving != Leaving::No || !self.is_fully_replicated(chapter, replica) {
             return;
         }
-        let is_surplus = |node: &&NodeId| {
-            let peer = replica.peers.get(node).filter(|peer| !peer.is_leaving);
-            let has_some = peer.and_then(|peer| peer.has).is_some_and(|end| end.seq > 0);
-            has_some && !replica.in_sync.contains(node)
-        };
-        let surplus =
-            Vec::from_iter(replica.state.replica_nodes.iter().filter(is_surplus).copied());
+        let surplus = replica.surplus_nodes();
         // One of them may have the last good bytes of a record.
         if surplus.is_empty() || !self.is_verified(now, chapter) {
             return;
         }
         for node in surplus {
             self.send_status(now, node, chapter, StatusKind::Drop);
-            if let Some(replica) = self.replicas.get_mut(chapter) {
-                replica.peer(node).is_leaving = true; // its replica does not count any more
-            }
+            self.replicas[chapter].note_dropped_at(node);
         }
     }
 }

@@ -10,7 +10,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
@@ -18,10 +17,11 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Position, Ranges};
 
 use super::Replicator;
+use super::ending::Occasion;
 use super::home::Target;
-use super::replica::{Replica, Role};
+use super::replica::Replica;
 use crate::chapter::{Chapter, ChapterState, Term};
-use crate::events::{Leaving, Output};
+use crate::events::Output;
 
 /// How many replicas each message should get, and how many it must get.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -37,21 +37,20 @@ pub struct ReplicaTarget {
 #[error("not enough replicas")]
 pub struct TooFew;
 
-/// The records below `through` are on `stored` other nodes.
+/// The records below `through` are on `others` other nodes.
 #[derive(Clone, Copy, Debug)]
-struct Stored {
+struct Progress {
     through: u64,
-    stored: usize,
+    others: usize,
 }
 
-/// Shortest time before a chapter ends to get other in-sync replicas. So a node that comes and goes
-/// costs at most one chapter a second.
-const LIFE_MIN: Duration = Duration::from_secs(1);
-
-/// An in-sync replica that gossip reaches is replaced after this many `-replication-timeout`s
-/// without progress. New chapters cost syncs, so replacing an in-sync replica that is only late
-/// makes others late too.
-const LATE_TIMEOUTS_MAX: u32 = 5;
+/// The in-sync replicas of a chapter, by whether publishers wait for them.
+#[derive(Debug)]
+pub(super) struct InSync {
+    pub(super) awaited: Vec<NodeId>,
+    /// Those that are lost, late or silent.
+    pub(super) passed_over: Vec<NodeId>,
+}
 
 impl Replicator {
     /// Begins a chapter of `topic`, to which this node writes from now on. `channels` get it,
@@ -89,21 +88,8 @@ impl Replicator {
             factor: target.factor,
             is_deleted: false,
         };
-        let mut replica = Replica::new(state, Position::default(), now);
-        replica.role = Role::Primary;
-        replica.is_open = true;
-        replica.is_delivering = true;
-        replica.min = target.min;
-        replica.sent_end = Some(0);
-        replica.is_at_home = self.has_home(topic);
         self.note_id_replicas(topic, &in_sync);
-        for &node in &in_sync {
-            let peer = replica.peer(node);
-            peer.has = Some(Position::default());
-            peer.is_compared = true; // the chapter is new
-            peer.is_from_start = true;
-        }
-        replica.in_sync = in_sync;
+        let replica = Replica::begun(now, state, in_sync, target.min, self.has_home(topic));
         self.replicas.insert(chapter.clone(), replica);
         self.open.insert(chapter.clone());
         self.active.insert(&chapter);
@@ -130,14 +116,14 @@ impl Replicator {
         first: u64,
     ) -> bool {
         let is_safe = self.all_speak_version_3();
-        let is_open = |replica: &&mut Replica| replica.is_open && replica.role == Role::Primary;
+        let is_open = |replica: &&mut Replica| replica.is_open() && replica.is_primary();
         let Some(replica) = self.replicas.get_mut(of).filter(is_open) else { return false };
-        if !is_safe || replica.state.channels.contains_key(channel) {
+        if !is_safe || replica.state().channels.contains_key(channel) {
             return false;
         }
         self.active.insert(of);
         // This replica counts again when its file has the channel.
-        replica.state_file.set_on_disk(false);
+        replica.state_file_mut().set_on_disk(false);
         let channels = [(channel.clone(), Ranges::below(first))].into();
         self.apply_updates(now, of, &ChapterState { channels, ..ChapterState::default() }, None);
         true
@@ -163,7 +149,7 @@ impl Replicator {
     /// them, or no channel needs them any more.
     pub fn is_durable(&self, chapter: &Chapter, seqs: Range<u64>, min: usize) -> bool {
         let is_finished =
-            |replica: &Replica| replica.state.first_needed(seqs.start, seqs.end) >= seqs.end;
+            |replica: &Replica| replica.state().first_needed(seqs.start, seqs.end) >= seqs.end;
         self.replicas.get(chapter).is_some_and(is_finished)
             || self.replica_count(chapter, seqs.end).is_none_or(|replicas| replicas >= min)
     }
@@ -214,23 +200,17 @@ impl Replicator {
     }
 
     pub(super) fn appended(&mut self, now: Moment, chapter: &Chapter, end: Position) {
-        if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.end = replica.end.max(end);
-            replica.next = replica.end;
-            if !self.awaiting_durability.contains(chapter) {
-                self.awaiting_durability.insert(chapter.clone());
-            }
-            self.replicate_to_all(now, chapter);
-            self.acknowledge(now, chapter);
+        self.replicas[chapter].note_appended(end);
+        if !self.awaiting_durability.contains(chapter) {
+            self.awaiting_durability.insert(chapter.clone());
         }
+        self.replicate_to_all(now, chapter);
+        self.acknowledge(now, chapter);
     }
 
     pub(super) fn ended(&mut self, now: Moment, chapter: &Chapter, end: Position) {
         self.appended(now, chapter, end);
-        if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.is_open = false;
-            replica.ask_soon(now);
-        }
+        self.replicas[chapter].note_ended(now);
         self.open.remove(chapter);
         self.sync_if_finished(chapter);
         self.reconcile(now, chapter);
@@ -239,21 +219,16 @@ impl Replicator {
     /// Acknowledges what has become durable in all chapters for which publishers may wait.
     pub(super) fn acknowledge_all(&mut self, now: Moment) {
         let replicas = &self.replicas;
-        self.awaiting_durability.retain(|chapter| {
-            replicas.get(chapter).is_some_and(|replica| replica.acknowledged < replica.end.seq)
-        });
+        self.awaiting_durability
+            .retain(|chapter| replicas.get(chapter).is_some_and(Replica::has_waiting_publishers));
         let chapters = Vec::from_iter(self.awaiting_durability.iter().cloned());
-        let peers =
-            chapters.iter().filter_map(|chapter| replicas.get(chapter)).flat_map(|it| &it.peers);
-        for (node, peer) in peers {
-            if let (Some(since), Some(stream)) = (peer.late_since, self.streams.get_mut(node))
-                && peer.has.is_some_and(|has| has < peer.sent)
+        for (node, since) in chapters.iter().flat_map(|chapter| replicas[chapter].late_peers()) {
+            if let Some(stream) = self.streams.get_mut(&node)
+                && !stream.is_silent
+                && now.since(since.max(stream.received_at)) >= self.config.replication_timeout
             {
-                let waited = now.since(since.max(stream.received_at));
-                if !stream.is_silent && waited >= self.config.replication_timeout {
-                    stream.is_silent = true;
-                    self.active.insert_all();
-                }
+                stream.is_silent = true;
+                self.active.insert_all();
             }
         }
         for chapter in chapters.iter() {
@@ -272,99 +247,49 @@ impl Replicator {
         self.streams.get(&node).is_some_and(|stream| stream.is_silent)
     }
 
-    /// Whether an in-sync replica that publishers do not wait for is worth keeping all the same.
-    fn is_only_late(&self, now: Moment, replica: &Replica, node: NodeId) -> bool {
-        let member = self.members.as_ref().and_then(|members| members.get(&node));
-        let timeout = self.config.replication_timeout * LATE_TIMEOUTS_MAX;
-        let peer = replica.peers.get(&node).filter(|peer| peer.has.is_some() && !peer.has_refused);
-        !self.is_lost(now, node)
-            && member.is_some_and(|member| !member.is_suspect)
-            && peer
-                .is_some_and(|peer| peer.late_since.is_none_or(|since| now.since(since) < timeout))
-    }
-
-    /// How far the nodes that publishers wait for, `there`, have a chapter. After a new claim they
-    /// wait for the home too: it may not ask the other replicas again, so these count only with it.
-    fn stored(&self, now: Moment, replica: &Replica, there: &[NodeId]) -> Stored {
-        let has = |node: &NodeId| {
-            let peer = replica.peers.get(node);
-            peer.and_then(|peer| peer.has).unwrap_or_default().seq
-        };
-        let mut through = there.iter().map(has).fold(replica.end.seq, u64::min);
-        let count = |through| replica.in_sync.iter().filter(|node| has(node) >= through).count();
-        let target = replica.target.filter(|_| !mutant!(AcksWithoutNewHome));
+    /// How far the nodes that publishers wait for have a chapter. After a new claim they wait for
+    /// the home too: it may not ask the other replicas again, so these count only with it.
+    fn progress(&self, now: Moment, replica: &Replica, awaited: &[NodeId]) -> Progress {
+        let has = |node: &NodeId| replica.records_at(*node);
+        let mut through = awaited.iter().map(has).fold(replica.end().seq, u64::min);
+        let count = |through| replica.in_sync().iter().filter(|node| has(node) >= through).count();
+        let target = replica.target().filter(|_| !mutant!(AcksWithoutNewHome));
         let Some(Target::Home { node: home, since }) = target else {
-            return Stored { through, stored: count(through) };
+            return Progress { through, others: count(through) };
         };
         if !self.is_lost(now, home) && now.since(since) < self.config.replication_timeout {
             through = through.min(has(&home));
         }
-        let at_home = usize::from(!replica.in_sync.contains(&home));
-        Stored { through, stored: if has(&home) >= through { count(through) + at_home } else { 0 } }
+        let at_home = usize::from(!replica.in_sync().contains(&home));
+        let others = if has(&home) >= through { count(through) + at_home } else { 0 };
+        Progress { through, others }
     }
 
     /// Tells publishers how many replicas there are, without waiting for lost or late in-sync
-    /// replicas. Ends the chapter if other in-sync replicas would be better.
+    /// replicas.
     pub(super) fn acknowledge(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(replica) = self.replicas.get(chapter) else { return };
-        // Its state is being saved.
-        let is_beginning = !replica.state_file.is_on_disk() && !replica.state_file.is_refused();
-        if replica.acknowledged >= replica.end.seq && !replica.is_open || is_beginning {
+        let replica = &self.replicas[chapter];
+        let file = replica.state_file();
+        let is_being_saved = !file.is_on_disk() && !file.is_refused();
+        if is_being_saved || !replica.is_open() && !replica.has_waiting_publishers() {
             return;
         }
-        let timeout = self.config.replication_timeout;
-        let is_late = |node: &NodeId| {
-            let peer = replica.peers.get(node);
-            let since = peer.and_then(|peer| peer.late_since);
-            peer.is_none_or(|peer| peer.has.is_none())
-                || since.is_some_and(|since| now.since(since) >= timeout)
+        let (passed_over, awaited) = replica.in_sync().iter().partition(|&&node| {
+            self.is_lost(now, node)
+                || replica.is_late_at(now, node, self.config.replication_timeout)
+                || self.is_silent(node)
+        });
+        let in_sync = InSync { awaited, passed_over };
+        let Progress { through, others } = self.progress(now, replica, &in_sync.awaited);
+        let replicas = if replica.is_finished() {
+            usize::from(replica.state().factor) // what is finished needs no replicas
+        } else {
+            usize::from(file.is_on_disk()) + others
         };
-
-        let (lost, there): (Vec<NodeId>, Vec<NodeId>) = replica
-            .in_sync
-            .iter()
-            .partition(|node| self.is_lost(now, **node) || is_late(node) || self.is_silent(**node));
-        let Stored { through, stored } = self.stored(now, replica, &there);
-        let leaving = self.leaving_for(&chapter.topic);
-        let own = usize::from(replica.state_file.is_on_disk());
-        // What is finished needs no replicas.
-        let replicas =
-            if replica.is_finished() { usize::from(replica.state.factor) } else { own + stored };
-        let late = lost.iter().filter(|node| self.is_only_late(now, replica, **node)).count();
-        let is_short = there.len() + late + 1 < self.factor_of(chapter, replica);
-        let available = self.available_nodes(now);
-        let is_left = replica.in_sync.iter().any(|node| !available.contains(node));
-        let has_better = available.iter().any(|node| !replica.in_sync.contains(node));
-        // A drain cannot end while its node gets new records.
-        let holds_up_drain = is_left
-            && available.len() + 1 >= usize::from(replica.min).max(2)
-            && replica.in_sync.iter().any(|node| self.is_draining_member(*node));
-        let is_due = now.since(replica.began) >= LIFE_MIN && has_better
-            || holds_up_drain
-            || there.len() + 1 < usize::from(replica.min)
-            || leaving != Leaving::No;
-        let ends = replica.is_open
-            && !replica.is_ending
-            && is_due
-            && (is_short
-                || is_left
-                || self.breaks_colocation(now, chapter, replica)
-                || self.should_leave_zone(now, chapter, &replica.in_sync)
-                || lost.len() > late
-                || there.len() + 1 < usize::from(replica.min));
-        let ends = ends || replica.is_open && !replica.is_ending && leaving != Leaving::No;
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        if through > replica.acknowledged {
-            replica.acknowledged = through;
-            self.outputs.push_back(Output::Acknowledge {
-                chapter: chapter.clone(),
-                through,
-                replicas,
-            });
+        if self.replicas[chapter].acknowledge(through) {
+            let chapter = chapter.clone();
+            self.outputs.push_back(Output::Acknowledge { chapter, through, replicas });
         }
-        if ends {
-            replica.is_ending = true;
-            self.outputs.push_back(Output::End(chapter.clone()));
-        }
+        self.end_if_due(now, chapter, Occasion::Acknowledgement(&in_sync));
     }
 }

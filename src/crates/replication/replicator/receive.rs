@@ -10,10 +10,10 @@ use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::{Fingerprint, Position, RECORD_HEADER_BYTES, Span};
 
 use super::Replicator;
-use super::replica::{Replica, Role};
+use super::replica::{Admission, Replica, Role};
 use super::replicate::SPAN_BYTES_MAX;
 use super::settings::{FactorSetting, REPLICAS_MAX, Setting, Subject};
-use super::stream::Run;
+use super::stream::{Run, Stream};
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
 use crate::frame::{
@@ -30,18 +30,18 @@ const OFFSET_MAX: u64 = i64::MAX as u64 / 2;
 
 /// The sender of a frame, and how far the sender has read.
 #[derive(Clone, Copy, Debug)]
-struct FrameSender {
-    from: NodeId,
+pub(crate) struct FrameSender {
+    pub(crate) from: NodeId,
     /// Number of this node's frames that the sender had processed.
-    seen: u64,
+    pub(crate) seen: u64,
 }
 
 /// The content of a [`Payload::Status`].
 #[derive(Clone, Copy, Debug)]
-struct Status {
-    kind: StatusKind,
-    end: Position,
-    finished_mark: u64,
+pub(crate) struct Status {
+    pub(crate) kind: StatusKind,
+    pub(crate) end: Position,
+    pub(crate) finished_mark: u64,
 }
 
 impl Replicator {
@@ -56,12 +56,17 @@ impl Replicator {
         }
     }
 
+    /// The stream on which the frame that is being handled has arrived.
+    fn stream_of_frame(&mut self, from: NodeId) -> &mut Stream {
+        self.streams.get_mut(&from).expect("a stream ends only between two frames")
+    }
+
     fn handle_frame(&mut self, now: Moment, from: NodeId, bytes: &[u8]) -> Result<(), FrameError> {
         let Frame { seen, chapter, payload } = Frame::decode(bytes)?;
         let chapter = chapter.chapter()?;
-        let Some(stream) = self.streams.get_mut(&from) else { return Ok(()) };
         self.active.insert(&chapter);
         self.homes.mark_if_unsettled(&chapter.topic);
+        let stream = self.stream_of_frame(from);
         stream.read += 1;
         stream.asked_since = None;
         stream.count_as_processed();
@@ -83,10 +88,15 @@ impl Replicator {
             return Ok(());
         }
         self.note_name(&chapter);
-        if updates.is_some() {
-            self.await_comparison(now, from, &chapter);
+        if updates.is_some()
+            && let Some(replica) = self.replicas.get_mut(&chapter)
+        {
+            replica.await_comparison(now, from);
         }
-        self.handle_payload(now, FrameSender { from, seen }, chapter, updates, payload)?;
+        // The replica may have been removed while the frame was on its way.
+        if !payload.needs_replica() || self.replicas.contains_key(&chapter) {
+            self.handle_payload(now, FrameSender { from, seen }, chapter, updates, payload)?;
+        }
         self.send_queued(now, from);
         Ok(())
     }
@@ -101,7 +111,7 @@ impl Replicator {
         payload: Payload<'_>,
     ) -> Result<(), FrameError> {
         let from = sender.from;
-        let Some(stream) = self.streams.get_mut(&from) else { return Ok(()) };
+        let stream = self.stream_of_frame(from);
         let is_repair = matches!(payload, Payload::Repair { .. });
         match payload {
             Payload::State(part) => {
@@ -234,8 +244,8 @@ impl Replicator {
             self.receive_repair(sender.from, run);
         } else if run.bytes.len() == whole {
             self.receive_records(now, sender, run);
-        } else if let Some(stream) = self.streams.get_mut(&sender.from) {
-            stream.run = Some(run);
+        } else {
+            self.stream_of_frame(sender.from).run = Some(run);
         }
         Ok(())
     }
@@ -252,8 +262,8 @@ impl Replicator {
         if let Some(replica) = self.replicas.get(&chapter) {
             // Most records come without updates, from a node that is known.
             let is_known =
-                [sender.from, self.me].iter().all(|it| replica.state.replica_nodes.contains(it));
-            if updates.is_some() || !is_known || replica.is_stale {
+                [sender.from, self.me].iter().all(|it| replica.state().replica_nodes.contains(it));
+            if updates.is_some() || !is_known || replica.is_stale() {
                 self.join(now, sender.from, &chapter, updates.map(|updates| updates.state));
             }
         } else {
@@ -263,46 +273,35 @@ impl Replicator {
             };
             state.replica_nodes.extend([sender.from, self.me]);
             mutant!(ReplicaOmitsChannel, state.channels.pop_first());
-            let mut replica = Replica::new(state, Position::default(), now);
-            replica.peer(sender.from).is_compared = true;
+            let mut replica = Replica::empty(now, state);
+            replica.skip_comparison(sender.from);
             self.replicas.insert(chapter.clone(), replica);
             // Saved before the records, so that a start knows which channels they are for.
             self.save(&chapter, true);
         }
         let has_home = self.has_home(&chapter.topic);
+        let from = sender.from;
+        // A new term may have led to its removal.
         let Some(replica) = self.replicas.get_mut(&chapter) else { return };
-        let peer = replica.peer(sender.from);
-        peer.note_finished_mark(sender.seen, 0);
-        peer.has_sent(span.end);
-        if replica.state_file.is_refused() {
-            let end = replica.end.into();
-            return self.send(sender.from, &chapter, Payload::Full { end });
-        }
-        let next = replica.next;
-        let is_gap = span.first.seq > next.seq && span.first.offset >= next.offset;
-        let is_left_out =
-            || replica.state.first_retained(next.seq, span.first.seq) == span.first.seq;
-        if span.first != next && !(is_gap && is_left_out()) {
-            // All replicas send to a new home at once. Their answers must not wait for a round.
-            replica.peer(sender.from).awaits_end = replica.end != next && has_home;
-            let end = replica.end.into();
-            self.send_last_record(sender.from, &chapter);
-            return self.send(sender.from, &chapter, Payload::Stored { end });
-        }
-        replica.last_record = span.fingerprint(&bytes).or(replica.last_record);
-        let after = std::mem::replace(&mut replica.next, span.end);
+        let end = replica.end().into();
+        let (after, is_gap) = match replica.admit_records(from, sender.seen, span, &bytes, has_home)
+        {
+            Admission::Write { after, is_gap } => (after, is_gap),
+            Admission::Refused => return self.send(from, &chapter, Payload::Full { end }),
+            Admission::Misplaced => {
+                self.send_last_record(from, &chapter);
+                return self.send(from, &chapter, Payload::Stored { end });
+            }
+        };
         if !self.homes.is_empty() {
-            let needed = replica.state.count_needed(span.first.seq, span.end.seq);
-            self.count_late(&chapter.topic, sender.from, needed);
+            let needed = replica.state().count_needed(span.first.seq, span.end.seq);
+            self.count_late(&chapter.topic, from, needed);
         }
         if is_gap && !mutant!(SkipsRecordsBeforeCheckpoint) {
             // After a crash the state file must show the skipped records as finished.
             self.save(&chapter, true);
         }
-        if let Some(stream) = self.streams.get_mut(&sender.from) {
-            stream.begin_write();
-        }
-        let from = sender.from;
+        self.stream_of_frame(from).begin_write();
         self.outputs.push_back(Output::Write { chapter, from, after, span, bytes });
     }
 
@@ -323,19 +322,18 @@ impl Replicator {
                 }
             }
         }
-        if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.end = replica.end.max(end);
-            replica.next = if is_written { replica.next.max(replica.end) } else { replica.end };
-            let end = replica.end.into();
-            let payload = if is_written { Payload::Stored { end } } else { Payload::Full { end } };
-            let waiting = replica.take_peers_awaiting_end();
-            self.send(from, chapter, payload);
-            for node in waiting.into_iter().filter(|node| *node != from) {
-                self.send(node, chapter, Payload::Stored { end });
-            }
-            self.replicate_to_all(now, chapter);
-            self.sync_if_finished(chapter);
+        // The replica may have been removed during the write.
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        replica.note_written(end, is_written);
+        let end = replica.end().into();
+        let payload = if is_written { Payload::Stored { end } } else { Payload::Full { end } };
+        let waiting = replica.take_peers_awaiting_end();
+        self.send(from, chapter, payload);
+        for node in waiting.into_iter().filter(|node| *node != from) {
+            self.send(node, chapter, Payload::Stored { end });
         }
+        self.replicate_to_all(now, chapter);
+        self.sync_if_finished(chapter);
     }
 
     fn receive_status(
@@ -346,10 +344,11 @@ impl Replicator {
         updates: Option<Updates>,
         status: Status,
     ) {
-        let Status { kind, end, finished_mark } = status;
-        let FrameSender { from, seen } = sender;
+        let Status { kind, end, .. } = status;
+        let from = sender.from;
         if let Some(Updates { state, .. }) = &updates
-            && self.has_forgotten_records(from, chapter, state, end)
+            && let Some(replica) = self.replicas.get(chapter)
+            && replica.has_forgotten_records(from, state, end)
         {
             self.diverge(now, chapter, Some(from));
         }
@@ -371,16 +370,9 @@ impl Replicator {
             return self.send_status(now, from, chapter, StatusKind::Keep);
         }
         self.join(now, from, chapter, updates);
+        // A new term may have led to its removal.
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        let peer = replica.peer(from);
-        peer.note_finished_mark(seen, finished_mark);
-        peer.ends_at(end, now);
-        peer.is_leaving &= kind != StatusKind::Keep;
-        if kind == StatusKind::Answer {
-            replica.answered.insert(from);
-        }
-        replica.remote_end = replica.remote_end.max(end.seq);
-        replica.is_asked_again &= finished_mark > 0;
+        replica.note_status(now, sender, status);
         self.sync_if_finished(chapter);
         match kind {
             StatusKind::Ask => self.send_status(now, from, chapter, StatusKind::Answer),
@@ -399,73 +391,59 @@ impl Replicator {
         chapter: &Chapter,
         updates: Option<ChapterState>,
     ) {
-        let Some(before) = self.replicas.get(chapter).map(|replica| replica.state.term) else {
-            return;
-        };
+        let replica = &mut self.replicas[chapter];
+        let before = replica.term();
+        replica.set_stale(false); // another node knows the chapter
         let mut updates = updates.unwrap_or_default();
         updates.replica_nodes.extend([from, self.me]);
-        if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.is_stale = false; // another node knows the chapter
-        }
         mutant!(ReplicaOmitsChannel, updates.channels.pop_first());
         self.limit_assumed(now, chapter, &updates);
-        self.add_assumed_channels(now, chapter, &updates);
+        if let Some(assumed) = self.replicas[chapter].take_assumed(&updates) {
+            self.apply_updates(now, chapter, &assumed, None);
+        }
         self.apply_updates(now, chapter, &updates, Some(from));
-        let Some(replica) = self.replicas.get(chapter) else { return };
-        let term = replica.state.term;
+        let replica = &self.replicas[chapter];
+        let term = replica.term();
         // An older build begins one term after the other until it has its own chapters back.
         let may_outbid = || self.is_home(&chapter.topic) && !self.is_older_member(term.primary);
-        if term > before && replica.role == Role::Primary && may_outbid() {
+        if term > before && replica.is_primary() && may_outbid() {
             // All chapters belong to the home. A pause in their delivery would break the order.
             return self.renew_term(now, chapter);
         }
-        if term > before && !(mutant!(IgnoresGreaterTerm) && replica.role != Role::Secondary) {
-            if replica.role == Role::Primary {
+        if term > before && !(mutant!(IgnoresGreaterTerm) && replica.role() != Role::Secondary) {
+            if replica.is_primary() {
                 sometimes!("primary_deposed");
             }
-            let was_secondary = replica.role == Role::Secondary;
+            let was_secondary = replica.role() == Role::Secondary;
             let is_mine = (term.primary, term.epoch) == (self.me, self.epoch);
             self.metrics.handovers += u64::from(is_mine);
             if is_mine {
-                self.replicas.entry(chapter.clone()).and_modify(|it| it.was_handed_over = true);
+                self.replicas[chapter].note_handed_over();
                 self.save(chapter, false); // see `hand_over_to`
             } else if !was_secondary {
                 // After a crash, the next process would take itself for the last primary.
                 self.save(chapter, false);
             }
-            self.change_role(now, chapter, if is_mine { Role::Candidate } else { Role::Secondary });
+            if is_mine {
+                self.become_candidate(now, chapter);
+            } else {
+                self.become_secondary(now, chapter);
+            }
             self.homes.mark(&chapter.topic);
         }
     }
 
-    /// Whether to drop this replica, as its primary asks. The primary must lack nothing that is
-    /// here.
+    /// Whether to drop this replica, as its primary asks.
     fn may_drop(&self, chapter: &Chapter, updates: &ChapterState, end: Position) -> bool {
-        let Some(replica) = self.replicas.get(chapter) else { return false };
-        let is_current_term = updates.term >= replica.state.term || mutant!(ObeysAnyDropRequest);
-        let has_more = replica.state.needs_any(end.seq, replica.end_with_salvage());
-        let is_listed = replica.assumed.iter().all(|name| updates.channels.contains_key(name));
-        let is_known = updates.covers(&replica.state) && is_listed && !has_more;
-        let is_at_rest =
-            replica.role == Role::Secondary && !replica.is_open && replica.next == replica.end;
-        let is_at_rest =
-            is_at_rest && (replica.failback_since.is_none() || self.has_home(&chapter.topic));
-        is_current_term
-            && is_at_rest
+        let replica = &self.replicas[chapter];
+        replica.is_replaced_by(updates, end)
+            && (!replica.wants_failback() || self.has_home(&chapter.topic))
             && self.is_all_confirmed(replica)
-            && (is_known || mutant!(DropsReplicaAheadOfPrimary))
     }
 
     fn receive_no_replica(&mut self, now: Moment, sender: FrameSender, chapter: &Chapter) {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.peer(sender.from).note_no_replica(sender.seen, now);
-        replica.answered.insert(sender.from);
-        replica.unconfirmed.remove(&sender.from);
-        if replica.state.term.primary == sender.from && replica.role == Role::Secondary {
-            replica.vacant_term = Some(replica.state.term);
-            if replica.is_removable() || mutant!(DropsReplicaPrimaryLacks) {
-                return self.remove(chapter);
-            }
+        if self.replicas[chapter].note_no_replica(now, sender) {
+            return self.remove(chapter);
         }
         self.replicate(now, chapter, sender.from);
         self.act_on_answers(now, chapter);
@@ -473,13 +451,16 @@ impl Replicator {
 
     /// Notes that the sender's disk refuses records, so that it gets no new replicas for a while.
     fn receive_full(&mut self, now: Moment, sender: FrameSender, chapter: &Chapter, end: Position) {
-        let Some(stream) = self.streams.get_mut(&sender.from) else { return };
-        if !stream.is_full(now) {
+        let stream = self.stream_of_frame(sender.from);
+        let was_full = stream.is_full(now);
+        stream.full_at = Some(now);
+        if !was_full {
             sometimes!("replica_disk_full");
             self.active.insert_all();
         }
-        stream.full_at = Some(now);
-        self.receive_stored(now, sender, chapter, end);
+        if self.replicas.contains_key(chapter) {
+            self.receive_stored(now, sender, chapter, end);
+        }
     }
 
     /// Notes how far the sender has written the records, and acknowledges publishes accordingly.
@@ -493,16 +474,7 @@ impl Replicator {
         if self.has_diverged(now, sender.from, chapter, end) {
             return;
         }
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        let own_end = replica.end.seq;
-        let peer = replica.peer(sender.from);
-        // The node has processed all records that it was sent, and has not stored them: earlier
-        // ones are damaged here, or its disk fails.
-        peer.has_refused = sender.seen >= peer.pending_frame && end.seq < peer.sent.seq;
-        peer.note_finished_mark(sender.seen, 0);
-        peer.ends_at(end, now);
-        peer.late_since = (end.seq < own_end).then(|| peer.late_since.unwrap_or(now));
-        replica.is_asked_again = false;
+        self.replicas[chapter].note_stored(now, sender, end);
         self.acknowledge(now, chapter);
         self.replicate(now, chapter, sender.from);
         self.act_on_answers(now, chapter);

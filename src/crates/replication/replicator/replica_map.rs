@@ -1,8 +1,12 @@
 //! The map of all replicas of a node, by chapter. In tests it counts visits, which shows that no
 //! event scans all replicas.
+//!
+//! A late frame or a late result of file work may name a replica that is gone. So the functions
+//! that take inputs check that it exists. All others index the map, which panics for a missing
+//! replica. Only `reconcile`, `act_on_answers`, `diverge` and a new term can remove one meanwhile.
 
 use std::collections::{BTreeMap, btree_map};
-use std::ops::{Deref, DerefMut};
+use std::ops::{Deref, DerefMut, Index, IndexMut};
 
 use super::replica::Replica;
 use crate::chapter::Chapter;
@@ -68,5 +72,25 @@ impl DerefMut for ReplicaMap {
     fn deref_mut(&mut self) -> &mut Map {
         self.count(1);
         &mut self.map
+    }
+}
+
+impl Index<&Chapter> for ReplicaMap {
+    type Output = Replica;
+
+    #[track_caller]
+    fn index(&self, chapter: &Chapter) -> &Replica {
+        let Some(replica) = self.get(chapter) else { panic!("there is no replica of {chapter}") };
+        replica
+    }
+}
+
+impl IndexMut<&Chapter> for ReplicaMap {
+    #[track_caller]
+    fn index_mut(&mut self, chapter: &Chapter) -> &mut Replica {
+        let Some(replica) = self.get_mut(chapter) else {
+            panic!("there is no replica of {chapter}")
+        };
+        replica
     }
 }

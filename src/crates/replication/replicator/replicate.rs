@@ -5,13 +5,10 @@
 //! that restore a missing replica go last, and no faster than `-repair-rate`.
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
 use grapevine_storage::{Position, Span};
 
 use super::Replicator;
-use super::home::Target;
-use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
 use crate::frame::{PIECE_BYTES_MAX, Payload};
@@ -55,65 +52,17 @@ impl RateLimiter {
     }
 }
 
-impl Replica {
-    /// Whether records for `to` make a new replica, which neither publishers nor consumers wait
-    /// for.
-    fn is_repair_at(&self, to: NodeId) -> bool {
-        let has_publishers = self.state.term.number == 0 && self.acknowledged < self.end.seq;
-        let is_at_rest = !self.is_open && !has_publishers;
-        let is_awaited =
-            to == self.state.term.primary || self.successor == Some(to) || self.is_target(to);
-        self.role == Role::Primary
-            && is_at_rest
-            && !is_awaited
-            && !self.handover.is_requested_by(to)
-    }
-
-    fn is_target(&self, to: NodeId) -> bool {
-        self.target.is_some_and(|target| target.node() == to)
-    }
-
-    /// Whether `to` has no records, as far as this node knows.
-    fn has_none(&self, to: NodeId) -> bool {
-        self.peers.get(&to).and_then(|peer| peer.has).is_none_or(|end| end.seq == 0)
-    }
-
-    /// Whether `to` should have all records: it is the primary, the topic's home or an in-sync
-    /// replica, or it wants the chapter back.
-    fn is_wanted_at(&self, to: NodeId) -> bool {
-        let is_replica = self.in_sync.contains(&to) || self.handover.is_requested_by(to);
-        to == self.state.term.primary
-            || self.is_target(to)
-            || self.role == Role::Primary && is_replica
-    }
-
-    /// Where to start reading for `to`; `None` if that node needs no records now.
-    fn lacks(&self, to: NodeId) -> Option<Position> {
-        let peer = self.peers.get(&to).filter(|peer| !peer.is_reading && !peer.is_leaving)?;
-        let is_behind =
-            !self.state_file.is_refused() && peer.has.is_some() && peer.sent.seq < self.end.seq;
-        let is_needed = || self.state.first_retained(peer.sent.seq, self.end.seq) < self.end.seq;
-        // A replica notes the dedup ids of new records, even if they are finished already.
-        let is_new = self.is_at_home && peer.is_from_start && self.acknowledged < self.end.seq;
-        (is_behind && self.is_wanted_at(to) && (is_new || is_needed())).then_some(peer.sent)
-    }
-}
-
 impl Replicator {
     /// Schedules records for `to`, if that node lacks any that it should have.
     pub(super) fn replicate(&mut self, now: Moment, chapter: &Chapter, to: NodeId) {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        if replica.lacks(to).is_none() || replica.peer(to).has_refused {
-            return;
+        if self.replicas[chapter].begins_sending(now, to) {
+            self.enqueue(chapter, to);
+            self.send_queued(now, to);
         }
-        let late_since = &mut replica.peer(to).late_since;
-        *late_since = late_since.or(Some(now));
-        self.enqueue(chapter, to);
-        self.send_queued(now, to);
     }
 
     fn enqueue(&mut self, chapter: &Chapter, to: NodeId) {
-        let is_repair = self.replicas.get(chapter).is_some_and(|replica| replica.is_repair_at(to));
+        let is_repair = self.replicas[chapter].is_repair_at(to);
         if let Some(stream) = self.streams.get_mut(&to) {
             let queue = if is_repair { &mut stream.repairs } else { &mut stream.waiting };
             queue.insert(chapter.clone());
@@ -122,12 +71,7 @@ impl Replicator {
 
     /// Schedules records for every node that should have all of them.
     pub(super) fn replicate_to_all(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(replica) = self.replicas.get(chapter) else { return };
-        let to: Vec<NodeId> = match replica.role {
-            Role::Primary => replica.in_sync.clone(),
-            Role::Secondary | Role::Candidate => vec![replica.state.term.primary],
-        };
-        for to in to.into_iter().chain(replica.target.map(Target::node)) {
+        for to in self.replicas[chapter].receivers() {
             self.replicate(now, chapter, to);
         }
     }
@@ -146,9 +90,9 @@ impl Replicator {
         }
         let mut reads = 0;
         for chapter in chapters {
+            // A replica may have been removed while it waited here.
             let Some(replica) = self.replicas.get_mut(&chapter) else { continue };
-            let Some(from) = replica.lacks(to) else { continue };
-            replica.peer(to).is_reading = true;
+            let Some(from) = replica.begin_read(to) else { continue };
             reads += 1;
             self.outputs.push_back(Output::Read { chapter, to, from });
         }
@@ -164,14 +108,8 @@ impl Replicator {
         from: Position,
         records: Option<(Span, &[u8])>,
     ) {
-        let is_expected = self.replicas.get_mut(chapter).is_some_and(|replica| {
-            let is_reading = replica.peers.get(&to).is_some_and(|peer| peer.is_reading);
-            if is_reading {
-                replica.peer(to).is_reading = false;
-            }
-            // The records may be finished by now, or the stream may be another one.
-            is_reading && replica.lacks(to) == Some(from)
-        });
+        // The replica may have been removed during the read.
+        let is_expected = self.replicas.get_mut(chapter).is_some_and(|it| it.end_read(to, from));
         let records = records.filter(|_| is_expected);
         let bytes = records.map_or(0, |(_, bytes)| bytes.len());
         match records {
@@ -187,9 +125,7 @@ impl Replicator {
 
     /// Lets the records behind damage go to `to`, although the damage is not repaired.
     fn send_unreadable(&mut self, chapter: &Chapter, to: NodeId, span: Span) {
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        if !replica.state.needs_any(span.first.seq, span.end.seq) {
-            replica.peer(to).sent = span.end;
+        if self.replicas[chapter].skip_unreadable(to, span) {
             self.enqueue(chapter, to);
         } else if self.knows_revision(to) {
             self.send_records(chapter, to, span, &[]);
@@ -198,7 +134,7 @@ impl Replicator {
 
     fn send_records(&mut self, chapter: &Chapter, to: NodeId, span: Span, bytes: &[u8]) {
         // A node without a replica needs the whole state.
-        let has_none = self.replicas.get(chapter).is_some_and(|replica| replica.has_none(to));
+        let has_none = self.replicas[chapter].records_at(to) == 0;
         self.send_updates(to, chapter, has_none);
         let Span { index_base, first, end } = span;
         let first = first.into();
@@ -208,18 +144,8 @@ impl Replicator {
             bytes => Payload::Records { index_base, first, end, bytes },
         });
         let sent = self.streams.get(&to).map_or(0, |stream| stream.sent);
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        if let Some(sent_end) =
-            replica.sent_end.as_mut().filter(|sent_end| **sent_end < span.end.seq)
-        {
-            *sent_end = span.end.seq;
-            replica.last_record = span.fingerprint(bytes).or(replica.last_record);
-        }
-        let peer = replica.peer(to);
-        peer.sent = span.end;
-        peer.pending_frame = sent;
-        peer.finished_mark = 0;
-        mutant!(CountsSentAsStored, peer.has = Some(span.end));
+        let replica = &mut self.replicas[chapter];
+        replica.note_sent(to, span, bytes, sent);
         let is_repair = replica.is_repair_at(to);
         let has_more = replica.lacks(to).is_some();
         if is_repair {

@@ -123,9 +123,9 @@ impl Replicator {
     /// messages are left out.
     pub fn summaries(&self) -> BTreeMap<TopicName, Summary> {
         let mut all = BTreeMap::new();
-        let delivered = self.replicas.iter().filter(|(_, replica)| replica.role == Role::Primary);
+        let delivered = self.replicas.iter().filter(|(_, replica)| replica.is_primary());
         for (chapter, replica) in
-            delivered.filter(|(_, replica)| !replica.state.is_finished(replica.last()))
+            delivered.filter(|(_, replica)| !replica.state().is_finished(replica.last()))
         {
             let replicas = replica.complete_replicas();
             let behind = self.under_replicated(chapter, replica);
@@ -154,12 +154,12 @@ impl Replicator {
     /// The bytes that each in-sync replica lacks, of the chapters whose primary is this node.
     pub fn behind_bytes(&self) -> BTreeMap<NodeId, u64> {
         let mut behind = BTreeMap::new();
-        for replica in self.replicas.values().filter(|replica| replica.role == Role::Primary) {
-            for &node in &replica.in_sync {
-                let has = replica.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
+        for replica in self.replicas.values().filter(|replica| replica.is_primary()) {
+            for &node in replica.in_sync() {
+                let has = replica.end_at(node).unwrap_or_default();
                 let is_needed =
-                    replica.state.first_needed(has.seq, replica.end.seq) < replica.end.seq;
-                let missing = if is_needed { replica.end.offset - has.offset } else { 0 };
+                    replica.state().first_needed(has.seq, replica.end().seq) < replica.end().seq;
+                let missing = if is_needed { replica.end().offset - has.offset } else { 0 };
                 *behind.entry(node).or_default() += missing;
             }
         }
@@ -170,7 +170,8 @@ impl Replicator {
     pub fn damage(&self) -> DamageSummary {
         let mut all = DamageSummary::default();
         for (_, replica) in self.active_replicas() {
-            let DamageSummary { messages, unrepairable } = replica.damage.summary(&replica.state);
+            let DamageSummary { messages, unrepairable } =
+                replica.damage().summary(replica.state());
             all.messages += messages;
             all.unrepairable += unrepairable;
         }
@@ -186,38 +187,38 @@ impl Replicator {
     /// Number of unfinished messages in [stale](Report::is_stale) replicas. They may have been
     /// finished long ago, or no other node may have them.
     pub fn stale_messages(&self) -> u64 {
-        let stale = self.active_replicas().filter(|(_, replica)| replica.is_stale);
-        stale.map(|(_, replica)| replica.count_unfinished(0, replica.end.seq)).sum()
+        let stale = self.active_replicas().filter(|(_, replica)| replica.is_stale());
+        stale.map(|(_, replica)| replica.count_unfinished(0, replica.end().seq)).sum()
     }
 
     /// Whether any replica is [stale](Report::is_stale).
     pub fn has_stale_replicas(&self) -> bool {
-        self.active_replicas().any(|(_, replica)| replica.is_stale)
+        self.active_replicas().any(|(_, replica)| replica.is_stale())
     }
 
     /// All replicas, by chapter.
     pub fn report(&self) -> Vec<Report> {
         let reports = self.replicas.iter().map(|(chapter, replica)| {
-            let others = replica.state.replica_nodes.iter().filter(|&&node| node != self.me);
+            let others = replica.state().replica_nodes.iter().filter(|&&node| node != self.me);
             let replica_nodes = others.map(|&node| {
-                let has = replica.peers.get(&node).and_then(|peer| peer.has);
+                let has = replica.end_at(node);
                 let is_in_reach = self.streams.contains_key(&node);
                 (node, RemoteReplica { is_in_reach, records: has.map(|end| end.seq) })
             });
             Report {
                 chapter: chapter.clone(),
-                role: replica.role,
-                term: replica.state.term,
-                is_open: replica.is_open,
-                is_stale: replica.is_stale,
-                is_suspended: replica.handover.is_suspended(),
-                records: replica.end.seq,
-                finished: replica.state.first_needed(0, replica.end.seq),
-                under_replicated: match replica.role {
+                role: replica.role(),
+                term: replica.term(),
+                is_open: replica.is_open(),
+                is_stale: replica.is_stale(),
+                is_suspended: replica.handover().is_suspended(),
+                records: replica.end().seq,
+                finished: replica.state().first_needed(0, replica.end().seq),
+                under_replicated: match replica.role() {
                     Role::Primary => self.under_replicated(chapter, replica),
                     Role::Secondary | Role::Candidate => 0,
                 },
-                damaged: replica.damage.summary(&replica.state).messages,
+                damaged: replica.damage().summary(replica.state()).messages,
                 factor: self.factor_of(chapter, replica),
                 replica_nodes: replica_nodes.collect(),
             }
@@ -229,10 +230,10 @@ impl Replicator {
     /// chapter is finished and forgotten.
     pub fn replica_count(&self, chapter: &Chapter, end: u64) -> Option<usize> {
         let replica = self.replicas.get(chapter)?;
-        let others = replica.peers.values().filter_map(|peer| peer.has);
+        let others = replica.remote_ends();
         Some(
-            usize::from(replica.state_file.is_on_disk())
-                + others.filter(|has| has.seq >= end).count(),
+            usize::from(replica.state_file().is_on_disk())
+                + others.filter(|(_, has)| has.seq >= end).count(),
         )
     }
 
@@ -246,7 +247,7 @@ impl Replicator {
     ) -> Option<usize> {
         let known = self.replica_count(chapter, end)?;
         let replica = self.replicas.get(chapter)?;
-        let absent = replica.state.replica_nodes.iter().filter(|node| {
+        let absent = replica.state().replica_nodes.iter().filter(|node| {
             !self.streams.contains_key(node) && self.time_to_return(now, **node).is_some()
         });
         Some((known + absent.count()).min(self.factor_of(chapter, replica)).max(known))
@@ -254,7 +255,7 @@ impl Replicator {
 
     /// The state of a chapter, and what this node does with it; `None` without a replica.
     pub fn state(&self, chapter: &Chapter) -> Option<(&ChapterState, Role)> {
-        self.replicas.get(chapter).map(|replica| (&replica.state, replica.role))
+        self.replicas.get(chapter).map(|replica| (replica.state(), replica.role()))
     }
 
     /// Whether no channel needs a record of this node's replica.
@@ -264,7 +265,7 @@ impl Replicator {
 
     /// The known finished records of a chapter, by channel; `None` without a replica.
     pub fn finished(&self, chapter: &Chapter) -> Option<&BTreeMap<ChannelName, Ranges>> {
-        self.replicas.get(chapter).map(|replica| &replica.state.channels)
+        self.replicas.get(chapter).map(|replica| &replica.state().channels)
     }
 
     /// Number of unfinished messages with too few replicas, as far as this node must report them.
@@ -276,48 +277,45 @@ impl Replicator {
     /// Number of replicated messages whose primary is out of reach, so that it cannot report them.
     fn messages_without_primary(&self) -> u64 {
         let orphans = self.active_replicas().filter(|(chapter, replica)| {
-            let term = replica.state.term;
-            let lacks_primary = match replica.role {
+            let term = replica.term();
+            let lacks_primary = match replica.role() {
                 Role::Primary => false,
-                Role::Candidate => !replica.was_handed_over,
+                Role::Candidate => !replica.was_handed_over(),
                 Role::Secondary => {
                     !self.has_other_primary(replica) || !self.streams.contains_key(&term.primary)
                 }
             };
-            lacks_primary && !replica.is_stale && self.factor_of(chapter, replica) > 1
+            lacks_primary && !replica.is_stale() && self.factor_of(chapter, replica) > 1
         });
-        orphans.map(|(_, replica)| replica.count_unfinished(0, replica.end.seq)).sum()
+        orphans.map(|(_, replica)| replica.count_unfinished(0, replica.end().seq)).sum()
     }
 
     /// Number of unfinished messages with too few replicas, in chapters whose primary is this node.
     pub fn under_replicated_as_primary(&self) -> u64 {
-        let delivered = self.active_replicas().filter(|(_, replica)| replica.role == Role::Primary);
+        let delivered = self.active_replicas().filter(|(_, replica)| replica.is_primary());
         delivered.map(|(chapter, replica)| self.under_replicated(chapter, replica)).sum()
     }
 
     fn under_replicated(&self, chapter: &Chapter, replica: &Replica) -> u64 {
         let wanted = self.factor_of(chapter, replica).saturating_sub(1);
-        let others = replica.in_sync.iter();
-        let mut have: Vec<u64> =
-            others.filter_map(|node| Some(replica.peers.get(node)?.has?.seq)).collect();
+        let others = replica.in_sync().iter();
+        let mut have: Vec<u64> = others.map(|node| replica.records_at(*node)).collect();
         have.sort_unstable_by(|a, b| b.cmp(a));
         let stored = match wanted {
-            0 => replica.end.seq,
+            0 => replica.end().seq,
             wanted => have.get(wanted - 1).copied().unwrap_or(0),
         };
-        // Replicas for which a publisher still waits are not missing.
-        let end = if replica.is_open { replica.acknowledged } else { replica.end.seq };
-        replica.count_unfinished(stored, end)
+        replica.count_unfinished(stored, replica.promised_end())
     }
 
     /// Number of unfinished messages that no node in reach has, except nodes that leave.
     pub fn messages_only_here(&self) -> u64 {
         let stays = |node: &NodeId| self.streams.get(node).is_some_and(|it| !it.is_leaving);
-        let delivered = self.active_replicas().filter(|(_, replica)| replica.role == Role::Primary);
+        let delivered = self.active_replicas().filter(|(_, replica)| replica.is_primary());
         let counts = delivered.map(|(_, replica)| {
-            let others = replica.peers.iter().filter(|(node, _)| stays(node));
-            let stored = others.filter_map(|(_, peer)| Some(peer.has?.seq)).max().unwrap_or(0);
-            replica.count_unfinished(stored, replica.end.seq)
+            let others = replica.remote_ends().filter(|(node, _)| stays(node));
+            let stored = others.map(|(_, has)| has.seq).max().unwrap_or(0);
+            replica.count_unfinished(stored, replica.end().seq)
         });
         counts.sum()
     }
@@ -325,17 +323,17 @@ impl Replicator {
     /// Why messages lack replicas: the gravest cause of any chapter. `None` if none do.
     pub fn why_under_replicated(&self, now: Moment) -> Option<Shortage> {
         let available = self.available_nodes(now).len();
-        let delivered = self.active_replicas().filter(|(_, replica)| replica.role == Role::Primary);
+        let delivered = self.active_replicas().filter(|(_, replica)| replica.is_primary());
         let short =
             delivered.filter(|(chapter, replica)| self.under_replicated(chapter, replica) > 0);
         let causes = short.map(|(chapter, replica)| {
             if available + 1 < self.factor_of(chapter, replica) {
                 return Shortage::TooFewNodes;
             }
-            if replica.in_sync.len() + 1 >= self.factor_of(chapter, replica) {
+            if replica.in_sync().len() + 1 >= self.factor_of(chapter, replica) {
                 return Shortage::Copying;
             }
-            let replica_nodes = replica.state.replica_nodes.iter();
+            let replica_nodes = replica.state().replica_nodes.iter();
             let waits = replica_nodes.filter_map(|node| self.time_to_return(now, *node));
             waits.max().map_or(Shortage::Copying, Shortage::RepairIn)
         });
@@ -348,25 +346,5 @@ impl Replicator {
         });
         let failover = (self.messages_without_primary() > 0).then_some(Shortage::Failover);
         causes.chain(of_backlogs).chain(failover).max()
-    }
-}
-
-impl Replica {
-    /// Number of records from `from` up to `end` that are not finished.
-    fn count_unfinished(&self, from: u64, end: u64) -> u64 {
-        match self.state.first_needed(from.min(end), end) {
-            first if first == end => 0,
-            first => self.state.count_needed(first, end),
-        }
-    }
-
-    /// Number of nodes that have all messages, except those whose publishers still wait.
-    fn complete_replicas(&self) -> usize {
-        let end = if self.is_open { self.acknowledged } else { self.end.seq };
-        let is_complete = |node: &&NodeId| {
-            let has = self.peers.get(*node).and_then(|peer| peer.has);
-            has.is_some_and(|has| self.state.first_needed(has.seq.min(end), end) == end)
-        };
-        usize::from(self.state_file.is_on_disk()) + self.in_sync.iter().filter(is_complete).count()
     }
 }

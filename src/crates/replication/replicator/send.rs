@@ -48,9 +48,11 @@ impl Replicator {
 
     /// Sends the part of the state that `to` lacks, or all of it with `is_whole`.
     pub(super) fn send_updates(&mut self, to: NodeId, chapter: &Chapter, is_whole: bool) {
-        let replica = self.replicas.get_mut(chapter).filter(|_| self.streams.contains_key(&to));
-        let updates = replica.and_then(|replica| replica.updates_for(to, is_whole));
-        for part in updates.iter().flat_map(|updates| updates.parts()) {
+        if !self.streams.contains_key(&to) {
+            return;
+        }
+        let Some(updates) = self.replicas[chapter].updates_for(to, is_whole) else { return };
+        for part in updates.parts() {
             self.send(to, chapter, Payload::State(part));
         }
     }
@@ -73,9 +75,9 @@ impl Replicator {
         self.send_last_record(to, chapter);
         // A node drops its replica only if it sees that the primary's state has all of its own.
         self.send_updates(to, chapter, kind == StatusKind::Drop);
-        let Some(replica) = self.replicas.get(chapter) else { return };
+        let replica = &self.replicas[chapter];
         let finished_mark = replica.finished_mark(self.is_all_confirmed(replica));
-        let note = Payload::Status { kind, end: replica.end.into(), finished_mark };
+        let note = Payload::Status { kind, end: replica.end().into(), finished_mark };
         self.send(to, chapter, note);
         if kind == StatusKind::Ask
             && let Some(stream) = self.streams.get_mut(&to)
@@ -88,26 +90,24 @@ impl Replicator {
     /// Whether no records of this replica are on their way to other nodes.
     pub(super) fn is_all_confirmed(&self, replica: &Replica) -> bool {
         mutant!(ReleasesWhileShipping, return true);
-        replica.peers.iter().all(|(node, peer)| {
-            self.streams.get(node).is_none_or(|stream| stream.peer_processed >= peer.pending_frame)
+        replica.pending_frames().all(|(node, frame)| {
+            self.streams.get(&node).is_none_or(|stream| stream.peer_processed >= frame)
         })
     }
 
     /// Sends changes to other nodes: a primary to all replicas, any other node to its primary.
     pub(super) fn send_pending_updates(&mut self, now: Moment) {
         for chapter in std::mem::take(&mut self.unsent_updates) {
-            let Some(replica) = self.replicas.get(&chapter) else { continue };
-            let term = replica.state.term;
-            let to = match replica.role {
-                Role::Primary => replica.state.replica_nodes.iter().copied().collect(),
+            let replica = &self.replicas[&chapter];
+            let term = replica.term();
+            let to = match replica.role() {
+                Role::Primary => replica.state().replica_nodes.iter().copied().collect(),
                 Role::Secondary | Role::Candidate => vec![term.primary],
             };
             for node in to {
                 self.send_status(now, node, &chapter, StatusKind::Update);
             }
-            if let Some(replica) = self.replicas.get_mut(&chapter) {
-                replica.clear_recent();
-            }
+            self.replicas[&chapter].clear_recent();
         }
     }
 }

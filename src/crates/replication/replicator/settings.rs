@@ -276,9 +276,9 @@ impl Replicator {
         if self.factor_setting(topic).is_some_and(|setting| setting.factor > 0) {
             return;
         }
-        let lower = self
-            .chapters_of(topic)
-            .filter(|(_, replica)| replica.role == Role::Primary && replica.state.factor < factor);
+        let lower = self.chapters_of(topic).filter(|(_, replica)| {
+            replica.role() == Role::Primary && replica.state().factor < factor
+        });
         for chapter in Vec::from_iter(lower.map(|(chapter, _)| chapter.clone())) {
             self.active.insert(&chapter);
             self.apply_updates(
@@ -297,7 +297,7 @@ impl Replicator {
             .get(&chapter.topic)
             .filter(|factor_setting| factor_setting.factor > 0);
         usize::from(
-            factor_setting.map_or(replica.state.factor, |factor_setting| factor_setting.factor),
+            factor_setting.map_or(replica.state().factor, |factor_setting| factor_setting.factor),
         )
     }
 }

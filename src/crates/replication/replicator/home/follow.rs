@@ -14,9 +14,9 @@ use super::lead::Missing;
 use super::{Review, Stance, Target, about};
 use crate::Replicator;
 use crate::chapter::{Chapter, Term};
-use crate::events::Output;
 use crate::frame::{HomeStatus, HomeStep, Payload, StatusKind};
 use crate::home_role::{HomeDuty, HomeProgress, HomeRole};
+use crate::replicator::ending::Occasion;
 use crate::replicator::failover::{FAILOVER_STEP, rank_for_topic};
 use crate::replicator::replica::{Replica, Role};
 
@@ -170,7 +170,7 @@ impl Replicator {
             follower.request = None;
             for chapter in self.chapter_names(topic) {
                 // The home must know what is finished before it delivers.
-                if self.replicas.get(&chapter).is_some_and(|it| it.peers.contains_key(&to)) {
+                if self.replicas[&chapter].has_peer(to) {
                     self.send_status(now, to, &chapter, StatusKind::Update);
                 }
             }
@@ -191,22 +191,17 @@ impl Replicator {
         progress: Option<HomeProgress>,
     ) {
         let home = target.node();
-        let Some(replica) = self.replicas.get(chapter) else { return };
-        if !self.concerns_home(chapter, replica, home) {
+        if !self.concerns_home(chapter, &self.replicas[chapter], home) {
             return;
         }
         self.send_to_target(now, chapter, target);
         let Some(is_quiet) = progress.map(is_quiet) else { return };
-        let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        if replica.is_open && !std::mem::replace(&mut replica.is_ending, true) {
-            self.outputs.push_back(Output::End(chapter.clone()));
-        }
-        let is_at_rest = !replica.is_open && replica.acknowledged >= replica.end.seq;
-        let is_own = replica.sent_end.is_some();
-        match replica.role {
-            Role::Primary
-                if is_quiet && (is_at_rest || !is_own) && replica.is_complete_at(home) =>
-            {
+        self.end_if_due(now, chapter, Occasion::HomeElsewhere);
+        let replica = &self.replicas[chapter];
+        let has_publishers =
+            replica.is_original() && (replica.is_open() || replica.has_waiting_publishers());
+        match replica.role() {
+            Role::Primary if is_quiet && !has_publishers && replica.is_complete_at(home) => {
                 self.hand_over_to(now, chapter, home);
             }
             Role::Candidate => self.act_on_answers(now, chapter),
@@ -216,7 +211,7 @@ impl Replicator {
 
     /// Whether a replica may have something that the home lacks.
     fn concerns_home(&self, chapter: &Chapter, replica: &Replica, home: NodeId) -> bool {
-        let term = replica.state.term;
+        let term = replica.term();
         let is_written_there = chapter.writer == home
             && term == Term { number: 0, primary: home, epoch: chapter.epoch }
             && self.is_alive(home, chapter.epoch);
@@ -224,7 +219,7 @@ impl Replicator {
         let is_outdated = if self.is_leftover(chapter, replica) {
             term.primary != home
         } else {
-            replica.is_stale
+            replica.is_stale()
         };
         !is_written_there && !replica.is_finished() && !is_outdated
     }
@@ -236,9 +231,8 @@ impl Replicator {
         let concerned = self.chapters_of(topic);
         let concerned = concerned.filter(|(it, replica)| self.concerns_home(it, replica, home));
         let unsettled = concerned.filter(|(_, replica)| {
-            replica.role != Role::Secondary
-                || replica.is_open
-                || replica.next != replica.end
+            replica.role() != Role::Secondary
+                || !replica.is_at_rest()
                 || !replica.is_complete_at(home)
         });
         unsettled.map(|(_, replica)| replica.bytes_lacking_at(home)).reduce(|a, b| a + b)
@@ -277,15 +271,18 @@ impl Replicator {
         let is_restarted = self.streams.contains_key(&claim.primary)
             || self.members.as_ref().is_some_and(|all| all.contains_key(&claim.primary));
         let absence = *self.homes.absence(claim.primary, now);
-        let timeout = match self.is_replicated(topic) {
-            _ if !self.expects(claim.primary) => delay,
-            // A home that is back claims the topic itself.
-            _ if is_restarted => self.patience() + delay,
-            // Gossip may not list a home yet that has just started, or just after this node has.
-            _ if !absence.is_down() && !absence.has_left() => self.patience() + delay,
-            true if has_replica => Duration::ZERO,
-            true => FAILOVER_STEP + delay,
-            false => self.config.takeover_after + delay,
+        // Gossip may not list a home yet that has just started, or just after this node has.
+        let may_run = !absence.is_down() && !absence.has_left();
+        let timeout = if !self.expects(claim.primary) {
+            delay
+        } else if is_restarted || may_run {
+            self.patience() + delay // a home that is back claims the topic itself
+        } else if !self.is_replicated(topic) {
+            self.config.takeover_after + delay
+        } else if has_replica {
+            Duration::ZERO
+        } else {
+            FAILOVER_STEP + delay
         };
         let since = *self.follower_mut(topic)?.gone_since.get_or_insert(now);
         if now.since(since) >= timeout {
@@ -299,12 +296,4 @@ impl Replicator {
 /// Whether no consumer holds a message.
 pub(super) fn is_quiet(progress: HomeProgress) -> bool {
     !progress.has_in_flight || mutant!(AnswersWithInFlight)
-}
-
-impl Replica {
-    /// About how many bytes of records `node` has yet to get.
-    pub(super) fn bytes_lacking_at(&self, node: NodeId) -> u64 {
-        let has = self.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
-        if self.is_complete_at(node) { 0 } else { self.end.offset.saturating_sub(has.offset) }
-    }
 }

@@ -154,8 +154,8 @@ impl Replicator {
         ids: &[DedupIds],
         delay: Duration,
     ) {
-        let open = self.chapters_of(topic).filter(|(_, replica)| replica.is_open);
-        let mut nodes = BTreeSet::from_iter(open.flat_map(|(_, it)| it.in_sync.iter().copied()));
+        let open = self.chapters_of(topic).filter(|(_, replica)| replica.is_open());
+        let mut nodes = BTreeSet::from_iter(open.flat_map(|(_, it)| it.in_sync().iter().copied()));
         nodes.retain(|node| available.contains(node));
         if nodes.is_empty() {
             nodes.extend(available.into_iter().min_by_key(|it| self.rank_of_topic(topic, *it)));

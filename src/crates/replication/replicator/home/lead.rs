@@ -257,11 +257,11 @@ impl Replicator {
     /// do not hand it over. Returns whether there are any. Their chapters then get more time.
     fn give_up_on_primaries(&mut self, now: Moment, topic: &TopicName) -> bool {
         let withheld = self.chapters_of(topic).filter(|(chapter, replica)| {
-            replica.role == Role::Secondary
+            replica.role() == Role::Secondary
                 && self.is_pending(replica, now)
                 && !self.may_take_over_as_home(chapter, replica)
         });
-        let primaries = BTreeSet::from_iter(withheld.map(|(_, it)| it.state.term.primary));
+        let primaries = BTreeSet::from_iter(withheld.map(|(_, it)| it.term().primary));
         for &node in &primaries {
             // Only an answer ends the warning.
             self.request_answer(now, topic, node);
@@ -293,11 +293,10 @@ impl Replicator {
     fn take_chapters_over(&mut self, now: Moment, topic: &TopicName) -> bool {
         let pending = self.chapters_of(topic).filter(|(_, replica)| self.is_pending(replica, now));
         for chapter in Vec::from_iter(pending.map(|(chapter, _)| chapter.clone())) {
-            match self.replicas.get(&chapter).map(|replica| replica.role) {
-                Some(Role::Secondary) => self.take_over_or_ask(now, &chapter),
-                Some(Role::Candidate) => self.act_on_answers(now, &chapter),
-                Some(Role::Primary) => self.start_delivery(now, &chapter),
-                None => {}
+            match self.replicas[&chapter].role() {
+                Role::Secondary => self.take_over_or_ask(now, &chapter),
+                Role::Candidate => self.act_on_answers(now, &chapter),
+                Role::Primary => self.start_delivery(now, &chapter),
             }
         }
         !self.chapters_of(topic).any(|(_, replica)| self.is_pending(replica, now))
@@ -305,22 +304,22 @@ impl Replicator {
 
     /// Whether the home must wait for a chapter.
     fn is_pending(&self, replica: &Replica, now: Moment) -> bool {
-        is_undelivered(replica, now) && !self.is_with_older_build(replica)
+        replica.awaits_delivery(now) && !self.is_with_older_build(replica)
     }
 
     /// Whether an older build is the primary of a chapter. It delivers that chapter itself.
     fn is_with_older_build(&self, replica: &Replica) -> bool {
-        self.is_older_member(replica.state.term.primary) && self.has_other_primary(replica)
+        self.is_older_member(replica.term().primary) && self.has_other_primary(replica)
     }
 
     /// Each frame may cause a review, so this must not ask sooner than a round would. The answer
     /// would cause the next question.
     fn take_over_or_ask(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(replica) = self.replicas.get(chapter) else { return };
+        let replica = &self.replicas[chapter];
         if self.may_take_over_as_home(chapter, replica) {
             self.reconcile_secondary(now, chapter);
         } else {
-            self.ask(now, chapter, &[replica.state.term.primary].into());
+            self.ask(now, chapter, &[replica.term().primary].into());
         }
     }
 
@@ -333,7 +332,7 @@ impl Replicator {
     ) -> bool {
         let Some(home) = self.homes.get(&chapter.topic) else { return false };
         let Stance::Leading(leader) = &home.stance else { return false };
-        let primary = replica.state.term.primary;
+        let primary = replica.term().primary;
         let is_given_up = home.missing.contains_key(&primary)
             && !leader.wait.is_awaited(primary)
             && !self.is_with_older_build(replica);
@@ -354,12 +353,4 @@ impl Replicator {
             self.metrics.late_messages += count;
         }
     }
-}
-
-/// Whether a home has yet to begin the delivery of a chapter.
-fn is_undelivered(replica: &Replica, now: Moment) -> bool {
-    let is_delivered = replica.role == Role::Primary
-        && replica.next == replica.end
-        && (replica.is_delivering || replica.retry_delivery_at > now);
-    !is_delivered && !replica.is_finished() && !replica.is_stale
 }

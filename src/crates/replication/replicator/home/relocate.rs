@@ -99,8 +99,7 @@ impl Replicator {
 
     /// The bytes of a topic's chapters that a node lacks.
     fn bytes_lacking(&self, topic: &TopicName, node: NodeId) -> u64 {
-        let unfinished =
-            self.chapters_of(topic).filter(|(_, it)| !it.is_finished() && !it.is_stale);
+        let unfinished = self.chapters_of(topic).filter(|(_, it)| it.is_needed());
         unfinished.map(|(_, replica)| replica.bytes_lacking_at(node)).sum()
     }
 
@@ -122,7 +121,7 @@ impl Replicator {
             return moves.then_some(Review::waiting(HomeRole::Serves));
         };
         for chapter in self.chapter_names(topic) {
-            if self.replicas.get(&chapter).is_some_and(|it| !it.is_finished() && !it.is_stale) {
+            if self.replicas[&chapter].is_needed() {
                 self.send_to_target(now, &chapter, Target::NextHome(planned.to));
             }
         }

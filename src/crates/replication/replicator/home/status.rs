@@ -22,10 +22,12 @@ impl Replicator {
         let Some(home) = self.homes.get(topic).filter(|_| self.knows_homes(to)) else { return };
         let has_members =
             matches!(step, HomeStep::Replies | HomeStep::Works { .. } | HomeStep::Answers { .. });
-        let members = match &home.stance {
-            _ if has_members => self.living_nodes(),
-            Stance::Leading(leader) => leader.awaited().take(REPLICA_NODES_MAX).collect(),
-            Stance::Asking(_) | Stance::Following(_) => Vec::new(),
+        let members = if has_members {
+            self.living_nodes()
+        } else if let Stance::Leading(leader) = &home.stance {
+            leader.awaited().take(REPLICA_NODES_MAX).collect()
+        } else {
+            Vec::new()
         };
         let missing = home.missing.keys().copied().take(REPLICA_NODES_MAX);
         let status = HomeStatus {

@@ -91,7 +91,7 @@ impl World {
         let machine = &mut self.machines[x];
         let gets = machine.core.as_ref().and_then(|core| core.replicas.get(chapter));
         let (Some(replica), Some(file)) = (gets, machine.disk.get(chapter)) else { return Ok(()) };
-        if !replica.state.channels.contains_key(channel) {
+        if !replica.state().channels.contains_key(channel) {
             return Ok(());
         }
         let Some(served) = machine.served.get_mut(chapter) else { return Ok(()) };

@@ -27,7 +27,7 @@ impl World {
         let replicas = self.machines.iter().filter_map(|machine| {
             machine.core.as_ref().and_then(|core| core.replicas.get(chapter))
         });
-        replicas.filter(|replica| replica.role == Role::Primary).count()
+        replicas.filter(|replica| replica.role() == Role::Primary).count()
     }
 
     pub(super) fn is_one_message_each(&self, chapter: &Chapter) -> Checked {

@@ -1,9 +1,9 @@
 //! Tracks which version of a chapter's state is in its file, and which is on its way there. Records
 //! are freed, and a replica is forgotten, only when the file shows them as finished.
 
-/// The state file of one replica. Versions are those of [`Replica`](super::replica::Replica).
+/// The state file of one replica. Versions are those of [`Replica`](super::Replica).
 #[derive(Clone, Debug, Default)]
-pub(super) struct StateFile {
+pub(crate) struct StateFile {
     /// The version in the file, or on its way there. 0: the disk has refused it.
     version: u64,
     /// The first record that a replica must have, according to that version.
@@ -21,37 +21,37 @@ pub(super) struct StateFile {
 
 impl StateFile {
     /// The file of a replica that was found on the disk.
-    pub(super) fn found(version: u64) -> Self {
+    pub(crate) fn found(version: u64) -> Self {
         Self { version, is_on_disk: true, ..Self::default() }
     }
 
-    pub(super) const fn has(&self, version: u64) -> bool {
+    pub(crate) const fn has(&self, version: u64) -> bool {
         self.version == version
     }
 
-    pub(super) const fn is_refused(&self) -> bool {
+    pub(crate) const fn is_refused(&self) -> bool {
         self.version == 0
     }
 
     /// Whether this node counts as one of the replicas.
-    pub(super) const fn is_on_disk(&self) -> bool {
+    pub(crate) const fn is_on_disk(&self) -> bool {
         self.is_on_disk
     }
 
     /// Whether the synced file shows all records below `end` as finished.
-    pub(super) fn is_durably_finished(&self, end: u64) -> bool {
+    pub(crate) fn is_durably_finished(&self, end: u64) -> bool {
         self.durably_finished == Some(end)
     }
 
     /// Notes that `version` is on its way. `find_first_retained` finds the first record that it
     /// needs.
-    pub(super) fn begin(&mut self, version: u64, find_first_retained: impl FnOnce(u64) -> u64) {
+    pub(crate) fn begin(&mut self, version: u64, find_first_retained: impl FnOnce(u64) -> u64) {
         self.version = version;
         self.first_retained = find_first_retained(self.freed);
     }
 
     /// Returns whether a durable save must begin, because `version` has finished all below `end`.
-    pub(super) fn begin_final_save(&mut self, version: u64, end: u64) -> bool {
+    pub(crate) fn begin_final_save(&mut self, version: u64, end: u64) -> bool {
         // If the disk has refused the state, the next round saves it again.
         let is_due =
             !self.is_refused() && self.final_save.is_none() && !self.is_durably_finished(end);
@@ -60,19 +60,19 @@ impl StateFile {
     }
 
     /// Notes that the state has a channel which the file lacks.
-    pub(super) const fn lacks_a_channel(&mut self) {
+    pub(crate) const fn lacks_a_channel(&mut self) {
         self.durably_finished = None;
         self.final_save = None;
     }
 
     /// Sets whether this node counts as one of the replicas. Returns whether that is a change.
-    pub(super) const fn set_on_disk(&mut self, is_on_disk: bool) -> bool {
+    pub(crate) const fn set_on_disk(&mut self, is_on_disk: bool) -> bool {
         std::mem::replace(&mut self.is_on_disk, is_on_disk) != is_on_disk
     }
 
     /// Notes that `version` is saved. Returns whether the file now shows all records as finished,
     /// and the record below which files may go.
-    pub(super) fn done(&mut self, version: u64) -> (bool, Option<u64>) {
+    pub(crate) fn done(&mut self, version: u64) -> (bool, Option<u64>) {
         let durably_finished =
             self.final_save.take_if(|(wanted, _)| *wanted <= version).map(|(_, end)| end);
         let below = (self.version == version && self.first_retained > self.freed)
@@ -83,7 +83,7 @@ impl StateFile {
     }
 
     /// The disk has refused the state. The next round saves it again.
-    pub(super) const fn refused(&mut self) {
+    pub(crate) const fn refused(&mut self) {
         self.version = 0;
         self.final_save = None;
     }

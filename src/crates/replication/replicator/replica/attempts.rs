@@ -1,0 +1,44 @@
+//! The earlier deliveries of a replica's unfinished messages.
+
+use std::collections::BTreeMap;
+
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{PRIOR_ATTEMPTS_MAX, PriorAttempts, Ranges};
+
+use super::Replica;
+
+impl Replica {
+    pub(crate) const fn prior_attempts(&self) -> &BTreeMap<ChannelName, PriorAttempts> {
+        &self.prior_attempts
+    }
+
+    /// Adds the attempts of unfinished messages. Returns the new ones.
+    pub(crate) fn join_attempts(
+        &mut self,
+        channel: &ChannelName,
+        mut prior_attempts: PriorAttempts,
+    ) -> PriorAttempts {
+        let Some(done) = self.state.channels.get(channel) else { return PriorAttempts::new() };
+        let known = self.prior_attempts.entry(channel.clone()).or_default();
+        prior_attempts.retain(|&seq, attempt| {
+            let before = known.get(&seq);
+            let has_capacity = before.is_some() || known.len() < PRIOR_ATTEMPTS_MAX;
+            let is_new = has_capacity && !done.contains(seq) && attempt.is_after(before);
+            if is_new {
+                known.insert(seq, *attempt);
+            }
+            is_new
+        });
+        prior_attempts
+    }
+
+    /// Forgets the attempts of messages that are finished.
+    pub(super) fn forget_attempts(&mut self, finished: &BTreeMap<ChannelName, Ranges>) {
+        for (channel, done) in finished {
+            let Some(known) = self.prior_attempts.get_mut(channel) else { continue };
+            for (from, until) in done.iter() {
+                for _forgotten in known.extract_if(from..until, |_, _| true) {}
+            }
+        }
+    }
+}
