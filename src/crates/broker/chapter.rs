@@ -123,6 +123,7 @@ impl ChapterInfo {
 
     /// Ends the chapter, whose log ends at `end`.
     pub(crate) fn end(&mut self, end: Position) {
+        debug_assert!(self.is_open, "a chapter ends once");
         self.is_open = false;
         self.updates.ended = Some(end);
         // Progress in a backlog is sent to older builds only once the chapter has ended.

@@ -70,12 +70,12 @@ impl Chapters {
         }
     }
 
-    /// Stops writing to a chapter. Returns what it was open for.
-    pub(crate) fn close(&mut self, id: LogId) -> Option<Purpose> {
-        if self.open_for_publishes.take_if(|open| *open == id).is_some() {
-            return Some(Purpose::Publishes);
+    /// Stops writing to the chapter for `purpose`.
+    pub(crate) const fn close(&mut self, purpose: Purpose) {
+        match purpose {
+            Purpose::Publishes => self.open_for_publishes = None,
+            Purpose::Compaction => self.open_for_compaction = None,
         }
-        self.open_for_compaction.take_if(|open| *open == id).map(|_| Purpose::Compaction)
     }
 
     pub(crate) const fn all_inactive(&self) -> &BTreeMap<LogId, SavedChapter> {

@@ -74,6 +74,7 @@ pub use topic::checkpoint::{Checkpoint, Forgotten};
 pub use topic::compaction::OpenCompacted;
 pub use topic::dead_letters::{BacklogEnd, DEAD_SUFFIX, DeadLetter, dead_topic};
 pub use topic::deliver::{Delivery, PullLimits, Pulled};
+pub use topic::ending::EndReason;
 pub use topic::failover::{KnownChapter, Searched};
 pub use topic::gauge::Gauge;
 pub use topic::handover::Handover;

@@ -6,6 +6,7 @@ pub(crate) mod compaction;
 pub(crate) mod dead_letters;
 mod dedup;
 pub(crate) mod deliver;
+pub(crate) mod ending;
 mod export;
 pub(crate) mod failover;
 mod files;
@@ -42,6 +43,7 @@ use crate::key_queues::NO_KEY;
 use crate::limits::Limits;
 use crate::moves::Moves;
 use crate::topic::checkpoint::WHOLE_BYTES_MAX;
+use crate::topic::ending::EndReason;
 use crate::topic_log::{DeferredPublish, TopicLogs};
 use crate::unsaved::UnsavedChanges;
 use crate::{Channel, Gate, IdSource, OrderLimits, Signal};
@@ -308,7 +310,7 @@ impl<D: Disk> Topic<D> {
     /// Refuses further publishes and subscriptions. The owner then deletes or stores the topic.
     pub fn exit(&mut self) -> Deleted {
         self.is_exiting = true;
-        self.end_chapters();
+        self.end_chapters(EndReason::Exit);
         let signals = self.channels.values().flat_map(|channel| channel.consumers().signals());
         Deleted { consumers: signals.cloned().collect() }
     }
@@ -371,7 +373,7 @@ impl<D: Disk> Topic<D> {
         if std::mem::replace(&mut self.is_paused, is_paused) != is_paused {
             self.unsaved.topic_changed();
             mutant!(PauseKeepsLogOpen, return self.release_all(now, wakes));
-            self.end_chapters();
+            self.end_chapters(EndReason::PauseChanged);
         }
         self.release_all(now, wakes);
     }

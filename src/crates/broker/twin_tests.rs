@@ -178,7 +178,7 @@ impl Twin {
                 node.restart(now);
                 self.pending.clear();
             }
-            Step::EndChapters => node.lock().end_chapters(),
+            Step::EndChapters => node.lock().end_chapters(crate::EndReason::FactorChanged),
             Step::Forget => {
                 assert!(node.topic.save(now, &Owner));
                 node.forget(now);

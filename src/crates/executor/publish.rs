@@ -6,7 +6,9 @@
 
 use std::sync::Arc;
 
-use grapevine_broker::{NewChapter, Now, PublishError, ReplicationHandle, Stored, Topic, Wakes};
+use grapevine_broker::{
+    EndReason, NewChapter, Now, PublishError, ReplicationHandle, Stored, Topic, Wakes,
+};
 use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, TooFew};
@@ -56,7 +58,7 @@ impl<H: Host> TopicReplication<'_, H> {
         }
         // The open chapter may have failed over. Messages added to it would go to the new primary.
         if self.topic.flags().note_stalls(self.executor.state().stalls(self.now.mono)) {
-            core.end_chapters();
+            core.end_chapters(EndReason::Stall);
         }
         core.publish_replicated(batch, self.executor.host().ids(), self.now, wakes, self)
     }

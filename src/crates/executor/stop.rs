@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use grapevine_broker::EndReason;
 use grapevine_protocol::Moment;
 use grapevine_replication::{HOME_MOVE_MAX, Input, Leaving, RemoteReplica, Role};
 use tracing::{info, warn};
@@ -209,7 +210,7 @@ impl<H: Host> Executor<'_, H> {
         self.state().begin_stop();
         for topic in self.places().topics() {
             // The next primary must not deliver again what was finished a moment ago.
-            self.end_chapters(&topic);
+            self.change(&topic, |core, _, _| core.end_chapters(EndReason::Exit));
         }
         self.save_settings();
         self.submit(Input::Leaving(Leaving::Stops));

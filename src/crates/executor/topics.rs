@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{ChapterUpdates, Handover, KnownChapter, Now, Topic, Wakes};
+use grapevine_broker::{ChapterUpdates, EndReason, Handover, KnownChapter, Now, Topic, Wakes};
 use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, HomeRole, Input, Leaving, Subject};
@@ -61,9 +61,9 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Ends the open chapters of a topic. The next message begins another one.
+    /// Ends the open chapters of a topic, so that the next message gets its new replication factor.
     pub fn end_chapters(self, topic: &Arc<H::Topic>) {
-        self.change(topic, |core, _, _| core.end_chapters());
+        self.change(topic, |core, _, _| core.end_chapters(EndReason::FactorChanged));
     }
 
     pub(crate) fn end(self, chapter: &Chapter) {

@@ -1,4 +1,4 @@
-//! The life cycle of a topic's chapters: how they begin, end, get updates and are removed.
+//! The life cycle of a topic's chapters: how they begin, get updates and are removed.
 //!
 //! `ARCHITECTURE.md` has the rules K1 to K8. The topic does not know where the replicas are. Its
 //! owner does, and implements [`ReplicationHandle`].
@@ -17,6 +17,7 @@ use crate::chapters::Purpose;
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::PendingMessage;
+use crate::topic::ending::EndReason;
 use crate::topic::handover::Handover;
 use crate::topic::{PublishError, Wakes};
 use crate::topic_log::{DeferredPublish, TopicLog};
@@ -83,15 +84,19 @@ impl<D: Disk> Topic<D> {
         purpose: Purpose,
         replication: &mut dyn ReplicationHandle<D>,
     ) -> Result<LogId, PublishError> {
-        let open = self.chapters.open_for(purpose);
-        if let Some((id, log)) = open.and_then(|id| Some((id, self.logs.get_mut(id)?))) {
-            let end = log.records.end();
-            if end.offset / CHAPTER_SEGMENTS_MAX < log.records.options().segment_bytes_max
-                && log.chapter.as_mut().is_some_and(|it| it.list_joining(end.seq, replication))
-            {
+        if let Some(id) = self.chapters.open_for(purpose) {
+            let Some(TopicLog { records, chapter: Some(chapter), .. }) = self.logs.get_mut(id)
+            else {
+                unreachable!("a chapter ends before it is removed");
+            };
+            let end = records.end();
+            if end.offset / CHAPTER_SEGMENTS_MAX >= records.options().segment_bytes_max {
+                self.end_chapters(EndReason::Full(id));
+            } else if !chapter.list_joining(end.seq, replication) {
+                self.end_chapters(EndReason::ChannelRefused(id));
+            } else {
                 return Ok(id);
             }
-            self.end(id);
         }
         let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
         let listed: BTreeSet<_> = durable.cloned().collect();
@@ -144,54 +149,19 @@ impl<D: Disk> Topic<D> {
         end: Position,
         replication: &mut dyn ReplicationHandle<D>,
     ) -> Stored {
-        let name = self.logs.get(log_id).and_then(|log| Some(log.chapter.as_ref()?.name));
+        let log = self.logs.get(log_id);
+        debug_assert!(log.is_some_and(|log| log.records.end() >= end), "the records are stored");
+        let name = log.and_then(|log| Some(log.chapter.as_ref()?.name));
         if let Some(name) = name {
             replication.appended(name, end);
         }
         Stored { log_id, name, end }
     }
 
-    /// Ends the open chapters. The next message begins a new one (rule K1).
-    pub fn end_chapters(&mut self) {
-        self.end_open(Purpose::Publishes);
-        self.end_open(Purpose::Compaction);
-    }
-
-    /// Ends a chapter if it is open. Returns where its log ends, or `None` if there is no such
-    /// chapter.
-    pub fn end_chapter(&mut self, name: ChapterName) -> Option<Position> {
-        let id = self.logs.id_of(name)?;
-        self.end(id);
-        self.logs.get(id).map(|log| log.records.end())
-    }
-
-    fn end_open(&mut self, purpose: Purpose) {
-        if let Some(id) = self.chapters.open_for(purpose) {
-            self.end(id);
-        }
-    }
-
-    fn end(&mut self, id: LogId) {
-        if self.chapters.close(id) == Some(Purpose::Compaction) {
-            self.abort_compaction();
-        }
-        if let Some(TopicLog { records: log, chapter: Some(chapter), .. }) = self.logs.get_mut(id)
-            && chapter.is_open
-        {
-            chapter.end(log.end());
-        }
-    }
-
     /// Notes a new durable channel. It gets the next message, and any backlog.
     pub(crate) fn list_channel(&mut self, channel: &ChannelName) {
-        mutant!(PausedChannelSkipsLog, return self.end_chapters());
-        let written = self.chapters.open_for(Purpose::Publishes);
-        let written = written.and_then(|id| self.logs.get_mut(id)?.chapter.as_mut());
-        if written.is_some_and(|chapter| chapter.join(channel)) {
-            self.end_open(Purpose::Compaction);
-        } else {
-            self.end_chapters();
-        }
+        mutant!(PausedChannelSkipsLog, return self.end_chapters(EndReason::ChannelDeleted));
+        self.end_chapters(EndReason::ChannelCreated(channel));
         for (_, log) in self.logs.iter_mut().filter(|(_, log)| log.backlog() > 0) {
             if let Some(chapter) = &mut log.chapter {
                 chapter.list(channel, log.high_watermark.seq);
@@ -202,7 +172,7 @@ impl<D: Disk> Topic<D> {
 
     /// Notes that a durable channel was deleted.
     pub(crate) fn unlist_channel(&mut self, channel: &ChannelName) {
-        self.end_chapters();
+        self.end_chapters(EndReason::ChannelDeleted);
         for (_, log) in self.logs.iter_mut() {
             if let Some(chapter) = log.chapter.as_mut().filter(|it| it.role == Role::Primary) {
                 chapter.delete(channel, log.high_watermark.seq, log.records.end().seq);
@@ -376,11 +346,10 @@ impl<D: Disk> Topic<D> {
     }
 
     fn set_role(&mut self, id: LogId, role: Role) {
-        self.end(id);
-        if let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) {
-            chapter.role = role;
-            self.unsaved.chapters_changed();
-        }
+        self.end_chapters(EndReason::GivenUp(id));
+        let chapter = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut());
+        chapter.expect("only a chapter has a role").role = role;
+        self.unsaved.chapters_changed();
     }
 
     /// Notes that the saved state of a chapter shows its records below `seq` as finished.
@@ -419,7 +388,7 @@ impl<D: Disk> Topic<D> {
 
     /// Removes a chapter, along with its messages in all channels. Returns its log.
     pub(crate) fn remove_chapter(&mut self, id: LogId, wakes: &mut Wakes) -> Option<Log<D>> {
-        self.end(id);
+        self.end_chapters(EndReason::GivenUp(id));
         for channel in self.channels.values_mut() {
             channel.leave_log(id, wakes);
         }

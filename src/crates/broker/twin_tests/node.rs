@@ -187,7 +187,7 @@ impl Node {
 
     /// Stops in order, and starts again.
     pub(super) fn restart(&mut self, now: Now) {
-        self.lock().end_chapters();
+        self.lock().end_chapters(crate::EndReason::Exit);
         self.report_updates();
         assert!(self.topic.save_last(now, &Owner));
         let files = self.files.clone();
