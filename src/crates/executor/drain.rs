@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use grapevine_hooks::mutant;
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_replication::{AbsentNode, Input, Leaving};
 
 use crate::{Executor, Host, HostedTopic as _};
@@ -48,22 +48,41 @@ pub enum Need {
     Confirmation,
 }
 
-/// Counts the checks in a row that have found a draining node empty.
+/// A drain that is under way. The default is that of an operator, which has no deadline.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Drain {
+    /// The end of `-drain-on-stop`.
+    deadline: Option<Moment>,
+    /// Number of checks in a row that have found nothing to wait for.
     empty_checks: u32,
 }
 
 impl Drain {
-    /// Returns whether the node may be removed: it delivers nothing, and no other node needs it.
-    /// Call this every [`DRAIN_PERIOD`] while the node drains.
-    pub fn check<H: Host>(&mut self, executor: Executor<'_, H>) -> bool {
-        self.note(executor.report_needs().is_empty() && executor.unfinished().is_empty())
+    /// The drain before a stop.
+    pub(crate) const fn until(deadline: Moment) -> Self {
+        Self { deadline: Some(deadline), empty_checks: 0 }
     }
 
-    pub(crate) const fn note(&mut self, is_empty: bool) -> bool {
-        self.empty_checks = if is_empty { self.empty_checks.saturating_add(1) } else { 0 };
+    /// Decides whether the drain is over. Call this every [`DRAIN_PERIOD`] while the node drains.
+    ///
+    /// An operator's drain is over when the node may be removed: it delivers nothing, and no other
+    /// node [needs](Need) it. The drain before a stop waits only for what can happen in time.
+    pub fn check<H: Host>(&mut self, executor: Executor<'_, H>) -> bool {
+        let host = executor.host();
+        let needs = executor.needs();
+        // A node that no other one needs is not expected back after its stop.
+        host.replicator().set_drained(needs.iter().all(|need| *need == Need::Confirmation));
+        host.wake_driver();
+        let must_wait = match self.deadline {
+            None => !needs.is_empty() || !executor.unfinished().is_empty(),
+            Some(deadline) => {
+                needs.iter().any(|need| executor.can_meet(need))
+                    || host.topics().iter().any(|it| it.stored().lock().has_work_until(deadline))
+            }
+        };
+        self.empty_checks = if must_wait { 0 } else { self.empty_checks.saturating_add(1) };
         self.empty_checks >= EMPTY_CHECKS
+            || self.deadline.is_some_and(|deadline| host.now().mono >= deadline)
     }
 }
 
@@ -160,12 +179,18 @@ impl<H: Host> Executor<'_, H> {
         needs
     }
 
-    /// The same, and tells the cluster whether there are any. A node without any is not expected
-    /// back after its stop.
-    pub(crate) fn report_needs(self) -> Vec<Need> {
-        let needs = self.needs();
-        self.host().replicator().set_drained(needs.iter().all(|need| *need == Need::Confirmation));
-        self.host().wake_driver();
-        needs
+    /// Whether waiting may end a need. If no node stays, only consumers can take messages.
+    pub(crate) fn can_meet(self, need: &Need) -> bool {
+        let replicator = self.host().replicator();
+        let may_hand_over = replicator.may_hand_over(self.host().now().mono);
+        match need {
+            Need::Export(_) => may_hand_over && !replicator.has_older_member(),
+            Need::Replicas(_) | Need::Node(_) | Need::DiskSpace => may_hand_over,
+            Need::Finished | Need::Homes => true,
+            // Only an operator can end this wait.
+            Need::OldReplicas(_) => false,
+            // A node that returns after its stop is expected again anyway.
+            Need::Confirmation => false,
+        }
     }
 }

@@ -14,7 +14,7 @@ use grapevine_replication::{HOME_MOVE_MAX, Input, Leaving, RemoteReplica, Role};
 use tracing::{info, warn};
 
 use crate::drain::{DRAIN_PERIOD, Drain, Need};
-use crate::{Executor, Host, HostedTopic as _};
+use crate::{Executor, Host};
 
 /// The shortest time for which a stop waits for the answers of the gateway's clients.
 const ANSWER_TIME_MIN: Duration = Duration::from_secs(2);
@@ -64,7 +64,7 @@ impl Stop {
     /// way to be removed, and must not become needed again.
     pub fn begin(now: Moment, drain_on_stop: Duration, is_drained: bool) -> Self {
         let drains = !drain_on_stop.is_zero() && !is_drained;
-        let drain = drains.then(|| (Drain::default(), now + DRAIN_PERIOD));
+        let drain = drains.then(|| (Drain::until(now + drain_on_stop), now + DRAIN_PERIOD));
         Self { began: now, drain_on_stop, drain, phase: Phase::Delivering }
     }
 
@@ -156,23 +156,19 @@ impl Stop {
         }
     }
 
-    /// Ends the drain when nothing is left that is worth waiting for, or when its time is over.
+    /// Checks the drain if that is due, and reports what is left at its end.
     fn check_drain<H: Host>(&mut self, executor: Executor<'_, H>, now: Moment) {
         let end = self.began + self.drain_on_stop;
         let Some((drain, check_at)) = self.drain.as_mut().filter(|(_, at)| now >= end.min(*at))
         else {
             return;
         };
-        let needs = executor.report_needs();
-        let has_work = |topic: &H::Topic| topic.stored().lock().has_work_until(end);
-        let is_left = needs.iter().any(|need| executor.can_meet(need))
-            || executor.host().topics().iter().any(|topic| has_work(topic));
-        if !drain.note(!is_left) && now < end {
+        if !drain.check(executor) {
             *check_at = end.min(now + DRAIN_PERIOD);
             return;
         }
         self.drain = None;
-        if let Some(need @ Need::Export(messages)) = needs.first()
+        if let Some(need @ Need::Export(messages)) = executor.needs().first()
             && executor.can_meet(need)
         {
             warn_of_messages_left(*messages);
@@ -189,21 +185,6 @@ fn warn_of_messages_left(messages: u64) {
 }
 
 impl<H: Host> Executor<'_, H> {
-    /// Whether waiting may end a need. If no node stays, only consumers can take messages.
-    fn can_meet(self, need: &Need) -> bool {
-        let replicator = self.host().replicator();
-        let may_hand_over = replicator.may_hand_over(self.host().now().mono);
-        match need {
-            Need::Export(_) => may_hand_over && !replicator.has_older_member(),
-            Need::Replicas(_) | Need::Node(_) | Need::DiskSpace => may_hand_over,
-            Need::Finished | Need::Homes => true,
-            // Only an operator can end this wait.
-            Need::OldReplicas(_) => false,
-            // A node that returns after its stop is expected again anyway.
-            Need::Confirmation => false,
-        }
-    }
-
     /// Begins to hand all chapters over, because the node stops. Topics with replicas refuse
     /// publishes from now on: a new message would overtake those that were handed over.
     fn begin_handover(self) {
