@@ -126,9 +126,10 @@ impl Progress {
                     deliver_at,
                 });
             }
-            match searches.iter().any(|search| record.next.seq < search.until) {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if searches.iter().any(|search| record.next.seq < search.until) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         })?;
         let positions = searches.iter().filter_map(|it| Some((it.name.clone(), it.position?)));

@@ -155,7 +155,9 @@ impl ChapterInfo {
     /// Lets a new channel join this open chapter. Returns `false` if the chapter must end instead.
     pub(crate) fn join(&mut self, channel: &ChannelName) -> bool {
         let may_join = !self.began_as_backlog && !self.is_listed(channel);
-        self.joining.extend(may_join.then(|| channel.clone()));
+        if may_join {
+            self.joining.push(channel.clone());
+        }
         may_join
     }
 
@@ -250,10 +252,12 @@ impl ChapterInfo {
         prior_attempts: PriorAttempts,
     ) {
         if self.is_listed(channel) {
-            self.updates.finished.extend((!done.is_empty()).then(|| (channel.clone(), done)));
-            self.updates
-                .tried
-                .extend((!prior_attempts.is_empty()).then(|| (channel.clone(), prior_attempts)));
+            if !done.is_empty() {
+                self.updates.finished.push((channel.clone(), done));
+            }
+            if !prior_attempts.is_empty() {
+                self.updates.tried.push((channel.clone(), prior_attempts));
+            }
         }
     }
 

@@ -70,9 +70,10 @@ impl Due {
 
     /// The times of publish and delivery for a checkpoint. [`Now::due`] makes the same end of them.
     pub(crate) fn stored(self, published: i64, now: Now) -> (i64, i64) {
-        match self.is_cut {
-            true => (published, self.wall),
-            false => (published.min(now.wall), now.wall_of(self.moment)),
+        if self.is_cut {
+            (published, self.wall)
+        } else {
+            (published.min(now.wall), now.wall_of(self.moment))
         }
     }
 }
@@ -97,9 +98,10 @@ impl ClockStep {
     fn correct(&self, id: u64, published: i64) -> i64 {
         // An earlier process may have had the right time. Its messages never become older.
         let is_safe = self.to > self.from || published >= self.started;
-        match id < self.below_id && published <= self.from && is_safe {
-            true => published.saturating_add(self.to.saturating_sub(self.from)),
-            false => published,
+        if id < self.below_id && published <= self.from && is_safe {
+            published.saturating_add(self.to.saturating_sub(self.from))
+        } else {
+            published
         }
     }
 }

@@ -155,7 +155,9 @@ impl Consumers {
     }
 
     pub(crate) fn listen(&mut self, id: ConsumerId) {
-        self.listeners.extend(self.consumers.contains_key(&id).then_some(id));
+        if self.consumers.contains_key(&id) {
+            self.listeners.insert(id);
+        }
     }
 
     pub(crate) fn has_listeners(&self) -> bool {

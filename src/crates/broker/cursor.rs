@@ -229,10 +229,12 @@ impl ChannelCursors {
 
     /// The first of [`with_unread`](Self::with_unread).
     pub(crate) fn first_unread(&self) -> Option<LogId> {
-        match self.own.has_unread() {
-            true => Some(LogId::OWN),
-            false if self.unread.is_empty() => None,
-            false => self.unread.first().map(|&(_, log_id)| log_id),
+        if self.own.has_unread() {
+            Some(LogId::OWN)
+        } else if self.unread.is_empty() {
+            None
+        } else {
+            self.unread.first().map(|&(_, log_id)| log_id)
         }
     }
 

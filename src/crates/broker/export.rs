@@ -219,9 +219,10 @@ impl RangeCopy {
                 batch.push_message(&record.message());
             }
             let bytes = record.next.offset - from.offset;
-            match bytes < self.bytes_max.min(BATCH_BYTES_MAX as u64) {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if bytes < self.bytes_max.min(BATCH_BYTES_MAX as u64) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         })?;
         self.read.end = after.clamp(from, self.until);

@@ -199,9 +199,10 @@ impl KeyQueues {
         self.passed += usize::from(matches!(pending.turn, Turn::Passed | Turn::Fresh));
         let key = self.queue_of(pending.key);
         let queue = self.by_key.entry(key).or_default();
-        match queue.waiting.back().is_none_or(|last| last.id < pending.id) {
-            true => queue.waiting.push_back(pending),
-            false => queue.waiting.insert(queue.index_of(pending.id, pending.log_id), pending),
+        if queue.waiting.back().is_none_or(|last| last.id < pending.id) {
+            queue.waiting.push_back(pending);
+        } else {
+            queue.waiting.insert(queue.index_of(pending.id, pending.log_id), pending);
         }
         if queue.gets_free(key) {
             self.free.push_back(key);

@@ -366,9 +366,10 @@ fn step_once(
             }
         }
         Step::CreateChannel(channel) => {
-            let capacity = match world.channels.contains_key(&channel) {
-                true => world.ephemeral_capacity(),
-                false => MEM_QUEUE_SIZE as usize,
+            let capacity = if world.channels.contains_key(&channel) {
+                world.ephemeral_capacity()
+            } else {
+                MEM_QUEUE_SIZE as usize
             };
             let name = channel_name(channel);
             if world.topic().create_channel(&name, now, wakes) {

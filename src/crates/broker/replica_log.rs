@@ -170,9 +170,10 @@ impl<D: Disk> ReplicaLog<D> {
 
 /// Fails if a log ends before `after`: the next records would leave a hole.
 pub(crate) fn must_reach(end: Position, after: Position) -> io::Result<()> {
-    match end < after {
-        true => Err(io::Error::other("an earlier write to this replica has failed")),
-        false => Ok(()),
+    if end < after {
+        Err(io::Error::other("an earlier write to this replica has failed"))
+    } else {
+        Ok(())
     }
 }
 

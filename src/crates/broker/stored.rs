@@ -100,13 +100,12 @@ impl<D: Disk> StoredTopic<D> {
         let saved = found.positions_in(LogId::OWN);
         let (log, recovery) = Log::open_with_positions(files.log, options.log.clone(), &saved)?;
         owner.tell(Notice::Opened(&recovery));
-        let compacted = match files.compacted.list()?.is_empty() {
-            true => None,
-            false => {
-                let saved = found.positions_in(LogId::COMPACTED);
-                let disk = files.compacted.clone();
-                Some(Log::open_with_positions(disk, options.compacted.clone(), &saved)?.0)
-            }
+        let compacted = if files.compacted.list()?.is_empty() {
+            None
+        } else {
+            let saved = found.positions_in(LogId::COMPACTED);
+            let disk = files.compacted.clone();
+            Some(Log::open_with_positions(disk, options.compacted.clone(), &saved)?.0)
         };
         found.undeferred = read_backlog_mark(&log);
         for flaw in found.flaws.iter() {
@@ -285,7 +284,7 @@ impl<D: Disk> StoredTopic<D> {
             (None, _) | (_, None) => Ok(()),
         };
         if written.is_err() {
-            for journal in files.journal.iter_mut() {
+            if let Some(journal) = &mut files.journal {
                 journal.miss_frame();
             }
             self.touch(); // the next round tries again
@@ -392,9 +391,10 @@ impl<D: Disk> StoredTopic<D> {
     /// If `is_disk_full`, all finished data is removed.
     pub fn round(&self, is_disk_full: bool, now: Now, owner: &dyn TopicOwner) -> Option<bool> {
         self.rewrite_unsynced(owner);
-        let quiet_rounds = match self.is_touched.swap(false, Ordering::Relaxed) {
-            true => 0,
-            false => self.quiet_rounds().saturating_add(1),
+        let quiet_rounds = if self.is_touched.swap(false, Ordering::Relaxed) {
+            0
+        } else {
+            self.quiet_rounds().saturating_add(1)
         };
         self.quiet_rounds.store(quiet_rounds, Ordering::Relaxed);
         let is_quiet = quiet_rounds == QUIET_ROUNDS_MAX;
@@ -480,9 +480,10 @@ impl<D: Disk> StoredTopic<D> {
         self.touch();
         let Some(stored) = given.transpose()?.flatten() else { return Ok(None) };
         self.sync(stored.log_id, owner)?;
-        match self.save(now, owner) {
-            true => Ok(Some(stored)),
-            false => Err(io::Error::other("cannot write a checkpoint").into()),
+        if self.save(now, owner) {
+            Ok(Some(stored))
+        } else {
+            Err(io::Error::other("cannot write a checkpoint").into())
         }
     }
 
@@ -720,9 +721,10 @@ mod tests {
         }
 
         fn before_journal(&self) -> io::Result<()> {
-            match self.refuses_journal.load(Ordering::Relaxed) {
-                true => Err(io::ErrorKind::StorageFull.into()),
-                false => Ok(()),
+            if self.refuses_journal.load(Ordering::Relaxed) {
+                Err(io::ErrorKind::StorageFull.into())
+            } else {
+                Ok(())
             }
         }
     }

@@ -109,9 +109,10 @@ impl<H: Host> Executor<'_, H> {
         let now = host.now().mono;
         let is_draining = self.is_draining();
         let backlogs = self.state().exports().backlogs.clone();
-        let topics = match is_draining {
-            true => host.topics(),
-            false => backlogs.keys().filter_map(|name| host.topic(name)).collect(),
+        let topics = if is_draining {
+            host.topics()
+        } else {
+            backlogs.keys().filter_map(|name| host.topic(name)).collect()
         };
         self.begin_period(now, &topics);
         let mut due = Vec::new();

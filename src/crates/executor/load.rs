@@ -52,8 +52,10 @@ impl<H: Host> Executor<'_, H> {
         let in_chapter = |chapter: &Chapter, error: io::Error| {
             io::Error::new(error.kind(), format!("chapter {chapter}: {error}"))
         };
-        for chapter in chapters.iter().filter(|_| !is_stale) {
-            self.find_own_chapter(chapter).map_err(|error| in_chapter(chapter, error))?;
+        if !is_stale {
+            for chapter in &chapters {
+                self.find_own_chapter(chapter).map_err(|error| in_chapter(chapter, error))?;
+            }
         }
         for chapter in &chapters {
             has_chapters |=

@@ -153,9 +153,10 @@ impl<H: Host> Executor<'_, H> {
             Some((*from, self.write(chapter, *after, *span, bytes)))
         }));
         let must_sync = self.host().is_fsync() && written.iter().any(|(_, end)| end.is_ok());
-        let synced = match must_sync {
-            true => self.place(chapter).and_then(|place| self.sync(chapter, &place)),
-            false => Ok(()),
+        let synced = if must_sync {
+            self.place(chapter).and_then(|place| self.sync(chapter, &place))
+        } else {
+            Ok(())
         };
         if let Some(Output::Write { after, .. }) = writes.first()
             && synced.is_ok()
@@ -207,12 +208,13 @@ impl<H: Host> Executor<'_, H> {
         let host = self.host();
         // Without the state, the next start does not know which channels the records are for.
         let is_durable = is_durable || host.is_fsync() && !host.has_chapter(chapter);
-        let saved = match mutant!(SkipsChapterStateSync) && !is_durable {
-            true => host.chapter_disk(chapter).and_then(|disk| {
+        let saved = if mutant!(SkipsChapterStateSync) && !is_durable {
+            host.chapter_disk(chapter).and_then(|disk| {
                 disk.append("planted", 0, state)?;
                 disk.rename("planted", CHAPTER_STATE_FILE)
-            }),
-            false => host.write_state(chapter, state, is_durable),
+            })
+        } else {
+            host.write_state(chapter, state, is_durable)
         };
         host.report_write(&chapter.topic, saved.as_ref().err());
         self.answer(Input::Saved { chapter, version, is_saved: saved.is_ok() });

@@ -84,9 +84,10 @@ impl Channel {
             key_check,
             consumer: &mut taker,
         };
-        let result = match self.is_ordered() {
-            true => filling.fill_in_order(self, logs, steps, deliver),
-            false => filling.fill(self, logs, deliver),
+        let result = if self.is_ordered() {
+            filling.fill_in_order(self, logs, steps, deliver)
+        } else {
+            filling.fill(self, logs, deliver)
         };
         let count = filling.count;
         let fresh = filling.fresh;
@@ -533,9 +534,10 @@ impl Filling<'_> {
                 }
             }
             self.visit(channel, id, cursor, &record, deliver);
-            match self.wants_more() && self.left > stop_at {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if self.wants_more() && self.left > stop_at {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         })?;
         if !has_stopped_early {

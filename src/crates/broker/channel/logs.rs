@@ -306,9 +306,10 @@ impl Channel {
                 } else {
                     cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(1);
                 }
-                match left > 0 && bytes_left > 0 {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
+                if left > 0 && bytes_left > 0 {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
                 }
             })?;
             cursor.next = cursor.next.max(after);
@@ -345,13 +346,14 @@ impl Channel {
         let all = Vec::from_iter(all);
         self.clear_pending(wakes);
         for (due, pending) in all {
-            match due {
-                _ if !keeps(&pending) && pending.log_id.is_compacted() => {
-                    self.pending.updates.finish_one(&pending)
+            if !keeps(&pending) {
+                if pending.log_id.is_compacted() {
+                    self.pending.updates.finish_one(&pending);
                 }
-                _ if !keeps(&pending) => {}
-                Some(due) => self.defer(pending, due),
-                None => self.pending.add_ready(pending),
+            } else if let Some(due) = due {
+                self.defer(pending, due);
+            } else {
+                self.pending.add_ready(pending);
             }
         }
         self.note_compacted_ids();

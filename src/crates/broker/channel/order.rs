@@ -138,14 +138,13 @@ impl Channel {
         let readable = self.cursors.depth() - self.cursors.stalled_depth();
         let unread = if may_read { readable.max(1) } else { 0 };
         let has_keys_to_read = key_queues.is_busy(UNKNOWN_KEY) || self.unread_compacted().is_some();
-        match order.is_held_up || self.waits_for_chapter() {
-            true => 0,
-            false => {
-                unread
-                    + (self.pending.ready_len() + key_queues.free_len()) as u64
-                    + u64::from(has_keys_to_read)
-                    + u64::from(key_queues.has_early() && self.cursors.first_readable().is_none())
-            }
+        if order.is_held_up || self.waits_for_chapter() {
+            0
+        } else {
+            unread
+                + (self.pending.ready_len() + key_queues.free_len()) as u64
+                + u64::from(has_keys_to_read)
+                + u64::from(key_queues.has_early() && self.cursors.first_readable().is_none())
         }
     }
 
@@ -321,7 +320,9 @@ impl Channel {
                 .get(pending.log_id)
                 .is_some_and(|it| pending.position >= it.next && it.has_unread());
             let is_expired = is_expired(pending, cut);
-            expired.extend(is_expired.then_some(pending.key));
+            if is_expired {
+                expired.push(pending.key);
+            }
             !is_ahead && !is_expired
         });
         for key in expired {
@@ -351,8 +352,10 @@ impl Channel {
     /// Sets a pending message aside as a dead letter, whatever its state. Returns whether the
     /// channel has such a message.
     pub(crate) fn give_up(&mut self, id: u64, wakes: &mut Wakes) -> bool {
+        if self.exhausted.contains(&id) {
+            return true;
+        }
         let pending = match self.pending.in_flight().get(id).map(|entry| entry.consumer) {
-            _ if self.exhausted.contains(&id) => return true,
             Some(by) => {
                 let taken = self.pending.take(id, by);
                 self.consumers.withdrawn(by, self.pending.in_flight(), wakes);

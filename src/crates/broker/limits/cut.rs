@@ -95,9 +95,10 @@ impl<'a> Cut<'a> {
     }
 
     pub(crate) fn count(&mut self, record: &Record<'_>) {
-        match self.is_expired(Stamp::of(record)) {
-            true => self.dropped.expired += 1,
-            false => self.dropped.overflow += 1,
+        if self.is_expired(Stamp::of(record)) {
+            self.dropped.expired += 1;
+        } else {
+            self.dropped.overflow += 1;
         }
         self.excess = self.excess.saturating_sub(1);
     }

@@ -364,8 +364,10 @@ impl<D: Disk> Topic<D> {
     /// Points all channels to the new positions of their messages, including those in flight.
     fn point_to(&mut self, to: LogId, positions: &BTreeMap<Location, Position>) {
         let mut needed = BTreeMap::new();
-        for (name, channel) in self.channels.iter_mut().filter(|_| !positions.is_empty()) {
-            needed.insert(name.clone(), channel.point_to(to, positions));
+        if !positions.is_empty() {
+            for (name, channel) in &mut self.channels {
+                needed.insert(name.clone(), channel.point_to(to, positions));
+            }
         }
         self.pass_compacted(to, |name| needed.remove(name).unwrap_or_default());
     }
@@ -430,9 +432,10 @@ impl ReadRecords {
 impl Emptying {
     /// The state for `segment`: this one, or a new one for another segment.
     fn of(self, segment: &SegmentInfo) -> Self {
-        match self.first == segment.first {
-            true => self,
-            false => Self { first: segment.first, ..Self::default() },
+        if self.first == segment.first {
+            self
+        } else {
+            Self { first: segment.first, ..Self::default() }
         }
     }
 }

@@ -136,10 +136,10 @@ impl<D: Disk> Searched<D> {
 
 /// The position of the record `seq`, or an earlier one, in a log that spans `all`.
 fn position_of(positions: &BTreeMap<u64, Position>, seq: u64, all: Range<Position>) -> Position {
-    match positions.range(..=seq).next_back() {
-        _ if seq >= all.end.seq => all.end,
-        known => known.map_or(all.start, |(_, position)| *position),
+    if seq >= all.end.seq {
+        return all.end;
     }
+    positions.range(..=seq).next_back().map_or(all.start, |(_, position)| *position)
 }
 
 /// Where a channel without a saved position begins. `positions` covers the log from `searched_from`

@@ -115,7 +115,9 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn sweep_key_queues(&mut self, now: Now) {
         for (name, channel) in self.channels.iter_mut().filter(|(_, it)| it.is_ordered()) {
             channel.sweep_key_queues(now, &self.settings);
-            self.freed.extend(channel.has_free_key().then(|| name.clone()));
+            if channel.has_free_key() {
+                self.freed.push(name.clone());
+            }
         }
     }
 

@@ -103,13 +103,19 @@ impl<D: Disk> Topic<D> {
                 break;
             }
             // A damaged record cannot be delivered, so it is not shown.
-            self.logs.body_of(pending, &mut |body| match wants(pending.id, body) {
-                true => peek.add(seen.clone(), body),
-                false => peek.count_read(body.len() + PENDING_READ_BYTES),
+            self.logs.body_of(pending, &mut |body| {
+                if wants(pending.id, body) {
+                    peek.add(seen.clone(), body);
+                } else {
+                    peek.count_read(body.len() + PENDING_READ_BYTES);
+                }
             })?;
         }
+        if state == MessageState::InFlight {
+            return Ok(Some(peek.seen));
+        }
         let wants_deferred = state == MessageState::Deferred;
-        for id in channel.cursors().with_unread().filter(|_| state != MessageState::InFlight) {
+        for id in channel.cursors().with_unread() {
             // A channel that was rewound finds deferred messages only as it reads.
             let cursor =
                 channel.cursors().get(id).filter(|it| !wants_deferred || it.is_behind_deferred());

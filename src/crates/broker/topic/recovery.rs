@@ -147,10 +147,7 @@ impl<D: Disk> Topic<D> {
         let log = &mut self.logs.own.records;
         log.read(log.start(), log.end().seq, &mut |record: Record<'_>| {
             only.remove(&record.id);
-            match record.id < last {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            }
+            if record.id < last { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         Ok(only.into_values().collect())
     }
@@ -223,13 +220,17 @@ pub fn missing<D: Disk>(
         let backlog = high_watermark
             .map(|high_watermark| gap.until.saturating_sub(gap.from.max(high_watermark.seq)));
         let messages = of_channels.chain(backlog).max().unwrap_or(0);
-        all.extend((messages > 0).then_some(Missing { file: gap.file, messages }));
+        if messages > 0 {
+            all.push(Missing { file: gap.file, messages });
+        }
     }
     let moved = known.iter().flat_map(|(_, pending)| positions_in(pending, LogId::COMPACTED));
     let lost =
         moved.filter(|&position| !compacted.is_some_and(|compacted| compacted.holds(position)));
     let messages = BTreeSet::from_iter(lost).len() as u64;
-    all.extend((messages > 0).then(|| Missing { file: "the side log".to_owned(), messages }));
+    if messages > 0 {
+        all.push(Missing { file: "the side log".to_owned(), messages });
+    }
     Ok(all)
 }
 

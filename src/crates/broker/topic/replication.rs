@@ -381,7 +381,9 @@ impl<D: Disk> Topic<D> {
             let is_needed = is_read
                 || self.logs.get(id).is_some_and(is_busy)
                 || role == Role::LocalOnly && self.retained_from(id, end, now) < end;
-            unneeded.extend((!is_needed).then_some((name, role)));
+            if !is_needed {
+                unneeded.push((name, role));
+            }
         }
         unneeded
     }

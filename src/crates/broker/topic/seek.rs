@@ -141,9 +141,10 @@ impl<D: Disk> Topic<D> {
             }
             search.from = record.next;
             has_passed = true;
-            match record.next.offset - from.offset < bytes_max {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if record.next.offset - from.offset < bytes_max {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         })?;
         match middle {
@@ -176,12 +177,10 @@ impl<D: Disk> Topic<D> {
         }
         for (_, pending) in channel.pending().iter() {
             let step = steps.get(&pending.log_id);
-            match steps.is_empty() || seek.keeps(pending, step) {
-                true => waiting += 1,
-                false => {
-                    dropped +=
-                        u64::from(step.is_none_or(|it| pending.position < it.to.min(it.next)))
-                }
+            if steps.is_empty() || seek.keeps(pending, step) {
+                waiting += 1;
+            } else {
+                dropped += u64::from(step.is_none_or(|it| pending.position < it.to.min(it.next)));
             }
         }
         let dropped = dropped.min(before);

@@ -70,9 +70,10 @@ impl<D: Disk> Topic<D> {
             return Unsubscribed::Stays;
         }
         self.delete_channel(channel);
-        match self.name.is_ephemeral() && self.channels.is_empty() {
-            true => Unsubscribed::TopicEnded,
-            false => Unsubscribed::ChannelEnded,
+        if self.name.is_ephemeral() && self.channels.is_empty() {
+            Unsubscribed::TopicEnded
+        } else {
+            Unsubscribed::ChannelEnded
         }
     }
 
