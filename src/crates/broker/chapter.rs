@@ -256,7 +256,7 @@ impl ChapterInfo {
                 self.updates.finished.push((channel.clone(), done));
             }
             if !prior_attempts.is_empty() {
-                self.updates.tried.push((channel.clone(), prior_attempts));
+                self.updates.attempts.push((channel.clone(), prior_attempts));
             }
         }
     }

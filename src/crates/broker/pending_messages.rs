@@ -58,7 +58,7 @@ impl PendingMessages {
             return self.add_behind(pending);
         }
         self.enter(&pending);
-        self.updates.tried(&pending, 0);
+        self.updates.note_attempts(&pending, 0);
         let number = self.ready.push(pending);
         self.note(Slot::Ready(number));
     }
@@ -69,7 +69,7 @@ impl PendingMessages {
             turns::forget_key(&mut pending);
         }
         self.enter(&pending);
-        self.updates.tried(&pending, due.wall());
+        self.updates.note_attempts(&pending, due.wall());
         let (moment, log_id, seq) = key(&pending, due);
         if let Some((duplicate, _)) = self.deferred.insert((moment, log_id, seq), (pending, due)) {
             self.left(duplicate);
@@ -95,7 +95,8 @@ impl PendingMessages {
     pub(crate) fn add_in_flight(&mut self, entry: InFlightEntry) {
         self.enter(&entry.pending);
         if entry.pending.attempts > 1 {
-            self.updates.tried(&entry.pending, 0); // most messages finish at their first attempt
+            // Most messages finish at their first attempt.
+            self.updates.note_attempts(&entry.pending, 0);
         }
         let id = entry.pending.id;
         self.in_flight.insert(entry);
@@ -126,7 +127,7 @@ impl PendingMessages {
     /// Makes a message that `consumer` holds ready again.
     pub(crate) fn give_back(&mut self, id: u64, consumer: ConsumerId) -> Result<(), Unanswered> {
         let entry = self.in_flight.take(id, consumer)?;
-        self.updates.tried(&entry.pending, 0);
+        self.updates.note_attempts(&entry.pending, 0);
         self.is_ready_again(entry.pending);
         Ok(())
     }
@@ -134,7 +135,7 @@ impl PendingMessages {
     /// As [`give_back`](Self::give_back), if its deadline is still `deadline`.
     pub(crate) fn time_out(&mut self, id: u64, consumer: ConsumerId, deadline: Moment) -> bool {
         let Some(entry) = self.in_flight.take_due(id, consumer, deadline) else { return false };
-        self.updates.tried(&entry.pending, 0);
+        self.updates.note_attempts(&entry.pending, 0);
         self.is_ready_again(entry.pending);
         true
     }
@@ -267,7 +268,7 @@ impl PendingMessages {
         let old = self.left(old);
         self.updates.finish_one(&old);
         self.enter(&moved);
-        self.updates.tried(&moved, 0);
+        self.updates.note_attempts(&moved, 0);
         self.note(slot);
     }
 

@@ -118,14 +118,14 @@ impl<H: Host> Executor<'_, H> {
         if resumes && !self.state().is_stopping() {
             self.end_exports(topic);
         }
-        self.review_duty(topic.name());
+        self.review_action(topic.name());
         Ok(if written? == Written::Nothing { ExportStep::Idle } else { ExportStep::Moved })
     }
 
     /// Why a topic, whose lock is `core`, must export now.
     fn purpose_of_export(self, name: &TopicName, core: &Topic<DiskOf<H>>) -> Option<Purpose> {
-        let duty = self.has_export_duty(name, core);
-        if duty == Some(true) {
+        let action = self.must_export_for_home(name, core);
+        if action == Some(true) {
             return Some(Purpose::Home);
         }
         if core.unexported() == 0 || !self.has_node_for_export() {
@@ -133,7 +133,7 @@ impl<H: Host> Executor<'_, H> {
         }
         let leaving = self.host().replicator().leaving();
         match leaving {
-            Leaving::Drains if duty.is_none() => Some(Purpose::Drain),
+            Leaving::Drains if action.is_none() => Some(Purpose::Drain),
             Leaving::No if matches!(self.home_role(name), HomeRole::NoHome | HomeRole::Serves) => {
                 let schedule = self.state().exports();
                 let is_due = schedule.factor_of_backlog(name) > Some(1) && schedule.allowance() > 0;

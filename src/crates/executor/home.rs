@@ -9,7 +9,7 @@ use grapevine_broker::{Gate, Lease, Policies, Topic};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{
-    HomeChange, HomeDuty, HomePolicy, HomeProgress, HomeRole, Input, MOVE_REST_BYTES_MAX,
+    HomeChange, HomePolicy, HomeProgress, HomeRole, Input, MOVE_REST_BYTES_MAX, PendingAction,
     SavedHomes, Term,
 };
 use grapevine_storage::{SharedText, SmallFile};
@@ -33,7 +33,7 @@ pub(crate) struct AppliedHomes {
 struct Locked {
     policies: Option<Arc<Policies>>,
     changes: BTreeMap<TopicName, HomeChange>,
-    /// The topics whose duty is not done.
+    /// The topics whose pending action is not done.
     busy: BTreeSet<TopicName>,
 }
 
@@ -50,7 +50,8 @@ impl AppliedHomes {
         let locked = self.locked.lock();
         locked.policies.as_ref().filter(|policies| policies.needs_home(topic))?;
         let role = HomeRole::Unknown;
-        let first = HomeChange { number: 0, role, duty: HomeDuty::None, stalls: 0, highest_id: 0 };
+        let first =
+            HomeChange { number: 0, role, action: PendingAction::None, stalls: 0, highest_id: 0 };
         Some(locked.changes.get(topic).copied().unwrap_or(first))
     }
 
@@ -147,7 +148,7 @@ impl<H: Host> Executor<'_, H> {
             }
             self.apply_role(topic);
         }
-        self.review_duty(name);
+        self.review_action(name);
     }
 
     /// Sets the gate of a topic. The role is read under the topic's lock, so the latest one wins.
@@ -158,22 +159,23 @@ impl<H: Host> Executor<'_, H> {
             let change = homes.change(topic.name());
             core.set_gate(homes.gate(change), wakes);
             let role = change.map_or(HomeRole::NoHome, |change| change.role);
-            let has_duty = change.is_some_and(|change| change.duty != HomeDuty::None);
-            if core.is_exporting() && !has_duty && (role != HomeRole::NoHome || !is_draining) {
+            let has_action = change.is_some_and(|change| change.action != PendingAction::None);
+            if core.is_exporting() && !has_action && (role != HomeRole::NoHome || !is_draining) {
                 core.set_exporting(false, now, wakes);
             }
             self.host().home_changed(topic, role);
         });
     }
 
-    /// Takes the next step of each duty that is not done.
+    /// Takes the next step of each pending action that is not done.
     pub fn review_homes(self) {
         for name in self.state().homes().busy() {
-            self.review_duty(&name);
+            self.review_action(&name);
         }
     }
 
-    /// Resumes the duty of a topic, whose lock is `core`, if it has got messages since its answer.
+    /// Resumes the pending action of a topic, whose lock is `core`, if it has got messages since
+    /// its answer.
     /// Dead letters may have been returned to it, for example.
     pub(crate) fn review_late_messages(self, topic: &H::Topic, core: &Topic<DiskOf<H>>) {
         if core.is_closed() && core.unexported() > 0 {
@@ -181,12 +183,12 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Reports how far a topic has got with its duty.
-    pub(crate) fn review_duty(self, name: &TopicName) {
+    /// Reports how far a topic has got with its pending action.
+    pub(crate) fn review_action(self, name: &TopicName) {
         let homes = self.state().homes();
-        let change = homes.change(name).filter(|change| change.duty != HomeDuty::None);
+        let change = homes.change(name).filter(|change| change.action != PendingAction::None);
         homes.set_busy(name, change.is_some());
-        let Some(HomeChange { number, duty, .. }) = change else { return };
+        let Some(HomeChange { number, action, .. }) = change else { return };
         let mut progress = HomeProgress {
             change: number,
             has_in_flight: false,
@@ -200,7 +202,9 @@ impl<H: Host> Executor<'_, H> {
                 return;
             }
             self.change(&topic, |core, now, wakes| {
-                let (HomeDuty::HandOver { by } | HomeDuty::Copy { by: Some(by) }) = duty else {
+                let (PendingAction::HandOver { by } | PendingAction::Copy { by: Some(by) }) =
+                    action
+                else {
                     return;
                 };
                 if by <= now.mono && core.has_in_flight() {
@@ -211,12 +215,13 @@ impl<H: Host> Executor<'_, H> {
             self.change(&topic, |core, _, _| {
                 progress.has_in_flight = core.has_in_flight();
                 progress.unexported_bytes = core.unexported_bytes();
-                must_export = core.is_exporting() || self.has_export_duty(name, core) == Some(true);
+                must_export =
+                    core.is_exporting() || self.must_export_for_home(name, core) == Some(true);
             });
         }
         progress.highest_id = self.host().ids().high_water();
         let is_done = !progress.has_in_flight && progress.unexported_bytes == 0 && !must_export;
-        homes.set_busy(name, !is_done || matches!(duty, HomeDuty::Copy { .. }));
+        homes.set_busy(name, !is_done || matches!(action, PendingAction::Copy { .. }));
         self.submit(Input::HomeProgress(name, progress));
         if must_export {
             self.host().export_wanted();
@@ -225,12 +230,16 @@ impl<H: Host> Executor<'_, H> {
 
     /// Whether a topic, whose lock is `core`, must export for its home or its next home. `None`: it
     /// has no home.
-    pub(crate) fn has_export_duty(self, name: &TopicName, core: &Topic<DiskOf<H>>) -> Option<bool> {
+    pub(crate) fn must_export_for_home(
+        self,
+        name: &TopicName,
+        core: &Topic<DiskOf<H>>,
+    ) -> Option<bool> {
         let change = self.state().homes().change(name).filter(|it| it.role != HomeRole::NoHome)?;
-        Some(match change.duty {
-            HomeDuty::None => false,
-            HomeDuty::Copy { .. } => core.unexported_bytes() > MOVE_REST_BYTES_MAX,
-            HomeDuty::HandOver { .. } => core.unexported() > 0,
+        Some(match change.action {
+            PendingAction::None => false,
+            PendingAction::Copy { .. } => core.unexported_bytes() > MOVE_REST_BYTES_MAX,
+            PendingAction::HandOver { .. } => core.unexported() > 0,
         })
     }
 
@@ -242,7 +251,7 @@ impl<H: Host> Executor<'_, H> {
         topics.retain(|topic| !self.state().exports().is_postponed(topic.name(), now));
         topics.retain(|topic| {
             self.host().try_lock(topic).is_some_and(|core| {
-                core.is_exporting() || self.has_export_duty(topic.name(), &core) == Some(true)
+                core.is_exporting() || self.must_export_for_home(topic.name(), &core) == Some(true)
             })
         });
         topics

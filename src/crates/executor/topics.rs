@@ -33,7 +33,8 @@ impl<H: Host> Executor<'_, H> {
     /// Tells the replicator what has happened in a topic, whose lock is `core`.
     pub fn pass_on_updates(self, topic: &H::Topic, core: &mut Topic<DiskOf<H>>) {
         for (name, updates) in core.updates() {
-            let ChapterUpdates { ended, finished, tried, must_save, damage, is_answered } = updates;
+            let ChapterUpdates { ended, finished, attempts, must_save, damage, is_answered } =
+                updates;
             let chapter = &Chapter::of(topic.name(), name);
             let now = self.host().now().mono;
             let mut replicator = self.host().replicator();
@@ -43,7 +44,7 @@ impl<H: Host> Executor<'_, H> {
             for (channel, done) in &finished {
                 replicator.handle(now, Input::Finished { chapter, channel, done });
             }
-            for (channel, prior_attempts) in tried {
+            for (channel, prior_attempts) in attempts {
                 replicator
                     .handle(now, Input::Attempts { chapter, channel: &channel, prior_attempts });
             }

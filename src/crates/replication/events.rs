@@ -297,7 +297,7 @@ pub enum Input<'a> {
     Forget(NodeId),
     /// This node stops, drains, or stays after all.
     Leaving(Leaving),
-    /// How far a topic has got with the duty of an [`Output::HomeChanged`].
+    /// How far a topic has got with the pending action of an [`Output::HomeChanged`].
     HomeProgress(&'a TopicName, HomeProgress),
     /// The process has stood still, for this many times by now.
     Stalled(u64),
@@ -491,8 +491,8 @@ pub enum Output {
     /// There is a new setting. Store all [settings](crate::Replicator::settings) for the next
     /// start.
     SettingChanged,
-    /// This node has another role or duty for a topic. Answer a duty with [`Input::HomeProgress`],
-    /// again and again until it is done.
+    /// This node has another role or pending action for a topic. Answer an action with
+    /// [`Input::HomeProgress`], again and again until it is done.
     HomeChanged {
         /// The topic.
         topic: TopicName,

@@ -51,7 +51,7 @@ impl HomeRole {
 
 /// What the caller must do with a topic besides its role, and report with [`HomeProgress`].
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub enum HomeDuty {
+pub enum PendingAction {
     /// Nothing.
     #[default]
     None,
@@ -67,22 +67,22 @@ pub enum HomeDuty {
     },
 }
 
-/// A new role or duty for one topic.
+/// A new role or pending action for one topic.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct HomeChange {
     /// Tells this change from all others of the process.
     pub number: u64,
     /// The role.
     pub role: HomeRole,
-    /// The duty.
-    pub duty: HomeDuty,
+    /// The pending action.
+    pub action: PendingAction,
     /// The role holds only while the process has stood still this often.
     pub stalls: u64,
     /// New messages must get ids above this one.
     pub highest_id: u64,
 }
 
-/// How far a topic has got with its [`HomeDuty`].
+/// How far a topic has got with its [`PendingAction`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct HomeProgress {
     /// The number of the [`HomeChange`] that was in force.

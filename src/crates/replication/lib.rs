@@ -82,6 +82,6 @@ pub use chapter::{Chapter, ChapterState, Term};
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use forward::{Arrival, FORWARD_WAIT_MAX, Forward, ForwardAnswer, ForwardStep, Peers};
 pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapter};
-pub use home_role::{HomeChange, HomeDuty, HomeProgress, HomeReport, HomeRole, Route};
+pub use home_role::{HomeChange, HomeProgress, HomeReport, HomeRole, PendingAction, Route};
 pub use replicator::Replicator;
 pub use salvage::{SalvageFiles, SalvageJob, SalvageRest, Salvaged};

@@ -111,7 +111,7 @@ impl Channel {
         let in_flight =
             self.pending.in_flight().sorted().into_iter().map(|entry| entry.pending.clone());
         for pending in Vec::from_iter(in_flight.filter(|pending| pending.log_id == log_id)) {
-            self.pending.updates.tried(&pending, 0);
+            self.pending.updates.note_attempts(&pending, 0);
         }
     }
 
@@ -178,7 +178,7 @@ impl Channel {
         &mut self,
         skipped: impl Fn(LogId) -> Ranges,
     ) -> BTreeMap<LogId, (Ranges, PriorAttempts)> {
-        let Updates { mut finished, tried } = std::mem::take(&mut self.pending.updates);
+        let Updates { mut finished, attempts } = std::mem::take(&mut self.pending.updates);
         // Everything before the first unfinished message is finished, except for records that
         // nobody could read.
         let behind = self.cursors.iter().filter(|(log_id, it)| {
@@ -200,10 +200,10 @@ impl Channel {
         for (log_id, from, until) in finished {
             all.entry(log_id).or_default().0.insert(from, until);
         }
-        for (log_id, seq, tried) in tried {
+        for (log_id, seq, attempt) in attempts {
             let (done, prior_attempts) = all.entry(log_id).or_default();
             if !done.contains(seq) {
-                prior_attempts.insert(seq, tried);
+                prior_attempts.insert(seq, attempt);
             }
         }
         all

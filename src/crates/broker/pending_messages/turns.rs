@@ -68,7 +68,7 @@ impl PendingMessages {
             pending.turn = Turn::Waits;
         }
         self.enter(&pending);
-        self.updates.tried(&pending, 0);
+        self.updates.note_attempts(&pending, 0);
         let slot = Slot::Behind(pending.key, pending.id, pending.log_id);
         self.key_queues.get_or_insert_default().push(pending);
         self.note(slot);

@@ -229,7 +229,7 @@ pub fn missing<D: Disk>(
         moved.filter(|&position| !compacted.is_some_and(|compacted| compacted.holds(position)));
     let messages = BTreeSet::from_iter(lost).len() as u64;
     if messages > 0 {
-        all.push(Missing { file: "the side log".to_owned(), messages });
+        all.push(Missing { file: "the compacted log".to_owned(), messages });
     }
     Ok(all)
 }

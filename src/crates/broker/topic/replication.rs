@@ -408,7 +408,7 @@ pub struct ChapterUpdates {
     /// come first, so that the chapter never seems finished while one of them needs it.
     pub finished: Vec<(ChannelName, Ranges)>,
     /// New deliveries and delays of unfinished messages.
-    pub tried: Vec<(ChannelName, PriorAttempts)>,
+    pub attempts: Vec<(ChannelName, PriorAttempts)>,
     /// Whether some of this is recorded only in the chapter's state, which must then be saved at
     /// once.
     pub must_save: bool,
@@ -422,7 +422,7 @@ pub struct ChapterUpdates {
 #[derive(Debug, Default)]
 pub(crate) struct Updates {
     pub(crate) finished: Vec<(LogId, u64, u64)>,
-    pub(crate) tried: Vec<(LogId, u64, Attempt)>,
+    pub(crate) attempts: Vec<(LogId, u64, Attempt)>,
 }
 
 impl Updates {
@@ -445,9 +445,9 @@ impl Updates {
     }
 
     /// Notes the attempts of a message. `due` is the end of its delay, or 0 if it has none.
-    pub(crate) fn tried(&mut self, pending: &PendingMessage, due: i64) {
+    pub(crate) fn note_attempts(&mut self, pending: &PendingMessage, due: i64) {
         if pending.log_id.is_chapter() && pending.attempts > 0 {
-            self.tried.push((
+            self.attempts.push((
                 pending.log_id,
                 pending.position.seq,
                 Attempt { attempts: pending.attempts, due },

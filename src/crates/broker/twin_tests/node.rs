@@ -133,7 +133,7 @@ impl Node {
             for (channel, done) in updates.finished {
                 chapter.known.channels.entry(channel).or_default().union(&done);
             }
-            for (channel, prior_attempts) in updates.tried {
+            for (channel, prior_attempts) in updates.attempts {
                 chapter.known.prior_attempts.entry(channel).or_default().extend(prior_attempts);
             }
         }

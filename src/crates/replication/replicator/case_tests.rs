@@ -498,7 +498,7 @@ fn publishers_do_not_wait_for_a_replica_that_goes_after_the_chapter_has_ended() 
         acknowledged.len()
     };
     carry_out(writer, NOW);
-    // A message on its way to the in-sync replica, which says goodbye. Then its stream ends.
+    // A message on its way to the in-sync replica, which announces its stop and hangs up.
     let now = NOW + Duration::from_secs(5);
     writer.handle(now, Input::Appended { chapter: &chapter, end: cursor(1) });
     carry_out(writer, now);

@@ -52,10 +52,10 @@ use super::replica::Replica;
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
 use crate::frame::{HomeStep, StatusKind};
-use crate::home_role::{HomeChange, HomeDuty, HomeProgress, HomeReport, HomeRole};
+use crate::home_role::{HomeChange, HomeProgress, HomeReport, HomeRole, PendingAction};
 
 /// Shortest time for which a node is waited for. Streams to other nodes open within a second.
-const PATIENCE_MIN: Duration = Duration::from_secs(2);
+const HOME_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// How long a node remembers the home of a topic of which it has nothing.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
@@ -64,7 +64,7 @@ const UNUSED_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 struct Home {
     claim: Option<Term>,
-    stance: Stance,
+    phase: Phase,
     /// Whether this node has the topic, and whether new messages get replicas.
     has_topic: bool,
     is_replicated: bool,
@@ -87,7 +87,7 @@ struct Home {
 }
 
 #[derive(Debug)]
-enum Stance {
+enum Phase {
     /// This node asks the others for their claim. `None`: it has no list of members yet.
     Asking(Option<Wait>),
     Following(Follower),
@@ -114,14 +114,14 @@ impl Target {
 #[derive(Clone, Copy, Debug)]
 struct Review {
     role: HomeRole,
-    duty: HomeDuty,
+    action: PendingAction,
     /// Whether nothing is due until the next event.
     is_settled: bool,
 }
 
 impl Review {
     const fn waiting(role: HomeRole) -> Self {
-        Self { role, duty: HomeDuty::None, is_settled: false }
+        Self { role, action: PendingAction::None, is_settled: false }
     }
 }
 
@@ -129,7 +129,7 @@ impl Home {
     fn new(claim: Option<Term>, now: Moment) -> Self {
         Self {
             claim,
-            stance: Stance::Asking(None),
+            phase: Phase::Asking(None),
             has_topic: false,
             is_replicated: false,
             missing: BTreeMap::new(),
@@ -165,7 +165,7 @@ impl Replicator {
     pub fn set_home_policy(&mut self, now: Moment, policy: HomePolicy) {
         for topic in self.homes.set_policy(policy) {
             self.clear_targets(&topic);
-            let change = self.homes.next_change(HomeRole::NoHome, HomeDuty::None, 0);
+            let change = self.homes.next_change(HomeRole::NoHome, PendingAction::None, 0);
             self.outputs.push_back(Output::HomeChanged { topic, change });
         }
         let mut topics = Vec::from_iter(self.replicas.keys().map(|it| it.topic.clone()));
@@ -198,7 +198,7 @@ impl Replicator {
 
     /// Whether this node has the greatest claim that it knows for a topic.
     pub(super) fn is_home(&self, topic: &TopicName) -> bool {
-        self.homes.get(topic).is_some_and(|home| matches!(home.stance, Stance::Leading(_)))
+        self.homes.get(topic).is_some_and(|home| matches!(home.phase, Phase::Leading(_)))
     }
 
     /// A report on each topic whose home this node knows or waits for.
@@ -208,13 +208,13 @@ impl Replicator {
             topic: topic.clone(),
             role: home.role(),
             waits_since: home.waits_since,
-            awaited: match &home.stance {
-                Stance::Asking(wait) => wait.iter().flat_map(Wait::nodes).collect(),
-                Stance::Leading(leader) => leader.awaited().collect(),
-                Stance::Following(_) if home.role() == HomeRole::Unknown => {
+            awaited: match &home.phase {
+                Phase::Asking(wait) => wait.iter().flat_map(Wait::nodes).collect(),
+                Phase::Leading(leader) => leader.awaited().collect(),
+                Phase::Following(_) if home.role() == HomeRole::Unknown => {
                     home.claim.iter().map(|claim| claim.primary).collect()
                 }
-                Stance::Following(_) => Vec::new(),
+                Phase::Following(_) => Vec::new(),
             },
             missing: home.missing.keys().copied().filter(|_| home.role().is_home()).collect(),
         });
@@ -222,8 +222,8 @@ impl Replicator {
     }
 
     /// How long a node that is out of reach, or makes no progress, is waited for.
-    fn patience(&self) -> Duration {
-        self.config.takeover_after.max(PATIENCE_MIN)
+    fn home_timeout(&self) -> Duration {
+        self.config.takeover_after.max(HOME_TIMEOUT_MIN)
     }
 
     /// Takes the steps that are due for the topics that events have marked.
@@ -239,10 +239,10 @@ impl Replicator {
     }
 
     fn review_home(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
-        Some(match self.homes.get(topic)?.stance {
-            Stance::Asking(_) => self.review_asking(now, topic)?,
-            Stance::Following(_) => self.review_following(now, topic)?,
-            Stance::Leading(_) => self.review_leading(now, topic)?,
+        Some(match self.homes.get(topic)?.phase {
+            Phase::Asking(_) => self.review_asking(now, topic)?,
+            Phase::Following(_) => self.review_following(now, topic)?,
+            Phase::Leading(_) => self.review_leading(now, topic)?,
         })
     }
 
@@ -253,16 +253,16 @@ impl Replicator {
             return Some(Review::waiting(HomeRole::Unknown));
         }
         if claim.is_none() && !self.members_without_homes().is_empty() {
-            self.homes.get_mut(topic)?.stance = Stance::Asking(None);
+            self.homes.get_mut(topic)?.phase = Phase::Asking(None);
             return Some(Review { is_settled: true, ..Review::waiting(HomeRole::NoHome) });
         }
-        if matches!(self.homes.get(topic)?.stance, Stance::Asking(None)) {
+        if matches!(self.homes.get(topic)?.phase, Phase::Asking(None)) {
             let wait = Wait::new(now, self.nodes_to_await(now, topic), 0);
-            self.homes.get_mut(topic)?.stance = Stance::Asking(Some(wait));
+            self.homes.get_mut(topic)?.phase = Phase::Asking(Some(wait));
             self.tell_all(now, topic, HomeStep::Asks);
         }
         self.end_hopeless_waits(now, topic);
-        let Stance::Asking(Some(wait)) = &self.homes.get(topic)?.stance else { return None };
+        let Phase::Asking(Some(wait)) = &self.homes.get(topic)?.phase else { return None };
         let (is_over, asked_at) = (wait.is_over(), wait.since());
         if !is_over {
             return Some(Review::waiting(HomeRole::Unknown));
@@ -294,36 +294,37 @@ impl Replicator {
         home.earlier_homes.extend(last.filter(|node| *node != self.me));
         home.earlier_homes.remove(&claim.primary);
         if claim.primary != self.me {
-            home.stance = Stance::Following(Follower::new(now));
+            home.phase = Phase::Following(Follower::new(now));
             // The claim may be newer than what this node knows of the other one's absence.
             self.homes.end_absence(claim.primary);
             self.tell_all(now, topic, HomeStep::Tells);
         } else if claim.epoch == self.epoch {
             self.begin_leading(now, topic);
-        } else if !matches!(home.stance, Stance::Asking(_)) {
+        } else if !matches!(home.phase, Phase::Asking(_)) {
             // An earlier process of this node was the home.
-            home.stance = Stance::Asking(None);
+            home.phase = Phase::Asking(None);
         }
     }
 
-    /// Tells the caller of a new role or duty.
+    /// Tells the caller of a new role or pending action.
     fn announce(&mut self, now: Moment, topic: &TopicName, review: Review) {
-        let Review { role, duty, is_settled } = review;
+        let Review { role, action, is_settled } = review;
         self.homes.set_settled(topic, is_settled);
         let stalls = self.homes.stalls();
         let Some(home) = self.homes.get_mut(topic) else { return };
         let is_waiting = match role {
             HomeRole::Unknown | HomeRole::Gathers => true,
-            HomeRole::StoresOnly => duty == HomeDuty::None,
+            HomeRole::StoresOnly => action == PendingAction::None,
             HomeRole::NoHome | HomeRole::Serves | HomeRole::Follows(_) => false,
         };
         home.waits_since = is_waiting.then(|| home.waits_since.unwrap_or(now));
-        let is_same = |it: HomeChange| it.role == role && it.duty == duty && it.stalls == stalls;
+        let is_same =
+            |it: HomeChange| it.role == role && it.action == action && it.stalls == stalls;
         if home.announced.is_some_and(is_same) {
             return;
         }
         let highest_id = home.highest_id;
-        let change = self.homes.next_change(role, duty, highest_id);
+        let change = self.homes.next_change(role, action, highest_id);
         if let Some(home) = self.homes.get_mut(topic) {
             home.announced = Some(change);
             home.progress = None;
@@ -346,11 +347,11 @@ impl Replicator {
     pub(super) fn stalled(&mut self, now: Moment, stalls: u64) {
         self.homes.note_stall(now, stalls);
         for topic in self.homes.topics() {
-            match self.homes.get_mut(&topic).map(|home| &mut home.stance) {
-                Some(Stance::Leading(_)) if mutant!(ServesOnAfterStall) => {}
-                Some(Stance::Leading(_)) => self.lead_after_stall(now, &topic),
-                Some(Stance::Following(follower)) => follower.restart_wait(),
-                Some(Stance::Asking(wait)) => *wait = None,
+            match self.homes.get_mut(&topic).map(|home| &mut home.phase) {
+                Some(Phase::Leading(_)) if mutant!(ServesOnAfterStall) => {}
+                Some(Phase::Leading(_)) => self.lead_after_stall(now, &topic),
+                Some(Phase::Following(follower)) => follower.restart_wait(),
+                Some(Phase::Asking(wait)) => *wait = None,
                 None => {}
             }
         }
@@ -379,7 +380,7 @@ impl Replicator {
             home.missing.retain(|_, missing| now.since(missing.since()) < forget_after);
             if !home.has_topic && !has_replicas && now.since(home.used_at) >= UNUSED_MAX {
                 self.homes.remove(&topic);
-                let change = self.homes.next_change(HomeRole::Unknown, HomeDuty::None, 0);
+                let change = self.homes.next_change(HomeRole::Unknown, PendingAction::None, 0);
                 self.outputs.push_back(Output::HomeChanged { topic, change });
             }
         }

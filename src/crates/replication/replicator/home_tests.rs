@@ -146,7 +146,7 @@ fn a_home_that_starts_again_waits_for_a_node_that_has_crashed_meanwhile() {
 }
 
 #[test]
-fn no_node_names_a_member_to_the_home_that_has_said_goodbye() {
+fn no_node_names_a_member_to_the_home_that_has_announced_its_stop() {
     let mut nodes = with_home(3);
     nodes.lose_sight_of(0, 2);
     nodes.begin_stop(2);
@@ -155,7 +155,7 @@ fn no_node_names_a_member_to_the_home_that_has_said_goodbye() {
 }
 
 #[test]
-fn a_node_that_has_said_goodbye_is_not_missing_although_it_began_another_answer() {
+fn a_node_that_has_announced_its_stop_is_not_missing_although_it_began_another_answer() {
     let mut nodes = with_home(3);
     nodes.begin_stop(2);
     nodes.set_stuck_bytes(2, 100);

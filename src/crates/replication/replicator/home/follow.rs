@@ -11,11 +11,11 @@ use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
 
 use super::lead::Missing;
-use super::{Review, Stance, Target, about};
+use super::{Phase, Review, Target, about};
 use crate::Replicator;
 use crate::chapter::{Chapter, Term};
 use crate::frame::{HomeStatus, HomeStep, Payload, StatusKind};
-use crate::home_role::{HomeDuty, HomeProgress, HomeRole};
+use crate::home_role::{HomeProgress, HomeRole, PendingAction};
 use crate::replicator::ending::Occasion;
 use crate::replicator::failover::{FAILOVER_STEP, rank_for_topic};
 use crate::replicator::replica::{Replica, Role};
@@ -99,16 +99,16 @@ impl Follower {
 
 impl Replicator {
     pub(super) fn follower_mut(&mut self, topic: &TopicName) -> Option<&mut Follower> {
-        match &mut self.homes.get_mut(topic)?.stance {
-            Stance::Following(follower) => Some(follower),
-            Stance::Asking(_) | Stance::Leading(_) => None,
+        match &mut self.homes.get_mut(topic)?.phase {
+            Phase::Following(follower) => Some(follower),
+            Phase::Asking(_) | Phase::Leading(_) => None,
         }
     }
 
     /// Handles a status of the home.
     pub(super) fn note_request(&mut self, now: Moment, topic: &TopicName, status: &HomeStatus) {
         let Some(home) = self.homes.get_mut(topic) else { return };
-        let Stance::Following(follower) = &mut home.stance else { return };
+        let Phase::Following(follower) = &mut home.phase else { return };
         home.missing.retain(|node, _| status.missing.contains(node));
         for &node in &status.missing {
             home.missing.entry(node).or_insert(Missing::passed_over(now));
@@ -159,7 +159,11 @@ impl Replicator {
         let left = bytes_left.unwrap_or(0) + progress.map_or(0, |it| it.unexported_bytes);
         self.report_to_home(now, topic, home, (!is_done).then_some(left));
         let is_settled = is_done && is_listed && self.follower_mut(topic)?.request.is_none();
-        Some(Review { role, duty: HomeDuty::HandOver { by: since + consumer_wait }, is_settled })
+        Some(Review {
+            role,
+            action: PendingAction::HandOver { by: since + consumer_wait },
+            is_settled,
+        })
     }
 
     /// Answers the home's request, or reports what is `left` to do.
@@ -276,7 +280,7 @@ impl Replicator {
         let timeout = if !self.expects(claim.primary) {
             delay
         } else if is_restarted || may_run {
-            self.patience() + delay // a home that is back claims the topic itself
+            self.home_timeout() + delay // a home that is back claims the topic itself
         } else if !self.is_replicated(topic) {
             self.config.takeover_after + delay
         } else if has_replica {

@@ -10,12 +10,12 @@ use grapevine_protocol::{Moment, TopicName};
 use super::ids::IdReplicas;
 use super::relocate::Move;
 use super::wait::Wait;
-use super::{PATIENCE_MIN, Review, Stance};
+use super::{HOME_TIMEOUT_MIN, Phase, Review};
 use crate::Replicator;
 use crate::chapter::Chapter;
 use crate::events::Output;
 use crate::frame::{HomeStatus, HomeStep};
-use crate::home_role::{HomeDuty, HomeRole};
+use crate::home_role::{HomeRole, PendingAction};
 use crate::known_nodes::NodeStatus;
 use crate::replicator::replica::{Replica, Role};
 
@@ -90,9 +90,9 @@ impl Leader {
 
 impl Replicator {
     pub(super) fn leader_mut(&mut self, topic: &TopicName) -> Option<&mut Leader> {
-        match &mut self.homes.get_mut(topic)?.stance {
-            Stance::Leading(leader) => Some(leader),
-            Stance::Asking(_) | Stance::Following(_) => None,
+        match &mut self.homes.get_mut(topic)?.phase {
+            Phase::Leading(leader) => Some(leader),
+            Phase::Asking(_) | Phase::Following(_) => None,
         }
     }
 
@@ -104,7 +104,7 @@ impl Replicator {
         awaited.extend(&home.earlier_homes);
         let wait = Wait::new(now, awaited, 0);
         home.missing.remove(&self.me);
-        home.stance = Stance::Leading(Box::new(Leader {
+        home.phase = Phase::Leading(Box::new(Leader {
             wait,
             requests: BTreeMap::new(),
             answered_at: None,
@@ -125,7 +125,7 @@ impl Replicator {
         self.begin_leading(now, topic);
         let is_alone = !self.homes.absences().is_empty() && self.nodes_in_reach().is_empty();
         if let Some(leader) = self.leader_mut(topic) {
-            leader.waits_until = is_alone.then_some(now + PATIENCE_MIN);
+            leader.waits_until = is_alone.then_some(now + HOME_TIMEOUT_MIN);
         }
     }
 
@@ -160,7 +160,7 @@ impl Replicator {
         };
         let me = self.me;
         let Some(home) = self.homes.get_mut(topic) else { return };
-        let Stance::Leading(leader) = &mut home.stance else { return };
+        let Phase::Leading(leader) = &mut home.phase else { return };
         let is_current = |it: &&mut Request| it.number == request || mutant!(CountsOldAnswer);
         let Some(known) = leader.requests.get_mut(&from).filter(is_current) else { return };
         if !mutant!(HomeKeepsOwnMessageIds) {
@@ -188,7 +188,7 @@ impl Replicator {
 
     fn take_answer(&mut self, now: Moment, topic: &TopicName, from: NodeId) {
         let Some(home) = self.homes.get_mut(topic) else { return };
-        let Stance::Leading(leader) = &mut home.stance else { return };
+        let Phase::Leading(leader) = &mut home.phase else { return };
         leader.wait.end(from);
         leader.requests.remove(&from);
         let missing = home.missing.remove(&from);
@@ -219,13 +219,13 @@ impl Replicator {
             }
         }
         let has_chapters = self.take_chapters_over(now, topic);
-        let patience = self.patience();
+        let timeout = self.home_timeout();
         let leader = self.leader_mut(topic)?;
         if leader.waits_until.is_some_and(|until| now < until) {
             return Some(Review::waiting(HomeRole::Gathers));
         }
         if !leader.wait.is_over() && !mutant!(HomeWorksWithoutAnswers) {
-            if leader.wait.duration(now) < patience {
+            if leader.wait.duration(now) < timeout {
                 return Some(Review::waiting(HomeRole::Gathers));
             }
             for node in Vec::from_iter(leader.wait.nodes()) {
@@ -236,7 +236,7 @@ impl Replicator {
         if !leader.is_serving {
             let answered_at = *leader.answered_at.get_or_insert(now);
             if !has_chapters
-                && (now.since(answered_at) < patience || self.give_up_on_primaries(now, topic))
+                && (now.since(answered_at) < timeout || self.give_up_on_primaries(now, topic))
             {
                 let stores = self.homes.get(topic)?.role() == HomeRole::StoresOnly;
                 let role = if stores { HomeRole::StoresOnly } else { HomeRole::Gathers };
@@ -248,7 +248,7 @@ impl Replicator {
         let are_ids_replicated = self.replicate_ids(now, topic);
         Some(self.review_move(now, topic).unwrap_or(Review {
             role: HomeRole::Serves,
-            duty: HomeDuty::None,
+            action: PendingAction::None,
             is_settled: are_ids_replicated && has_chapters,
         }))
     }
@@ -331,7 +331,7 @@ impl Replicator {
         replica: &Replica,
     ) -> bool {
         let Some(home) = self.homes.get(&chapter.topic) else { return false };
-        let Stance::Leading(leader) = &home.stance else { return false };
+        let Phase::Leading(leader) = &home.phase else { return false };
         let primary = replica.term().primary;
         let is_given_up = home.missing.contains_key(&primary)
             && !leader.wait.is_awaited(primary)

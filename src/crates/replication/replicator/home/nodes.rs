@@ -6,7 +6,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 
-use super::Stance;
+use super::Phase;
 use crate::Replicator;
 use crate::events::{Leaving, Member};
 use crate::frame::{FrameError, HOMES_REVISION, HomeStep, Payload, REPLICA_NODES_MAX};
@@ -109,7 +109,7 @@ impl Replicator {
         members: &BTreeMap<NodeId, Member>,
     ) {
         // Homes that begin with this process wait for its restored members within this time.
-        if self.members_since.is_some_and(|since| now.since(since) >= self.patience() * 2) {
+        if self.members_since.is_some_and(|since| now.since(since) >= self.home_timeout() * 2) {
             self.homes.forget_restored_members();
         }
         if self.members.as_ref() == Some(members) {
@@ -140,14 +140,14 @@ impl Replicator {
         self.tell_of_left_nodes(node);
         for topic in self.homes.topics() {
             self.homes.mark(&topic);
-            match self.homes.get_mut(&topic).map(|home| &mut home.stance) {
-                Some(Stance::Leading(_)) => self.await_returning(now, &topic, node),
-                Some(Stance::Following(_)) => self.tell(now, &topic, node, HomeStep::Tells),
-                Some(Stance::Asking(Some(wait))) => {
+            match self.homes.get_mut(&topic).map(|home| &mut home.phase) {
+                Some(Phase::Leading(_)) => self.await_returning(now, &topic, node),
+                Some(Phase::Following(_)) => self.tell(now, &topic, node, HomeStep::Tells),
+                Some(Phase::Asking(Some(wait))) => {
                     wait.insert(now, node, 0);
                     self.tell(now, &topic, node, HomeStep::Asks);
                 }
-                Some(Stance::Asking(None)) | None => {}
+                Some(Phase::Asking(None)) | None => {}
             }
         }
     }
@@ -190,10 +190,10 @@ impl Replicator {
             self.homes.mark(&topic);
             let Some(home) = self.homes.get_mut(&topic) else { continue };
             let is_home = home.claim.is_some_and(|claim| claim.primary == node);
-            match &mut home.stance {
-                Stance::Following(follower) if is_home => follower.lose_stream(),
-                Stance::Leading(leader) => leader.lose_node(node),
-                Stance::Following(_) | Stance::Asking(_) => {}
+            match &mut home.phase {
+                Phase::Following(follower) if is_home => follower.lose_stream(),
+                Phase::Leading(leader) => leader.lose_node(node),
+                Phase::Following(_) | Phase::Asking(_) => {}
             }
         }
     }

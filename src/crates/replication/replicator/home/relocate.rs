@@ -11,10 +11,10 @@ use grapevine_hooks::sometimes;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::follow::is_quiet;
-use super::{Home, Review, Stance, Target};
+use super::{Home, Phase, Review, Target};
 use crate::Replicator;
 use crate::events::{Leaving, Member};
-use crate::home_role::{HomeDuty, HomeRole};
+use crate::home_role::{HomeRole, PendingAction};
 use crate::replicator::failover::rank_for_topic;
 
 /// Longest time that a stop waits for its homes to move. A home that takes longer stays.
@@ -51,14 +51,14 @@ impl Replicator {
             it.accepts_replicas && it.speaks_version_4() && !self.knows_homes(it.node)
         };
         let expects_streams = self.members.as_ref().is_none_or(|all| all.values().any(is_expected));
-        let has_left = |topic: &TopicName, home: &Home| match (&home.stance, home.claim) {
-            (Stance::Leading(_), _) => !self.has_anything_of(topic, home) || !may_move,
-            (Stance::Following(follower), Some(claim)) if self.knows_homes(claim.primary) => {
+        let has_left = |topic: &TopicName, home: &Home| match (&home.phase, home.claim) {
+            (Phase::Leading(_), _) => !self.has_anything_of(topic, home) || !may_move,
+            (Phase::Following(follower), Some(claim)) if self.knows_homes(claim.primary) => {
                 follower.is_confirmed() && self.has_handed_over(topic, home)
             }
-            (Stance::Asking(_), _) if home.role() == HomeRole::NoHome => true,
-            (Stance::Asking(_), _) => !may_move && !expects_streams,
-            (Stance::Following(_), _) => true,
+            (Phase::Asking(_), _) if home.role() == HomeRole::NoHome => true,
+            (Phase::Asking(_), _) => !may_move && !expects_streams,
+            (Phase::Following(_), _) => true,
         };
         self.homes.iter().all(|(topic, home)| has_left(topic, home))
     }
@@ -74,7 +74,7 @@ impl Replicator {
 
     /// Whether another node is the home, and has all messages and ids of this one.
     fn has_handed_over(&self, topic: &TopicName, home: &Home) -> bool {
-        let (Stance::Following(follower), Some(claim)) = (&home.stance, home.claim) else {
+        let (Phase::Following(follower), Some(claim)) = (&home.phase, home.claim) else {
             return false;
         };
         follower.has_only_chapters() && self.bytes_for_home(topic, claim).is_none()
@@ -86,7 +86,7 @@ impl Replicator {
 
     /// How long the consumers of a node that ceases to be the home may keep their messages.
     pub(super) fn consumer_wait(&self) -> Duration {
-        let wait = self.patience() / 2;
+        let wait = self.home_timeout() / 2;
         if self.homes.is_stopping() { wait.min(HOME_MOVE_MAX / 2) } else { wait }
     }
 
@@ -139,16 +139,16 @@ impl Replicator {
                 return Some(Review::waiting(HomeRole::Unknown));
             }
             // Publishers are faster than the copy, or the disk fails. Consumers must go on.
-            Some(since) if now.since(since) >= self.patience() => planned.suspended_at = None,
+            Some(since) if now.since(since) >= self.home_timeout() => planned.suspended_at = None,
             Some(_) | None => {}
         }
         *self.leader_mut(topic)?.planned_move() = Some(planned);
-        let (role, duty) = match planned.suspended_at {
-            None => (HomeRole::Serves, HomeDuty::Copy { by: None }),
+        let (role, action) = match planned.suspended_at {
+            None => (HomeRole::Serves, PendingAction::Copy { by: None }),
             Some(at) => {
-                (HomeRole::StoresOnly, HomeDuty::Copy { by: Some(at + self.consumer_wait()) })
+                (HomeRole::StoresOnly, PendingAction::Copy { by: Some(at + self.consumer_wait()) })
             }
         };
-        Some(Review { role, duty, is_settled: false })
+        Some(Review { role, action, is_settled: false })
     }
 }

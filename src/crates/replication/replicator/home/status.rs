@@ -11,7 +11,7 @@ use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
 
-use super::{Stance, about, is_greater};
+use super::{Phase, about, is_greater};
 use crate::Replicator;
 use crate::chapter::Term;
 use crate::frame::{FrameError, HomeStatus, HomeStep, Payload, REPLICA_NODES_MAX};
@@ -24,7 +24,7 @@ impl Replicator {
             matches!(step, HomeStep::Replies | HomeStep::Works { .. } | HomeStep::Answers { .. });
         let members = if has_members {
             self.living_nodes()
-        } else if let Stance::Leading(leader) = &home.stance {
+        } else if let Phase::Leading(leader) = &home.phase {
             leader.awaited().take(REPLICA_NODES_MAX).collect()
         } else {
             Vec::new()
@@ -68,7 +68,7 @@ impl Replicator {
             return Ok(());
         };
         // A claim that only this node's file has may be outdated, so it is not followed yet.
-        let is_confirmed = matches!(home.stance, Stance::Asking(_)) && home.claim == claim;
+        let is_confirmed = matches!(home.phase, Phase::Asking(_)) && home.claim == claim;
         if let Some(claim) = claim.filter(|it| is_confirmed || is_greater(topic, *it, home.claim)) {
             self.adopt(now, topic, claim);
         }
@@ -95,7 +95,7 @@ impl Replicator {
     /// Notes the reply to this node's question.
     fn note_reply(&mut self, now: Moment, topic: &TopicName, from: NodeId, members: &[NodeId]) {
         let me = self.me;
-        let Some(Stance::Asking(Some(wait))) = self.homes.get_mut(topic).map(|it| &mut it.stance)
+        let Some(Phase::Asking(Some(wait))) = self.homes.get_mut(topic).map(|it| &mut it.phase)
         else {
             return;
         };

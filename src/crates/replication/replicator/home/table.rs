@@ -12,7 +12,7 @@ use super::Home;
 use super::nodes::Absence;
 use crate::Replicator;
 use crate::chapter::Term;
-use crate::home_role::{HomeChange, HomeDuty, HomeRole};
+use crate::home_role::{HomeChange, HomeRole, PendingAction};
 
 /// Most topics whose homes a node keeps track of because other nodes name them.
 const REMOTE_HOMES_MAX: usize = 1_000_000;
@@ -188,10 +188,10 @@ impl Homes {
     pub(super) const fn next_change(
         &mut self,
         role: HomeRole,
-        duty: HomeDuty,
+        action: PendingAction,
         highest_id: u64,
     ) -> HomeChange {
-        HomeChange { number: self.next_number(), role, duty, stalls: self.stalls, highest_id }
+        HomeChange { number: self.next_number(), role, action, stalls: self.stalls, highest_id }
     }
 
     pub(super) const fn stalls(&self) -> u64 {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 
-use super::Stance;
+use super::Phase;
 use crate::Replicator;
 
 /// The nodes whose answers are missing.
@@ -102,7 +102,7 @@ impl Wait {
     }
 }
 
-impl Stance {
+impl Phase {
     pub(super) fn wait_mut(&mut self) -> Option<&mut Wait> {
         match self {
             Self::Asking(wait) => wait.as_mut(),
@@ -116,21 +116,21 @@ impl Replicator {
     /// Stops waiting for the nodes that have left, are down while the topic has replicas, or have
     /// used up their time. Returns them.
     pub(super) fn end_hopeless_waits(&mut self, now: Moment, topic: &TopicName) -> Vec<NodeId> {
-        let wait = self.homes.get_mut(topic).and_then(|home| home.stance.wait_mut());
+        let wait = self.homes.get_mut(topic).and_then(|home| home.phase.wait_mut());
         let mut awaited = wait.map(|wait| wait.awaited.clone()).unwrap_or_default();
-        let patience = self.patience();
+        let timeout = self.home_timeout();
         awaited.retain(|&node, awaited| {
             if self.knows_homes(node) {
-                return now.since(awaited.progress_at) >= patience;
+                return now.since(awaited.progress_at) >= timeout;
             }
             let absence = *self.homes.absence(node, now);
             absence.has_left()
-                || absence.duration(now) >= patience
+                || absence.duration(now) >= timeout
                 || absence.is_down() && self.is_replicated(topic)
                 || self.is_older_member(node)
                 || !self.expects(node)
         });
-        if let Some(wait) = self.homes.get_mut(topic).and_then(|home| home.stance.wait_mut()) {
+        if let Some(wait) = self.homes.get_mut(topic).and_then(|home| home.phase.wait_mut()) {
             for &node in awaited.keys() {
                 wait.end(node);
             }

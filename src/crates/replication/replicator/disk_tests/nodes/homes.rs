@@ -6,8 +6,8 @@ use grapevine_protocol::TopicName;
 use super::{Nodes, STEP};
 use crate::frame::{Frame, Payload, REVISION_TOPIC};
 use crate::{
-    Chapter, ChapterState, HOME_MOVE_MAX, HomeChange, HomeDuty, HomePolicy, HomeProgress, HomeRole,
-    Input, Leaving, Output, SavedHomes, Term,
+    Chapter, ChapterState, HOME_MOVE_MAX, HomeChange, HomePolicy, HomeProgress, HomeRole, Input,
+    Leaving, Output, PendingAction, SavedHomes, Term,
 };
 
 /// What one node has that concerns homes.
@@ -106,7 +106,7 @@ impl Nodes {
     pub(super) fn carry_out_for_home(&mut self, index: usize, output: Output) {
         let node = &mut self.nodes[index];
         match output {
-            Output::HomeChanged { topic, change: HomeChange { number, role, duty, .. } } => {
+            Output::HomeChanged { topic, change: HomeChange { number, role, action, .. } } => {
                 node.homes.role = role;
                 let progress = HomeProgress {
                     change: number,
@@ -114,7 +114,7 @@ impl Nodes {
                     unexported_bytes: node.homes.stuck_bytes,
                     highest_id: 0,
                 };
-                if duty != HomeDuty::None {
+                if action != PendingAction::None {
                     self.tell(index, Input::HomeProgress(&topic, progress));
                 }
             }
