@@ -83,7 +83,7 @@ pub use topic::order::{Blocked, OrderLimits};
 pub use topic::peek::{MessageState, PeekLimits, Seen, ShownId, Wants};
 pub use topic::recovery::{Missing, missing};
 pub use topic::replication::ChapterUpdates;
-pub use topic::replication::{NewChapter, ReplicationHandle, Stored};
+pub use topic::replication::{BatchEnd, NewChapter, ReplicationHandle};
 pub use topic::seek::{Moved, Seek, Target};
 pub use topic::stats::{ChannelStats, ConsumerStats, TopicStats};
 pub use topic::subscription::{SubscribeError, Unsubscribed};

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use grapevine_storage::{LogId, Position, Ranges};
 
-use crate::Stored;
+use crate::BatchEnd;
 use crate::topic_log::Location;
 
 /// Messages that compaction has copied to another chapter, so that each has two records.
 #[derive(Debug)]
 pub(crate) struct Move {
-    pub(crate) to: Stored,
+    pub(crate) to: BatchEnd,
     /// For each old record, the position of the new one.
     pub(crate) places: BTreeMap<Location, Position>,
 }

@@ -18,8 +18,8 @@ use grapevine_storage::{
 
 use crate::topic::recovery::missing;
 use crate::{
-    Deleted, Forgotten, KnownChapter, Missing, Now, PublishError, ReplicationHandle, Searched,
-    Settings, Stored, Topic, Wakes,
+    BatchEnd, Deleted, Forgotten, KnownChapter, Missing, Now, PublishError, ReplicationHandle,
+    Searched, Settings, Topic, Wakes,
 };
 
 /// Number of quiet rounds after which a topic frees its buffers and file handles, and removes all
@@ -472,7 +472,7 @@ impl<D: Disk> StoredTopic<D> {
         now: Now,
         wakes: &mut Wakes,
         owner: &dyn TopicOwner,
-    ) -> Result<Option<Stored>, PublishError> {
+    ) -> Result<Option<BatchEnd>, PublishError> {
         let mut open = || self.open_compacted();
         let given = self.unless_gone(|| {
             self.lock().return_to_channel(channel, letters, &mut open, replication, wakes)

@@ -15,7 +15,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{Stored, Topic};
+use grapevine_broker::{BatchEnd, Topic};
 use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
 use grapevine_replication::ReplicaTarget;
@@ -49,7 +49,7 @@ pub trait DurabilityHost {
     fn replica_target(&self) -> ReplicaTarget;
 
     /// Whether a log is synced up to this place.
-    fn is_synced(&self, place: Stored) -> bool;
+    fn is_synced(&self, place: BatchEnd) -> bool;
 
     /// See [`ExecutorState::waiters`](crate::ExecutorState::waiters).
     fn waiters(&self, chapter: ChapterName) -> Option<Arc<Self::Waiters>>;
@@ -59,7 +59,7 @@ pub trait DurabilityHost {
     /// # Errors
     ///
     /// The log cannot be read.
-    fn originals(&self, place: Stored, ids: &[u128]) -> io::Result<Originals>;
+    fn originals(&self, place: BatchEnd, ids: &[u128]) -> io::Result<Originals>;
 }
 
 /// What a node does next for a publisher.
@@ -74,7 +74,7 @@ pub enum DurabilityStep<W> {
         end: Position,
     },
     /// The same for a log with the originals of repeats.
-    SyncOriginals(Stored),
+    SyncOriginals(BatchEnd),
     /// Take the next step when `waiters` know the replicas of the records below `end`.
     AwaitReplicas {
         /// Those of the chapter.
@@ -166,7 +166,7 @@ enum Phase {
 struct Repeats {
     ids: Vec<u128>,
     /// The logs that may have them, and are not known to be durable. The last one is next.
-    places: Vec<Stored>,
+    places: Vec<BatchEnd>,
     phase: OriginalsPhase,
 }
 
@@ -183,7 +183,7 @@ enum OriginalsPhase {
         until: Moment,
     },
     /// Only a sync up to this place may be missing.
-    Replicated(Stored),
+    Replicated(BatchEnd),
 }
 
 impl<W> Clone for Durability<W> {
@@ -198,7 +198,7 @@ impl<W: Waiters> Durability<W> {
     pub fn new<D: Disk>(
         topic: &Topic<D>,
         batch: &Batch,
-        place: Stored,
+        place: BatchEnd,
         waiters: Option<Arc<W>>,
     ) -> Self {
         let stored = Self::without_repeats(place, waiters);
@@ -209,13 +209,13 @@ impl<W: Waiters> Durability<W> {
     }
 
     /// The same for messages that have passed no check for repeats.
-    pub fn without_repeats(place: Stored, waiters: Option<Arc<W>>) -> Self {
+    pub fn without_repeats(place: BatchEnd, waiters: Option<Arc<W>>) -> Self {
         // The compacted log is synced when it is written.
         let phase = if place.log_id == LogId::COMPACTED { Phase::Synced } else { Phase::Appended };
         Self { log_id: place.log_id, end: place.end, waiters, repeats: None, phase }
     }
 
-    fn with_repeats(mut self, ids: &[u128], mut places: Vec<Stored>, are_all: bool) -> Self {
+    fn with_repeats(mut self, ids: &[u128], mut places: Vec<BatchEnd>, are_all: bool) -> Self {
         if are_all {
             // Nothing was stored.
             self.waiters = None;

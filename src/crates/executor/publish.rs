@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use grapevine_broker::{
-    EndReason, NewChapter, Now, PublishError, ReplicationHandle, Stored, Topic, Wakes,
+    BatchEnd, EndReason, NewChapter, Now, PublishError, ReplicationHandle, Topic, Wakes,
 };
 use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
@@ -51,7 +51,7 @@ impl<H: Host> TopicReplication<'_, H> {
         core: &mut Topic<DiskOf<H>>,
         batch: &mut Batch,
         wakes: &mut Wakes,
-    ) -> Result<Stored, PublishError> {
+    ) -> Result<BatchEnd, PublishError> {
         // Checked under the topic's lock, so the stop ends any chapter that gets this batch.
         if self.executor.state().is_stopping() && !mutant!(PublishesDuringHandover) {
             return Err(PublishError::Exiting);

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use grapevine_broker::Stored;
+use grapevine_broker::BatchEnd;
 use grapevine_replication::Chapter;
 use grapevine_storage::Position;
 
@@ -13,7 +13,7 @@ use crate::{Executor, Host, HostedTopic, Waiters as _};
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Originals {
     /// They have their replicas, or are finished. Only a sync of this place may be missing.
-    Durable(Stored),
+    Durable(BatchEnd),
     /// The log is being searched for them. Ask again at once.
     Searching,
     /// Some lack replicas. Ask again later.
@@ -27,7 +27,12 @@ impl<H: Host> Executor<'_, H> {
     /// # Errors
     ///
     /// The log cannot be read.
-    pub fn originals(self, topic: &H::Topic, first: Stored, ids: &[u128]) -> io::Result<Originals> {
+    pub fn originals(
+        self,
+        topic: &H::Topic,
+        first: BatchEnd,
+        ids: &[u128],
+    ) -> io::Result<Originals> {
         let Some(name) = first.name else { return Ok(Originals::Durable(first)) };
         let chapter = Chapter::of(topic.name(), name);
         let min = usize::from(self.host().replica_target(topic.name()).min);
@@ -38,7 +43,7 @@ impl<H: Host> Executor<'_, H> {
         let firsts = topic.stored().lock().firsts_of_repeats();
         // Otherwise the chapter is finished, or another node is its primary.
         let Some(now) = firsts.into_iter().find(|it| it.name == Some(name)) else {
-            return Ok(Originals::Durable(Stored { end: Position::default(), ..first }));
+            return Ok(Originals::Durable(BatchEnd { end: Position::default(), ..first }));
         };
         if !now.log_id.is_chapter() {
             return Ok(Originals::AwaitingDurability); // the topic still waits for the chapter

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::Stored as Place;
+use grapevine_broker::BatchEnd;
 use grapevine_executor::{
     Durability, DurabilityHost, DurabilityStep, NotDurable, Originals, Replicated,
 };
@@ -107,7 +107,7 @@ impl DurabilityHost for Topic {
         self.registry.replication().replica_target(self.replication.factor())
     }
 
-    fn is_synced(&self, place: Place) -> bool {
+    fn is_synced(&self, place: BatchEnd) -> bool {
         self.core.lock().is_synced(place.log_id, place.end)
     }
 
@@ -115,7 +115,7 @@ impl DurabilityHost for Topic {
         self.registry.replication().executor_state().waiters(&Chapter::of(&self.name, chapter))
     }
 
-    fn originals(&self, place: Place, ids: &[u128]) -> io::Result<Originals> {
+    fn originals(&self, place: BatchEnd, ids: &[u128]) -> io::Result<Originals> {
         self.registry.executor().originals(self, place, ids)
     }
 }

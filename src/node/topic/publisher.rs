@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use grapevine_broker::{Now, PublishError, Stored as Place, Wakes};
+use grapevine_broker::{BatchEnd, Now, PublishError, Wakes};
 use grapevine_executor::{Durability, DurabilityHost as _, Replicated, TopicReplication};
 use grapevine_replication::Route;
 use grapevine_storage::{Batch, LogId};
@@ -165,7 +165,7 @@ impl<'a> Publisher<'a> {
             Some(handle) => (handle.publish(core, batch, wakes)?, handle.waiters()),
             None => {
                 let end = core.publish(batch, self.topic.registry.ids(), now, wakes)?;
-                (Place { log_id: LogId::OWN, name: None, end }, None)
+                (BatchEnd { log_id: LogId::OWN, name: None, end }, None)
             }
         };
         Ok(Stored::new(Durability::new(core, batch, place, waiters)))

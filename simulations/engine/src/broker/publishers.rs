@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::Stored;
+use grapevine_broker::BatchEnd;
 use grapevine_executor::{
     Durability, DurabilityHost, Executor, Host as _, HostedTopic as _, Originals,
 };
@@ -75,7 +75,7 @@ impl DurabilityHost for TopicOfPublish<'_, '_> {
         self.machine.map_or(alone, |machine| machine.replica_target(self.topic.name()))
     }
 
-    fn is_synced(&self, place: Stored) -> bool {
+    fn is_synced(&self, place: BatchEnd) -> bool {
         self.topic.lock().is_synced(place.log_id, place.end)
     }
 
@@ -83,7 +83,7 @@ impl DurabilityHost for TopicOfPublish<'_, '_> {
         self.machine?.executor_state().waiters(&Chapter::of(self.topic.name(), chapter))
     }
 
-    fn originals(&self, place: Stored, ids: &[u128]) -> io::Result<Originals> {
+    fn originals(&self, place: BatchEnd, ids: &[u128]) -> io::Result<Originals> {
         let machine = self.machine.ok_or(io::ErrorKind::Unsupported)?;
         Executor::new(machine).originals(self.topic, place, ids)
     }

@@ -15,7 +15,7 @@ use crate::chapters::Purpose;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::PendingMessage;
 use crate::moves::Move;
-use crate::topic::replication::{ReplicationHandle, Stored};
+use crate::topic::replication::{BatchEnd, ReplicationHandle};
 use crate::topic::{PublishError, Wakes};
 use crate::topic_log::{Location, TopicLog};
 use crate::{Channel, Topic};
@@ -108,7 +108,7 @@ impl<D: Disk> Topic<D> {
         &mut self,
         is_thorough: bool,
         replication: &mut dyn ReplicationHandle<D>,
-    ) -> Result<Option<Stored>, PublishError> {
+    ) -> Result<Option<BatchEnd>, PublishError> {
         if self.is_compacting() || self.is_exiting {
             return Ok(None);
         }
@@ -175,7 +175,7 @@ impl<D: Disk> Topic<D> {
         open_compacted: OpenCompacted<'_, D>,
         mut replication: Option<&mut dyn ReplicationHandle<D>>,
         wakes: &mut Wakes,
-    ) -> Result<Option<Stored>, PublishError> {
+    ) -> Result<Option<BatchEnd>, PublishError> {
         let name = self.channels.get_key_value(channel).filter(|_| !self.is_exiting);
         let Some(is_durable) = name.map(|(name, _)| !name.is_ephemeral()) else { return Ok(None) };
         replication.take_if(|_| !is_durable);
@@ -202,7 +202,7 @@ impl<D: Disk> Topic<D> {
         if let Some(channel) = self.channels.get_mut(channel) {
             channel.add_ready(all, wakes);
         }
-        let unreplicated = Stored { log_id: id, name: None, end };
+        let unreplicated = BatchEnd { log_id: id, name: None, end };
         Ok(Some(replication.map_or(unreplicated, |replication| self.ship(id, end, replication))))
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use grapevine_storage::{Batch, ChapterName, Disk, IdLine, LogId, Position};
 
 use crate::dedup::{Dedup, DedupStats, IdSet, RecordIds, Source};
-use crate::{Now, Role, Stored, Topic};
+use crate::{BatchEnd, Now, Role, Topic};
 
 impl<D: Disk> Topic<D> {
     pub(crate) fn set_once(&mut self, window: Option<Duration>) {
@@ -91,19 +91,19 @@ impl<D: Disk> Topic<D> {
     /// Where the messages with known ids end, in each log. A repeat gets `OK` once these are as
     /// durable as a new publish would have to be. An inactive chapter is returned with the id of
     /// the own log, and has no replicas yet.
-    pub fn firsts_of_repeats(&self) -> Vec<Stored> {
+    pub fn firsts_of_repeats(&self) -> Vec<BatchEnd> {
         mutant!(AcksDuplicateEarly, return Vec::new());
         let ends = self.dedup.iter().flat_map(|dedup| dedup.ends());
         let stored = ends.filter_map(|(&name, &seq)| {
             let Some(found) = name else {
-                return Some(Stored { log_id: LogId::OWN, name, end: self.end_of(LogId::OWN) });
+                return Some(BatchEnd { log_id: LogId::OWN, name, end: self.end_of(LogId::OWN) });
             };
             match self.chapter(found) {
                 Some((log_id, Role::Primary)) => {
-                    Some(Stored { log_id, name, end: self.end_of(log_id) })
+                    Some(BatchEnd { log_id, name, end: self.end_of(log_id) })
                 }
                 None if self.chapters.is_awaited(found) => {
-                    Some(Stored { log_id: LogId::OWN, name, end: Position { seq, offset: 0 } })
+                    Some(BatchEnd { log_id: LogId::OWN, name, end: Position { seq, offset: 0 } })
                 }
                 Some(_) | None => None,
             }

@@ -68,7 +68,7 @@ pub trait ReplicationHandle<D: Disk> {
 
 /// Where a batch was stored.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Stored {
+pub struct BatchEnd {
     /// The log, which is needed to sync it.
     pub log_id: LogId,
     /// The chapter's name, if the log is replicated.
@@ -130,12 +130,12 @@ impl<D: Disk> Topic<D> {
         now: Now,
         wakes: &mut Wakes,
         replication: &mut dyn ReplicationHandle<D>,
-    ) -> Result<Stored, PublishError> {
+    ) -> Result<BatchEnd, PublishError> {
         self.accept(batch, now)?;
         if batch.is_empty() && !batch.repeats().is_empty() {
             // Repeats need no new chapter, for which there may be too few nodes.
             let end = self.store(LogId::OWN, batch, ids, now, wakes)?;
-            return Ok(Stored { log_id: LogId::OWN, name: None, end });
+            return Ok(BatchEnd { log_id: LogId::OWN, name: None, end });
         }
         let log_id = self.open_chapter(Purpose::Publishes, replication)?;
         let end = self.store(log_id, batch, ids, now, wakes)?;
@@ -148,14 +148,14 @@ impl<D: Disk> Topic<D> {
         log_id: LogId,
         end: Position,
         replication: &mut dyn ReplicationHandle<D>,
-    ) -> Stored {
+    ) -> BatchEnd {
         let log = self.logs.get(log_id);
         debug_assert!(log.is_some_and(|log| log.records.end() >= end), "the records are stored");
         let name = log.and_then(|log| Some(log.chapter.as_ref()?.name));
         if let Some(name) = name {
             replication.appended(name, end);
         }
-        Stored { log_id, name, end }
+        BatchEnd { log_id, name, end }
     }
 
     /// Notes a new durable channel. It gets the next message, and any backlog.

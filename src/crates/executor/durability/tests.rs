@@ -7,9 +7,9 @@ use super::*;
 use crate::Acknowledged;
 
 const END: Position = Position { seq: 7, offset: 700 };
-const OWN: Stored = Stored { log_id: LogId::OWN, name: None, end: END };
-const CHAPTER: Stored =
-    Stored { name: Some(ChapterName { epoch: 1, writer: 1, number: 1 }), ..OWN };
+const OWN: BatchEnd = BatchEnd { log_id: LogId::OWN, name: None, end: END };
+const CHAPTER: BatchEnd =
+    BatchEnd { name: Some(ChapterName { epoch: 1, writer: 1, number: 1 }), ..OWN };
 
 #[derive(Debug, Default)]
 struct Counts(Mutex<Acknowledged>);
@@ -65,7 +65,7 @@ impl DurabilityHost for Node {
         ReplicaTarget { factor: 3, min: self.min }
     }
 
-    fn is_synced(&self, _: Stored) -> bool {
+    fn is_synced(&self, _: BatchEnd) -> bool {
         false
     }
 
@@ -73,12 +73,12 @@ impl DurabilityHost for Node {
         Some(Arc::clone(&self.counts))
     }
 
-    fn originals(&self, _: Stored, _: &[u128]) -> io::Result<Originals> {
+    fn originals(&self, _: BatchEnd, _: &[u128]) -> io::Result<Originals> {
         self.originals.ok_or_else(|| io::ErrorKind::Other.into())
     }
 }
 
-fn repeat_of(place: Stored) -> Durability<Counts> {
+fn repeat_of(place: BatchEnd) -> Durability<Counts> {
     Durability::without_repeats(OWN, None).with_repeats(&[1], vec![place], true)
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use grapevine_broker::{PublishError, Stored};
+use grapevine_broker::{BatchEnd, PublishError};
 use grapevine_executor::{
     Durability, DurabilityStep, Executor, Host as _, HostedTopic as _, PublishOutcome, Replicated,
 };
@@ -50,7 +50,7 @@ impl World<'_> {
         let Some(core) = host.process.as_ref().and_then(|it| it.topic(topic)) else {
             return Ok(());
         };
-        let place = Stored { log_id: LogId::OWN, name: None, end };
+        let place = BatchEnd { log_id: LogId::OWN, name: None, end };
         let waits = vec![Durability::new(&core.lock(), &messages.batch, place, None)];
         let numbers = messages.numbers.clone();
         host.publishers.push(Publish { numbers, stored, waits, ..Publish::new(topic, None) });
@@ -143,7 +143,7 @@ impl World<'_> {
             let durability = publish.waits.last_mut()?;
             match self.next_step(b, local, durability)? {
                 DurabilityStep::Sync { log_id, end }
-                | DurabilityStep::SyncOriginals(Stored { log_id, end, .. }) => {
+                | DurabilityStep::SyncOriginals(BatchEnd { log_id, end, .. }) => {
                     match self.sync_for_publisher(b, local, log_id, end) {
                         Some(Ok(())) => durability.synced(),
                         Some(Err(_)) => return Some(Progress::Failed),
@@ -284,7 +284,7 @@ impl World<'_> {
 
 /// Where a broker has stored a batch.
 pub(super) struct Published {
-    pub(super) at: Stored,
+    pub(super) at: BatchEnd,
     /// `None` if the batch had only repeats.
     pub(super) chapter: Option<Chapter>,
     durability: Durability<Polled>,
@@ -321,7 +321,7 @@ pub(super) fn store(
     } else {
         let end = topic.with(|core, wakes| core.publish(batch, machine.ids(), now, wakes))?;
         let chapter = (!batch.is_empty()).then(|| own_logs(topic.number()));
-        (Stored { log_id: LogId::OWN, name: None, end }, chapter)
+        (BatchEnd { log_id: LogId::OWN, name: None, end }, chapter)
     };
     topic.appended(batch.len() as u64);
     let durability = Durability::new(&topic.lock(), batch, at, handle.waiters());
