@@ -156,13 +156,18 @@ impl Registrar<'_> {
         self.request_everywhere(topic, |_| Some(ChangeKind::delete(channel)));
     }
 
-    /// Deletes the name of a topic or channel wherever it is kept without an nsqd that runs. An
-    /// nsqd that has the topic or channel stays listed, so that consumers find its messages.
-    pub fn delete_name(&mut self, topic: &str, channel: Option<&str>) {
+    /// Drops the name of a topic or channel, if this node keeps it for the cluster.
+    pub fn forget_name(&mut self, topic: &str, channel: Option<&str>) {
         self.catalogue.drop_names(topic, channel, self.now.at);
         for key in self.keys_of(ProducerId::NAMES, topic, channel) {
             self.write(key, None);
         }
+    }
+
+    /// Deletes the name of a topic or channel wherever it is kept without an nsqd that runs. An
+    /// nsqd that has the topic or channel stays listed, so that consumers find its messages.
+    pub fn delete_name(&mut self, topic: &str, channel: Option<&str>) {
+        self.forget_name(topic, channel);
         let name = Key::new(ProducerId::NAMES, topic, channel.unwrap_or_default());
         for owner in self.catalogue.other_owners(topic) {
             let Some(node_state) = self.catalogue.node_state(owner) else { continue };

@@ -66,16 +66,20 @@ impl Exchange {
         swapped.await
     }
 
-    /// The same for texts of up to `bytes_max`. They go in pieces, until both sides send an empty
+    /// The same for anything of up to `bytes_max`. It goes in pieces, until both sides send an empty
     /// one.
-    pub(crate) async fn swap_text(&mut self, text: &str, bytes_max: usize) -> io::Result<String> {
-        let mut pieces = text.as_bytes().chunks(PIECE_BYTES);
+    pub(crate) async fn swap_long(
+        &mut self,
+        bytes: &[u8],
+        bytes_max: usize,
+    ) -> io::Result<Vec<u8>> {
+        let mut pieces = bytes.chunks(PIECE_BYTES);
         let mut theirs = Vec::new();
         loop {
             let own = pieces.next().unwrap_or_default();
             let piece = self.swap(own).await?;
             if own.is_empty() && piece.is_empty() {
-                return String::from_utf8(theirs).map_err(io::Error::other);
+                return Ok(theirs);
             }
             if theirs.len() + piece.len() > bytes_max {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "too long"));

@@ -28,7 +28,7 @@ use grapevine_clock::Clock;
 use grapevine_config::Durability;
 use grapevine_net::task;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_replication::Subject;
+use grapevine_replication::PauseScope;
 use grapevine_storage::{
     CacheBudget, DataPath, DirDisk, Lock, LockGuard, LogOptions, Mode, Reserve, TopicFiles,
 };
@@ -39,11 +39,10 @@ use tracing::info;
 use self::active::ActiveTopics;
 use self::clock_steps::ClockWatch;
 pub(crate) use self::rounds::in_parallel;
+use self::settings::SettingsLink;
 use self::timer_task::TimerTask;
 use crate::client::Client;
 use crate::cluster_link::ClusterLink;
-use crate::cluster_settings::pauses::ClusterPauses;
-use crate::cluster_settings::policies::PolicyStore;
 use crate::disk_space::DiskSpace;
 use crate::health::{Health, Task};
 use crate::replicas::{Replication, ReplicationOptions};
@@ -106,10 +105,7 @@ pub struct Registry {
     replication: Replication,
     /// Whether topics get homes. They do once the start has loaded everything.
     has_homes: AtomicBool,
-    /// Held while a request saves the settings, so that an older text never comes last.
-    saving_settings: Lock<()>,
-    pub(crate) policies: PolicyStore,
-    pub(crate) pauses: ClusterPauses,
+    settings_link: SettingsLink,
 }
 
 impl Registry {
@@ -143,12 +139,11 @@ impl Registry {
             clock_watch: ClockWatch::new(clock.now()),
             ids,
             health: Health::default(),
-            policies: PolicyStore::default(),
-            pauses: ClusterPauses::default(),
+            settings_link: SettingsLink::default(),
             disk_space: DiskSpace::default(),
             replication: Replication::new(me, epoch, options.replication.clone()),
             has_homes: AtomicBool::new(false),
-            saving_settings: Lock::new(()),
+
             holds_compaction_until: Mutex::default(),
             events: broadcast::Sender::new(Event::KEPT_MAX),
             timer_task: Arc::default(),
@@ -270,7 +265,7 @@ impl Registry {
             return Ok(topic);
         }
         self.cluster.first_sync(self.options.init_grace).await;
-        Box::pin(self.first_exchange_of_policies()).await;
+        Box::pin(self.wait_for_first_exchange()).await;
         let channels = self.cluster.channels_at_lookupds(name).await;
         let _first = self.creation_queues[creation_lock_of(name)].lock().await;
         if let Some(topic) = self.existing_topic(name) {
@@ -350,9 +345,7 @@ impl Registry {
         for channel in &channels {
             topic.channels().create(channel);
         }
-        if self.is_paused_in_cluster(&Subject::Topic(name.clone())) {
-            topic.set_paused(true);
-        }
+        self.executor().begin_topic(&topic, PauseScope::Cluster);
         prepare(&topic);
         self.executor().topic_created(&topic);
         self.active.insert(&topic);
@@ -413,7 +406,7 @@ impl Registry {
         true
     }
 
-    /// Deletes an ephemeral topic that lost its last channel.
+    /// Deletes a topic, unless a new one has taken its name.
     pub(crate) fn ended(&self, topic: &Arc<Topic>) {
         self.delete_topic_if(topic.name(), |now| Arc::ptr_eq(now, topic));
     }

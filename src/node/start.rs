@@ -42,7 +42,8 @@ use crate::background::{checkpointer, dead_letters};
 use crate::backup;
 use crate::cluster_link::ClusterLink;
 use crate::cluster_link::lookupd::Lookupds;
-use crate::cluster_settings::policies::{self, PolicyFile};
+use crate::cluster_settings::policy_file::PolicyFile;
+use crate::cluster_settings::{policies, share};
 use crate::crashes::Crashes;
 use crate::health::Task;
 use crate::import::{self, ImportError};
@@ -283,7 +284,7 @@ fn start_tasks(
         tasks.spawn(file.watch(Arc::clone(registry)));
     }
     tasks.spawn(dead_letters::run(Arc::clone(registry)));
-    tasks.spawn(policies::run(Arc::clone(registry)));
+    tasks.spawn(share::run(Arc::clone(registry)));
     tasks.spawn(backlogs::run(Arc::clone(&node.peer_reports)));
     tasks.spawn(alone::run(Arc::clone(registry)));
     tasks.spawn(replication::export::run(Arc::clone(registry), Arc::clone(&node.drain)));

@@ -29,7 +29,7 @@ use std::time::Duration;
 use grapevine_broker::{Deleted, Now, Policies, StoredTopic, TopicStats, Wakes};
 use grapevine_executor::{HostedTopic, TopicFlags};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_replication::Subject;
+use grapevine_replication::Queue;
 use grapevine_storage::{Batch, DirDisk, LockGuard, TopicDir};
 use tracing::{error, info};
 
@@ -351,21 +351,7 @@ impl Topic {
 
     /// Pauses or resumes the flow of messages to the channels.
     pub fn set_paused(self: &Arc<Self>, is_paused: bool) {
-        self.change(|core, now, wakes| core.set_paused(is_paused, now, wakes));
-        self.share_setting(None, is_paused);
-        self.storage().save();
-    }
-
-    /// Tells the cluster that the topic or a channel is paused, or is not.
-    fn share_setting(&self, channel: Option<&ChannelName>, is_paused: bool) {
-        if self.name.is_ephemeral() || channel.is_some_and(ChannelName::is_ephemeral) {
-            return;
-        }
-        let subject = match channel {
-            Some(channel) => Subject::Channel(self.name.clone(), channel.clone()),
-            None => Subject::Topic(self.name.clone()),
-        };
-        self.registry.change_setting(&subject, is_paused);
+        self.registry.executor().pause_here(self, None, is_paused);
     }
 
     /// Deletes the messages that the channels have not received yet.
@@ -454,6 +440,7 @@ impl Topic {
         if self.registry.replication().is_active() {
             self.registry.executor().delete_chapters(self);
         }
+        self.registry.executor().queue_deleted(&Queue::new(self.name.clone(), None));
         self.registry.health().forget(&self.name);
         close_all(deleted);
     }

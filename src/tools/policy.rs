@@ -8,12 +8,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use grapevine_admin::words::{counted, listed, plain};
-use grapevine_config::{
-    POLICY_BYTES_MAX, check_new_policies, check_readable_by, in_older_spelling, read_text,
-    reads_all_spellings,
-};
+use grapevine_config::{POLICY_BYTES_MAX, check_new_policies, read_text};
 use grapevine_process::terminal;
-use grapevine_protocol::documents::{Member, PolicyDocument};
+use grapevine_protocol::documents::PolicyDocument;
 use grapevine_remote::down::{down_nodes, nodes_up};
 use grapevine_remote::fan_out::{Timeout, split};
 use grapevine_remote::policy_effects::{Depths, Effects, depths};
@@ -37,8 +34,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 struct Nodes {
     servers: Servers,
     names: Vec<String>,
-    /// The members, up or down, that cannot read every spelling of a policy.
-    older: Vec<String>,
 }
 
 /// What the command does with the policies.
@@ -63,9 +58,8 @@ pub fn main(mut change_flags: ChangeFlags, words: &[String]) -> Started {
     change_flags.node.check()?;
     Ok(run("policy", async {
         let (servers, members) = change_flags.node.members().await?;
-        let older = members.iter().filter(|it| !reads_all_spellings(&it.producer.version));
-        let older = older.map(Member::name).collect();
-        let nodes = Nodes { servers, names: nodes_up(&members), older };
+
+        let nodes = Nodes { servers, names: nodes_up(&members) };
         let (_, old) = nodes.newest().await?;
         match verb {
             Verb::Get => {
@@ -130,12 +124,7 @@ impl Nodes {
     async fn newest(&self) -> Result<(String, PolicyDocument), String> {
         let answers = self.servers.get_all::<PolicyDocument>(&self.names, DOCUMENT, Timeout::Full);
         let (found, refused) = split(answers.await);
-        // An older node has the same version in another spelling, which is not the user's own.
-        // It would also refuse new policies with `scope`.
-        let rank = |(node, it): &(String, PolicyDocument)| {
-            (it.version, in_older_spelling(&it.text) != it.text, !self.older.contains(node))
-        };
-        found.into_iter().max_by_key(rank).ok_or_else(|| match refused.is_empty() {
+        found.into_iter().max_by_key(|(_, it)| it.version).ok_or_else(|| match refused.is_empty() {
             true => "no node is up".to_owned(),
             false => in_one_line(&refused),
         })
@@ -192,7 +181,7 @@ impl Nodes {
             change_flags.say("The nodes have these policies already.\n");
             return change_flags.end(&[], &[]);
         }
-        check_readable_by(&new, &self.older)?;
+
         self.review(change_flags, &old.text, &new, &depths)?;
         let nodes = counted(self.names.len(), "node");
         if change_flags.dry_run {

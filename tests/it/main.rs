@@ -28,6 +28,7 @@ mod http_auth;
 mod import;
 mod interop;
 mod lookupd;
+mod missed_requests;
 mod mistakes;
 mod nsqadmin;
 mod order;

@@ -190,15 +190,16 @@ fn commands_and_the_admin_name_a_node_that_is_down() {
     kill(&mut cluster, 1);
     let node = &cluster.nodes[0];
     let down = format!("{}: the node is down", cluster.nodes[1].http());
-    for command in ["peek t/c", "dead list t/c", "seek t/c newest", "empty -yes t/c"] {
+    for command in ["peek t/c", "dead list t/c", "seek t/c newest"] {
         assert_says(node, command, 1, &down);
     }
+    assert_says(node, "empty -yes t/c", 0, &down);
     assert!(admin(node, "POST", r#"{"action":"pause"}"#).contains(&down));
     assert!(begins_paused(&cluster.nodes[2]));
     assert!(admin(node, "DELETE", "").contains(&down));
     assert!(!begins_paused(node));
     assert_says(node, "delete t", 1, "which cannot be counted; -yes allows it");
-    assert_says(node, "delete -yes t", 1, &down);
+    assert_says(node, "delete -yes t", 0, &down);
 }
 
 #[test]
@@ -274,7 +275,7 @@ fn a_pause_from_an_earlier_drain_does_not_come_back_with_the_next_one() {
 }
 
 #[test]
-fn a_slow_resume_does_not_end_a_later_pause() {
+fn a_slow_resume_of_an_older_command_does_not_end_a_later_pause() {
     if is_reference() {
         return;
     }
@@ -291,26 +292,17 @@ fn a_slow_resume_does_not_end_a_later_pause() {
 }
 
 #[test]
-fn an_old_resume_ends_only_the_pause_of_the_cluster_once_nodes_were_paused_one_by_one() {
+fn a_node_that_was_away_follows_a_resume_although_others_were_paused_one_by_one_since() {
     if is_reference() {
         return;
     }
-    let mut cluster = cluster(3, 3, &[]);
-    let [first, upgraded, away] = &mut cluster.nodes[..] else { unreachable!() };
-    let file = |node: &Nsqd| node.data_path().join("cluster-pauses");
-    first.post_ok("/cluster/pause?topic=t&channel=c", b"");
-    eventually("the pause arrives", || is_paused(away) && is_paused(upgraded));
+    let mut cluster = cluster(2, 2, &[]);
+    let [first, away] = &mut cluster.nodes[..] else { unreachable!() };
+    away.post_ok("/channel/pause?topic=t&channel=c", b"");
     assert!(away.terminate().success());
     first.post_ok("/cluster/unpause?topic=t&channel=c", b"");
-    eventually("the resume arrives", || !is_paused(upgraded));
-    for node in [&*first, &*upgraded] {
-        node.post_ok("/channel/pause?topic=t&channel=c", b"");
-    }
-    // An older build has no such file.
-    assert!(upgraded.terminate().success());
-    std::fs::remove_file(file(upgraded)).unwrap();
-    upgraded.launch();
+    first.post_ok("/channel/pause?topic=t&channel=c", b"");
     away.launch();
-    eventually("both have learned", || file(upgraded).exists() && !is_paused(away));
-    assert!(is_paused(first) && is_paused(upgraded));
+    eventually("the resume arrives", || !is_paused(away));
+    assert!(is_paused(first));
 }

@@ -159,6 +159,16 @@ impl Handle {
         was_there
     }
 
+    /// See [`Catalogue::inherited_names`](crate::catalogue::Catalogue::inherited_names).
+    pub fn inherited_names(&self) -> Vec<(Arc<str>, Option<Arc<str>>)> {
+        self.shared.cluster.lock().catalogue().inherited_names()
+    }
+
+    /// See [`Registrar::forget_name`].
+    pub fn forget_name(&self, topic: &str, channel: Option<&str>) {
+        self.write(|own| own.forget_name(topic, channel));
+    }
+
     /// See [`Registrar::delete_name`]. Returns whether this node knew the name.
     pub fn delete_name(&self, topic: &str, channel: Option<&str>) -> bool {
         self.write(|own| {

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use grapevine_net::task;
-use grapevine_storage::checked_files::EPOCH_MARK;
+use grapevine_storage::EPOCH_MARK;
 use grapevine_storage::{DirDisk, SharedText, SmallFile, SmallFiles};
 
 use super::StartError;

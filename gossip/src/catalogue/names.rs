@@ -76,6 +76,12 @@ impl Catalogue {
         self.names.inherited.len()
     }
 
+    /// The names that this node keeps for members that are gone: a topic, and perhaps a channel.
+    pub fn inherited_names(&self) -> Vec<(Name, Option<Name>)> {
+        let names = self.names.orphans.keys().chain(self.names.inherited.keys()).cloned();
+        names.map(|key| (key.topic, Some(key.channel).filter(|it| !it.is_empty()))).collect()
+    }
+
     /// Whether this node has `key` only because it has inherited the name.
     pub(crate) fn is_inherited(&self, key: &Key) -> bool {
         self.names.inherited.contains_key(key)

@@ -14,6 +14,7 @@
 //! | `homes`, `forwarding` | with `homes`: the rules H1 to H7, and batches on their way to a home |
 //! | `publishers` | with `replicas`: publishers that wait for their answers |
 //! | `procedures` | with `procedures`: the operator's steps |
+//! | `requests` | with `cluster_requests`: what operators have asked of all nodes |
 //! | `named` | topics by name with real policies, which the ledgers do not follow |
 //! | `observer`, `redundancy` | what clients see and how many replicas there are, for the results |
 //!
@@ -34,6 +35,7 @@ pub(crate) mod process;
 pub(crate) mod publishers;
 pub(crate) mod redundancy;
 pub(crate) mod replication;
+pub(crate) mod requests;
 pub(crate) mod store;
 pub(crate) mod streams;
 
@@ -66,6 +68,7 @@ use process::{Options, Process, TopicOptions};
 use publishers::Publishers;
 use redundancy::Redundancy;
 use replication::ReplicaLedger;
+use requests::RequestLedger;
 use store::Store;
 use streams::Streams;
 
@@ -138,6 +141,17 @@ pub(crate) struct Host {
     pub(crate) answers_received: Vec<(Chapter, streams::FinishedRanges)>,
 }
 
+/// What a broker tells its node's gossip about a topic or a channel.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NameChange {
+    Created,
+    Deleted,
+    /// The node no longer keeps the name for the cluster.
+    Forgotten,
+    /// No node keeps it any more.
+    DeletedInCluster,
+}
+
 /// All brokers of a run.
 #[derive(Debug)]
 pub(crate) struct Brokers {
@@ -155,14 +169,15 @@ pub(crate) struct Brokers {
     /// `None`: publishers send a random load.
     pub(crate) named: Option<NamedTopics>,
     pub(crate) operator: Operator,
+    pub(crate) requests: RequestLedger,
     pub(crate) observer: Observer,
     pub(crate) redundancy: Redundancy,
     pub(crate) forwarding: Forwarding,
     pub(crate) streams: Streams,
     pub(crate) counters: Counters,
     pub(crate) rng: Domain,
-    /// Registrations that the nodes still have to gossip: node, topic, channel.
-    pub(crate) registrations: Vec<(usize, u32, Option<u32>)>,
+    /// Changes of names that the nodes still have to gossip: node, topic, channel.
+    pub(crate) name_changes: Vec<(usize, u32, Option<u32>, NameChange)>,
     /// Whether nothing has happened so far but what operators have planned.
     pub(crate) is_planned: bool,
     /// Whether anything has happened so far after which a home may go on without a node.
@@ -205,13 +220,14 @@ impl Brokers {
             home_ledger: HomeLedger::default(),
             named: deployment.map(|it| NamedTopics::new(plan, it)),
             operator: Operator::default(),
+            requests: RequestLedger::default(),
             observer: Observer::default(),
             redundancy: Redundancy::default(),
             forwarding: Forwarding::default(),
             streams: Streams::default(),
             counters: Counters::default(),
             rng,
-            registrations: Vec::new(),
+            name_changes: Vec::new(),
             is_planned: !broker.procedures,
             may_be_out_of_reach: broker.procedures
                 || plan.link.loss > 0.0
@@ -409,6 +425,7 @@ pub(crate) const REPEAT: u64 = 7;
 pub(crate) const ROT: u64 = 8;
 pub(crate) const OPERATION: u64 = 9;
 pub(crate) const PROCEDURE: u64 = 10;
+pub(crate) const CLUSTER_REQUEST: u64 = 11;
 
 /// Time in which all nodes must learn of a channel while nothing is wrong. The design's p99 is
 /// below 1 s.

@@ -309,6 +309,9 @@ pub struct BrokerPlan {
     /// Requests of operators per second: pauses, deletions, drains and the like.
     #[serde(default, skip_serializing_if = "is_default")]
     pub operations: f64,
+    /// Requests to the whole cluster per second: pausing, creating, emptying and deleting.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cluster_requests: f64,
     /// Whether draining nodes hand their messages over even if these have no replicas.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hands_over: bool,
@@ -330,7 +333,16 @@ impl BrokerPlan {
 
     /// Whether the nodes run replication, so that any node may deliver a message.
     pub(crate) const fn is_replicated(&self) -> bool {
-        self.replicas > 1 || self.hands_over || self.procedures || self.may_have_homes()
+        self.replicas > 1
+            || self.hands_over
+            || self.procedures
+            || self.cluster_requests > 0.0
+            || self.may_have_homes()
+    }
+
+    /// Whether operators change queues during the run.
+    pub(crate) const fn has_requests(&self) -> bool {
+        self.operations > 0.0 || self.cluster_requests > 0.0
     }
 
     /// Whether the nodes look for the homes of their topics.

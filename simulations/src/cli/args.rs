@@ -327,6 +327,8 @@ pub enum SetName {
     Handovers,
     /// Bugs that make the manual's procedures unsafe, for the scenario procedures
     Procedures,
+    /// Bugs of requests to the whole cluster, for the scenario settings
+    Settings,
     /// Bugs of homes, for the scenario homes
     Homes,
     /// All bugs that need no brokers

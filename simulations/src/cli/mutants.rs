@@ -74,6 +74,7 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
             SetName::Damage => &[Set::Damage],
             SetName::Handovers => &[Set::Handovers],
             SetName::Procedures => &[Set::Procedures],
+            SetName::Settings => &[Set::Settings],
             SetName::Homes => &[Set::Homes],
             SetName::All => &[Set::First, Set::Second, Set::Rules, Set::Canary],
         };

@@ -45,6 +45,7 @@ builtins! {
     "copies"
     "procedures"
     "homes"
+    "settings"
 }
 
 /// All built-in scenarios, in display order.

@@ -11,7 +11,7 @@ use super::nodes::NodeSet;
 use crate::plan::{BrokerPlan, Deployment, Durability, NamedTopic, NodeSettings};
 
 /// The keys of the random load, with what takes their place.
-const OF_RANDOM_LOAD: [(&str, &str); 10] = [
+const OF_RANDOM_LOAD: [(&str, &str); 11] = [
     ("publish", "give each topic a rate"),
     ("channels", "name the channels of each topic"),
     ("body_bytes", "set it for each topic"),
@@ -20,6 +20,7 @@ const OF_RANDOM_LOAD: [(&str, &str); 10] = [
     ("deferred", "their messages are not deferred"),
     ("defer_max", "their messages are not deferred"),
     ("operations", "no operator changes them"),
+    ("cluster_requests", "no operator changes them"),
     ("procedures", "use [[fault]] for what an operator does"),
     ("hands_over", "draining nodes always hand them over"),
 ];

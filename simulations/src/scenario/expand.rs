@@ -342,6 +342,7 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         repair_after: table.or("repair_after", repair_after),
         zones: table.count("zones", 0),
         operations: table.or("operations", 0.0),
+        cluster_requests: table.or("cluster_requests", 0.0),
         hands_over: table.get("hands_over").flag().unwrap_or(false),
         procedures: table.get("procedures").flag().unwrap_or(false),
         homes: variant(&table.get("homes"), &HomePolicy::ANY),

@@ -259,8 +259,17 @@ fn each_case_does_what_it_says_and_the_cluster_comes_through() {
 #[test]
 fn each_kind_of_simulation_passes_a_short_run() {
     let of_gossip = ["swarm", "bad-network"];
-    let of_brokers =
-        ["broker", "policies", "order", "copies", "bad-disks", "handovers", "homes", "procedures"];
+    let of_brokers = [
+        "broker",
+        "policies",
+        "order",
+        "copies",
+        "bad-disks",
+        "handovers",
+        "homes",
+        "procedures",
+        "settings",
+    ];
     for name in of_gossip.into_iter().chain(of_brokers) {
         let scenario = builtin::find(name).expect("it is built in");
         let (outcome, seen) = play(&scenario.plan(1));

@@ -358,6 +358,7 @@ fn keys_change_under_load_and_during_a_partition_and_nothing_is_lost() {
         repair_after: BrokerPlan::FIRST_REPAIR_AFTER,
         zones: 0,
         operations: 0.0,
+        cluster_requests: 0.0,
     };
     for seed in 0..3 {
         // The three steps take from the 4th to the 24th second.

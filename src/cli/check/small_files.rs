@@ -4,7 +4,7 @@ use std::io;
 
 use grapevine_node::stored_policies;
 use grapevine_process::terminal;
-use grapevine_storage::checked_files::Fault;
+use grapevine_storage::Fault;
 use grapevine_storage::{DataPath, SmallFile};
 
 use super::Found;

@@ -140,6 +140,10 @@ impl Channel {
         self.next_due
     }
 
+    pub(crate) const fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
     /// Stops or resumes deliveries. Consumers wake up: to flush what is buffered, or to pull.
     pub(crate) fn set_paused(&mut self, is_paused: bool, wakes: &mut Wakes) {
         self.is_dirty |= std::mem::replace(&mut self.is_paused, is_paused) != is_paused;

@@ -90,6 +90,14 @@ impl ChannelCursor {
         }
     }
 
+    /// Moves on to `to` without delivering anything. `deferred` of the messages that it passes were
+    /// deferred publishes.
+    pub(crate) fn pass(&mut self, to: Position, deferred: u64) {
+        self.next = to;
+        self.deferred_ahead = self.deferred_ahead.saturating_sub(deferred);
+        self.take_jumps();
+    }
+
     /// Skips everything that the channel has received.
     pub(crate) fn skip_all(&mut self) {
         self.next = self.end;

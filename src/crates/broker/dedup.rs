@@ -55,6 +55,9 @@ pub(crate) struct Dedup {
     domains: Vec<u128>,
     /// Whether the set that was dropped last was still within the window.
     is_cut: bool,
+    /// When the cluster last cleared the ids, by the wall clock. Older ones that come from a log or
+    /// from another node do not count.
+    cleared_at: i64,
     repeats: u64,
     /// What the id files still lack, or `None` for a topic without files.
     files: Option<UnsavedIds>,
@@ -123,6 +126,10 @@ impl Dedup {
         self.files = log_ends.map(UnsavedIds::starting_at);
         self.sets = VecDeque::new();
         self.is_cut = false;
+    }
+
+    pub(crate) const fn set_cleared_at(&mut self, wall: i64) {
+        self.cleared_at = wall;
     }
 
     /// Whether every message of a batch is a repeat.
@@ -206,7 +213,7 @@ impl Dedup {
         let at = mono(now).saturating_sub(age);
         let is_recent = |set: &Set| at.saturating_sub(set.last_at) < self.window / SETS_PER_WINDOW;
         let is_known = self.sets.iter().any(|set| is_recent(set) && set.ids.contains(&id));
-        let is_new = !is_known && age < self.window;
+        let is_new = !is_known && age < self.window && wall >= self.cleared_at;
         if is_new {
             self.remember(id, at);
         }

@@ -72,6 +72,7 @@ pub use stored::{EXPIRY_ROUNDS, FileOptions, QUIET_ROUNDS_MAX, StoredTopic};
 pub use stored::{FileTask, Loss, Notice, TopicOwner};
 pub use topic::checkpoint::{Checkpoint, Forgotten};
 pub use topic::compaction::OpenCompacted;
+pub use topic::cutoff::end_of_older;
 pub use topic::dead_letters::{BacklogEnd, DEAD_SUFFIX, DeadLetter, dead_topic};
 pub use topic::deliver::{Delivery, PullLimits, Pulled};
 pub use topic::ending::EndReason;

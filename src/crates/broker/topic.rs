@@ -3,6 +3,7 @@
 mod channels;
 pub(crate) mod checkpoint;
 pub(crate) mod compaction;
+pub(crate) mod cutoff;
 pub(crate) mod dead_letters;
 mod dedup;
 pub(crate) mod deliver;

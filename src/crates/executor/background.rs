@@ -35,6 +35,7 @@ impl<H: Host> Executor<'_, H> {
     /// that this node is not going to deliver, and requests those that it must deliver.
     pub fn background_jobs(self, topics: &[Arc<H::Topic>]) -> Vec<BackgroundJob> {
         self.review_awaited_exports();
+        self.review_dropped();
         let mut jobs = Vec::new();
         for topic in self.state().take_expecting() {
             self.review_expected(&topic, &mut jobs);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use grapevine_broker::{IdSet, RecordIds};
 use grapevine_hooks::mutant;
 use grapevine_protocol::TopicName;
-use grapevine_replication::{Chapter, DedupIds};
+use grapevine_replication::{Chapter, DedupIds, PauseScope};
 use grapevine_storage::Position;
 use tracing::warn;
 
@@ -32,16 +32,19 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// The topic that keeps ids of messages up to the wall time `published_at`. It is created if
-    /// need be, but not for the ids of a topic that was deleted since.
+    /// need be, but not for ids that were cleared since.
     fn topic_for_ids(self, name: &TopicName, published_at: i64) -> Option<Arc<H::Topic>> {
         if let Some(topic) = self.host().topic(name) {
             return Some(topic);
         }
-        let deleted_at = self.host().replicator().settings().deleted_at(name);
+        let replicator = self.host().replicator();
+        let settings = replicator.settings();
+        let deleted_at = settings.deleted_at_a_node(name).max(settings.cleared_at(name));
+        drop(replicator);
         if deleted_at > 0 && u64::try_from(published_at / NS_PER_MS).unwrap_or(0) <= deleted_at {
             return None;
         }
-        self.host().create_topic(name, |new| self.apply_pauses(new)).ok()
+        self.host().create_topic(name, |new| self.begin_topic(new, PauseScope::AnyNode)).ok()
     }
 
     pub(crate) fn read_ids(self, name: &TopicName) {
@@ -99,6 +102,23 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn forget_ids(self, name: &TopicName) {
         if let Some(topic) = self.host().topic(name) {
             self.host().with_topic(&topic, |core, _, _| core.forget_ids());
+        }
+    }
+
+    /// Keeps the ids away that a topic has forgotten at the cluster's request.
+    pub(crate) fn ids_cleared(self, topic: &H::Topic) {
+        self.refuse_cleared_ids(topic);
+        // Version 0.2.0 knows no such request.
+        self.topic_emptied(topic.name());
+    }
+
+    /// Lets a topic refuse the ids from before it was last emptied or deleted in the cluster. Replicas
+    /// and nodes that were away still have them.
+    pub(crate) fn refuse_cleared_ids(self, topic: &H::Topic) {
+        let cleared_at = self.host().replicator().settings().cleared_at(topic.name());
+        if cleared_at > 0 {
+            let wall = cleared_at.cast_signed().saturating_mul(NS_PER_MS);
+            topic.stored().lock().refuse_ids_before(wall);
         }
     }
 

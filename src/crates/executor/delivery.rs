@@ -12,7 +12,7 @@ use grapevine_broker::{KnownChapter, ReplicaLog, Role, Topic};
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::TopicName;
-use grapevine_replication::{Chapter, Input, Report};
+use grapevine_replication::{Aspect, Chapter, Entry, Input, PauseScope, Queue, Report, Value};
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Ranges};
 use tracing::{error, info, warn};
 
@@ -64,6 +64,9 @@ impl<H: Host> Executor<'_, H> {
 
     /// Starts to deliver a chapter to consumers, or reports that this has failed.
     pub(crate) fn start_delivery(self, chapter: &Chapter, known: KnownChapter) {
+        if self.drop_before_delivery(chapter) {
+            return self.answer(Input::DeliveryFailed(chapter));
+        }
         let delivered = self.is_withheld(chapter).and_then(|is_withheld| {
             if is_withheld { Ok(false) } else { self.deliver(chapter, known).map(|()| true) }
         });
@@ -85,10 +88,11 @@ impl<H: Host> Executor<'_, H> {
     fn is_withheld(self, chapter: &Chapter) -> io::Result<bool> {
         let deleted = self.state().deleted();
         let topic = &chapter.topic;
-        let deleted_at = self.host().replicator().settings().deleted_everywhere_at(topic);
-        if deleted_at == 0 || self.host().topic(topic).is_some() {
+        let deleted_at =
+            self.host().replicator().settings().unopposed_deletion(topic).map(Entry::at);
+        let Some(deleted_at) = deleted_at.filter(|_| self.host().topic(topic).is_none()) else {
             return Ok(false);
-        }
+        };
         if self.host().replicator().was_handed_over(chapter) {
             return Ok(false);
         }
@@ -109,7 +113,9 @@ impl<H: Host> Executor<'_, H> {
     }
 
     fn deliver(self, chapter: &Chapter, mut known: KnownChapter) -> io::Result<()> {
-        let topic = self.host().create_topic(&chapter.topic, |new| self.apply_pauses(new))?;
+        let topic = self
+            .host()
+            .create_topic(&chapter.topic, |new| self.begin_topic(new, PauseScope::AnyNode))?;
         let mut earlier = self.host().replicator().expected_with(chapter);
         mutant!(FailoverIgnoresChapterOrder, earlier.clear());
         self.await_chapters(&topic, &earlier);
@@ -134,18 +140,20 @@ impl<H: Host> Executor<'_, H> {
         Ok(())
     }
 
-    /// Lets a deletion at another node not cover the chapters that this one delivers.
+    /// Tells all nodes that a deletion at another one does not cover the chapters that this one
+    /// delivers. These must then fail over like any others. A later deletion wins again.
     pub(crate) fn keep_delivered_topic(self, name: &TopicName) {
-        let mut replicator = self.host().replicator();
-        if replicator.settings().deleted_everywhere_at(name) == 0 {
-            return;
-        }
+        let replicator = self.host().replicator();
+        let Some(deletion) = replicator.settings().unopposed_deletion(name) else { return };
+        let kept = deletion.amended(Value::Kept);
         let is_delivered = |chapter: &Chapter| {
             replicator.unfinished_as_primary(chapter) > 0
                 && self.places().topic_of(chapter).is_some()
         };
-        if replicator.chapter_names(name).iter().any(is_delivered) {
-            replicator.keep_topic(name);
+        let is_kept = replicator.chapter_names(name).iter().any(is_delivered);
+        drop(replicator);
+        if is_kept {
+            self.insert(&Queue::new(name.clone(), None).subject(Aspect::NodeDeletion), &kept);
         }
     }
 

@@ -11,10 +11,10 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{Export, KnownChapter, Now, ReplicaLog, Topic};
+use grapevine_broker::{Export, KnownChapter, ReplicaLog, Topic};
 use grapevine_hooks::sometimes;
 use grapevine_protocol::TopicName;
-use grapevine_replication::{Chapter, ChapterState, HomeRole, Leaving, Subject};
+use grapevine_replication::{Chapter, ChapterState, HomeRole, Leaving};
 use grapevine_storage::Batch;
 use tracing::info;
 
@@ -86,7 +86,6 @@ impl<H: Host> Executor<'_, H> {
             let purpose = self.purpose_of_export(topic.name(), core);
             if matches!(purpose, Some(Purpose::Drain | Purpose::Home)) && !was_exporting {
                 info!(topic = %topic.name(), "handing unreplicated messages over");
-                self.share_pauses(topic, core, now);
             }
             core.set_exporting(purpose.is_some(), now, wakes);
             self.note_unexported(topic, core);
@@ -176,20 +175,6 @@ impl<H: Host> Executor<'_, H> {
         let now = self.host().now().mono;
         let replicator = self.host().replicator();
         replicator.all_speak_version_3() && !replicator.available_nodes(now).is_empty()
-    }
-
-    /// Tells the cluster of the pauses of a topic, whose lock is `core`. Without replicas no other
-    /// node has heard of them, and the queues that it creates for the messages must begin paused.
-    fn share_pauses(self, topic: &H::Topic, core: &mut Topic<DiskOf<H>>, now: Now) {
-        let name = topic.name();
-        let stats = core.stats(now, &|channel| !channel.is_ephemeral());
-        let channels = stats.channels.into_iter().filter(|channel| channel.is_paused);
-        let paused = channels.map(|channel| Subject::Channel(name.clone(), channel.name));
-        for subject in paused.chain(stats.is_paused.then(|| Subject::Topic(name.clone()))) {
-            if !self.is_paused(&subject) {
-                self.change_setting(&subject, true);
-            }
-        }
     }
 
     /// Resumes the deliveries of a topic.

@@ -106,6 +106,7 @@ impl<H: Host> Executor<'_, H> {
             self.host().replicator().note_topic(self.host().now().mono, name, is_replicated);
             self.host().wake_driver();
         }
+        self.refuse_cleared_ids(topic);
         self.apply_role(topic);
         self.follow_factor(topic);
     }
@@ -144,7 +145,7 @@ impl<H: Host> Executor<'_, H> {
                 self.host().create_known_channels(topic);
             }
             if change.role != HomeRole::NoHome {
-                self.follow_pauses(name);
+                self.follow_pauses(topic);
             }
             self.apply_role(topic);
         }

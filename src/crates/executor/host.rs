@@ -6,9 +6,11 @@ use std::ops::DerefMut;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use grapevine_broker::{FileOptions, IdSource, Now, StoredTopic, Topic, TopicOwner, Wakes};
+use grapevine_broker::{
+    Deleted, FileOptions, IdSource, Now, StoredTopic, Topic, TopicOwner, Wakes,
+};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, HomeRole, ReplicaTarget, Replicator, Subject};
+use grapevine_replication::{Chapter, HomeRole, Queue, ReplicaTarget, Replicator};
 use grapevine_storage::{Disk, LockGuard, LogOptions, SmallFiles};
 
 use crate::{ExecutorState, Waiters};
@@ -96,10 +98,11 @@ pub trait Host {
     /// Whether a replica of this topic retains finished messages, for replays after a failover.
     fn keeps_history(&self, topic: &TopicName) -> bool;
 
-    /// Whether a topic or channel must begin paused, whatever the replicator's settings say.
-    fn is_paused_in_cluster(&self, _queue: &Subject) -> bool {
-        false
-    }
+    /// Puts the policies in force that the cluster's settings have now.
+    fn policies_changed(&self);
+
+    /// Has the cluster's settings saved and sent to other nodes soon. Any lock may be held.
+    fn settings_changed(&self);
 
     /// All chapters that have a folder.
     fn chapters(&self) -> io::Result<Vec<Chapter>>;
@@ -121,12 +124,6 @@ pub trait Host {
 
     /// The small files of the node. The host retries their failed writes.
     fn small_files(&self) -> &SmallFiles<DiskOf<Self>>;
-
-    /// Reads a small file of the node itself, as [`grapevine_storage::checked_files::read`] does.
-    fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
-
-    /// Replaces such a file.
-    fn replace_file(&self, name: &str, bytes: &[u8], is_durable: bool) -> io::Result<()>;
 
     /// Fails while the disk is too full for the records of other nodes.
     fn check_disk_space(&self) -> io::Result<()>;
@@ -169,6 +166,18 @@ pub trait Host {
 
     /// Saves channels that a topic has created for a chapter, and tells the cluster.
     fn channels_created(&self, topic: &Arc<Self::Topic>, channels: &[ChannelName]);
+
+    /// Creates a channel as a client would, unless it exists.
+    fn create_channel(&self, topic: &Arc<Self::Topic>, channel: &ChannelName);
+
+    /// Saves that a topic has deleted a channel, tells the cluster, and closes its consumers.
+    fn channel_deleted(&self, topic: &Arc<Self::Topic>, channel: &ChannelName, deleted: Deleted);
+
+    /// Deletes a topic with its files and its chapters.
+    fn delete_topic(&self, topic: &Arc<Self::Topic>);
+
+    /// Drops the name of a queue, if this node keeps it for the cluster.
+    fn forget_name(&self, queue: &Queue);
 
     /// Changes a topic under its lock. Then wakes its consumers and sets its timer.
     fn with_topic<R>(

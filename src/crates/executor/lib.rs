@@ -22,7 +22,7 @@
 //! | `publish` | publishing into chapters |
 //! | `durability`, `acknowledged`, `repeats` | when a publisher gets its answer |
 //! | `repair`, `scrub`, `salvage` | damage: repairing it, finding it, and going on without it |
-//! | `settings` | pauses, deletions and replication factors, which all nodes know |
+//! | `settings` | requests to the whole cluster: policies, factors, pauses, emptying, deleting |
 //! | `home`, `dedup_ids` | the roles for topics with homes, and their ids on other nodes |
 //! | `drain`, `stop` | when a draining node is not needed any more, and the steps of a stop |
 //! | `export`, `export_schedule` | making chapters of unreplicated messages, and when |
@@ -39,7 +39,6 @@ mod executor;
 mod export;
 mod export_schedule;
 mod home;
-mod home_pauses;
 mod host;
 
 mod load;
@@ -70,5 +69,6 @@ pub use load::ALIVE_PERIOD;
 pub use publish::TopicReplication;
 pub use repeats::Originals;
 pub use scrub::{SCRUB_PERIOD, ScrubMetrics};
+pub use settings::{DROP_WAIT, EXCHANGE_PERIOD, Refusal, Request};
 pub use state::ExecutorState;
 pub use stop::{Stop, StopStep};

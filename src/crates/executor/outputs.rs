@@ -57,18 +57,11 @@ impl<H: Host> Executor<'_, H> {
             Output::Suspend(chapter) => self.set_suspended(&chapter, true),
             Output::Resume(chapter) => self.set_suspended(&chapter, false),
             Output::ConsumersWait(chapter) => self.answer_waiting_consumers(&chapter),
-            Output::TopicDeleted(topic) => self.keep_delivered_topic(&topic),
+
             Output::StopDelivery(chapter) => self.stop_delivery(&chapter),
             Output::Updated { chapter, channels } => self.apply_updates(&chapter, &channels),
             Output::End(chapter) => self.end(&chapter),
-            Output::FactorChanged { topic, factor: _ } => {
-                self.state().unsaved_settings().note_factor();
-                self.host().factor_changed(&topic);
-                if let Some(topic) = self.host().topic(&topic) {
-                    self.topic_created(&topic);
-                }
-            }
-            Output::SettingChanged => self.state().unsaved_settings().note_setting(),
+            Output::SettingChanged(subject) => self.setting_changed(&subject),
             Output::HomeChanged { topic, change } => self.home_changed(&topic, change),
             Output::NodeMissing { topic, node } => {
                 warn!(%topic, %node, "in_order and once do not cover a node out of reach");
@@ -79,7 +72,7 @@ impl<H: Host> Executor<'_, H> {
             Output::ReadIds(topic) => self.read_ids(&topic),
             Output::AddIds { topic, ids } => self.add_ids(&topic, ids),
             Output::SaveIds(topic) => self.save_ids(&topic),
-            Output::PauseChanged(topic) => self.follow_pauses(&topic),
+
             Output::ForgetIds(topic) => self.forget_ids(&topic),
             Output::Acknowledge { chapter, through, replicas } => {
                 if let Some(waiters) = self.places().waiters(&chapter) {

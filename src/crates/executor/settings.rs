@@ -1,256 +1,320 @@
-//! Makes and stores cluster settings: the pauses, deletions and replication factors that operators
-//! request.
+//! Records the requests of operators in the [`ClusterSettings`], and follows the entries that come
+//! from other nodes.
 //!
-//! The replicator passes them on to all nodes. Two files preserve them over restarts.
+//! A node applies each entry once, when it is new to its table, and saves the table afterwards. So
+//! after a crash in between, it learns of the entry again.
+//!
+//! [`ClusterSettings`]: grapevine_replication::ClusterSettings
 
-use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+mod cutoff;
+mod drops;
+mod files;
+mod pauses;
+mod replicas;
 
-use grapevine_gossip::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_hooks::mutant;
 use grapevine_protocol::TopicName;
-use grapevine_replication::{FactorSetting, Input, REPLICAS_MAX, Setting, Subject};
-use grapevine_storage::{SharedText, SmallFile, checked_files};
-use tracing::{debug, error, warn};
+use grapevine_replication::{
+    Aspect, Chapter, Entry, PolicyText, Queue, SETTINGS_MAX, Section, Subject, Value,
+};
+use grapevine_storage::Lock;
+use parking_lot::Mutex;
 
-use crate::{Executor, Host};
+use self::cutoff::Cutoff;
+use self::replicas::Dropped;
+use crate::{Executor, Host, HostedTopic as _};
 
-/// File with one line for each setting: topic, subject, time, node, whether it pauses.
-const SETTINGS_FILE: &str = "pauses-and-deletions";
+/// A node that learns of an emptying or a deletion within this time drops all that it has. A later
+/// one keeps the messages that were published since.
+const PROMPT_MAX: Duration = Duration::from_secs(1);
 
-/// File with one line for each factor setting: topic, time, node, replication factor.
-const FACTORS_FILE: &str = "replicas-of-topics";
+/// How long such a request stays unanswered unless all members have applied it. So no node drops
+/// what is published after the answer, even if its clock is a second behind.
+pub const DROP_WAIT: Duration = PROMPT_MAX.saturating_mul(2);
+
+/// Time between two exchanges of settings that a node begins while nothing changes.
+pub const EXCHANGE_PERIOD: Duration = Duration::from_secs(5);
 
 const NS_PER_MS: i64 = 1_000_000;
 
-/// Which of the two files must be written again.
-#[derive(Debug, Default)]
-pub(crate) struct UnsavedSettings {
-    has_settings: AtomicBool,
-    has_factors: AtomicBool,
+/// What an operator asks the whole cluster to do with a durable queue.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Request {
+    /// Pause it, also at nodes that get it later.
+    Pause,
+    /// Resume it.
+    Resume,
+    /// Give a channel to all nodes that have its topic.
+    Create,
+    /// Drop the messages of a channel, or the backlog and the dedup ids of a topic.
+    Empty,
+    /// Delete it with its messages.
+    Delete,
 }
 
-impl UnsavedSettings {
-    pub(crate) fn note_setting(&self) {
-        self.has_settings.store(true, Ordering::Relaxed);
-    }
+/// Why a node does not take a request.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Refusal {
+    /// The table of settings is full of pauses and replication factors.
+    TableIsFull,
+    /// The node stops, so it could not apply the request.
+    Stopping,
+}
 
-    pub(crate) fn note_factor(&self) {
-        self.has_factors.store(true, Ordering::Relaxed);
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::TableIsFull => {
+                write!(f, "the cluster has {SETTINGS_MAX} pauses and replication factors")
+            }
+            Self::Stopping => write!(f, "the node is stopping"),
+        }
     }
+}
+
+/// What the executor remembers beside the table.
+#[derive(Default)]
+pub(crate) struct SettingsState {
+    /// Held while entries are applied and saved, so that an older one never comes last.
+    changing: Lock<()>,
+    /// The sections whose files lack a change.
+    unsaved: Mutex<BTreeSet<Section>>,
+    /// When this node first had the settings of another one, in Unix milliseconds. Earlier requests
+    /// were not about its queues, which may have been imported, or restored from a backup.
+    member_since: Mutex<Option<u64>>,
+    /// What this node finishes in a replica if it becomes the primary. No lock is taken under this.
+    dropped: Mutex<BTreeMap<Chapter, Dropped>>,
+}
+
+/// An entry that is new to this node.
+struct Learned {
+    subject: Subject,
+    entry: Entry,
+    /// Whether it ends a pause that this node knew of.
+    ends_pause: bool,
 }
 
 impl<H: Host> Executor<'_, H> {
-    /// Whether the latest setting in the cluster pauses a topic or channel.
-    pub(crate) fn is_paused(self, subject: &Subject) -> bool {
-        self.host().is_paused_in_cluster(subject)
-            || self.host().replicator().settings().is_paused(subject)
-    }
-
-    /// Whether a setting pauses a topic or channel. For a deletion: the topic or any channel of it.
-    pub fn has_pause_setting(self, subject: &Subject) -> bool {
-        let replicator = self.host().replicator();
-        let settings = replicator.settings();
-        match subject {
-            Subject::Deletion(topic) => {
-                settings.iter().any(|(of, _)| of.topic() == topic && settings.is_paused(of))
-            }
-            Subject::Topic(_) | Subject::Channel(..) => settings.is_paused(subject),
-        }
-    }
-
-    /// Writes the settings without waiting for the replicator to report their change.
-    pub fn save_settings_now(self) {
-        self.state().unsaved_settings().note_setting();
-        self.save_settings();
-    }
-
-    /// Tells all nodes of a pause, of its end, or of a deletion.
-    pub fn change_setting(self, subject: &Subject, is_paused: bool) {
-        let now = self.host().now();
-        let node = self.state().me();
-        let mut replicator = self.host().replicator();
-        let before = replicator.settings().get(subject);
-        let deleted_at = replicator.settings().deleted_at(subject.topic());
-        // Most channels are deleted without ever having been paused.
-        if is_paused || before.is_some() || matches!(subject, Subject::Deletion(_)) {
-            let earliest = before.map_or(0, |setting| setting.at).max(deleted_at).saturating_add(1);
-            let at = u64::try_from(now.wall / NS_PER_MS).unwrap_or(0).max(earliest);
-            replicator.handle(now.mono, Input::Setting(subject, Setting { at, node, is_paused }));
-            self.host().wake_driver();
-        }
-    }
-
-    /// Sets the replication factor of a topic, at every node; 0: as policies and flags say. Returns
-    /// `false` if there are too many such topics.
-    pub fn set_factor(self, topic: &TopicName, factor: u8) -> bool {
-        let now = self.host().now();
-        let node = self.state().me();
-        let mut replicator = self.host().replicator();
-        let before = replicator.factor_setting(topic).map_or(0, |factor_setting| factor_setting.at);
-        let at = u64::try_from(now.wall / NS_PER_MS).unwrap_or(0).max(before.saturating_add(1));
-        let factor_setting = FactorSetting { at, node, factor };
-        replicator.handle(now.mono, Input::FactorSetting { topic, factor_setting });
-        self.host().wake_driver();
-        replicator.factor_setting(topic) == Some(factor_setting)
-    }
-
-    /// All replication factors, as their file has them.
-    pub fn factors_text(self) -> String {
-        let replicator = self.host().replicator();
-        String::from_iter(replicator.factor_settings().map(|(topic, factor_setting)| {
-            let FactorSetting { at, node, factor } = factor_setting;
-            format!("{topic} {at} {node} {factor}\n")
-        }))
-    }
-
-    /// Takes the newer replication factors of a [`factors_text`](Self::factors_text).
-    pub fn merge_factors(self, text: &str) {
-        for line in text.lines() {
-            match parse_factor(line) {
-                Some((topic, factor_setting)) => {
-                    self.submit(Input::FactorSetting { topic: &topic, factor_setting })
-                }
-                None => warn!(
-                    file = FACTORS_FILE,
-                    line, "invalid replication factor of a topic; line skipped"
-                ),
-            }
-        }
-    }
-
-    /// Writes the files that lack new settings, replication factors or claims.
-    pub fn save_settings(self) {
-        let host = self.host();
-        self.save_homes();
-        self.save_nodes();
-        let unsaved = self.state().unsaved_settings();
-        if unsaved.has_settings.swap(false, Ordering::Relaxed) {
-            let text =
-                String::from_iter(host.replicator().settings().iter().map(|(of, setting)| {
-                    let Setting { at, node, is_paused } = setting;
-                    format!("{} {} {at} {node} {is_paused}\n", of.topic(), of.key())
-                }));
-            if let Err(error) = host.replace_file(SETTINGS_FILE, text.as_bytes(), false) {
-                unsaved.note_setting();
-                debug!(%error, "cannot store the latest pauses and deletions on this node");
-            }
-        }
-        if unsaved.has_factors.swap(false, Ordering::Relaxed) {
-            let text = self.factors_text();
-            if let Err(error) = host.replace_file(FACTORS_FILE, text.as_bytes(), host.is_fsync()) {
-                unsaved.note_factor();
-                error!(%error, "cannot save the replication factors of topics; trying again");
-            }
-        }
-    }
-
-    fn save_nodes(self) {
-        let host = self.host();
-        let mut replicator = host.replicator();
-        let Some(text) = replicator.take_unsaved_nodes() else { return };
-        host.small_files().stage(SmallFile::ExpectedNodes, text, host.is_fsync());
-        drop(replicator);
-        host.small_files().flush(SmallFile::ExpectedNodes);
-    }
-
-    /// Reads which nodes are expected. Returns whether damage has destroyed that.
-    fn load_nodes(self, addresses: Vec<String>) -> io::Result<bool> {
-        let saved = self.host().small_files().read_shared(SmallFile::ExpectedNodes)?;
-        let text = match &saved {
-            SharedText::Intact(text) => text.as_str(),
-            SharedText::Lost => "",
-        };
-        self.host().replicator().restore_nodes(text, addresses);
-        Ok(saved == SharedText::Lost)
-    }
-
-    /// Reads the settings, replication factors, claims and expected nodes from before this start.
-    /// Returns whether damage has destroyed any, which the other nodes then send on their streams.
-    ///
-    /// `addresses` are those by which operators know this node, its HTTP address first. A node that
-    /// starts on an empty disk replaces the one that had them.
+    /// Records a request for the whole cluster, and applies it at this node.
     ///
     /// # Errors
     ///
-    /// A file cannot be read.
-    pub fn load_settings(self, addresses: Vec<String>) -> io::Result<bool> {
-        let are_nodes_lost = self.load_nodes(addresses)?;
-        let are_homes_lost = self.load_homes()?;
-        let factors = self.read_unless_lost(FACTORS_FILE)?;
-        let settings = self.read_unless_lost(SETTINGS_FILE)?;
-        if factors.is_none() {
-            self.state().unsaved_settings().note_factor();
+    /// [`Refusal`]. Nothing has changed then.
+    pub fn request(self, queue: &Queue, request: Request) -> Result<(), Refusal> {
+        assert!(!queue.is_ephemeral(), "an ephemeral queue ends at each node by itself");
+        let drops = Value::DropsBefore(self.wall_ms());
+        let (aspect, value) = match request {
+            Request::Pause => (Aspect::Pause, Value::Paused),
+            Request::Resume => (Aspect::Pause, Value::Resumed),
+            Request::Create => (Aspect::Creation, Value::Created),
+            Request::Empty => (Aspect::Emptying, drops),
+            Request::Delete => (Aspect::Deletion, drops),
+        };
+        self.record_and_follow(&queue.subject(aspect), value)
+    }
+
+    /// Sets the replication factor of a topic, at every node; 0: as policies and flags say.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal`]. Nothing has changed then.
+    pub fn set_factor(self, topic: &TopicName, factor: u8) -> Result<(), Refusal> {
+        let subject = Queue::new(topic.clone(), None).subject(Aspect::Factor);
+        self.record_and_follow(&subject, Value::Factor(factor))
+    }
+
+    /// Replaces the policies of all nodes. The caller has checked the text.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal`]. Nothing has changed then.
+    pub fn set_policies(self, policies: PolicyText) -> Result<(), Refusal> {
+        self.record_and_follow(&Subject::Policies, Value::Policies(Arc::new(policies)))
+    }
+
+    fn record_and_follow(self, subject: &Subject, value: Value) -> Result<(), Refusal> {
+        let _changing = self.state().settings().changing.lock();
+        if self.state().is_stopping() {
+            return Err(Refusal::Stopping);
         }
-        if settings.is_none() {
-            self.state().unsaved_settings().note_setting();
+        if !self.host().replicator().settings().has_room_for(subject) {
+            return Err(Refusal::TableIsFull);
         }
-        self.merge_factors(factors.as_deref().unwrap_or_default());
-        for line in settings.as_deref().unwrap_or_default().lines() {
-            match parse(line) {
-                Some((subject, setting)) => self.submit(Input::Setting(&subject, setting)),
-                None => {
-                    warn!(file = SETTINGS_FILE, line, "not a pause or a deletion; line skipped")
+        if let Subject::Queue(queue, Aspect::Deletion) = subject {
+            self.record_releases(queue);
+        }
+        let entry = self.record(subject, value);
+        self.follow(subject, Cutoff::of(&entry).map(Cutoff::everything));
+        self.write_settings();
+        Ok(())
+    }
+
+    /// Ends the cluster's pauses and creations of a queue whose name is gone, and of its channels.
+    pub fn release(self, queue: &Queue) {
+        self.record_releases(queue);
+        self.save_cluster_settings();
+    }
+
+    fn record_releases(self, queue: &Queue) {
+        let releases = self.host().replicator().settings().releases(queue);
+        for (subject, entry) in releases {
+            self.insert(&subject, &entry);
+        }
+    }
+
+    /// All sections of the table, for another node. It waits for entries that are being applied, so
+    /// a node whose table is equal knows that this one follows it.
+    pub fn encode_settings(self) -> [Vec<u8>; Section::ALL.len()] {
+        let _changing = self.state().settings().changing.lock();
+        let replicator = self.host().replicator();
+        Section::ALL.map(|section| section.encode(replicator.settings()))
+    }
+
+    /// Takes the entries of another node that are newer, applies them and saves them. The caller has
+    /// checked the text of policies. Returns whether there were any.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal::Stopping`]. The node learns of the entries after its next start.
+    pub fn merge_settings(self, entries: Vec<(Subject, Entry)>) -> Result<bool, Refusal> {
+        let _changing = self.state().settings().changing.lock();
+        if self.state().is_stopping() {
+            return Err(Refusal::Stopping);
+        }
+        // All are in the table first, because a deletion depends on what has followed it.
+        let mut learned = Vec::new();
+        for (subject, entry) in entries {
+            let known = self.host().replicator().settings().get(&subject).cloned();
+            if self.insert(&subject, &entry) {
+                let ends_pause = known.is_some_and(|it| *it.value() == Value::Paused);
+                learned.push(Learned { subject, entry, ends_pause });
+            }
+        }
+        learned.sort_by_key(|it| it.entry.at());
+        for it @ Learned { subject, entry, .. } in &learned {
+            if !self.concerns_me(it) {
+                self.keep_queues(subject);
+                continue;
+            }
+            let cutoff = Cutoff::of(entry).map(|cutoff| cutoff.learned_at(self.wall_ms()));
+            mutant!(IgnoresMissedDrops && cutoff.is_some_and(|it| !it.covers_all()), continue);
+            self.follow(subject, cutoff);
+        }
+        self.write_settings();
+        Ok(!learned.is_empty())
+    }
+
+    /// Whether this node applies an entry to its queues. What is in force holds for every node. A
+    /// change that is made once is only for the nodes that were members at the time.
+    fn concerns_me(self, Learned { subject, entry, ends_pause }: &Learned) -> bool {
+        let is_made_once = match subject {
+            Subject::Queue(_, Aspect::Creation | Aspect::Emptying | Aspect::Deletion) => true,
+            Subject::Queue(_, Aspect::Pause) => *entry.value() == Value::Resumed && !ends_pause,
+            Subject::Queue(..) | Subject::Policies => false,
+        };
+        let now = self.wall_ms();
+        let since = self.state().settings().member_since.lock().map_or(now, |at| at.min(now));
+        let requested_at = entry.drops_before().unwrap_or(entry.at());
+        !is_made_once || Duration::from_millis(since.saturating_sub(requested_at)) < PROMPT_MAX
+    }
+
+    /// Notes the queues that this node keeps, because a deletion was not meant for it.
+    fn keep_queues(self, subject: &Subject) {
+        if let Subject::Queue(queue, Aspect::Deletion) = subject
+            && let Some(topic) = self.host().topic_after_creation(queue.topic())
+        {
+            self.adopt_topic(&topic);
+        }
+    }
+
+    /// Follows an entry that the replicator has taken from a frame.
+    pub(crate) fn setting_changed(self, subject: &Subject) {
+        self.note_unsaved(subject);
+        self.follow(subject, None);
+    }
+
+    /// Applies the entry for a subject to this node. An emptying or a deletion has a `cutoff`.
+    fn follow(self, subject: &Subject, cutoff: Option<Cutoff>) {
+        let Subject::Queue(queue, aspect) = subject else {
+            return self.host().policies_changed();
+        };
+        let cutoff = || cutoff.expect("an emptying or a deletion has a cutoff");
+        match aspect {
+            Aspect::Pause => self.follow_pause(queue),
+            Aspect::NodePause if self.has_home(queue.topic()) => self.follow_pause(queue),
+            Aspect::NodePause => {}
+            Aspect::Creation => self.follow_creation(queue),
+            Aspect::Emptying => self.follow_emptying(queue, cutoff()),
+            Aspect::Deletion => self.follow_deletion(queue, cutoff()),
+            Aspect::NodeDeletion => self.keep_delivered_topic(queue.topic()),
+            Aspect::Factor => {
+                self.host().factor_changed(queue.topic());
+                if let Some(topic) = self.host().topic_after_creation(queue.topic()) {
+                    self.topic_created(&topic);
                 }
             }
         }
-        Ok(are_nodes_lost || are_homes_lost || factors.is_none() || settings.is_none())
     }
 
-    /// The text of a small file, which is empty if there is no file. `None`: damage has destroyed
-    /// it, and the caller must have it written again.
-    pub(crate) fn read_unless_lost(self, file: &str) -> io::Result<Option<String>> {
-        match self.host().read_file(file) {
-            Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())),
-            Err(error) if checked_files::is_lost(&error) => {
-                checked_files::warn_of_loss(file);
-                Ok(None)
-            }
-            Err(error) => Err(error),
-        }
-    }
-}
-
-fn parse_factor(line: &str) -> Option<(TopicName, FactorSetting)> {
-    let [topic, at, node, factor] = *line.split(' ').collect::<Vec<_>>() else { return None };
-    let node = NodeId(u64::from_str_radix(node, 16).ok()?);
-    let factor = factor.parse().ok().filter(|&number| number <= REPLICAS_MAX)?;
-    Some((TopicName::new(topic).ok()?, FactorSetting { at: at.parse().ok()?, node, factor }))
-}
-
-fn parse(line: &str) -> Option<(Subject, Setting)> {
-    let [topic, key, at, node, is_paused] = *line.split(' ').collect::<Vec<_>>() else {
-        return None;
-    };
-    let node = NodeId(u64::from_str_radix(node, 16).ok()?);
-    let setting = Setting { at: at.parse().ok()?, node, is_paused: is_paused.parse().ok()? };
-    Some((Subject::of(TopicName::new(topic).ok()?, key)?, setting))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_line_that_was_not_written_by_a_node_is_skipped() {
-        let (subject, setting) = parse("orders +pause 17 00000000000000a1 true").unwrap();
-        assert_eq!(subject, Subject::Topic(TopicName::new("orders").unwrap()));
-        assert_eq!(setting, Setting { at: 17, node: NodeId(0xa1), is_paused: true });
-        for line in ["", "orders c 17 a1", "orders +other 17 a1 true", "orders c 17 a1 true 1"] {
-            assert_eq!(parse(line), None, "{line}");
+    fn follow_creation(self, queue: &Queue) {
+        if self.host().replicator().settings().is_created(queue)
+            && let Some(channel) = queue.channel()
+            && let Some(topic) = self.host().topic_after_creation(queue.topic())
+        {
+            self.host().create_channel(&topic, channel);
+            self.save_topic(&topic);
         }
     }
 
-    #[test]
-    fn a_line_that_is_no_factor_is_skipped() {
-        let (topic, factor_setting) = parse_factor("orders 17 00000000000000a1 3").unwrap();
-        assert_eq!(
-            (&*topic, factor_setting),
-            ("orders", FactorSetting { at: 17, node: NodeId(0xa1), factor: 3 })
-        );
-        let lines =
-            ["", "orders", "orders 17 a1", "orders 17 a1 8", "no/name 17 a1 3", "orders 17 a1 3 4"];
-        for line in lines {
-            assert_eq!(parse_factor(line), None, "{line}");
+    /// Notes that this node has a queue. If the cluster has deleted it, the nodes that have missed
+    /// that must now keep theirs.
+    fn note_existing(self, queue: &Queue) {
+        if !queue.is_ephemeral() && self.host().replicator().settings().is_deleted(queue) {
+            self.record(&queue.subject(Aspect::Creation), Value::Recreated);
         }
+    }
+
+    /// Puts a new request of this node into the table. Any lock but the replicator's may be held.
+    pub(crate) fn record(self, subject: &Subject, value: Value) -> Entry {
+        let now = self.wall_ms();
+        let mut replicator = self.host().replicator();
+        let entry = replicator.settings().new_entry(subject, value, self.state().me(), now);
+        replicator.merge_setting(self.host().now().mono, subject, &entry);
+        drop(replicator);
+        self.note_unsaved(subject);
+        entry
+    }
+
+    /// The same for an entry that has its version. Returns whether it is new.
+    pub(crate) fn insert(self, subject: &Subject, entry: &Entry) -> bool {
+        let now = self.host().now().mono;
+        let is_new = self.host().replicator().merge_setting(now, subject, entry);
+        if is_new {
+            self.note_unsaved(subject);
+        }
+        is_new
+    }
+
+    fn note_unsaved(self, subject: &Subject) {
+        self.state().settings().unsaved.lock().insert(Section::of(subject));
+        self.host().wake_driver();
+        self.host().settings_changed();
+    }
+
+    /// Saves a change durably, because the table is going to say that it was made.
+    fn save_topic(self, topic: &H::Topic) {
+        let owner = self.host().owner(topic);
+        topic.stored().save(self.host().now(), &owner);
+        // The owner hears of a failure, and the next round tries again.
+        drop(topic.stored().sync_all(&owner));
+    }
+
+    fn wall_ms(self) -> u64 {
+        u64::try_from(self.host().now().wall / NS_PER_MS).unwrap_or(0)
     }
 }

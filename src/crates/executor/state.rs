@@ -15,7 +15,7 @@ use crate::export_schedule::ExportSchedule;
 use crate::home::AppliedHomes;
 use crate::places::Places;
 use crate::scrub::Scrubber;
-use crate::settings::UnsavedSettings;
+use crate::settings::SettingsState;
 use crate::{HostedTopic, ScrubMetrics};
 
 /// Shortest stall that counts. After a shorter one, gossip does not declare a node dead.
@@ -30,7 +30,7 @@ pub struct ExecutorState<T: HostedTopic> {
     deleted: Mutex<BTreeMap<Chapter, Deleted>>,
     /// Topics that wait for chapters which they do not deliver yet.
     expecting: Mutex<BTreeMap<TopicName, Arc<T>>>,
-    unsaved_settings: UnsavedSettings,
+    settings: SettingsState,
     homes: AppliedHomes,
     exports: Mutex<ExportSchedule>,
     scrubber: Scrubber,
@@ -49,7 +49,7 @@ impl<T: HostedTopic> ExecutorState<T> {
             places: Places::default(),
             deleted: Mutex::default(),
             expecting: Mutex::default(),
-            unsaved_settings: UnsavedSettings::default(),
+            settings: SettingsState::default(),
             homes: AppliedHomes::default(),
             exports: Mutex::default(),
             scrubber: Scrubber::default(),
@@ -74,8 +74,8 @@ impl<T: HostedTopic> ExecutorState<T> {
         &self.deleted
     }
 
-    pub(crate) const fn unsaved_settings(&self) -> &UnsavedSettings {
-        &self.unsaved_settings
+    pub(crate) const fn settings(&self) -> &SettingsState {
+        &self.settings
     }
 
     pub(crate) const fn homes(&self) -> &AppliedHomes {

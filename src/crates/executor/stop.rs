@@ -193,7 +193,7 @@ impl<H: Host> Executor<'_, H> {
             // The next primary must not deliver again what was finished a moment ago.
             self.change(&topic, |core, _, _| core.end_chapters(EndReason::Exit));
         }
-        self.save_settings();
+        self.close_settings();
         self.submit(Input::Leaving(Leaving::Stops));
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use grapevine_broker::{ChapterUpdates, EndReason, Handover, KnownChapter, Now, Topic, Wakes};
 use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
-use grapevine_replication::{Chapter, HomeRole, Input, Leaving, Subject};
+use grapevine_replication::{Aspect, Chapter, HomeRole, Input, Leaving, PauseScope, Queue, Value};
 use grapevine_storage::{Log, Position, Ranges, Span};
 use tracing::error;
 
@@ -96,7 +96,7 @@ impl<H: Host> Executor<'_, H> {
             topic.stored().add_chapter(chapter.name(), log, known, self.host().now(), &mut wakes);
         let created = added.inspect_err(|_| drop(self.places().remove(chapter)))?;
         let unfinished = self.change(topic, |core, _, wakes| {
-            self.apply_channel_pauses(topic, core, &created, wakes);
+            self.begin_channels(topic.name(), core, &created, PauseScope::AnyNode, wakes);
             core.unfinished_in(chapter.name())
         });
         wakes.wake();
@@ -134,37 +134,12 @@ impl<H: Host> Executor<'_, H> {
         closed
     }
 
-    /// Applies the cluster's pauses to a topic that was created for the messages of another node,
-    /// and to its channels.
-    pub(crate) fn apply_pauses(self, topic: &Arc<H::Topic>) {
-        let is_paused = self.is_paused(&Subject::Topic(topic.name().clone()));
-        self.host().with_topic(topic, |core, now, wakes| {
-            core.set_paused(is_paused, now, wakes);
-            let channels = Vec::from_iter(core.channel_names().cloned());
-            self.apply_channel_pauses(topic, core, &channels, wakes);
-        });
-    }
-
-    fn apply_channel_pauses(
-        self,
-        topic: &H::Topic,
-        core: &mut Topic<DiskOf<H>>,
-        created: &[ChannelName],
-        wakes: &mut Wakes,
-    ) {
-        for channel in created {
-            if self.is_paused(&Subject::Channel(topic.name().clone(), channel.clone())) {
-                core.set_channel_paused(channel, true, wakes);
-            }
-        }
-    }
-
     /// Takes channels that are new to a chapter, and records that were finished at other nodes.
     pub(crate) fn apply_updates(self, chapter: &Chapter, done: &BTreeMap<ChannelName, Ranges>) {
         let Some(topic) = self.places().topic_of(chapter) else { return };
         let created = self.change(&topic, |core, now, wakes| {
             let created = core.apply_remote_progress(chapter.name(), done, now, wakes);
-            self.apply_channel_pauses(&topic, core, &created, wakes);
+            self.begin_channels(topic.name(), core, &created, PauseScope::AnyNode, wakes);
             created
         });
         self.host().channels_created(&topic, &created);
@@ -185,7 +160,9 @@ impl<H: Host> Executor<'_, H> {
                 // After a power failure these may be this node's own, and `in_order` sorts by id.
                 self.raise_ids_above(log);
             }
-            appended.inspect(|(_, created)| self.apply_channel_pauses(topic, core, created, wakes))
+            appended.inspect(|(_, created)| {
+                self.begin_channels(topic.name(), core, created, PauseScope::AnyNode, wakes);
+            })
         })?;
         topic.stored().appended(span.end.seq - span.first.seq);
         self.host().channels_created(topic, &created);
@@ -240,9 +217,12 @@ impl<H: Host> Executor<'_, H> {
             }
         }
         if !topic.name().is_ephemeral() {
-            // The messages of a topic whose home is another node are not this node's to delete.
-            if !matches!(self.home_role(topic.name()), HomeRole::Follows(_)) {
-                self.change_setting(&Subject::Deletion(topic.name().clone()), false);
+            let queue = Queue::new(topic.name().clone(), None);
+            // The messages of a topic whose home is another node are not this node's to delete. And
+            // a deletion in the cluster covers no message from the time until this node follows it.
+            let follows = matches!(self.home_role(topic.name()), HomeRole::Follows(_));
+            if !follows && !self.host().replicator().settings().is_deleted(&queue) {
+                self.record(&queue.subject(Aspect::NodeDeletion), Value::Deleted);
             }
             self.submit(Input::Deleted(topic.name()));
         }

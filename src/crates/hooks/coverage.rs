@@ -129,6 +129,9 @@ pub const POINTS: &[&str] = &[
     "home_stalled",
     "home_lacks_node",
     "home_regains_node",
+    // Settings of the cluster.
+    "channel_emptied_late",
+    "deleted_queue_kept",
 ];
 
 /// Every site that [`buggify!`](crate::buggify!) asks about, named after the deviation. A name

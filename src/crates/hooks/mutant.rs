@@ -65,6 +65,8 @@ pub enum Set {
     Handovers,
     /// Bugs that make the manual's procedures unsafe, found by the scenario `procedures`.
     Procedures,
+    /// Bugs of requests to the whole cluster, found by the scenario `settings`.
+    Settings,
     /// Bugs of homes, found by the scenario `homes`. H09 and H11 are too rare there, and are found
     /// by the tests of `grapevine-replication`.
     Homes,
@@ -277,6 +279,14 @@ mutants! {
         "a drain does not wait for the replicas that the node holds for others",
     C34 BacklogCountsAsReplicated Procedures
         "messages from before the replication factor was raised do not count as missing replicas",
+    C35 IgnoresMissedDrops Settings
+        "a node that was away does not empty or delete its queues",
+    C36 LateNodeDropsEverything Settings
+        "a node that was away also drops the messages that were published after the request",
+    C37 DropsSpareReplicas Settings
+        "emptying and deleting leave the messages in replicas whose primary is away",
+    C38 NewQueueIgnoresPause Settings
+        "a queue that a node gets during a pause of the cluster begins unpaused",
 
     K01 PauseKeepsLogOpen Parts
         "a pause does not end the open chapter",

@@ -10,9 +10,9 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{DamagedSpan, Fingerprint, Position, PriorAttempts, Ranges, Span};
 
 use crate::chapter::{Chapter, ChapterState};
+use crate::cluster_settings::Subject;
 use crate::home_role::{HomeChange, HomeProgress};
 use crate::replicator::home::DedupIds;
-use crate::replicator::settings::{FactorSetting, Setting, Subject};
 use crate::salvage::{SalvageJob, Salvaged};
 
 /// Periods and limits.
@@ -276,15 +276,7 @@ pub enum Input<'a> {
     Deleted(&'a TopicName),
     /// The state of a chapter has something that nothing else here remembers. It is saved at once.
     MustSave(&'a Chapter),
-    /// An operator has paused, resumed or deleted something here, perhaps before this start.
-    Setting(&'a Subject, Setting),
-    /// An operator has set the replication factor of a topic, perhaps before this start.
-    FactorSetting {
-        /// The topic.
-        topic: &'a TopicName,
-        /// The replication factor, with the time and the node of the request.
-        factor_setting: FactorSetting,
-    },
+
     /// This node wrote the chapter and must deliver it itself, before the messages that it stores
     /// from now on. It asks the present primary to hand the chapter back.
     Failback(&'a Chapter),
@@ -480,17 +472,9 @@ pub enum Output {
     },
     /// End a chapter: the next message begins another one. Answer with [`Input::Ended`].
     End(Chapter),
-    /// The replication factor of a topic has changed. Store it for the next start, with all other
-    /// [factor settings](crate::Replicator::factor_settings).
-    FactorChanged {
-        /// The topic.
-        topic: TopicName,
-        /// Number of nodes that should have each message; 0: as the flags say.
-        factor: u8,
-    },
-    /// There is a new setting. Store all [settings](crate::Replicator::settings) for the next
-    /// start.
-    SettingChanged,
+    /// A frame has brought a new entry of the [settings](crate::Replicator::settings). Apply it,
+    /// and store it for the next start.
+    SettingChanged(Subject),
     /// This node has another role or pending action for a topic. Answer an action with
     /// [`Input::HomeProgress`], again and again until it is done.
     HomeChanged {
@@ -528,11 +512,7 @@ pub enum Output {
     SaveIds(TopicName),
     /// Forget all dedup ids of a topic.
     ForgetIds(TopicName),
-    /// A topic with a home, or a channel of it, has been paused or resumed at some node.
-    PauseChanged(TopicName),
-    /// A topic was deleted at some node. Report it if this one
-    /// [keeps](crate::Replicator::keep_topic) the topic.
-    TopicDeleted(TopicName),
+
     /// Answer the publishers of records below `through`.
     Acknowledge {
         /// The chapter.

@@ -64,7 +64,7 @@ pub(crate) enum Payload<'a> {
     Stored { end: WireCursor },
     /// The sender cannot write. Records before `end` are written.
     Full { end: WireCursor },
-    /// A [`FactorSetting`](crate::FactorSetting) for the topic.
+    /// The replication factor that an operator has set for the topic.
     FactorSetting { at: u64, node: NodeId, factor: u8 },
     /// Earlier deliveries of messages that a channel has not finished.
     Attempts { channel: &'a str, prior_attempts: Vec<WireAttempt> },

@@ -21,6 +21,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `chapter` | [`Chapter`], [`Term`], [`ChapterState`] and how states are joined |
+//! | `cluster_settings` | [`ClusterSettings`]: what operators have requested of all nodes |
 //! | `events` | the inputs, outputs and configuration of the replicator |
 //! | `forward` | [`Forward`], the way of a publisher's batch to the home of its topic |
 //! | `frame` | the frames between nodes, and the state file |
@@ -50,12 +51,13 @@
 //! | `repair` | a lost list of channels, and when a salvage job runs |
 //! | `damage` | fetching damaged records from other replicas |
 //! | `diverge` | noticing two histories under one chapter's name |
-//! | `settings` | pauses, deletions and replication factors, which all nodes know |
+//! | `settings` | replication factors, and the frames that carry settings |
 //! | `idle` | leaving idle replicas out of the regular rounds |
 //! | `io_batch` | which outputs may be carried out in parallel |
 //! | `report` | reports and metrics for operators |
 
 mod chapter;
+mod cluster_settings;
 mod events;
 mod forward;
 mod frame;
@@ -76,9 +78,11 @@ pub use self::replicator::replicate::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
 pub use self::replicator::report::{
     DamageSummary, Metrics, RemoteReplica, Report, Shortage, Summary,
 };
-pub use self::replicator::settings::{FACTOR_SETTINGS_MAX, FactorSetting, REPLICAS_MAX};
-pub use self::replicator::settings::{SETTINGS_MAX, Setting, Settings, Subject};
 pub use chapter::{Chapter, ChapterState, Term};
+pub use cluster_settings::{
+    Aspect, ClusterSettings, Entry, PauseScope, PolicyText, Queue, REPLICAS_MAX, SECTION_BYTES_MAX,
+    SETTINGS_MAX, Section, Subject, Value,
+};
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use forward::{Arrival, FORWARD_WAIT_MAX, Forward, ForwardAnswer, ForwardStep, Peers};
 pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapter};

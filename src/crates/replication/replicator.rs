@@ -58,9 +58,9 @@ use self::replica::{Joined, Replica, Role};
 use self::replica_map::ReplicaMap;
 use self::replicate::RateLimiter;
 use self::report::{Metrics, Unreplicated};
-use self::settings::{FactorSetting, Settings};
 use self::stream::Stream;
 use crate::chapter::{ASSUMED, Chapter, ChapterState};
+use crate::cluster_settings::ClusterSettings;
 use crate::events::{Config, Input, Leaving, Member, Output};
 use crate::frame::StatusKind;
 use crate::known_nodes::{KnownNode, KnownNodes, NodeStatus};
@@ -96,9 +96,7 @@ pub struct Replicator {
     awaiting_durability: BTreeSet<Chapter>,
     /// The replicas that rounds visit.
     active: ActiveSet,
-    settings: Settings,
-    /// The replication factors that operators have set, by topic.
-    factor_settings: BTreeMap<TopicName, FactorSetting>,
+    settings: ClusterSettings,
     /// The topics with `in_order`.
     ordered_topics: BTreeSet<TopicName>,
     /// Those of them whose unreplicated messages a drain has yet to export.
@@ -149,8 +147,8 @@ impl Replicator {
             open: BTreeSet::new(),
             awaiting_durability: BTreeSet::new(),
             active: ActiveSet::default(),
-            settings: Settings::default(),
-            factor_settings: BTreeMap::new(),
+            settings: ClusterSettings::default(),
+
             ordered_topics: BTreeSet::new(),
             awaiting_export: BTreeSet::new(),
             unreplicated: BTreeMap::new(),
@@ -228,10 +226,7 @@ impl Replicator {
             }
             Input::Deleted(topic) => self.deleted(now, topic),
             Input::MustSave(chapter) => self.save(chapter, true),
-            Input::Setting(subject, setting) => self.apply_setting(subject, setting, None),
-            Input::FactorSetting { topic, factor_setting } => {
-                self.apply_factor_setting(now, topic, factor_setting, None)
-            }
+
             Input::Dead(node) => self.fail_over_from(now, node),
             Input::Forget(node) => self.forget_node(now, node),
             Input::Leaving(leaving) => self.set_leaving(now, leaving),
@@ -320,7 +315,6 @@ impl Replicator {
         self.members = Some(members);
         self.members_since.get_or_insert(now);
         self.replace_predecessors(now);
-        self.send_all_settings();
     }
 
     fn stream_opened(&mut self, now: Moment, node: NodeId, epoch: u64) {
@@ -330,8 +324,7 @@ impl Replicator {
         self.note_running(node, epoch);
         self.crash_loops.note_running(now, node, epoch);
         self.announce_revision(node);
-        self.send_all_factor_settings(node);
-        self.send_all_settings();
+        self.send_all_settings(node);
         let is_concerned = |replica: &Replica| {
             replica.role() == Role::Candidate
                 || replica.term().primary == node

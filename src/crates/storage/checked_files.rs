@@ -65,7 +65,7 @@ enum Compared {
 /// # Errors
 ///
 /// The disk's error, or one that [`is_lost`].
-pub fn read(disk: &impl Disk, name: &str) -> io::Result<Option<Vec<u8>>> {
+pub(crate) fn read(disk: &impl Disk, name: &str) -> io::Result<Option<Vec<u8>>> {
     if !has_checksum(name) {
         return disk.read(name);
     }
@@ -86,7 +86,7 @@ pub fn is_lost(error: &io::Error) -> bool {
 }
 
 /// Logs that the reader of a lost file goes on without it, until other nodes send the content.
-pub fn warn_of_loss(file: &str) {
+pub(crate) fn warn_of_loss(file: &str) {
     warn!(file, "a file is damaged; its content is fetched from the other nodes");
 }
 
@@ -95,7 +95,12 @@ pub fn warn_of_loss(file: &str) {
 /// # Errors
 ///
 /// The disk's error. A later [`read`] gives the old content or the new one.
-pub fn replace(disk: &impl Disk, name: &str, content: &[u8], durable: bool) -> io::Result<()> {
+pub(crate) fn replace(
+    disk: &impl Disk,
+    name: &str,
+    content: &[u8],
+    durable: bool,
+) -> io::Result<()> {
     if has_checksum(name) {
         // A power failure would empty a first copy that is not synced, which looks like damage.
         disk.replace(&copy_name(name), &copy_of(content), true)?;

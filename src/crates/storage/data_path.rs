@@ -20,7 +20,6 @@ use std::sync::Arc;
 use rustix::fs::{FlockOperation, flock};
 use tracing::warn;
 
-use crate::checked_files;
 use crate::disk::{Disk as _, of_file};
 use crate::files::{
     DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, remove_file, replace_file, sync_dir,
@@ -178,19 +177,6 @@ impl DataPath {
     /// The files that describe the node and its cluster.
     pub const fn small_files(&self) -> &SmallFiles<DirDisk> {
         &self.small_files
-    }
-
-    /// A file of the node itself; `None` if there is none. See [`checked_files::read`].
-    pub fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        checked_files::read(&self.disk(), name).map_err(|error| {
-            let is_lost = checked_files::is_lost(&error);
-            if is_lost { error } else { of_path(&self.dir.join(name), error) }
-        })
-    }
-
-    /// Replaces a file of the node itself, atomically; `durable`: synced before returning.
-    pub fn replace_file(&self, name: &str, bytes: &[u8], durable: bool) -> io::Result<()> {
-        checked_files::replace(&self.disk(), name, bytes, durable)
     }
 }
 

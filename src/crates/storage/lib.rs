@@ -37,7 +37,7 @@
 //! | `chapter_dir` | [`ChapterDir`]: the files of a replicated log |
 //! | `data_path` | [`DataPath`]: the lock, and the files of the data path |
 //! | `small_files` | [`SmallFiles`]: the files that describe the node and its cluster |
-//! | [`checked_files`] | checksums of the small files whose content travels to other nodes |
+//! | `checked_files` | checksums of the small files whose content travels to other nodes |
 //! | `topic_folders` | the names of topics' folders, also where capitals make no difference |
 //! | `format` | the number of its format, and the note that keeps older builds out |
 //! | `reserve` | [`Reserve`]: disk space for freeing a full disk |
@@ -50,7 +50,7 @@ mod batch;
 mod blocks;
 mod budget;
 mod chapter_dir;
-pub mod checked_files;
+mod checked_files;
 mod codec;
 mod cut_damage;
 mod damaged_spans;
@@ -97,6 +97,7 @@ pub use backup::{BackupError, NewBackup};
 pub use batch::{Batch, BatchedMessage};
 pub use budget::CacheBudget;
 pub use chapter_dir::{CHAPTER_STATE_FILE, ChapterDir, read_chapter_state};
+pub use checked_files::{EPOCH_MARK, Fault, is_lost};
 pub use codec::DecodeError;
 pub use cut_damage::cut_damage;
 pub use damaged_spans::DamagedSpan;

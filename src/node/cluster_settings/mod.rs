@@ -1,4 +1,9 @@
-//! Settings that are the same on every node: policies, pauses and replication factors.
+//! Brings the settings of the cluster to this node: from other nodes, from the data path, and from
+//! `-policy-file`. The table itself is [`ClusterSettings`], and the executor applies it.
+//!
+//! [`ClusterSettings`]: grapevine_replication::ClusterSettings
 
-pub(crate) mod pauses;
+mod fetch;
 pub(crate) mod policies;
+pub(crate) mod policy_file;
+pub(crate) mod share;

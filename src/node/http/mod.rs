@@ -4,7 +4,8 @@
 //! profiler. On nsqd's port, everything under `/debug`, where nsqd serves pprof, answers 404.
 
 mod backup;
-pub(crate) mod config;
+pub(crate) mod cluster;
+mod config;
 mod dead_letters;
 mod drain;
 pub(super) mod gateway;
@@ -13,7 +14,6 @@ mod homes;
 mod lookup;
 mod message;
 mod metrics;
-mod pauses;
 mod peek;
 mod policy;
 mod publish;
@@ -198,8 +198,12 @@ fn own_routes() -> Routes<Arc<Node>> {
         .probe("/history", history::show)
         .get("/history/usage", history::usage)
         .post("/members/forget", replicas::forget_member)
-        .post("/cluster/pause", pauses::pause)
-        .post("/cluster/unpause", pauses::unpause)
+        .post("/cluster/pause", cluster::pause)
+        .post("/cluster/unpause", cluster::unpause)
+        .post("/cluster/create", cluster::create)
+        .post("/cluster/empty", cluster::empty_queue)
+        .post("/cluster/delete", cluster::delete)
+        .post("/cluster/sync", cluster::sync)
         .get("/topic/replicas", replicas::of_topic)
         .post("/topic/replicas", replicas::set_factor)
         .get("/topic/peek", peek::of_topic)

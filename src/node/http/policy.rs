@@ -7,22 +7,24 @@ use axum::extract::State;
 use axum::response::Response;
 use grapevine_config::{POLICY_BYTES_MAX, check_new_policies};
 use grapevine_http::{ApiError, BodyError, Outcome, Query, Remote, discard, json, read_body, text};
-use grapevine_net::task;
 use grapevine_protocol::documents::{ErrorDocument, PolicyDocument};
 use grapevine_protocol::text_of_file;
+use grapevine_replication::PolicyText;
 use http::StatusCode;
 
 use crate::Node;
 
 /// `GET`: the text of the policies. `?format=json` adds their version and origin.
 pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Response {
-    let document = node.registry.policies.document();
+    let (version, policies) = node.registry.policy_text();
     if query.first("format") != Some("json") {
-        return text(document.text);
+        return text(policies.text().to_owned());
     }
-    let version = document.version;
-    let origin = document.origin;
-    json(&PolicyDocument { version, origin, text: document.text })
+    json(&PolicyDocument {
+        version,
+        origin: policies.origin().to_owned(),
+        text: policies.text().to_owned(),
+    })
 }
 
 /// `PUT`: replaces the policies of all nodes.
@@ -41,12 +43,7 @@ pub(super) async fn change(
         Err(BodyError::Broken) => return Err(ApiError::INTERNAL_ERROR),
     };
     let new = text_of_file(&new).map_err(|error| error.to_string());
-    let checked = new.and_then(|new| {
-        check_new_policies(&new)?;
-        node.registry.check_members_read(&new)?;
-        Ok(new)
-    });
-    match checked {
+    match new.and_then(|new| check_new_policies(&new).map(|()| new)) {
         Ok(new) => replace(&node, &remote, new).await,
         Err(error) => Ok(refusal(StatusCode::BAD_REQUEST, &error)),
     }
@@ -58,18 +55,15 @@ pub(super) async fn remove(
     State(node): State<Arc<Node>>,
     axum::Extension(remote): axum::Extension<Remote>,
 ) -> Outcome {
-    let before = node.registry.policies.document().text;
-    replace(&node, &remote, String::new()).await.map(|_| text(before))
+    let (_, before) = node.registry.policy_text();
+    replace(&node, &remote, String::new()).await.map(|_| text(before.text().to_owned()))
 }
 
 async fn replace(node: &Node, remote: &Remote, new: String) -> Outcome {
     let origin = format!("{} at {}", remote.0, node.options.broadcast_address);
-    let registry = Arc::clone(&node.registry);
-    let taken = task::blocking(move || registry.set_policies(new, &origin)).await;
-    match taken.map_err(|_| ApiError::INTERNAL_ERROR)? {
-        Ok(()) => Ok(text(node.registry.policies.document().text)),
-        Err(error) => Ok(refusal(StatusCode::BAD_REQUEST, &error)),
-    }
+    let policies = PolicyText::new(new.clone(), &origin);
+    let taken = node.registry.with_settings(|executor| executor.set_policies(policies)).await;
+    super::cluster::answer_of(taken, "TOO_MANY_SETTINGS").map(|()| text(new))
 }
 
 fn refusal(status: StatusCode, why: &str) -> Response {

@@ -96,9 +96,10 @@ pub(super) async fn set_factor(State(node): State<Arc<Node>>, query: Query) -> O
     if topic.is_ephemeral() {
         return Err(ApiError::bad_request("TOPIC_IS_EPHEMERAL"));
     }
-    if !node.registry.set_replication_factor(&topic, number) {
-        return Err(ApiError::bad_request("TOO_MANY_TOPICS"));
-    }
+    node.registry.wait_for_settings().await;
+    let name = topic.clone();
+    let set = node.registry.with_settings(move |executor| executor.set_factor(&name, number)).await;
+    super::cluster::answer_of(set, "TOO_MANY_TOPICS")?;
     Ok(factor_setting(&node, &topic))
 }
 

@@ -17,8 +17,8 @@ use grapevine_clock::wall_ns;
 use grapevine_config::settings_of;
 use grapevine_gossip::agent::TransitionKind;
 use grapevine_http::{Query, json};
-use grapevine_protocol::Moment;
 use grapevine_protocol::documents::MemberState;
+use grapevine_protocol::{Moment, TopicName};
 use grapevine_replication::Shortage;
 use http::request::Parts;
 
@@ -71,7 +71,8 @@ fn report(node: &Node, selection: &Selection) -> Report {
     let found = selection.apply(&mut queues);
     if let Selection::One { topic, channel } = selection {
         // The settings hold also for a queue that is too new to be measured.
-        let settings = settings(registry, topic, channel);
+        let name = TopicName::new(topic).ok();
+        let settings = name.map(|it| settings(registry, &it, channel)).unwrap_or_default();
         let topic = topic.clone();
         let channel = channel.clone();
         queues.push(Queue { topic, channel, settings, ..Queue::default() });
@@ -122,7 +123,7 @@ fn long_jobs(topics: &[Arc<Topic>], now: Moment) -> Vec<String> {
 
 fn replication_factors(registry: &Registry, topics: &[Arc<Topic>]) -> ReplicationFactors {
     // The empty name matches only the rules and policies for all topics.
-    let usual = registry.replication_factor("");
+    let usual = registry.default_replication_factor();
     let durable = topics.iter().map(|topic| topic.name()).filter(|name| !name.is_ephemeral());
     let factors = durable.map(|name| (name, registry.replication_factor(name)));
     let mut others = factors.filter(|(_, factor)| *factor != usual);
@@ -148,7 +149,7 @@ fn down(registry: &Registry, now: i64) -> Vec<Down> {
 }
 
 /// The settings that apply to a topic or to its channel, each with its origin.
-fn settings(registry: &Registry, topic: &str, channel: &str) -> Vec<String> {
+fn settings(registry: &Registry, topic: &TopicName, channel: &str) -> Vec<String> {
     let policies = registry.policies();
     let mut names = vec!["replicas"];
     let mut settings = Vec::new();

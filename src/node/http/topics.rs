@@ -13,12 +13,14 @@ use grapevine_http::{ApiError, Outcome, Query, empty};
 use grapevine_net::task;
 use grapevine_protocol::documents::DROPPED_HEADER;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::Subject;
+use grapevine_replication::Queue;
 use http::StatusCode;
 use tracing::info;
 
+use super::cluster;
 use super::publish::HOME_UNAVAILABLE;
 use super::replay::{drops, refusal};
+use crate::cluster_settings::share::{self, SHARE_WAIT};
 use crate::forward::{self, ChannelError, ChannelStart, Created};
 use crate::lookup::api::topic_and_channel;
 use crate::topic::SeekRequest;
@@ -40,7 +42,7 @@ pub(super) async fn create_topic(State(node): State<Arc<Node>>, query: Query) ->
 
 pub(super) async fn delete_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let name = query.require("topic", "MISSING_ARG_TOPIC")?;
-    let queue = Subject::Topic(TopicName::new(name).map_err(|_| TOPIC_NOT_FOUND)?);
+    let queue = Queue::new(TopicName::new(name).map_err(|_| TOPIC_NOT_FOUND)?, None);
     delete(&node, &query, &queue, || delete_topic_here(&node, &query, name)).await
 }
 
@@ -52,7 +54,6 @@ fn delete_topic_here(node: &Node, query: &Query, name: &str) -> Outcome {
     let stats = topic.stats(&|_| true);
     let messages = stats.depth + stats.channels.iter().map(|it| it.unfinished()).sum::<u64>();
     if node.registry.delete_topic(name) {
-        node.registry.end_inactive_pauses(&Subject::Deletion(topic.name().clone()));
         Ok(dropped(name, None, messages))
     } else {
         Err(TOPIC_NOT_FOUND)
@@ -71,16 +72,14 @@ pub(super) async fn pause_topic(State(node): State<Arc<Node>>, query: Query) -> 
     let name = query.require("topic", "MISSING_ARG_TOPIC")?;
     let topic = existing_topic(&node, name)?;
     topic.set_paused(true);
-    node.registry.supersede_resume(Subject::Topic(topic.name().clone())).await;
     Ok(empty())
 }
 
 pub(super) async fn unpause_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let name = query.require("topic", "MISSING_ARG_TOPIC")?;
     let topic = existing_topic(&node, name)?;
-    prepare_unpause(&node, &query, Subject::Topic(topic.name().clone())).await?;
-    topic.set_paused(false);
-    Ok(empty())
+    let queue = Queue::new(topic.name().clone(), None);
+    unpause(&node, &query, &queue, || topic.set_paused(false)).await
 }
 
 /// `from` is an extension: the place where a new channel begins.
@@ -118,7 +117,7 @@ async fn create_at_home(
 
 pub(super) async fn delete_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let (topic, channel) = topic_and_channel(&query)?;
-    let queue = Subject::Channel(topic.clone(), channel.clone());
+    let queue = Queue::new(topic.clone(), Some(channel.clone()));
     let delete_here = || {
         let is_here =
             node.registry.existing_topic(&topic).is_some_and(|it| it.channels().contains(&channel));
@@ -134,15 +133,15 @@ pub(super) async fn delete_channel(State(node): State<Arc<Node>>, query: Query) 
 async fn delete(
     node: &Node,
     query: &Query,
-    queue: &Subject,
+    queue: &Queue,
     delete_here: impl FnOnce() -> Outcome,
 ) -> Outcome {
     if query.first("name") == Some("true") {
         // This comes first, because the queue's consumers may create it again at once.
-        node.registry.release_pauses_within(queue).await;
+        cluster::release(&node.registry, queue.clone()).await;
     }
     let deleted = delete_here()?;
-    node.registry.release_pauses_with_name(queue).await;
+    cluster::release_with_name(&node.registry, queue.clone()).await;
     Ok(deleted)
 }
 
@@ -166,34 +165,35 @@ pub(super) async fn empty_channel(State(node): State<Arc<Node>>, query: Query) -
 }
 
 pub(super) async fn pause_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    let paused =
-        on_channel(&node, &query, |topic, channel| topic.channels().set_paused(channel, true))?;
-    let (topic, channel) = topic_and_channel(&query)?;
-    node.registry.supersede_resume(Subject::Channel(topic, channel)).await;
-    Ok(paused)
+    on_channel(&node, &query, |topic, channel| topic.channels().set_paused(channel, true))
 }
 
 pub(super) async fn unpause_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let (topic, channel) = topic_of_channel(&node, &query)?;
-    if topic.channels().contains(&channel) {
-        prepare_unpause(&node, &query, Subject::Channel(topic.name().clone(), channel)).await?;
+    if !topic.channels().contains(&channel) {
+        return Err(CHANNEL_NOT_FOUND);
     }
-    on_channel(&node, &query, |topic, channel| topic.channels().set_paused(channel, false))
+    let queue = Queue::new(topic.name().clone(), Some(channel.clone()));
+    unpause(&node, &query, &queue, || _ = topic.channels().set_paused(&channel, false)).await
 }
 
-/// Releases the cluster's pause before this node resumes a queue. A request with `cluster=true`
-/// only confirms a resume of the cluster, so it gives way to a pause that has followed.
-async fn prepare_unpause(node: &Node, query: &Query, queue: Subject) -> Result<(), ApiError> {
+/// Resumes a queue at this node, which releases the cluster's pause. With `cluster=true`, the
+/// commands of version 0.2.0 only confirm a resume of the cluster. That gives way to a later pause.
+async fn unpause(node: &Node, query: &Query, queue: &Queue, resume_here: impl FnOnce()) -> Outcome {
     let registry = &node.registry;
-    if query.first("cluster") != Some("true") {
-        registry.release_pause(queue).await;
-        return Ok(());
-    }
-    if registry.pauses.is_paused(&queue) {
+    let was_paused = cluster::is_paused(registry, queue);
+    if was_paused && query.first("cluster") == Some("true") {
         // The resume may not have reached this node yet.
-        registry.share_with_all().await;
+        share::with_all(registry, SHARE_WAIT).await;
+        if cluster::is_paused(registry, queue) {
+            return Err(PAUSED_IN_CLUSTER);
+        }
     }
-    if registry.pauses.is_paused(&queue) { Err(PAUSED_IN_CLUSTER) } else { Ok(()) }
+    resume_here();
+    if was_paused {
+        share::with_all(registry, SHARE_WAIT).await;
+    }
+    Ok(empty())
 }
 
 /// The `topic` parameter, checked as in publishes and in requests for topics.

@@ -5,10 +5,10 @@ use std::io;
 use std::ops::DerefMut;
 use std::sync::Arc;
 
-use grapevine_broker::{FileOptions, IdSource, Now, TopicOwner, Wakes};
+use grapevine_broker::{Deleted, FileOptions, IdSource, Now, TopicOwner, Wakes};
 use grapevine_executor::{ExecutorState, Host};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, HomeRole, ReplicaTarget, Replicator, Subject};
+use grapevine_replication::{Chapter, HomeRole, Queue, ReplicaTarget, Replicator};
 use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions, SmallFiles};
 use parking_lot::MutexGuard;
 use tracing::warn;
@@ -63,6 +63,7 @@ impl Host for Registry {
     }
 
     fn factor_changed(&self, topic: &TopicName) {
+        self.activate_replication();
         if let Some(found) = self.existing_topic(topic) {
             found.set_replicas(self.replication_factor(topic));
         }
@@ -72,8 +73,12 @@ impl Host for Registry {
         self.policies().rules(topic, None).retention.is_some() && !self.disk_space.is_low()
     }
 
-    fn is_paused_in_cluster(&self, queue: &Subject) -> bool {
-        Self::is_paused_in_cluster(self, queue)
+    fn policies_changed(&self) {
+        self.apply_policies();
+    }
+
+    fn settings_changed(&self) {
+        self.note_change_of_settings();
     }
 
     fn chapters(&self) -> io::Result<Vec<Chapter>> {
@@ -111,14 +116,6 @@ impl Host for Registry {
 
     fn small_files(&self) -> &SmallFiles<DirDisk> {
         self.data_path().small_files()
-    }
-
-    fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        self.data_path().read_file(name)
-    }
-
-    fn replace_file(&self, name: &str, bytes: &[u8], is_durable: bool) -> io::Result<()> {
-        self.data_path().replace_file(name, bytes, is_durable)
     }
 
     fn check_disk_space(&self) -> io::Result<()> {
@@ -170,6 +167,22 @@ impl Host for Registry {
 
     fn channels_created(&self, topic: &Arc<Topic>, channels: &[ChannelName]) {
         topic.channels().announce_created(channels);
+    }
+
+    fn create_channel(&self, topic: &Arc<Topic>, channel: &ChannelName) {
+        topic.channels().create(channel);
+    }
+
+    fn channel_deleted(&self, topic: &Arc<Topic>, channel: &ChannelName, deleted: Deleted) {
+        topic.channels().complete_deletion(channel, deleted);
+    }
+
+    fn delete_topic(&self, topic: &Arc<Topic>) {
+        self.ended(topic);
+    }
+
+    fn forget_name(&self, queue: &Queue) {
+        self.cluster.handle().forget_name(queue.topic(), queue.channel().map(ChannelName::as_str));
     }
 
     fn with_topic<R>(

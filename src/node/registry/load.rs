@@ -35,6 +35,7 @@ impl Registry {
             match self.load_topic(name) {
                 Ok((topic, highest)) => {
                     highest_id.fetch_max(highest, Ordering::Relaxed);
+                    self.executor().adopt_topic(&topic);
                     self.loaded(topic);
                 }
                 Err(error) => *failed.lock() = Some(error),
@@ -43,7 +44,7 @@ impl Registry {
         match failed.into_inner() {
             Some(error) => Err(error),
             None if self.startup.is_cancelled() => Err(io::ErrorKind::Interrupted.into()),
-            None => self.load_pauses().map(|()| highest_id.into_inner()),
+            None => Ok(highest_id.into_inner()),
         }
     }
 

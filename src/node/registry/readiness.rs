@@ -29,7 +29,7 @@ impl Registry {
     pub(crate) fn why_not_ready(&self) -> Option<String> {
         let gossip = self.cluster.handle();
         // The empty name matches only rules for all topics.
-        let all_are_replicated = || self.replication_factor("") > 1;
+        let all_are_replicated = || self.default_replication_factor() > 1;
         Some(match self.startup.is_over() {
             false => self.startup.text(),
             true if self.is_draining() => "DRAINING".to_owned(),

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use grapevine_executor::Executor;
+use grapevine_replication::ClusterSettings;
 
 use super::Registry;
 
@@ -23,7 +24,7 @@ impl Registry {
             io::Error::new(error.kind(), format!("{}: {error}", self.data_path().dir().display()))
         };
         let has_chapters = self.executor().load_chapters().map_err(in_data_path)?;
-        let has_factors = self.replication.lock().core.factor_settings().next().is_some();
+        let has_factors = self.read_settings(ClusterSettings::has_factors);
         if has_chapters || has_factors || self.policies().has_replicas() {
             self.activate_replication();
         }

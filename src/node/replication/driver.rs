@@ -189,7 +189,10 @@ impl Driver {
         match output {
             Output::Write { .. } => self.registry.is_fsync() || crate::stalls::is_slow(),
             // These may create a topic, or wait for one that is being created.
-            Output::HomeChanged { .. } | Output::AddIds { .. } | Output::ReadIds(_) => true,
+            Output::HomeChanged { .. }
+            | Output::AddIds { .. }
+            | Output::ReadIds(_)
+            | Output::SettingChanged(_) => true,
             other => other.is_file_work(),
         }
     }

@@ -6,7 +6,7 @@
 use grapevine_auth::AuthFile;
 use grapevine_config::{GatewayOptions, LookupdOptions, Options};
 
-use crate::cluster_settings::policies::check_file;
+use crate::cluster_settings::policy_file::check_file;
 use crate::start::gossip::check_key_file;
 use crate::tcp::auth::Authenticator;
 use crate::tcp::upgrade::Tls;

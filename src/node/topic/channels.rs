@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use grapevine_broker::{ConsumerId, ConsumerSettings, SubscribeError, Unsubscribed};
+use grapevine_broker::{ConsumerId, ConsumerSettings, Deleted, SubscribeError, Unsubscribed};
 use grapevine_net::task;
 use grapevine_protocol::ChannelName;
-use grapevine_replication::Subject;
+use grapevine_replication::{PauseScope, Queue};
 use tracing::info;
 
 use super::{Topic, close_all};
@@ -78,12 +78,8 @@ impl<'a> Channels<'a> {
         let topic = self.topic;
         let created = topic.change(|core, now, wakes| {
             let created = core.create_channels(channels, now, wakes);
-            for channel in &created {
-                let queue = Subject::Channel(topic.name.clone(), channel.clone());
-                if topic.registry.is_paused_in_cluster(&queue) {
-                    core.set_channel_paused(channel, true, wakes);
-                }
-            }
+            let executor = topic.registry.executor();
+            executor.begin_channels(&topic.name, core, &created, PauseScope::Cluster, wakes);
             created
         });
         self.announce_created(&created);
@@ -120,13 +116,19 @@ impl<'a> Channels<'a> {
         let Some(deleted) = topic.change(|core, _, _| core.delete_channel(&channel)) else {
             return false;
         };
-        self.announce_deleted(&channel);
-        topic.share_setting(Some(&channel), false);
-        close_all(deleted);
+        self.complete_deletion(&channel, deleted);
         if topic.name.is_ephemeral() && topic.core.lock().channel_names().next().is_none() {
             topic.registry.ended(topic);
         }
         true
+    }
+
+    /// Saves and announces that the core has deleted a channel, and closes its consumers.
+    pub(crate) fn complete_deletion(self, channel: &ChannelName, deleted: Deleted) {
+        self.announce_deleted(channel);
+        let queue = Queue::new(self.topic.name.clone(), Some(channel.clone()));
+        self.topic.registry.executor().queue_deleted(&queue);
+        close_all(deleted);
     }
 
     fn announce_deleted(self, channel: &ChannelName) {
@@ -142,13 +144,8 @@ impl<'a> Channels<'a> {
 
     /// Stops or resumes a channel; `false` if there is none.
     pub(crate) fn set_paused(self, channel: &str, is_paused: bool) -> bool {
-        let topic = self.topic;
-        let found = topic.with(|core, _, wakes| core.set_channel_paused(channel, is_paused, wakes));
-        if found {
-            topic.share_setting(ChannelName::new(channel).ok().as_ref(), is_paused);
-            topic.storage().save();
-        }
-        found
+        let Ok(channel) = ChannelName::new(channel) else { return false };
+        self.topic.registry.executor().pause_here(self.topic, Some(&channel), is_paused)
     }
 
     /// Deletes all messages of a channel; `false` if there is no such channel.

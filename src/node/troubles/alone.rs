@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// A sentence for the operator, if this node has no other node for its replicas.
 pub(crate) fn why_alone(registry: &Registry) -> Option<String> {
     // The empty name matches only the rules and policies for all topics.
-    let replicas = registry.replication_factor("").max(registry.most_replicas());
+    let replicas = registry.default_replication_factor().max(registry.most_replicas());
     let is_alone = replicas > 1
         && registry.startup().is_over()
         && !registry.cluster().handle().has_other_nodes();

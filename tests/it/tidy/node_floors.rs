@@ -38,10 +38,6 @@ const ROWS: &[&[&str]] = &[
     &["startup"],
 ];
 
-/// Dependencies that run backwards. The registry still holds the policies and the pauses.
-const EXCEPTIONS: &[&str] =
-    &["registry imports cluster_settings", "cluster_settings adds methods to Registry"];
-
 /// A file of the node.
 struct File {
     path: String,
@@ -205,15 +201,11 @@ fn backward_dependencies_are_found_behind_exports_and_in_methods() {
 fn the_modules_of_the_node_depend_only_on_those_below() {
     let files = Vec::from_iter(sources().iter().filter_map(File::of));
     let mut broken = Vec::new();
-    let mut unneeded = EXCEPTIONS.to_vec();
+
     for file in files.iter().filter(|file| file.module != "lib") {
         for dependency in backward_dependencies(file, &files) {
-            unneeded.retain(|exception| *exception != dependency);
-            if !EXCEPTIONS.contains(&dependency.as_str()) {
-                broken.push(format!("{}: {dependency}", file.path));
-            }
+            broken.push(format!("{}: {dependency}", file.path));
         }
     }
     assert_none(&broken, "modules of the node depend only on the rows below their own");
-    assert!(unneeded.is_empty(), "these exceptions are no longer needed: {unneeded:?}");
 }

@@ -112,8 +112,10 @@ pub(crate) struct Process {
     pub(super) dropped: Counted,
     /// Dead letters that are being stored, by topic.
     pub(super) dead_letters: BTreeMap<u32, Vec<DeadLetter>>,
-    /// Topics and channels that the executor has created. The cluster does not know them yet.
-    pub(crate) created: Vec<(u32, Option<u32>)>,
+    /// Topics and channels that the executor has created or deleted. The world does not know yet.
+    pub(crate) name_changes: Vec<(u32, Option<u32>, super::NameChange)>,
+    /// Whether the settings have changed since the last exchange with all members.
+    pub(crate) has_new_settings: bool,
     /// Chapters that have got the records of others. The ledger does not know them yet.
     pub(crate) salvaged: Vec<Chapter>,
     /// Whether the executor has asked for an export to a home. It is not on the queue yet.
@@ -162,7 +164,8 @@ impl Process {
             armed_at: u64::MAX,
             dropped: Counted::new(),
             dead_letters: BTreeMap::new(),
-            created: Vec::new(),
+            name_changes: Vec::new(),
+            has_new_settings: false,
             salvaged: Vec::new(),
             wants_export: false,
             replication: None,

@@ -367,6 +367,15 @@ impl ReplicaLedger {
         self.order.forget_in_flight(|flight| flight.is_at(node));
     }
 
+    /// Notes the channels from which a request to the cluster may have dropped a message. `None`
+    /// stands for the backlog.
+    pub(crate) fn excuse(&mut self, number: u64, may_be_dropped: impl Fn(Option<u32>) -> bool) {
+        let Some(message) = self.messages.get_mut(&number) else { return };
+        let owed = message.channels.len();
+        message.channels.retain(|channel| !may_be_dropped(Some(*channel)));
+        message.was_deleted |= message.channels.len() < owed || may_be_dropped(None);
+    }
+
     /// Notes that a channel's deletion covers `chapters`.
     pub(crate) fn deleted_in(&mut self, chapters: &[Chapter], channel: u32) {
         self.deletions.extend(chapters.iter().map(|chapter| (chapter.clone(), channel)));

@@ -198,7 +198,7 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
     all
 }
 
-fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 16] {
+fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 17] {
     use Amount::{Count, Rate, Share, Span};
     let BrokerPlan { publish, deferred, requeue, timeout, .. } = *broker;
     // Named topics have replication factors of their own.
@@ -219,6 +219,7 @@ fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 16] {
         ("broker.repair_after", Span(broker.repair_after, DEFERRALS)),
         ("broker.zones", Count(broker.zones, CLIENTS_MAX)),
         ("broker.operations", Rate(broker.operations)),
+        ("broker.cluster_requests", Rate(broker.cluster_requests)),
         ("broker.drain_on_stop", Span(broker.drain_on_stop, DEFERRALS)),
     ]
 }

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_broker::{Now, PublishError};
-use grapevine_executor::{Executor, Host as _};
+use grapevine_executor::{Executor, Host as _, HostedTopic as _};
 use grapevine_gossip::ProducerId;
 use grapevine_gossip::cluster::Cluster;
 use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
+use grapevine_replication::PauseScope;
 
 pub(super) use self::event::BrokerEvent;
 use self::messages::Messages;
@@ -17,7 +18,7 @@ use super::{World, nanos};
 
 use crate::broker::ledger::Deferral;
 use crate::broker::process::WaitingRequest;
-use crate::broker::{Brokers, KNOWN_AFTER, LocalTopic, PUBLISH, names};
+use crate::broker::{Brokers, KNOWN_AFTER, LocalTopic, NameChange, PUBLISH, names};
 use crate::outcome::Violation;
 use crate::trace::What;
 
@@ -38,6 +39,7 @@ mod publishers;
 mod replication;
 mod replication_checks;
 mod results;
+mod settings;
 mod stops;
 mod streams;
 
@@ -61,8 +63,12 @@ impl World<'_> {
         let consumers = brokers.clients.consumers.len() as u32;
         let has_named_topics = brokers.named.is_some();
         let has_procedures = brokers.plan.procedures;
+        let has_cluster_requests = brokers.plan.cluster_requests > 0.0;
         if brokers.is_replicated() && brokers.plan.operations > 0.0 {
             self.broker_after(Duration::ZERO, BrokerEvent::Operation { number: 0 });
+        }
+        if has_cluster_requests {
+            self.broker_after(settings::FIRST_AT, BrokerEvent::ClusterRequest { number: 0 });
         }
         if has_procedures {
             self.broker_after(procedures::FIRST_AT, BrokerEvent::Procedure);
@@ -85,18 +91,22 @@ impl World<'_> {
         self.later(delay, index, Task::Broker(event));
     }
 
-    /// Runs `work` on the brokers. Then the nodes register new topics and channels.
+    /// Runs `work` on the brokers. Then the nodes gossip their new and deleted topics and channels.
     fn with_brokers(&mut self, work: impl FnOnce(&mut Self, &mut Brokers) -> Result) -> Result {
         let Some(mut brokers) = self.brokers.take() else { return Ok(()) };
         let result = work(self, &mut brokers);
-        let registrations = std::mem::take(&mut brokers.registrations);
+        let changes = std::mem::take(&mut brokers.name_changes);
         self.brokers = Some(brokers);
         result?;
-        for (node, topic, channel) in registrations {
+        for (node, topic, channel, change) in changes {
             let topic = names::topic(topic);
             let channel = channel.map(names::channel);
-            self.local(node, |registrar| {
-                registrar.register(ProducerId::NSQD, &topic, channel.as_deref())
+            let channel = channel.as_deref();
+            self.local(node, |registrar| match change {
+                NameChange::Created => registrar.register(ProducerId::NSQD, &topic, channel),
+                NameChange::Deleted => registrar.delete(&topic, channel),
+                NameChange::Forgotten => registrar.own.forget_name(&topic, channel),
+                NameChange::DeletedInCluster => registrar.own.delete_name(&topic, channel),
             })?;
         }
         Ok(())
@@ -148,6 +158,9 @@ impl World<'_> {
             BrokerEvent::StopStep | BrokerEvent::Procedure => {}
             BrokerEvent::Rot { fault } => self.rot(b, fault),
             BrokerEvent::Operation { number } => self.operate(b, number)?,
+            BrokerEvent::ClusterRequest { number } => self.request_of_cluster(b, number)?,
+            BrokerEvent::Settings { from } => self.receive_settings(b, index, from as usize)?,
+            BrokerEvent::CompareSettings => self.compare_settings(b)?,
             BrokerEvent::EndDrain => self.end_drain(b, index)?,
             BrokerEvent::IoBatchEnded => self.io_batch_ended(b, index)?,
             BrokerEvent::Step { batch } => self.step(b, index, batch)?,
@@ -193,6 +206,9 @@ impl World<'_> {
         let topic = draw.pick(1, b.topics as usize) as u32;
         let local = LocalTopic { node: index, topic };
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+        if b.requests.is_topic_gone(topic) {
+            return Ok(());
+        }
         if process.is_exiting {
             b.counters.refused += 1;
             self.observe_publish(b, local, &[number * BATCH_MAX], false);
@@ -254,9 +270,9 @@ impl World<'_> {
         if process.create_topic(&mut host.store, topic, now).is_err() {
             return Ok(false);
         }
-        b.ledger.topic_created(index, topic);
-        b.registrations.push((index, topic, None));
+        self.topic_created(b, index, topic);
         self.on_topic(b, index, topic, |machine, topic| {
+            Executor::new(machine).begin_topic(topic, PauseScope::Cluster);
             Executor::new(machine).topic_created(topic)
         });
         let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(false) };
@@ -264,7 +280,9 @@ impl World<'_> {
             self.create_channel(b, index, topic, channel);
         }
         let Some(process) = &b.hosts[index].process else { return Ok(false) };
+        // Requests to the cluster delete channels, which this rule does not follow.
         if process.is_synced
+            && b.plan.cluster_requests == 0.0
             && let Some(cluster) = self.nodes[index].cluster.as_ref()
         {
             let mut known = channels_held(cluster, topic);
@@ -290,10 +308,27 @@ impl World<'_> {
         let Some(process) = &mut b.hosts[index].process else { return };
         if process.create_channel(topic, &names::channel(channel), now) {
             self.on_topic(b, index, topic, |machine, topic| {
-                Executor::new(machine).change(topic, |_, _, _| ())
+                let executor = Executor::new(machine);
+                let created = [names::channel(channel)];
+                executor.change(topic, |core, _, wakes| {
+                    executor.begin_channels(
+                        topic.name(),
+                        core,
+                        &created,
+                        PauseScope::Cluster,
+                        wakes,
+                    );
+                });
             });
             self.channel_created(b, index, topic, channel);
         }
+    }
+
+    /// Tells the ledgers and the cluster of a new topic.
+    fn topic_created(&self, b: &mut Brokers, index: usize, topic: u32) {
+        b.ledger.topic_created(index, topic);
+        b.requests.topic_created(LocalTopic { node: index, topic }, self.now);
+        b.name_changes.push((index, topic, None, NameChange::Created));
     }
 
     /// Tells the ledger and the cluster of a new channel.
@@ -301,7 +336,7 @@ impl World<'_> {
         let now = self.broker_now(index);
         let Some(process) = &b.hosts[index].process else { return };
         b.ledger.channel_created(index, topic, channel, self.now);
-        b.registrations.push((index, topic, Some(channel)));
+        b.name_changes.push((index, topic, Some(channel), NameChange::Created));
         // Creating a channel saves the whole topic, unless the save fails.
         if process.is_saved(topic) {
             b.ledger.saved(index, topic, now);

@@ -64,6 +64,12 @@ impl AuditedRegistrar<'_, '_> {
         self.own.register(producer, topic, channel);
     }
 
+    /// The node's own nsqd deletes a topic or a channel.
+    pub(super) fn delete(&mut self, topic: &str, channel: Option<&str>) {
+        self.did(Action::Deletes { topic, channel });
+        self.own.delete(topic, channel);
+    }
+
     /// A producer creates or deletes a topic or channel of the workload.
     pub(super) fn change(&mut self, producer: ProducerId, name: Name, is_created: bool) {
         let topic = &*name.topic_name();
@@ -72,8 +78,7 @@ impl AuditedRegistrar<'_, '_> {
         if is_created {
             self.register(producer, topic, channel);
         } else if producer == ProducerId::NSQD {
-            self.did(Action::Deletes { topic, channel });
-            self.own.delete(topic, channel);
+            self.delete(topic, channel);
         } else {
             self.did(Action::Unregisters { producer, topic, channel });
             self.own.unregister(producer, topic, channel);

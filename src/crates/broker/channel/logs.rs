@@ -9,7 +9,7 @@ use grapevine_storage::{Disk, Log, LogId, Position, PriorAttempts, Ranges, Recor
 
 use super::{Channel, CompactedId};
 use crate::Wakes;
-use crate::clock::Now;
+use crate::clock::{Now, Stamp};
 use crate::cursor::ChannelCursor;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::topic::compaction::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX};
@@ -88,6 +88,42 @@ impl Channel {
     /// Skips the records of a log from `from` up to `to`, which the channel never gets.
     pub(crate) fn skip(&mut self, log_id: LogId, from: u64, to: Position) {
         self.is_dirty |= self.cursors.change(log_id, |cursor| cursor.skip(from, to)).is_some();
+    }
+
+    /// Drops the unfinished messages before the `ends` of their logs. Of those in other logs, it
+    /// drops the ones that `is_older` selects.
+    pub(crate) fn drop_older(
+        &mut self,
+        ends: &BTreeMap<LogId, Position>,
+        is_older: impl Fn(Stamp) -> bool,
+        wakes: &mut Wakes,
+    ) {
+        for (&log_id, &end) in ends {
+            let Some(mut cursor) = self.cursors.take(log_id) else { continue };
+            let unread = cursor.next..end.min(cursor.end);
+            if !unread.is_empty() {
+                let deferred = self.pending.iter().filter(|(_, pending)| {
+                    pending.log_id == log_id && unread.contains(&pending.position)
+                });
+                cursor.pass(unread.end, deferred.count() as u64);
+                self.report_finished(log_id, 0, unread.end.seq);
+                self.is_dirty = true;
+            }
+            self.cursors.put(log_id, cursor);
+        }
+        let is_dropped = |pending: &PendingMessage| match ends.get(&pending.log_id) {
+            Some(end) => pending.position < *end,
+            None => is_older(pending.stamp()),
+        };
+        let dropped = self.pending.iter().map(|(_, it)| it).filter(|it| is_dropped(it));
+        let dropped = Vec::from_iter(dropped.cloned());
+        if !dropped.is_empty() {
+            self.keep_pending(|pending| !is_dropped(pending), wakes);
+            for pending in &dropped {
+                self.pending.updates.finish_one(pending);
+            }
+            self.wake_for(self.waiting(), wakes);
+        }
     }
 
     /// Reports to the replicas that the channel does not need these records.
@@ -240,11 +276,7 @@ impl Channel {
     /// Moves the cursor of the own log to `to`, because a chapter has the messages before it.
     /// `deferred` of them were deferred publishes.
     pub(crate) fn pass_exported(&mut self, to: Position, deferred: u64) {
-        self.cursors.change(LogId::OWN, |cursor| {
-            cursor.next = to;
-            cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(deferred);
-            cursor.take_jumps();
-        });
+        self.cursors.change(LogId::OWN, |cursor| cursor.pass(to, deferred));
         self.is_dirty = true;
     }
 

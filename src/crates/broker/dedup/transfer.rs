@@ -70,7 +70,9 @@ impl Dedup {
     pub(crate) fn import(&mut self, IdSet { oldest, youngest, mut ids }: IdSet, now: Now) {
         self.expire(now);
         ids.retain(|id| !self.sets.iter().any(|set| set.ids.contains(id)));
-        if ids.is_empty() || nanos(youngest) >= self.window {
+        // A set with one cleared id goes as a whole: a repeat is better than a lost message.
+        let is_cleared = now.wall.saturating_sub(nanos(oldest)) < self.cleared_at;
+        if ids.is_empty() || nanos(youngest) >= self.window || is_cleared {
             return;
         }
         let first_at = mono(now).saturating_sub(nanos(oldest).min(self.window.saturating_mul(2)));

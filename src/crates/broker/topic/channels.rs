@@ -82,6 +82,11 @@ impl<D: Disk> Topic<D> {
         Some(Deleted { consumers: channel.consumers().signals().cloned().collect() })
     }
 
+    /// Whether a channel is paused; `None` if there is no such channel.
+    pub fn is_channel_paused(&self, channel: &str) -> Option<bool> {
+        self.channels.get(channel).map(Channel::is_paused)
+    }
+
     /// Pauses or resumes a channel's deliveries. Returns `false` if there is no such channel.
     pub fn set_channel_paused(
         &mut self,

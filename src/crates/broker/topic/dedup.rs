@@ -35,6 +35,13 @@ impl<D: Disk> Topic<D> {
         self.unsaved.set_void_ids(true);
     }
 
+    /// Refuses the ids of messages from before this wall time, when logs or other nodes bring them.
+    pub fn refuse_ids_before(&mut self, wall: i64) {
+        if let Some(dedup) = &mut self.dedup {
+            dedup.set_cleared_at(wall);
+        }
+    }
+
     /// The logs that publishers have written to.
     fn sources(&self) -> impl Iterator<Item = (Source, LogId)> {
         let all = self.logs.iter().filter(|(id, _)| !id.is_compacted());

@@ -12,8 +12,8 @@ use grapevine_storage::{Attempt, BACKLOG, Position, PriorAttempts, Ranges, Span}
 use super::replicate::RateLimiter;
 use crate::frame::{Frame, Payload, StatusKind, Updates};
 use crate::{
-    Chapter, ChapterState, Config, FactorSetting, Input, Member, Output, ReplicaTarget, Replicator,
-    Setting, Subject, Term,
+    Aspect, Chapter, ChapterState, Config, Entry, Input, Member, Output, Queue, ReplicaTarget,
+    Replicator, Term, Value,
 };
 
 const NOW: Moment = Moment(1_000_000_000);
@@ -326,23 +326,18 @@ fn the_next_primary_knows_the_attempts_of_messages() {
 fn every_node_follows_the_greatest_factor_also_one_that_was_away() {
     let mut pair = Pair::new();
     let topic = pair.chapter.topic.clone();
-    let factor_setting = |at, factor| FactorSetting { at, node: WRITER, factor };
-    for (factor_setting, follows) in
-        [(factor_setting(7, 3), 3), (factor_setting(6, 1), 3), (factor_setting(8, 1), 1)]
-    {
-        pair.writer.handle(NOW, Input::FactorSetting { topic: &topic, factor_setting });
+    let subject = Queue::new(topic.clone(), None).subject(Aspect::Factor);
+    for (at, factor, follows) in [(7, 3, 3), (6, 1, 3), (8, 1, 1)] {
+        pair.writer.merge_setting(NOW, &subject, &Entry::new(at, WRITER, Value::Factor(factor)));
         pair.append(0);
-        assert_eq!(
-            pair.replica.factor_setting(&topic).map(|factor_setting| factor_setting.factor),
-            Some(follows)
-        );
+        assert_eq!(pair.replica.settings().factor(&topic), Some(follows));
         assert_eq!(pair.writer.report()[0].factor, usize::from(follows));
     }
     pair.replica = Replicator::new(REPLICA, 2, Config::default());
     pair.replica.handle(NOW, Input::StreamOpened { node: WRITER, epoch: 1 });
     pair.writer.handle(NOW, Input::StreamOpened { node: REPLICA, epoch: 2 });
     pair.append(0);
-    assert_eq!(pair.replica.factor_setting(&topic), Some(factor_setting(8, 1)));
+    assert_eq!(pair.replica.settings().factor(&topic), Some(1));
 }
 
 #[test]
@@ -585,15 +580,6 @@ fn an_older_build_gets_no_setting_no_backlog_and_no_joining_channel() {
         let done = &Ranges::below(1);
         writer.handle(NOW, Input::Finished { chapter: &chapter, channel: &backlog, done });
         assert_eq!(writer.finished(&chapter).unwrap().contains_key(&backlog), is_new);
-        let setting = Setting { at: 1, node: WRITER, is_paused: true };
-        writer.handle(NOW, Input::Setting(&Subject::Topic(chapter.topic.clone()), setting));
-        let is_setting = |output| match output {
-            Output::Send { frame, .. } => {
-                matches!(Frame::decode(&frame).unwrap().payload, Payload::Setting { .. })
-            }
-            _ => false,
-        };
-        assert_eq!(std::iter::from_fn(|| writer.poll()).any(is_setting), is_new);
     }
 }
 

@@ -106,8 +106,6 @@ impl Replicator {
             | Input::Fetched { .. }
             | Input::Diverged { .. }
             | Input::Deleted(_)
-            | Input::Setting(..)
-            | Input::FactorSetting { .. }
             | Input::HomeProgress(..)
             | Input::Stalled(_)
             | Input::Wake => {}

@@ -57,10 +57,7 @@ impl Output {
             Self::Send { .. }
             | Self::Close { .. }
             | Self::HangUp(_)
-            | Self::FactorChanged { .. }
-            | Self::SettingChanged
-            | Self::PauseChanged(_)
-            | Self::TopicDeleted(_)
+            | Self::SettingChanged(_)
             | Self::HomeChanged { .. }
             | Self::NodeMissing { .. }
             | Self::NodeReturned { .. }

@@ -12,9 +12,9 @@ use grapevine_storage::{Fingerprint, Position, RECORD_HEADER_BYTES, Span};
 use super::Replicator;
 use super::replica::{Admission, Replica, Role};
 use super::replicate::SPAN_BYTES_MAX;
-use super::settings::{FactorSetting, REPLICAS_MAX, Setting, Subject};
 use super::stream::{Run, Stream};
 use crate::chapter::{Chapter, ChapterState};
+use crate::cluster_settings::{Aspect, Entry, Queue, REPLICAS_MAX, Value, node_request_of};
 use crate::events::Output;
 use crate::frame::{
     Frame, FrameError, HOMES_REVISION, Payload, REVISION_TOPIC, StatusKind, Updates, span,
@@ -183,15 +183,16 @@ impl Replicator {
     ) -> Result<(), FrameError> {
         match payload {
             Payload::Setting { at, node, subject, is_paused } => {
-                let subject = Subject::of(topic, subject).ok_or(FrameError::Name)?;
-                self.apply_setting(&subject, Setting { at, node, is_paused }, Some(from));
+                let (subject, value) =
+                    node_request_of(topic, subject, is_paused).ok_or(FrameError::Name)?;
+                self.receive_setting(now, subject, &Entry::new(at, node, value));
             }
             Payload::FactorSetting { factor, .. } if factor > REPLICAS_MAX => {
                 return Err(FrameError::TooLong);
             }
             Payload::FactorSetting { at, node, factor } => {
-                let setting = FactorSetting { at, node, factor };
-                self.apply_factor_setting(now, &topic, setting, Some(from));
+                let subject = Queue::new(topic, None).subject(Aspect::Factor);
+                self.receive_setting(now, subject, &Entry::new(at, node, Value::Factor(factor)));
             }
             Payload::Home(status) => self.receive_home_status(now, from, &topic, status)?,
             Payload::DedupIds { oldest, youngest, bytes } => {

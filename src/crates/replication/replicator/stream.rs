@@ -18,8 +18,6 @@ pub(super) struct Stream {
     pub(super) received_at: Moment,
     /// Whether the node was late with records, and has sent nothing since. No topic waits for it.
     pub(super) is_silent: bool,
-    /// Whether the node was sent all settings.
-    pub(super) knows_settings: bool,
     /// The [revision](crate::frame::REVISION) of frames that the node has announced.
     pub(super) revision: u32,
     /// Whether the node has said that it drains or is about to stop.
@@ -96,7 +94,6 @@ impl Stream {
             full_at: None,
             received_at: Moment::default(),
             is_silent: false,
-            knows_settings: false,
             peer_processed: 0,
             updates: None,
             run: None,

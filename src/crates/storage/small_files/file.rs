@@ -5,6 +5,8 @@
 pub enum SmallFile {
     /// The last steps of the wall clock.
     ClockSteps,
+    /// The queues that were created, emptied or deleted in the whole cluster.
+    ClusterChanges,
     /// The id of the cluster.
     ClusterId,
     /// The pauses of the whole cluster.
@@ -23,6 +25,8 @@ pub enum SmallFile {
     Homes,
     /// When the node last ran.
     LastAlive,
+    /// Since when the node follows the requests to the cluster.
+    MemberSince,
     /// The id of the node.
     NodeId,
     /// The pauses and deletions that failovers follow.
@@ -41,8 +45,9 @@ pub enum SmallFile {
 
 impl SmallFile {
     /// All of them, in the order above.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 19] = [
         Self::ClockSteps,
+        Self::ClusterChanges,
         Self::ClusterId,
         Self::ClusterPauses,
         Self::Drain,
@@ -52,6 +57,7 @@ impl SmallFile {
         Self::GossipPeers,
         Self::Homes,
         Self::LastAlive,
+        Self::MemberSince,
         Self::NodeId,
         Self::PausesAndDeletions,
         Self::Policies,
@@ -65,6 +71,7 @@ impl SmallFile {
     pub const fn name(self) -> &'static str {
         match self {
             Self::ClockSteps => "clock-steps",
+            Self::ClusterChanges => "cluster-changes",
             Self::ClusterId => "cluster.id",
             Self::ClusterPauses => "cluster-pauses",
             Self::Drain => "drain",
@@ -74,6 +81,7 @@ impl SmallFile {
             Self::GossipPeers => "gossip.peers",
             Self::Homes => "homes",
             Self::LastAlive => "last-alive",
+            Self::MemberSince => "member-since",
             Self::NodeId => "node.id",
             Self::PausesAndDeletions => "pauses-and-deletions",
             Self::Policies => "policies",
@@ -90,7 +98,8 @@ impl SmallFile {
     /// the outdated copy would count after the next upgrade.
     pub const fn has_checksum(self) -> bool {
         match self {
-            Self::ClusterId
+            Self::ClusterChanges
+            | Self::ClusterId
             | Self::ClusterPauses
             | Self::ExpectedNodes
             | Self::GossipNames
@@ -105,6 +114,7 @@ impl SmallFile {
             | Self::GossipEpoch
             | Self::GossipPeers
             | Self::LastAlive
+            | Self::MemberSince
             | Self::NodeId
             | Self::Starts => false,
         }

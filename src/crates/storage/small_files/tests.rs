@@ -24,9 +24,10 @@ fn the_files_have_the_names_and_the_copies_that_dd3dc62_expects() {
     }
     assert_eq!(
         disk.list().unwrap().join(" "),
-        "clock-steps cluster-pauses cluster-pauses.checked cluster.id cluster.id.checked drain \
+        "clock-steps cluster-changes cluster-changes.checked \
+         cluster-pauses cluster-pauses.checked cluster.id cluster.id.checked drain \
          expected-nodes expected-nodes.checked gossip.epoch gossip.names gossip.names.checked \
-         gossip.peers homes homes.checked last-alive node.id pauses-and-deletions \
+         gossip.peers homes homes.checked last-alive member-since node.id pauses-and-deletions \
          pauses-and-deletions.checked policies policies.checked policies.file \
          policies.file.checked replicas-of-topics replicas-of-topics.checked starts stopped-nodes \
          stopped-nodes.checked"

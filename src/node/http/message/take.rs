@@ -197,7 +197,7 @@ impl Take {
     /// before that.
     async fn knows_pauses(&self) -> bool {
         let registry = Arc::clone(&self.node.registry);
-        let mut waiting = Box::pin(async move { registry.wait_for_pauses().await });
+        let mut waiting = Box::pin(async move { registry.wait_for_settings().await });
         let Some(due) = self.until.into_iter().chain(self.batch.due()).min() else {
             waiting.await;
             return true;

@@ -51,7 +51,7 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
     gauge("grapevine_draining", "1 if the node is draining.", is_draining.into());
     gauge("grapevine_storage_ok", "1 if messages can be stored, as in /ping.", is_well.into());
     let help = "Replication factor of topics that have no rule or policy of their own.";
-    gauge("grapevine_default_replicas", help, registry.replication_factor("").into());
+    gauge("grapevine_default_replicas", help, registry.default_replication_factor().into());
     let clients = registry.client_count() as u64;
     gauge("grapevine_clients", "TCP client connections.", clients);
     let gateway = node.gateway.metrics();

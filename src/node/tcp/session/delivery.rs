@@ -67,7 +67,7 @@ impl Session {
             return Ok(());
         }
         let registry = self.port.registry.clone().ok_or(ClientError::sub_failed("exiting"))?;
-        Box::pin(registry.wait_for_pauses()).await;
+        Box::pin(registry.wait_for_settings()).await;
         let mut result = Err(SubscribeError::Exiting);
         for _ in 0..SUBSCRIBE_ATTEMPTS_MAX {
             let found = registry.topic(&topic).await.map_err(ClientError::sub_failed)?;

@@ -6,19 +6,19 @@ use std::ops::DerefMut;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use grapevine_broker::{FileOptions, IdSource, Now, Topic, TopicOwner, Wakes};
-use grapevine_executor::{ExecutorState, Host};
+use grapevine_broker::{Deleted, FileOptions, IdSource, Now, Topic, TopicOwner, Wakes};
+use grapevine_executor::{Executor, ExecutorState, Host, HostedTopic as _};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, ReplicaTarget, Replicator};
+use grapevine_replication::{Chapter, PauseScope, Queue, ReplicaTarget, Replicator};
 use grapevine_storage::{
-    CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, MemoryDisk, SmallFiles, checked_files,
+    CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, MemoryDisk, SmallFiles,
 };
 
 use super::files::NoLog;
 use super::replication::Replication;
 use super::{Process, SimulatedTopic};
-use crate::broker::names;
 use crate::broker::store::Store;
+use crate::broker::{NameChange, names};
 
 /// A process with its disk and its view of the cluster, at one moment.
 pub(crate) struct Machine<'a> {
@@ -44,6 +44,18 @@ impl<'a> Machine<'a> {
         let process = RefCell::new(process);
         let store = RefCell::new(store);
         Some(Self { process, store, replication, ids, now, known_channels })
+    }
+}
+
+impl Machine<'_> {
+    fn create_channels(&self, topic: &Arc<SimulatedTopic>, channels: &[ChannelName]) {
+        let executor = Executor::new(self);
+        let created = executor.change(topic, |core, now, wakes| {
+            let created = core.create_channels(channels, now, wakes);
+            executor.begin_channels(topic.name(), core, &created, PauseScope::Cluster, wakes);
+            created
+        });
+        self.channels_created(topic, &created);
     }
 }
 
@@ -91,8 +103,15 @@ impl Host for Machine<'_> {
 
     fn factor_changed(&self, topic: &TopicName) {
         if let Some(topic) = self.topic(topic) {
-            grapevine_executor::Executor::new(self).end_chapters(&topic);
+            Executor::new(self).end_chapters(&topic);
         }
+    }
+
+    /// The policies of a run are those of its plan.
+    fn policies_changed(&self) {}
+
+    fn settings_changed(&self) {
+        self.process.borrow_mut().has_new_settings = true;
     }
 
     fn keeps_history(&self, topic: &TopicName) -> bool {
@@ -131,14 +150,6 @@ impl Host for Machine<'_> {
         self.replication.small_files()
     }
 
-    fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        checked_files::read(&self.store.borrow().node(), name)
-    }
-
-    fn replace_file(&self, name: &str, bytes: &[u8], is_durable: bool) -> io::Result<()> {
-        checked_files::replace(&self.store.borrow().node(), name, bytes, is_durable)
-    }
-
     fn check_disk_space(&self) -> io::Result<()> {
         if self.store.borrow().is_full() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
@@ -163,10 +174,11 @@ impl Host for Machine<'_> {
         }
         let number = names::topic_number(name).ok_or(io::ErrorKind::InvalidInput)?;
         self.process.borrow_mut().create_topic(&mut self.store.borrow_mut(), number, self.now)?;
-        self.process.borrow_mut().created.push((number, None));
+        self.process.borrow_mut().name_changes.push((number, None, NameChange::Created));
         let topic = self.topic(name).ok_or(io::ErrorKind::NotFound)?;
         self.create_known_channels(&topic);
-        grapevine_executor::Executor::new(self).topic_created(&topic);
+        Executor::new(self).begin_topic(&topic, PauseScope::Cluster);
+        Executor::new(self).topic_created(&topic);
         prepare(&topic);
         Ok(topic)
     }
@@ -174,10 +186,7 @@ impl Host for Machine<'_> {
     fn create_known_channels(&self, topic: &Arc<SimulatedTopic>) {
         let known =
             Vec::from_iter((self.known_channels)(topic.number()).into_iter().map(names::channel));
-        let executor = grapevine_executor::Executor::new(self);
-        let created =
-            executor.change(topic, |core, now, wakes| core.create_channels(&known, now, wakes));
-        self.channels_created(topic, &created);
+        self.create_channels(topic, &known);
     }
 
     fn channels_created(&self, topic: &Arc<SimulatedTopic>, channels: &[ChannelName]) {
@@ -188,7 +197,42 @@ impl Host for Machine<'_> {
             hosted.is_saved = hosted.stored.save(self.now, &NoLog);
         }
         let numbers = channels.iter().filter_map(|name| names::channel_number(name));
-        process.created.extend(numbers.map(|channel| (topic.number(), Some(channel))));
+        let changes = numbers.map(|channel| (topic.number(), Some(channel), NameChange::Created));
+        process.name_changes.extend(changes);
+    }
+
+    fn create_channel(&self, topic: &Arc<SimulatedTopic>, channel: &ChannelName) {
+        if topic.takes_lack_of_channels() {
+            self.create_known_channels(topic);
+        }
+        self.create_channels(topic, std::slice::from_ref(channel));
+    }
+
+    fn channel_deleted(&self, topic: &Arc<SimulatedTopic>, channel: &ChannelName, _: Deleted) {
+        topic.save_channel(channel, self.now, &NoLog);
+        Executor::new(self).queue_deleted(&Queue::new(topic.name().clone(), Some(channel.clone())));
+        let number = names::channel_number(channel);
+        let mut process = self.process.borrow_mut();
+        process.forget_dropped(topic.number(), |it| it == number);
+        process.name_changes.push((topic.number(), number, NameChange::Deleted));
+    }
+
+    fn delete_topic(&self, topic: &Arc<SimulatedTopic>) {
+        let executor = Executor::new(self);
+        executor.change(topic, |core, _, _| drop(core.exit()));
+        topic.delete(|| ());
+        executor.delete_chapters(topic);
+        executor.queue_deleted(&Queue::new(topic.name().clone(), None));
+        self.store.borrow_mut().remove_dir(topic.number());
+        let mut process = self.process.borrow_mut();
+        process.remove_topic(topic.number());
+        process.name_changes.push((topic.number(), None, NameChange::Deleted));
+    }
+
+    fn forget_name(&self, queue: &Queue) {
+        let topic = names::topic_number(queue.topic()).expect("operators name only such topics");
+        let channel = queue.channel().and_then(|name| names::channel_number(name));
+        self.process.borrow_mut().name_changes.push((topic, channel, NameChange::Forgotten));
     }
 
     fn with_topic<R>(

@@ -46,13 +46,10 @@ impl Replication {
 
     /// The replication factor of a topic: as an operator has asked, or as the flags say.
     pub(crate) fn wanted(&self, topic: &TopicName) -> ReplicaTarget {
-        let factor_setting = self
-            .replicator()
-            .factor_setting(topic)
-            .filter(|factor_setting| factor_setting.factor > 0);
+        let requested = self.replicator().settings().factor(topic);
         let named = names::topic_number(topic).and_then(|it| self.named_topics.get(it as usize));
         let usual = named.map_or(self.wanted.factor, |named| named.factor);
-        let replicas = factor_setting.map_or(usual, |factor_setting| factor_setting.factor);
+        let replicas = requested.unwrap_or(usual);
         ReplicaTarget { factor: replicas, min: self.wanted.min.min(replicas) }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{BrokerEvent, Result, unreadable};
-use crate::broker::clients::{Conn, Link, Reply};
+use crate::broker::clients::{Conn, Consumer, Link, Reply};
 use crate::broker::ledger::Answered;
 use crate::broker::observer::Received;
 use crate::broker::process::{Answer, Delivered, WaitingRequest};
@@ -46,6 +46,10 @@ impl World<'_> {
         let longest = if b.named.is_some() { NAMED_POLL_SECONDS } else { POLL_SECONDS };
         let pause = Duration::from_secs_f64(longest * (0.25 + 0.75 * draw.unit(0)));
         self.broker_after(pause, BrokerEvent::Poll { consumer: number, number: poll + 1 });
+        let Consumer { topic, channel, .. } = b.clients.consumers[number as usize];
+        if !b.has_consumers(topic, channel) {
+            return;
+        }
         let asked = draw.pick(1, self.nodes.len());
         let node = &self.nodes[asked];
         let Some(cluster) = node.cluster.as_ref().filter(|_| node.is_up()) else { return };

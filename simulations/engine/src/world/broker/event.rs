@@ -47,6 +47,12 @@ pub(in crate::world) enum BrokerEvent {
     Rot { fault: u32 },
     /// An operator asks for something.
     Operation { number: u32 },
+    /// An operator asks the whole cluster for something.
+    ClusterRequest { number: u32 },
+    /// The settings of another node arrive.
+    Settings { from: u32 },
+    /// All nodes must follow all requests by now.
+    CompareSettings,
     /// An operator ends a drain.
     EndDrain,
     /// The disk has done a batch of work on replicas.
@@ -90,6 +96,9 @@ impl BrokerEvent {
             Self::Backlogs => (88, 0),
             Self::NewMessage { topic, .. } => (89, topic),
             Self::Send { publisher } => (90, publisher),
+            Self::ClusterRequest { number } => (91, number),
+            Self::Settings { from } => (92, from),
+            Self::CompareSettings => (93, 0),
         }
     }
 }

@@ -234,7 +234,7 @@ impl World<'_> {
             let is_there = self.nodes[other].is_up() && host.up_since + nanos(REJOIN_MAX) < since;
             other == index || is_there && host.stop.is_none() && host.leaving == Leaving::No
         };
-        let is_calm = b.is_planned && b.plan.operations == 0.0 && (0..self.nodes.len()).all(stays);
+        let is_calm = b.is_planned && !b.plan.has_requests() && (0..self.nodes.len()).all(stays);
         if is_calm && !b.may_be_out_of_reach && b.named.is_none() {
             return Err(SETTLES.broken(index, "has-not-left-its-homes".to_owned()));
         }

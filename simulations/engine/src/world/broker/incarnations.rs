@@ -136,8 +136,12 @@ impl World<'_> {
         self.check_free_keys(b, index)
     }
 
-    /// V10: a process goes on knowing each channel that it has known. Brokers delete none.
+    /// V10: a process goes on knowing each channel that it has known. Only requests to the cluster
+    /// delete any.
     fn check_names(&self, b: &mut Brokers, index: usize) -> Result {
+        if b.plan.cluster_requests > 0.0 {
+            return Ok(());
+        }
         let has_lost_data = b.hosts.iter().any(|host| host.has_lost_data);
         let host = &mut b.hosts[index];
         let is_synced = host.process.as_ref().is_some_and(|process| process.is_synced);

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use grapevine_executor::{Executor, Host as _};
 use grapevine_protocol::ChannelName;
-use grapevine_replication::{Leaving, Role, Subject};
+use grapevine_replication::{Leaving, Role};
 
 use super::{BrokerEvent, Result};
-use crate::broker::ledger::Survival;
-use crate::broker::process::{Machine, NoLog};
+use crate::broker::process::Machine;
 use crate::broker::replication::own_logs;
 use crate::broker::{Brokers, LocalTopic, OPERATION, names};
 use crate::world::World;
@@ -97,9 +96,11 @@ impl World<'_> {
             return;
         }
         let me = self.nodes[index].id;
+        let has_cluster_requests = b.plan.cluster_requests > 0.0;
         let now = self.broker_now(index);
         self.on_machine(b, index, |machine| {
-            for topic in machine.topics() {
+            // Requests to the cluster end their own pauses, once these are checked.
+            for topic in machine.topics().into_iter().filter(|_| !has_cluster_requests) {
                 let stats = topic.lock().stats(now, &|_| true);
                 let paused =
                     stats.channels.into_iter().filter(|it| it.is_paused).map(|it| Some(it.name));
@@ -127,59 +128,38 @@ impl World<'_> {
         chapters.extend(process.awaited_chapters(topic));
         chapters.extend(process.forgotten_chapters(topic));
         chapters.push(own_logs(topic));
-        process.forget_dropped(topic, |it| it == Some(channel));
-        self.disconnect(b, index, |conn| (conn.topic, conn.channel) == (topic, channel));
         self.on_topic(b, index, topic, |machine, topic| {
-            let executor = Executor::new(machine);
             let name = names::channel(channel);
-            executor.change(topic, |core, _, _| core.delete_channel(&name));
-            topic.save_channel(&name, machine.now(), &NoLog);
-            executor.change_setting(&Subject::Channel(names::topic(topic.number()), name), false);
+            let deleted =
+                Executor::new(machine).change(topic, |core, _, _| core.delete_channel(&name));
+            machine.channel_deleted(topic, &name, deleted.expect("the topic has the channel"));
         });
         b.replica_ledger.deleted(index, &chapters, |it| it == channel);
         b.replica_ledger.deleted_in(&chapters, channel);
-        b.ledger.crashed(index, Survival::Unknown);
     }
 
     fn delete_topic(&mut self, b: &mut Brokers, index: usize, topic: u32) {
-        self.disconnect(b, index, |conn| conn.topic == topic);
         let forgotten =
             b.hosts[index].process.as_ref().map(|process| process.forgotten_chapters(topic));
         let chapters = self.on_topic(b, index, topic, |machine, topic| {
-            let executor = Executor::new(machine);
             let name = names::topic(topic.number());
             let mut reports = machine.replicator().report();
             reports.retain(|it| it.chapter.topic == name && it.role == Role::Primary);
-            executor.change(topic, |core, _, _| drop(core.exit()));
-            topic.delete(|| ());
-            executor.delete_chapters(topic);
+            machine.delete_topic(topic);
             Vec::from_iter(reports.into_iter().map(|report| report.chapter))
         });
         let Some(mut chapters) = chapters else { return };
         chapters.extend(forgotten.into_iter().flatten());
         chapters.push(own_logs(topic));
-        let host = &mut b.hosts[index];
-        for process in host.process.iter_mut() {
-            process.remove_topic(topic);
-        }
-        host.store.remove_dir(topic);
-        host.publishers.retain(|publish| publish.topic != topic);
+
         b.replica_ledger.deleted(index, &chapters, |_| true);
         b.replica_ledger.topic_deleted(LocalTopic { node: index, topic });
-        b.ledger.crashed(index, Survival::Unknown);
     }
 }
 
 /// Pauses or resumes a channel, or without one the topic.
 fn set_paused(machine: &Machine<'_>, topic: u32, channel: Option<ChannelName>, is_paused: bool) {
-    let executor = Executor::new(machine);
-    let name = names::topic(topic);
-    let Some(topic) = machine.topic(&name) else { return };
-    executor.change(&topic, |core, now, wakes| match &channel {
-        Some(channel) => drop(core.set_channel_paused(channel, is_paused, wakes)),
-        None => core.set_paused(is_paused, now, wakes),
-    });
-    let subject = channel.map_or(Subject::Topic(name.clone()), |it| Subject::Channel(name, it));
-    executor.change_setting(&subject, is_paused);
-    topic.save(machine.now(), &NoLog);
+    if let Some(topic) = machine.topic(&names::topic(topic)) {
+        Executor::new(machine).pause_here(&topic, channel.as_ref(), is_paused);
+    }
 }

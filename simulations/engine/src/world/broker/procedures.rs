@@ -231,9 +231,9 @@ impl World<'_> {
             for index in 0..world.nodes.len() {
                 let asked = world.on_machine(b, index, |machine| {
                     for topic in &topics {
-                        Executor::new(machine).set_factor(topic, factor);
+                        // A node that stops refuses it, and learns it from the others.
+                        _ = Executor::new(machine).set_factor(topic, factor);
                     }
-                    Executor::new(machine).save_settings_now();
                 });
                 is_heard |= asked.is_some();
                 world.run_replicator(b, index)?;

@@ -101,6 +101,10 @@ impl World<'_> {
             if b.reused_ids.contains(&chapter.writer) {
                 channels.retain(|&channel| !b.replica_ledger.is_deleted_in(&chapter, channel));
             }
+            if b.plan.cluster_requests > 0.0 {
+                let is_paused = process.topic(topic).is_some_and(|it| it.lock().is_paused());
+                b.requests.stored(&stored, local, self.now, is_paused || channels.is_empty());
+            }
             b.observer.stored(&stored, &channels);
             b.replica_ledger.stored(&stored, local, &chapter, first, &channels, due);
             self.record_broker(index, "publish", numbers[0]);
@@ -246,7 +250,7 @@ impl World<'_> {
         let replicas = match b.named {
             Some(_) => usize::from(wanted.factor),
             // An operator may lower the replication factor to 2 later.
-            None if b.plan.operations > 0.0 => b.plan.replicas.min(2),
+            None if b.plan.has_requests() => b.plan.replicas.min(2),
             None => b.plan.replicas,
         };
         let replica_count = replicated.map_or(replicas, |it| it.replicas);

@@ -8,12 +8,14 @@ use grapevine_executor::{
     ALIVE_PERIOD, DRAIN_PERIOD, EXPORT_PERIOD, Executor, Host as _, MEMBERS_PERIOD, SCRUB_PERIOD,
     UPDATES_PERIOD,
 };
-use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Leaving, Output};
+use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Leaving, Output, Section};
+use grapevine_storage::SmallFile;
 
 use super::{BrokerEvent, Result, channels_for};
+use crate::broker::ledger::Survival;
 use crate::broker::process::{Machine, SimulatedTopic};
 use crate::broker::replication::places_in;
-use crate::broker::{Brokers, names};
+use crate::broker::{Brokers, LocalTopic, NameChange, names};
 use crate::oracle::violation;
 use crate::world::{World, nanos};
 
@@ -76,6 +78,14 @@ impl World<'_> {
         let loaded = self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
             executor.load_settings(vec![address])?;
+            if let Some(policies) = machine.small_files().read(SmallFile::Policies)? {
+                for (subject, entry) in Section::Policies.decode(&policies).into_iter().flatten() {
+                    executor.restore_setting(&subject, &entry);
+                }
+            }
+            for topic in machine.topics() {
+                executor.adopt_topic(&topic);
+            }
             executor.load_chapters()?;
             if let Some(homes) = earlier {
                 machine.replicator().restore_homes(homes);
@@ -160,6 +170,7 @@ impl World<'_> {
                 }
             });
         }
+        self.exchange_settings_if_due(b, index, number);
         self.tell_replicator(b, index, Input::Wake);
         self.run_replicator(b, index)
     }
@@ -199,21 +210,47 @@ impl World<'_> {
                 self.do_jobs(b, index, jobs)?;
             }
         }
-        let created =
-            b.hosts[index].process.as_mut().map(|process| std::mem::take(&mut process.created));
-        for (topic, channel) in created.into_iter().flatten() {
-            match channel {
-                Some(channel) => self.channel_created(b, index, topic, channel),
-                None => {
-                    b.ledger.topic_created(index, topic);
-                    b.registrations.push((index, topic, None));
-                }
-            }
+        let changes =
+            b.hosts[index].process.as_mut().map(|it| std::mem::take(&mut it.name_changes));
+        for (topic, channel, change) in changes.into_iter().flatten() {
+            self.name_changed(b, LocalTopic { node: index, topic }, channel, change);
         }
         self.observe_homes(b, index)?;
         self.answer_publishers(b, index)?;
         self.settle_broker(b, index);
         Ok(())
+    }
+
+    /// Tells clients, ledgers and the cluster that the executor has created or deleted a queue.
+    fn name_changed(
+        &mut self,
+        b: &mut Brokers,
+        at: LocalTopic,
+        channel: Option<u32>,
+        change: NameChange,
+    ) {
+        let LocalTopic { node: index, topic } = at;
+        match (change, channel) {
+            (NameChange::Created, Some(channel)) => {
+                return self.channel_created(b, index, topic, channel);
+            }
+            (NameChange::Created, None) => return self.topic_created(b, index, topic),
+            (NameChange::Deleted, _) => {
+                self.disconnect(b, index, |conn| {
+                    conn.topic == topic && channel.is_none_or(|it| it == conn.channel)
+                });
+                match channel {
+                    Some(channel) => b.requests.channel_deleted(at, channel),
+                    None => b.hosts[index].publishers.retain(|publish| publish.topic != topic),
+                }
+                b.ledger.crashed(index, Survival::Unknown);
+            }
+            (NameChange::Forgotten | NameChange::DeletedInCluster, _) => {}
+        }
+        // The rules of gossip follow deleted names only in runs with requests to the cluster.
+        if b.plan.cluster_requests > 0.0 {
+            b.name_changes.push((index, topic, channel, change));
+        }
     }
 
     /// Carries out the work that has waited for the disk, and goes on.

@@ -25,10 +25,11 @@ impl World<'_> {
         message: Delivered,
     ) -> Result {
         let Subscription { node: index, channel, .. } = subscription;
+        self.is_not_dropped(b, index, channel, message.number)?;
         let now = self.broker_now(index);
         let has_homes = b.plan.homes.is_some();
         // A home that moves as planned hands over all that is finished.
-        let is_calm = self.quiet_since == 0 && b.plan.operations == 0.0
+        let is_calm = self.quiet_since == 0 && !b.plan.has_requests()
             || has_homes && b.is_planned && !b.may_be_out_of_reach;
         if has_homes {
             self.note_taken_back(b, subscription.topic);
@@ -93,7 +94,7 @@ impl World<'_> {
                 // Whichever node has the older message, no fault has kept this one from it.
                 // A writer goes on without chapters that it has handed to a node that is away.
                 let lacks_chapters = process.replicator().is_some_and(|it| it.has_stale_replicas());
-                return b.is_planned && b.plan.operations == 0.0 && !lacks_chapters;
+                return b.is_planned && !b.plan.has_requests() && !lacks_chapters;
             }
             // Until the two histories of a restored writer are told apart, what is finished in one
             // counts for the other.
@@ -247,6 +248,9 @@ impl World<'_> {
 
     /// Checks the rules for all brokers with replicas, at the end of the run.
     pub(super) fn finish_replication(&self, b: &mut Brokers) -> Result {
+        for number in b.requests.messages() {
+            b.replica_ledger.excuse(number, |channel| b.requests.may_be_dropped(number, channel));
+        }
         let is_reused = |chapter: &Chapter| b.reused_ids.contains(&chapter.writer);
         replication::is_one_message_each(b.hosts.iter().map(|host| &host.store), is_reused)?;
         let heal = self.plan.heal_at.filter(|_| self.plan.core.is_none());

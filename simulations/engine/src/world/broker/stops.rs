@@ -129,7 +129,7 @@ impl World<'_> {
         });
         // Recent faults, and the drains of operators, may have left the node too little time.
         let is_calm = self.quiet_since.saturating_add(nanos(b.plan.drain_on_stop)) <= self.now;
-        let is_calm = is_calm && b.plan.operations == 0.0 && !b.plan.drain_on_stop.is_zero();
+        let is_calm = is_calm && !b.plan.has_requests() && !b.plan.drain_on_stop.is_zero();
         if !is_calm || others.count() < b.most_replicas().max(b.factor()) {
             return Ok(());
         }

@@ -61,6 +61,7 @@ impl World<'_> {
         self.tell_replicator(b, index, Input::Members(members));
         for other in reached {
             b.streams.open(index, other);
+            self.exchange_settings(b, index, other);
             for (at, to) in [(index, other), (other, index)] {
                 b.hosts[at].joined_id = Some(self.nodes[at].id);
                 let node = self.nodes[to].id;

@@ -225,9 +225,7 @@ impl World {
             | Output::Lost { .. } => Err(format!("{x} has no damage, but asks for {output:?}")),
             // No topic of this model has a home. The simulator covers those that have.
             Output::HomeChanged { .. }
-            | Output::PauseChanged(_)
             | Output::ConsumersWait(_)
-            | Output::TopicDeleted(_)
             | Output::NodeMissing { .. }
             | Output::NodeReturned { .. }
             | Output::ReadIds { .. }
@@ -238,8 +236,7 @@ impl World {
             | Output::Compare { .. }
             | Output::Resume(_)
             | Output::HangUp(_)
-            | Output::FactorChanged { .. }
-            | Output::SettingChanged
+            | Output::SettingChanged(_)
             | Output::Salvage(_) => Ok(()),
         }
     }

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use grapevine_gossip::peer_stream::POLICIES;
 use grapevine_net::task::Tasks;
+use grapevine_replication::{ClusterSettings, Entry, Section, Subject};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
-use super::Document;
-use super::share::{NOTIFIED_MAX, TEXT_BYTES_MAX, some_members};
+use super::share::{NOTIFIED_MAX, some_members, swap_sections};
 use crate::exchange::Exchange;
 use crate::registry::Registry;
 
@@ -26,7 +26,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The newest policies of some members; `None` if none has sent any in time. A member that never
 /// had policies does not count: it may have joined while this node was down.
-pub(super) async fn newest(registry: &Arc<Registry>) -> Option<Document> {
+pub(super) async fn newest(registry: &Arc<Registry>) -> Option<Entry> {
     let end = Instant::now() + WAIT_MAX;
     // The first member that is known may not be the one with the newest policies.
     let _ = timeout(ANSWER_TIME_MAX, registry.cluster().handle().first_sync()).await;
@@ -37,33 +37,26 @@ pub(super) async fn newest(registry: &Arc<Registry>) -> Option<Document> {
             calls.spawn(async move {
                 let asked = timeout(ANSWER_TIME_MAX, ask(&registry, address)).await;
                 let asked = asked.unwrap_or_else(|late| Err(late.into()));
-                asked.inspect_err(|error| debug!(%address, %error, "cannot fetch policies")).ok()
+                asked.inspect_err(|error| debug!(%address, %error, "cannot fetch policies")).ok()?
             });
         }
-        let mut newest = Document::default();
+        let mut newest = None;
         while let Some(called) = calls.join_next().await {
-            let theirs = called.ok().flatten().and_then(|frame| Document::decode(&frame));
-            newest = theirs.filter(|it| it.replaces(&newest)).unwrap_or(newest);
+            newest = newest.max(called.ok().flatten());
         }
-        if newest.version > 0 {
-            return Some(newest);
+        if newest.is_some() {
+            return newest;
         }
         sleep(RETRY_INTERVAL).await;
     }
     None
 }
 
-/// Goes through the exchange of `share` with nothing to offer, and returns the member's policies.
-/// The other settings are left for later, because this node has not read its own yet.
-async fn ask(registry: &Registry, address: SocketAddr) -> io::Result<Vec<u8>> {
-    let none = Document::default().encode();
+/// Goes through an exchange with nothing to offer, and returns the member's policies. The other
+/// settings are left for later, because this node has not read its own yet.
+async fn ask(registry: &Registry, address: SocketAddr) -> io::Result<Option<Entry>> {
+    let nothing = Section::ALL.map(|section| section.encode(&ClusterSettings::default()));
     let mut stream = Exchange::open(registry.cluster().handle(), POLICIES, address).await?;
-    let in_older_spelling = stream.swap(&none).await?;
-    // An empty digest differs from every other one. Older builds have closed the stream by now.
-    if stream.swap(&[]).await.is_err() {
-        return Ok(in_older_spelling);
-    }
-    let _pauses = stream.swap_text("", TEXT_BYTES_MAX).await?;
-    let _factors = stream.swap_text("", TEXT_BYTES_MAX).await?;
-    stream.swap(&none).await
+    let mut entries = swap_sections(&mut stream, &nothing).await?.into_iter().flatten();
+    Ok(entries.find(|(subject, _)| *subject == Subject::Policies).map(|(_, entry)| entry))
 }

@@ -1,0 +1,200 @@
+//! The requests of operators to the whole cluster, and what follows from them for queues and
+//! messages. The rules R15 and R16 compare the nodes with this.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_executor::Request;
+
+use super::LocalTopic;
+
+/// The topic whose clients come and go with the requests. It has no consumers while requests are
+/// made, and no publishers between its deletion and the creation of a channel.
+pub(crate) const QUIET_TOPIC: u32 = 0;
+
+/// Most that two wall clocks differ in these runs, in ns.
+pub(crate) const SKEW_NS_MAX: u64 = 250_000_000;
+
+/// For how long after a request its nodes may drop new messages, in ns. A real node answers only
+/// then, or when all have applied it.
+const UNANSWERED_NS: u64 = grapevine_executor::DROP_WAIT.as_nanos() as u64;
+
+/// One request.
+#[derive(Clone, Copy, Debug)]
+struct Made {
+    /// When it was made, in ns of the run.
+    at: u64,
+    topic: u32,
+    channel: Option<u32>,
+    request: Request,
+}
+
+impl Made {
+    /// Whether it is about this queue, or deletes its topic.
+    fn reaches(&self, topic: u32, channel: Option<u32>) -> bool {
+        let deletes_topic = self.request == Request::Delete && self.channel.is_none();
+        self.topic == topic && (self.channel == channel || deletes_topic)
+    }
+}
+
+/// A message as it was stored.
+#[derive(Debug)]
+struct Stored {
+    at: u64,
+    topic: u32,
+    /// Whether its topic was paused or had no channel.
+    is_backlog: bool,
+    /// The channels that its node had, although the cluster had deleted them.
+    outlived: BTreeSet<u32>,
+}
+
+/// The requests of a run.
+#[derive(Debug, Default)]
+pub(crate) struct RequestLedger {
+    made: Vec<Made>,
+    messages: BTreeMap<u64, Stored>,
+    /// When each node last created each topic.
+    topics_created_at: BTreeMap<LocalTopic, u64>,
+    /// The deletions of channels that each node has not learned yet: node, topic, channel.
+    unlearned: BTreeSet<(usize, u32, u32)>,
+    factors: BTreeMap<u32, u8>,
+    policies: Option<String>,
+    /// Whether the nodes have been compared with the requests. All consumers work from then on.
+    is_checked: bool,
+}
+
+impl RequestLedger {
+    /// Notes a request. `nodes` is their number.
+    pub(crate) fn made(
+        &mut self,
+        at: u64,
+        (topic, channel): (u32, Option<u32>),
+        request: Request,
+        nodes: usize,
+    ) {
+        self.made.push(Made { at, topic, channel, request });
+        if let (Request::Delete, Some(channel)) = (request, channel) {
+            self.unlearned.extend((0..nodes).map(|node| (node, topic, channel)));
+        }
+    }
+
+    /// Notes that a node has deleted a channel.
+    pub(crate) fn channel_deleted(&mut self, at: LocalTopic, channel: u32) {
+        self.unlearned.remove(&(at.node, at.topic, channel));
+    }
+
+    pub(crate) fn topic_created(&mut self, topic: LocalTopic, at: u64) {
+        self.topics_created_at.insert(topic, at);
+    }
+
+    pub(crate) fn factor_set(&mut self, topic: u32, factor: u8) {
+        self.factors.insert(topic, factor);
+    }
+
+    pub(crate) fn policies_set(&mut self, text: String) {
+        self.policies = Some(text);
+    }
+
+    /// Notes messages that a node has stored.
+    pub(crate) fn stored(&mut self, numbers: &[u64], local: LocalTopic, at: u64, is_backlog: bool) {
+        let LocalTopic { node, topic } = local;
+        let unlearned = self.unlearned.range((node, topic, 0)..=(node, topic, u32::MAX));
+        let outlived = BTreeSet::from_iter(unlearned.map(|(_, _, channel)| *channel));
+        for &number in numbers {
+            let outlived = outlived.clone();
+            self.messages.insert(number, Stored { at, topic, is_backlog, outlived });
+        }
+    }
+
+    pub(crate) const fn is_checked(&self) -> bool {
+        self.is_checked
+    }
+
+    pub(crate) const fn set_checked(&mut self) {
+        self.is_checked = true;
+    }
+
+    /// The last of the requests of these kinds that reach a queue.
+    fn last(&self, topic: u32, channel: Option<u32>, kinds: &[Request]) -> Option<&Made> {
+        self.made.iter().rfind(|it| it.reaches(topic, channel) && kinds.contains(&it.request))
+    }
+
+    /// Whether a queue must be paused wherever it is.
+    pub(crate) fn is_paused(&self, topic: u32, channel: Option<u32>) -> bool {
+        let last = self.last(topic, channel, &[Request::Pause, Request::Resume, Request::Delete]);
+        last.is_some_and(|it| it.request == Request::Pause)
+    }
+
+    /// Whether the quiet topic is deleted, and nobody has created a channel of it since.
+    pub(crate) fn is_topic_gone(&self, topic: u32) -> bool {
+        let last = self.made.iter().rfind(|it| match it.request {
+            Request::Delete => it.topic == topic && it.channel.is_none(),
+            Request::Create => it.topic == topic,
+            Request::Pause | Request::Resume | Request::Empty => false,
+        });
+        topic == QUIET_TOPIC && last.is_some_and(|it| it.request == Request::Delete)
+    }
+
+    /// Whether no node may have a topic. By the clocks, a message from just before its deletion may
+    /// be a newer one.
+    pub(crate) fn must_be_gone(&self, topic: u32) -> bool {
+        let deleted_at = self.last(topic, None, &[Request::Delete]).map_or(0, |it| it.at);
+        let is_older = |it: &Stored| it.topic != topic || it.at + SKEW_NS_MAX < deleted_at;
+        self.is_topic_gone(topic) && self.messages.values().all(is_older)
+    }
+
+    /// Whether a node must have a channel, or must lack it, if that has no consumers. `None`: no
+    /// request says so, or a topic has been created since, with the channels that its node knew.
+    pub(crate) fn must_have(&self, at: LocalTopic, channel: u32) -> Option<bool> {
+        let last = self.last(at.topic, Some(channel), &[Request::Create, Request::Delete])?;
+        let is_new = |topic: &LocalTopic| {
+            self.topics_created_at.get(topic).is_some_and(|created| *created >= last.at)
+        };
+        let mut all = self.topics_created_at.keys().filter(|it| it.topic == at.topic);
+        match last.request {
+            Request::Create if !is_new(&at) => Some(true),
+            Request::Delete if last.channel.is_some() && !all.any(is_new) => Some(false),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn factor(&self, topic: u32) -> Option<u8> {
+        self.factors.get(&topic).copied()
+    }
+
+    pub(crate) fn policies(&self) -> Option<&str> {
+        self.policies.as_deref()
+    }
+
+    /// The numbers of all messages.
+    pub(crate) fn messages(&self) -> impl Iterator<Item = u64> {
+        self.messages.keys().copied()
+    }
+
+    /// Whether a request may have dropped a message from a channel, or with `None` from the backlog.
+    pub(crate) fn may_be_dropped(&self, number: u64, channel: Option<u32>) -> bool {
+        let Some(message) = self.messages.get(&number) else { return false };
+        let drops = |made: &Made| {
+            let is_reached = made.reaches(message.topic, channel)
+                || message.is_backlog && made.reaches(message.topic, None);
+            matches!(made.request, Request::Empty | Request::Delete)
+                && is_reached
+                && message.at < made.at + UNANSWERED_NS
+        };
+        self.made.iter().any(drops) || channel.is_some_and(|it| message.outlived.contains(&it))
+    }
+
+    /// Whether a request has dropped a message from a channel for certain.
+    pub(crate) fn is_dropped(&self, number: u64, channel: u32) -> bool {
+        let Some(message) = self.messages.get(&number) else { return false };
+        self.made.iter().any(|made| {
+            let covers = match (made.request, made.channel) {
+                (Request::Delete, None) => true,
+                (Request::Delete | Request::Empty, Some(_)) => !message.is_backlog,
+                _ => false,
+            };
+            covers
+                && made.reaches(message.topic, Some(channel))
+                && message.at + SKEW_NS_MAX < made.at
+        })
+    }
+}

@@ -1,0 +1,275 @@
+//! Requests of operators to the whole cluster, the exchange of settings between nodes, and the rules
+//! R15 and R16. A real node exchanges settings in `src/node/cluster_settings/`.
+//!
+//! Only the first channel of a topic has consumers while requests are made, so the others keep their
+//! messages. Some time after the healing the nodes are compared with the requests. Then everything
+//! is resumed, and all consumers start.
+
+use std::time::Duration;
+
+use grapevine_executor::{EXCHANGE_PERIOD, Executor, Request, UPDATES_PERIOD};
+use grapevine_replication::{Leaving, PolicyText, Queue, Section};
+
+use super::{BrokerEvent, Result};
+use crate::broker::requests::{QUIET_TOPIC, SKEW_NS_MAX};
+use crate::broker::{Brokers, CLUSTER_REQUEST, LocalTopic, NameChange, names};
+use crate::oracle::violation;
+use crate::world::{World, nanos, pause};
+
+/// When the first request is made. All nodes have joined by then.
+pub(super) const FIRST_AT: Duration = Duration::from_secs(6);
+
+/// Time after the healing by which all nodes must follow all requests.
+const AGREED_AFTER: Duration = Duration::from_secs(25);
+
+/// Each entry is equally likely: the request, and whether it is about a channel.
+const REQUESTS: [(Request, bool); 11] = [
+    (Request::Pause, true),
+    (Request::Pause, false),
+    (Request::Resume, true),
+    (Request::Resume, false),
+    (Request::Create, true),
+    (Request::Create, true),
+    (Request::Empty, true),
+    (Request::Empty, true),
+    (Request::Empty, false),
+    (Request::Delete, true),
+    (Request::Delete, false),
+];
+
+/// Share of the requests that set a replication factor, and of those that set policies.
+const OTHER_SHARE: f64 = 0.05;
+
+fn queue(topic: u32, channel: Option<u32>) -> Queue {
+    Queue::new(names::topic(topic), channel.map(names::channel))
+}
+
+impl Brokers {
+    /// Whether a channel has its consumers now.
+    pub(super) fn has_consumers(&self, topic: u32, channel: u32) -> bool {
+        self.plan.cluster_requests == 0.0
+            || self.requests.is_checked()
+            || topic != QUIET_TOPIC && channel == 0
+    }
+}
+
+impl World<'_> {
+    /// Sends one request to a node, or after the healing compares the nodes with all requests.
+    pub(super) fn request_of_cluster(&mut self, b: &mut Brokers, number: u32) -> Result {
+        if self.is_healed {
+            self.broker_after(AGREED_AFTER, BrokerEvent::CompareSettings);
+            return Ok(());
+        }
+        let draw = b.rng.draw(&[CLUSTER_REQUEST, u64::from(number)]);
+        // Clocks cannot tell which of two requests within their skew was the last.
+        let wait = pause(draw.exponential(0, 1.0 / b.plan.cluster_requests));
+        let next = BrokerEvent::ClusterRequest { number: number + 1 };
+        self.broker_after(wait + Duration::from_nanos(SKEW_NS_MAX), next);
+        let index = draw.pick(1, self.nodes.len());
+        let topic = draw.pick(2, b.topics as usize) as u32;
+        if !self.takes_requests(b, index) {
+            return Ok(());
+        }
+        if draw.chance(5, OTHER_SHARE) {
+            let factor = [2, 3][draw.pick(6, 2)].min(self.nodes.len() as u8);
+            self.on_machine(b, index, |it| {
+                Executor::new(it).set_factor(&names::topic(topic), factor)
+            });
+            b.requests.factor_set(topic, factor);
+        } else if draw.chance(7, OTHER_SHARE) {
+            let text = format!("# request {number}\n");
+            let policies = PolicyText::new(text.clone(), "operator");
+            self.on_machine(b, index, |it| Executor::new(it).set_policies(policies));
+            b.requests.policies_set(text);
+        } else {
+            let (request, is_channel) = REQUESTS[draw.pick(3, REQUESTS.len())];
+            let channel = is_channel.then(|| draw.pick(4, b.plan.channels.max(1)) as u32);
+            self.make_request(b, LocalTopic { node: index, topic }, channel, request)?;
+        }
+        self.settings_applied(b, index)
+    }
+
+    fn takes_requests(&self, b: &Brokers, index: usize) -> bool {
+        let process = b.hosts[index].process.as_ref();
+        self.nodes[index].is_up()
+            && b.hosts[index].leaving != Leaving::Stops
+            && process.is_some_and(|it| it.may_create() && !it.is_exiting)
+    }
+
+    /// Does what the routes below `/cluster/` do.
+    fn make_request(
+        &mut self,
+        b: &mut Brokers,
+        at: LocalTopic,
+        channel: Option<u32>,
+        request: Request,
+    ) -> Result {
+        let LocalTopic { node: index, topic } = at;
+        if request == Request::Create && !self.has_or_creates_topic(b, at)? {
+            return Ok(());
+        }
+        if request == Request::Delete {
+            b.name_changes.push((index, topic, channel, NameChange::DeletedInCluster));
+        }
+        b.requests.made(self.now, (topic, channel), request, self.nodes.len());
+        self.on_machine(b, index, |it| Executor::new(it).request(&queue(topic, channel), request));
+        Ok(())
+    }
+
+    /// Tells the ledgers that a node may have taken messages back from their consumers.
+    fn settings_applied(&mut self, b: &mut Brokers, index: usize) -> Result {
+        b.replica_ledger.deleted(index, &[], |_| false);
+        self.run_replicator(b, index)
+    }
+
+    /// Begins the exchanges that are due in a round of a node: with all members after a change, and
+    /// now and then with one.
+    pub(super) fn exchange_settings_if_due(&mut self, b: &mut Brokers, index: usize, round: u32) {
+        let Some(process) =
+            b.hosts[index].process.as_mut().filter(|_| b.plan.cluster_requests > 0.0)
+        else {
+            return;
+        };
+        let rounds = (EXCHANGE_PERIOD.as_millis() / UPDATES_PERIOD.as_millis()) as u32;
+        if std::mem::take(&mut process.has_new_settings) {
+            for other in b.streams.of(index) {
+                self.exchange_settings(b, index, other);
+            }
+        } else if round.is_multiple_of(rounds) {
+            let cluster = self.nodes[index].cluster.as_ref();
+            let inherited = cluster.map(|it| it.catalogue().inherited_names()).unwrap_or_default();
+            self.on_machine(b, index, |machine| {
+                for queue in
+                    inherited.iter().filter_map(|(topic, it)| Queue::parse(topic, it.as_deref()))
+                {
+                    Executor::new(machine).forget_if_deleted(&queue);
+                }
+            });
+            let others = b.streams.of(index);
+            if let Some(&other) = others.get((round / rounds) as usize % others.len().max(1)) {
+                self.exchange_settings(b, index, other);
+            }
+        }
+    }
+
+    /// Lets two nodes send each other their settings.
+    pub(super) fn exchange_settings(&mut self, b: &Brokers, one: usize, other: usize) {
+        if b.plan.cluster_requests == 0.0 {
+            return;
+        }
+        for (from, to) in [(one, other), (other, one)] {
+            let delay = Duration::from_nanos(self.network.stream_delay(from, to)) * 3;
+            self.broker_later(delay, to, BrokerEvent::Settings { from: from as u32 });
+        }
+    }
+
+    /// Gives a node the settings of another one, unless a fault ends their exchange.
+    pub(super) fn receive_settings(
+        &mut self,
+        b: &mut Brokers,
+        index: usize,
+        from: usize,
+    ) -> Result {
+        let is_connected = self.network.connects(from, index) && self.network.connects(index, from);
+        if !is_connected || !self.nodes[from].is_up() {
+            return Ok(());
+        }
+        let Some(sections) = self.on_machine(b, from, |it| Executor::new(it).encode_settings())
+        else {
+            return Ok(());
+        };
+        let has_changed = self.on_machine(b, index, |machine| {
+            let executor = Executor::new(machine);
+            executor.note_membership();
+            let sections = Section::ALL.into_iter().zip(&sections);
+            let entries = sections.flat_map(|(section, bytes)| section.decode(bytes));
+            executor.merge_settings(entries.map(|it| it.expect("a node wrote it")).collect())
+        });
+        if has_changed == Some(Ok(true)) { self.settings_applied(b, index) } else { Ok(()) }
+    }
+
+    /// Checks R15, tells the ledger which messages are no longer owed, and resumes all queues.
+    pub(super) fn compare_settings(&mut self, b: &mut Brokers) -> Result {
+        let is_whole = (0..self.nodes.len()).all(|index| self.takes_requests(b, index));
+        if is_whole && self.plan.core.is_none() {
+            for index in 0..self.nodes.len() {
+                self.follows_requests(b, index)?;
+            }
+        }
+        b.requests.set_checked();
+        let Some(index) = (0..self.nodes.len()).find(|it| self.takes_requests(b, *it)) else {
+            return Ok(());
+        };
+        for topic in 0..b.topics {
+            for channel in (0..b.plan.channels as u32).map(Some).chain([None]) {
+                self.make_request(b, LocalTopic { node: index, topic }, channel, Request::Resume)?;
+            }
+        }
+        self.settings_applied(b, index)
+    }
+
+    /// R15: a node agrees with the last request for each subject.
+    fn follows_requests(&self, b: &Brokers, index: usize) -> Result {
+        let broken = |what: String| Err(violation("R15", "agreed", index, what));
+        let process = b.hosts[index].process.as_ref().expect("all nodes run");
+        let replicator = process.replicator().expect("these runs have replication");
+        let policies = replicator.settings().policies().map(|(_, it)| it.text());
+        if policies != b.requests.policies() {
+            return broken(format!("policies={policies:?}"));
+        }
+        let row = |topic| self.nodes[index].cluster.as_ref()?.catalogue().row(&names::topic(topic));
+        for topic in 0..b.topics {
+            let factor = replicator.settings().factor(&names::topic(topic));
+            if factor != b.requests.factor(topic) {
+                return broken(format!("topic={} factor={factor:?}", names::topic(topic)));
+            }
+            if b.requests.must_be_gone(topic) && (process.has_topic(topic) || row(topic).is_some())
+            {
+                let is_here = process.has_topic(topic);
+                return broken(format!(
+                    "topic={} was-deleted is-here={is_here}",
+                    names::topic(topic)
+                ));
+            }
+            let Some(core) = process.topic(topic).map(|it| it.lock()) else { continue };
+            if core.is_paused() != b.requests.is_paused(topic, None) {
+                return broken(format!("queue={} paused={}", queue(topic, None), core.is_paused()));
+            }
+            for channel in 0..b.plan.channels as u32 {
+                let name = queue(topic, Some(channel));
+                let is_paused = core.is_channel_paused(&names::channel(channel));
+                if is_paused.is_some_and(|it| it != b.requests.is_paused(topic, Some(channel))) {
+                    return broken(format!("queue={name} paused={is_paused:?}"));
+                }
+                let is_owed = b.requests.must_have(LocalTopic { node: index, topic }, channel);
+                // It has consumers, or was kept for messages that were published after its deletion.
+                let is_in_use =
+                    b.has_consumers(topic, channel) || !replicator.settings().is_deleted(&name);
+                match (is_owed, is_paused.is_some()) {
+                    (Some(true), false) => return broken(format!("queue={name} is-missing")),
+                    (Some(false), true) if !is_in_use => {
+                        return broken(format!("queue={name} was-deleted"));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// R16: once all nodes are back, no consumer gets a message that a request has dropped.
+    pub(super) fn is_not_dropped(
+        &self,
+        b: &Brokers,
+        node: usize,
+        channel: u32,
+        number: u64,
+    ) -> Result {
+        let is_late = self.plan.heal_at.is_some_and(|heal| nanos(heal + AGREED_AFTER) <= self.now);
+        if is_late && self.plan.core.is_none() && b.requests.is_dropped(number, channel) {
+            let what = format!("message={number} channel=c{channel}");
+            return Err(violation("R16", "dropped-stays", node, what));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,44 @@
+//! How much of a queue an emptying or a deletion covers at one node.
+
+use std::time::Duration;
+
+use grapevine_hooks::mutant;
+use grapevine_replication::Entry;
+
+use super::{NS_PER_MS, PROMPT_MAX};
+
+/// Which messages a request covers at this node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Cutoff {
+    /// The time of the request, in Unix milliseconds.
+    before: u64,
+    /// Whether the request may still be unanswered, so that it covers later messages too.
+    covers_all: bool,
+}
+
+impl Cutoff {
+    /// The cutoff of an emptying or a deletion.
+    pub(super) fn of(entry: &Entry) -> Option<Self> {
+        Some(Self { before: entry.drops_before()?, covers_all: false })
+    }
+
+    /// The cutoff at the node that has got the request.
+    pub(super) const fn everything(self) -> Self {
+        Self { covers_all: true, ..self }
+    }
+
+    /// The cutoff at a node that learns of the request at `now`, in Unix milliseconds.
+    pub(super) fn learned_at(self, now: u64) -> Self {
+        let is_prompt = Duration::from_millis(now.saturating_sub(self.before)) < PROMPT_MAX;
+        Self { covers_all: is_prompt || mutant!(LateNodeDropsEverything), ..self }
+    }
+
+    pub(super) const fn covers_all(self) -> bool {
+        self.covers_all
+    }
+
+    /// The end of the request's millisecond, as a wall time.
+    pub(super) const fn wall(self) -> i64 {
+        self.before.cast_signed().saturating_add(1).saturating_mul(NS_PER_MS)
+    }
+}

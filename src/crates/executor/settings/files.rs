@@ -1,0 +1,136 @@
+//! Saves the cluster's settings in the node's small files, and reads them at a start. The claims of
+//! homes and the expected nodes are saved and read with them.
+
+use std::io;
+use std::time::Duration;
+
+use grapevine_replication::{Entry, Section, Subject};
+use grapevine_storage::{SharedText, SmallFile};
+use tracing::warn;
+
+use crate::{Executor, Host};
+
+const fn file_of(section: Section) -> SmallFile {
+    match section {
+        Section::Pauses => SmallFile::ClusterPauses,
+        Section::Factors => SmallFile::ReplicationFactors,
+        Section::Policies => SmallFile::Policies,
+        Section::NodeRequests => SmallFile::PausesAndDeletions,
+        Section::Changes => SmallFile::ClusterChanges,
+    }
+}
+
+impl<H: Host> Executor<'_, H> {
+    /// Writes the files that lack new settings, claims or expected nodes. Settings that another
+    /// thread is applying are left to that thread.
+    pub fn save_settings(self) {
+        self.save_homes();
+        self.save_nodes();
+        if let Some(_changing) = self.state().settings().changing.try_lock_for(Duration::ZERO) {
+            self.write_settings();
+        }
+    }
+
+    /// Writes the files that lack new settings, and waits for that.
+    pub fn save_cluster_settings(self) {
+        if !self.state().settings().unsaved.lock().is_empty() {
+            let _changing = self.state().settings().changing.lock();
+            self.write_settings();
+        }
+    }
+
+    /// Waits for the entries that are being applied. The node has begun to stop, and takes no more.
+    pub(crate) fn close_settings(self) {
+        drop(self.state().settings().changing.lock());
+        self.save_settings();
+    }
+
+    /// Call this under the lock `changing`.
+    pub(super) fn write_settings(self) {
+        let unsaved = std::mem::take(&mut *self.state().settings().unsaved.lock());
+        for section in unsaved {
+            let content = section.encode(self.host().replicator().settings());
+            self.host().small_files().save(file_of(section), content, true);
+        }
+    }
+
+    fn save_nodes(self) {
+        let host = self.host();
+        let mut replicator = host.replicator();
+        let Some(text) = replicator.take_unsaved_nodes() else { return };
+        host.small_files().stage(SmallFile::ExpectedNodes, text, host.is_fsync());
+        drop(replicator);
+        host.small_files().flush(SmallFile::ExpectedNodes);
+    }
+
+    /// Notes that this node compares its settings with another one. Call it before it takes any.
+    pub fn note_membership(self) {
+        let now = self.wall_ms();
+        let mut member_since = self.state().settings().member_since.lock();
+        if member_since.is_none() {
+            *member_since = Some(now);
+            drop(member_since);
+            self.host().small_files().save(SmallFile::MemberSince, now.to_string(), true);
+        }
+    }
+
+    /// Reads the settings, claims and expected nodes from before this start, except for the
+    /// policies. Returns whether damage has destroyed claims or expected nodes, which the other nodes
+    /// then send on their streams.
+    ///
+    /// `addresses` are those by which operators know this node, its HTTP address first. A node that
+    /// starts on an empty disk replaces the one that had them.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read.
+    pub fn load_settings(self, addresses: Vec<String>) -> io::Result<bool> {
+        let are_nodes_lost = self.load_nodes(addresses)?;
+        let are_homes_lost = self.load_homes()?;
+        let since = self.host().small_files().read(SmallFile::MemberSince)?;
+        let since = since.and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok());
+        *self.state().settings().member_since.lock() = since;
+        for section in Section::ALL.into_iter().filter(|section| *section != Section::Policies) {
+            self.load_section(section)?;
+        }
+        Ok(are_nodes_lost || are_homes_lost)
+    }
+
+    fn load_section(self, section: Section) -> io::Result<()> {
+        let files = self.host().small_files();
+        let file = file_of(section);
+        let SharedText::Intact(text) = files.read_shared(file)? else {
+            self.state().settings().unsaved.lock().insert(section);
+            if section == Section::Changes {
+                // The node cannot tell any more which of them it has made.
+                *self.state().settings().member_since.lock() = None;
+                files.remove(SmallFile::MemberSince);
+            }
+            return Ok(());
+        };
+        for (line, decoded) in text.lines().zip(section.decode(text.as_bytes())) {
+            match decoded {
+                Some((subject, entry)) => self.restore_setting(&subject, &entry),
+                None => warn!(file = file.name(), line, "not a setting; line skipped"),
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes an entry from this node's own files, which it has applied before this start.
+    pub fn restore_setting(self, subject: &Subject, entry: &Entry) {
+        let now = self.host().now().mono;
+        self.host().replicator().merge_setting(now, subject, entry);
+    }
+
+    /// Reads which nodes are expected. Returns whether damage has destroyed that.
+    fn load_nodes(self, addresses: Vec<String>) -> io::Result<bool> {
+        let saved = self.host().small_files().read_shared(SmallFile::ExpectedNodes)?;
+        let text = match &saved {
+            SharedText::Intact(text) => text.as_str(),
+            SharedText::Lost => "",
+        };
+        self.host().replicator().restore_nodes(text, addresses);
+        Ok(saved == SharedText::Lost)
+    }
+}

@@ -1,0 +1,148 @@
+//! Finishes the messages that a request has dropped in the replicas that this node does not deliver.
+//! Their primary may be away, and a failover would bring them back.
+//!
+//! Only the primary and the writer of a chapter may finish its records: a writer takes any other
+//! finished record as a sign that it has gone back to a snapshot. So other nodes wait with that until
+//! they become the primary, or the writer's process has ended.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use grapevine_broker::{Role as LogRole, end_of_older};
+use grapevine_hooks::mutant;
+use grapevine_protocol::ChannelName;
+use grapevine_replication::{Aspect, Chapter, ChapterState, Input, Queue, Replicator, Role};
+use grapevine_storage::{BACKLOG, Log, Ranges};
+use tracing::warn;
+
+use super::cutoff::Cutoff;
+use crate::host::DiskOf;
+use crate::places::Place;
+use crate::{Executor, Host, HostedTopic as _};
+
+/// For each channel of a chapter, the number of records at its beginning that are dropped.
+pub(super) type Dropped = BTreeMap<ChannelName, u64>;
+
+impl<H: Host> Executor<'_, H> {
+    pub(super) fn drop_in_replicas(self, queue: &Queue, aspect: Aspect, cutoff: Cutoff) {
+        let chapters = self.host().replicator().chapter_names(queue.topic());
+        for chapter in &chapters {
+            self.drop_in_replica(chapter, queue, aspect, cutoff);
+        }
+        self.review_dropped();
+    }
+
+    fn drop_in_replica(self, chapter: &Chapter, queue: &Queue, aspect: Aspect, cutoff: Cutoff) {
+        mutant!(DropsSpareReplicas, return);
+        let replicator = self.host().replicator();
+        let state = replicator.state(chapter).filter(|_| !replicator.is_finished(chapter));
+        let covered = state.map(|(state, _)| covered_channels(state, queue, aspect));
+        drop(replicator);
+        let Some(channels) = covered.filter(|it| !it.is_empty()) else { return };
+        match self.covered_records(chapter, cutoff) {
+            Ok(0) => {}
+            Ok(end) => self.note_dropped(chapter, channels, end),
+            Err(error) => warn!(%chapter, %error, "cannot drop the messages of a replica"),
+        }
+    }
+
+    /// Finishes the dropped records in each replica in which this node may do so by now.
+    pub(crate) fn review_dropped(self) {
+        let chapters = Vec::from_iter(self.state().settings().dropped.lock().keys().cloned());
+        for chapter in &chapters {
+            let replicator = self.host().replicator();
+            let is_due = replicator.state(chapter).is_none()
+                || replicator.has_writer_restarted(chapter)
+                || self.is_responsible_for(&replicator, chapter);
+            drop(replicator);
+            if is_due {
+                self.finish_dropped(chapter);
+            }
+        }
+    }
+
+    /// Finishes the dropped records of a chapter that this node is about to deliver. It may have got
+    /// them after the request, and they must not bring a deleted queue back. Returns whether that has
+    /// left nothing to deliver.
+    pub(crate) fn drop_before_delivery(self, chapter: &Chapter) -> bool {
+        let replicator = self.host().replicator();
+        let settings = replicator.settings();
+        let topic = Queue::new(chapter.topic.clone(), None);
+        let deletions = settings.within(&topic).filter_map(|(queue, aspect, entry)| {
+            let holds = aspect == Aspect::Deletion && settings.is_deleted(queue);
+            Some((queue.clone(), Cutoff::of(entry).filter(|_| holds)?))
+        });
+        let deletions = Vec::from_iter(deletions);
+        drop(replicator);
+        for (queue, cutoff) in &deletions {
+            self.drop_in_replica(chapter, queue, Aspect::Deletion, *cutoff);
+        }
+        self.finish_dropped(chapter) && self.host().replicator().is_finished(chapter)
+    }
+
+    /// Whether this node is the writer or the primary of a chapter.
+    pub(super) fn is_responsible_for(self, replicator: &Replicator, chapter: &Chapter) -> bool {
+        chapter.writer == self.state().me()
+            || replicator.state(chapter).is_some_and(|(_, role)| role == Role::Primary)
+    }
+
+    fn note_dropped(self, chapter: &Chapter, channels: Vec<ChannelName>, end: u64) {
+        let mut all = self.state().settings().dropped.lock();
+        let dropped = all.entry(chapter.clone()).or_default();
+        for channel in channels {
+            let known = dropped.entry(channel).or_default();
+            *known = end.max(*known);
+        }
+    }
+
+    /// Finishes the records of a chapter that requests have dropped. Returns whether there were any.
+    fn finish_dropped(self, chapter: &Chapter) -> bool {
+        let dropped = self.state().settings().dropped.lock().remove(chapter);
+        let Some(dropped) = dropped else { return false };
+        for (channel, end) in &dropped {
+            self.submit(Input::Finished { chapter, channel, done: &Ranges::below(*end) });
+        }
+        self.submit(Input::MustSave(chapter));
+        true
+    }
+
+    /// The number of records at the beginning of a replica that a request covers. It is 0 for a
+    /// chapter that a topic delivers, because that drops them itself.
+    fn covered_records(self, chapter: &Chapter, cutoff: Cutoff) -> io::Result<u64> {
+        let covered = |log: &mut Log<DiskOf<H>>| {
+            if cutoff.covers_all() {
+                return Ok(log.end().seq);
+            }
+            let end = end_of_older(log, |stamp| stamp.timestamp < cutoff.wall())?;
+            log.go_idle();
+            // Records that the log lacks at its beginning are older only if its first one is.
+            Ok(if end > log.start() { end.seq } else { 0 })
+        };
+        match self.places().get(chapter) {
+            Some(Place::Replica(replica)) => replica.with_log(covered),
+            Some(Place::Topic(topic)) => {
+                let mut core = topic.stored().lock();
+                match core.chapter(chapter.name()) {
+                    Some((_, LogRole::Demoted)) => covered(core.log_of(chapter.name())?),
+                    Some((_, LogRole::Primary | LogRole::LocalOnly)) | None => Ok(0),
+                }
+            }
+            Some(Place::Forgotten(_)) | None => Ok(0),
+        }
+    }
+}
+
+/// The channels of a replica whose older messages a request covers. If the chapter began as backlog,
+/// only its primary knows which messages were in a channel at the time, and the rest must stay.
+fn covered_channels(state: &ChapterState, queue: &Queue, aspect: Aspect) -> Vec<ChannelName> {
+    let mut listed = Vec::from_iter(state.channels.keys().cloned());
+    listed.retain(|name| !name.is_ephemeral() && **name != *BACKLOG);
+    let backlog = ChannelName::new(BACKLOG).ok().filter(|_| state.began_as_backlog);
+    match queue.channel() {
+        Some(_) if state.began_as_backlog => Vec::new(),
+        Some(channel) => listed.into_iter().filter(|name| name == channel).collect(),
+        None if aspect == Aspect::Deletion => listed.into_iter().chain(backlog).collect(),
+        None if listed.is_empty() => backlog.into_iter().collect(),
+        None => Vec::new(),
+    }
+}

@@ -1,0 +1,227 @@
+//! The settings of the cluster: what operators have requested at one node, and all nodes follow.
+//!
+//! Policies, replication factors, pauses, and the creation, emptying and deletion of queues are
+//! entries of one table. Each node has all of it. Nodes merge their tables, in any order and as
+//! often as they like: of two entries for one subject the greater one wins. So a node that was away
+//! catches up from any other, and no request has to be repeated.
+//!
+//! An entry is ordered by its time, then by its node, and then by its value. A request gets a time
+//! after those of all entries that its node knows for the topic, whatever the clocks say. An
+//! amendment, such as the release of a pause, keeps time and node and has a greater value. So it
+//! wins against the request that it amends, and against no later one.
+
+mod encoding;
+mod entry;
+mod queue;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::TopicName;
+
+pub use self::encoding::{SECTION_BYTES_MAX, Section};
+pub(crate) use self::encoding::{encode_node_request, node_request_of};
+pub use self::entry::{Aspect, Entry, PolicyText, Subject, Value};
+pub use self::queue::Queue;
+
+/// Most entries of the table. Those that are no longer in force are forgotten first, the oldest of
+/// them first. So many pauses just fit into the 4 MiB that version 0.2.0 reads.
+pub const SETTINGS_MAX: usize = 24_000;
+
+/// Most replicas of a message. Each one costs a publisher a little more time.
+pub const REPLICAS_MAX: u8 = 7;
+
+/// Whose requests at single nodes count for a pause, beside the requests to the cluster.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum PauseScope {
+    /// Nobody's. This is for a queue that a client creates.
+    Cluster,
+    /// Those at this node. This is for a queue that the node has.
+    Node(NodeId),
+    /// Those at any node. This is for a topic with a home, which is one queue, and for a queue that
+    /// takes over the messages of another node.
+    AnyNode,
+}
+
+/// The latest entry for each subject.
+#[derive(Debug, Default)]
+pub struct ClusterSettings {
+    entries: BTreeMap<Subject, Entry>,
+    /// The same entries, in the order in which they are forgotten.
+    by_rank: BTreeSet<Rank>,
+}
+
+/// Whether an entry is in force, its time, and its subject.
+type Rank = (bool, u64, Subject);
+
+fn rank(subject: &Subject, entry: &Entry) -> Rank {
+    (entry.is_in_force(subject), entry.at(), subject.clone())
+}
+
+impl ClusterSettings {
+    /// Whether nothing was ever requested.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// The latest entry for a subject.
+    pub fn get(&self, subject: &Subject) -> Option<&Entry> {
+        self.entries.get(subject)
+    }
+
+    /// All entries.
+    pub fn iter(&self) -> impl Iterator<Item = (&Subject, &Entry)> {
+        self.entries.iter()
+    }
+
+    /// The entries of a channel, or of a topic and all its channels.
+    pub fn within(&self, queue: &Queue) -> impl Iterator<Item = (&Queue, Aspect, &Entry)> {
+        let from = self.entries.range(queue.subject(Aspect::FIRST)..);
+        from.map_while(move |(subject, entry)| match subject {
+            Subject::Queue(of, aspect) if queue.contains(of) => Some((of, *aspect, entry)),
+            Subject::Queue(..) | Subject::Policies => None,
+        })
+    }
+
+    /// The entry for a request that `node` gets at `now`, in Unix milliseconds.
+    pub fn new_entry(&self, subject: &Subject, value: Value, node: NodeId, now: u64) -> Entry {
+        let (latest, node) = match subject {
+            // Their encoding has no node.
+            Subject::Policies => (self.get(subject).map(Entry::at), NodeId(0)),
+            Subject::Queue(queue, _) => {
+                (self.within(&queue.whole_topic()).map(|(_, _, entry)| entry.at()).max(), node)
+            }
+        };
+        Entry::new(now.max(latest.map_or(1, |at| at.saturating_add(1))), node, value)
+    }
+
+    /// Whether an entry for a subject would displace none that is in force.
+    pub fn has_room_for(&self, subject: &Subject) -> bool {
+        self.entries.len() < SETTINGS_MAX
+            || self.entries.contains_key(subject)
+            || self.by_rank.first().is_some_and(|(is_in_force, _, _)| !is_in_force)
+    }
+
+    /// Takes an entry. Returns `false` if a greater one is known, or if the table is full and the
+    /// entry is the first to be forgotten. All nodes forget the same entries, so their tables become
+    /// equal even then.
+    pub(crate) fn merge(&mut self, subject: &Subject, entry: &Entry) -> bool {
+        match self.get(subject) {
+            Some(known) if known >= entry => return false,
+            Some(known) => drop(self.by_rank.remove(&rank(subject, known))),
+            None => {}
+        }
+        self.by_rank.insert(rank(subject, entry));
+        self.entries.insert(subject.clone(), entry.clone());
+        if self.entries.len() > SETTINGS_MAX
+            && let Some((_, _, forgotten)) = self.by_rank.pop_first()
+        {
+            self.entries.remove(&forgotten);
+        }
+        debug_assert_eq!(self.entries.len(), self.by_rank.len(), "each entry has one rank");
+        self.entries.contains_key(subject)
+    }
+
+    /// Decides whether a queue is paused. Returns `None` if no request says so, and the queue keeps
+    /// the state that it has.
+    ///
+    /// A pause of the cluster holds until it is resumed or released. Otherwise the later of the
+    /// cluster's resume and the last request at a node counts. A deletion ends all earlier ones.
+    pub fn is_paused(&self, queue: &Queue, scope: PauseScope) -> Option<bool> {
+        let deleted_at = self.deleted_at(queue);
+        let latest = |aspect| self.get(&queue.subject(aspect)).filter(|it| it.at() > deleted_at);
+        let of_cluster = latest(Aspect::Pause);
+        if of_cluster.is_some_and(|entry| *entry.value() == Value::Paused) {
+            return Some(true);
+        }
+        let of_node = latest(Aspect::NodePause).filter(|entry| match scope {
+            PauseScope::Cluster => false,
+            PauseScope::Node(node) => entry.node() == node,
+            PauseScope::AnyNode => entry.at() > self.deleted_at_a_node(queue.topic()),
+        });
+        match of_cluster.max(of_node)?.value() {
+            Value::Paused => Some(true),
+            Value::Resumed => Some(false),
+            _ => None,
+        }
+    }
+
+    /// Whether the cluster's last request has deleted a queue or its topic, and no node has created
+    /// it since.
+    pub fn is_deleted(&self, queue: &Queue) -> bool {
+        let deleted_at = self.deleted_at(queue);
+        let is_created_since = |(_, aspect, entry): (&Queue, Aspect, &Entry)| {
+            aspect == Aspect::Creation && entry.at() > deleted_at
+        };
+        deleted_at > 0 && !self.within(queue).any(is_created_since)
+    }
+
+    /// Whether each node that has the topic must have this channel.
+    pub fn is_created(&self, channel: &Queue) -> bool {
+        self.get(&channel.subject(Aspect::Creation)).is_some_and(|entry| {
+            *entry.value() == Value::Created && entry.at() > self.deleted_at(channel)
+        })
+    }
+
+    /// The time of the entry that has last deleted a queue or its topic in the cluster; 0: none.
+    fn deleted_at(&self, queue: &Queue) -> u64 {
+        let at = |queue: &Queue| self.get(&queue.subject(Aspect::Deletion)).map_or(0, Entry::at);
+        at(queue).max(at(&queue.whole_topic()))
+    }
+
+    /// The amendments that end the cluster's pauses and creations of a queue whose name is gone, and
+    /// of its channels.
+    pub fn releases(&self, queue: &Queue) -> Vec<(Subject, Entry)> {
+        let releases = self.within(queue).filter_map(|(of, aspect, entry)| {
+            let value = match (aspect, entry.value()) {
+                (Aspect::Pause, Value::Paused) => Value::Released,
+                (Aspect::Creation, Value::Created) => Value::Recreated,
+                _ => return None,
+            };
+            Some((of.subject(aspect), entry.amended(value)))
+        });
+        releases.collect()
+    }
+
+    /// When a topic was last emptied or deleted in the cluster, in Unix milliseconds by the clock of
+    /// the node that got the request; 0: never. Dedup ids from before that do not count.
+    pub fn cleared_at(&self, topic: &TopicName) -> u64 {
+        let before = |aspect| self.of_topic(topic, aspect).and_then(Entry::drops_before);
+        before(Aspect::Emptying).max(before(Aspect::Deletion)).unwrap_or(0)
+    }
+
+    /// When a topic was last deleted at a single node, in Unix milliseconds; 0: never.
+    pub fn deleted_at_a_node(&self, topic: &TopicName) -> u64 {
+        self.of_topic(topic, Aspect::NodeDeletion).map_or(0, Entry::at)
+    }
+
+    /// That deletion, unless a node that delivers messages of the topic has kept it since.
+    pub fn unopposed_deletion(&self, topic: &TopicName) -> Option<&Entry> {
+        self.of_topic(topic, Aspect::NodeDeletion).filter(|it| *it.value() == Value::Deleted)
+    }
+
+    /// The replication factor that an operator has set for a topic.
+    pub fn factor(&self, topic: &TopicName) -> Option<u8> {
+        match self.of_topic(topic, Aspect::Factor)?.value() {
+            Value::Factor(factor @ 1..) => Some(*factor),
+            _ => None,
+        }
+    }
+
+    /// Whether an operator has ever set a replication factor.
+    pub fn has_factors(&self) -> bool {
+        self.entries.values().any(|entry| matches!(entry.value(), Value::Factor(_)))
+    }
+
+    /// The policies with their version, if there ever were any.
+    pub fn policies(&self) -> Option<(u64, &PolicyText)> {
+        let entry = self.get(&Subject::Policies)?;
+        Some((entry.at(), entry.policies()?))
+    }
+
+    fn of_topic(&self, topic: &TopicName, aspect: Aspect) -> Option<&Entry> {
+        self.get(&Subject::Queue(Queue::new(topic.clone(), None), aspect))
+    }
+}

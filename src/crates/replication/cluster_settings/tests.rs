@@ -1,0 +1,154 @@
+use std::sync::Arc;
+
+use grapevine_protocol::ChannelName;
+
+use super::*;
+
+const ME: NodeId = NodeId(1);
+const OTHER: NodeId = NodeId(2);
+
+fn queue(name: &str) -> Queue {
+    let (topic, channel) = name.split_once('/').map_or((name, None), |(t, c)| (t, Some(c)));
+    Queue::new(TopicName::new(topic).unwrap(), channel.map(|it| ChannelName::new(it).unwrap()))
+}
+
+/// Makes a request at a node whose clock stands at 5.
+fn request(table: &mut ClusterSettings, node: NodeId, name: &str, aspect: Aspect, value: Value) {
+    let subject = queue(name).subject(aspect);
+    let entry = table.new_entry(&subject, value, node, 5);
+    assert!(table.merge(&subject, &entry));
+}
+
+/// Takes the entries of a section, and returns how many were new.
+fn read(table: &mut ClusterSettings, section: Section, bytes: &[u8]) -> usize {
+    let entries = section.decode(bytes).into_iter().flatten();
+    entries.filter(|(subject, entry)| table.merge(subject, entry)).count()
+}
+
+fn learn(table: &mut ClusterSettings, from: &ClusterSettings) -> usize {
+    Section::ALL.into_iter().map(|section| read(table, section, &section.encode(from))).sum()
+}
+
+fn copy(table: &ClusterSettings) -> ClusterSettings {
+    let mut copy = ClusterSettings::default();
+    learn(&mut copy, table);
+    copy
+}
+
+/// Whether `t/c` is paused: if it is new, at this node, and with a home.
+fn pauses(table: &ClusterSettings) -> [Option<bool>; 3] {
+    [PauseScope::Cluster, PauseScope::Node(ME), PauseScope::AnyNode]
+        .map(|scope| table.is_paused(&queue("t/c"), scope))
+}
+
+#[test]
+fn a_request_wins_against_all_that_its_node_knows_of_the_topic_whatever_its_clock_says() {
+    let mut ahead = ClusterSettings::default();
+    read(&mut ahead, Section::Changes, b"t +topic 9000 2 deleted=9000");
+    let mut behind = copy(&ahead);
+    request(&mut behind, ME, "t/c", Aspect::Pause, Value::Paused);
+    assert_eq!(learn(&mut behind, &ahead), 0);
+    assert_eq!(learn(&mut ahead, &behind), 1);
+    assert_eq!(pauses(&ahead), [Some(true); 3]);
+}
+
+#[test]
+fn a_request_at_one_node_counts_there_and_for_a_home() {
+    let mut table = ClusterSettings::default();
+    assert_eq!(pauses(&table), [None; 3]);
+    request(&mut table, OTHER, "t/c", Aspect::NodePause, Value::Paused);
+    assert_eq!(pauses(&table), [None, None, Some(true)]);
+    request(&mut table, OTHER, "t/c", Aspect::Pause, Value::Resumed);
+    assert_eq!(pauses(&table), [Some(false); 3]);
+    request(&mut table, OTHER, "t/c", Aspect::NodePause, Value::Paused);
+    assert_eq!(pauses(&table), [Some(false), Some(false), Some(true)]);
+    request(&mut table, ME, "t/c", Aspect::NodePause, Value::Paused);
+    assert_eq!(pauses(&table), [Some(false), Some(true), Some(true)]);
+    request(&mut table, OTHER, "t", Aspect::NodeDeletion, Value::Deleted);
+    assert_eq!(pauses(&table), [Some(false), Some(true), Some(false)]);
+}
+
+#[test]
+fn a_release_ends_its_own_pause_and_no_later_request() {
+    let mut paused = ClusterSettings::default();
+    request(&mut paused, ME, "t/c", Aspect::Pause, Value::Paused);
+    let mut released = copy(&paused);
+    for (subject, entry) in paused.releases(&queue("t")) {
+        released.merge(&subject, &entry);
+    }
+    assert_eq!(pauses(&released), [None; 3]);
+    request(&mut paused, ME, "t/c", Aspect::Pause, Value::Paused);
+    assert_eq!(learn(&mut paused, &released), 0);
+}
+
+#[test]
+fn a_deletion_ends_what_came_before_and_a_creation_ends_the_deletion() {
+    let mut table = ClusterSettings::default();
+    let is_deleted = |table: &ClusterSettings| {
+        ["t", "t/c", "t/d", "t2/c"].map(|name| table.is_deleted(&queue(name)))
+    };
+    request(&mut table, ME, "t/c", Aspect::Creation, Value::Created);
+    request(&mut table, ME, "t/c", Aspect::Pause, Value::Paused);
+    assert!(table.is_created(&queue("t/c")));
+    request(&mut table, ME, "t", Aspect::Deletion, Value::DropsBefore(5));
+    assert_eq!(is_deleted(&table), [true, true, true, false]);
+    assert_eq!(pauses(&table), [None; 3]);
+    assert!(!table.is_created(&queue("t/c")));
+    assert_eq!(table.cleared_at(queue("t").topic()), 5, "its time was raised, but not this one");
+    request(&mut table, OTHER, "t/d", Aspect::Creation, Value::Recreated);
+    assert_eq!(is_deleted(&table), [false, true, false, false]);
+    assert!(!table.is_created(&queue("t/d")));
+}
+
+#[test]
+fn a_full_table_forgets_what_is_not_in_force_and_refuses_it_afterwards() {
+    let mut table = ClusterSettings::default();
+    let lines = String::from_iter((1..SETTINGS_MAX).map(|it| format!("t{it} c 1 a1 paused\n")));
+    read(&mut table, Section::Pauses, lines.as_bytes());
+    assert_eq!(read(&mut table, Section::Changes, b"t c 7 a1 emptied=7"), 1);
+    assert_eq!(read(&mut table, Section::Factors, b"t 1 a1 2"), 1);
+    assert_eq!(table.get(&queue("t/c").subject(Aspect::Emptying)), None);
+    assert_eq!(read(&mut table, Section::Changes, b"t c 7 a1 emptied=7"), 0, "or it would circle");
+    assert!(!table.has_room_for(&queue("u").subject(Aspect::Pause)));
+    assert!(table.has_room_for(&queue("t1/c").subject(Aspect::Pause)));
+}
+
+#[test]
+fn each_section_is_written_as_it_is_read() {
+    let node = "00000000000000a1";
+    for (section, text) in [
+        (Section::Pauses, "t +pause 1 N paused\nt c 2 N released\nt d 3 N resumed\n"),
+        (Section::Factors, "t 17 N 3\nu 18 N 0\n"),
+        (Section::NodeRequests, "t +pause 1 N true\nt +deletion 2 N true\nt c 3 N false\n"),
+        (Section::Changes, "t +topic 1 N recreated\nt +topic 2 N deleted=1\nt c 3 N created\n"),
+        (Section::Changes, "t c 3 N emptied=2\n"),
+    ] {
+        let text = text.replace('N', node);
+        let mut table = ClusterSettings::default();
+        assert_eq!(read(&mut table, section, text.as_bytes()), text.lines().count());
+        assert_eq!(String::from_utf8(section.encode(&table)).unwrap(), text);
+    }
+}
+
+#[test]
+fn policies_are_read_whole_or_not_at_all() {
+    let mut table = ClusterSettings::default();
+    assert_eq!(Section::Policies.decode(&Section::Policies.encode(&table)), []);
+    let text = Arc::new(PolicyText::new("# none\n".into(), &"\u{e9}".repeat(200)));
+    let entry = table.new_entry(&Subject::Policies, Value::Policies(text), ME, 7);
+    table.merge(&Subject::Policies, &entry);
+    assert_eq!(copy(&table).get(&Subject::Policies), Some(&entry));
+    let bytes = Section::Policies.encode(&table);
+    for length in 0..20 {
+        assert_eq!(Section::Policies.decode(&bytes[..length]), [None], "cut at {length}");
+    }
+}
+
+#[test]
+fn a_line_that_no_node_has_written_is_skipped() {
+    let lines = "\nt\nt c 1 a1\nt c 1 a1 other\nt +other 1 a1 true\nt/ c 1 a1 paused\nt 1 a1 8\n\
+                 t c 1 a1 deleted=\nt c 1 a1 true 1\nt +deletion 1 a1 paused";
+    for section in [Section::Pauses, Section::Factors, Section::NodeRequests, Section::Changes] {
+        assert_eq!(section.decode(lines.as_bytes()), vec![None; 10], "{section:?}");
+    }
+}

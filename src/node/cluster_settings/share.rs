@@ -1,0 +1,239 @@
+//! Exchanges the settings of the cluster with other nodes.
+//!
+//! Every few seconds a node and a random member compare their tables, and both keep the newer
+//! entries. After a change a node also calls some members at once, and it calls each node that comes
+//! within reach. A node that starts asks before it serves clients.
+//!
+//! ```text
+//! both nodes   empty frame | a hash of each section | the sections that differ | done
+//! ```
+//! Version 0.2.0 has only the first three sections, and exchanges all of them if any hash differs.
+//! It ignores a first frame that is empty.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_config::parse_policies;
+use grapevine_executor::EXCHANGE_PERIOD;
+use grapevine_gossip::NodeId;
+use grapevine_gossip::peer_stream::POLICIES;
+use grapevine_net::task::{self, Tasks};
+use grapevine_protocol::documents::MemberState;
+use grapevine_protocol::stable_hash;
+use grapevine_replication::{Entry, Queue, SECTION_BYTES_MAX, Section, Subject};
+use rand::seq::IteratorRandom as _;
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, timeout};
+use tracing::{debug, warn};
+
+use crate::exchange::{Exchange, TIME_MAX};
+use crate::registry::Registry;
+
+/// Number of members that are told of a change at once.
+pub(super) const NOTIFIED_MAX: usize = 8;
+
+/// Most members that are told of a request before it is answered. They tell the others.
+const AWAITED_MAX: usize = 32;
+
+/// How long a request waits for them, since a member may hang.
+pub(crate) const SHARE_WAIT: Duration = Duration::from_secs(1);
+
+/// Time between two searches for members that have come back, in a cluster that has settings.
+const ARRIVALS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The sections that version 0.2.0 exchanges.
+const OLDER_SECTIONS: [Section; 3] = [Section::Pauses, Section::Factors, Section::Policies];
+
+/// The encoding of each section.
+pub(super) type Sections = [Vec<u8>; Section::ALL.len()];
+
+/// Exchanges the settings with the other nodes, and waits up to `wait` for both sides to apply them.
+/// So the next request finds a change at any node. Returns whether all members have it.
+pub(crate) async fn with_all(registry: &Arc<Registry>, wait: Duration) -> bool {
+    let handle = registry.cluster().handle();
+    let me = handle.identity().0;
+    let mut nodes = handle.members();
+    nodes.retain(|it| it.node != me && (it.stores_messages() || it.state != MemberState::Alive));
+    let running = nodes.iter().filter(|member| member.state != MemberState::Down);
+    let (results, mut ended) = mpsc::channel(AWAITED_MAX);
+    for member in running.sample(&mut rand::rng(), AWAITED_MAX) {
+        let (call, results) = (call(Arc::clone(registry), member.address), results.clone());
+        // The exchange goes on after the wait.
+        task::spawn(async move { _ = results.send(call.await).await });
+    }
+    drop(results);
+    let all = async {
+        let mut confirmed = 0;
+        while let Some(is_confirmed) = ended.recv().await {
+            confirmed += usize::from(is_confirmed);
+        }
+        confirmed == nodes.len()
+    };
+    timeout(wait, all).await.unwrap_or(false)
+}
+
+/// Exchanges the settings, for ever.
+pub(crate) async fn run(registry: Arc<Registry>) {
+    let ask = async {
+        // The wait counts from the start, and not from the first publish.
+        registry.wait_for_policies().await;
+        registry.cluster().handle().first_sync().await;
+        registry.wait_for_first_exchange().await;
+    };
+    let first_exchange = async {
+        registry.first_exchange_wanted().await;
+        let mut calls = Tasks::default();
+        for address in some_members(&registry, NOTIFIED_MAX) {
+            calls.spawn(call(Arc::clone(&registry), address));
+        }
+        while calls.join_next().await.is_some() {}
+        registry.end_first_exchange();
+    };
+    tokio::join!(ask, first_exchange, exchange_regularly(&registry));
+}
+
+async fn exchange_regularly(registry: &Arc<Registry>) {
+    let mut streams = registry.cluster().handle().take_streams(POLICIES);
+    let mut rounds = tokio::time::interval(EXCHANGE_PERIOD);
+    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut searches = tokio::time::interval(ARRIVALS_INTERVAL);
+    searches.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut arrivals = Arrivals::default();
+    let mut has_settings = registry.read_settings(|settings| !settings.is_empty());
+    loop {
+        let addresses = tokio::select! {
+            Some(stream) = streams.recv() => {
+                task::spawn(answer(Arc::clone(registry), stream));
+                continue;
+            }
+            _ = rounds.tick() => { forget_deleted_names(registry); some_members(registry, 1) }
+            () = registry.next_change_of_settings() => {
+                has_settings = true;
+                registry.with_settings(|executor| executor.save_cluster_settings()).await;
+                some_members(registry, NOTIFIED_MAX)
+            }
+            _ = searches.tick(), if has_settings => arrivals.find(registry),
+        };
+        for address in addresses {
+            let call = call(Arc::clone(registry), address);
+            task::spawn(async { _ = call.await });
+        }
+    }
+}
+
+fn forget_deleted_names(registry: &Registry) {
+    let names = registry.cluster().handle().inherited_names();
+    for queue in names.iter().filter_map(|(topic, channel)| Queue::parse(topic, channel.as_deref()))
+    {
+        registry.executor().forget_if_deleted(&queue);
+    }
+}
+
+/// Finds the nodes that have just come within reach. One without seeds, or one that was in a
+/// network partition, does not ask for the settings by itself.
+#[derive(Default)]
+struct Arrivals {
+    /// The nodes that were alive at the last search, each with its epoch.
+    known: BTreeSet<(NodeId, u64)>,
+}
+
+impl Arrivals {
+    /// The addresses to call. In a large cluster only a few nodes call each arrival.
+    fn find(&mut self, registry: &Registry) -> Vec<SocketAddr> {
+        let handle = registry.cluster().handle();
+        let me = handle.identity().0;
+        let mut nodes = handle.members();
+        nodes.retain(|member| {
+            member.stores_messages() && member.node != me && member.state == MemberState::Alive
+        });
+        let alive = nodes.iter().map(|member| (member.node, member.epoch)).collect();
+        let known = std::mem::replace(&mut self.known, alive);
+        let chosen = nodes.iter().sample(&mut rand::rng(), NOTIFIED_MAX).into_iter();
+        let arrived = chosen.filter(|member| !known.contains(&(member.node, member.epoch)));
+        arrived.map(|member| member.address).collect()
+    }
+}
+
+/// Addresses of random members that are alive.
+pub(super) fn some_members(registry: &Registry, count: usize) -> Vec<SocketAddr> {
+    let handle = registry.cluster().handle();
+    let me = handle.identity().0;
+    let members = handle.members();
+    let others =
+        members.iter().filter(|member| member.node != me && member.state == MemberState::Alive);
+    others.map(|member| member.address).sample(&mut rand::rng(), count)
+}
+
+/// Returns whether both nodes have applied the settings of the other.
+async fn call(registry: Arc<Registry>, address: SocketAddr) -> bool {
+    exchange(&registry, Exchange::open(registry.cluster().handle(), POLICIES, address)).await
+}
+
+async fn answer(registry: Arc<Registry>, stream: TcpStream) {
+    exchange(&registry, Exchange::answer(registry.cluster().handle(), POLICIES, stream)).await;
+}
+
+async fn exchange(
+    registry: &Arc<Registry>,
+    opening: impl Future<Output = io::Result<Exchange>>,
+) -> bool {
+    let exchanged = timeout(TIME_MAX, async {
+        let mut stream = opening.await?;
+        let own = registry.with_settings(|executor| {
+            executor.note_membership();
+            executor.encode_settings()
+        });
+        let own = own.await.ok_or(io::ErrorKind::Interrupted)?;
+        let Some(entries) = swap_sections(&mut stream, &own).await? else { return Ok(()) };
+        let merged = registry.with_settings(|executor| executor.merge_settings(entries)).await;
+        merged.and_then(Result::ok).ok_or(io::ErrorKind::Interrupted)?;
+        // The other node may be waiting for this one to apply a request.
+        stream.swap(&[]).await.map(drop)
+    });
+    let exchanged: io::Result<()> = exchanged.await.unwrap_or_else(|late| Err(late.into()));
+    exchanged.inspect_err(|error| debug!(%error, "cannot exchange the settings")).is_ok()
+}
+
+/// Sends the sections in which the two nodes differ, and returns the other node's entries of them.
+/// Returns `None` if their tables are equal.
+pub(super) async fn swap_sections(
+    stream: &mut Exchange,
+    own: &Sections,
+) -> io::Result<Option<Vec<(Subject, Entry)>>> {
+    stream.swap(&[]).await?;
+    let hashes = own.each_ref().map(|section| stable_hash(section).to_be_bytes());
+    let theirs = stream.swap(hashes.as_flattened()).await?;
+    if theirs == hashes.as_flattened() {
+        return Ok(None);
+    }
+    let (theirs, _) = theirs.as_chunks();
+    let mut entries = Vec::new();
+    for (index, section) in Section::ALL.into_iter().enumerate() {
+        let is_wanted = if theirs.len() == hashes.len() {
+            theirs[index] != hashes[index]
+        } else {
+            OLDER_SECTIONS.contains(&section)
+        };
+        if !is_wanted {
+            continue;
+        }
+        let bytes = match section {
+            Section::Policies => stream.swap(&own[index]).await?,
+            _ => stream.swap_long(&own[index], SECTION_BYTES_MAX).await?,
+        };
+        entries.extend(section.decode(&bytes).into_iter().flatten().filter(is_readable));
+    }
+    Ok(Some(entries))
+}
+
+fn is_readable((_, entry): &(Subject, Entry)) -> bool {
+    let Some(Err(error)) = entry.policies().map(|it| parse_policies(it.text())) else {
+        return true;
+    };
+    warn!(%error, "another node has policies that this build cannot read");
+    false
+}
