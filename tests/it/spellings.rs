@@ -65,7 +65,7 @@ fn create_and_topics_say_what_a_dead_node_may_have() {
         listed.lines().any(|it| it.starts_with("t/c ") && it.ends_with("on no running node")),
         "{listed}"
     );
-    assert_says(node, "create t/d", 1, &format!("{}: the node is down", cluster.nodes[1].http()));
+    assert_says(node, "create t/d", 0, &format!("{}: the node is down", cluster.nodes[1].http()));
     assert_says(node, "create t/e#ephemeral", 2, "use sub");
 }
 
