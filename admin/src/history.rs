@@ -2,6 +2,9 @@
 //!
 //! Each node records its own queues, and answers a [`Request`] with a [`NodeHistory`].
 //! [`Timeline::of`] sums these answers by time, and says which nodes each sum lacks.
+//!
+//! `Canvas::draw` in `pages/history/chart.rs` writes the charts as SVG; `charts.js` adds only the
+//! cursor.
 
 mod document;
 mod event;

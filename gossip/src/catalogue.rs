@@ -3,6 +3,9 @@
 //! Only an owner writes its node state. If the lookup API changes another owner's registrations,
 //! the change is a [`ChangeRequest`]. This node applies a change request to its own rows at once,
 //! and sends it until the owner's node state shows the effect.
+//!
+//! The states of other nodes may be behind their owners, but never ahead. `Catalogue::row` leaves
+//! out the producers of dead nodes, and `TopicRow::lookup` those that are silent or tombstoned.
 
 mod audit;
 mod names;

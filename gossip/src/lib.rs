@@ -26,6 +26,21 @@
 //! - A durable name of a topic or channel stays until it is deleted, also without its node.
 //! - Broadcasts may be lost. Comparing digests finds every difference.
 //!
+//! These tests hold the rules, whose codes are those of `simulations/rules.md`:
+//!
+//! - Only its owner writes a node state, remote states never run ahead, and equal versions mean
+//!   equal maps: S1 to S5 and S7 to S9, in `simulations/tests`.
+//! - After faults stop, all views agree within seconds: L1 to L4, in the same place.
+//! - No view has a phantom or lacks a producer, and nothing comes back from the dead: V1 to V9.
+//! - A badly connected node takes no other member out of any view: V5, and
+//!   `gossip/tests/it/network.rs`.
+//! - A durable name stays in every view until it is deleted, and then does not come back: V10, and
+//!   `gossip/tests/it/names.rs`.
+//! - Without the cluster's key, nothing gets into gossip or out of it:
+//!   `gossip/tests/it/encryption.rs` and `tests/it/gossip_keys.rs`.
+//! - Two clusters never merge, and a running one never divides because of its id:
+//!   `gossip/tests/it/clusters.rs`.
+//!
 //! # Terms
 //!
 //! Membership uses the terms of SWIM and memberlist, and the catalogue mostly those of chitchat.

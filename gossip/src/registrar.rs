@@ -1,5 +1,18 @@
 //! Turns events into writes of this node's own state. They come from its nsqd, from nsqds that
 //! use nsqlookupd's TCP protocol, and from the lookup HTTP API.
+//!
+//! ```text
+//! a client makes a topic on node A (PUB, SUB, /topic/create)
+//!   Registry::topic            waits for the cluster's first answer, --init-grace at most
+//!   Handle::topic_created
+//!   Registrar::register -> Catalogue::write -> NodeState::write      own state, version + 1
+//!   BroadcastQueue::add
+//!   Catalogue::publish -> LookupView                                 A answers /lookup
+//!   Cluster::broadcast_round   sends a delta by UDP, within a budget
+//! on each other node
+//!   Cluster::handle_datagram -> Catalogue::apply_delta -> NodeState::apply_delta
+//!   Catalogue::publish -> LookupView                                 it answers /lookup
+//! ```
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //! documents. Also decodes the text of users' files.
 //!
 //! This crate has no I/O, no clock and no randomness. It follows NSQ 1.3.0.
+//!
+//! Its errors are those of nsqd, byte for byte. The tests of errors and of the decoder check that,
+//! and so does `tests/it/wire.rs`.
 
 mod auth;
 mod command;

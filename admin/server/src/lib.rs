@@ -4,6 +4,13 @@
 //!
 //! It asks the servers and serves the pages. `grapevine-admin` sums up the answers and
 //! writes the pages.
+//!
+//! ```text
+//! GET /admin/topics/T -> PollCache::at   one poll serves all browsers
+//!   Subject::find    asks the nodes for the page's statistics, through upstreams.rs
+//!   sums::topic      sums them up, without I/O
+//!   Content::page    writes the HTML
+//! ```
 
 mod advice;
 mod api;

@@ -12,6 +12,10 @@
 //! node accepts. So a stream lasts through a rotation, and its user notices nothing. It ends as
 //! soon as the other end's key, or the lack of one, is no longer accepted.
 //!
+//! All kinds of streams have one greeting and one limit on frames. Each direction changes its key
+//! in the open stream. A reconnect would be simpler, but it fails the forwarded publishes that are
+//! under way, and returns the messages of each leg.
+//!
 //! | file | holds |
 //! |---|---|
 //! | `greeting` | how the two ends prove that they have a key |

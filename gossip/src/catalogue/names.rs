@@ -5,6 +5,18 @@
 //! shows its orphans until a running member has them, and inherits them itself if none does. So a
 //! name is never missing from a node's view. An inherited name is released when a running nsqd has
 //! it again, or when it is deleted.
+//!
+//! ```text
+//! Catalogue::orphan_names_of   finds the member's durable names that no running nsqd has
+//! Cluster::update_names        the three lowest ids inherit them at once, and the next three
+//!                              after 3 s if no running member has them
+//! Catalogue::review_names      drops a name that its last running nsqd, or the member that it
+//!                              came from, has deleted
+//! Catalogue::release_names     releases a name that a running nsqd has had again for 10 s
+//! Catalogue::register_stored   at a start, registers the names of `gossip.names`
+//! ```
+//!
+//! A deletion for a member that is down goes to all members.
 
 mod stored;
 

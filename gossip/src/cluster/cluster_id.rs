@@ -9,6 +9,13 @@
 //! network partition during the draw may leave two ids, and so may a crash. So a member that has
 //! not shown the id yet is taken back with another, and all take the smaller one. A node changes
 //! its cluster only by a seed, its own or the caller's, and only if it is alone and has no topics.
+//!
+//! ```text
+//! start         Cluster::restore          takes the id from cluster.id, if there is one
+//! a minute on   Cluster::draw_id_if_due   draws it, if there is none and all seeds are members
+//! each digest   Cluster::share_id         brings it to the members without one
+//! each stream   Cluster::stays_apart      ends it if both ends have an id, and these differ
+//! ```
 
 use grapevine_protocol::Moment;
 use rand::RngExt;

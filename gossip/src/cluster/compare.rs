@@ -1,4 +1,6 @@
 //! Comparing two nodes: digests show that they differ, heads show where, pulls fetch the writes.
+//!
+//! Digests are mostly sent with a probe.
 
 use std::time::Duration;
 

@@ -6,6 +6,27 @@
 //! can lose its own members, but cannot take members from others.
 //!
 //! The ideas are those of memberlist and of Lifeguard (Dadgar et al., arXiv:1707.00788).
+//!
+//! `docs/decisions/0009-who-is-believed-about-deaths.md` has the reasons. The times here are those
+//! of the default profile, `lan`; `config.rs` has the others.
+//!
+//! ```text
+//! foca's probe gets no ack in 200 ms
+//!   three members ping it too, and Cluster::probe_by_stream calls it over TCP
+//!     a hello comes back      it is alive; an exchange by stream replaces the lost digest
+//!     the call is refused     twice, or once after another node's report: its process is gone,
+//!                             and Cluster::probe_closed calls Membership::declare_down at once
+//!     nothing in the period   it is a suspect, and a Check begins
+//! Membership::run_checks      pings and calls the member in each period
+//! Membership::decide          down after 3.5 s; sooner after reports by two nodes, later if
+//!                             nobody is heard
+//! Membership::sample          each failure begins checks of four more members
+//! Catalogue::member_down      its producers leave /lookup; replication gets new Input::Members
+//! ```
+//!
+//! Once two nodes have reported a death, a node waits only two more probes for the member. So a
+//! cluster with mixed profiles detects it at about the pace of `lan`. Each failed probe makes a
+//! node check more members, so many simultaneous failures are detected almost as fast as one.
 
 use std::ops::Bound;
 

@@ -1,6 +1,11 @@
 //! Brokers in the simulation: the shipped core and topic log on simulated disks, with producers and
 //! consumers.
 //!
+//! Two kinds of records follow the messages. The ledgers know what a broker may do under one policy
+//! and one replication factor, and end the run at the first broken rule. The observer only counts
+//! what clients saw, so it works for any mix of topics, policies and nodes, and gives an operator's
+//! results. Runs with named topics have only the observer.
+//!
 //! | file | holds |
 //! |---|---|
 //! | `process` | one process and its topics |

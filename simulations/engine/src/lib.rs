@@ -9,6 +9,24 @@
 //! This package runs millions of events, so tests build it optimised. Code that reads scenarios,
 //! draws or prints belongs to `grapevine-simulations`. Tests of whole runs belong there too: here
 //! they would compile the world a second time.
+//!
+//! ```text
+//! scenario (TOML) + seed -> Plan (every value chosen) -> World -> Outcome
+//!                                           |                 (hash, metrics, first broken rule)
+//!   Queue --(time, event)--> node: Cluster and, with [broker], topics on a simulated disk
+//!     ^                        | outputs                 after every event: hash chain, oracle
+//!     +-- network, streams, disks, clocks, clients <--+      (node states, views, messages)
+//! ```
+//!
+//! # What always holds
+//!
+//! - The same plan gives the same run, in any process: `grapevine simulate selftest` and
+//!   `tests/it/simulate.rs`.
+//! - The plan of each scenario file and seed stays the same: `simulations/tests/it/plans.rs`.
+//! - The rules find every planted bug, and pass the same seed without it: `.ci/run bugs` and
+//!   `.ci/nightly --parts mutants`.
+//!
+//! The rules S, L and V are in `oracle/`, and M, Q, R and H in `broker/`.
 
 mod broker;
 pub mod coverage;

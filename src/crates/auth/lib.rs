@@ -4,6 +4,9 @@
 //!
 //! [`AuthFile`] holds the clients of `-auth-file`, and [`Permissions`] says what one of them may
 //! do. [`http_auth`] applies the rules to HTTP requests. A node applies them to TCP commands.
+//!
+//! `permit.rs` has the rules. The node asks the auth file and the auth servers in
+//! `src/node/tcp/auth/`.
 
 mod file;
 pub mod http_auth;

@@ -4,6 +4,10 @@
 //! `delivery` delivers messages, `logs` follows the topic's logs, `saved` writes and reads the
 //! channel's state in the journal, `repair` handles damaged records, and `order` has what
 //! `in_order` adds.
+//!
+//! Messages in flight live here, and not in the connection. A connection's turn takes one lock
+//! either way. But the channel's table makes `/channel/empty`, timeouts and "client does not own
+//! message" exact, and lets the model test see every place where a message can be.
 
 mod delivery;
 mod logs;

@@ -5,6 +5,13 @@
 //! is synced or finished, so no crash leaves an id without its message. A start reads these files,
 //! and then reads from the logs the ids that the files do not cover.
 //!
+//! An id is a hash XORed with a domain: one for bodies, one for named ids, and one for each pointer
+//! `id`, which named ids share while it is in force. So ids that come back from files or replicas
+//! need no note of their pointer. Earlier builds stored the bare hash. `Dedup::is_known` looks that
+//! up too, but only in sets with ids that were read back.
+//!
+//! A repeat gets `OK` when its original is replicated or finished.
+//!
 //! [`IdFiles`]: grapevine_storage::IdFiles
 
 mod files;

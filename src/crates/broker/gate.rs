@@ -1,5 +1,8 @@
 //! Whether a topic may store and deliver messages at this node. Only a topic with a home is ever
 //! closed: one node of the cluster does both for it.
+//!
+//! The gate looks at a lease for each publish and pull. After a stall, a client may get its turn
+//! before the process has heard of another home.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -3,6 +3,9 @@
 //! A record keeps the hash that it got when it was published. If the pointer has changed since, a
 //! newer message of the same customer has a different hash and could overtake it. Neither a start
 //! nor a failover knows the earlier pointers, so the check uses the body of the record.
+//!
+//! Only the records that this process has stored since the pointer last changed are trusted. While
+//! a channel holds one with an outdated key, all keys share one queue.
 
 use std::sync::{Arc, Weak};
 

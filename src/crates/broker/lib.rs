@@ -5,6 +5,31 @@
 //! It consists of pure state machines: time, ids and randomness are arguments, and the disk is a
 //! trait. Nothing here awaits, reads a clock or starts a task, so the simulator runs the same code.
 //! Start reading at [`Topic`]; [`StoredTopic`] adds its files.
+//!
+//! # What always holds
+//!
+//! Each rule names the tests that hold it. `simulations/rules.md` explains the codes.
+//!
+//! - An acknowledged message is in exactly one place for each channel, through restarts and
+//!   crashes: `no_message_is_lost_or_in_two_places_whatever_happens`, and `assert_one_place` in
+//!   debug builds.
+//! - Brokers keep what `--durability` promises through crashes, power failures, full disks and
+//!   network partitions (M1 to M7): `grapevine simulate swarm broker` and
+//!   `simulations/tests/it/brokers.rs`.
+//! - Ids grow within a topic and never come twice: `ids.rs`.
+//! - Clients see the same with and without replication, wherever chapters end, move or are
+//!   forgotten: `twin_tests.rs`.
+//! - A drain moves exactly what each channel had not finished, in order: `export_tests.rs`, file 44
+//!   in `simulations/scenarios`, and `tests/it/drain_backlog.rs`.
+//! - Policies drop only messages that no consumer has had:
+//!   `the_oldest_go_and_none_that_a_consumer_has_or_that_is_deferred`.
+//! - A message with replicas that a policy drops or gives up is finished on all nodes:
+//!   `what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node`.
+//! - A key has one message in flight, in order, and an id is stored once (Q5 to Q8): `grapevine
+//!   simulate swarm order`, `order_tests.rs` and `tests/it/order.rs`.
+//! - A dead letter is stored before its channel forgets it:
+//!   `a_message_that_fails_too_often_is_a_dead_letter_also_after_a_crash`.
+//! - An ephemeral channel consumes no dead letter: `topic/watchers.rs`.
 
 #[macro_use]
 extern crate grapevine_hooks;

@@ -3,6 +3,9 @@
 //! A policy has patterns for names, and some settings. A queue takes each setting from the first
 //! matching policy that has it. So exceptions come first, and a policy names only the settings that
 //! it changes.
+//!
+//! In `topic/`, `limits.rs`, `retention.rs` and `dead_letters.rs` apply policies. Beside these,
+//! `peek.rs` shows messages and `seek.rs` replays them.
 
 use std::time::Duration;
 

@@ -2,6 +2,16 @@
 //!
 //! [`StoredTopic::load`] reads the files at a start, and the module `device` syncs them. Nodes and
 //! simulated brokers run the same code, on real and on simulated disks.
+//!
+//! ```text
+//! the node's checkpointer -> StoredTopic::round -> save
+//!   Topic::checkpoint      takes the changes, under the topic's lock
+//!   Journal::append        adds them as one frame, without the lock
+//!   Topic::checkpointed    names the finished segments, which are then removed
+//! ```
+//!
+//! A topic of format 1 is converted by its first checkpoint, which writes and syncs the journal and
+//! then removes the old files. If both exist after a crash, the journal counts.
 
 mod message_keys;
 

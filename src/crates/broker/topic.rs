@@ -1,4 +1,12 @@
 //! A topic: its append-only logs of messages, and the channels that read them.
+//!
+//! Its state is in its logs and channels, and in closed types beside this file: `Chapters`,
+//! `Moves`, `UnsavedChanges`, `Limits`, `KeyPolicy` and `Dedup`. The files in `topic/` have its
+//! operations, one subject each.
+//!
+//! A topic has one lock, and not one for each channel. So publish, fan-out and pull are atomic, and
+//! there is no state between "taken" and "in flight" to lose. A turn of 512 messages holds the lock
+//! for some tens of microseconds.
 
 mod channels;
 pub(crate) mod checkpoint;

@@ -1,4 +1,7 @@
 //! Begins and ends drains, and decides when a draining node is not needed any more.
+//!
+//! [`Drain::check`] does that both for an operator's drain and for the one before a stop. [`Need`]
+//! lists what it waits for.
 
 use std::time::Duration;
 

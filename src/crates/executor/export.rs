@@ -7,6 +7,9 @@
 //! 2. The records, which are then synced.
 //! 3. The real state. From now on a start delivers the copies, and the originals too.
 //! 4. A checkpoint of the topic without the originals. Only then are their files removed.
+//!
+//! The messages are copied, and their files are not linked. A copy begins at record 0 and has only
+//! what is needed, so it is an ordinary chapter: no format changes, and older builds can take it.
 
 use std::io;
 use std::sync::Arc;

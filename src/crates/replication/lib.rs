@@ -55,6 +55,26 @@
 //! | `idle` | leaving idle replicas out of the regular rounds |
 //! | `io_batch` | which outputs may be carried out in parallel |
 //! | `report` | reports and metrics for operators |
+//!
+//! # What always holds
+//!
+//! Frames in the wrong order, or a replica that counts too early, lose messages only if events come
+//! in a rare order. So random runs check the rules of `simulations/rules.md`: with four machines
+//! (`replicator/model_tests.rs`), and with whole clusters of gossip, brokers and their files
+//! (`simulations/engine/src/broker/replication.rs`).
+//!
+//! - A message with replicas is lost only if all its replicas are unreadable (R1 to R14):
+//!   `no_rule_of_replication_is_broken_whatever_happens`, `tests/it/replication.rs`, `grapevine
+//!   simulate swarm copies bad-disks`, files 31 to 35, 42 and 43 in `simulations/scenarios`, and
+//!   `tests/chaos/damage`.
+//! - After each procedure of the manual, any one machine may be lost (R12 and R13): `grapevine
+//!   simulate swarm procedures`, `tests/chaos/run` and `tests/it/removal.rs`.
+//! - A handover keeps order, attempts and delays: `grapevine simulate swarm handovers` and
+//!   `tests/chaos/run`.
+//! - For a topic with a home, ordering and deduplication hold across the cluster, or a warning says
+//!   what they do not cover (H1 to H7): `grapevine simulate swarm homes`, `tests/it/homes.rs` and
+//!   `tests/chaos/one-queue`.
+//! - A publish does not pay for idle topics: `replicator/idle_tests.rs`.
 
 mod chapter;
 mod cluster_settings;

@@ -5,6 +5,9 @@
 //! ```
 //! Files only grow, and go whole. So no write takes longer than its new ids. Builds without the
 //! policy ignore the files.
+//!
+//! The ids are not in the journal, because that is rewritten whole, which would take a million ids
+//! each time.
 
 use std::collections::VecDeque;
 use std::io;

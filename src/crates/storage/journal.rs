@@ -6,6 +6,10 @@
 //! ```
 //! `number` grows with each rewrite, and seeds the checksums of the frames. So blocks of an older
 //! file never count.
+//!
+//! A start reads a frame whole or not at all, so the move of a message is atomic over both places.
+//! The journal is written anew when it has twice the size of its content and 256 KiB more, and
+//! after a failed write.
 
 use std::io;
 

@@ -43,6 +43,18 @@
 //! | `reserve` | [`Reserve`]: disk space for freeing a full disk |
 //! | `backup`, `snapshot` | [`NewBackup`]: a copy of the data path, made while it changes |
 //! | `staging` | [`Staging`]: importing topics, which then appear together |
+//!
+//! # What always holds
+//!
+//! - A truncation or a flipped byte anywhere in a journal loses no message: `journal/tests.rs`, and
+//!   the broker's `a_flipped_byte_in_the_journal_loses_no_channel_and_no_message`.
+//! - What a failed fsync may have lost is refused and written anew, never trusted:
+//!   `a_sync_that_succeeds_tells_the_truth`.
+//! - A damaged record costs that record only, and none if a replica has it:
+//!   `one_wrong_bit_costs_one_record_at_most`, and the replicator's `disk_tests.rs`.
+//! - No file is replaced by one that is not synced: `no_file_is_replaced_by_one_that_is_not_synced`
+//!   in `tests/it/damage.rs`.
+//! - What earlier builds have stored opens whole: `tests/it/formats.rs`.
 
 mod backlog_mark;
 mod backup;

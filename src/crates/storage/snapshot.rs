@@ -7,6 +7,10 @@
 //!
 //! Segments before the last one of a log stay hard links. All other files may still grow, so their
 //! lengths are noted, and [`Growing::copy`] later replaces each link by that many bytes.
+//!
+//! A restore is an ordinary start. All changes in the folder of a topic or chapter must
+//! go through `DirDisk`, which also copies a linked file before it truncates it or appends to it.
+//! The node first writes what it has only in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};

@@ -9,6 +9,9 @@
 //! ```
 //! Version 0.2.0 has only the first three sections, and exchanges all of them if any hash differs.
 //! It ignores a first frame that is empty.
+//!
+//! While two nodes agree, an exchange costs only the hashes. A node waits for its first exchange
+//! before it creates a topic, or serves a publish or a subscription.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -8,6 +8,15 @@
 //! A node opens a stream to each node that it forwards to. It is not the stream of replication,
 //! which waits for disks. Requests of all topics share it, and are answered in any order.
 //!
+//! Both ends send a sign of life each second, so a silent stream gets no new batches after 3 s, and
+//! ends after 10 s. At most 4 MiB of a topic are under way.
+//!
+//! The home stores the batches of a request in order, up to the first refusal. After syncs and
+//! replicas it answers how many were stored, which were repeats, and its error. It never holds a
+//! batch that it cannot store yet: it refuses, and the sender tries again. So only the client's
+//! node has a deadline, and a batch whose answer is lost is the only unclear case. No error of the
+//! home counts as `PublishFailure::Unavailable`, so no relay tries a further node.
+//!
 //! | file | holds |
 //! |---|---|
 //! | `publish`, `channel` | the two kinds of requests, at both of their ends |

@@ -3,6 +3,8 @@
 //! A server that misses its time is overdue. Requests leave it out, and a probe in the background
 //! finds out when it answers again. The probe also measures it, so a distant server gets more time
 //! and is not mistaken for one that hangs.
+//!
+//! The request that missed its time stays open, so that late messages are requeued.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -22,6 +22,9 @@
 //! Every node has a [`Gateway`], with or without its ports. `grapevine gateway` has one and no
 //! topics. If a topic has a home, a node lists only that. A consumer at the node's own port then
 //! gets a leg too (`tcp/session/home.rs`), through a tunnel to the gossip port.
+//!
+//! Credits move only if RDY is below the number of nodes. The node then sends `_ready_` from
+//! `Topic::listen`.
 
 pub(super) mod answer_times;
 mod deliveries;

@@ -3,6 +3,9 @@
 //! Publishes that have arrived together are sent together, and the relay counts the node's `OK`s. A
 //! node closes the connection at its first refusal, so no later publish passes a refused one. The
 //! rest goes to a second node only if the first one has certainly not stored it.
+//!
+//! A `PublishFailure` says whether that is so. It comes from `StoreError::failure` for the own
+//! node, and from `protocol/src/publish_failure.rs` for the error of another one.
 
 use std::collections::VecDeque;
 use std::fmt::Display;

@@ -6,6 +6,15 @@
 //!
 //! Its times follow the monotonic clock from the start on, so that setting the wall clock neither
 //! stops the samples nor makes a gap. Answers are translated to the wall clock.
+//!
+//! ```text
+//! each second   Topic::measure                 leaves the gauges of an active topic
+//! each 10 s     History::sample                reads all gauges
+//!               Recorder::add -> Track::push   stores differences, within a limit of bytes
+//! ```
+//!
+//! Nodes sample at the same multiples of ten seconds, and none stores another's samples. So history
+//! costs no traffic until a page is opened, and the admin keeps none of its own.
 
 mod events;
 mod peers;

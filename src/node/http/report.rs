@@ -1,4 +1,7 @@
 //! `/health/report`: what this node knows about itself. `grapevine_admin::health` judges it.
+//!
+//! A report reads the statistics of the last round and takes no topic's lock, so it answers while a
+//! disk hangs.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -3,6 +3,9 @@
 //! The import runs once, at the start, before topics are loaded. It writes all data anew and reads
 //! it back. Only then are nsqd's files moved aside; they are never removed.
 //!
+//! An import that is killed at any step loses and doubles nothing:
+//! `a_crash_after_any_step_loses_nothing_and_doubles_nothing` and `tests/it/import.rs` check that.
+//!
 //! | file | holds |
 //! |---|---|
 //! | `steps` | [`import_data_path`]: the steps, and how a start after a crash continues |

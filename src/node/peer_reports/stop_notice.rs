@@ -1,4 +1,7 @@
 //! What a node that stops tells the others, which keep it in their [`Stops`](super::stops::Stops).
+//!
+//! Gossip drops a node that stops cleanly. So the node announces each stage of its stop, on the
+//! same streams as its backlog.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

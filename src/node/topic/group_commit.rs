@@ -6,6 +6,9 @@
 //! ```
 //! So publishers wait as tasks, and only the one in the system call has a thread. The committer
 //! ends when the queue is empty: an idle topic has no task.
+//!
+//! Batches are merged only if each gets the same answer: not for a topic with limits or `once`, and
+//! not after an error.
 
 use std::sync::Arc;
 use std::task::Poll;

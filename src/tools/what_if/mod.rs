@@ -1,4 +1,7 @@
 //! Describes a running cluster, or one in config files, for `grapevine simulate what-if`.
+//!
+//! This is here because the simulator has no sockets. `simulations/src/what_if.rs` plays the
+//! outages.
 
 mod backlogs;
 mod files;

@@ -8,6 +8,13 @@
 //! | neither uses, and its change is unread | goes on, and this node reports that key as used |
 //!
 //! The last row keeps `grapevine key status` from saying that the key may be removed.
+//!
+//! ```text
+//! Handle::set_keys -> OpenStreams::review
+//!   Writer::wait_for       sends an empty frame with the new key; Reader::read follows it there
+//!   Stream::run            gives its work up if the other end's key is no longer accepted
+//!   Cluster::report_keys   gossips the old key as used while a stream has not left it
+//! ```
 
 use std::collections::BTreeMap;
 use std::io;

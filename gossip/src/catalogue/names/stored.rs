@@ -5,6 +5,10 @@
 //! each name that was not deleted. Without a witness every name is registered again.
 //!
 //! The file also has the names of running members, in case this node starts again before them.
+//!
+//! Gossip keeps no durable record of a deletion, because without a common clock it could not be
+//! ordered against a later creation. If a witness runs, the starting node drops the names that the
+//! cluster does not have.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,9 @@
 //! Checkpoints of a topic and its channels, and the segments that may be removed after them.
+//!
+//! Each second, a topic that has changed writes how far each channel has read, and which earlier
+//! messages are unfinished. It also does so at a clean stop, and when a channel is created,
+//! deleted, paused or emptied. A channel that only receives messages is written once for each new
+//! segment, because a start searches the log for deferred publishes from the last saved end on.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

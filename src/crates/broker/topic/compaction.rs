@@ -3,6 +3,12 @@
 //!
 //! Replicated messages go to a compacted chapter, and their old records stay in use until the new
 //! ones have as many replicas (rule K5). All other messages move to the compacted log at once.
+//!
+//! Because of these two steps, no channel holds a message whose only safe place is finished.
+//!
+//! There is one compacted log for all channels, and none reads it in order. Dead letters that are
+//! returned go there too. At the end of the own log, the ids and times of these messages would not
+//! grow, and searches rely on that.
 
 use std::collections::BTreeMap;
 use std::io;

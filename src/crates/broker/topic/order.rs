@@ -1,4 +1,20 @@
 //! The topic's interface to the policy `in_order`. The module `key_queues` holds the messages.
+//!
+//! ```text
+//! KeyExtractor::extract       hashes the ordering key and the dedup id, before the lock
+//! Dedup::drop_repeats         takes known ids out of the batch; notes new ones after the append
+//! Filling::fill_in_order      a message of a busy key joins its queue, without its body
+//! Topic::wake_for_free_keys   runs last; the consumer that finished has usually taken the next
+//! ```
+//!
+//! The journal has the messages of key queues as it has requeued ones, without keys. A start reads
+//! the keys from their records, in steps, before the channel delivers. So the format is the same
+//! with and without `in_order`.
+//!
+//! Such a channel reads its logs merged by id, and after a start it waits for the chapters that the
+//! last process delivered. Whenever another node delivers a chapter that this node wrote, this node
+//! asks for it (`Executor::fail_back`). Waiting for that node to finish would let one blocked key
+//! there stop all keys here.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

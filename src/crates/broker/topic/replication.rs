@@ -1,7 +1,26 @@
 //! The life cycle of a topic's chapters: how they begin, get updates and are removed.
 //!
-//! `ARCHITECTURE.md` has the rules K1 to K8. The topic does not know where the replicas are. Its
-//! owner does, and implements [`ReplicationHandle`].
+//! The topic does not know where the replicas are. Its owner does, and implements
+//! [`ReplicationHandle`].
+//!
+//! These are the rules. `twin_tests.rs` finds a planted bug for each of them.
+//!
+//! - K1: A chapter ends when a durable channel is deleted, when the topic begins or ceases to hold
+//!   messages back, after 8 segments, for a better choice of in-sync replicas, and with the process
+//!   (`ending.rs` has all reasons).
+//! - K2: A channel begins each log at its high watermark. A chapter is listed for the channels that
+//!   are there at its release (`release.rs`).
+//! - K3: A new primary gives a chapter to the listed channels that have something left, and creates
+//!   those that it lacks. Backlog waits for its release (`give_to_listed`).
+//! - K4: A deletion covers the records that this node has, and no later ones. For backlog it counts
+//!   from the release on (`ChapterInfo::delete`).
+//! - K5: A compacted message is finished in its old place once the new one has as many replicas.
+//!   Old replicas on absent nodes count for `repair_after` (`end_compaction`).
+//! - K6: An id is in flight once in a channel. After a crash during compaction, two logs have the
+//!   same message (`defer_duplicate_id`).
+//! - K7: A chapter goes when the replicas agree and this node does not need it. Ephemeral channels,
+//!   replays and retention may need it longer (`unneeded_chapters`).
+//! - K8: A chapter whose list of channels is lost goes to all durable channels (`assume_channels`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -3,6 +3,8 @@
 //! On other topics the first channel takes the backlog, as in NSQ. Inspecting dead letters with
 //! `nsq_tail` would thus destroy them all. So a dead-letter topic holds its messages back until it
 //! has a durable channel, and meanwhile its ephemeral channels read ahead of `high_watermark`.
+//!
+//! The saved state is therefore that of a topic without a channel.
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Disk, LogId};

@@ -12,6 +12,32 @@
 //! Each event only marks its topic. [`Replicator::review_homes`] then takes the steps that are due,
 //! so no step depends on the order of events.
 //!
+//! One node has the whole topic, so that keys, ids, limits and dead letters stay under one lock.
+//! Partitions by key would give a message's key and its id different nodes, and an MPUB several.
+//! Claims are kept in the file `homes`, which is only a hint.
+//!
+//! - A node asks all others before its first claim. So a node that joins, or starts with an old
+//!   file, moves no home.
+//! - Each request of a home has a number. So an answer from before a broken stream or a stall
+//!   cannot count for a later wait.
+//! - A follower's unreplicated messages become chapters, as in a drain, so that shipping, terms and
+//!   recovery exist once. A chapter goes when its replicas agree, so no further frame lets a
+//!   follower drop it.
+//! - An old home acknowledges a publish only when the new one has it. So no fence is needed between
+//!   the nodes: what got `OK` is where the order is kept.
+//! - Dedup ids travel after their messages. An id without its message would turn a retry into a
+//!   loss.
+//! - Replicas keep dedup ids in memory, and the home sends all ids again when it loses such a node.
+//!   So the ids of finished messages survive a second failover too, and replicas write no further
+//!   file.
+//! - A new home also waits for each earlier home that is not known to have handed over. One that
+//!   crashed in the middle of a move still has messages, although its successor has answered.
+//! - A node tells each new stream which nodes have left with nothing. A home that was down
+//!   meanwhile would wait for them, and report them as missing.
+//! - Publishes wait for all answers, at most `takeover_after`. Then the home stores, but still does
+//!   not deliver. So a backlog that is still arriving comes first, and a large one does not stop
+//!   publishers.
+//!
 //! | file in `home/` | holds |
 //! |---|---|
 //! | `table` | the topics with homes, and which of them need a review |

@@ -4,6 +4,9 @@
 //! by time. Any event about its chapter makes it active, and any event about a node makes all of
 //! them active. Beyond that each replica gets a round now and then, in which it asks the other
 //! nodes.
+//!
+//! That sweep visits a 64th of the replicas each second. A chapter that lacks a replica stays
+//! active, because what happens to it next depends on timers.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -3,6 +3,9 @@
 //! Changes to one chapter keep their order, and no frame is sent before an earlier output is done.
 //! Work on the files of a chapter may overtake the outputs for other chapters: nothing relies on it
 //! coming after them.
+//!
+//! A batch has the next step of up to 64 chapters. Frames wait for the batch before them, because a
+//! stream has one order.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,9 @@
 //! `/message/*`: taking and answering the messages of all nodes over HTTP.
 //!
 //! A node asks the others through the same routes, with `scope=node` and the caller's secret.
+//!
+//! A receipt answers one delivery (`http/tests/receipts.rs`), and no repeated parameter is ignored
+//! (`http/tests/repeats.rs`).
 
 mod answer;
 mod take;

@@ -3,6 +3,9 @@
 //! The nodes are asked one after the other, so that no more is taken than is returned, and each
 //! take begins at the next one. A take that waits only listens for their ready notifications: a
 //! caller that hangs up has taken nothing.
+//!
+//! `Turns` says at which node a take begins, and `AnswerTimes` limits the wait for each node or
+//! lookup.
 
 pub(super) mod abandoned;
 mod batch;

@@ -1,4 +1,10 @@
 //! Runs SUB, delivers messages, and applies a consumer's answers.
+//!
+//! A connection joins the line of waiting consumers only after its output is written. So one whose
+//! client does not read is never woken for a message that another could take.
+//!
+//! New messages are never held back for `output_buffer_timeout`, but redelivered ones may be.
+//! `docs/decisions/0004-flush-when-nothing-more.md` says why.
 
 use std::io;
 use std::sync::Arc;

@@ -3,6 +3,11 @@
 //! The commands for one topic that have arrived together go to the home together. Until they are
 //! answered, the session at most collects the next publishes. It stores, sends and answers nothing,
 //! so nothing passes a batch that is tried again.
+//!
+//! A large request outlasts its turn (`Session::begin_forward`), so that the node parses the next
+//! publishes while the home stores these. Whatever stores, sends or answers something calls
+//! `Session::await_home` first. A gateway's sessions wait within the turn, because the relay needs
+//! refused commands to be still in the input.
 
 use std::sync::Arc;
 

@@ -3,6 +3,10 @@
 //! The consumer is always subscribed at its own node. That delivers nothing while it follows a
 //! home, and a leg brings the home's messages instead. So nothing has to be moved when the home
 //! changes: each answer goes to the side that has its message, and both sides know the RDY.
+//!
+//! A move therefore closes no connection, and a deletion at the own node still does. A leg
+//! subscribes with the word `scope=node` and gets no further leg, because two nodes may each take
+//! the other for the home for a moment.
 
 use std::time::Duration;
 
