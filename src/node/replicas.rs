@@ -149,11 +149,6 @@ impl Replication {
         self.has_work.notify_one();
     }
 
-    /// Whether all members can read the records of dead letters.
-    pub(crate) fn all_speak_version_3(&self) -> bool {
-        self.state.lock().core.all_speak_version_3()
-    }
-
     /// See [`Replicator::damage`].
     pub(crate) fn damage(&self) -> DamageSummary {
         self.state.lock().core.damage()

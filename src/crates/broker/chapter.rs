@@ -126,8 +126,6 @@ impl ChapterInfo {
         debug_assert!(self.is_open, "a chapter ends once");
         self.is_open = false;
         self.updates.ended = Some(end);
-        // Progress in a backlog is sent to older builds only once the chapter has ended.
-        self.has_less_backlog |= self.began_as_backlog;
     }
 
     pub(crate) fn has_listed(&self) -> bool {

@@ -187,8 +187,7 @@ impl<H: Host> Executor<'_, H> {
         let replicator = self.host().replicator();
         let may_hand_over = replicator.may_hand_over(self.host().now().mono);
         match need {
-            Need::Export(_) => may_hand_over && !replicator.has_older_member(),
-            Need::Replicas(_) | Need::Node(_) | Need::DiskSpace => may_hand_over,
+            Need::Export(_) | Need::Replicas(_) | Need::Node(_) | Need::DiskSpace => may_hand_over,
             Need::Finished | Need::Homes => true,
             // Only an operator can end this wait.
             Need::OldReplicas(_) => false,

@@ -173,11 +173,11 @@ impl<H: Host> Executor<'_, H> {
         self.host().replicator().leaving() != Leaving::No
     }
 
-    /// Whether another node can take the messages with their keys.
+    /// Whether another node can take the messages.
     fn has_node_for_export(self) -> bool {
         let now = self.host().now().mono;
         let replicator = self.host().replicator();
-        replicator.all_speak_version_3() && !replicator.available_nodes(now).is_empty()
+        !replicator.available_nodes(now).is_empty()
     }
 
     /// Resumes the deliveries of a topic.

@@ -6,8 +6,7 @@
 //!
 //! Two entries among the channels are no real channels. How far the topic's backlog is released is
 //! stored as the finished records of [`BACKLOG`](grapevine_storage::BACKLOG). So it grows like
-//! everything else, and a new primary continues from there. It is sent only while all members speak
-//! version 3. The other entry is `ASSUMED`.
+//! everything else, and a new primary continues from there. The other entry is `ASSUMED`.
 //!
 //! A start may find a chapter without a readable state. Then it is [`ChapterState::assumed`]: it
 //! has no channels and did not begin as backlog, which is true of no real state. Other nodes send

@@ -71,20 +71,6 @@ pub struct Member {
     pub is_suspect: bool,
     /// Whether the node is in this node's zone.
     pub is_same_zone: bool,
-    /// The newest version of gossip that it speaks; 0: not known yet.
-    pub wire: u8,
-}
-
-impl Member {
-    /// Whether the node knows settings, the origins of dead letters, and the backlog of a chapter.
-    pub const fn speaks_version_3(&self) -> bool {
-        self.wire >= 3
-    }
-
-    /// Whether the node knows homes.
-    pub const fn speaks_version_4(&self) -> bool {
-        self.wire >= 4
-    }
 }
 
 /// Whether a node hands its chapters over to other nodes.

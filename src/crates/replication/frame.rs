@@ -68,9 +68,8 @@ pub(crate) enum Payload<'a> {
     FactorSetting { at: u64, node: NodeId, factor: u8 },
     /// Earlier deliveries of messages that a channel has not finished.
     Attempts { channel: &'a str, prior_attempts: Vec<WireAttempt> },
-    /// A [`Setting`](crate::Setting) of the topic. Only for members that speak version 3.
+    /// A [`Setting`](crate::Setting) of the topic.
     Setting { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
-    // All further kinds are only for nodes that have announced [`REPAIRS_REVISION`].
     /// The last record of the sender's replica.
     LastRecord { at: WireCursor, checksum: u32 },
     /// The two replicas have different records under one number. The sender has given its replica
@@ -86,7 +85,6 @@ pub(crate) enum Payload<'a> {
     Unreadable { index_base: u64, first: WireCursor, end: WireCursor },
     /// The sender wrote the chapter, and asks the primary to hand it back.
     FailbackRequest,
-    // All further kinds are only for nodes that have announced [`HOMES_REVISION`].
     /// The claim for the topic's home, and what the sender does about it.
     Home(HomeStatus),
     /// Dedup ids of the topic, 16 bytes each, and the limits of their ages in nanoseconds.
@@ -158,14 +156,10 @@ pub(crate) enum HomeStep {
     Confirms,
 }
 
-/// The revision of the frames that this build knows. Builds that announce none have 0.
+/// The revision of the frames that this build knows.
 pub(crate) const REVISION: u32 = NODES_REVISION;
 
-/// The first revision with the frames for repairs and failbacks, and the first with homes.
-pub(crate) const REPAIRS_REVISION: u32 = 1;
-pub(crate) const HOMES_REVISION: u32 = 2;
-
-/// The first revision with the table of known nodes.
+/// The first revision with the table of known nodes. Release 0.2.0 has revision 2.
 pub(crate) const NODES_REVISION: u32 = 3;
 
 /// Most entries of that table in one frame.
@@ -175,7 +169,7 @@ pub(crate) const NODES_PER_FRAME_MAX: usize = 32;
 pub(crate) const NODE_TOPIC: &str = "node#ephemeral";
 
 /// The topic of the first frame on a stream: a `NoReplica` whose chapter number is the sender's
-/// [`REVISION`]. No replica has an ephemeral topic, so older builds ignore that frame.
+/// [`REVISION`]. No replica has an ephemeral topic.
 pub(crate) const REVISION_TOPIC: &str = "revision#ephemeral";
 
 /// The purpose of a [`Payload::Status`].

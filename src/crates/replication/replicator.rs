@@ -390,13 +390,6 @@ impl Replicator {
 
     fn finish(&mut self, now: Moment, chapter: &Chapter, channel: &ChannelName, done: &Ranges) {
         let replica = &self.replicas[chapter];
-        if **channel == *BACKLOG && !replica.state().channels.contains_key(BACKLOG) {
-            // An older build would take the backlog for a real channel, and give messages to it.
-            let is_finished = !replica.is_open() && done.first_missing(0) >= replica.end().seq;
-            if !(self.all_speak_version_3() || is_finished && replica.state().channels.is_empty()) {
-                return;
-            }
-        }
         let mut channels = BTreeMap::from([(channel.clone(), done.clone())]);
         if replica.state().lacks_channels() {
             channels.extend(ChannelName::new(ASSUMED).map(|name| (name, Ranges::all())));

@@ -45,7 +45,6 @@ pub(super) fn poll(registry: &Arc<Registry>) {
         accepts_replicas: !member.is_draining(),
         is_suspect: member.state == MemberState::Suspect,
         is_same_zone: !own_zone.is_empty() && zone(member) == own_zone,
-        wire: member.record.as_ref().map_or(0, |record| record.wire),
     });
     let members = members.collect();
     replication.submit(registry.clock().moment(), Input::Members(members));

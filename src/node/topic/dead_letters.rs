@@ -71,7 +71,7 @@ impl<'a> DeadLetters<'a> {
     }
 
     /// Stores dead letters of another topic of this node, even if the node drains. They get
-    /// replicas if the topic has them, and if all members can read a letter's record.
+    /// replicas if the topic has them.
     ///
     /// # Errors
     ///
@@ -79,9 +79,7 @@ impl<'a> DeadLetters<'a> {
     pub(crate) async fn store(self, letters: &mut Batch) -> Result<(), StoreError> {
         let topic = self.topic;
         let publisher = Publisher::new(topic);
-        let destination = if topic.replication.wants_replicas()
-            && topic.registry.replication().all_speak_version_3()
-        {
+        let destination = if topic.replication.wants_replicas() {
             Destination::Chapter
         } else {
             Destination::OwnLog

@@ -53,7 +53,7 @@ impl KnownChapter {
     fn backlog_from(&self) -> u64 {
         match self.channels.get(BACKLOG) {
             Some(high_watermark) => high_watermark.first_missing(0),
-            // Older builds do not report this. They release a chapter as a whole.
+            // States of older builds lack this. They released a chapter as a whole.
             None if self.channels.values().any(|done| !done.is_empty()) => u64::MAX,
             None => 0,
         }

@@ -67,7 +67,7 @@ pub trait ReplicationHandle<D: Disk> {
     fn begin(&mut self, chapter: &NewChapter) -> Result<(ChapterName, Log<D>), PublishError>;
 
     /// Lists a new channel in an open chapter, for the records from `first` on. Returns `false` if
-    /// the other nodes might store such a record before they store the channel.
+    /// the replicas know that name already, or the chapter has another primary by now.
     fn list(&mut self, chapter: ChapterName, channel: &ChannelName, first: u64) -> bool;
 
     /// Schedules the records of a chapter up to `end` to be sent to the replicas.

@@ -62,7 +62,7 @@ impl ReplicationHandle<MemoryDisk> for FakeReplication {
     }
 
     fn list(&mut self, chapter: ChapterName, channel: &ChannelName, first: u64) -> bool {
-        // As if one log in three had an older build among its replicas.
+        // Replication refuses the channel in one log of three.
         let is_listed = !chapter.number.is_multiple_of(3);
         let known = &mut self.chapters.get_mut(&chapter).expect("it has begun").known;
         known.channels.extend(is_listed.then(|| (channel.clone(), Ranges::below(first))));

@@ -14,7 +14,7 @@ use super::Replicator;
 use crate::chapter::Chapter;
 use crate::frame::{FrameError, Payload, WireAttempt};
 
-/// Most attempts in one frame. Older builds refuse more.
+/// Most attempts in one frame. A longer one ends its stream.
 const FRAME_ATTEMPTS_MAX: usize = 1_000;
 
 impl Replicator {

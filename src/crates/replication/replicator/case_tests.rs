@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, plant};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Attempt, BACKLOG, Position, PriorAttempts, Ranges, Span};
+use grapevine_storage::{Attempt, Position, PriorAttempts, Ranges, Span};
 
 use super::replicate::RateLimiter;
 use crate::frame::{Frame, Payload, StatusKind, Updates};
@@ -26,14 +26,7 @@ fn cursor(seq: u64) -> Position {
 }
 
 fn member(node: NodeId) -> Member {
-    Member {
-        node,
-        epoch: 1,
-        accepts_replicas: true,
-        is_suspect: false,
-        is_same_zone: false,
-        wire: 3,
-    }
+    Member { node, epoch: 1, accepts_replicas: true, is_suspect: false, is_same_zone: false }
 }
 
 /// The first output, apart from the frame with which each stream begins.
@@ -51,14 +44,9 @@ struct Pair {
 
 impl Pair {
     fn new() -> Self {
-        Self::speaking(3)
-    }
-
-    /// Each node takes the other for one with this version of the wire format.
-    fn speaking(wire: u8) -> Self {
         let core = |me, other| {
             let mut core = Replicator::new(me, 1, Config::default());
-            core.handle(NOW, Input::Members(vec![Member { wire, ..member(other) }]));
+            core.handle(NOW, Input::Members(vec![member(other)]));
             core.handle(NOW, Input::StreamOpened { node: other, epoch: 1 });
             core
         };
@@ -569,25 +557,6 @@ fn a_replica_syncs_a_new_channel_before_it_writes_later_records() {
     };
     assert_eq!(ChapterState::decode(&state).unwrap().channels[&new], Ranges::below(2));
     assert_eq!(pair.writes_of_replica(), [(2, 2, 3)]);
-}
-
-#[test]
-fn an_older_build_gets_no_setting_no_backlog_and_no_joining_channel() {
-    for (wire, is_new) in [(2, false), (3, true)] {
-        let Pair { mut writer, chapter, .. } = Pair::speaking(wire);
-        let [new, backlog] = ["new", BACKLOG].map(|name| ChannelName::new(name).unwrap());
-        assert_eq!(writer.add_channel(NOW, &chapter, &new, 0), is_new);
-        let done = &Ranges::below(1);
-        writer.handle(NOW, Input::Finished { chapter: &chapter, channel: &backlog, done });
-        assert_eq!(writer.finished(&chapter).unwrap().contains_key(&backlog), is_new);
-    }
-}
-
-#[test]
-fn no_member_is_older_before_the_first_list_of_members() {
-    assert!(!Replicator::new(WRITER, 1, Config::default()).has_older_member());
-    assert!(!Pair::new().writer.has_older_member());
-    assert!(Pair::speaking(2).writer.has_older_member());
 }
 
 #[test]

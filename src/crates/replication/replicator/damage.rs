@@ -184,7 +184,7 @@ impl Replicator {
     ) {
         mutant!(GivesUpWithoutAsking, return);
         let mut in_reach = vec![self.me];
-        in_reach.extend(others.iter().filter(|it| self.knows_revision(**it)));
+        in_reach.extend(others.iter().filter(|it| self.is_connected(**it)));
         let replica = &mut self.replicas[chapter];
         if replica.damage().question.is_some() {
             return;
@@ -299,7 +299,7 @@ impl Replicator {
             return;
         }
         // The stream may be another one by now.
-        if !self.knows_revision(to) {
+        if !self.is_connected(to) {
             return;
         }
         if let Some((Span { index_base, first, end }, bytes)) = records {

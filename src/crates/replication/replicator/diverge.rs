@@ -39,7 +39,7 @@ impl Replicator {
 
     /// Sends the last record of a replica, once on each stream.
     pub(super) fn send_last_record(&mut self, to: NodeId, chapter: &Chapter) {
-        if self.knows_revision(to)
+        if self.is_connected(to)
             && let Some(Fingerprint { at, checksum }) = self.replicas[chapter].last_record_for(to)
         {
             self.send(to, chapter, Payload::LastRecord { at: at.into(), checksum });
@@ -85,7 +85,7 @@ impl Replicator {
     /// Takes a replica out of its chapter. `other`: a node with another history, to be told.
     pub(super) fn diverge(&mut self, now: Moment, chapter: &Chapter, other: Option<NodeId>) {
         let replica = self.replicas.remove(chapter).expect("a replica is removed once");
-        if let Some(other) = other.filter(|other| self.knows_revision(*other)) {
+        if let Some(other) = other.filter(|other| self.is_connected(*other)) {
             self.send(other, chapter, Payload::Diverged);
         }
         // Idle replicas would take minutes to notice that their primary has given the chapter up.

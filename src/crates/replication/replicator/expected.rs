@@ -131,11 +131,10 @@ impl Replicator {
     }
 
     /// Whether this node is drained, and the nodes that stay may not know. They would wait for it
-    /// after its removal. Older builds do that anyway.
+    /// after its removal. Release 0.2.0 does that anyway.
     pub fn is_drain_unconfirmed(&self, now: Moment) -> bool {
-        let is_older = |node: &NodeId| {
-            self.has_revision(*node, 1) && !self.has_revision(*node, NODES_REVISION)
-        };
+        let is_older =
+            |node: &NodeId| self.is_connected(*node) && !self.has_revision(*node, NODES_REVISION);
         self.nodes.status(self.me) == NodeStatus::Drained
             && self.confirmed_entry.as_ref() != self.nodes.get(self.me)
             && self.staying_nodes(now).any(|node| !is_older(&node))
@@ -177,7 +176,7 @@ impl Replicator {
         }
     }
 
-    /// Notes that a process of `node` has opened a stream. An older build says no more than that.
+    /// Notes that a process of `node` has opened a stream. Release 0.2.0 says no more than that.
     pub(super) fn note_running(&mut self, node: NodeId, epoch: u64) {
         self.nodes.merge(node, KnownNode::started(epoch, Vec::new()));
         if self.new_until.is_some() {

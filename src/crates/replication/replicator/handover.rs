@@ -109,6 +109,7 @@ impl Replicator {
     /// Tells the primary of a chapter that this node wrote that consumers wait for it here. The
     /// primary hands it back only if it has none itself, so call this in each round.
     pub fn note_waiting_consumers(&mut self, chapter: &Chapter) {
+        // The caller may still wait for a chapter that is finished and forgotten.
         let Some(replica) = self.replicas.get(chapter) else { return };
         let primary = replica.term().primary;
         if self.leaving == Leaving::No && self.has_revision(primary, NODES_REVISION) {
@@ -160,7 +161,7 @@ impl Replicator {
         if !self.has_other_primary(&self.replicas[chapter]) {
             return true;
         }
-        if !self.knows_revision(primary) {
+        if !self.is_connected(primary) {
             return now.since(since) >= ASKING_WAIT;
         }
         self.send(primary, chapter, Payload::FailbackRequest);
@@ -216,10 +217,7 @@ impl Replicator {
 
     /// Takes the next step of the handover of `chapter` and the others of its writer, if any.
     pub(super) fn hand_over(&mut self, now: Moment, chapter: &Chapter) {
-        // An older build delivers nothing of an ordered topic until it has its chapters back.
-        let is_for_older_build =
-            self.leaving == Leaving::No && self.is_older_member(chapter.writer);
-        if self.has_home(&chapter.topic) && !is_for_older_build {
+        if self.has_home(&chapter.topic) {
             // The topic may have got its home in the middle of a handover.
             self.set_suspended(chapter, false);
             self.forget_failback_request(chapter);

@@ -213,7 +213,7 @@ impl Replicator {
 
     /// Whether a topic has a home, or waits for one. Its chapters then go only to that node.
     pub(super) fn has_home(&self, topic: &TopicName) -> bool {
-        self.homes.get(topic).is_some_and(|home| home.role() != HomeRole::NoHome)
+        self.homes.get(topic).is_some()
     }
 
     /// Whether this node hands the chapters of a topic over one writer at a time. Those of a topic
@@ -229,8 +229,7 @@ impl Replicator {
 
     /// A report on each topic whose home this node knows or waits for.
     pub fn home_reports(&self) -> Vec<HomeReport> {
-        let used = self.homes.iter().filter(|(_, home)| home.role() != HomeRole::NoHome);
-        let reports = used.map(|(topic, home)| HomeReport {
+        let reports = self.homes.iter().map(|(topic, home)| HomeReport {
             topic: topic.clone(),
             role: home.role(),
             waits_since: home.waits_since,
@@ -277,10 +276,6 @@ impl Replicator {
         let claim = self.homes.get(topic)?.claim;
         if self.members.is_none() {
             return Some(Review::waiting(HomeRole::Unknown));
-        }
-        if claim.is_none() && !self.members_without_homes().is_empty() {
-            self.homes.get_mut(topic)?.phase = Phase::Asking(None);
-            return Some(Review { is_settled: true, ..Review::waiting(HomeRole::NoHome) });
         }
         if matches!(self.homes.get(topic)?.phase, Phase::Asking(None)) {
             let wait = Wait::new(now, self.nodes_to_await(now, topic), 0);

@@ -6,7 +6,7 @@ use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, plant};
 
 use super::disk_tests::nodes::Nodes;
-use crate::{Config, HomeRole, Role};
+use crate::{Config, HomeRole};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -100,28 +100,6 @@ fn a_home_that_gets_the_same_records_from_two_replicas_waits_for_no_round() {
     nodes.set_home_policy(&[0, 1]);
     assert_eq!(nodes.role(2), HomeRole::Serves);
     assert_eq!(nodes.consume(), Vec::from_iter(0..10));
-}
-
-#[test]
-fn a_home_leaves_a_chapter_to_the_downgraded_node_that_wrote_it() {
-    for has_gone_on_without_it in [false, true] {
-        let mut nodes = Nodes::new(2, Config::default());
-        let (chapter, _) = nodes.publish(10, 10);
-        nodes.set_home_policy(&[1]);
-        nodes.set_home_policy(&[0]);
-        nodes.run(SECOND);
-        let role = |nodes: &Nodes, index| nodes.core(index).state(&chapter).unwrap().1;
-        assert_eq!(role(&nodes, 1), Role::Primary);
-        if has_gone_on_without_it {
-            nodes.kill(0);
-            nodes.stall(1);
-            nodes.run(20 * SECOND);
-        }
-        nodes.downgrade(0, &chapter);
-        nodes.run(10 * SECOND);
-        assert_eq!([role(&nodes, 0), role(&nodes, 1)], [Role::Primary, Role::Secondary]);
-        assert_eq!(nodes.role(1), HomeRole::Serves);
-    }
 }
 
 #[test]

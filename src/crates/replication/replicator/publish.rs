@@ -5,8 +5,7 @@
 //! late. Then it reports how many nodes have them, and the caller answers the publisher.
 //!
 //! A new channel joins the open chapter at the next publish, and each replica syncs it before any
-//! later record. Builds that speak version 2 do not. While one of them is a member, a new channel
-//! ends the chapter.
+//! later record.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -107,7 +106,7 @@ impl Replicator {
     }
 
     /// Adds a channel to a chapter that this node writes, for the records from `first` on. Returns
-    /// `false` while a member is an older build, which may store records before a new channel.
+    /// `false` if the chapter has that channel already, or another primary by now.
     pub fn add_channel(
         &mut self,
         now: Moment,
@@ -115,10 +114,9 @@ impl Replicator {
         channel: &ChannelName,
         first: u64,
     ) -> bool {
-        let is_safe = self.all_speak_version_3();
         let is_open = |replica: &&mut Replica| replica.is_open() && replica.is_primary();
         let Some(replica) = self.replicas.get_mut(of).filter(is_open) else { return false };
-        if !is_safe || replica.state().channels.contains_key(channel) {
+        if replica.state().channels.contains_key(channel) {
             return false;
         }
         self.active.insert(of);
@@ -132,17 +130,6 @@ impl Replicator {
     /// The chapters to which this node writes.
     pub fn open_chapters(&self) -> impl Iterator<Item = &Chapter> {
         self.open.iter()
-    }
-
-    /// Whether all members [speak version 3](crate::Member::speaks_version_3).
-    pub fn all_speak_version_3(&self) -> bool {
-        self.members.as_ref().is_some_and(|all| all.values().all(crate::Member::speaks_version_3))
-    }
-
-    /// Whether a member is known not to speak version 3. Before the first list of members, the
-    /// answer is `false`.
-    pub fn has_older_member(&self) -> bool {
-        self.members.iter().flatten().any(|(_, member)| !member.speaks_version_3())
     }
 
     /// Whether the records of a chapter in `seqs` are as safe as an `OK` promises: `min` nodes have

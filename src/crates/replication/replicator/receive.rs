@@ -16,9 +16,7 @@ use super::stream::{Run, Stream};
 use crate::chapter::{Chapter, ChapterState};
 use crate::cluster_settings::{Aspect, Entry, Queue, REPLICAS_MAX, Value, node_request_of};
 use crate::events::Output;
-use crate::frame::{
-    Frame, FrameError, HOMES_REVISION, Payload, REVISION_TOPIC, StatusKind, Updates, span,
-};
+use crate::frame::{Frame, FrameError, Payload, REVISION_TOPIC, StatusKind, Updates, span};
 
 /// Most bytes of a record: its header, and the greatest length that fits into it. `-max-msg-size`
 /// is no limit here, because it may be higher at the writer, or have been higher when the record
@@ -82,9 +80,7 @@ impl Replicator {
         if *chapter.topic == *REVISION_TOPIC {
             stream.revision = chapter.number;
             self.send_all_nodes(from);
-            if chapter.number >= HOMES_REVISION {
-                self.node_reached(now, from);
-            }
+            self.node_reached(now, from);
             return Ok(());
         }
         self.note_name(&chapter);
@@ -405,9 +401,7 @@ impl Replicator {
         self.apply_updates(now, chapter, &updates, Some(from));
         let replica = &self.replicas[chapter];
         let term = replica.term();
-        // An older build begins one term after the other until it has its own chapters back.
-        let may_outbid = || self.is_home(&chapter.topic) && !self.is_older_member(term.primary);
-        if term > before && replica.is_primary() && may_outbid() {
+        if term > before && replica.is_primary() && self.is_home(&chapter.topic) {
             // All chapters belong to the home. A pause in their delivery would break the order.
             return self.renew_term(now, chapter);
         }

@@ -127,7 +127,7 @@ impl Replicator {
     fn send_unreadable(&mut self, chapter: &Chapter, to: NodeId, span: Span) {
         if self.replicas[chapter].skip_unreadable(to, span) {
             self.enqueue(chapter, to);
-        } else if self.knows_revision(to) {
+        } else if self.is_connected(to) {
             self.send_records(chapter, to, span, &[]);
         }
     }

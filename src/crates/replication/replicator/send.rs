@@ -9,9 +9,7 @@ use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{
-    Frame, NODE_TOPIC, Payload, REPAIRS_REVISION, REVISION, REVISION_TOPIC, StatusKind,
-};
+use crate::frame::{Frame, NODE_TOPIC, Payload, REVISION, REVISION_TOPIC, StatusKind};
 
 impl Replicator {
     /// Sends one frame, if there is a stream.
@@ -30,9 +28,9 @@ impl Replicator {
         }
     }
 
-    /// Whether there is a stream to `node`, and it knows the frames for repairs and handovers.
-    pub(super) fn knows_revision(&self, node: NodeId) -> bool {
-        self.has_revision(node, REPAIRS_REVISION)
+    /// Whether there is a stream to `node`, and its first frame has arrived.
+    pub(super) fn is_connected(&self, node: NodeId) -> bool {
+        self.streams.get(&node).is_some_and(|stream| stream.revision > 0)
     }
 
     /// Whether there is a stream to `node`, and it knows the frames of this revision.

@@ -18,7 +18,7 @@ pub(super) struct Stream {
     pub(super) received_at: Moment,
     /// Whether the node was late with records, and has sent nothing since. No topic waits for it.
     pub(super) is_silent: bool,
-    /// The [revision](crate::frame::REVISION) of frames that the node has announced.
+    /// The [revision](crate::frame::REVISION) of frames that the node has announced; 0 until then.
     pub(super) revision: u32,
     /// Whether the node has said that it drains or is about to stop.
     pub(super) is_leaving: bool,

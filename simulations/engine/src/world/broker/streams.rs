@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_gossip::envelope::WIRE_VERSION;
 use grapevine_gossip::message::Liveness;
 use grapevine_replication::{Input, Member, answered_chapter};
 
@@ -51,7 +50,6 @@ impl World<'_> {
                     .iter()
                     .any(|it| it.identity == *identity && it.liveness == Liveness::Suspect),
                 is_same_zone: self.plan.is_same_zone(index, other),
-                wire: WIRE_VERSION,
             });
             let is_up = self.nodes[other].is_up() && b.hosts[other].process.is_some();
             if is_up && self.network.connects(index, other) && !b.streams.is_open(index, other) {

@@ -84,8 +84,6 @@ struct Node {
     core: Option<Replicator>,
     epoch: u64,
     leaving: Leaving,
-    /// The version of gossip that it speaks.
-    wire: u8,
     files: Files,
     /// Its address, if that is not its own, and its file of expected nodes.
     address: Option<usize>,
@@ -110,7 +108,7 @@ pub(crate) fn channel() -> ChannelName {
 
 impl Nodes {
     pub(crate) fn new(count: usize, config: Config) -> Self {
-        let nodes = (0..count).map(|_| Node { wire: 3, ..Node::default() }).collect();
+        let nodes = (0..count).map(|_| Node::default()).collect();
         let mut all = Self {
             nodes,
             config,
@@ -152,7 +150,7 @@ impl Nodes {
 
     /// Starts a node with an empty disk at the address of another one. Returns its index.
     pub(crate) fn add_at(&mut self, address: usize) -> usize {
-        self.nodes.push(Node { wire: 3, address: Some(address), ..Node::default() });
+        self.nodes.push(Node { address: Some(address), ..Node::default() });
         self.start(self.nodes.len() - 1);
         self.work();
         self.tell_members();
@@ -189,7 +187,6 @@ impl Nodes {
                 accepts_replicas: self.nodes[other].leaving == Leaving::No,
                 is_suspect: false,
                 is_same_zone: false,
-                wire: self.nodes[other].wire,
             });
             let members = members.collect();
             self.tell(index, Input::Members(members));
@@ -330,7 +327,6 @@ impl Nodes {
         let files = &mut self.nodes[index].files;
         match output {
             Output::Send { to, frame } => {
-                let frame = self.as_received(frame, index, to.0 as usize);
                 self.tell(
                     to.0 as usize,
                     Input::Frame { from: NodeId(index as u64), bytes: &frame },

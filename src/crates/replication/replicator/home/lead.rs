@@ -209,8 +209,7 @@ impl Replicator {
     pub(super) fn review_leading(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
         for node in self.end_hopeless_waits(now, topic) {
             self.homes.get_mut(topic)?.earlier_homes.remove(&node);
-            let is_excused =
-                self.has_left(node) || self.is_older_member(node) || !self.expects(node);
+            let is_excused = self.has_left(node) || !self.expects(node);
             if !is_excused {
                 self.note_missing(now, topic, node, true);
             } else if self.nodes.status(node) == NodeStatus::Replaced {
@@ -258,7 +257,7 @@ impl Replicator {
     fn give_up_on_primaries(&mut self, now: Moment, topic: &TopicName) -> bool {
         let withheld = self.chapters_of(topic).filter(|(chapter, replica)| {
             replica.role() == Role::Secondary
-                && self.is_pending(replica, now)
+                && replica.awaits_delivery(now)
                 && !self.may_take_over_as_home(chapter, replica)
         });
         let primaries = BTreeSet::from_iter(withheld.map(|(_, it)| it.term().primary));
@@ -291,7 +290,7 @@ impl Replicator {
     /// Takes the next step towards delivering each chapter of a topic. Returns whether all are
     /// delivered.
     fn take_chapters_over(&mut self, now: Moment, topic: &TopicName) -> bool {
-        let pending = self.chapters_of(topic).filter(|(_, replica)| self.is_pending(replica, now));
+        let pending = self.chapters_of(topic).filter(|(_, replica)| replica.awaits_delivery(now));
         for chapter in Vec::from_iter(pending.map(|(chapter, _)| chapter.clone())) {
             match self.replicas[&chapter].role() {
                 Role::Secondary => self.take_over_or_ask(now, &chapter),
@@ -299,17 +298,7 @@ impl Replicator {
                 Role::Primary => self.start_delivery(now, &chapter),
             }
         }
-        !self.chapters_of(topic).any(|(_, replica)| self.is_pending(replica, now))
-    }
-
-    /// Whether the home must wait for a chapter.
-    fn is_pending(&self, replica: &Replica, now: Moment) -> bool {
-        replica.awaits_delivery(now) && !self.is_with_older_build(replica)
-    }
-
-    /// Whether an older build is the primary of a chapter. It delivers that chapter itself.
-    fn is_with_older_build(&self, replica: &Replica) -> bool {
-        self.is_older_member(replica.term().primary) && self.has_other_primary(replica)
+        !self.chapters_of(topic).any(|(_, replica)| replica.awaits_delivery(now))
     }
 
     /// Each frame may cause a review, so this must not ask sooner than a round would. The answer
@@ -333,9 +322,7 @@ impl Replicator {
         let Some(home) = self.homes.get(&chapter.topic) else { return false };
         let Phase::Leading(leader) = &home.phase else { return false };
         let primary = replica.term().primary;
-        let is_given_up = home.missing.contains_key(&primary)
-            && !leader.wait.is_awaited(primary)
-            && !self.is_with_older_build(replica);
+        let is_given_up = home.missing.contains_key(&primary) && !leader.wait.is_awaited(primary);
         leader.wait.are_all_heard() && (is_given_up || !self.has_other_primary(replica))
     }
 

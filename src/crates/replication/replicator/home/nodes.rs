@@ -9,7 +9,7 @@ use grapevine_protocol::{Moment, TopicName};
 use super::Phase;
 use crate::Replicator;
 use crate::events::{Leaving, Member};
-use crate::frame::{FrameError, HOMES_REVISION, HomeStep, Payload, REPLICA_NODES_MAX};
+use crate::frame::{FrameError, HomeStep, Payload, REPLICA_NODES_MAX};
 
 /// A node to which there is no stream.
 #[derive(Clone, Copy, Debug)]
@@ -44,32 +44,16 @@ impl Absence {
 }
 
 impl Replicator {
-    /// The members that are older builds, and store and deliver their own messages.
-    pub fn members_without_homes(&self) -> Vec<NodeId> {
-        let members = self.members.iter().flat_map(BTreeMap::values);
-        members.filter(|it| !it.speaks_version_4()).map(|it| it.node).collect()
-    }
-
-    pub(in crate::replicator) fn is_older_member(&self, node: NodeId) -> bool {
-        let member = self.members.as_ref().and_then(|members| members.get(&node));
-        member.is_some_and(|it| !it.speaks_version_4()) && !self.knows_homes(node)
-    }
-
-    /// Whether there is a stream to `node`, and it knows the frames about homes.
-    pub(super) fn knows_homes(&self, node: NodeId) -> bool {
-        self.has_revision(node, HOMES_REVISION)
-    }
-
-    /// The nodes for which that is so.
+    /// The nodes to which this one is connected.
     pub(super) fn nodes_in_reach(&self) -> Vec<NodeId> {
-        self.streams.keys().copied().filter(|node| self.knows_homes(*node)).collect()
+        self.streams.keys().copied().filter(|node| self.is_connected(*node)).collect()
     }
 
     /// The nodes that this one takes for alive, as other nodes are told.
     pub(super) fn living_nodes(&self) -> Vec<NodeId> {
         let members = self.members.iter().flat_map(BTreeMap::keys).copied();
         let mut all = BTreeSet::from_iter(members.chain(self.nodes_in_reach()));
-        all.retain(|node| !self.is_older_member(*node) && !self.has_left(*node));
+        all.retain(|node| !self.has_left(*node));
         all.into_iter().take(REPLICA_NODES_MAX).collect()
     }
 
@@ -95,7 +79,7 @@ impl Replicator {
         let mut all = BTreeSet::from_iter(self.living_nodes().into_iter().chain(restored));
         all.remove(&self.me);
         for &node in &all {
-            if !self.knows_homes(node) {
+            if !self.is_connected(node) {
                 self.homes.absence(node, now);
             }
         }
@@ -130,7 +114,7 @@ impl Replicator {
         self.homes.note_change_of_members();
     }
 
-    /// A node has announced on a new stream that it knows homes. It may have been another's home,
+    /// The first frame of a node has arrived on a new stream. It may have been another's home,
     /// or have messages, so each home waits for its answer.
     pub(in crate::replicator) fn node_reached(&mut self, now: Moment, node: NodeId) {
         self.homes.end_absence(node);

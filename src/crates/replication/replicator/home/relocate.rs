@@ -47,16 +47,13 @@ impl Replicator {
         let stays = |node: &NodeId| self.streams.get(node).is_some_and(|it| !it.is_leaving);
         let may_move = self.nodes_in_reach().iter().any(stays);
         // A node that has just started has no streams yet, and may turn out to be the home.
-        let is_expected = |it: &Member| {
-            it.accepts_replicas && it.speaks_version_4() && !self.knows_homes(it.node)
-        };
+        let is_expected = |it: &Member| it.accepts_replicas && !self.is_connected(it.node);
         let expects_streams = self.members.as_ref().is_none_or(|all| all.values().any(is_expected));
         let has_left = |topic: &TopicName, home: &Home| match (&home.phase, home.claim) {
             (Phase::Leading(_), _) => !self.has_anything_of(topic, home) || !may_move,
-            (Phase::Following(follower), Some(claim)) if self.knows_homes(claim.primary) => {
+            (Phase::Following(follower), Some(claim)) if self.is_connected(claim.primary) => {
                 follower.is_confirmed() && self.has_handed_over(topic, home)
             }
-            (Phase::Asking(_), _) if home.role() == HomeRole::NoHome => true,
             (Phase::Asking(_), _) => !may_move && !expects_streams,
             (Phase::Following(_), _) => true,
         };
@@ -66,9 +63,7 @@ impl Replicator {
     /// Whether no home, present or future, needs anything of this node.
     pub(super) fn has_nothing_for_homes(&self) -> bool {
         self.homes.iter().all(|(topic, home)| {
-            home.role() == HomeRole::NoHome
-                || !self.has_anything_of(topic, home)
-                || self.has_handed_over(topic, home)
+            !self.has_anything_of(topic, home) || self.has_handed_over(topic, home)
         })
     }
 
@@ -93,7 +88,7 @@ impl Replicator {
     /// The nodes that could be a home.
     fn next_homes(&self, now: Moment) -> Vec<NodeId> {
         let mut nodes = self.available_nodes(now);
-        nodes.retain(|node| self.knows_homes(*node) && !self.is_silent(*node));
+        nodes.retain(|node| self.is_connected(*node) && !self.is_silent(*node));
         nodes
     }
 

@@ -19,7 +19,7 @@ use crate::frame::{FrameError, HomeStatus, HomeStep, Payload, REPLICA_NODES_MAX}
 impl Replicator {
     /// Sends the claim of a topic to a node.
     pub(super) fn tell(&mut self, now: Moment, topic: &TopicName, to: NodeId, step: HomeStep) {
-        let Some(home) = self.homes.get(topic).filter(|_| self.knows_homes(to)) else { return };
+        let Some(home) = self.homes.get(topic).filter(|_| self.is_connected(to)) else { return };
         let has_members =
             matches!(step, HomeStep::Replies | HomeStep::Works { .. } | HomeStep::Answers { .. });
         let members = if has_members {

@@ -120,14 +120,13 @@ impl Replicator {
         let mut awaited = wait.map(|wait| wait.awaited.clone()).unwrap_or_default();
         let timeout = self.home_timeout();
         awaited.retain(|&node, awaited| {
-            if self.knows_homes(node) {
+            if self.is_connected(node) {
                 return now.since(awaited.progress_at) >= timeout;
             }
             let absence = *self.homes.absence(node, now);
             absence.has_left()
                 || absence.duration(now) >= timeout
                 || absence.is_down() && self.is_replicated(topic)
-                || self.is_older_member(node)
                 || !self.expects(node)
         });
         if let Some(wait) = self.homes.get_mut(topic).and_then(|home| home.phase.wait_mut()) {

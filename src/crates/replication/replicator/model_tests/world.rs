@@ -438,7 +438,6 @@ impl World {
             accepts_replicas: self.machines[slot(node)].leaving == Leaving::No,
             is_suspect: false,
             is_same_zone: false,
-            wire: 3,
         });
         let members = Vec::from_iter(members);
         self.tell(x, Input::Members(members)).expect("no rule is about that");

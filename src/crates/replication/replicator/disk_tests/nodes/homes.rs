@@ -4,7 +4,7 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 
 use super::{Nodes, STEP};
-use crate::frame::{Frame, Payload, REVISION_TOPIC};
+use crate::frame::{Frame, Payload};
 use crate::{
     Chapter, ChapterState, HOME_MOVE_MAX, HomeChange, HomePolicy, HomeProgress, HomeRole, Input,
     Leaving, Output, PendingAction, SavedHomes, Term,
@@ -26,8 +26,6 @@ pub(super) struct HomeState {
     held: Option<Vec<Output>>,
     /// Whether only its frames about claims arrive.
     drops_other_frames: bool,
-    /// Whether it acts as a build from before homes.
-    is_older: bool,
 }
 
 impl HomeState {
@@ -56,36 +54,11 @@ fn topic() -> TopicName {
 impl Nodes {
     /// Sets the policy at these nodes at once. If only one has it, that becomes the home.
     pub(crate) fn set_home_policy(&mut self, indexes: &[usize]) {
-        for node in &mut self.nodes {
-            node.wire = 4;
-        }
-        self.tell_members();
-        self.work();
         for &index in indexes {
             self.nodes[index].homes.has_policy = true;
             self.begin_homes(index);
         }
         self.work();
-    }
-
-    /// Restarts a node as a build from before homes, which takes the chapter back that it wrote.
-    pub(crate) fn downgrade(&mut self, index: usize, chapter: &Chapter) {
-        self.kill(index);
-        self.nodes[index].wire = 3;
-        self.nodes[index].homes = HomeState { is_older: true, ..HomeState::default() };
-        self.start(index);
-        self.tell(index, Input::Failback(chapter));
-    }
-
-    /// The frame as it arrives. An older build announces no revision, and ignores that of others.
-    pub(super) fn as_received(&self, frame: Vec<u8>, from: usize, to: usize) -> Vec<u8> {
-        let Frame { seen, chapter, .. } = Frame::decode(&frame).unwrap();
-        let chapter = chapter.chapter().unwrap();
-        let has_older_end = self.nodes[from].homes.is_older || self.nodes[to].homes.is_older;
-        if !has_older_end || *chapter.topic != *REVISION_TOPIC {
-            return frame;
-        }
-        Frame::new(seen, &Chapter { number: 0, ..chapter }, Payload::NoReplica).encode()
     }
 
     pub(super) fn begin_homes(&mut self, index: usize) {
