@@ -1,5 +1,6 @@
 //! Disk space: the limit of `-max-disk-bytes`, and an alarm before the disk is full.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_admin::health::Disk;
@@ -135,6 +136,11 @@ impl DiskSpace {
             }
         }
     }
+}
+
+/// The system's error for a full disk.
+pub(crate) fn full() -> io::Error {
+    rustix::io::Errno::NOSPC.into()
 }
 
 /// Size and free bytes of the data path's file system; `None` if it does not answer.

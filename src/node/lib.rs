@@ -51,4 +51,4 @@ pub use start::gateway::run_gateway;
 pub use start::nsqlookupd::run_lookupd;
 pub use start::{StartError, preflight, run};
 pub use startup::Startup;
-pub use topic::{StoreError, Stored, Topic};
+pub use topic::{PendingAck, StoreError, Topic};

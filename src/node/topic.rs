@@ -1,7 +1,7 @@
 //! A topic of this node: the broker's topic behind a lock, with its files and deadlines.
 //!
 //! A publish enters the [`PublishQueue`]. A [`Publisher`] appends its batch under the lock, and
-//! returns where it is [`Stored`]. The client gets `OK` when that place is durable.
+//! returns a [`PendingAck`]. The client gets `OK` when the batch is durable.
 //!
 //! Each of these types owns some of the topic's state:
 //!
@@ -21,7 +21,6 @@
 //! [`Topic::unlocked`]. So a topic whose disk hangs costs a few threads, however many clients it
 //! has.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -70,7 +69,7 @@ mod store_error;
 mod tests;
 mod waiters;
 
-pub use self::durability::Stored;
+pub use self::durability::PendingAck;
 pub(crate) use self::group_sync::{GroupSync, Syncs};
 pub(crate) use self::keys::push_with_keys;
 pub(crate) use self::meter::{Meter, Reading};
@@ -204,12 +203,16 @@ impl Topic {
     }
 
     /// Stores a batch and wakes consumers. The thread waits for the topic's lock, so clients use
-    /// [`commit`](Self::commit). Await [`Stored::durable`] before acknowledging.
+    /// [`commit`](Self::commit). Await [`PendingAck::durable`] before acknowledging.
     ///
     /// # Errors
     ///
     /// [`StoreError`]; nothing was stored. The node's health has disk errors too.
-    pub fn publish(self: &Arc<Self>, batch: &mut Batch, now: Now) -> Result<Stored, StoreError> {
+    pub fn publish(
+        self: &Arc<Self>,
+        batch: &mut Batch,
+        now: Now,
+    ) -> Result<PendingAck, StoreError> {
         Publisher::new(self).publish(Source::Publisher, batch, now)
     }
 
@@ -218,7 +221,7 @@ impl Topic {
     pub(crate) fn commit(
         self: &Arc<Self>,
         batch: &mut Batch,
-    ) -> impl Future<Output = Result<Stored, StoreError>> {
+    ) -> impl Future<Output = Result<PendingAck, StoreError>> {
         self.commit_from(Source::Publisher, batch)
     }
 
@@ -226,7 +229,7 @@ impl Topic {
     ///
     /// # Errors
     ///
-    /// Those of [`publish`](Self::publish) and [`Stored::durable`].
+    /// Those of [`publish`](Self::publish) and [`PendingAck::durable`].
     pub async fn publish_durably(self: &Arc<Self>, batch: &mut Batch) -> Result<(), StoreError> {
         let stored = self.commit(batch).await?;
         stored.durable(self).await
@@ -474,11 +477,6 @@ impl HostedTopic for Topic {
     fn flags(&self) -> &TopicFlags {
         self.replication.flags()
     }
-}
-
-/// The system's error for a full disk.
-pub(crate) fn full() -> io::Error {
-    rustix::io::Errno::NOSPC.into()
 }
 
 fn close_all(deleted: Deleted) {

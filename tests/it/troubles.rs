@@ -70,7 +70,7 @@ fn a_dead_node_is_named_with_its_backlog_and_can_be_forgotten() {
     let mut cluster = Cluster::of(2);
     let dead = cluster.nodes[1].http();
     cluster.nodes[1].post_ok("/mpub?topic=t", b"1\n2\n3");
-    eventually_ok("the neighbour knows the backlog", || {
+    eventually_ok("the other node knows the backlog", || {
         let report = cluster.nodes[0].get("/health/report").json();
         let is_told = report["neighbours"][0]["backlog"]["only_here"] == 3;
         if is_told { Ok(()) } else { Err(report.to_string()) }
@@ -131,12 +131,12 @@ fn a_node_with_messages_waits_for_a_slow_one_to_hear_of_its_stop() {
 #[test]
 fn a_node_that_stops_passes_on_what_it_knows_of_other_stops() {
     let mut cluster = Cluster::of(2);
-    let [witness, stopped] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    let [recipient, stopped] = &mut cluster.nodes[..] else { panic!("two nodes") };
     stopped.post_ok("/pub?topic=t", b"stays");
     assert!(stopped.terminate().success());
-    let new = Nsqd::start(&[&format!("-gossip-seed-address={}", witness.gossip())]);
-    eventually("they meet", || witness.get("/nodes").json()["producers"][1].is_object());
-    assert!(witness.terminate().success());
+    let new = Nsqd::start(&[&format!("-gossip-seed-address={}", recipient.gossip())]);
+    eventually("they meet", || recipient.get("/nodes").json()["producers"][1].is_object());
+    assert!(recipient.terminate().success());
     eventually("it is named", || trouble(&new, "restart")["messages"] == 1);
 }
 

@@ -132,7 +132,7 @@ pub struct NodeHealth {
     pub is_draining: bool,
     /// Seconds since its start; `None` without a report.
     pub uptime: Option<u64>,
-    /// Its messages. Without a report, what it has last told a neighbour.
+    /// Its messages. Without a report, what it has last told another node.
     pub backlog: Option<Backlog>,
     /// The disk space for its messages.
     pub disk: Option<Disk>,

@@ -212,27 +212,27 @@ fn a_missing_node_and_an_older_build_are_warnings() {
 }
 
 /// A node that knows of a stop of `c`, which had 5,000 messages.
-fn witness(name: &str, epoch: u64, stage: StopStage, seconds: u64) -> SurveyedNode {
+fn recipient(name: &str, epoch: u64, stage: StopStage, seconds: u64) -> SurveyedNode {
     let stop = Stop { node: "c".into(), name: "c".into(), epoch, stage, seconds, only_here: 5_000 };
     node(name, Report { stops: vec![stop], ..Report::default() })
 }
 
 #[test]
 fn a_stopped_node_with_messages_is_an_error_once_it_is_no_restart() {
-    let restart = health(&[witness("a", 1, StopStage::Ended, 29)]);
+    let restart = health(&[recipient("a", 1, StopStage::Ended, 29)]);
     assert!(restart.is_well && restart.troubles[0].messages == 5_000);
-    let stopped = witness("a", 1, StopStage::Ended, 180);
+    let stopped = recipient("a", 1, StopStage::Ended, 180);
     let text = "c is stopped since 07:57 UTC, with 5,000 messages that no other node has";
-    let found = health(&[stopped.clone(), witness("b", 0, StopStage::Settled, 999)]);
+    let found = health(&[stopped.clone(), recipient("b", 0, StopStage::Settled, 999)]);
     assert_eq!((found.troubles[0].level, &*found.troubles[0].text), (Level::Error, text));
-    assert_eq!(texts(&[stopped.clone(), witness("b", 1, StopStage::Settled, 1)]), [""; 0]);
+    assert_eq!(texts(&[stopped.clone(), recipient("b", 1, StopStage::Settled, 1)]), [""; 0]);
     assert_eq!(texts(&[stopped, missing("c", &[])]), [""; 0]);
 }
 
 #[test]
 fn only_a_node_that_has_just_closed_its_ports_need_not_answer() {
     let is_well =
-        |stage, seconds| health(&[witness("a", 1, stage, seconds), silent("c", true)]).is_well;
+        |stage, seconds| health(&[recipient("a", 1, stage, seconds), silent("c", true)]).is_well;
     assert!(is_well(StopStage::Closing, 1));
     assert!(!is_well(StopStage::Closing, 30));
     assert!(!is_well(StopStage::Draining, 1) && !is_well(StopStage::Settled, 1));

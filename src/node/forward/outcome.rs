@@ -105,7 +105,7 @@ mod tests {
     use grapevine_protocol::PublishFailure::{Refused, Unclear};
 
     use super::*;
-    use crate::topic::full;
+    use crate::disk_space::full;
 
     fn at_client(error: impl Into<StoreError>) -> Outcome {
         Outcome::decode(&Outcome::failed(error).encode(), 1).unwrap()

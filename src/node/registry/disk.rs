@@ -6,9 +6,8 @@ use std::io;
 use grapevine_protocol::TopicName;
 
 use super::Registry;
-use crate::disk_space::size_and_free;
+use crate::disk_space::{full, size_and_free};
 use crate::health::Task;
-use crate::topic::full;
 
 /// Bytes that must fit on the disk before a failing topic counts as healthy: space for some
 /// messages, not only for a directory entry.
@@ -16,18 +15,18 @@ const PROBE_BYTES: usize = 64 * 1024;
 
 impl Registry {
     /// Whether the disk is so full that the reserve was given up, and nothing new may be written.
-    pub(crate) fn is_disk_full(&self) -> bool {
+    pub(crate) fn has_given_up_reserve(&self) -> bool {
         self.reserve.is_given_up()
     }
 
     /// Whether the disk is full, or `-max-disk-bytes` is reached.
     pub(crate) fn lacks_space(&self) -> bool {
-        self.disk_space.is_over() || self.is_disk_full()
+        self.disk_space.is_over() || self.has_given_up_reserve()
     }
 
     /// Checks that new files may be written.
     pub(super) fn check_disk_space(&self) -> io::Result<()> {
-        if self.is_disk_full() { Err(full()) } else { Ok(()) }
+        if self.has_given_up_reserve() { Err(full()) } else { Ok(()) }
     }
 
     /// Frees what space it can, at the beginning of a round.
@@ -55,8 +54,8 @@ impl Registry {
         }
     }
 
-    /// Deletes the oldest retained messages of all topics, until `bytes` are freed. Returns the bytes
-    /// freed.
+    /// Deletes the oldest retained messages of all topics, until `bytes` are freed. Returns the
+    /// bytes freed.
     fn give_up_history(&self, bytes: u64) -> u64 {
         if bytes == 0 || self.policies().is_empty() {
             return 0;
@@ -77,8 +76,8 @@ impl Registry {
         freed
     }
 
-    /// Tests the disk for tasks that failed and were not tried since. The topics' own rounds end the
-    /// other troubles.
+    /// Tests the disk for tasks that failed and were not tried since. The topics' own rounds end
+    /// the other troubles.
     pub(super) fn retry_failed_tasks(&self) {
         let was_full = self.reserve.is_given_up();
         let has_space = self.reserve.restore();

@@ -47,8 +47,8 @@ impl Ends {
         Self { own_address, address: Some(member.address), epoch: member.epoch }
     }
 
-    /// The ends of a stream to a process that has greeted with `epoch`. `member`: the newest process
-    /// of its node in gossip.
+    /// The ends of a stream to a process that has greeted with `epoch`. `member`: the newest
+    /// process of its node in gossip.
     pub(crate) fn of_greeting(
         own_address: SocketAddr,
         member: Option<&agent::Member>,

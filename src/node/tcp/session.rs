@@ -24,7 +24,7 @@ use crate::client::{Client, Layers};
 use crate::gateway::legs::Legs;
 use crate::gateway::relay::Relay;
 use crate::listener::Port;
-use crate::topic::{Stored, Topic};
+use crate::topic::{PendingAck, Topic};
 
 mod auth;
 mod delivery;
@@ -109,7 +109,7 @@ pub(crate) struct Session {
     /// The topic of the last publish.
     recent: Option<Arc<Topic>>,
     /// Publishes that are acknowledged once they are synced, or have their replicas.
-    awaiting_durability: Vec<(Arc<Topic>, Verb, Stored)>,
+    awaiting_durability: Vec<(Arc<Topic>, Verb, PendingAck)>,
     output: BytesMut,
     has_responses: bool,
     /// The output holds a message delivered for the first time.

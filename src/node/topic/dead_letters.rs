@@ -13,7 +13,7 @@ use grapevine_protocol::documents::LetterView;
 use grapevine_storage::{Batch, DirDisk, Disk, StoredMessage};
 
 use super::publisher::{Destination, Publisher, Source};
-use super::{StoreError, Stored, Topic};
+use super::{PendingAck, StoreError, Topic};
 
 /// File of older builds in the folder of a topic with dead letters: the origin of each, one JSON
 /// object a line.
@@ -132,7 +132,7 @@ impl<'a> DeadLetters<'a> {
         is_dropped
     }
 
-    /// Stores messages for one of the topic's channels alone. Await [`Stored::durable`] before
+    /// Stores messages for one of the topic's channels alone. Await [`PendingAck::durable`] before
     /// they go elsewhere. `None`: there is no such channel.
     ///
     /// # Errors
@@ -142,7 +142,7 @@ impl<'a> DeadLetters<'a> {
         self,
         channel: &str,
         mut letters: Vec<StoredMessage<'static>>,
-    ) -> Result<Option<Stored>, StoreError> {
+    ) -> Result<Option<PendingAck>, StoreError> {
         let now = self.topic.now();
         let mut wakes = Wakes::default();
         for letter in &mut letters {
@@ -169,7 +169,7 @@ impl<'a> DeadLetters<'a> {
         // Consumers wake after the save, so that each message is stored before it is finished.
         wakes.wake();
         Ok(returned?
-            .map(|stored| Stored::new(Durability::without_repeats(stored, handle.waiters()))))
+            .map(|stored| PendingAck::new(Durability::without_repeats(stored, handle.waiters()))))
     }
 
     /// The notes of older builds about letters, by their ids. Damaged lines are left out.

@@ -12,14 +12,13 @@ use grapevine_protocol::Moment;
 use grapevine_replication::{Chapter, ReplicaTarget};
 use grapevine_storage::{ChapterName, LogId};
 
-use super::{StoreError, Topic};
-use crate::topic::ChapterWaiters;
+use super::{ChapterWaiters, StoreError, Topic};
 
-/// A batch that was stored. It may still be awaiting durability.
+/// The `OK` for a batch that was stored. It may still be awaiting durability.
 #[derive(Clone)]
-pub struct Stored(Durability<ChapterWaiters>);
+pub struct PendingAck(Durability<ChapterWaiters>);
 
-impl Stored {
+impl PendingAck {
     pub(super) const fn new(durability: Durability<ChapterWaiters>) -> Self {
         Self(durability)
     }

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::publisher::{Publisher, Source};
-use super::{StoreError, Stored, Topic};
+use super::{PendingAck, StoreError, Topic};
 use crate::stalls;
 
 /// Most bytes of batches that are merged. Beyond that, copying costs more than another write.
@@ -47,11 +47,11 @@ struct Queued {
 /// The batch goes back, since it tells what was cut or repeated, and its buffer is used again.
 struct Reply {
     batch: Batch,
-    result: Result<Stored, StoreError>,
+    result: Result<PendingAck, StoreError>,
 }
 
 impl Queued {
-    fn answer(self, result: Result<Stored, StoreError>) {
+    fn answer(self, result: Result<PendingAck, StoreError>) {
         // The publisher may be gone.
         let _ = self.reply.send(Reply { batch: self.batch, result });
     }
@@ -63,7 +63,7 @@ impl Topic {
         self: &Arc<Self>,
         source: Source,
         batch: &mut Batch,
-    ) -> impl Future<Output = Result<Stored, StoreError>> {
+    ) -> impl Future<Output = Result<PendingAck, StoreError>> {
         self.publishes.commit(self, source, batch)
     }
 }
@@ -79,7 +79,7 @@ impl PublishQueue {
         topic: &Arc<Topic>,
         source: Source,
         batch: &mut Batch,
-    ) -> Result<Stored, StoreError> {
+    ) -> Result<PendingAck, StoreError> {
         // On a slow disk the publisher's task must stay free to send heartbeats.
         let is_writer = !stalls::is_slow() && self.begin_writing();
         if is_writer && may_write_now(topic) {

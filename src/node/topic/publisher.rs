@@ -7,7 +7,8 @@ use grapevine_executor::{Durability, DurabilityHost as _, Replicated, TopicRepli
 use grapevine_replication::Route;
 use grapevine_storage::{Batch, LogId};
 
-use super::{Core, StoreError, Stored, Topic, full};
+use super::{Core, PendingAck, StoreError, Topic};
+use crate::disk_space::full;
 use crate::health::Task;
 use crate::registry::Registry;
 
@@ -58,7 +59,7 @@ impl<'a> Publisher<'a> {
         source: Source,
         batch: &mut Batch,
         now: Now,
-    ) -> Result<Stored, StoreError> {
+    ) -> Result<PendingAck, StoreError> {
         self.store(source, self.destination(), batch, now)
     }
 
@@ -69,7 +70,7 @@ impl<'a> Publisher<'a> {
         destination: Destination,
         batch: &mut Batch,
         now: Now,
-    ) -> Result<Stored, StoreError> {
+    ) -> Result<PendingAck, StoreError> {
         let topic = self.topic;
         let count = batch.len() as u64;
         let mut handle = self.replication_handle(destination, now);
@@ -93,7 +94,7 @@ impl<'a> Publisher<'a> {
 
     /// Stores the merged batches of several publishers, all or none. After `None` each of them must
     /// be [published](Self::publish) alone, which also finds and counts the reason for a refusal.
-    pub(super) fn publish_merged(self, merged: &mut Batch) -> Option<Stored> {
+    pub(super) fn publish_merged(self, merged: &mut Batch) -> Option<PendingAck> {
         let registry = &self.topic.registry;
         let destination = self.destination();
         let now = self.topic.now();
@@ -137,7 +138,7 @@ impl<'a> Publisher<'a> {
         }
         // Messages from another topic free as much space there.
         let is_over = source != Source::Topic && registry.disk_space().is_over();
-        let lacks_space = is_over || registry.is_disk_full();
+        let lacks_space = is_over || registry.has_given_up_reserve();
         // The disk of this node is no reason to refuse what the home will store.
         if lacks_space && source != Source::Topic && !self.topic.stores_here() {
             return Err(PublishError::NotHome.into());
@@ -147,7 +148,7 @@ impl<'a> Publisher<'a> {
             core.count_rejected(batch.len() as u64);
             return Err(StoreError::DiskLimit);
         }
-        if registry.is_disk_full() && needs_disk(core) {
+        if registry.has_given_up_reserve() && needs_disk(core) {
             return Err(PublishError::Disk(full()).into());
         }
         Ok(())
@@ -160,7 +161,7 @@ impl<'a> Publisher<'a> {
         batch: &mut Batch,
         now: Now,
         wakes: &mut Wakes,
-    ) -> Result<Stored, PublishError> {
+    ) -> Result<PendingAck, PublishError> {
         let (place, waiters) = match handle {
             Some(handle) => (handle.publish(core, batch, wakes)?, handle.waiters()),
             None => {
@@ -168,7 +169,7 @@ impl<'a> Publisher<'a> {
                 (BatchEnd { log_id: LogId::OWN, name: None, end }, None)
             }
         };
-        Ok(Stored::new(Durability::new(core, batch, place, waiters)))
+        Ok(PendingAck::new(Durability::new(core, batch, place, waiters)))
     }
 
     /// Clears any trouble with writes, and asks for a background sync if `-sync-every` is reached.

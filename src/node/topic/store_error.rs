@@ -83,7 +83,7 @@ mod tests {
     use grapevine_protocol::{ClientError, Verb};
 
     use super::*;
-    use crate::topic::full;
+    use crate::disk_space::full;
 
     #[test]
     fn a_gateway_reads_each_error_frame_as_its_node_means_it() {
