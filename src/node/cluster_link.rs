@@ -2,6 +2,7 @@
 //! nsqlookupds, and reads the cluster's view.
 
 pub(crate) mod lookupd;
+mod source;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -29,6 +29,7 @@ mod replication;
 mod stalls;
 mod start;
 mod startup;
+mod statistics;
 mod statsd;
 mod stop;
 mod tcp;

@@ -12,8 +12,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{error, info, warn};
 
 use self::report::{Report, Reported};
-use crate::http::statistics;
 use crate::node::Node;
+use crate::statistics;
 
 mod report;
 

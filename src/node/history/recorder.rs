@@ -243,7 +243,7 @@ fn for_whole_step(sample: Sample, ticks: usize, span: Span) -> Sample {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::statistics::memory;
+    use crate::statistics::memory;
 
     /// The program's own, because the measurement below depends on it.
     #[global_allocator]

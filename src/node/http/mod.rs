@@ -11,7 +11,6 @@ mod drain;
 pub(super) mod gateway;
 mod history;
 mod homes;
-mod lookup;
 mod message;
 mod metrics;
 mod peek;
@@ -21,7 +20,6 @@ pub(super) mod replay;
 mod replicas;
 mod report;
 mod serving;
-pub(super) mod statistics;
 mod stats;
 mod status;
 #[cfg(test)]

@@ -19,8 +19,8 @@ use hdrhistogram::Histogram;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::statistics::{latency_ns, memory};
 use super::status::WithDrain;
+use crate::statistics::{latency_ns, memory};
 use crate::{Client, Node};
 
 /// `GET /stats`. Unknown names are no error; they match nothing.

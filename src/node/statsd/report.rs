@@ -10,7 +10,7 @@ use grapevine_protocol::documents::MemoryStats;
 use grapevine_protocol::{ChannelName, TopicName};
 use hdrhistogram::Histogram;
 
-use crate::http::statistics::latency_ns;
+use crate::statistics::latency_ns;
 
 /// Counters at the last report, since a report has only what was added.
 #[derive(Debug, Default)]

@@ -36,6 +36,7 @@ const ROWS: &[&[&str]] = &[
     &["health"],
     &["stalls"],
     &["startup"],
+    &["statistics"],
 ];
 
 /// A file of the node.

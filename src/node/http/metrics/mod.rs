@@ -18,7 +18,7 @@ use http::{HeaderMap, StatusCode};
 use tokio::sync::Semaphore;
 
 use self::exposition::{Exposition, Format};
-use super::statistics::memory;
+use crate::statistics::memory;
 use crate::{ClusterLink, Node, stalls};
 
 /// `GET /metrics` of a node. It has all series also while the disk hangs: a topic whose lock is

@@ -13,7 +13,7 @@ use grapevine_protocol::documents::{
 };
 use grapevine_protocol::{ChannelName, TopicName};
 
-use crate::ClusterLink;
+use super::ClusterLink;
 
 /// Reads the gossip view, writes through the gossip handle; never waits for another node.
 impl LookupSource for ClusterLink {
