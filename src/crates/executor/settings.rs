@@ -247,7 +247,7 @@ impl<H: Host> Executor<'_, H> {
         match aspect {
             Aspect::Pause => self.follow_pause(queue),
             Aspect::NodePause if self.has_home(queue.topic()) => self.follow_pause(queue),
-            Aspect::NodePause => {}
+            Aspect::NodePause | Aspect::Recreation => {}
             Aspect::Creation => self.follow_creation(queue),
             Aspect::Emptying => self.follow_emptying(queue, cutoff()),
             Aspect::Deletion => self.follow_deletion(queue, cutoff()),
@@ -275,7 +275,7 @@ impl<H: Host> Executor<'_, H> {
     /// that must now keep theirs.
     fn note_existing(self, queue: &Queue) {
         if !queue.is_ephemeral() && self.host().replicator().settings().is_deleted(queue) {
-            self.record(&queue.subject(Aspect::Creation), Value::Recreated);
+            self.record(&queue.subject(Aspect::Recreation), Value::Recreated);
         }
     }
 

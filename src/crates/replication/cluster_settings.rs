@@ -153,7 +153,7 @@ impl ClusterSettings {
     pub fn is_deleted(&self, queue: &Queue) -> bool {
         let deleted_at = self.deleted_at(queue);
         let is_created_since = |(_, aspect, entry): (&Queue, Aspect, &Entry)| {
-            aspect == Aspect::Creation && entry.at() > deleted_at
+            matches!(aspect, Aspect::Creation | Aspect::Recreation) && entry.at() > deleted_at
         };
         deleted_at > 0 && !self.within(queue).any(is_created_since)
     }
@@ -174,15 +174,15 @@ impl ClusterSettings {
     /// The amendments that end the cluster's pauses and creations of a queue whose name is gone, and
     /// of its channels.
     pub fn releases(&self, queue: &Queue) -> Vec<(Subject, Entry)> {
-        let releases = self.within(queue).filter_map(|(of, aspect, entry)| {
-            let value = match (aspect, entry.value()) {
-                (Aspect::Pause, Value::Paused) => Value::Released,
-                (Aspect::Creation, Value::Created) => Value::Recreated,
-                _ => return None,
-            };
-            Some((of.subject(aspect), entry.amended(value)))
+        let active = self.within(queue).filter(|(_, aspect, entry)| {
+            matches!(
+                (aspect, entry.value()),
+                (Aspect::Pause, Value::Paused) | (Aspect::Creation, Value::Created)
+            )
         });
-        releases.collect()
+        active
+            .map(|(of, aspect, entry)| (of.subject(aspect), entry.amended(Value::Released)))
+            .collect()
     }
 
     /// When a topic was last emptied or deleted in the cluster, in Unix milliseconds by the clock of

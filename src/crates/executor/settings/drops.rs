@@ -56,12 +56,18 @@ impl<H: Host> Executor<'_, H> {
             }
             channels.iter().try_for_each(|it| empty_channel(core, it, cutoff, now, wakes))
         });
-        if cutoff.covers_all() && queue.channel().is_none() {
+        // A request to create a channel may have overtaken the deletion.
+        let is_created = |channel: &ChannelName| {
+            self.host().replicator().settings().is_created(&queue.with_channel(channel))
+        };
+        if cutoff.covers_all() && queue.channel().is_none() && !channels.iter().any(is_created) {
             return self.host().delete_topic(topic);
         }
         for channel in &channels {
             let deleted = self.change(topic, |core, now, wakes| {
-                if !cutoff.covers_all() && self.needs_channel(core, queue, channel, now) {
+                if is_created(channel)
+                    || !cutoff.covers_all() && self.needs_channel(core, queue, channel, now)
+                {
                     self.keep(core, &queue.with_channel(channel), wakes);
                     return None;
                 }

@@ -60,9 +60,10 @@ impl Section {
             Subject::Queue(_, Aspect::Pause) => Self::Pauses,
             Subject::Queue(_, Aspect::Factor) => Self::Factors,
             Subject::Queue(_, Aspect::NodePause | Aspect::NodeDeletion) => Self::NodeRequests,
-            Subject::Queue(_, Aspect::Creation | Aspect::Emptying | Aspect::Deletion) => {
-                Self::Changes
-            }
+            Subject::Queue(
+                _,
+                Aspect::Creation | Aspect::Recreation | Aspect::Emptying | Aspect::Deletion,
+            ) => Self::Changes,
         }
     }
 
@@ -128,6 +129,7 @@ fn encode_line(queue: &Queue, aspect: Aspect, entry: &Entry) -> String {
     let (key, word) = match (aspect, entry.value()) {
         (_, Value::Factor(factor)) => return format!("{topic} {at} {node} {factor}\n"),
         (_, Value::Paused) => (key(TOPIC_PAUSE), "paused".to_owned()),
+        (Aspect::Creation, Value::Released) => (key(TOPIC), "released".to_owned()),
         (_, Value::Released) => (key(TOPIC_PAUSE), "released".to_owned()),
         (_, Value::Resumed) => (key(TOPIC_PAUSE), "resumed".to_owned()),
         (_, Value::Created) => (key(TOPIC), "created".to_owned()),
@@ -187,7 +189,8 @@ fn pause_of(word: &str) -> Option<Value> {
 fn change_of(word: &str) -> Option<(Aspect, Value)> {
     match word.split_once('=') {
         None if word == "created" => Some((Aspect::Creation, Value::Created)),
-        None if word == "recreated" => Some((Aspect::Creation, Value::Recreated)),
+        None if word == "released" => Some((Aspect::Creation, Value::Released)),
+        None if word == "recreated" => Some((Aspect::Recreation, Value::Recreated)),
         Some(("emptied", time)) => Some((Aspect::Emptying, Value::DropsBefore(time.parse().ok()?))),
         Some(("deleted", time)) => Some((Aspect::Deletion, Value::DropsBefore(time.parse().ok()?))),
         _ => None,

@@ -32,8 +32,10 @@ pub enum Aspect {
     Pause,
     /// The last such request at a single node, with nsqd's routes: `Paused` or `Resumed`.
     NodePause,
-    /// Its last creation that other nodes must know of: `Created` or `Recreated`.
+    /// The last request to give a channel to all nodes: `Created` or `Released`.
     Creation,
+    /// The last time that a node had it again after its deletion: `Recreated`.
+    Recreation,
     /// The last request to empty it in the cluster: `DropsBefore`.
     Emptying,
     /// The last request to delete it in the cluster: `DropsBefore`.
@@ -54,13 +56,14 @@ impl Aspect {
 pub enum Value {
     /// The queue is paused.
     Paused,
-    /// The cluster's pause has ended, because the queue was unpaused at one node, or its name was
-    /// deleted. Each node keeps the state that it has, and a new queue begins unpaused.
+    /// Each node that has the topic creates the channel.
+    Created,
+    /// The cluster's pause or creation has ended, because the name was deleted, or the queue was
+    /// unpaused at one node. Each node keeps what it has, and a new queue begins unpaused.
     Released,
     /// The queue is resumed.
     Resumed,
-    /// Each node that has the topic creates the channel.
-    Created,
+
     /// A node has the queue again after its deletion. No other node needs to create it.
     Recreated,
     /// The request covers the messages from before this time, in Unix milliseconds. That is the

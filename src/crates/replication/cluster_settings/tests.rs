@@ -95,7 +95,7 @@ fn a_deletion_ends_what_came_before_and_a_creation_ends_the_deletion() {
     assert_eq!(pauses(&table), [None; 3]);
     assert!(!table.is_created(&queue("t/c")));
     assert_eq!(table.cleared_at(queue("t").topic()), 5, "its time was raised, but not this one");
-    request(&mut table, OTHER, "t/d", Aspect::Creation, Value::Recreated);
+    request(&mut table, OTHER, "t/d", Aspect::Recreation, Value::Recreated);
     assert_eq!(is_deleted(&table), [false, true, false, false]);
     assert!(!table.is_created(&queue("t/d")));
 }
@@ -121,7 +121,7 @@ fn each_section_is_written_as_it_is_read() {
         (Section::Factors, "t 17 N 3\nu 18 N 0\n"),
         (Section::NodeRequests, "t +pause 1 N true\nt +deletion 2 N true\nt c 3 N false\n"),
         (Section::Changes, "t +topic 1 N recreated\nt +topic 2 N deleted=1\nt c 3 N created\n"),
-        (Section::Changes, "t c 3 N emptied=2\n"),
+        (Section::Changes, "t c 1 N released\nt c 3 N emptied=2\n"),
     ] {
         let text = text.replace('N', node);
         let mut table = ClusterSettings::default();
