@@ -16,7 +16,8 @@ use crate::registry::{Registry, in_parallel};
 
 /// A restored node has not crashed. And it must deliver its replicas however old the backup is,
 /// which it would not if it knew that it has been away for longer than `-forget-after`. Nor
-/// must it follow the deletions that were requested since, because a backup may be restored to undo one.
+/// must it follow the deletions that were requested since, because a backup may be restored to undo
+/// one.
 const LEFT_OUT: [&str; 3] =
     [SmallFile::Starts.name(), SmallFile::LastAlive.name(), SmallFile::MemberSince.name()];
 

@@ -66,8 +66,8 @@ impl Exchange {
         swapped.await
     }
 
-    /// The same for anything of up to `bytes_max`. It goes in pieces, until both sides send an empty
-    /// one.
+    /// The same for anything of up to `bytes_max`. It goes in pieces, until both sides send an
+    /// empty one.
     pub(crate) async fn swap_long(
         &mut self,
         bytes: &[u8],

@@ -1,4 +1,5 @@
-//! A node that was away catches up with the queues that were created, emptied and deleted meanwhile.
+//! A node that was away catches up with the queues that were created, emptied and deleted
+//! meanwhile.
 
 use serde_json::Value;
 

@@ -112,8 +112,8 @@ impl<H: Host> Executor<'_, H> {
         self.topic_emptied(topic.name());
     }
 
-    /// Lets a topic refuse the ids from before it was last emptied or deleted in the cluster. Replicas
-    /// and nodes that were away still have them.
+    /// Lets a topic refuse the ids from before it was last emptied or deleted in the cluster.
+    /// Replicas and nodes that were away still have them.
     pub(crate) fn refuse_cleared_ids(self, topic: &H::Topic) {
         let cleared_at = self.host().replicator().settings().cleared_at(topic.name());
         if cleared_at > 0 {

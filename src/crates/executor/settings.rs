@@ -175,8 +175,8 @@ impl<H: Host> Executor<'_, H> {
         Section::ALL.map(|section| section.encode(replicator.settings()))
     }
 
-    /// Takes the entries of another node that are newer, applies them and saves them. The caller has
-    /// checked the text of policies. Returns whether there were any.
+    /// Takes the entries of another node that are newer, applies them and saves them. The caller
+    /// has checked the text of policies. Returns whether there were any.
     ///
     /// # Errors
     ///

@@ -105,8 +105,8 @@ impl ClusterSettings {
     }
 
     /// Takes an entry. Returns `false` if a greater one is known, or if the table is full and the
-    /// entry is the first to be forgotten. All nodes forget the same entries, so their tables become
-    /// equal even then.
+    /// entry is the first to be forgotten. All nodes forget the same entries, so their tables
+    /// become equal even then.
     pub(crate) fn merge(&mut self, subject: &Subject, entry: &Entry) -> bool {
         match self.get(subject) {
             Some(known) if known >= entry => return false,
@@ -171,8 +171,8 @@ impl ClusterSettings {
         at(queue).max(at(&queue.whole_topic()))
     }
 
-    /// The amendments that end the cluster's pauses and creations of a queue whose name is gone, and
-    /// of its channels.
+    /// The amendments that end the cluster's pauses and creations of a queue whose name is gone,
+    /// and of its channels.
     pub fn releases(&self, queue: &Queue) -> Vec<(Subject, Entry)> {
         let active = self.within(queue).filter(|(_, aspect, entry)| {
             matches!(
@@ -185,8 +185,8 @@ impl ClusterSettings {
             .collect()
     }
 
-    /// When a topic was last emptied or deleted in the cluster, in Unix milliseconds by the clock of
-    /// the node that got the request; 0: never. Dedup ids from before that do not count.
+    /// When a topic was last emptied or deleted in the cluster, in Unix milliseconds by the clock
+    /// of the node that got the request; 0: never. Dedup ids from before that do not count.
     pub fn cleared_at(&self, topic: &TopicName) -> u64 {
         let before = |aspect| self.of_topic(topic, aspect).and_then(Entry::drops_before);
         before(Aspect::Emptying).max(before(Aspect::Deletion)).unwrap_or(0)

@@ -1,8 +1,8 @@
 //! Exchanges the settings of the cluster with other nodes.
 //!
 //! Every few seconds a node and a random member compare their tables, and both keep the newer
-//! entries. After a change a node also calls some members at once, and it calls each node that comes
-//! within reach. A node that starts asks before it serves clients.
+//! entries. After a change a node also calls some members at once, and it calls each node that
+//! comes within reach. A node that starts asks before it serves clients.
 //!
 //! ```text
 //! both nodes   empty frame | a hash of each section | the sections that differ | done
@@ -54,8 +54,8 @@ const OLDER_SECTIONS: [Section; 3] = [Section::Pauses, Section::Factors, Section
 /// The encoding of each section.
 pub(super) type Sections = [Vec<u8>; Section::ALL.len()];
 
-/// Exchanges the settings with the other nodes, and waits up to `wait` for both sides to apply them.
-/// So the next request finds a change at any node. Returns whether all members have it.
+/// Exchanges the settings with the other nodes, and waits up to `wait` for both sides to apply
+/// them. So the next request finds a change at any node. Returns whether all members have it.
 pub(crate) async fn with_all(registry: &Arc<Registry>, wait: Duration) -> bool {
     let handle = registry.cluster().handle();
     let me = handle.identity().0;

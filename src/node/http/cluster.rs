@@ -1,5 +1,5 @@
-//! The routes below `/cluster/`, which nsqd does not have. One request at any node changes a queue at
-//! all nodes, also at those that are away.
+//! The routes below `/cluster/`, which nsqd does not have. One request at any node changes a queue
+//! at all nodes, also at those that are away.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +93,8 @@ async fn request(registry: &Arc<Registry>, query: &Query, request: Request) -> O
     Ok(empty())
 }
 
-/// The error for a request that the executor has not recorded. `if_full`: the code for a full table.
+/// The error for a request that the executor has not recorded. `if_full`: the code for a full
+/// table.
 pub(super) fn answer_of(
     recorded: Option<Result<(), Refusal>>,
     if_full: &'static str,
@@ -118,8 +119,9 @@ fn is_named(registry: &Registry, queue: &Queue) -> bool {
     }
 }
 
-/// Ends the cluster's pauses and creations of a queue and its channels, because nsqd's route deletes
-/// their names. So a new queue begins unpaused, and a node that returns does not create the old one.
+/// Ends the cluster's pauses and creations of a queue and its channels, because nsqd's route
+/// deletes their names. So a new queue begins unpaused, and a node that returns does not create the
+/// old one.
 pub(super) async fn release(registry: &Arc<Registry>, queue: Queue) {
     if !registry.read_settings(|settings| settings.releases(&queue).is_empty()) {
         registry.with_settings(move |executor| executor.release(&queue)).await;

@@ -28,7 +28,8 @@ const FIRST_EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 /// must not be unavailable for all of `-init-grace` because its seeds are down.
 const FIRST_SYNC_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The policies in force, and the signals between the registry and the task that exchanges settings.
+/// The policies in force, and the signals between the registry and the task that exchanges
+/// settings.
 #[derive(Debug, Default)]
 pub(super) struct SettingsLink {
     policies: ArcSwap<Policies>,

@@ -171,7 +171,8 @@ impl RequestLedger {
         self.messages.keys().copied()
     }
 
-    /// Whether a request may have dropped a message from a channel, or with `None` from the backlog.
+    /// Whether a request may have dropped a message from a channel, or with `None` from the
+    /// backlog.
     pub(crate) fn may_be_dropped(&self, number: u64, channel: Option<u32>) -> bool {
         let Some(message) = self.messages.get(&number) else { return false };
         let drops = |made: &Made| {

@@ -37,7 +37,8 @@ pub fn end_of_older<D: Disk>(
 }
 
 impl<D: Disk> Topic<D> {
-    /// Drops the unfinished messages of a channel that were published before the wall time `cutoff`.
+    /// Drops the unfinished messages of a channel that were published before the wall time
+    /// `cutoff`.
     ///
     /// # Errors
     ///

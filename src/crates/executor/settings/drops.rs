@@ -40,7 +40,8 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Drops the name of a queue that the cluster has deleted. Call this now and then for the names
-    /// that this node has inherited, because they may come from a node that had missed the deletion.
+    /// that this node has inherited, because they may come from a node that had missed the
+    /// deletion.
     pub fn forget_if_deleted(self, queue: &Queue) {
         if self.host().replicator().settings().is_deleted(queue) {
             self.host().forget_name(queue);
@@ -96,9 +97,9 @@ impl<H: Host> Executor<'_, H> {
         self.save_topic(topic);
     }
 
-    /// Whether a channel would exist again by now, if this node had followed the deletion of `queue`
-    /// at once. Its newer messages would be the topic's backlog then, unless other channels had got
-    /// them.
+    /// Whether a channel would exist again by now, if this node had followed the deletion of
+    /// `queue` at once. Its newer messages would be the topic's backlog then, unless other channels
+    /// had got them.
     fn needs_channel(
         self,
         core: &mut Topic<DiskOf<H>>,

@@ -75,8 +75,8 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Reads the settings, claims and expected nodes from before this start, except for the
-    /// policies. Returns whether damage has destroyed claims or expected nodes, which the other nodes
-    /// then send on their streams.
+    /// policies. Returns whether damage has destroyed claims or expected nodes, which the other
+    /// nodes then send on their streams.
     ///
     /// `addresses` are those by which operators know this node, its HTTP address first. A node that
     /// starts on an empty disk replaces the one that had them.

@@ -1,9 +1,9 @@
-//! Finishes the messages that a request has dropped in the replicas that this node does not deliver.
-//! Their primary may be away, and a failover would bring them back.
+//! Finishes the messages that a request has dropped in the replicas that this node does not
+//! deliver. Their primary may be away, and a failover would bring them back.
 //!
 //! Only the primary and the writer of a chapter may finish its records: a writer takes any other
-//! finished record as a sign that it has gone back to a snapshot. So other nodes wait with that until
-//! they become the primary, or the writer's process has ended.
+//! finished record as a sign that it has gone back to a snapshot. So other nodes wait with that
+//! until they become the primary, or the writer's process has ended.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -61,9 +61,9 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Finishes the dropped records of a chapter that this node is about to deliver. It may have got
-    /// them after the request, and they must not bring a deleted queue back. Returns whether that has
-    /// left nothing to deliver.
+    /// Finishes the dropped records of a chapter that this node is about to deliver. It may have
+    /// got them after the request, and they must not bring a deleted queue back. Returns whether
+    /// that has left nothing to deliver.
     pub(crate) fn drop_before_delivery(self, chapter: &Chapter) -> bool {
         let replicator = self.host().replicator();
         let settings = replicator.settings();
@@ -95,7 +95,8 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Finishes the records of a chapter that requests have dropped. Returns whether there were any.
+    /// Finishes the records of a chapter that requests have dropped. Returns whether there were
+    /// any.
     fn finish_dropped(self, chapter: &Chapter) -> bool {
         let dropped = self.state().settings().dropped.lock().remove(chapter);
         let Some(dropped) = dropped else { return false };
@@ -132,8 +133,9 @@ impl<H: Host> Executor<'_, H> {
     }
 }
 
-/// The channels of a replica whose older messages a request covers. If the chapter began as backlog,
-/// only its primary knows which messages were in a channel at the time, and the rest must stay.
+/// The channels of a replica whose older messages a request covers. If the chapter began as
+/// backlog, only its primary knows which messages were in a channel at the time, and the rest must
+/// stay.
 fn covered_channels(state: &ChapterState, queue: &Queue, aspect: Aspect) -> Vec<ChannelName> {
     let mut listed = Vec::from_iter(state.channels.keys().cloned());
     listed.retain(|name| !name.is_ephemeral() && **name != *BACKLOG);

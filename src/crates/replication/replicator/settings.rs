@@ -22,8 +22,8 @@ impl Replicator {
         &self.settings
     }
 
-    /// Takes an entry of the cluster's settings. Returns whether it is new, in which case the caller
-    /// must apply and save it.
+    /// Takes an entry of the cluster's settings. Returns whether it is new, in which case the
+    /// caller must apply and save it.
     pub fn merge_setting(&mut self, now: Moment, subject: &Subject, entry: &Entry) -> bool {
         if !self.settings.merge(subject, entry) {
             return false;

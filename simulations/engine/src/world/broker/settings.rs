@@ -1,9 +1,9 @@
-//! Requests of operators to the whole cluster, the exchange of settings between nodes, and the rules
-//! R15 and R16. A real node exchanges settings in `src/node/cluster_settings/`.
+//! Requests of operators to the whole cluster, the exchange of settings between nodes, and the
+//! rules R15 and R16. A real node exchanges settings in `src/node/cluster_settings/`.
 //!
-//! Only the first channel of a topic has consumers while requests are made, so the others keep their
-//! messages. Some time after the healing the nodes are compared with the requests. Then everything
-//! is resumed, and all consumers start.
+//! Only the first channel of a topic has consumers while requests are made, so the others keep
+//! their messages. Some time after the healing the nodes are compared with the requests. Then
+//! everything is resumed, and all consumers start.
 
 use std::time::Duration;
 
@@ -243,7 +243,8 @@ impl World<'_> {
                     return broken(format!("queue={name} paused={is_paused:?}"));
                 }
                 let is_owed = b.requests.must_have(LocalTopic { node: index, topic }, channel);
-                // It has consumers, or was kept for messages that were published after its deletion.
+                // It has consumers, or was kept for messages that were published after its
+                // deletion.
                 let is_in_use =
                     b.has_consumers(topic, channel) || !replicator.settings().is_deleted(&name);
                 match (is_owed, is_paused.is_some()) {
