@@ -27,7 +27,8 @@ fn kill_second(cluster: &mut Cluster) {
 fn depths(node: &Nsqd) -> String {
     let stats = node.get("/stats?format=json&topic=t").json();
     let channels = stats["topics"][0]["channels"].as_array().cloned().unwrap_or_default();
-    let depth = |it: &Value| format!("{}={}", it["channel_name"].as_str().unwrap(), it["depth"]);
+    let depth =
+        |it: &Value| format!("{}={}", it["channel_name"].as_str().expect("a name"), it["depth"]);
     Vec::from_iter(channels.iter().map(depth)).join(" ")
 }
 

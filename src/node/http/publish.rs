@@ -44,8 +44,6 @@ const MAY_BE_STORED: ApiError = ApiError::unavailable("MAY_BE_STORED");
 /// Fewer replicas than `-min-replicas`.
 const NOT_ENOUGH_REPLICAS: ApiError = ApiError::unavailable("NOT_ENOUGH_REPLICAS");
 
-/// Not stored: a member could not read the key and the id in its replica.
-
 /// The parameters of a publish, each with the error for two different values.
 const PARAMETERS: [(&str, &str); 5] = [
     ("topic", "REPEATED_ARG_TOPIC"),

@@ -270,7 +270,10 @@ impl World<'_> {
         let is_late = self.plan.heal_at.is_some_and(|heal| nanos(heal + AGREED_AFTER) <= self.now);
         let lost_power_since = |writer, since| {
             self.plan.faults.iter().any(|timed| {
-                matches!(timed.fault, Fault::Crash { node, disk: DiskFate::PowerLoss, .. } if node == writer) && nanos(timed.at) >= since
+                let Fault::Crash { node, disk: DiskFate::PowerLoss, .. } = timed.fault else {
+                    return false;
+                };
+                node == writer && nanos(timed.at) >= since
             })
         };
         if is_late
