@@ -64,7 +64,7 @@ pub(crate) struct Dedup {
     is_cut: bool,
     /// When the cluster last cleared the ids, by the wall clock. Older ones that come from a log or
     /// from another node do not count.
-    cleared_at: i64,
+    cleared_at: Option<i64>,
     repeats: u64,
     /// What the id files still lack, or `None` for a topic without files.
     files: Option<UnsavedIds>,
@@ -136,7 +136,7 @@ impl Dedup {
     }
 
     pub(crate) const fn set_cleared_at(&mut self, wall: i64) {
-        self.cleared_at = wall;
+        self.cleared_at = Some(wall);
     }
 
     /// Whether every message of a batch is a repeat.
@@ -220,7 +220,7 @@ impl Dedup {
         let at = mono(now).saturating_sub(age);
         let is_recent = |set: &Set| at.saturating_sub(set.last_at) < self.window / SETS_PER_WINDOW;
         let is_known = self.sets.iter().any(|set| is_recent(set) && set.ids.contains(&id));
-        let is_new = !is_known && age < self.window && wall >= self.cleared_at;
+        let is_new = !is_known && age < self.window && self.cleared_at.is_none_or(|at| wall >= at);
         if is_new {
             self.remember(id, at);
         }

@@ -7,12 +7,13 @@
 //! [`ClusterSettings`]: grapevine_replication::ClusterSettings
 
 mod cutoff;
+mod dropped;
 mod drops;
 mod files;
 mod pauses;
 mod replicas;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +21,13 @@ use std::time::Duration;
 use grapevine_hooks::mutant;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{
-    Aspect, Chapter, Entry, PolicyText, Queue, SETTINGS_MAX, Section, Subject, Value,
+    Aspect, Entry, PolicyText, Queue, SETTINGS_MAX, Section, Subject, Value,
 };
 use grapevine_storage::Lock;
 use parking_lot::Mutex;
 
 use self::cutoff::Cutoff;
-use self::replicas::Dropped;
+use self::dropped::DroppedRecords;
 use crate::{Executor, Host, HostedTopic as _};
 
 /// A node that learns of an emptying or a deletion within this time drops all that it has. A later
@@ -88,7 +89,7 @@ pub(crate) struct SettingsState {
     /// were not about its queues, which may have been imported, or restored from a backup.
     member_since: Mutex<Option<u64>>,
     /// What this node finishes in a replica if it becomes the primary. No lock is taken under this.
-    dropped: Mutex<BTreeMap<Chapter, Dropped>>,
+    dropped: Mutex<DroppedRecords>,
 }
 
 /// An entry that is new to this node.

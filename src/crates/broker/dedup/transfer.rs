@@ -71,7 +71,8 @@ impl Dedup {
         self.expire(now);
         ids.retain(|id| !self.sets.iter().any(|set| set.ids.contains(id)));
         // A set with one cleared id goes as a whole: a repeat is better than a lost message.
-        let is_cleared = now.wall.saturating_sub(nanos(oldest)) < self.cleared_at;
+        let is_cleared =
+            self.cleared_at.is_some_and(|at| now.wall.saturating_sub(nanos(oldest)) < at);
         if ids.is_empty() || nanos(youngest) >= self.window || is_cleared {
             return;
         }

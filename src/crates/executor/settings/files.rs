@@ -8,6 +8,7 @@ use grapevine_replication::{Entry, Section, Subject};
 use grapevine_storage::{SharedText, SmallFile};
 use tracing::warn;
 
+use super::dropped::DroppedRecords;
 use crate::{Executor, Host};
 
 const fn file_of(section: Section) -> SmallFile {
@@ -93,6 +94,11 @@ impl<H: Host> Executor<'_, H> {
         for section in Section::ALL.into_iter().filter(|section| *section != Section::Policies) {
             self.load_section(section)?;
         }
+        let dropped = match self.host().small_files().read_shared(SmallFile::DroppedRecords)? {
+            SharedText::Intact(text) => DroppedRecords::parse(&text),
+            SharedText::Lost => DroppedRecords::lost(),
+        };
+        *self.state().settings().dropped.lock() = dropped;
         Ok(are_nodes_lost || are_homes_lost)
     }
 

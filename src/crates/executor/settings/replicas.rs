@@ -3,25 +3,21 @@
 //!
 //! Only the primary and the writer of a chapter may finish its records: a writer takes any other
 //! finished record as a sign that it has gone back to a snapshot. So other nodes wait with that
-//! until they become the primary, or the writer's process has ended.
+//! until they become the primary, or the writer's process has ended. A small file keeps what waits.
 
-use std::collections::BTreeMap;
 use std::io;
 
 use grapevine_broker::{Role as LogRole, end_of_older};
 use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Aspect, Chapter, ChapterState, Input, Queue, Replicator, Role};
-use grapevine_storage::{BACKLOG, Log, Ranges};
+use grapevine_storage::{BACKLOG, Log, Ranges, SmallFile};
 use tracing::warn;
 
 use super::cutoff::Cutoff;
 use crate::host::DiskOf;
 use crate::places::Place;
 use crate::{Executor, Host, HostedTopic as _};
-
-/// For each channel of a chapter, the number of records at its beginning that are dropped.
-pub(super) type Dropped = BTreeMap<ChannelName, u64>;
 
 impl<H: Host> Executor<'_, H> {
     pub(super) fn drop_in_replicas(self, queue: &Queue, aspect: Aspect, cutoff: Cutoff) {
@@ -41,14 +37,14 @@ impl<H: Host> Executor<'_, H> {
         let Some(channels) = covered.filter(|it| !it.is_empty()) else { return };
         match self.covered_records(chapter, cutoff) {
             Ok(0) => {}
-            Ok(end) => self.note_dropped(chapter, channels, end),
+            Ok(end) => self.state().settings().dropped.lock().note(chapter, channels, end),
             Err(error) => warn!(%chapter, %error, "cannot drop the messages of a replica"),
         }
     }
 
     /// Finishes the dropped records in each replica in which this node may do so by now.
     pub(crate) fn review_dropped(self) {
-        let chapters = Vec::from_iter(self.state().settings().dropped.lock().keys().cloned());
+        let chapters = self.state().settings().dropped.lock().chapters();
         for chapter in &chapters {
             let replicator = self.host().replicator();
             let is_due = replicator.state(chapter).is_none()
@@ -59,6 +55,12 @@ impl<H: Host> Executor<'_, H> {
                 self.finish_dropped(chapter);
             }
         }
+        let files = self.host().small_files();
+        let mut dropped = self.state().settings().dropped.lock();
+        let Some(text) = dropped.take_unsaved() else { return };
+        files.stage(SmallFile::DroppedRecords, text, true);
+        drop(dropped);
+        files.flush(SmallFile::DroppedRecords);
     }
 
     /// Finishes the dropped records of a chapter that this node is about to deliver. It may have
@@ -86,19 +88,10 @@ impl<H: Host> Executor<'_, H> {
             || replicator.state(chapter).is_some_and(|(_, role)| role == Role::Primary)
     }
 
-    fn note_dropped(self, chapter: &Chapter, channels: Vec<ChannelName>, end: u64) {
-        let mut all = self.state().settings().dropped.lock();
-        let dropped = all.entry(chapter.clone()).or_default();
-        for channel in channels {
-            let known = dropped.entry(channel).or_default();
-            *known = end.max(*known);
-        }
-    }
-
     /// Finishes the records of a chapter that requests have dropped. Returns whether there were
     /// any.
     fn finish_dropped(self, chapter: &Chapter) -> bool {
-        let dropped = self.state().settings().dropped.lock().remove(chapter);
+        let dropped = self.state().settings().dropped.lock().take(chapter);
         let Some(dropped) = dropped else { return false };
         for (channel, end) in &dropped {
             self.submit(Input::Finished { chapter, channel, done: &Ranges::below(*end) });

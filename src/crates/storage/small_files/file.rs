@@ -13,6 +13,8 @@ pub enum SmallFile {
     ClusterPauses,
     /// Whether the node drains.
     Drain,
+    /// The records of replicas that were emptied or deleted, and are not finished yet.
+    DroppedRecords,
     /// The nodes that have joined, and whether each is still expected.
     ExpectedNodes,
     /// Gossip's epoch, which grows with each start.
@@ -45,12 +47,13 @@ pub enum SmallFile {
 
 impl SmallFile {
     /// All of them, in the order above.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::ClockSteps,
         Self::ClusterChanges,
         Self::ClusterId,
         Self::ClusterPauses,
         Self::Drain,
+        Self::DroppedRecords,
         Self::ExpectedNodes,
         Self::GossipEpoch,
         Self::GossipNames,
@@ -75,6 +78,7 @@ impl SmallFile {
             Self::ClusterId => "cluster.id",
             Self::ClusterPauses => "cluster-pauses",
             Self::Drain => "drain",
+            Self::DroppedRecords => "dropped-records",
             Self::ExpectedNodes => "expected-nodes",
             Self::GossipEpoch => "gossip.epoch",
             Self::GossipNames => "gossip.names",
@@ -101,6 +105,7 @@ impl SmallFile {
             Self::ClusterChanges
             | Self::ClusterId
             | Self::ClusterPauses
+            | Self::DroppedRecords
             | Self::ExpectedNodes
             | Self::GossipNames
             | Self::Homes

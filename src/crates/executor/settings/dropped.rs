@@ -1,0 +1,87 @@
+//! The records that requests have dropped, in the replicas in which this node may not finish them yet.
+
+use std::collections::BTreeMap;
+
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::Chapter;
+
+/// For each chapter and channel, the number of records at the beginning that are dropped.
+#[derive(Debug, Default)]
+pub(super) struct DroppedRecords {
+    ends: BTreeMap<Chapter, BTreeMap<ChannelName, u64>>,
+    is_unsaved: bool,
+}
+
+impl DroppedRecords {
+    /// Reads what [`take_unsaved`](Self::take_unsaved) has returned. The messages of a line that
+    /// cannot be read are delivered.
+    pub(super) fn parse(text: &str) -> Self {
+        let mut dropped = Self::default();
+        for (chapter, channel, end) in text.lines().filter_map(parse_line) {
+            dropped.ends.entry(chapter).or_default().insert(channel, end);
+        }
+        dropped
+    }
+
+    /// Nothing, in place of a file that damage has destroyed.
+    pub(super) const fn lost() -> Self {
+        Self { ends: BTreeMap::new(), is_unsaved: true }
+    }
+
+    pub(super) fn note(&mut self, chapter: &Chapter, channels: Vec<ChannelName>, end: u64) {
+        let ends = self.ends.entry(chapter.clone()).or_default();
+        for channel in channels {
+            let known = ends.entry(channel).or_default();
+            *known = end.max(*known);
+        }
+        self.is_unsaved = true;
+    }
+
+    pub(super) fn chapters(&self) -> Vec<Chapter> {
+        self.ends.keys().cloned().collect()
+    }
+
+    pub(super) fn take(&mut self, chapter: &Chapter) -> Option<BTreeMap<ChannelName, u64>> {
+        let ends = self.ends.remove(chapter)?;
+        self.is_unsaved = true;
+        Some(ends)
+    }
+
+    /// The text of the file, if it has changed. Each line has a topic, the folder of a chapter, a
+    /// channel and a number of records.
+    pub(super) fn take_unsaved(&mut self) -> Option<String> {
+        if !std::mem::take(&mut self.is_unsaved) {
+            return None;
+        }
+        let mut text = String::new();
+        for (chapter, ends) in &self.ends {
+            for (channel, end) in ends {
+                text += &format!("{} {} {channel} {end}\n", chapter.topic, chapter.folder());
+            }
+        }
+        Some(text)
+    }
+}
+
+fn parse_line(line: &str) -> Option<(Chapter, ChannelName, u64)> {
+    let [topic, folder, channel, end] = *line.split(' ').collect::<Vec<_>>() else { return None };
+    let chapter = Chapter::in_folder(&TopicName::new(topic).ok()?, folder)?;
+    Some((chapter, ChannelName::new(channel).ok()?, end.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_greatest_end_outlives_a_restart() {
+        let line = "t 00000000000000a1-7-3 c 5\n";
+        let mut dropped = DroppedRecords::parse(&format!("{line}t a1-7-3 c 9\nt c\n"));
+        assert_eq!(dropped.take_unsaved(), None);
+        let (chapter, channel, _) = parse_line(line.trim()).unwrap();
+        dropped.note(&chapter, vec![channel], 4);
+        assert_eq!(dropped.take_unsaved().as_deref(), Some(line));
+        dropped.take(&chapter);
+        assert_eq!(dropped.take_unsaved().as_deref(), Some(""));
+    }
+}
