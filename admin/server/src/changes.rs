@@ -185,6 +185,10 @@ impl<'a> Change<'a> {
             }
             if operation == Operation::Create {
                 report = self.register(upstreams, report).await?;
+                if is_known && self.channel.is_none() {
+                    // No node has anything to do, so none that hangs is waited for.
+                    return Ok(report);
+                }
             }
         }
         let request = QueueRequest::new(operation, self.topic, self.channel);
