@@ -141,13 +141,17 @@ fn an_admin_changes_all_nodes_from_one_and_each_says_who_it_was() {
     assert_eq!(paused.header("location"), Some("/admin/topics/t/c?done=pause"));
     assert_eq!(bench.paused(), [true; 3]);
     let count = |log: &str, request: &str| {
-        let start = format!("INFO: 200 POST {request} (127.0.0.1:");
+        let start = format!("INFO: 200 POST {request}");
         log.lines().filter(|line| line.contains(&start) && line.ends_with(" user=ann")).count()
     };
     let logs = Vec::from_iter(bench.cluster.nodes.iter().map(|node| node.log()));
-    assert_eq!(count(&logs.concat(), "/cluster/pause?topic=t&channel=c"), 1, "{logs:?}");
+    assert_eq!(
+        count(&logs.concat(), "/cluster/pause?topic=t&channel=c (127.0.0.1:"),
+        1,
+        "{logs:?}"
+    );
     for log in &logs {
-        assert_eq!(count(log, "/cluster/sync"), 1, "{log}");
+        assert_eq!(count(log, "/cluster/sync?node="), 1, "{log}");
         assert!(!log.contains("chief's"), "{log}");
     }
 

@@ -141,3 +141,18 @@ fn a_backup_is_not_deleted_again_when_it_is_restored() {
     eventually("the node has the request", || data_path.join("cluster-changes").exists());
     assert_eq!(depths(&cluster.nodes[1]), "c=1 d=1");
 }
+
+#[test]
+fn a_node_confirms_only_the_requests_of_a_node_that_it_reaches() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = two_nodes(&[]);
+    let id = cluster.nodes[1].get("/replicas").json()["node"].as_str().unwrap().to_owned();
+    let sync = format!("/cluster/sync?node={id}");
+    for node in &cluster.nodes {
+        eventually("the confirmation", || node.post(&sync, b"").status == 200);
+    }
+    cluster.nodes[1].kill();
+    assert_eq!(cluster.nodes[0].post(&sync, b"").json()["message"], "NOT_SYNCED");
+}

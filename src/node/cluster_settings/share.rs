@@ -79,6 +79,13 @@ pub(crate) async fn with_all(registry: &Arc<Registry>, wait: Duration) -> bool {
     timeout(wait, all).await.unwrap_or(false)
 }
 
+/// Exchanges the settings with one member. Returns whether this node has applied that one's.
+pub(crate) async fn with_member(registry: &Arc<Registry>, node: NodeId) -> bool {
+    let members = registry.cluster().handle().members();
+    let Some(member) = members.iter().find(|member| member.node == node) else { return false };
+    call(Arc::clone(registry), member.address).await
+}
+
 /// Exchanges the settings, for ever.
 pub(crate) async fn run(registry: Arc<Registry>) {
     let ask = async {

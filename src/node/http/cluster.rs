@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use grapevine_executor::{DROP_WAIT, Refusal, Request};
+use grapevine_gossip::NodeId;
 use grapevine_http::{ApiError, Outcome, Query, empty};
 use grapevine_net::task;
 use grapevine_protocol::ChannelName;
@@ -46,12 +47,17 @@ pub(super) async fn delete(State(node): State<Arc<Node>>, query: Query) -> Outco
     request(&node.registry, &query, Request::Delete).await
 }
 
-/// Answers when this node has applied the settings of the members that answer.
-pub(super) async fn sync(State(node): State<Arc<Node>>) -> Outcome {
-    share::with_all(&node.registry, SHARE_WAIT).await;
-    // Dropping a large backlog may take longer than that wait.
-    node.registry.with_settings(|_| ()).await.ok_or(ApiError::INTERNAL_ERROR)?;
-    Ok(empty())
+/// Answers when this node has applied all requests that the member `node` has taken.
+pub(super) async fn sync(State(node): State<Arc<Node>>, query: Query) -> Outcome {
+    let registry = &node.registry;
+    let source = u64::from_str_radix(query.require("node", "MISSING_ARG_NODE")?, 16).map(NodeId);
+    let source = source.map_err(|_| ApiError::bad_request("INVALID_ARG_NODE"))?;
+    let (me, _) = registry.cluster().handle().identity();
+    if source == me || share::with_member(registry, source).await {
+        Ok(empty())
+    } else {
+        Err(ApiError::unavailable("NOT_SYNCED"))
+    }
 }
 
 async fn request(registry: &Arc<Registry>, query: &Query, request: Request) -> Outcome {

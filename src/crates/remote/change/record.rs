@@ -4,7 +4,7 @@ use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::{Member, MembersDocument};
 
 use super::QueueRequest;
-use crate::servers::{Servers, Unanswered};
+use crate::servers::{Servers, Unanswered, query_of};
 
 /// The release whose nodes follow the cluster's pauses, but no other change of a queue.
 const VERSION_WITH_PAUSES_ONLY: &str = "1.3.0+grapevine.0.2.0";
@@ -13,6 +13,7 @@ const VERSION_WITH_PAUSES_ONLY: &str = "1.3.0+grapevine.0.2.0";
 pub(super) struct Record {
     /// The node that has taken it, by its name among the members.
     coordinator: String,
+    coordinator_id: String,
     /// The members of that node's cluster that apply it, now or when they are back.
     followers: Vec<Member>,
 }
@@ -59,11 +60,16 @@ impl Record {
                 it.producer.version == VERSION || it.producer.version != VERSION_WITH_PAUSES_ONLY
             });
         }
-        Self { coordinator, followers }
+        Self { coordinator, coordinator_id: view.node, followers }
     }
 
     pub(super) fn coordinator(&self) -> &str {
         &self.coordinator
+    }
+
+    /// The request with which a follower confirms that it has the change.
+    pub(super) fn sync_path(&self) -> String {
+        format!("/cluster/sync?{}", query_of(&[("node", &self.coordinator_id)]))
     }
 
     pub(super) fn followers(&self) -> &[Member] {

@@ -162,8 +162,9 @@ impl<'a> Rollout<'a> {
     }
 
     async fn confirm_at_followers(&mut self) {
-        let running = self.unsettled(nodes_up(self.followers()));
-        for (node, answer) in self.servers.post_all(&running, "/cluster/sync").await {
+        let Some(record) = self.record else { return };
+        let running = self.unsettled(nodes_up(record.followers()));
+        for (node, answer) in self.servers.post_all(&running, &record.sync_path()).await {
             match answer {
                 Ok(_) => self.note_confirmed(node),
                 // An older build gets nsqd's route.

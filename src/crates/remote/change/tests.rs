@@ -50,6 +50,7 @@ impl Node {
             ("GET", "/stats") => (200, STATS),
             ("GET", "/lookup") => (200, r#"{"channels":["c"]}"#),
             _ => {
+                let path = if route == "/cluster/sync" { route } else { path };
                 self.changes.lock().unwrap().push(path.replace("topic=t&channel=c", "Q"));
                 (200, "")
             }
