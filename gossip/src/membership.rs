@@ -324,7 +324,7 @@ impl Membership {
 
     /// Records that `node` left in `epoch`. Returns false if that was known.
     pub fn mark_left(&mut self, now: Moment, node: NodeId, epoch: u64) -> bool {
-        mutant!(ForgetsGoodbye, return true);
+        mutant!(ForgetsLeave, return true);
         if node == self.me().node || self.left.get(&node).is_some_and(|&known| known >= epoch) {
             return false;
         }

@@ -82,7 +82,7 @@ pub use self::store_error::StoreError;
 pub(crate) use self::waiters::ChapterWaiters;
 
 /// Longest wait of the replication driver for a topic's lock, for work that can be done later.
-const DRIVER_PATIENCE: Duration = Duration::from_millis(10);
+const DRIVER_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// The broker's topic, under its lock.
 pub(crate) type Core = grapevine_broker::Topic<DirDisk>;
@@ -252,8 +252,8 @@ impl Topic {
     /// Takes the lock for regular work of the replication driver, unless the topic waits for its
     /// disk. The driver works for all topics, and comes again.
     pub(crate) fn lock_for_driver(&self) -> Option<LockGuard<'_, Core>> {
-        let patience = if stalls::is_slow() { Duration::ZERO } else { DRIVER_PATIENCE };
-        self.core.shared().try_lock_for(patience)
+        let time_limit = if stalls::is_slow() { Duration::ZERO } else { DRIVER_TIMEOUT };
+        self.core.shared().try_lock_for(time_limit)
     }
 
     /// Runs `work` under the lock. Then wakes consumers and schedules the next deadline.
@@ -372,9 +372,9 @@ impl Topic {
         self.core.lock().stats(now, wants)
     }
 
-    /// The current metrics, or the last ones if the lock stays taken for `patience`.
-    pub(crate) fn metrics(&self, patience: Duration) -> Arc<TopicMetrics> {
-        if let Some(mut core) = self.core.shared().try_lock_for(patience) {
+    /// The current metrics, or the last ones if the lock stays taken for `time_limit`.
+    pub(crate) fn metrics(&self, time_limit: Duration) -> Arc<TopicMetrics> {
+        if let Some(mut core) = self.core.shared().try_lock_for(time_limit) {
             self.metrics.update(&mut core, self.now());
         }
         self.metrics.last()

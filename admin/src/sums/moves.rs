@@ -21,7 +21,7 @@ pub enum MoveKind {
     Up,
     /// It has stopped answering.
     Down,
-    /// It has said goodbye.
+    /// It has left.
     Left,
     /// A word of a newer build. The API passes it on.
     #[serde(untagged)]

@@ -143,7 +143,7 @@ impl Cluster {
 
     /// Starts to leave, and sends `Leave` to every member three times.
     pub(super) fn begin_leave(&mut self, now: Moment) {
-        mutant!(LeavesWithoutGoodbye, return self.end_leave());
+        mutant!(LeavesWithoutMessage, return self.end_leave());
         if !self.membership.has_left() {
             self.remember_peers();
             self.membership.leave(now);

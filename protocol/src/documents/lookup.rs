@@ -142,7 +142,7 @@ pub struct MemberMove {
     pub node: String,
     /// Its gossip address at that time.
     pub gossip_address: String,
-    /// `up`, `down`, or `left` if it said goodbye.
+    /// `up`, `down`, or `left` if it has left.
     pub what: String,
 }
 

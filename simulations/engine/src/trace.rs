@@ -98,7 +98,7 @@ pub enum MemberChange {
     Up,
     /// The member is declared dead.
     Down,
-    /// The member has said goodbye.
+    /// The member has left.
     Left,
     /// The member is alive, and has renewed its identity.
     Renewed,
@@ -123,7 +123,7 @@ pub enum ProcessChange {
     Up,
     /// It was killed, or has lost power.
     Crashed,
-    /// It has ended after its goodbye.
+    /// It has ended after its leave message.
     Left,
     /// It stands still.
     Paused,

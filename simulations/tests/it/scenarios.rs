@@ -137,7 +137,7 @@ const PROOFS: &[(u32, &str, Proof)] = &[
     }),
     (12, "two disks are lost", |s| s.had("life crashed") == 2),
     (13, "two nodes move", |s| s.had("life crashed") == 2),
-    (14, "the goodbye is lost", |s| s.had("life left") == 1 && s.had("drop cut") > 0),
+    (14, "the leave message is lost", |s| s.had("life left") == 1 && s.had("drop cut") > 0),
     (15, "many are killed", |s| s.had("life crashed") >= 3),
     (16, "hundreds of deletions", |s| s.had("write gone") >= 100 && s.had("drop cut") > 0),
     (17, "deletions, and a partition", |s| s.had("write gone") >= 100 && s.had("drop cut") > 0),

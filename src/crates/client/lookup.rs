@@ -32,7 +32,7 @@ pub struct Lookup {
     query: String,
     http: HttpClient,
     /// For polls that wait for a change.
-    patient: HttpClient,
+    long_polls: HttpClient,
     /// The secret, if lookups get it without asking.
     authorization: Option<String>,
 }
@@ -100,7 +100,7 @@ impl Lookup {
             path: if path.len() > 1 { path.to_owned() } else { "/lookup".to_owned() },
             query: if query.is_empty() { String::new() } else { format!("{query}&") },
             http: client(options.lookupd_poll_timeout),
-            patient: client(options.lookupd_poll_timeout + options.lookupd_poll_interval),
+            long_polls: client(options.lookupd_poll_timeout + options.lookupd_poll_interval),
             authorization: secret.filter(|_| !options.tls_v1).map(authorization),
         })
     }
@@ -140,7 +140,7 @@ impl Lookup {
     ) -> Result<TopicNodes, ClientError> {
         let wait = go_duration(i64::try_from(wait.as_nanos()).unwrap_or(i64::MAX));
         let url = format!("{}&wait={wait}&index={index}", self.url(topic));
-        self.ask_nodes(&self.patient, url).await
+        self.ask_nodes(&self.long_polls, url).await
     }
 
     /// All topics.

@@ -149,7 +149,7 @@ impl Wire {
     /// As [`poll_read`](Self::poll_read). A peer that is silent for too long is an error too.
     pub fn poll_read_in_time(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
         match self.poll_read(cx) {
-            Poll::Pending => self.poll_patience(cx).map(Err),
+            Poll::Pending => self.poll_timeout(cx).map(Err),
             Poll::Ready(read) => Poll::Ready(read),
         }
     }
@@ -217,7 +217,7 @@ impl Wire {
     }
 
     /// Ready when the peer has been silent for too long.
-    fn poll_patience(&mut self, cx: &mut Context<'_>) -> Poll<ClientError> {
+    fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<ClientError> {
         loop {
             ready!(self.timer.as_mut().poll(cx));
             let now = Instant::now();

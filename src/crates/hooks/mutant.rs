@@ -101,7 +101,7 @@ mutants! {
         "a snapshot replaces the remote state instead of being merged into it",
     M17 ListsProducersOfNonMembers First
         "a producer is listed whether or not its node is a member",
-    M18 ForgetsGoodbye First
+    M18 ForgetsLeave First
         "a node does not remember that a member has left",
 
     N02 HidesReturningMember Second
@@ -114,7 +114,7 @@ mutants! {
         "the state of a node that is not a member is accepted, and never removed",
     N06 SkipsEpochSync Second
         "the epoch is not synced to the disk, and used again after lost power",
-    N07 LeavesWithoutGoodbye Second
+    N07 LeavesWithoutMessage Second
         "a node leaves without announcing it",
     N10 BroadcastsOnlyOnce Second
         "each broadcast is sent only once",

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use crate::sockets::{self, PATIENCE};
+use crate::sockets::{self, ATTEMPT_TIMEOUT};
 
 /// A source of addresses beside DNS.
 pub trait AddressHints: Debug + Send + Sync {
@@ -37,7 +37,7 @@ pub async fn connect_with_hints(
         sockets::connect(&address.to_string(), time_left).await.ok()
     };
     let mut by_hint = pin!(by_hint);
-    let result_by_name = match timeout(PATIENCE, &mut by_name).await {
+    let result_by_name = match timeout(ATTEMPT_TIMEOUT, &mut by_name).await {
         Ok(result) => result,
         Err(_) => tokio::select! {
             result = &mut by_name => result,

@@ -32,7 +32,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// If an address does not answer for this long, the next one is tried in parallel. RFC 8305
 /// recommends this time.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(250);
+pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The most addresses of one name that are tried.
 const ADDRESSES_MAX: usize = 64;
@@ -165,7 +165,8 @@ async fn connect_any(
     addresses: Vec<SocketAddr>,
     limit: Duration,
 ) -> io::Result<TcpStream> {
-    let patience = PATIENCE.min(limit / u32::try_from(addresses.len().max(1)).unwrap_or(u32::MAX));
+    let time_limit =
+        ATTEMPT_TIMEOUT.min(limit / u32::try_from(addresses.len().max(1)).unwrap_or(u32::MAX));
     let mut failed = io::ErrorKind::NotFound.into();
     let mut left = addresses.into_iter();
     let mut trying = Tasks::default();
@@ -180,7 +181,7 @@ async fn connect_any(
                 Some(Err(error)) => failed = error.into(),
                 None => return Err(failed),
             },
-            () = tokio::time::sleep(patience), if left.len() > 0 => {}
+            () = tokio::time::sleep(time_limit), if left.len() > 0 => {}
         }
     }
 }

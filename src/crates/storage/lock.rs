@@ -50,9 +50,9 @@ impl<T> Lock<T> {
         self.guard(self.value.try_lock().unwrap_or_else(|| self.wait()))
     }
 
-    /// Takes the lock, unless that needs longer than `patience`.
-    pub fn try_lock_for(&self, patience: Duration) -> Option<LockGuard<'_, T>> {
-        self.value.try_lock_for(patience).map(|value| self.guard(value))
+    /// Takes the lock, unless that needs longer than `time_limit`.
+    pub fn try_lock_for(&self, time_limit: Duration) -> Option<LockGuard<'_, T>> {
+        self.value.try_lock_for(time_limit).map(|value| self.guard(value))
     }
 
     /// Whether the lock is free now, or within a few microseconds.

@@ -27,7 +27,7 @@ const PROBING_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Pace {
     Quick,
-    /// It needs this patience, which is more than the usual one.
+    /// It needs this timeout, which is more than the usual one.
     Slow(Duration),
     Overdue,
 }
@@ -35,13 +35,13 @@ pub(crate) enum Pace {
 /// The pace of the servers that are not quick. Clones share their state.
 #[derive(Clone, Debug)]
 pub(crate) struct AnswerTimes {
-    usual_patience: Duration,
+    usual_timeout: Duration,
     paces: Arc<Mutex<HashMap<String, Pace>>>,
 }
 
 impl AnswerTimes {
-    pub(crate) fn new(usual_patience: Duration) -> Self {
-        Self { usual_patience, paces: Arc::default() }
+    pub(crate) fn new(usual_timeout: Duration) -> Self {
+        Self { usual_timeout, paces: Arc::default() }
     }
 
     pub(crate) fn pace(&self, server: &str) -> Pace {
@@ -49,10 +49,10 @@ impl AnswerTimes {
     }
 
     /// How long to wait for a server; `None` if it is overdue.
-    pub(crate) fn patience(&self, server: &str) -> Option<Duration> {
+    pub(crate) fn time_limit(&self, server: &str) -> Option<Duration> {
         match self.pace(server) {
-            Pace::Quick => Some(self.usual_patience),
-            Pace::Slow(patience) => Some(patience),
+            Pace::Quick => Some(self.usual_timeout),
+            Pace::Slow(time_limit) => Some(time_limit),
             Pace::Overdue => None,
         }
     }
@@ -99,7 +99,7 @@ impl AnswerTimes {
 
     fn pace_of(&self, took: Duration) -> Pace {
         let needed = (took * 2).min(ANSWER_TIME_MAX);
-        if needed > self.usual_patience { Pace::Slow(needed) } else { Pace::Quick }
+        if needed > self.usual_timeout { Pace::Slow(needed) } else { Pace::Quick }
     }
 
     /// Returns `false` if the pace was not noted. Only its probe changes an overdue server.
@@ -132,13 +132,13 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_millis(20);
+    const USUAL_TIMEOUT: Duration = Duration::from_millis(20);
 
-    async fn patience_after_probing(times: &AnswerTimes) -> Duration {
+    async fn timeout_after_probing(times: &AnswerTimes) -> Duration {
         let probed = async {
             loop {
-                match times.patience("a") {
-                    Some(patience) => return patience,
+                match times.time_limit("a") {
+                    Some(time_limit) => return time_limit,
                     None => sleep(Duration::from_millis(1)).await,
                 }
             }
@@ -157,24 +157,24 @@ mod tests {
         times.answered("a", Duration::ZERO);
         assert_eq!((times.pace("a"), times.pace("b")), (Pace::Overdue, Pace::Quick));
         thaw.send_replace(true);
-        assert_eq!(patience_after_probing(&times).await, Duration::from_secs(4));
+        assert_eq!(timeout_after_probing(&times).await, Duration::from_secs(4));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_distant_server_gets_the_time_that_it_needs() {
-        let times = AnswerTimes::new(PATIENCE);
+        let times = AnswerTimes::new(USUAL_TIMEOUT);
         times.missed("a", || async {
-            sleep(PATIENCE * 2).await;
+            sleep(USUAL_TIMEOUT * 2).await;
             true
         });
-        assert!(patience_after_probing(&times).await >= PATIENCE * 4);
+        assert!(timeout_after_probing(&times).await >= USUAL_TIMEOUT * 4);
         times.answered("a", Duration::ZERO);
         assert_eq!(times.pace("a"), Pace::Quick);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_number_of_probes_is_limited() {
-        let times = AnswerTimes::new(PATIENCE);
+        let times = AnswerTimes::new(USUAL_TIMEOUT);
         for number in 0..2 * SERVERS_MAX {
             times.missed(&number.to_string(), pending);
         }

@@ -31,7 +31,7 @@ use crate::client::Client;
 use crate::tcp::session::Answer;
 
 /// How long a command waits for the nodes.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LEG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The longest pause before a node is tried again.
 const RETRY_MAX: Duration = Duration::from_secs(2);
@@ -180,13 +180,13 @@ impl Legs {
             self.poll_nodes(cx);
             if self.is_listed && self.opening == 0 { Poll::Ready(()) } else { Poll::Pending }
         });
-        let is_complete = timeout(PATIENCE, opened).await.is_ok();
+        let is_complete = timeout(LEG_TIMEOUT, opened).await.is_ok();
         match std::mem::take(&mut self.sub_answers) {
             SubAnswers::BeyondLimit(refusal) => Err(refusal),
             SubAnswers::AllRefused(refusal) if is_complete => Err(refusal),
             SubAnswers::None if self.opening == 0 => {
                 let registered = self.gateway.directory.register(&self.topic, &self.channel);
-                let _ = timeout(PATIENCE, registered).await;
+                let _ = timeout(LEG_TIMEOUT, registered).await;
                 Ok(())
             }
             _ => Ok(()),
@@ -268,7 +268,7 @@ impl Legs {
             let is_full = self.poll(cx, output);
             if is_full || self.unrefused == 0 { Poll::Ready(()) } else { Poll::Pending }
         });
-        let _ = timeout(PATIENCE, refused).await;
+        let _ = timeout(LEG_TIMEOUT, refused).await;
         self.unrefused = 0;
     }
 
@@ -279,7 +279,7 @@ impl Legs {
             let is_full = self.poll(cx, output);
             if is_full || self.are_closed() { Poll::Ready(()) } else { Poll::Pending }
         });
-        let _ = timeout(PATIENCE, closed).await;
+        let _ = timeout(LEG_TIMEOUT, closed).await;
         self.in_flight_table.end();
     }
 

@@ -16,7 +16,7 @@ use super::answer_times::AnswerTimes;
 use super::reachability::Reachability;
 
 /// How long a request waits for a lookup that is not known to be slow.
-const PATIENCE: Duration = Duration::from_millis(250);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// What a request does if no lookup answers in time.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -43,7 +43,7 @@ impl Lookups {
         Self {
             all: all.into(),
             http: Arc::new(http),
-            times: AnswerTimes::new(PATIENCE),
+            times: AnswerTimes::new(LOOKUP_TIMEOUT),
             reachability,
         }
     }
@@ -96,17 +96,18 @@ impl Lookups {
             telling.spawn(async move { http.post(&url, &[], Bytes::new()).await.is_ok() });
         }
         while let Some(Ok(false)) = telling.join_next().await {}
-        let _ = timeout(PATIENCE, async { while telling.join_next().await.is_some() {} }).await;
+        let _ =
+            timeout(LOOKUP_TIMEOUT, async { while telling.join_next().await.is_some() {} }).await;
         telling.detach_all();
     }
 
     async fn get_in_time(self, base: String, path: String) -> Option<Answer> {
         let route = format!("{base}{}", path.split('?').next().unwrap_or_default());
-        let patience = self.times.patience(&route)?;
+        let time_limit = self.times.time_limit(&route)?;
         let began = Instant::now();
-        let Ok(answer) = timeout(patience, self.clone().get(base.clone(), path.clone())).await
+        let Ok(answer) = timeout(time_limit, self.clone().get(base.clone(), path.clone())).await
         else {
-            self.reachability.failed(&base, &HttpError::Timeout(patience));
+            self.reachability.failed(&base, &HttpError::Timeout(time_limit));
             self.times.clone().missed(&route, move || {
                 let answer = self.clone().get(base.clone(), path.clone());
                 async move { answer.await.is_some() }

@@ -81,7 +81,7 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
 pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// How long a request that other nodes could serve waits for a node that is not known to be slow.
-pub(super) const NODE_PATIENCE: Duration = Duration::from_millis(500);
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The longest time between two heartbeats of a leg. Release 0.2.0 asks for it.
 const LEG_HEARTBEAT: Duration = Duration::from_secs(60);
@@ -166,7 +166,7 @@ impl Gateway {
             http: http.without_redirections(),
             http_consumers: HttpConsumers::default(),
             turns: Turns::default(),
-            answer_times: AnswerTimes::new(NODE_PATIENCE),
+            answer_times: AnswerTimes::new(NODE_TIMEOUT),
             reachability: Reachability::of("a node"),
             metrics: GatewayMetrics::default(),
             stop: watch::Sender::new(false),

@@ -8,7 +8,7 @@ use tracing::{info, warn};
 use crate::registry::Registry;
 
 /// Checks in a row, one each second, before the log warns. Nodes often start one after the other.
-const PATIENCE: u32 = 3;
+const CHECKS_ALONE_MIN: u32 = 3;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -33,13 +33,13 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Some(sentence) = why_alone(&registry) else {
-            if std::mem::take(&mut checks_alone) >= PATIENCE {
+            if std::mem::take(&mut checks_alone) >= CHECKS_ALONE_MIN {
                 info!("this node is no longer alone");
             }
             continue;
         };
         checks_alone = checks_alone.saturating_add(1);
-        if checks_alone == PATIENCE {
+        if checks_alone == CHECKS_ALONE_MIN {
             warn!("{sentence}");
         }
     }

@@ -170,7 +170,7 @@ fn a_pause_at_any_node_holds_at_the_home_and_at_its_successor() {
 
 #[test]
 fn a_node_that_starts_alone_waits_only_once_for_the_last_home() {
-    let patience = Duration::from_secs(15);
+    let time_limit = Duration::from_secs(15);
     let mut homed = Homed::with(1, &["-takeover-after=15s", "-init-grace=0s"]);
     assert!(homed.cluster.nodes[1].terminate().success());
     assert!(homed.cluster.nodes[0].terminate().success());
@@ -178,5 +178,5 @@ fn a_node_that_starts_alone_waits_only_once_for_the_last_home() {
     let launched = Instant::now();
     eventually("it is the home", || is_home(homed.node(1)));
     let took = launched.elapsed();
-    assert!(took < 2 * patience - Duration::from_secs(1), "{took:?}");
+    assert!(took < 2 * time_limit - Duration::from_secs(1), "{took:?}");
 }

@@ -254,10 +254,10 @@ impl Views {
     fn step(&mut self, node: usize, step: &Step, now: Moment) -> Result<(), Violation> {
         let took = self.measurements.step(node, step, &self.table, now);
         self.note_agreement(now);
-        took.map_or(Ok(()), |took| Err(self.slow_goodbye(node, step.owner, took)))
+        took.map_or(Ok(()), |took| Err(self.slow_leave(node, step.owner, took)))
     }
 
-    fn slow_goodbye(&self, node: usize, owner: usize, took: Duration) -> Violation {
+    fn slow_leave(&self, node: usize, owner: usize, took: Duration) -> Violation {
         let who = self.table.owners[owner].node;
         let what = format!("peer={who} since={took:.2?}");
         violation("V7", "slow-goodbye", node, what)
@@ -373,7 +373,7 @@ impl Views {
         self.check_retention(nodes, now)?;
         let late = self.measurements.overdue(now).next();
         if let Some((owner, age)) = late {
-            return Err(self.slow_goodbye(self.table.owners[owner].node, owner, age));
+            return Err(self.slow_leave(self.table.owners[owner].node, owner, age));
         }
         self.check_time_limits(nodes, now)
     }

@@ -51,7 +51,7 @@ pub(crate) enum Action<'a> {
 pub(crate) enum End {
     /// The process was killed, or lost power.
     Crashed,
-    /// The node said goodbye.
+    /// The node has left.
     Left,
 }
 

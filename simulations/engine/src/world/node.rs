@@ -153,9 +153,9 @@ pub(super) struct Node {
     pub(super) starts: u32,
     /// The process has started but does not gossip yet.
     pub(super) is_booting: bool,
-    /// The node says goodbye.
+    /// The node leaves.
     pub(super) is_leaving: bool,
-    /// The node said goodbye and is not started again.
+    /// The node has left and is not started again.
     pub(super) has_left: bool,
     /// The node lost power, so its kernel does not answer either.
     pub(super) is_powered_off: bool,

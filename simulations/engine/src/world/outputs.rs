@@ -26,7 +26,7 @@ const FRAME_OVERHEAD: usize = 4 + 16;
 /// Time that a name server needs for an answer.
 const RESOLVE: Duration = Duration::from_millis(1);
 
-/// Longest time that a node has for its goodbye; see `agent::LEAVE_MAX`.
+/// Longest time that a node has for its leave message; see `agent::LEAVE_MAX`.
 pub(super) const LEAVE_MAX: Duration = Duration::from_millis(1_500);
 
 /// Index that stands for a sender outside the cluster.

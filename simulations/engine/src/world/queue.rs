@@ -51,7 +51,7 @@ pub(super) enum Task {
     Written(Write),
     /// The process has written its epoch and begins to gossip.
     Booted,
-    /// The time for its goodbye is over.
+    /// The time for its leave message is over.
     Gone,
     /// Foreign producers send PING.
     Ping,

@@ -110,7 +110,7 @@ impl World<'_> {
             ClusterEvent::MemberUp(id) if id.renew > 0 => (id.node, MemberChange::Renewed),
             ClusterEvent::MemberUp(id) => (id.node, MemberChange::Up),
             ClusterEvent::MemberDown(id) => (id.node, MemberChange::Down),
-            // A goodbye from an earlier incarnation says nothing about a member that is back.
+            // A leave message from an earlier incarnation says nothing about a member that is back.
             ClusterEvent::MemberLeft(node) if active.is_some_and(|it| it.contains_key(node)) => {
                 return;
             }

@@ -17,7 +17,7 @@ use grapevine_protocol::Moment;
 pub const VISIT: Duration = Duration::from_millis(100);
 
 /// The same at a node that has ready notifications and has not said that it has more.
-const NOTIFICATION_PATIENCE: Duration = Duration::from_millis(10);
+const NOTIFICATION_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// Length of a busy node's turn, in visits, while more nodes have messages than there are credits.
 const VISITS_PER_TURN: u32 = 3;
@@ -111,7 +111,7 @@ impl Node {
     fn note_activity(&mut self, visit: Duration, now: Moment) {
         self.active_at = now;
         self.idle_at =
-            now + if self.may_have_more() { visit } else { visit.min(NOTIFICATION_PATIENCE) };
+            now + if self.may_have_more() { visit } else { visit.min(NOTIFICATION_TIMEOUT) };
     }
 }
 

@@ -1,4 +1,5 @@
-//! The records that requests have dropped, in the replicas in which this node may not finish them yet.
+//! The records that requests have dropped, in the replicas in which this node may not finish them
+//! yet.
 
 use std::collections::BTreeMap;
 

@@ -22,7 +22,7 @@ use crate::gateway::answer_times::Pace;
 use crate::gateway::directory::Peer;
 use crate::gateway::lookups::IfLate;
 use crate::gateway::relay::ATTEMPTS_MAX;
-use crate::gateway::{Gateway, NODE_PATIENCE, WAIT_MAX};
+use crate::gateway::{Gateway, NODE_TIMEOUT, WAIT_MAX};
 use crate::http::message::{self, NODE_UNREACHABLE, secret_of};
 use crate::http::publish::{self, BODY_TOO_BIG, DRAINING, EXITING, QUEUE_FULL};
 use crate::lookup::watch::go_duration;
@@ -38,7 +38,7 @@ const CHECK_AFTER: Duration = Duration::from_millis(250);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How much longer a request waits for a node that seems to hang, if there is no other to try.
-const LAST_NODE_PATIENCE: Duration = Duration::from_millis(500);
+const LAST_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Lets the own node store a publish. Gives all that it does not take to another node.
 pub(super) async fn pass_on(
@@ -117,7 +117,7 @@ async fn at_another_node(
             answer = &mut asking => answer,
             error = hangs(gateway, peer, until) => match peers.clone().next() {
                 _ if is_publish => asking.await,
-                None => timeout(LAST_NODE_PATIENCE, asking).await.unwrap_or(Err(error)),
+                None => timeout(LAST_NODE_TIMEOUT, asking).await.unwrap_or(Err(error)),
                 Some(_) => Err(error),
             },
         };
@@ -160,15 +160,15 @@ async fn hangs(gateway: &Gateway, peer: &Peer, until: Instant) -> HttpError {
             let url = url.clone();
             async move { http.get(&url, &[]).await.is_ok() }
         };
-        let patience = times.patience(&peer.http).unwrap_or(NODE_PATIENCE);
+        let time_limit = times.time_limit(&peer.http).unwrap_or(NODE_TIMEOUT);
         let began = Instant::now();
-        match timeout(patience, probe()).await {
+        match timeout(time_limit, probe()).await {
             Ok(true) => times.answered(&peer.http, began.elapsed()),
             // A node that stops refuses new connections, but answers the requests that it has.
             Ok(false) => {}
             Err(_) => {
                 times.missed(&peer.http, probe);
-                let error = HttpError::Timeout(patience);
+                let error = HttpError::Timeout(time_limit);
                 gateway.reachability().failed(&peer.http, &error);
                 return error;
             }

@@ -38,7 +38,7 @@ use crate::Node;
 use crate::gateway::answer_times::Pace;
 use crate::gateway::directory::Peer;
 use crate::gateway::http_consumer::HttpConsumer;
-use crate::gateway::{NODE_PATIENCE, WAIT_MAX};
+use crate::gateway::{NODE_TIMEOUT, WAIT_MAX};
 use crate::http::publish::EXITING;
 use crate::lookup::api::topic_and_channel;
 
@@ -49,7 +49,7 @@ const TOO_MANY_CONSUMERS: ApiError = ApiError::unavailable("TOO_MANY_CONSUMERS")
 const GOSSIP_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// The time that a node gets to answer, however little is left of `wait`.
-const PATIENCE_MIN: Duration = Duration::from_millis(100);
+const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 /// Until how long after its start a round without messages waits for late nodes.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(1);
@@ -78,7 +78,7 @@ struct Round {
     /// Whether gossip does not know the channel yet.
     is_new: bool,
     /// For the next node. It is halved by each node that misses it, so that their sum is limited.
-    patience: Duration,
+    time_limit: Duration,
     late: LateReplies,
 }
 
@@ -190,10 +190,10 @@ impl Take {
         }
     }
 
-    /// Whether the topic at this node still waits for its disk after `patience`.
-    async fn is_stalled(&self, patience: Duration) -> bool {
+    /// Whether the topic at this node still waits for its disk after `time_limit`.
+    async fn is_stalled(&self, time_limit: Duration) -> bool {
         let Some(topic) = self.node.registry.existing_topic(&self.topic) else { return false };
-        timeout(patience, topic.unlocked()).await.is_err()
+        timeout(time_limit, topic.unlocked()).await.is_err()
     }
 
     /// Waits until a node that is starting has the cluster's pauses. `false`: the answer is due
@@ -242,9 +242,9 @@ impl Take {
         let peers = gateway.directory().peers_of(&self.topic);
         self.refusals.clear();
         let is_new = !self.is_channel_known();
-        let mut round = Round { is_new, patience: NODE_PATIENCE, late: LateReplies::default() };
+        let mut round = Round { is_new, time_limit: NODE_TIMEOUT, late: LateReplies::default() };
         // The own consumer comes first in any case: it makes the channel here, and it may refuse.
-        let is_stalled = !peers.is_empty() && self.is_stalled(self.patience(&round)).await;
+        let is_stalled = !peers.is_empty() && self.is_stalled(self.time_limit(&round)).await;
         let own = if is_stalled { None } else { self.http_consumer(peers.is_empty()).await? };
         let mut sources = Vec::from_iter(peers.iter().cloned().map(Source::Other));
         sources.extend(own.map(Source::Own));
@@ -257,7 +257,7 @@ impl Take {
                 Source::Other(peer) => self.take_at(peer, &mut round).await,
                 Source::Own(_) if !self.knows_pauses().await => {}
                 Source::Own(_)
-                    if !peers.is_empty() && self.is_stalled(self.patience(&round)).await => {}
+                    if !peers.is_empty() && self.is_stalled(self.time_limit(&round)).await => {}
                 Source::Own(http_consumer) => self.take_here(&http_consumer),
             }
         }
@@ -285,8 +285,8 @@ impl Take {
         }
         let remote = self.remote(peer);
         let needed = match remote.pace() {
-            Pace::Quick => PATIENCE_MIN,
-            Pace::Slow(patience) => patience,
+            Pace::Quick => TIMEOUT_MIN,
+            Pace::Slow(time_limit) => time_limit,
             Pace::Overdue => return,
         };
         let now = Instant::now();
@@ -294,10 +294,10 @@ impl Take {
         if self.batch.due().is_some_and(is_due) {
             return;
         }
-        let patience = self.patience(round).max(needed);
-        let ask = Ask { wanted: self.batch.rest(), is_new: round.is_new, patience };
+        let time_limit = self.time_limit(round).max(needed);
+        let ask = Ask { wanted: self.batch.rest(), is_new: round.is_new, time_limit };
         let Some(reply) = remote.take(ask, &mut round.late).await else {
-            round.patience /= 2;
+            round.time_limit /= 2;
             return;
         };
         self.add(reply);
@@ -315,11 +315,11 @@ impl Take {
     }
 
     /// How long to wait for the next node, unless it is known to be slow.
-    fn patience(&self, round: &Round) -> Duration {
+    fn time_limit(&self, round: &Round) -> Duration {
         let now = Instant::now();
-        let end = self.within_wait(now + round.patience);
+        let end = self.within_wait(now + round.time_limit);
         let end = self.batch.due().map_or(end, |due| due.min(end));
-        end.saturating_duration_since(now).max(PATIENCE_MIN)
+        end.saturating_duration_since(now).max(TIMEOUT_MIN)
     }
 
     fn within_wait(&self, end: Instant) -> Instant {
@@ -356,7 +356,7 @@ impl Take {
     /// A task for each node of the topic. It ends when that node may have a message.
     async fn ready_notifications(&self, until: Instant) -> Result<Tasks<()>, ApiError> {
         let mut ready_notifications = Tasks::default();
-        if self.is_stalled(PATIENCE_MIN).await
+        if self.is_stalled(TIMEOUT_MIN).await
             && let Some(topic) = self.node.registry.existing_topic(&self.topic)
         {
             ready_notifications.spawn(async move { topic.unlocked().await });

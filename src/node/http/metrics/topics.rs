@@ -10,7 +10,7 @@ use crate::topic::TopicMetrics;
 use crate::{Registry, Topic};
 
 /// Longest time that a scrape waits for the locks of all topics together.
-const PATIENCE: Duration = Duration::from_millis(100);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A topic with its metrics.
 type Measured = (Arc<Topic>, Arc<TopicMetrics>);
@@ -84,7 +84,7 @@ impl Unnamed {
 /// Writes the metrics of topics, channels and policies. Without `may_wait`, a topic whose lock is
 /// taken shows its last values at once.
 pub(super) fn write(page: &mut Exposition, registry: &Registry, names_max: u64, may_wait: bool) {
-    let deadline = Instant::now() + if may_wait { PATIENCE } else { Duration::ZERO };
+    let deadline = Instant::now() + if may_wait { LOCK_TIMEOUT } else { Duration::ZERO };
     let mut all = Vec::new();
     for topic in registry.all_topics() {
         let metrics = topic.metrics(deadline.saturating_duration_since(Instant::now()));

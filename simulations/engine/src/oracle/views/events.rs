@@ -50,7 +50,7 @@ impl Views {
     fn member_left(&mut self, node: usize, id: NodeId, cluster: Option<&Cluster>, now: Moment) {
         let owner = self.table.owner(id, now);
         let it = &mut self.table.owners[owner];
-        // The node's list says which epoch left. Otherwise the owner's last goodbye counts.
+        // The node's list says which epoch left. Otherwise the owner's last leave message counts.
         let listed = cluster.and_then(|cluster| cluster.membership().left().get(&id).copied());
         let Some(epoch) = listed.or(it.left_epoch) else { return };
         if it.standing == Standing::Gone && epoch == it.epoch {

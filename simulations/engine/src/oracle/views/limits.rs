@@ -27,7 +27,7 @@ pub(super) struct TimeLimits {
     pub(super) ghost: Duration,
     /// V1, V2: each view shows what a member wrote.
     pub(super) content: Duration,
-    /// V7: no view lists an owner that said goodbye. `leave_in_loss` is for links with some loss.
+    /// V7: no view lists an owner that has left. `leave_in_loss` is for links with some loss.
     pub(super) leave: Duration,
     pub(super) leave_in_loss: Duration,
     /// V9: a node without members tries to reach another node.
@@ -116,7 +116,7 @@ fn rounds(nodes: usize) -> u32 {
     1 + nodes.max(1).ilog2() / 4
 }
 
-/// Time until no node lists one that said goodbye, by the number of nodes.
+/// Time until no node lists one that has left, by the number of nodes.
 fn leave(nodes: usize) -> Duration {
     Duration::from_millis(match nodes {
         0..=10 => 500,

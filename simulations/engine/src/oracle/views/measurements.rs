@@ -25,7 +25,7 @@ struct Departing {
     at: Moment,
     /// Nodes that list it.
     listed: usize,
-    /// Time limit for an owner that said goodbye.
+    /// Time limit for an owner that has left.
     most: Duration,
     /// Whether the time counts among the metrics: only if nothing else was wrong.
     is_clear: bool,
@@ -93,7 +93,7 @@ impl Measurements {
             |at: &usize| *at != node && table.is_judged(*at) && self.is_concerned(why, *at, node);
         let mut listed = 0;
         for at in (0..table.viewers.len()).filter(concerned) {
-            // A node says goodbye only to those that it lists.
+            // A node sends its leave message only to those that it lists.
             let is_notified =
                 why != Departure::Leave || table.is_listed(node, table.viewers[at].owner);
             if !table.is_listed(at, owner) || !is_notified {
@@ -121,7 +121,7 @@ impl Measurements {
     }
 
     /// Updates the measurements after a cell of node `at` changed. Returns how long an owner stayed
-    /// listed after its goodbye, if that was over the limit.
+    /// listed after its leave message, if that was over the limit.
     pub(super) fn step(
         &mut self,
         at: usize,
@@ -190,7 +190,7 @@ impl Measurements {
         (why == Departure::Leave && took > most).then_some(took)
     }
 
-    /// Owners that are listed too long after their goodbye, with the time since then.
+    /// Owners that are listed too long after their leave message, with the time since then.
     pub(super) fn overdue(&self, now: Moment) -> impl Iterator<Item = (usize, Duration)> {
         let leaving = self.departing.iter().filter(|(_, it)| it.why == Departure::Leave);
         let aged = leaving.map(move |(&owner, it)| (owner, now.since(it.at), it.most));

@@ -61,7 +61,7 @@ pub(super) struct Owner {
     pub(super) head: u64,
     pub(super) ver: u64,
     writes: VecDeque<(u64, Moment)>,
-    /// Epoch in which it last said goodbye.
+    /// Epoch in which it last left.
     pub(super) left_epoch: Option<u64>,
     /// When a node first knew that the present incarnation has left.
     pub(super) left_at: Option<Moment>,

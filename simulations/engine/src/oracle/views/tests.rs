@@ -93,7 +93,7 @@ impl Stage {
         assert_eq!((table.is_agreed(), table.is_current()), counted(table));
         let late = self.views.measurements.overdue(now).next();
         if let Some((owner, age)) = late {
-            return Err(self.views.slow_goodbye(0, owner, age));
+            return Err(self.views.slow_leave(0, owner, age));
         }
         let nodes = shown(&self.clusters);
         self.views.check_agreement(&nodes, now)?;
@@ -325,7 +325,7 @@ fn on_links_that_are_bad_without_any_fault_rules_are_off_and_nothing_is_measured
 }
 
 #[test]
-fn a_goodbye_reaches_everyone_at_once_or_is_too_slow() {
+fn a_leave_message_reaches_everyone_at_once_or_is_too_slow() {
     let leaves = |last: f64| {
         let mut stage = Stage::agreed(&plan(vec![]));
         let leaver = &stage.clusters[2];

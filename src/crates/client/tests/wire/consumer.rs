@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::peer::{Down, Node, PATIENCE, subscription};
+use crate::peer::{Down, Node, TIME_LIMIT, subscription};
 use grapevine_client::{Consumer, Delivery, Options, Subscription};
 use tokio::time::timeout;
 
@@ -11,7 +11,7 @@ async fn start(subscription: Subscription) -> Consumer {
 }
 
 async fn next(consumer: &mut Consumer) -> Option<Delivery> {
-    timeout(PATIENCE, consumer.next()).await.expect("a message or the end")
+    timeout(TIME_LIMIT, consumer.next()).await.expect("a message or the end")
 }
 
 fn fin(id: u64) -> String {
@@ -27,7 +27,7 @@ async fn many_messages_come_in_one_batch_and_their_answers_in_one_write() {
     peer.deliver(0..100, 1).await;
     let mut batch = Vec::new();
     while batch.len() < 100 {
-        timeout(PATIENCE, consumer.next_batch(&mut batch, 100)).await.unwrap();
+        timeout(TIME_LIMIT, consumer.next_batch(&mut batch, 100)).await.unwrap();
     }
     assert_eq!((&batch[99].body()[..], batch[99].timestamp()), (&b"99"[..], 7));
     assert_eq!((batch[0].node(), &**batch[0].topic()), (&*node.address(), "t"));
@@ -191,6 +191,6 @@ async fn what_nobody_takes_is_not_kept_without_end() {
     peer.respond(b"_heartbeat_").await;
     assert_eq!(peer.line().await, "NOP", "the connection lives on");
     let mut batch = Vec::new();
-    let count = timeout(PATIENCE, consumer.next_batch(&mut batch, usize::MAX)).await.unwrap();
+    let count = timeout(TIME_LIMIT, consumer.next_batch(&mut batch, usize::MAX)).await.unwrap();
     assert_eq!(count, 1_002);
 }

@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 /// How long a step may take on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(120);
 
 /// The listener of a node.
 pub(crate) struct Node(TcpListener);
@@ -47,7 +47,8 @@ impl Node {
 
     /// Accepts the next connection. Reads nothing from it.
     pub(crate) async fn accept_raw(&self) -> Peer {
-        let (stream, _) = timeout(PATIENCE, self.0.accept()).await.expect("a connection").unwrap();
+        let (stream, _) =
+            timeout(TIME_LIMIT, self.0.accept()).await.expect("a connection").unwrap();
         Peer { stream, read: BytesMut::new() }
     }
 
@@ -74,7 +75,7 @@ impl Peer {
     async fn read_more(&mut self) -> usize {
         self.read.reserve(1 << 16);
         let reading = self.stream.read_buf(&mut self.read);
-        timeout(PATIENCE, reading).await.expect("the client writes").unwrap_or(0)
+        timeout(TIME_LIMIT, reading).await.expect("the client writes").unwrap_or(0)
     }
 
     /// The next line, without its end; empty when the client has closed the connection.

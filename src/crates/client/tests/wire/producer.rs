@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::peer::{Down, Node, PATIENCE, Peer};
+use crate::peer::{Down, Node, Peer, TIME_LIMIT};
 use bytes::Bytes;
 use grapevine_client::{ClientError, Options, Producer};
 use grapevine_protocol::TopicName;
@@ -26,7 +26,7 @@ async fn publish(producer: &Producer, bodies: &[&'static str]) -> Vec<Publishing
 type Publishing = JoinHandle<Result<(), ClientError>>;
 
 async fn done(publishing: Publishing) -> Result<(), String> {
-    let done = timeout(PATIENCE, publishing).await.expect("an answer").unwrap();
+    let done = timeout(TIME_LIMIT, publishing).await.expect("an answer").unwrap();
     done.map_err(|error| error.to_string())
 }
 
@@ -139,7 +139,7 @@ fn a_producer_outlives_the_runtime_of_its_connection() {
     let producer = Producer::new("", Options::default());
     for _ in 0..2 {
         let publishing = producer.publish(&topic, Bytes::from("a"));
-        let error = runtime().block_on(async { timeout(PATIENCE, publishing).await });
+        let error = runtime().block_on(async { timeout(TIME_LIMIT, publishing).await });
         assert!(error.unwrap().unwrap_err().to_string().contains("want host:port"));
     }
 }

@@ -52,7 +52,7 @@ pub(super) struct Ask {
     pub(super) wanted: Wanted,
     /// Whether gossip does not know the channel yet.
     pub(super) is_new: bool,
-    pub(super) patience: Duration,
+    pub(super) time_limit: Duration,
 }
 
 impl RemoteChannel {
@@ -87,12 +87,12 @@ impl RemoteChannel {
             };
             drop(sender.send(Reply { from, messages, refusal }));
         });
-        if let Ok(reply) = timeout(ask.patience, &mut receiver).await {
+        if let Ok(reply) = timeout(ask.time_limit, &mut receiver).await {
             return reply.ok();
         }
         late.spawn(async move { receiver.await.ok() });
         let gateway = &self.node.gateway;
-        gateway.reachability().failed(self.name(), &HttpError::Timeout(ask.patience));
+        gateway.reachability().failed(self.name(), &HttpError::Timeout(ask.time_limit));
         let probed = self.clone();
         gateway.answer_times().missed(&self.pace_key(), move || {
             let probed = probed.clone();
@@ -135,7 +135,7 @@ impl RemoteChannel {
             }
         };
         gateway.reachability().reached(self.name());
-        if began.elapsed() <= ask.patience {
+        if began.elapsed() <= ask.time_limit {
             gateway.answer_times().answered(&self.pace_key(), began.elapsed());
         }
         if let Ok(taken) = read_go_json::<Taken>(&answer.body) {
