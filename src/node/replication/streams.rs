@@ -85,6 +85,7 @@ fn stream_opened(
     let number = state.streams.insert(peer, opener, ends, frames)?;
     state.core.handle(registry.clock().moment(), Input::StreamOpened { node, epoch });
     drop(state);
+    registry.executor().review_dropped();
     registry.activate_replication();
     replication.wake_driver();
     Some(number)

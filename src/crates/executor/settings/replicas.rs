@@ -42,8 +42,9 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Finishes the dropped records in each replica in which this node may do so by now.
-    pub(crate) fn review_dropped(self) {
+    /// Finishes the dropped records in each replica in which this node may do so by now. Call it
+    /// when a stream has opened, so that a writer that has restarted fetches none of them.
+    pub fn review_dropped(self) {
         let chapters = self.state().settings().dropped.lock().chapters();
         for chapter in &chapters {
             let replicator = self.host().replicator();

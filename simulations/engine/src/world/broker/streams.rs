@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use grapevine_executor::Executor;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::message::Liveness;
 use grapevine_replication::{Input, Member, answered_chapter};
@@ -65,6 +66,7 @@ impl World<'_> {
                 let node = self.nodes[to].id;
                 let epoch = self.nodes[to].epoch;
                 self.tell_replicator(b, at, Input::StreamOpened { node, epoch });
+                self.on_machine(b, at, |machine| Executor::new(machine).review_dropped());
                 self.run_replicator(b, at)?;
             }
         }
