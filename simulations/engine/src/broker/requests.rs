@@ -40,6 +40,7 @@ impl Made {
 #[derive(Debug)]
 struct Stored {
     at: u64,
+    node: usize,
     topic: u32,
     /// Whether its topic was paused or had no channel.
     is_backlog: bool,
@@ -101,7 +102,7 @@ impl RequestLedger {
         let outlived = BTreeSet::from_iter(unlearned.map(|(_, _, channel)| *channel));
         for &number in numbers {
             let outlived = outlived.clone();
-            self.messages.insert(number, Stored { at, topic, is_backlog, outlived });
+            self.messages.insert(number, Stored { at, node, topic, is_backlog, outlived });
         }
     }
 
@@ -184,12 +185,25 @@ impl RequestLedger {
         self.made.iter().any(drops) || channel.is_some_and(|it| message.outlived.contains(&it))
     }
 
-    /// Whether a request has dropped a message from a channel for certain.
-    pub(crate) fn is_dropped(&self, number: u64, channel: u32) -> bool {
-        let Some(message) = self.messages.get(&number) else { return false };
+    /// Whether a request has dropped a message from a channel for certain. It may have missed one
+    /// that its writer has lost, and has got back from a replica. `lost_power_since` says whether a
+    /// node has lost its power since a time. In a partition, one side may release a backlog to
+    /// channels that the other side, which deletes the topic, does not know.
+    pub(crate) fn is_dropped(
+        &self,
+        number: u64,
+        channel: u32,
+        has_partition: bool,
+        lost_power_since: impl Fn(usize, u64) -> bool,
+    ) -> bool {
+        let Some(message) =
+            self.messages.get(&number).filter(|it| !lost_power_since(it.node, it.at))
+        else {
+            return false;
+        };
         self.made.iter().any(|made| {
             let covers = match (made.request, made.channel) {
-                (Request::Delete, None) => true,
+                (Request::Delete, None) => !(message.is_backlog && has_partition),
                 (Request::Delete | Request::Empty, Some(_)) => !message.is_backlog,
                 _ => false,
             };
