@@ -50,7 +50,7 @@ impl KnownChapter {
 
     /// For a chapter that began as a backlog, the first record that its last primary had not
     /// released.
-    fn backlog_from(&self) -> u64 {
+    pub fn backlog_from(&self) -> u64 {
         match self.channels.get(BACKLOG) {
             Some(high_watermark) => high_watermark.first_missing(0),
             // States of older builds lack this. They released a chapter as a whole.

@@ -29,12 +29,9 @@ impl DroppedRecords {
         Self { ends: BTreeMap::new(), is_unsaved: true }
     }
 
-    pub(super) fn note(&mut self, chapter: &Chapter, channels: Vec<ChannelName>, end: u64) {
-        let ends = self.ends.entry(chapter.clone()).or_default();
-        for channel in channels {
-            let known = ends.entry(channel).or_default();
-            *known = end.max(*known);
-        }
+    pub(super) fn note(&mut self, chapter: &Chapter, channel: ChannelName, end: u64) {
+        let known = self.ends.entry(chapter.clone()).or_default().entry(channel).or_default();
+        *known = end.max(*known);
         self.is_unsaved = true;
     }
 
@@ -80,7 +77,7 @@ mod tests {
         let mut dropped = DroppedRecords::parse(&format!("{line}t a1-7-3 c 9\nt c\n"));
         assert_eq!(dropped.take_unsaved(), None);
         let (chapter, channel, _) = parse_line(line.trim()).unwrap();
-        dropped.note(&chapter, vec![channel], 4);
+        dropped.note(&chapter, channel, 4);
         assert_eq!(dropped.take_unsaved().as_deref(), Some(line));
         dropped.take(&chapter);
         assert_eq!(dropped.take_unsaved().as_deref(), Some(""));

@@ -7,10 +7,13 @@
 
 use std::io;
 
-use grapevine_broker::{Role as LogRole, end_of_older};
+use grapevine_broker::{KnownChapter, Role as LogRole, end_of_older};
 use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
-use grapevine_replication::{Aspect, Chapter, ChapterState, Input, Queue, Replicator, Role};
+use grapevine_replication::{
+    Aspect, Chapter, ChapterState, ClusterSettings, Entry, Input, PauseScope, Queue, Replicator,
+    Role,
+};
 use grapevine_storage::{BACKLOG, Log, Ranges, SmallFile};
 use tracing::warn;
 
@@ -32,12 +35,18 @@ impl<H: Host> Executor<'_, H> {
         mutant!(DropsSpareReplicas, return);
         let replicator = self.host().replicator();
         let state = replicator.state(chapter).filter(|_| !replicator.is_finished(chapter));
-        let covered = state.map(|(state, _)| covered_channels(state, queue, aspect));
+        let covered =
+            state.map(|(state, _)| covered_channels(replicator.settings(), state, queue, aspect));
         drop(replicator);
         let Some(channels) = covered.filter(|it| !it.is_empty()) else { return };
         match self.covered_records(chapter, cutoff) {
             Ok(0) => {}
-            Ok(end) => self.state().settings().dropped.lock().note(chapter, channels, end),
+            Ok(end) => {
+                let mut dropped = self.state().settings().dropped.lock();
+                for (channel, reached) in channels {
+                    dropped.note(chapter, channel, end.min(reached));
+                }
+            }
             Err(error) => warn!(%chapter, %error, "cannot drop the messages of a replica"),
         }
     }
@@ -94,11 +103,28 @@ impl<H: Host> Executor<'_, H> {
     fn finish_dropped(self, chapter: &Chapter) -> bool {
         let dropped = self.state().settings().dropped.lock().take(chapter);
         let Some(dropped) = dropped else { return false };
+        if let Some(end) = dropped.get(BACKLOG) {
+            self.finish_backlog(chapter, *end);
+        }
         for (channel, end) in &dropped {
             self.submit(Input::Finished { chapter, channel, done: &Ranges::below(*end) });
         }
         self.submit(Input::MustSave(chapter));
         true
+    }
+
+    /// Finishes a dropped backlog in the listed channels, which would otherwise take it for
+    /// released.
+    fn finish_backlog(self, chapter: &Chapter, end: u64) {
+        let replicator = self.host().replicator();
+        let Some((state, _)) = replicator.state(chapter) else { return };
+        let channels = listed_channels(state);
+        let released = released_records(state);
+        drop(replicator);
+        let done = Ranges::below(end).without(&Ranges::below(released));
+        for channel in &channels {
+            self.submit(Input::Finished { chapter, channel, done: &done });
+        }
     }
 
     /// The number of records at the beginning of a replica that a request covers. It is 0 for a
@@ -127,18 +153,50 @@ impl<H: Host> Executor<'_, H> {
     }
 }
 
-/// The channels of a replica whose older messages a request covers. If the chapter began as
-/// backlog, only its primary knows which messages were in a channel at the time, and the rest must
-/// stay.
-fn covered_channels(state: &ChapterState, queue: &Queue, aspect: Aspect) -> Vec<ChannelName> {
-    let mut listed = Vec::from_iter(state.channels.keys().cloned());
-    listed.retain(|name| !name.is_ephemeral() && **name != *BACKLOG);
+/// The channels of a replica whose older messages a request covers, each with the number of
+/// records that the request can reach.
+///
+/// A request for a channel must spare what is still backlog, and what was backlog at its time. So
+/// it reaches the released records, unless the topic was paused or resumed since.
+fn covered_channels(
+    settings: &ClusterSettings,
+    state: &ChapterState,
+    queue: &Queue,
+    aspect: Aspect,
+) -> Vec<(ChannelName, u64)> {
+    let topic = queue.whole_topic();
     let backlog = ChannelName::new(BACKLOG).ok().filter(|_| state.began_as_backlog);
-    match queue.channel() {
-        Some(_) if state.began_as_backlog => Vec::new(),
-        Some(channel) => listed.into_iter().filter(|name| name == channel).collect(),
-        None if aspect == Aspect::Deletion => listed.into_iter().chain(backlog).collect(),
-        None if listed.is_empty() => backlog.into_iter().collect(),
-        None => Vec::new(),
+    let Some(channel) = queue.channel() else {
+        let mut channels = listed_channels(state);
+        if aspect == Aspect::Emptying && !channels.is_empty() {
+            // Without a pause, the primary has released its backlog, even if it has not said so.
+            if settings.is_paused(&topic, PauseScope::AnyNode) != Some(true) {
+                return Vec::new();
+            }
+            channels.clear();
+        }
+        return channels.into_iter().chain(backlog).map(|name| (name, u64::MAX)).collect();
+    };
+    if !listed_channels(state).contains(channel) {
+        return Vec::new();
     }
+    if !state.began_as_backlog {
+        return vec![(channel.clone(), u64::MAX)];
+    }
+    let at = |queue: &Queue, aspect| settings.get(&queue.subject(aspect)).map_or(0, Entry::at);
+    let requested_at = at(queue, aspect);
+    if at(&topic, Aspect::Pause).max(at(&topic, Aspect::NodePause)) >= requested_at {
+        return Vec::new();
+    }
+    vec![(channel.clone(), released_records(state))]
+}
+
+fn listed_channels(state: &ChapterState) -> Vec<ChannelName> {
+    let is_durable = |name: &&ChannelName| !name.is_ephemeral() && ***name != *BACKLOG;
+    state.channels.keys().filter(is_durable).cloned().collect()
+}
+
+/// How many records of a chapter that began as backlog its primary has given to the channels.
+fn released_records(state: &ChapterState) -> u64 {
+    KnownChapter { channels: state.channels.clone(), ..KnownChapter::default() }.backlog_from()
 }
