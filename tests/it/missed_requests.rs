@@ -156,3 +156,36 @@ fn a_node_confirms_only_the_requests_of_a_node_that_it_reaches() {
     cluster.nodes[1].kill();
     assert_eq!(cluster.nodes[0].post(&sync, b"").json()["message"], "NOT_SYNCED");
 }
+
+#[test]
+fn a_request_with_a_misspelt_parameter_deletes_nothing() {
+    if is_reference() {
+        return;
+    }
+    let cluster = two_nodes(&[]);
+    let node = &cluster.nodes[0];
+    let answer = node.post("/cluster/delete?topic=t&chanel=c", b"");
+    assert_eq!(answer.json()["message"], "ONLY_ARGS_TOPIC_AND_CHANNEL");
+    assert_eq!(depths(node), "c=0 d=0");
+}
+
+#[test]
+fn no_failover_brings_back_the_emptied_backlog_of_a_paused_topic() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = two_nodes(&["-replicas=2", "-min-replicas=2", "-takeover-after=1h"]);
+    cluster.nodes[1].post_ok("/cluster/pause?topic=t", b"");
+    eventually("a replica", || cluster.nodes[1].post("/pub?topic=t", b"1").status == 200);
+    let id = cluster.nodes[1].get("/replicas").json()["node"].as_str().unwrap().to_owned();
+    kill_second(&mut cluster);
+    let survivor = &cluster.nodes[0];
+    assert_says(survivor, "empty -yes t", 0, "the node is down");
+    survivor.post_ok("/cluster/unpause?topic=t", b"");
+    survivor.post_ok(&format!("/replicas/serve?node={id}"), b"");
+    eventually("the replica is finished", || {
+        let replicas = survivor.get("/replicas").json();
+        replicas["chapters"].as_array().unwrap().iter().all(|it| it["finished"] == it["messages"])
+    });
+    assert_eq!(depths(survivor), "c=0 d=0");
+}

@@ -61,6 +61,10 @@ pub(super) async fn sync(State(node): State<Arc<Node>>, query: Query) -> Outcome
 }
 
 async fn request(registry: &Arc<Registry>, query: &Query, request: Request) -> Outcome {
+    // With a misspelt `channel`, the request would be about the whole topic.
+    if query.pairs().iter().any(|(key, _)| key != "topic" && key != "channel") {
+        return Err(ApiError::bad_request("ONLY_ARGS_TOPIC_AND_CHANNEL"));
+    }
     let queue = match query.first("channel") {
         None => Queue::new(topic_name(query)?, None),
         Some(_) => topic_and_channel(query).map(|(topic, it)| Queue::new(topic, Some(it)))?,
