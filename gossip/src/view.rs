@@ -95,6 +95,14 @@ impl LookupView {
         self.row(topic).map(|row| row.channels_for_new_topic()).unwrap_or_default()
     }
 
+    /// Whether producers have a channel, and all of them are of this version.
+    pub fn is_only_at_version(&self, topic: &str, channel: &str, version: &str) -> bool {
+        let Some(row) = self.row(topic) else { return false };
+        row.channels.get(channel).is_some_and(|ChannelProducers { records, .. }| {
+            !records.is_empty() && records.iter().all(|it| it.producer.version == version)
+        })
+    }
+
     /// Every live producer that is not draining, once, sorted by address, with its topics.
     pub fn nodes(&self) -> Vec<NodeEntry> {
         let mut topics: BTreeMap<String, BTreeMap<String, bool>> = BTreeMap::new();

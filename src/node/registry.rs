@@ -340,8 +340,7 @@ impl Registry {
         topic.storage().save();
         info!(topic = %name, "topic created");
         self.cluster.topic_created(name);
-        let known = self.cluster.channels_for_new_topic(name);
-        channels.extend(known.iter().filter_map(|channel| ChannelName::new(channel).ok()));
+        channels.extend(self.known_channels(name));
         for channel in &channels {
             topic.channels().create(channel);
         }

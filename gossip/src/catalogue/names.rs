@@ -90,7 +90,8 @@ impl Catalogue {
 
     /// The names that this node keeps for members that are gone: a topic, and perhaps a channel.
     pub fn inherited_names(&self) -> Vec<(Name, Option<Name>)> {
-        let names = self.names.orphans.keys().chain(self.names.inherited.keys()).cloned();
+        let Names { orphans, inherited, stored, .. } = &self.names;
+        let names = orphans.keys().chain(inherited.keys()).chain(stored.of_others()).cloned();
         names.map(|key| (key.topic, Some(key.channel).filter(|it| !it.is_empty()))).collect()
     }
 

@@ -123,6 +123,7 @@ async fn exchange_regularly(registry: &Arc<Registry>) {
             _ = rounds.tick() => { forget_deleted_names(registry); some_members(registry, 1) }
             () = registry.next_change_of_settings() => {
                 has_settings = true;
+                forget_deleted_names(registry);
                 registry.with_settings(|executor| executor.save_cluster_settings()).await;
                 some_members(registry, NOTIFIED_MAX)
             }

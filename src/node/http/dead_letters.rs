@@ -234,8 +234,7 @@ pub(super) async fn give_back(State(node): State<Arc<Node>>, query: Query) -> Ou
     let wanted = Selection::of(&node, &query).await?;
     let registry = &node.registry;
     let Selection { topic, channel, .. } = &*wanted;
-    let is_known =
-        || registry.cluster().channels_for_new_topic(topic).iter().any(|it| **it == **channel);
+    let is_known = || registry.known_channels(topic).contains(channel);
     let topic = match registry.existing_topic(topic) {
         Some(topic) => topic,
         // The letters may have come from another node, without their topic.

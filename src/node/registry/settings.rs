@@ -10,8 +10,8 @@ use grapevine_broker::Policies;
 use grapevine_config::{ReplicasRule, parse_policies};
 use grapevine_executor::{Executor, Host as _};
 use grapevine_net::task;
-use grapevine_protocol::TopicName;
 use grapevine_protocol::documents::MemberState;
+use grapevine_protocol::{ChannelName, TopicName, VERSION};
 use grapevine_replication::{ClusterSettings, Entry, PolicyText, Subject};
 use grapevine_storage::SmallFile;
 use parking_lot::Mutex;
@@ -86,6 +86,15 @@ impl Registry {
             work(registry.executor())
         });
         done.await.ok()
+    }
+
+    /// The durable channels that the cluster has for a topic.
+    pub(crate) fn known_channels(&self, topic: &TopicName) -> Vec<ChannelName> {
+        let known = self.cluster.channels_for_new_topic(topic);
+        let known = known.iter().flat_map(ChannelName::new).collect();
+        let view = self.cluster.view();
+        self.executor()
+            .without_deleted(topic, known, |it| view.is_only_at_version(topic, it, VERSION))
     }
 
     /// Returns when the settings have changed since the last call.

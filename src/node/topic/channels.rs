@@ -86,8 +86,7 @@ impl<'a> Channels<'a> {
     }
 
     fn known(self) -> Vec<ChannelName> {
-        let known = self.topic.registry.cluster().channels_for_new_topic(&self.topic.name);
-        known.iter().flat_map(ChannelName::new).collect()
+        self.topic.registry.known_channels(&self.topic.name)
     }
 
     /// Saves new channels, and announces them.

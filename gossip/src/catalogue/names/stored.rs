@@ -133,6 +133,11 @@ impl StoredNames {
         own.chain(of_topic(&self.seen, topic))
     }
 
+    /// The names that came from other members.
+    pub(super) fn of_others(&self) -> impl Iterator<Item = &Key> {
+        self.inherited.iter().chain(self.seen.keys())
+    }
+
     pub(super) fn remove(&mut self, name: &Key) -> bool {
         self.created.remove(name) | self.inherited.remove(name) | self.seen.remove(name).is_some()
     }

@@ -276,7 +276,11 @@ impl World<'_> {
             Executor::new(machine).topic_created(topic)
         });
         let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(false) };
-        for channel in channels_for(cluster, topic) {
+        let known = Vec::from_iter(channels_for(cluster, topic).into_iter().map(names::channel));
+        let left = self.on_machine(b, index, |machine| {
+            Executor::new(machine).without_deleted(&names::topic(topic), known.clone(), |_| true)
+        });
+        for channel in left.unwrap_or(known).iter().filter_map(|it| names::channel_number(it)) {
             self.create_channel(b, index, topic, channel);
         }
         let Some(process) = &b.hosts[index].process else { return Ok(false) };

@@ -186,6 +186,7 @@ impl Host for Machine<'_> {
     fn create_known_channels(&self, topic: &Arc<SimulatedTopic>) {
         let known =
             Vec::from_iter((self.known_channels)(topic.number()).into_iter().map(names::channel));
+        let known = Executor::new(self).without_deleted(topic.name(), known, |_| true);
         self.create_channels(topic, &known);
     }
 
