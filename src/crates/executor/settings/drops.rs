@@ -9,7 +9,7 @@ use std::sync::Arc;
 use grapevine_broker::{ChannelStats, Now, Topic, Wakes};
 use grapevine_hooks::sometimes;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Aspect, Chapter, Queue};
+use grapevine_replication::{Aspect, Chapter, Entry, Queue};
 use grapevine_storage::Disk;
 use tracing::{info, warn};
 
@@ -32,11 +32,23 @@ impl<H: Host> Executor<'_, H> {
     }
 
     pub(super) fn follow_deletion(self, queue: &Queue, cutoff: Cutoff) {
+        // The channel could be kept for messages that the topic's deletion drops. That would count
+        // as a new creation, and keep the topic.
+        if self.is_topic_deleted_later(queue) {
+            return self.forget_if_deleted(queue);
+        }
         self.drop_in_replicas(queue, Aspect::Deletion, cutoff);
         if let Some(topic) = self.host().topic_after_creation(queue.topic()) {
             self.delete_queue(&topic, queue, cutoff);
         }
         self.forget_if_deleted(queue);
+    }
+
+    fn is_topic_deleted_later(self, queue: &Queue) -> bool {
+        let replicator = self.host().replicator();
+        let at =
+            |of: &Queue| replicator.settings().get(&of.subject(Aspect::Deletion)).map(Entry::at);
+        at(&queue.whole_topic()) > at(queue)
     }
 
     /// Drops the name of a queue that the cluster has deleted. Call this now and then for the names
