@@ -296,7 +296,7 @@ fn what_ships_passes_with_more_seeds_than_one() {
 #[test]
 #[ignore = "slow without optimisation; .ci/run runs it"]
 fn seeds_with_brokers_that_once_broke_a_rule_pass() {
-    let once_broken: [(&str, &[u64]); 12] = [
+    let once_broken: [(&str, &[u64]); 13] = [
         // A compaction in a partition; a repeat that is stored late; a move that is given up.
         ("homes", &[0x2a51_bf75, 0x2a51_c48a, 0x2a51_c90a]),
         // A message that waits behind the slow key of another writer.
@@ -318,6 +318,8 @@ fn seeds_with_brokers_that_once_broke_a_rule_pass() {
         ("homes", &[0xac, 0x244, 0x17d, 0x27c]),
         // Ids before their records; homes that fail to warn, or warn of a node that has left.
         ("homes", &[0x2eba, 0x1243, 0x126f, 0x42c9, 0x14df, 0x2d0b, 0x3170]),
+        // Deletions that a restarted node has missed.
+        ("settings", &[0x10f9, 0x252f]),
     ];
     for (name, seeds) in once_broken {
         let builtin = builtin::list().iter().find(|it| it.name == name).expect("a scenario");
