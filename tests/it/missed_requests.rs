@@ -36,6 +36,15 @@ fn channel_names(node: &Nsqd) -> Value {
     node.get("/lookup?topic=t").json()["channels"].clone()
 }
 
+/// Publishes to `t`, and returns whether the node knew the message.
+fn is_repeat(node: &Nsqd, body: &[u8]) -> bool {
+    let mut answer = None;
+    eventually("the home takes it", || {
+        answer.insert(node.post("/pub?topic=t", body)).status == 200
+    });
+    answer.unwrap().header("x-nsq-repeats").is_some_and(|count| count != "0")
+}
+
 #[test]
 fn a_node_that_returns_creates_empties_and_deletes_what_it_has_missed() {
     if is_reference() {
@@ -103,13 +112,7 @@ fn a_node_that_was_down_brings_no_ids_back_after_the_topic_was_emptied() {
     }
     let mut cluster = two_nodes(&["-replicas=2", "-takeover-after=1s"]);
     set_policy(&cluster.nodes[0], "once = '1h'");
-    let is_repeat = |node: &Nsqd, body: &[u8]| {
-        let mut answer = None;
-        eventually("the home takes it", || {
-            answer.insert(node.post("/pub?topic=t", body)).status == 200
-        });
-        answer.unwrap().header("x-nsq-repeats").is_some_and(|count| count != "0")
-    };
+
     eventually("both nodes deduplicate", || is_repeat(&cluster.nodes[1], b"first"));
     assert!(!is_repeat(&cluster.nodes[1], b"corrected"));
     kill_second(&mut cluster);
@@ -119,6 +122,28 @@ fn a_node_that_was_down_brings_no_ids_back_after_the_topic_was_emptied() {
     assert!(cluster.nodes[0].terminate().success());
     assert!(!is_repeat(&cluster.nodes[1], b"corrected"));
     assert!(is_repeat(&cluster.nodes[1], b"corrected"));
+}
+
+#[test]
+fn a_node_that_learns_late_of_an_emptying_keeps_its_newer_ids() {
+    if is_reference() {
+        return;
+    }
+    for command in ["empty -yes t", "delete -yes t"] {
+        let mut cluster = two_nodes(&[]);
+        set_policy(&cluster.nodes[0], "once = '1h'\nscope = 'node'");
+        eventually("it deduplicates", || is_repeat(&cluster.nodes[1], b"old"));
+        kill_second(&mut cluster);
+        assert_says(&cluster.nodes[0], command, 0, "the node is down");
+        cluster.nodes[0].kill();
+        cluster.nodes[1].launch();
+        assert!(!is_repeat(&cluster.nodes[1], b"new"));
+        cluster.nodes[0].launch();
+        eventually(command, || !is_repeat(&cluster.nodes[1], b"old"));
+        assert!(is_repeat(&cluster.nodes[1], b"new"), "{command}");
+        cluster.nodes[1].restart();
+        assert!(is_repeat(&cluster.nodes[1], b"new"), "{command}, and a restart");
+    }
 }
 
 #[test]

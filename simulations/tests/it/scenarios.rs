@@ -296,7 +296,7 @@ fn what_ships_passes_with_more_seeds_than_one() {
 #[test]
 #[ignore = "slow without optimisation; .ci/run runs it"]
 fn seeds_with_brokers_that_once_broke_a_rule_pass() {
-    let once_broken: [(&str, &[u64]); 13] = [
+    let once_broken: [(&str, &[u64]); 15] = [
         // A compaction in a partition; a repeat that is stored late; a move that is given up.
         ("homes", &[0x2a51_bf75, 0x2a51_c48a, 0x2a51_c90a]),
         // A message that waits behind the slow key of another writer.
@@ -320,6 +320,10 @@ fn seeds_with_brokers_that_once_broke_a_rule_pass() {
         ("homes", &[0x2eba, 0x1243, 0x126f, 0x42c9, 0x14df, 0x2d0b, 0x3170]),
         // Deletions that a restarted node has missed.
         ("settings", &[0x10f9, 0x252f]),
+        // The backlog of a paused topic at a node that learns late of its deletion.
+        ("settings", &[0x3067, 0x3c77]),
+        // Records that come back after a power failure, when their topic is deleted.
+        ("settings", &[0x1d60]),
     ];
     for (name, seeds) in once_broken {
         let builtin = builtin::list().iter().find(|it| it.name == name).expect("a scenario");

@@ -105,13 +105,6 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Keeps the ids away that a topic has forgotten at the cluster's request.
-    pub(crate) fn ids_cleared(self, topic: &H::Topic) {
-        self.refuse_cleared_ids(topic);
-        // Version 0.2.0 knows no such request.
-        self.topic_emptied(topic.name());
-    }
-
     /// Lets a topic refuse the ids from before it was last emptied or deleted in the cluster.
     /// Replicas and nodes that were away still have them.
     pub(crate) fn refuse_cleared_ids(self, topic: &H::Topic) {

@@ -35,10 +35,11 @@ impl<H: Host> Executor<'_, H> {
             ),
             Err(error) => error!(%chapter, %error, "cannot repair a replica; trying again later"),
         }
-        if let Ok(SalvageRest::Moved { chapter: new, .. }) = &salvaged.rest {
+        if let Ok(SalvageRest::Moved { chapter: new, state, .. }) = &salvaged.rest {
             // Open the log now. If it were opened later and were damaged by then, it would seem
             // shorter.
             drop(self.place(new));
+            self.drop_in_salvaged(new, state);
         }
         self.answer(Input::Salvaged { chapter, salvaged });
     }

@@ -218,10 +218,15 @@ impl<H: Host> Executor<'_, H> {
             Subject::Queue(_, Aspect::Pause) => *entry.value() == Value::Resumed && !ends_pause,
             Subject::Queue(..) | Subject::Policies => false,
         };
+        !is_made_once || self.was_member_for(entry)
+    }
+
+    /// Whether this node was a member when a request was made.
+    fn was_member_for(self, entry: &Entry) -> bool {
         let now = self.wall_ms();
         let since = self.state().settings().member_since.lock().map_or(now, |at| at.min(now));
         let requested_at = entry.drops_before().unwrap_or(entry.at());
-        !is_made_once || Duration::from_millis(since.saturating_sub(requested_at)) < PROMPT_MAX
+        Duration::from_millis(since.saturating_sub(requested_at)) < PROMPT_MAX
     }
 
     /// Notes the queues that this node keeps, because a deletion was not meant for it.

@@ -67,6 +67,7 @@ fn document(node: &Node) -> Response {
     let registry = &node.registry;
     // Read before the messages are counted: during a drain their number can only shrink.
     let draining = registry.is_draining();
+    let drained = node.drain.is_complete();
     let executor = registry.executor();
     let needs = executor.needs();
     let left = Vec::from_iter(executor.unfinished().into_iter().map(|it| Messages {
@@ -86,7 +87,7 @@ fn document(node: &Node) -> Response {
     json(&DrainDocument {
         draining,
         exit_when_empty: node.drain.exits_when_empty(),
-        drained: node.drain.is_complete() && needs.is_empty() && left.is_empty(),
+        drained,
         unfinished: left.iter().map(|left| left.messages).sum(),
         left,
         awaiting_replicas,

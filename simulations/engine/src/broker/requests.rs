@@ -81,6 +81,14 @@ impl RequestLedger {
     /// Notes that a node has deleted a channel.
     pub(crate) fn channel_deleted(&mut self, at: LocalTopic, channel: u32) {
         self.unlearned.remove(&(at.node, at.topic, channel));
+        // The deletion of a topic spares a channel with newer messages, but a backlog is in none.
+        let Some(deletion) = self.last(at.topic, None, &[Request::Delete]).copied() else { return };
+        for message in self.messages.values_mut() {
+            let is_here = message.node == at.node && message.topic == at.topic;
+            if is_here && message.is_backlog && message.at >= deletion.at {
+                message.outlived.insert(channel);
+            }
+        }
     }
 
     pub(crate) fn topic_created(&mut self, topic: LocalTopic, at: u64) {
@@ -185,22 +193,11 @@ impl RequestLedger {
         self.made.iter().any(drops) || channel.is_some_and(|it| message.outlived.contains(&it))
     }
 
-    /// Whether a request has dropped a message from a channel for certain. It may have missed one
-    /// that its writer has lost, and has got back from a replica. `lost_power_since` says whether a
-    /// node has lost its power since a time. In a partition, one side may release a backlog to
+    /// Whether a request has dropped a message from a channel for certain. In a partition, one side
+    /// may release a backlog to
     /// channels that the other side, which deletes the topic, does not know.
-    pub(crate) fn is_dropped(
-        &self,
-        number: u64,
-        channel: u32,
-        has_partition: bool,
-        lost_power_since: impl Fn(usize, u64) -> bool,
-    ) -> bool {
-        let Some(message) =
-            self.messages.get(&number).filter(|it| !lost_power_since(it.node, it.at))
-        else {
-            return false;
-        };
+    pub(crate) fn is_dropped(&self, number: u64, channel: u32, has_partition: bool) -> bool {
+        let Some(message) = self.messages.get(&number) else { return false };
         self.made.iter().any(|made| {
             let covers = match (made.request, made.channel) {
                 (Request::Delete, None) => !(message.is_backlog && has_partition),

@@ -123,6 +123,22 @@ impl Dedup {
         }
     }
 
+    /// Remembers the ids in a log from `first` on, after they were forgotten.
+    pub(crate) fn recall_again<D: Disk>(
+        &mut self,
+        source: Source,
+        log: &mut Log<D>,
+        first: Position,
+        now: Now,
+    ) -> io::Result<()> {
+        let records = ids_from(log, first, self.ids_max)?;
+        if let Some(files) = &mut self.files {
+            files.covered.insert(source, first);
+        }
+        self.recall(source, records, now);
+        Ok(())
+    }
+
     /// Prepares a search for the ids that are in a log but not in the files.
     pub(crate) fn search(&self, source: Source, now: Now) -> Search {
         let covered = self.files.as_ref().and_then(|files| files.covered.get(&source)).copied();

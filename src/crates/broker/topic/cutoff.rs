@@ -72,7 +72,11 @@ impl<D: Disk> Topic<D> {
     }
 
     /// For each log that channels read in order here, where its messages from before `cutoff` end.
-    fn ends_of_older(&mut self, cutoff: i64, now: Now) -> io::Result<BTreeMap<LogId, Position>> {
+    pub(super) fn ends_of_older(
+        &mut self,
+        cutoff: i64,
+        now: Now,
+    ) -> io::Result<BTreeMap<LogId, Position>> {
         let steps = &self.settings.clock_steps;
         let mut ends = BTreeMap::new();
         for (id, log) in self.logs.iter_mut() {

@@ -35,6 +35,28 @@ impl<D: Disk> Topic<D> {
         self.unsaved.set_void_ids(true);
     }
 
+    /// Forgets the ids of the messages from before the wall time `cutoff`. Ids have no exact time in
+    /// memory, so the newer ones are read from the logs again.
+    ///
+    /// # Errors
+    ///
+    /// A log cannot be read. Newer ids may be forgotten too then.
+    pub fn forget_ids_before(&mut self, cutoff: i64, now: Now) -> io::Result<()> {
+        self.forget_ids();
+        if !self.has_once() || self.name.is_ephemeral() {
+            return Ok(());
+        }
+        let ends = self.ends_of_older(cutoff, now)?;
+        for (source, id) in Vec::from_iter(self.sources()) {
+            if let (Some(dedup), Some(log), Some(first)) =
+                (&mut self.dedup, self.logs.get_mut(id), ends.get(&id))
+            {
+                dedup.recall_again(source, &mut log.records, *first, now)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Refuses the ids of messages from before this wall time, when logs or other nodes bring them.
     pub fn refuse_ids_before(&mut self, wall: i64) {
         if let Some(dedup) = &mut self.dedup {

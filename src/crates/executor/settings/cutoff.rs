@@ -1,9 +1,12 @@
 //! How much of a queue an emptying or a deletion covers at one node.
 
+use std::io;
 use std::time::Duration;
 
+use grapevine_broker::end_of_older;
 use grapevine_hooks::mutant;
 use grapevine_replication::Entry;
+use grapevine_storage::{Disk, Log, Position};
 
 use super::{NS_PER_MS, PROMPT_MAX};
 
@@ -35,6 +38,13 @@ impl Cutoff {
 
     pub(super) const fn covers_all(self) -> bool {
         self.covers_all
+    }
+
+    /// Where the records end in a log that are older than the request.
+    pub(super) fn end_in<D: Disk>(self, log: &mut Log<D>) -> io::Result<Position> {
+        let end = end_of_older(log, |stamp| stamp.timestamp < self.wall());
+        log.go_idle();
+        end
     }
 
     /// The end of the request's millisecond, as a wall time.

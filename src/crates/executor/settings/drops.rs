@@ -15,6 +15,7 @@ use tracing::{info, warn};
 
 use super::cutoff::Cutoff;
 use crate::host::DiskOf;
+use crate::places::Place;
 use crate::{Executor, Host, HostedTopic as _};
 
 impl<H: Host> Executor<'_, H> {
@@ -26,7 +27,7 @@ impl<H: Host> Executor<'_, H> {
             None => empty_backlog(core, cutoff, now),
         });
         if queue.channel().is_none() {
-            self.ids_cleared(&topic);
+            self.ids_cleared(&topic, cutoff);
         }
         self.save_topic(&topic);
     }
@@ -123,7 +124,7 @@ impl<H: Host> Executor<'_, H> {
             if !is_kept {
                 return self.host().delete_topic(topic);
             }
-            self.ids_cleared(topic);
+            self.ids_cleared(topic, cutoff);
         }
         self.save_topic(topic);
     }
@@ -167,6 +168,23 @@ impl<H: Host> Executor<'_, H> {
             || !stats.channels.is_empty()
             || stats.depth > 0
             || replicator.chapter_names(queue.topic()).iter().any(has_messages)
+    }
+
+    /// Keeps the ids away that a topic has forgotten at the cluster's request.
+    fn ids_cleared(self, topic: &H::Topic, cutoff: Cutoff) {
+        self.refuse_cleared_ids(topic);
+        if cutoff.covers_all() {
+            // Version 0.2.0 knows no such request. Later, this would cost all nodes newer ids.
+            return self.topic_emptied(topic.name());
+        }
+        let chapters = self.host().replicator().chapter_names(topic.name());
+        for chapter in &chapters {
+            if let Some(Place::Replica(replica)) = self.places().get(chapter)
+                && let Ok(first) = replica.with_log(|log| cutoff.end_in(log))
+            {
+                self.note_replicated_ids(chapter, first);
+            }
+        }
     }
 
     fn keep(self, core: &mut Topic<DiskOf<H>>, queue: &Queue, wakes: &mut Wakes) {
@@ -218,7 +236,7 @@ fn empty_backlog<D: Disk>(core: &mut Topic<D>, cutoff: Cutoff, now: Now) -> io::
         core.empty();
         return Ok(());
     }
-    core.forget_ids();
+    core.forget_ids_before(cutoff.wall(), now)?;
     core.drop_older_in_backlog(cutoff.wall(), now)
 }
 

@@ -7,7 +7,7 @@
 
 use std::io;
 
-use grapevine_broker::{KnownChapter, Role as LogRole, end_of_older};
+use grapevine_broker::{KnownChapter, Role as LogRole};
 use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{
@@ -38,7 +38,32 @@ impl<H: Host> Executor<'_, H> {
         let covered =
             state.map(|(state, _)| covered_channels(replicator.settings(), state, queue, aspect));
         drop(replicator);
-        let Some(channels) = covered.filter(|it| !it.is_empty()) else { return };
+        self.note_dropped(chapter, covered.unwrap_or_default(), cutoff);
+    }
+
+    /// Applies the requests of the past to a chapter of salvaged records. These were in no log
+    /// while the requests were followed.
+    pub(crate) fn drop_in_salvaged(self, chapter: &Chapter, state: &ChapterState) {
+        let replicator = self.host().replicator();
+        let settings = replicator.settings();
+        let topic = Queue::new(chapter.topic.clone(), None);
+        let requests = settings.within(&topic).filter_map(|(queue, aspect, entry)| {
+            let cutoff = Cutoff::of(entry)?;
+            Some((entry.clone(), covered_channels(settings, state, queue, aspect), cutoff))
+        });
+        let requests = Vec::from_iter(requests);
+        drop(replicator);
+        for (entry, channels, cutoff) in requests {
+            if self.was_member_for(&entry) {
+                self.note_dropped(chapter, channels, cutoff);
+            }
+        }
+    }
+
+    fn note_dropped(self, chapter: &Chapter, channels: Vec<(ChannelName, u64)>, cutoff: Cutoff) {
+        if channels.is_empty() {
+            return;
+        }
         match self.covered_records(chapter, cutoff) {
             Ok(0) => {}
             Ok(end) => {
@@ -56,10 +81,15 @@ impl<H: Host> Executor<'_, H> {
     pub fn review_dropped(self) {
         let chapters = self.state().settings().dropped.lock().chapters();
         for chapter in &chapters {
+            // The replicator learns of a salvaged chapter only after its records are noted.
+            let is_open = matches!(self.places().get(chapter), Some(Place::Replica(_)));
             let replicator = self.host().replicator();
-            let is_due = replicator.state(chapter).is_none()
-                || replicator.has_writer_restarted(chapter)
-                || self.is_responsible_for(&replicator, chapter);
+            let is_due = if replicator.state(chapter).is_some() {
+                replicator.has_writer_restarted(chapter)
+                    || self.is_responsible_for(&replicator, chapter)
+            } else {
+                !is_open
+            };
             drop(replicator);
             if is_due {
                 self.finish_dropped(chapter);
@@ -134,8 +164,7 @@ impl<H: Host> Executor<'_, H> {
             if cutoff.covers_all() {
                 return Ok(log.end().seq);
             }
-            let end = end_of_older(log, |stamp| stamp.timestamp < cutoff.wall())?;
-            log.go_idle();
+            let end = cutoff.end_in(log)?;
             // Records that the log lacks at its beginning are older only if its first one is.
             Ok(if end > log.start() { end.seq } else { 0 })
         };

@@ -14,7 +14,7 @@ use super::{BrokerEvent, Result};
 use crate::broker::requests::{QUIET_TOPIC, SKEW_NS_MAX};
 use crate::broker::{Brokers, CLUSTER_REQUEST, LocalTopic, NameChange, names};
 use crate::oracle::violation;
-use crate::plan::{DiskFate, Fault};
+use crate::plan::Fault;
 use crate::world::{World, nanos, pause};
 
 /// When the first request is made. All nodes have joined by then.
@@ -268,19 +268,12 @@ impl World<'_> {
         number: u64,
     ) -> Result {
         let is_late = self.plan.heal_at.is_some_and(|heal| nanos(heal + AGREED_AFTER) <= self.now);
-        let lost_power_since = |writer, since| {
-            self.plan.faults.iter().any(|timed| {
-                let Fault::Crash { node, disk: DiskFate::PowerLoss, .. } = timed.fault else {
-                    return false;
-                };
-                node == writer && nanos(timed.at) >= since
-            })
-        };
+
         let has_partition =
             self.plan.faults.iter().any(|it| matches!(it.fault, Fault::Partition(_)));
         if is_late
             && self.plan.core.is_none()
-            && b.requests.is_dropped(number, channel, has_partition, lost_power_since)
+            && b.requests.is_dropped(number, channel, has_partition)
         {
             let what = format!("message={number} channel=c{channel}");
             return Err(violation("R16", "dropped-stays", node, what));
