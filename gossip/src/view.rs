@@ -71,6 +71,11 @@ impl LookupView {
         self.row(topic).map(|row| row.lookup())
     }
 
+    /// Whether any node has registered a topic, or its name.
+    pub fn has_topic(&self, topic: &str) -> bool {
+        self.row(topic).is_some()
+    }
+
     /// Every topic name, sorted.
     pub fn topics(&self) -> Vec<String> {
         let mut names: Vec<String> =

@@ -70,12 +70,12 @@ impl Drain {
     }
 
     /// Refuses publishes from now on, and tells the cluster. `None` keeps the current choice of
-    /// whether the node exits when it is empty.
+    /// whether the node exits when it is empty. That needs no disk; [`save`](Self::save) does.
     pub(crate) fn begin(&self, exits_when_empty: Option<bool>) {
         let changing = self.changing.lock();
         let exits_when_empty = exits_when_empty.unwrap_or(self.exits_when_empty());
         let content = if exits_when_empty { EXIT_WHEN_EMPTY } else { STAY };
-        self.remember(content);
+        self.stage(content);
         self.set(true, exits_when_empty);
         drop(changing);
         info!(exit_when_empty = exits_when_empty, "draining; publishes are refused");
@@ -87,8 +87,8 @@ impl Drain {
     /// Accepts publishes again.
     pub(crate) fn end(&self) {
         let _changing = self.changing.lock();
-        self.remember("");
         if self.registry.is_draining() {
+            self.stage("");
             self.set(false, false);
             info!("no longer draining");
         }
@@ -139,14 +139,14 @@ impl Drain {
         }
     }
 
+    fn stage(&self, content: &str) {
+        self.registry.data_path().small_files().stage(SmallFile::Drain, content, true);
+    }
+
     /// Saves the state of the drain. It goes on without the write: a failing disk is a reason to
     /// drain.
-    fn remember(&self, content: &str) {
-        let files = self.registry.data_path().small_files();
-        let is_known = content.is_empty() && matches!(files.read(SmallFile::Drain), Ok(None));
-        if !is_known {
-            files.save(SmallFile::Drain, content, true);
-        }
+    pub(crate) fn save(&self) {
+        self.registry.data_path().small_files().flush(SmallFile::Drain);
     }
 }
 
@@ -174,7 +174,8 @@ pub(crate) async fn watch(state: &Drain) {
         tokio::time::sleep(EXIT_DELAY).await;
         if exits() {
             // The drain is complete, so the next start is a normal one.
-            return state.remember("");
+            state.stage("");
+            return state.save();
         }
     }
 }

@@ -10,6 +10,9 @@ use grapevine_storage::{is_disk_full, lacks_handles};
 use parking_lot::Mutex;
 use tracing::{error, info};
 
+/// What logs, probes and refusals say of a disk that hangs.
+pub(crate) const DISK_HANGS: &str = "the disk does not answer";
+
 /// A storage task of the node.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Task {
@@ -102,6 +105,8 @@ pub struct Health {
     /// Whether there is any trouble. Without one, a successful task checks only this flag.
     is_troubled: AtomicBool,
     troubles: Mutex<BTreeMap<Subject, Trouble>>,
+    /// Whether a disk operation has not returned for a long time.
+    is_hanging: AtomicBool,
     /// Number of failures of each task since the start.
     failures: [AtomicU64; Task::ALL.len()],
 }
@@ -187,6 +192,14 @@ impl Health {
         }
     }
 
+    /// Notes whether a disk operation has not returned for a long time. Logs a change.
+    pub(crate) fn set_hanging(&self, is_hanging: bool) {
+        if self.is_hanging.swap(is_hanging, Ordering::Relaxed) == is_hanging {
+            return;
+        }
+        if is_hanging { error!("{DISK_HANGS}") } else { info!("the disk answers again") }
+    }
+
     /// Removes the troubles of a deleted topic.
     pub fn forget(&self, topic: &TopicName) {
         let mut troubles = self.troubles.lock();
@@ -230,6 +243,9 @@ impl Health {
 
     /// `OK`, or `NOK - ` and the reason.
     pub fn text(&self) -> String {
+        if self.is_hanging() {
+            return format!("NOK - {DISK_HANGS}");
+        }
         let troubles = self.troubles.lock();
         let mut of_disk = troubles.iter().filter(|(_, trouble)| trouble.is_of_disk);
         let Some(((task, topic), trouble)) = of_disk.next() else { return "OK".to_owned() };
@@ -243,8 +259,14 @@ impl Health {
 
     /// Whether storage works. Missing file handles do not count.
     pub fn is_ok(&self) -> bool {
-        !self.is_troubled.load(Ordering::Acquire)
-            || !self.troubles.lock().values().any(|trouble| trouble.is_of_disk)
+        let has_failures = self.is_troubled.load(Ordering::Acquire)
+            && self.troubles.lock().values().any(|trouble| trouble.is_of_disk);
+        !has_failures && !self.is_hanging()
+    }
+
+    /// Whether a disk operation has not returned for a long time.
+    pub(crate) fn is_hanging(&self) -> bool {
+        self.is_hanging.load(Ordering::Relaxed)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -24,6 +25,7 @@ use super::tcp::session::{Session, SessionOptions};
 use super::tcp::transport::Transport;
 use crate::client::Client;
 use crate::handles::{Caller, ConnectionQuota, Handles};
+use crate::stalls;
 
 /// First bytes from a V2 client.
 const MAGIC_V2: &[u8; 4] = b"  V2";
@@ -95,11 +97,11 @@ impl Listener {
         loop {
             let has_capacity = connections.len() < quota.connections_max;
             tokio::select! {
-                ((transport, remote), handle) = async {
+                ((socket, transport, remote), handle) = async {
                     let handle = quota.acquire().await;
                     (accepting.next(|cx| self.poll_accept(cx)).await, handle)
                 }, if has_capacity => {
-                    let served = serve(transport, remote);
+                    let served = stalls::watch_publisher(socket, serve(transport, remote));
                     connections.spawn(async move {
                         served.await;
                         drop(handle);
@@ -122,16 +124,16 @@ impl Listener {
         }
     }
 
-    /// The next connection and the client's address.
-    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Transport, String)>> {
+    /// The next connection, with the number of its socket and the client's address.
+    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(RawFd, Transport, String)>> {
         match self {
             Self::Tcp(listener) => listener.poll_accept(cx).map_ok(|(stream, remote)| {
                 sockets::ready(&stream);
-                (Transport::Tcp(stream), sockets::canonical(remote).to_string())
+                (stream.as_raw_fd(), Transport::Tcp(stream), sockets::canonical(remote).to_string())
             }),
-            Self::Unix(listener, _) => listener
-                .poll_accept(cx)
-                .map_ok(|(stream, _)| (Transport::Unix(stream), "@".to_owned())),
+            Self::Unix(listener, _) => listener.poll_accept(cx).map_ok(|(stream, _)| {
+                (stream.as_raw_fd(), Transport::Unix(stream), "@".to_owned())
+            }),
         }
     }
 }

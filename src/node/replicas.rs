@@ -6,6 +6,7 @@ mod streams;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use grapevine_config::ReplicasRule;
 use grapevine_executor::ExecutorState;
@@ -126,6 +127,34 @@ impl Replication {
     pub(crate) fn lacks_nodes(&self, now: Moment) -> bool {
         let min = usize::from(self.options.config.min_replicas);
         min > 1 && self.state.lock().core.available_nodes(now).len() + 1 < min
+    }
+
+    /// See [`Config::hang_timeout`].
+    pub(crate) fn hang_timeout(&self) -> Duration {
+        self.options.config.hang_timeout()
+    }
+
+    /// See [`Replicator::is_hanging`].
+    pub(crate) fn is_hanging(&self, node: NodeId) -> bool {
+        self.state.lock().core.is_hanging(node)
+    }
+
+    /// Ends all streams. They open again by themselves.
+    pub(crate) fn close_streams(&self, now: Moment) {
+        let mut state = self.state.lock();
+        for node in state.streams.close_all() {
+            state.core.handle(now, Input::StreamLost(node));
+        }
+    }
+
+    /// Has it checked soon whether a connection to `node` opens, because one has failed.
+    pub(crate) fn doubt_connection(&self, node: NodeId) {
+        self.state.lock().streams.check_again(node);
+    }
+
+    /// See [`Replicator::takes_no_connections`].
+    pub(crate) fn takes_no_connections(&self) -> bool {
+        self.state.lock().core.takes_no_connections()
     }
 
     /// The state of the executor.

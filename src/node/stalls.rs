@@ -38,9 +38,14 @@ use grapevine_storage::Wait;
 use tokio::runtime::{Builder, Runtime};
 use tracing::warn;
 
+use self::operations::Operation;
+pub(crate) use self::operations::longest_wait;
+pub(crate) use self::publishers::{Publishing, close_waiting_publishers, watch_publisher};
 use self::standby::Standby;
 
 mod holds;
+mod operations;
+mod publishers;
 mod standby;
 mod thread_state;
 
@@ -159,6 +164,8 @@ pub(super) fn report_wait(waited: Duration) {
 }
 
 fn run(wait: Wait, work: &mut dyn FnMut()) {
+    // A wait for a lock is long whenever its holder has much to do.
+    let _operation = (wait != Wait::Brief).then(Operation::begin);
     if IS_IN_SLOT.get() {
         return work();
     }

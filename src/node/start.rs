@@ -38,7 +38,7 @@ use super::registry::Registry;
 use super::tcp::auth::Authenticator;
 use super::tcp::upgrade::Tls;
 use super::{forward, http, replication};
-use crate::background::{checkpointer, dead_letters};
+use crate::background::{checkpointer, dead_letters, disk_watch};
 use crate::backup;
 use crate::cluster_link::ClusterLink;
 use crate::cluster_link::lookupd::Lookupds;
@@ -284,13 +284,15 @@ fn start_tasks(
         tasks.spawn(file.watch(Arc::clone(registry)));
     }
     tasks.spawn(dead_letters::run(Arc::clone(registry)));
+    tasks.spawn(disk_watch::run(Arc::clone(registry)));
     tasks.spawn(share::run(Arc::clone(registry)));
     tasks.spawn(backlogs::run(Arc::clone(&node.peer_reports)));
     tasks.spawn(alone::run(Arc::clone(registry)));
     tasks.spawn(replication::export::run(Arc::clone(registry), Arc::clone(&node.drain)));
     let streams =
         registry.cluster().handle().take_streams(grapevine_gossip::peer_stream::REPLICATION);
-    tasks.spawn(replication::run(Arc::clone(registry), streams));
+    tasks.spawn(replication::accept(Arc::clone(registry), streams));
+    tasks.spawn(replication::run(Arc::clone(registry)));
     tasks.spawn(replication::export::gather(Arc::clone(registry)));
     tasks.spawn(replication::renew_lease(Arc::clone(registry)));
     tasks.spawn(forward::run(Arc::clone(&node.forwarder)));

@@ -21,6 +21,9 @@ use super::plan::{ChangeFlags, Wording, verb};
 use super::replicated::wait_for_repairs;
 use super::table::table;
 
+/// What the refusal `DISK_HANGS` means.
+const DISK_HANGS: &str = "its disk hangs; end the drain when the disk answers again";
+
 /// Time between two polls of a node that drains.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -269,7 +272,8 @@ pub fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
             ..SeekDocument::default()
         });
         let step = Step { node: node.clone(), path: path.to_owned(), preview };
-        change_flags.make(&servers, &[step], Wording::Keeping(wording)).await?;
+        let made = change_flags.make(&servers, &[step], Wording::Keeping(wording)).await;
+        made.map_err(|why| why.replace("DISK_HANGS", DISK_HANGS))?;
         if flags.wait && !change_flags.dry_run {
             // Another node may have been forgotten meanwhile, and consumers finish messages.
             let mut warnings = wait_until_empty(&servers, &node).await?.warnings();

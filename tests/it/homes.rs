@@ -3,10 +3,14 @@
 mod consumers;
 mod moves;
 mod publishers;
+mod retention;
+mod sickness;
+
+use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::support::{Cluster, Nsqd, Port, RawClient, eventually, policy};
+use crate::support::{Cluster, Frame, Nsqd, Port, RawClient, eventually, policy};
 
 const RULES: &str = "once = '10m'\n[[policy]]\ntopic = '*'\nchannel = 'c'\nin_order = true\n";
 
@@ -89,6 +93,35 @@ impl Homed {
     fn depth(&self, index: usize) -> u64 {
         self.node(index).channel_stats("t", "c")["depth"].as_u64().unwrap_or(0)
     }
+}
+
+fn is_home(node: &Nsqd) -> bool {
+    node.get("/health/report").json()["home_of"][0] == "t"
+}
+
+/// Waits until one of these nodes is the home, and returns its index.
+fn home_among(cluster: &Cluster, indexes: &[usize]) -> usize {
+    let mut homes = Vec::new();
+    eventually("one node is the home", || {
+        homes = Vec::from_iter(indexes.iter().copied().filter(|&it| is_home(&cluster.nodes[it])));
+        homes.len() == 1
+    });
+    homes[0]
+}
+
+/// Publishes a message, and returns whether it was a repeat.
+fn is_repeat(node: &Nsqd, body: &str) -> bool {
+    let answer = node.post("/pub?topic=t", body.as_bytes());
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    answer.header("x-nsq-repeats").is_some()
+}
+
+fn assert_delivers(node: &Nsqd, bodies: &[&str]) {
+    let mut consumer = node.consumer("t", "c", 10);
+    for body in bodies {
+        assert_eq!(consumer.take(), *body);
+    }
+    assert_eq!(consumer.frame_or_silence(Duration::from_millis(200)), Frame::Silence);
 }
 
 /// The flags of a gateway on a node, and its two addresses.

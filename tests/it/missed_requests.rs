@@ -42,7 +42,7 @@ fn is_repeat(node: &Nsqd, body: &[u8]) -> bool {
     eventually("the home takes it", || {
         answer.insert(node.post("/pub?topic=t", body)).status == 200
     });
-    answer.unwrap().header("x-nsq-repeats").is_some_and(|count| count != "0")
+    answer.expect("an answer").header("x-nsq-repeats").is_some_and(|count| count != "0")
 }
 
 #[test]

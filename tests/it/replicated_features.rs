@@ -147,3 +147,22 @@ fn nodes_that_serve_tcp_on_unix_sockets_have_replicas_too() {
     second.launch();
     wait_for_replicas(&first, "t");
 }
+
+#[test]
+fn a_deferred_message_in_a_long_chapter_stays_deferred_after_a_failover_and_a_restart() {
+    if is_reference() {
+        return;
+    }
+    // A failover does not search a chapter that is this long, compared with its files.
+    let mut cluster = pair("# none\n", &["-max-bytes-per-file=10000"]);
+    let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    let body = "x".repeat(200);
+    first.post_ok("/mpub?topic=t", format!("{body}\n").repeat(10).as_bytes());
+    first.post_ok("/pub?topic=t&defer=3000000", b"late");
+    first.post_ok("/pub?topic=t", b"last");
+    first.kill();
+    heir.wait_for_stat("t", "c", "depth", 12);
+    heir.restart();
+    assert_eq!(take(heir, "c", 11), [vec![body.as_str(); 10], vec!["last"]].concat());
+    heir.wait_for_stat("t", "c", "deferred_count", 1);
+}

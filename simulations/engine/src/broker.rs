@@ -16,7 +16,7 @@
 //! | `order` | keys and ids of messages; the ledger checks the rules Q5 to Q8 |
 //! | `place` | a topic at a node, and a subscription to one of its channels |
 //! | `replication`, `streams` | with `replicas`: the rules R1 to R14, and the brokers' streams |
-//! | `homes`, `forwarding` | with `homes`: the rules H1 to H7, and batches on their way to a home |
+//! | `homes`, `forwarding` | with `homes`: the rules H1 to H9, and batches on their way to a home |
 //! | `publishers` | with `replicas`: publishers that wait for their answers |
 //! | `procedures` | with `procedures`: the operator's steps |
 //! | `requests` | with `cluster_requests`: what operators have asked of all nodes |
@@ -171,6 +171,8 @@ pub(crate) struct Brokers {
     pub(crate) replica_ledger: ReplicaLedger,
     /// With homes: the messages as their publishers see them.
     pub(crate) home_ledger: HomeLedger,
+    /// Set if one node of the run is sick.
+    pub(crate) progress: Option<homes::Progress>,
     /// `None`: publishers send a random load.
     pub(crate) named: Option<NamedTopics>,
     pub(crate) operator: Operator,
@@ -223,6 +225,7 @@ impl Brokers {
             ledger: Ledger::default(),
             replica_ledger: ReplicaLedger::default(),
             home_ledger: HomeLedger::default(),
+            progress: homes::Progress::of(plan, &broker),
             named: deployment.map(|it| NamedTopics::new(plan, it)),
             operator: Operator::default(),
             requests: RequestLedger::default(),

@@ -272,7 +272,11 @@ impl<'r> World<'r> {
             Task::Booted => return self.booted(index),
             Task::Gone => self.end_process(index, End::Left),
             Task::Ping => return self.ping(index),
-            Task::Broker(_) if self.nodes[index].is_paused() => self.later(STANDSTILL, index, task),
+            Task::Broker(event)
+                if self.nodes[index].is_paused() || self.waits_for_disk(index, event) =>
+            {
+                self.later(STANDSTILL, index, task)
+            }
             Task::Broker(event) => return self.broker(index, event),
         }
         Ok(())

@@ -331,6 +331,8 @@ pub enum SetName {
     Settings,
     /// Bugs of homes, for the scenario homes
     Homes,
+    /// Bugs around nodes that cannot work, for the scenario sick
+    Sick,
     /// All bugs that need no brokers
     All,
 }

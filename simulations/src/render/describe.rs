@@ -121,6 +121,7 @@ pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
         }
         Fault::Disk { trouble, .. } => format!("the disk of node {node} {}", broken(*trouble)),
         Fault::Wire { version, .. } => format!("node {node} speaks wire version {version}"),
+        Fault::Firewall { .. } => format!("node {node} takes no connections from other brokers"),
         Fault::Junk { .. } => format!("node {node} receives random bytes"),
         Fault::Burst { topics, .. } => {
             format!("node {node} creates {} topics at once", count(*topics as u64))
@@ -254,6 +255,7 @@ fn broken(trouble: DiskTrouble) -> String {
             format!("is slow: {} for every write", text::time(each))
         }
         DiskTrouble::Full => "is full".into(),
+        DiskTrouble::Hangs => "hangs".into(),
         DiskTrouble::Torn(_) => "may tear writes".into(),
         DiskTrouble::FsyncLies => "ignores fsync".into(),
         DiskTrouble::Rot => "flips bits and zeroes blocks".into(),

@@ -46,6 +46,7 @@ builtins! {
     "procedures"
     "homes"
     "settings"
+    "sick"
 }
 
 /// All built-in scenarios, in display order.

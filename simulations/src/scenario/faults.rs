@@ -42,7 +42,7 @@ enum Length {
 }
 
 /// Each action that a `[[fault]]` may have: its key, its length, and its faults.
-const ACTIONS: [(&str, Length, Make); 19] = {
+const ACTIONS: [(&str, Length, Make); 20] = {
     use Length::{AtOnce, Lasts};
     use Make::{AtNode, Itself, Where};
     [
@@ -51,6 +51,7 @@ const ACTIONS: [(&str, Length, Make); 19] = {
         ("link", Lasts, Where(link)),
         ("clock", Lasts, AtNode(clock)),
         ("pause", Lasts, AtNode(|_, node| Ok(Fault::Pause { node }))),
+        ("firewall", Lasts, AtNode(|_, node| Ok(Fault::Firewall { node }))),
         ("crash", AtOnce, AtNode(|of, node| crash(of, node, of.get("restart").draw()))),
         ("restart", AtOnce, AtNode(|of, node| crash(of, node, Some(of.or("down", 100 * MS))))),
         ("leave", AtOnce, AtNode(leave)),
@@ -254,6 +255,7 @@ fn disk(of: &Key<'_>, node: usize) -> Checked<Fault> {
         of.get("latency").draw().map(DiskTrouble::Slow),
         of.get("torn").draw().map(DiskTrouble::Torn),
         flag("full", DiskTrouble::Full),
+        flag("hangs", DiskTrouble::Hangs),
         flag("fsync_lies", DiskTrouble::FsyncLies),
         flag("fsync_fails", DiskTrouble::FsyncFails),
         flag("rot", DiskTrouble::Rot),
@@ -261,8 +263,8 @@ fn disk(of: &Key<'_>, node: usize) -> Checked<Fault> {
     match Vec::from_iter(troubles.into_iter().flatten())[..] {
         [trouble] => Ok(Fault::Disk { node, trouble }),
         _ => of.refuse(
-            "set one of latency, full = true, torn, fsync_lies = true, fsync_fails = true, \
-             rot = true",
+            "set one of latency, full = true, hangs = true, torn, fsync_lies = true, \
+             fsync_fails = true, rot = true",
         ),
     }
 }

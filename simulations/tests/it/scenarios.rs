@@ -267,6 +267,7 @@ fn each_kind_of_simulation_passes_a_short_run() {
         "bad-disks",
         "handovers",
         "homes",
+        "sick",
         "procedures",
         "settings",
     ];

@@ -11,7 +11,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Disk, Log, LogId, Position, Ranges, Record, SavedMessage};
+use grapevine_storage::{Disk, Log, LogId, Position, Ranges, Record, SavedCursor, SavedMessage};
 use grapevine_storage::{PRIOR_ATTEMPTS_MAX, PriorAttempts};
 
 use crate::KnownChapter;
@@ -44,6 +44,10 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
+    fn has_attempted(&self, seq: u64) -> bool {
+        self.prior_attempts.is_some_and(|prior_attempts| prior_attempts.contains_key(&seq))
+    }
+
     /// Returns whether the channel has not finished the record.
     fn visit(&mut self, record: &Record<'_>) -> bool {
         let seq = record.position.seq;
@@ -54,9 +58,7 @@ impl Search<'_> {
             self.next_unfinished = self.finished.first_missing(seq);
         }
         let is_unfinished = seq == self.next_unfinished;
-        if !is_unfinished
-            || self.prior_attempts.is_some_and(|prior_attempts| prior_attempts.contains_key(&seq))
-        {
+        if !is_unfinished || self.has_attempted(seq) {
             self.position = Some(record.next);
         }
         self.unfinished += usize::from(is_unfinished);
@@ -67,12 +69,19 @@ impl Search<'_> {
     }
 }
 
+fn not_attempted(record: &Record<'_>) -> SavedMessage {
+    let Record { position, id, timestamp, deliver_at, .. } = *record;
+    SavedMessage { log_id: LogId::OWN, position, id, attempts: 0, timestamp, deliver_at }
+}
+
 impl Progress {
     /// Reads the range of `log` in which channels have made progress. `start_of` returns where a
-    /// channel would begin without that progress.
+    /// channel would begin without that progress. `is_unread`: nobody has searched the log for
+    /// deferred publishes, so those that a channel passes must become pending too.
     pub(crate) fn find<D: Disk>(
         log: &mut Log<D>,
         known: &KnownChapter,
+        is_unread: bool,
         start_of: impl Fn(&ChannelName, &Ranges) -> Position,
     ) -> io::Result<Self> {
         mutant!(FailoverForgetsAttempts, return Ok(Self::default()));
@@ -109,22 +118,17 @@ impl Progress {
         // A position must not pass a damaged message, even if readers skip that for now.
         let end = log.skipped().iter().map(|(from, _)| from).fold(end, u64::min);
         log.read_gapless(first, end, &mut |record| {
-            // A deferred publish is delivered at its time, wherever the position is.
-            if record.deliver_at == 0
-                && searches.iter_mut().fold(false, |is, it| it.visit(&record) | is)
+            // A deferred publish is delivered at its time, wherever the position is. In an unread
+            // log, it keeps its attempts and its delay by becoming pending.
+            let seq = record.position.seq;
+            let is_in_line =
+                |it: &&mut Search<'_>| record.deliver_at == 0 || is_unread && it.has_attempted(seq);
+            let in_line = searches.iter_mut().filter(is_in_line);
+            let is_unfinished = in_line.fold(false, |is, it| it.visit(&record) | is);
+            let is_deferred = is_unread && record.deliver_at != 0;
+            if is_unfinished || is_deferred && searches.iter().any(|it| !it.finished.contains(seq))
             {
-                let Record { position, id, timestamp, .. } = record;
-                let log_id = LogId::OWN;
-                let attempts = 0;
-                let deliver_at = 0;
-                unfinished.push(SavedMessage {
-                    log_id,
-                    position,
-                    id,
-                    attempts,
-                    timestamp,
-                    deliver_at,
-                });
+                unfinished.push(not_attempted(&record));
             }
             if searches.iter().any(|search| record.next.seq < search.until) {
                 ControlFlow::Continue(())
@@ -136,25 +140,30 @@ impl Progress {
         Ok(Self { positions: positions.collect(), unfinished })
     }
 
-    /// Advances the saved state of a channel in the log `id`, but not beyond `end`. The messages
-    /// that become pending may include some that this channel has finished. Returns whether the
-    /// position has moved.
+    /// Advances the saved state of a channel in the log `id`, but not beyond `end`. Without one,
+    /// the channel begins at `first`. The messages that become pending may include some that this
+    /// channel has finished.
     pub(crate) fn advance(
         &self,
         channel: &ChannelName,
         id: LogId,
-        saved: &mut InactiveCursor,
+        saved: Option<&InactiveCursor>,
+        first: Position,
         end: Position,
-    ) -> bool {
+    ) -> InactiveCursor {
+        let cursor = SavedCursor { next: first, known_end: first, ..Default::default() };
+        let mut saved = saved.cloned().unwrap_or(InactiveCursor { cursor, pending: Vec::new() });
         let from = saved.cursor.next;
         let position = self.positions.get(channel).filter(|to| from < **to && **to <= end);
         // Jumps come from a replay or from emptying the channel, and the journal knows more about
         // those than other nodes do.
-        let Some(&to) = position.filter(|_| saved.cursor.jumps.is_empty()) else { return false };
+        let Some(&to) = position.filter(|_| saved.cursor.jumps.is_empty()) else { return saved };
         let first = self.unfinished.partition_point(|it| it.position < from);
         let passed = self.unfinished[first..].iter().take_while(|it| it.position < to);
         saved.pending.extend(passed.map(|message| SavedMessage { log_id: id, ..*message }));
         saved.cursor.next = to;
-        true
+        let ahead = saved.pending.iter().filter(|it| it.position >= to);
+        saved.cursor.deferred_ahead = ahead.count() as u64;
+        saved
     }
 }

@@ -321,12 +321,22 @@ impl Channel {
     pub(crate) fn recall_in_flight(&mut self, wakes: &mut Wakes) {
         let entries = self.pending.in_flight().sorted().into_iter();
         for (id, by) in Vec::from_iter(entries.map(|entry| (entry.pending.id, entry.consumer))) {
-            if self.pending.give_back(id, by).is_ok() {
+            if self.pending.recall(id, by).is_ok() {
                 self.consumers.withdrawn(by, self.pending.in_flight(), wakes);
                 self.counters.timeouts += 1;
                 self.is_dirty = true;
             }
         }
+    }
+
+    /// The number of deliveries since the start.
+    pub(crate) fn deliveries(&self) -> u64 {
+        self.counters.deliveries.iter().sum()
+    }
+
+    /// Lets the channel find the deferred publishes before `end` as it reads a log.
+    pub(crate) fn find_deferred_below(&mut self, log_id: LogId, end: Position) {
+        self.cursors.change(log_id, |cursor| cursor.deferred_from = cursor.deferred_from.max(end));
     }
 
     /// How many messages the waiting and the woken consumers can take.

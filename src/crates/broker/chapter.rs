@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    BACKLOG, ChapterName, Disk, LogId, Position, PriorAttempts, Ranges, SavedChapter,
+    BACKLOG, ChapterName, Disk, LogId, Position, PriorAttempts, RETAINED, Ranges, SavedChapter,
 };
 
 use crate::cursor::ChannelCursor;
 use crate::topic::handover::Handover;
 use crate::topic::replication::ChapterUpdates;
 use crate::topic_log::TopicLog;
-use crate::{Channel, ReplicationHandle};
+use crate::{Channel, ReplicationHandle, replay_marks};
 
 /// This node's role for a chapter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -68,6 +68,10 @@ pub(crate) struct ChapterInfo {
     joining: Vec<ChannelName>,
     /// Whether backlog was released or dropped since the last updates.
     has_less_backlog: bool,
+    /// If the replicas retain the chapter too: the first record that they retain.
+    retained_from: Option<u64>,
+    /// The [marks](crate::replay_marks) of the channels that have replayed the chapter.
+    replays: BTreeMap<ChannelName, Vec<ChannelName>>,
     updates: ChapterUpdates,
 }
 
@@ -107,8 +111,68 @@ impl ChapterInfo {
             newly_listed: Vec::new(),
             joining: Vec::new(),
             has_less_backlog: began_as_backlog,
+            retained_from: None,
+            replays: BTreeMap::new(),
             updates: ChapterUpdates::default(),
         }
+    }
+
+    /// Takes from the entries of the chapter's state what is retained and replayed.
+    pub(crate) fn adopt_history(&mut self, entries: &BTreeMap<ChannelName, Ranges>) {
+        self.retained_from = entries.get(RETAINED).map(|done| done.first_missing(0));
+        let marks = self.listed.keys().map(|name| (name.clone(), replay_marks(entries, name)));
+        self.replays = marks.filter(|(_, marks)| !marks.is_empty()).collect();
+    }
+
+    /// Takes what another node has reported for an entry that is no channel.
+    pub(crate) fn apply_remote_history(&mut self, name: &ChannelName, done: &Ranges) {
+        if **name == *RETAINED {
+            self.retained_from = self.retained_from.max(Some(done.first_missing(0)));
+        } else if replay_marks::is_mark(name)
+            && !self.replays.values().flatten().any(|it| it == name)
+        {
+            // The last primary began this replay just before it was lost. It ends there.
+            self.updates.finished.push((name.clone(), Ranges::all()));
+        }
+    }
+
+    /// Whether the replicas retain the chapter too.
+    pub(crate) const fn is_retained(&self) -> bool {
+        self.retained_from.is_some()
+    }
+
+    /// The first record that the replicas retain, while the chapter has any.
+    pub(crate) fn replicas_retain_from(&self) -> Option<u64> {
+        self.retained_from.filter(|_| self.role != Role::LocalOnly)
+    }
+
+    /// Lets the replicas retain the records from `first` on. A chapter without a channel is left as
+    /// it is, because there the empty list keeps all records.
+    pub(crate) fn retain_from(&mut self, first: u64) {
+        if self.role == Role::Primary && self.has_listed() && self.retained_from < Some(first) {
+            self.retained_from = Some(first);
+            let name = ChannelName::new(RETAINED).expect("the name is valid");
+            self.newly_listed.push((name, Ranges::below(first)));
+        }
+    }
+
+    /// Tells the replicas that a channel gets the records from `first` on again, if they retain
+    /// them. The chapter is released up to `high_watermark`.
+    pub(crate) fn begin_replay(
+        &mut self,
+        channel: &ChannelName,
+        first: u64,
+        high_watermark: u64,
+        wall: i64,
+    ) {
+        let Some(retained_from) = self.retained_from.filter(|_| self.role == Role::Primary) else {
+            return;
+        };
+        self.list(channel, high_watermark);
+        let mark = replay_marks::mark(channel, wall);
+        self.newly_listed.push((mark.clone(), Ranges::below(first.max(retained_from))));
+        self.replays.entry(channel.clone()).or_default().push(mark);
+        self.updates.must_save = true;
     }
 
     /// What the journal stores about the chapter.
@@ -220,8 +284,15 @@ impl ChapterInfo {
     /// Marks records as finished for a channel that has no cursor to remember that.
     fn finish_without_cursor(&mut self, channel: &ChannelName, done: Ranges) {
         self.apply_remote_progress(channel, &done);
-        self.updates.finished.push((channel.clone(), done));
+        self.report_finished(channel, done);
         self.updates.must_save = true;
+    }
+
+    /// Adds finished records to the updates, for a channel and for its replays.
+    fn report_finished(&mut self, channel: &ChannelName, done: Ranges) {
+        let marks = self.replays.get(channel).into_iter().flatten();
+        self.updates.finished.extend(marks.map(|mark| (mark.clone(), done.clone())));
+        self.updates.finished.push((channel.clone(), done));
     }
 
     /// Notes that the backlog was released.
@@ -251,7 +322,7 @@ impl ChapterInfo {
     ) {
         if self.is_listed(channel) {
             if !done.is_empty() {
-                self.updates.finished.push((channel.clone(), done));
+                self.report_finished(channel, done);
             }
             if !prior_attempts.is_empty() {
                 self.updates.attempts.push((channel.clone(), prior_attempts));

@@ -15,6 +15,7 @@
 //! [`IdFiles`]: grapevine_storage::IdFiles
 
 mod files;
+mod late;
 mod originals;
 mod transfer;
 
@@ -27,6 +28,8 @@ use grapevine_storage::{Batch, ChapterName, Disk, Log, Position};
 use rustc_hash::FxHashSet;
 
 use self::files::UnsavedIds;
+pub use self::late::LateRepeat;
+use self::late::StoredMeanwhile;
 use self::originals::Index;
 pub use self::transfer::{IdSet, RecordIds};
 
@@ -49,6 +52,7 @@ pub(crate) struct RecordId {
     /// When the record was published, by the wall clock.
     wall: i64,
     id: u128,
+    key: Option<u32>,
 }
 
 /// The dedup ids of one topic.
@@ -72,6 +76,8 @@ pub(crate) struct Dedup {
     ends: BTreeMap<Source, u64>,
     /// Only chapters in which a repeat has searched for its original have an index.
     indexes: BTreeMap<ChapterName, Index>,
+    /// Only a home that has gone on without a node has this.
+    meanwhile: Option<StoredMeanwhile>,
 }
 
 #[derive(Debug)]
@@ -132,7 +138,22 @@ impl Dedup {
     pub(crate) fn forget(&mut self, log_ends: Option<BTreeMap<Source, Position>>) {
         self.files = log_ends.map(UnsavedIds::starting_at);
         self.sets = VecDeque::new();
+        if let Some(meanwhile) = &mut self.meanwhile {
+            meanwhile.clear();
+        }
         self.is_cut = false;
+    }
+
+    /// Begins or ends to look for [late repeats](LateRepeat).
+    pub(crate) fn set_expects_late(&mut self, expects_late: bool, is_ordered: bool) {
+        self.meanwhile = expects_late.then(|| self.meanwhile.take().unwrap_or_default());
+        if let Some(meanwhile) = &mut self.meanwhile {
+            meanwhile.set_ordered(is_ordered);
+        }
+    }
+
+    pub(crate) fn take_late_repeats(&mut self) -> Vec<Vec<LateRepeat>> {
+        self.meanwhile.as_mut().map(StoredMeanwhile::take_found).unwrap_or_default()
     }
 
     pub(crate) const fn set_cleared_at(&mut self, wall: i64) {
@@ -241,7 +262,11 @@ impl Dedup {
             if let Some(id) = message.keys.id {
                 let seq = first_seq + message.index as u64;
                 self.remember(id, mono(now));
-                self.note(source, RecordId { seq, wall: now.wall, id });
+                let record = RecordId { seq, wall: now.wall, id, key: message.keys.key };
+                self.note(source, record);
+                if let Some(meanwhile) = &mut self.meanwhile {
+                    meanwhile.note(source, record);
+                }
             }
         }
     }
@@ -261,6 +286,9 @@ impl Dedup {
 
     /// Remembers ids that are in a log but not in the id files.
     fn recall(&mut self, source: Source, records: VecDeque<RecordId>, now: Now) {
+        if let Some((meanwhile, chapter)) = self.meanwhile.as_mut().zip(source) {
+            meanwhile.check(chapter, &records, self.window);
+        }
         for record in records {
             self.recall_id(record.id, record.wall, now);
             self.note(source, record);
@@ -287,7 +315,12 @@ fn ids_from<D: Disk>(
     let mut all = VecDeque::new();
     log.read(from.min(log.end()), u64::MAX, &mut |record| {
         if let Some(id) = record.keys().id {
-            all.push_back(RecordId { seq: record.position.seq, wall: record.timestamp, id });
+            all.push_back(RecordId {
+                seq: record.position.seq,
+                wall: record.timestamp,
+                id,
+                key: record.keys().key,
+            });
         }
         if all.len() > ids_max {
             all.pop_front();

@@ -35,6 +35,11 @@ impl Lease {
         stalls
     }
 
+    /// Closes all gates as a stall would. Returns how often the process has stood still by now.
+    pub fn interrupt(&self) -> u64 {
+        self.stalls.fetch_add(1, Ordering::AcqRel) + 1
+    }
+
     fn holds(&self, stalls: u64, now: Moment) -> bool {
         now < Moment(self.renewed_at.load(Ordering::Acquire)) + LEASE_TIME
             && self.stalls.load(Ordering::Acquire) == stalls

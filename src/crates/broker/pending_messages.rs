@@ -132,6 +132,15 @@ impl PendingMessages {
         Ok(())
     }
 
+    /// As [`give_back`](Self::give_back), but the delivery does not count as an attempt.
+    pub(crate) fn recall(&mut self, id: u64, consumer: ConsumerId) -> Result<(), Unanswered> {
+        let mut pending = self.in_flight.take(id, consumer)?.pending;
+        pending.attempts = pending.attempts.saturating_sub(1);
+        self.updates.note_attempts(&pending, 0);
+        self.is_ready_again(pending);
+        Ok(())
+    }
+
     /// As [`give_back`](Self::give_back), if its deadline is still `deadline`.
     pub(crate) fn time_out(&mut self, id: u64, consumer: ConsumerId, deadline: Moment) -> bool {
         let Some(entry) = self.in_flight.take_due(id, consumer, deadline) else { return false };

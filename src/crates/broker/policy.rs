@@ -153,6 +153,12 @@ impl Policies {
         self.0.iter().any(|it| it.rules.once.is_some() || it.rules.in_order == Some(true))
     }
 
+    /// Whether a topic, or a channel that it may get, has a limit or a `message_ttl`.
+    pub(crate) fn has_limits(&self, topic: &str) -> bool {
+        let mut rules = self.0.iter().filter(|it| it.topic.fits(topic)).map(|it| &it.rules);
+        rules.any(|it| it.max_bytes.or(it.max_messages).is_some() || it.message_ttl.is_some())
+    }
+
     /// The replication factor of a topic. General policies count for dead letters too.
     pub fn replicas(&self, topic: &str) -> Option<u8> {
         self.0.iter().filter(|it| it.topic.fits(topic)).find_map(|policy| policy.rules.replicas)

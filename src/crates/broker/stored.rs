@@ -518,6 +518,7 @@ impl<D: Disk> StoredTopic<D> {
     ) -> io::Result<Vec<ChannelName>> {
         self.recall_chapter(name, &mut log, now)?;
         let assumed = self.lock().assume_channels(name, &mut known);
+        crate::replay_marks::reopen_replayed(&mut known.channels);
         let from = self.lock().search_from(name, &known);
         let mut searched = Searched::new(log, from, &known, now)?;
         let positions = self.lock().saved_positions(name);

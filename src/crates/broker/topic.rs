@@ -157,6 +157,10 @@ pub struct Topic<D: Disk> {
     /// Channels with `in_order` in which a key may have become free.
     freed: Vec<ChannelName>,
     gate: Gate,
+    /// The messages that this process had stored and delivered when it last became the home.
+    work_before_home: u64,
+    /// The durable channels that the topic had when its home went on without a node.
+    channels_at_failover: Option<Vec<ChannelName>>,
     is_paused: bool,
     is_exiting: bool,
     /// Since when the deliveries to durable channels are suspended for an export.
@@ -189,6 +193,8 @@ impl<D: Disk> Topic<D> {
             dedup: None,
             freed: Vec::new(),
             gate: Gate::Open,
+            work_before_home: 0,
+            channels_at_failover: None,
             is_paused: false,
             is_exiting: false,
             suspended_at: None,

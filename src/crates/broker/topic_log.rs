@@ -44,6 +44,8 @@ pub(crate) struct TopicLog<D: Disk> {
     pub(crate) high_watermark: Position,
     /// Deferred publishes at or above `high_watermark`.
     pub(crate) deferred: Vec<DeferredPublish>,
+    /// `deferred` lacks those before this position, because the log was not read for them.
+    pub(crate) unread_end: Position,
     /// The cached id and timestamp of the message at `high_watermark`.
     pub(crate) oldest: Option<Head>,
     /// The replication state, or `None` if the log was never replicated.
@@ -69,6 +71,7 @@ impl<D: Disk> TopicLog<D> {
             records,
             high_watermark,
             deferred: Vec::new(),
+            unread_end: Position::default(),
             oldest: None,
             chapter,
             emptying: Emptying::default(),

@@ -36,6 +36,8 @@ impl<H: Host> Executor<'_, H> {
     pub fn background_jobs(self, topics: &[Arc<H::Topic>]) -> Vec<BackgroundJob> {
         self.review_awaited_exports();
         self.review_dropped();
+        self.review_space();
+        self.sweep_homes();
         let mut jobs = Vec::new();
         for topic in self.state().take_expecting() {
             self.review_expected(&topic, &mut jobs);
@@ -44,12 +46,17 @@ impl<H: Host> Executor<'_, H> {
             if !mutant!(ReclaimsOnlyOnStart) {
                 self.fail_back(topic);
             }
-            let is_follower = matches!(self.home_role(topic.name()), HomeRole::Follows(_));
-            let is_concerned = is_follower || topic.flags().is_replicated();
+            let is_concerned =
+                self.home_role(topic.name()) != HomeRole::NoHome || topic.flags().is_replicated();
             let Some(mut core) = is_concerned.then(|| self.host().try_lock(topic)).flatten() else {
                 continue;
             };
             self.review_late_messages(topic, &core);
+            core.review_retention(self.host().now());
+            self.pass_on_updates(topic, &mut core);
+            if core.has_worked_as_home() {
+                self.host().replicator().note_home_used(topic.name());
+            }
             self.host().replicator().set_ordered(topic.name(), core.may_be_ordered());
             for (name, role) in core.unneeded_chapters(self.host().now()) {
                 let work = if role == PartRole::LocalOnly { Work::Remove } else { Work::Close };

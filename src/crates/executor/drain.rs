@@ -74,7 +74,10 @@ impl Drain {
         let host = executor.host();
         let needs = executor.needs();
         // A node that no other one needs is not expected back after its stop.
-        host.replicator().set_drained(needs.iter().all(|need| *need == Need::Confirmation));
+        // But one that has found no node for its homes still has their dedup ids.
+        let is_needless = needs.iter().all(|need| *need == Need::Confirmation)
+            && host.replicator().has_nothing_for_homes();
+        host.replicator().set_drained(is_needless);
         host.wake_driver();
         let must_wait = match self.deadline {
             None => !needs.is_empty() || !executor.unfinished().is_empty(),

@@ -31,6 +31,9 @@ const CHAPTER_BYTES_MAX: u64 = 32 << 20;
 /// The same on a full disk, where only the reserve for checkpoints is left.
 const SMALL_CHAPTER_BYTES_MAX: u64 = 256 << 10;
 
+/// Room for a few chapters, and for two segments of the default size.
+const ROOM_BYTES_MIN: u64 = 320 << 20;
+
 /// The result of [`Executor::export`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ExportStep {
@@ -151,14 +154,19 @@ impl<H: Host> Executor<'_, H> {
         if purpose == Purpose::Replicas {
             return Some(CHAPTER_BYTES_MAX.min(self.state().config().repair_rate));
         }
-        if purpose == Purpose::Drain || self.host().check_disk_space().is_ok() {
+        if purpose == Purpose::Drain || self.has_room_for_exports() {
             return Some(CHAPTER_BYTES_MAX);
         }
         sometimes!("export_on_full_disk");
-        let replicator = self.host().replicator();
-        let chapters = replicator.chapter_names(topic.name());
-        let is_waiting = chapters.iter().any(|it| replicator.unfinished_as_primary(it) > 0);
-        (!is_waiting).then_some(SMALL_CHAPTER_BYTES_MAX)
+        let bytes_max =
+            (self.host().free_bytes() / 2).clamp(SMALL_CHAPTER_BYTES_MAX, CHAPTER_BYTES_MAX);
+        let is_waiting = self.host().replicator().has_exported_chapter(topic.name());
+        (!is_waiting).then_some(bytes_max)
+    }
+
+    /// Whether the disk can keep exported chapters. The originals go only file by file.
+    pub(crate) fn has_room_for_exports(self) -> bool {
+        self.host().check_disk_space().is_ok() && self.host().free_bytes() >= ROOM_BYTES_MIN
     }
 
     /// Fails while the disk is too full for an export.

@@ -49,10 +49,12 @@ impl AppliedHomes {
     fn change(&self, topic: &TopicName) -> Option<HomeChange> {
         let locked = self.locked.lock();
         locked.policies.as_ref().filter(|policies| policies.needs_home(topic))?;
-        let role = HomeRole::Unknown;
-        let first =
-            HomeChange { number: 0, role, action: PendingAction::None, stalls: 0, highest_id: 0 };
-        Some(locked.changes.get(topic).copied().unwrap_or(first))
+        Some(locked.changes.get(topic).copied().unwrap_or(HomeChange::FIRST))
+    }
+
+    /// Closes the gates of all homes. Returns how often the process has stood still by now.
+    pub(crate) fn interrupt_lease(&self) -> u64 {
+        self.lease.interrupt()
     }
 
     fn set_busy(&self, topic: &TopicName, is_busy: bool) {
@@ -89,7 +91,11 @@ impl<H: Host> Executor<'_, H> {
             locked.changes.retain(|topic, _| policies.needs_home(topic));
             locked.policies = Some(Arc::clone(&policies));
         }
-        let policy = HomePolicy::new(move |topic| policies.needs_home(topic));
+        let policy = if policies.has_homes() {
+            HomePolicy::new(move |topic| policies.needs_home(topic))
+        } else {
+            HomePolicy::none()
+        };
         self.host().replicator().set_home_policy(self.host().now().mono, policy);
         for topic in self.host().topics() {
             self.topic_created(&topic);
@@ -147,6 +153,9 @@ impl<H: Host> Executor<'_, H> {
             if change.role != HomeRole::NoHome {
                 self.follow_pauses(topic);
             }
+            if change.role == HomeRole::Serves {
+                self.finish_late_repeats(topic);
+            }
             self.apply_role(topic);
         }
         self.review_action(name);
@@ -159,6 +168,8 @@ impl<H: Host> Executor<'_, H> {
         self.host().with_topic(topic, |core, now, wakes| {
             let change = homes.change(topic.name());
             core.set_gate(homes.gate(change), wakes);
+            core.set_expects_late_messages(change.is_some_and(|it| it.expects_late_messages));
+            topic.flags().set_retains_in_chapters(core.retains_in_chapters());
             let role = change.map_or(HomeRole::NoHome, |change| change.role);
             let has_action = change.is_some_and(|change| change.action != PendingAction::None);
             if core.is_exporting() && !has_action && (role != HomeRole::NoHome || !is_draining) {
@@ -194,6 +205,7 @@ impl<H: Host> Executor<'_, H> {
             change: number,
             has_in_flight: false,
             unexported_bytes: 0,
+            can_export: true,
             highest_id: 0,
         };
         let mut must_export = false;
@@ -203,7 +215,7 @@ impl<H: Host> Executor<'_, H> {
                 return;
             }
             self.change(&topic, |core, now, wakes| {
-                let (PendingAction::HandOver { by } | PendingAction::Copy { by: Some(by) }) =
+                let (PendingAction::HandOver { by } | PendingAction::Copy { by: Some(by), .. }) =
                     action
                 else {
                     return;
@@ -216,6 +228,8 @@ impl<H: Host> Executor<'_, H> {
             self.change(&topic, |core, _, _| {
                 progress.has_in_flight = core.has_in_flight();
                 progress.unexported_bytes = core.unexported_bytes();
+                progress.can_export =
+                    progress.unexported_bytes <= MOVE_REST_BYTES_MAX || self.has_room_for_exports();
                 must_export =
                     core.is_exporting() || self.must_export_for_home(name, core) == Some(true);
             });
@@ -239,7 +253,11 @@ impl<H: Host> Executor<'_, H> {
         let change = self.state().homes().change(name).filter(|it| it.role != HomeRole::NoHome)?;
         Some(match change.action {
             PendingAction::None => false,
-            PendingAction::Copy { .. } => core.unexported_bytes() > MOVE_REST_BYTES_MAX,
+            PendingAction::Copy { exports, .. } => {
+                exports
+                    && core.unexported_bytes() > MOVE_REST_BYTES_MAX
+                    && self.has_room_for_exports()
+            }
             PendingAction::HandOver { .. } => core.unexported() > 0,
         })
     }
@@ -256,6 +274,16 @@ impl<H: Host> Executor<'_, H> {
             })
         });
         topics
+    }
+
+    /// Forgets the homes of the topics whose names are gone.
+    pub(crate) fn sweep_homes(self) {
+        let now = self.host().now().mono;
+        let unused = self.host().replicator().sweep_homes(now);
+        for topic in unused.iter().filter(|topic| !self.host().is_known_name(topic)) {
+            self.host().replicator().forget_home(now, topic);
+            self.host().wake_driver();
+        }
     }
 
     /// Begins to move this node's homes, because it is about to stop.

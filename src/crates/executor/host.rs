@@ -39,6 +39,7 @@ pub trait HostedTopic {
 #[derive(Debug, Default)]
 pub struct TopicFlags {
     is_replicated: AtomicBool,
+    retains_in_chapters: AtomicBool,
     /// How often the process had stood still at the last publish.
     stalls: AtomicU64,
 }
@@ -47,6 +48,16 @@ impl TopicFlags {
     /// Whether the topic has ever had a chapter.
     pub fn is_replicated(&self) -> bool {
         self.is_replicated.load(Ordering::Relaxed)
+    }
+
+    /// Whether publishes go to chapters even without replicas, so that the retained messages can
+    /// move with the topic's home.
+    pub fn retains_in_chapters(&self) -> bool {
+        self.retains_in_chapters.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_retains_in_chapters(&self, retains: bool) {
+        self.retains_in_chapters.store(retains, Ordering::Relaxed);
     }
 
     pub(crate) fn set_replicated(&self) {
@@ -94,6 +105,19 @@ pub trait Host {
 
     /// Lets a topic follow a request that has changed its replication factor.
     fn factor_changed(&self, topic: &TopicName);
+
+    /// Whether publishes are refused, because the disk is full or fails.
+    fn is_disk_full(&self) -> bool;
+
+    /// Whether the disk is so nearly full that replicas must give up retained messages. A failed
+    /// write alone is no such reason, because they never get them back.
+    fn is_disk_low(&self) -> bool;
+
+    /// The bytes that are free on it now, whatever `-max-disk-bytes` says.
+    fn free_bytes(&self) -> u64;
+
+    /// Whether any member has a topic, or remembers its name.
+    fn is_known_name(&self, topic: &TopicName) -> bool;
 
     /// Whether a replica of this topic retains finished messages, for replays after a failover.
     fn keeps_history(&self, topic: &TopicName) -> bool;

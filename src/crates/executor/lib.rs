@@ -24,6 +24,8 @@
 //! | `repair`, `scrub`, `salvage` | damage: repairing it, finding it, and going on without it |
 //! | `settings` | requests to the whole cluster: policies, factors, pauses, emptying, deleting |
 //! | `home`, `dedup_ids` | the roles for topics with homes, and their ids on other nodes |
+//! | `late_repeats` | finishing late messages whose retries a home has stored |
+//! | `disk_watch` | stepping down while the disk hangs or is full |
 //! | `drain`, `stop` | when a draining node is not needed any more, and the steps of a stop |
 //! | `export`, `export_schedule` | making chapters of unreplicated messages, and when |
 //!
@@ -33,6 +35,7 @@ mod acknowledged;
 mod background;
 mod dedup_ids;
 mod delivery;
+mod disk_watch;
 mod drain;
 mod durability;
 mod executor;
@@ -41,6 +44,7 @@ mod export_schedule;
 mod home;
 mod host;
 
+mod late_repeats;
 mod load;
 mod outputs;
 mod places;
@@ -56,6 +60,7 @@ mod topics;
 
 pub use acknowledged::{Acknowledged, Waiters};
 pub use background::{BackgroundJob, MEMBERS_PERIOD, UPDATES_PERIOD};
+pub use disk_watch::DISK_WATCH_PERIOD;
 pub use drain::{DRAIN_PERIOD, Drain, Need, Unfinished};
 pub use durability::{
     Durability, DurabilityHost, DurabilityStep, NotDurable, PublishOutcome, Replicated,

@@ -7,7 +7,7 @@ use grapevine_broker::KnownChapter;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_replication::{Chapter, Input, Output, SPAN_BYTES_MAX};
-use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Span};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, RETAINED, Span};
 use tracing::{error, info, warn};
 
 use crate::places::Place;
@@ -74,6 +74,7 @@ impl<H: Host> Executor<'_, H> {
             Output::SaveIds(topic) => self.save_ids(&topic),
 
             Output::ForgetIds(topic) => self.forget_ids(&topic),
+            Output::CheckDisk => self.check_disk(),
             Output::Acknowledge { chapter, through, replicas } => {
                 if let Some(waiters) = self.places().waiters(&chapter) {
                     waiters.update(|acknowledged| acknowledged.note(through, replicas));
@@ -216,7 +217,7 @@ impl<H: Host> Executor<'_, H> {
     fn free(self, chapter: &Chapter, below: u64) {
         let freed = self.place(chapter).and_then(|place| match place {
             // This node may deliver the chapter later, and then replays it.
-            Place::Replica(_) if self.host().keeps_history(&chapter.topic) => Ok(()),
+            Place::Replica(_) if self.keeps_finished(chapter) => Ok(()),
             Place::Replica(replica) => replica.free(below, || {
                 self.host().chapter_disk(chapter)?.sync_replaced(&[CHAPTER_STATE_FILE])
             }),
@@ -229,6 +230,15 @@ impl<H: Host> Executor<'_, H> {
         if let Err(error) = freed {
             warn!(%chapter, %error, "cannot free the disk space of finished messages in a replica");
         }
+    }
+
+    /// Whether a replica keeps what its state no longer needs. The state of a topic with a home
+    /// needs the retained records itself, until they expire.
+    fn keeps_finished(self, chapter: &Chapter) -> bool {
+        let replicator = self.host().replicator();
+        let is_retained = replicator.finished(chapter).is_some_and(|it| it.contains_key(RETAINED));
+        drop(replicator);
+        !is_retained && self.host().keeps_history(&chapter.topic)
     }
 
     /// Removes a chapter with all its files.

@@ -2,7 +2,8 @@
 //!
 //! 1. With `-drain-on-stop`, the node waits for consumers, and until the nodes that stay have all
 //!    its messages.
-//! 2. It moves its homes, while the clients of its gateway answer the messages that they have.
+//! 2. It moves its homes, while the clients of its gateway answer the messages that they have. The
+//!    deadline moves too, for as long as that makes progress.
 //! 3. It refuses publishes with replicas. It hands its chapters over, after consumers have answered
 //!    or 0.5 s have passed.
 
@@ -22,6 +23,9 @@ const ANSWER_TIME_MIN: Duration = Duration::from_secs(2);
 /// Longest time that a stop takes for its handover. That needs the answers of consumers, and a few
 /// syncs of small files if other nodes have all replicas.
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
+
+/// Most time by which homes that are still moving delay the end. Kubernetes allows 30 s by default.
+const OVERTIME_MAX: Duration = Duration::from_secs(20);
 
 /// Time between two looks at homes and chapters that move.
 const POLL_PERIOD: Duration = Duration::from_millis(10);
@@ -45,6 +49,8 @@ pub enum StopStep {
 pub struct Stop {
     began: Moment,
     drain_on_stop: Duration,
+    /// The time by which moving homes have delayed the end.
+    overtime: Duration,
     /// The drain and the time of its next check, until it is over. It may outlast the first phase.
     drain: Option<(Drain, Moment)>,
     phase: Phase,
@@ -53,7 +59,7 @@ pub struct Stop {
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     Delivering,
-    MovingHomes { until: Moment },
+    MovingHomes { until: Moment, progress: u64 },
     HasMovedHomes,
     ClosingPorts,
     HandingOver { until: Moment },
@@ -65,7 +71,13 @@ impl Stop {
     pub fn begin(now: Moment, drain_on_stop: Duration, is_drained: bool) -> Self {
         let drains = !drain_on_stop.is_zero() && !is_drained;
         let drain = drains.then(|| (Drain::until(now + drain_on_stop), now + DRAIN_PERIOD));
-        Self { began: now, drain_on_stop, drain, phase: Phase::Delivering }
+        Self {
+            began: now,
+            drain_on_stop,
+            overtime: Duration::ZERO,
+            drain,
+            phase: Phase::Delivering,
+        }
     }
 
     /// Whether the caller must begin a drain before the first step.
@@ -90,13 +102,13 @@ impl Stop {
 
     /// Until when homes may move. They begin with the answers, and need a moment after them.
     fn end_of_homes(&self) -> Moment {
-        self.end_of_answers() + HAND_OVER_MAX / 2
+        self.end_of_answers() + self.overtime + HAND_OVER_MAX / 2
     }
 
     /// The end of all waits. The handover and the closing of clients share the time after the
     /// answers.
     pub fn end(&self) -> Moment {
-        self.end_of_answers() + HAND_OVER_MAX
+        self.end_of_answers() + self.overtime + HAND_OVER_MAX
     }
 
     /// Skips what is left before the handover, for a caller that closes its ports now.
@@ -118,12 +130,13 @@ impl Stop {
                 }
                 executor.leave_homes();
                 let until = self.end_of_homes().min(now + HOME_MOVE_MAX);
-                self.phase = Phase::MovingHomes { until };
+                let progress = executor.host().replicator().progress_in_leaving_homes();
+                self.phase = Phase::MovingHomes { until, progress };
                 StopStep::EndDeliveries
             }
-            Phase::MovingHomes { until } => {
+            Phase::MovingHomes { until, progress } => {
                 if !executor.has_left_homes() {
-                    if now < until {
+                    if now < until || self.extends_move(executor, progress) {
                         return StopStep::WaitUntil(now + POLL_PERIOD);
                     }
                     warn!(
@@ -154,6 +167,18 @@ impl Stop {
                 StopStep::Exit
             }
         }
+    }
+
+    /// Gives the homes more time, if they have moved on since `last`. Returns whether it did.
+    fn extends_move<H: Host>(&mut self, executor: Executor<'_, H>, last: u64) -> bool {
+        let progress = executor.host().replicator().progress_in_leaving_homes();
+        if progress == last || self.overtime >= OVERTIME_MAX {
+            return false;
+        }
+        let wanted = executor.host().now().mono + HOME_MOVE_MAX;
+        self.overtime = OVERTIME_MAX.min(self.overtime + wanted.since(self.end_of_homes()));
+        self.phase = Phase::MovingHomes { until: wanted.min(self.end_of_homes()), progress };
+        true
     }
 
     /// Checks the drain if that is due, and reports what is left at its end.

@@ -127,6 +127,9 @@ pub const POINTS: &[&str] = &[
     "home_moved",
     "home_failed_over",
     "home_stalled",
+    "home_yields",
+    "hanging_node_replaced",
+    "late_repeat_finished",
     "home_lacks_node",
     "home_regains_node",
     // Settings of the cluster.

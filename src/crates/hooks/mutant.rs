@@ -70,6 +70,8 @@ pub enum Set {
     /// Bugs of homes, found by the scenario `homes`. H09 and H11 are too rare there, and are found
     /// by the tests of `grapevine-replication`.
     Homes,
+    /// Bugs around nodes that cannot work, found by the scenario `sick`.
+    Sick,
     /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,
     /// Every run must find this bug, or the search itself is broken.
@@ -343,6 +345,15 @@ mutants! {
         "a home does not wait for a node that comes back",
     H14 ServesOnAfterStall Homes
         "a home that has stood still relies on the answers from before",
+
+    S01 IgnoresHangingDisk Sick
+        "nobody takes over from a node whose disk hangs",
+    S02 ChoosesAnyHome Sick
+        "a node that is full or takes no connections becomes a home, and stays it",
+    S03 DeliversLateRepeats Sick
+        "a late message is delivered, although its home has stored the retry",
+    S04 DrainRecallsLongJobs Sick
+        "a home that drains takes messages away from consumers that are still in time",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

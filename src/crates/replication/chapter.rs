@@ -20,7 +20,7 @@ use std::fmt;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{ChapterName, Ranges};
+use grapevine_storage::{ChapterName, RETAINED, Ranges};
 
 /// The name of a replicated log of a topic. Only one process of one node, its writer, ever adds
 /// messages to it.
@@ -93,7 +93,8 @@ pub(crate) const ASSUMED: &str = "assumed#ephemeral";
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ChapterState {
     /// The channels that get the chapter, each with its finished records. Empty until the topic has
-    /// a channel. [`BACKLOG`](grapevine_storage::BACKLOG) may be among them.
+    /// a channel. [`BACKLOG`](grapevine_storage::BACKLOG), [`RETAINED`] and
+    /// replays may be among them.
     pub channels: BTreeMap<ChannelName, Ranges>,
     /// Whether the topic was paused or had no channel at first. Finished records then stay until
     /// the chapter is forgotten: the sides of a partition may release them to different channels.
@@ -138,14 +139,14 @@ impl ChapterState {
         self.channels.values().map(Ranges::len).sum()
     }
 
-    /// Number of records from `from` up to `end` that some channel still needs.
+    /// Number of records from `from` up to `end` that some channel still needs. Retention is none.
     pub fn count_needed(&self, from: u64, end: u64) -> u64 {
-        let all = Ranges::from_iter([(self.first_needed(from, end), end)]);
+        let all = Ranges::from_iter([(self.first_unfinished(from, end), end)]);
         if self.channels.is_empty() {
             return all.count(from, end);
         }
         let mut needed = Ranges::new();
-        for done in self.channels.values() {
+        for done in self.finished_by_readers() {
             needed.union(&all.without(done));
         }
         needed.count(from, end)
@@ -185,6 +186,18 @@ impl ChapterState {
         }
         let open = self.channels.values().map(|done| done.first_missing(from));
         open.fold(end, u64::min)
+    }
+
+    /// The same without the records that only [retention](RETAINED) needs.
+    pub fn first_unfinished(&self, from: u64, end: u64) -> u64 {
+        if self.is_deleted || !self.channels.contains_key(RETAINED) {
+            return self.first_needed(from, end);
+        }
+        self.finished_by_readers().map(|done| done.first_missing(from)).fold(end, u64::min)
+    }
+
+    fn finished_by_readers(&self) -> impl Iterator<Item = &Ranges> {
+        self.channels.iter().filter(|(name, _)| ***name != *RETAINED).map(|(_, done)| done)
     }
 
     /// Whether no channel needs a record before `end`.

@@ -279,6 +279,8 @@ pub enum Input<'a> {
     HomeProgress(&'a TopicName, HomeProgress),
     /// The process has stood still, for this many times by now.
     Stalled(u64),
+    /// The answer to [`Output::CheckDisk`].
+    DiskChecked,
     /// The time of [`Replicator::next_wake`] has come.
     Wake,
 }
@@ -498,6 +500,8 @@ pub enum Output {
     SaveIds(TopicName),
     /// Forget all dedup ids of a topic.
     ForgetIds(TopicName),
+    /// Write and sync any small file. Answer with [`Input::DiskChecked`], also after an error.
+    CheckDisk,
 
     /// Answer the publishers of records below `through`.
     Acknowledge {

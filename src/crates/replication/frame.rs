@@ -104,6 +104,24 @@ pub(crate) enum Payload<'a> {
     Finished { end: u64 },
     /// The sender wrote the chapter, and has consumers that wait for its messages.
     ConsumersWait,
+    /// Only for nodes that have announced [`FITNESS_REVISION`].
+    Fitness(Fitness),
+}
+
+/// How well the sender would do as a home.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
+pub(crate) struct Fitness {
+    /// Whether it can store messages, and takes connections.
+    pub(crate) can_serve: bool,
+    /// The number of topics whose home it is.
+    pub(crate) homes: u32,
+    /// Whether it can open a connection to the receiver.
+    pub(crate) connects_to_receiver: bool,
+}
+
+impl Fitness {
+    /// What holds until a node says otherwise.
+    pub(crate) const ASSUMED: Self = Self { can_serve: true, homes: 0, connects_to_receiver: true };
 }
 
 impl Payload<'_> {
@@ -130,8 +148,9 @@ pub(crate) struct HomeStatus {
     pub(crate) step: HomeStep,
     /// No message of the sender has a higher id; 0: not known yet.
     pub(crate) highest_id: u64,
-    /// In replies, reports and answers: the nodes that the sender takes for alive. In the other
-    /// frames of a home: the nodes that it waits for.
+    /// In replies, reports and answers: the nodes that the sender takes for alive. In a request
+    /// of a home: the nodes that it waits for and cannot reach. In its other frames: all that it
+    /// waits for.
     pub(crate) members: Vec<NodeId>,
     /// The nodes without which a home has gone on.
     pub(crate) missing: Vec<NodeId>,
@@ -157,7 +176,11 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = NODES_REVISION;
+pub(crate) const REVISION: u32 = FITNESS_REVISION;
+
+/// The first revision in which nodes say whether they can be a home, and in which a node that
+/// returns says whether it has anything for a home.
+pub(crate) const FITNESS_REVISION: u32 = 4;
 
 /// The first revision with the table of known nodes. Release 0.2.0 has revision 2.
 pub(crate) const NODES_REVISION: u32 = 3;
@@ -171,6 +194,9 @@ pub(crate) const NODE_TOPIC: &str = "node#ephemeral";
 /// The topic of the first frame on a stream: a `NoReplica` whose chapter number is the sender's
 /// [`REVISION`]. No replica has an ephemeral topic.
 pub(crate) const REVISION_TOPIC: &str = "revision#ephemeral";
+
+/// The topic of the only frame that a node sends while its disk hangs, also a `NoReplica`.
+pub(crate) const HANGING_TOPIC: &str = "hanging#ephemeral";
 
 /// The purpose of a [`Payload::Status`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]

@@ -55,8 +55,11 @@ pub enum PendingAction {
     /// Nothing.
     #[default]
     None,
-    /// The home is about to move. Export a large backlog of unreplicated messages.
+    /// The home is about to move.
     Copy {
+        /// Whether to export a large backlog of unreplicated messages. A home that moves only
+        /// because its disk is full does not.
+        exports: bool,
         /// When to take back the messages that consumers still hold.
         by: Option<Moment>,
     },
@@ -78,8 +81,22 @@ pub struct HomeChange {
     pub action: PendingAction,
     /// The role holds only while the process has stood still this often.
     pub stalls: u64,
+    /// Whether a node that the home has gone on without may still bring messages.
+    pub expects_late_messages: bool,
     /// New messages must get ids above this one.
     pub highest_id: u64,
+}
+
+impl HomeChange {
+    /// What holds for a topic that needs a home, until the first change.
+    pub const FIRST: Self = Self {
+        number: 0,
+        role: HomeRole::Unknown,
+        action: PendingAction::None,
+        stalls: 0,
+        expects_late_messages: false,
+        highest_id: 0,
+    };
 }
 
 /// How far a topic has got with its [`PendingAction`].
@@ -91,6 +108,8 @@ pub struct HomeProgress {
     pub has_in_flight: bool,
     /// About how many bytes of unfinished messages are in no chapter.
     pub unexported_bytes: u64,
+    /// Whether the disk has room to export them while this node keeps the chapters.
+    pub can_export: bool,
     /// No message of this node has a higher id.
     pub highest_id: u64,
 }
@@ -102,7 +121,7 @@ pub struct HomeReport {
     pub topic: TopicName,
     /// What this node does for it.
     pub role: HomeRole,
-    /// Since when its publishes or channels wait, unless that is for a planned move.
+    /// Since when its publishes or channels wait, unless that is briefly for a planned move.
     pub waits_since: Option<Moment>,
     /// The nodes that they wait for.
     pub awaited: Vec<NodeId>,

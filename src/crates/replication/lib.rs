@@ -45,6 +45,7 @@
 //! | `home` | the one node that stores and delivers a topic with `in_order` or `once` |
 //! | `expected` | which absent nodes are expected back |
 //! | `crash_loops` | which nodes crash again and again |
+//! | `hanging` | which nodes count as down because their disk hangs |
 //! | `leave` | what a node that leaves must still hand over |
 //! | `export` | the chapters that a draining node makes of its unreplicated messages |
 //! | `colocate` | keeping the chapters of an ordered topic on the same nodes |

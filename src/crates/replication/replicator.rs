@@ -17,6 +17,7 @@ pub(crate) mod expected;
 pub(crate) mod export;
 pub(crate) mod failover;
 pub(crate) mod handover;
+pub(crate) mod hanging;
 pub(crate) mod home;
 #[cfg(test)]
 mod home_tests;
@@ -51,6 +52,7 @@ use grapevine_storage::{BACKLOG, Position, Ranges};
 
 use self::crash_loops::CrashLoops;
 use self::diverge::Diverged;
+use self::hanging::Hanging;
 use self::home::Homes;
 use self::idle::ActiveSet;
 use self::io_batch::IO_BATCH_JOBS_MAX;
@@ -85,6 +87,7 @@ pub struct Replicator {
     /// The last entry of this node that another one has sent back.
     confirmed_entry: Option<KnownNode>,
     crash_loops: CrashLoops,
+    hanging: Hanging,
     repair_limiter: RateLimiter,
     streams: BTreeMap<NodeId, Stream>,
     /// Number of unfinished writes of records from closed streams, by sender.
@@ -140,6 +143,7 @@ impl Replicator {
             met_while_new: BTreeSet::new(),
             confirmed_entry: None,
             crash_loops: CrashLoops::default(),
+            hanging: Hanging::default(),
             repair_limiter: RateLimiter::new(config.repair_rate),
             streams: BTreeMap::new(),
             lost_writes: BTreeMap::new(),
@@ -180,7 +184,10 @@ impl Replicator {
         match input {
             Input::Members(members) => self.set_members(now, members),
             Input::StreamOpened { node, epoch } => self.stream_opened(now, node, epoch),
-            Input::StreamLost(node) => self.stream_lost(now, node),
+            Input::StreamLost(node) => {
+                self.hanging.forget(node);
+                self.stream_lost(now, node);
+            }
             Input::Frame { from, bytes } => self.receive(now, from, bytes),
             Input::Found { chapter, state, end, is_stale } => {
                 self.found(now, chapter.clone(), state, end);
@@ -232,6 +239,7 @@ impl Replicator {
             Input::Leaving(leaving) => self.set_leaving(now, leaving),
             Input::HomeProgress(topic, progress) => self.note_progress(topic, progress),
             Input::Stalled(stalls) => self.stalled(now, stalls),
+            Input::DiskChecked => self.disk_checked(now),
             Input::Wake => self.wake(now),
         }
     }
@@ -285,8 +293,8 @@ impl Replicator {
     }
 
     fn set_members(&mut self, now: Moment, members: Vec<Member>) {
-        let members: BTreeMap<_, _> =
-            members.into_iter().map(|member| (member.node, member)).collect();
+        let members = members.into_iter().filter(|member| !self.is_hanging(member.node));
+        let members: BTreeMap<_, _> = members.map(|member| (member.node, member)).collect();
         for &node in self.members.iter().flat_map(|members| members.keys()) {
             if !members.contains_key(&node) {
                 self.gone.entry(node).or_insert(now);
@@ -318,6 +326,10 @@ impl Replicator {
     }
 
     fn stream_opened(&mut self, now: Moment, node: NodeId, epoch: u64) {
+        if self.has_stepped_down() {
+            return;
+        }
+        self.hanging.forget(node);
         self.stream_lost(now, node);
         self.gone.remove(&node);
         self.streams.insert(node, Stream::new(epoch));
@@ -583,7 +595,8 @@ impl Replicator {
         self.next_round = now + ROUND_PERIOD;
         self.hang_up_on_silent(now);
         self.rename_diverged(now);
-        self.sweep_homes(now);
+        self.check_own_disk(now);
+        self.announce_fitness();
         let chapters = self.active.begin_round(&self.replicas);
         if self.members.is_some() {
             for chapter in &chapters {

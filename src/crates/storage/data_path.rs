@@ -280,7 +280,17 @@ pub(crate) fn syncfs_reports_errors() -> bool {
 }
 
 pub(crate) fn remove_dir(dir: &Path) -> io::Result<()> {
-    if_found(Wait::Likely.run(|| fs::remove_dir_all(dir))).map(drop)
+    if_found(Wait::Likely.run(|| remove_files(dir).and_then(|()| fs::remove_dir_all(dir))))
+        .map(drop)
+}
+
+/// Removes the files below a folder one by one. As one operation, the removal of a large topic
+/// would look like a disk that hangs. Symbolic links are not followed.
+fn remove_files(dir: &Path) -> io::Result<()> {
+    if !fs::symlink_metadata(dir)?.is_dir() {
+        return remove_file(dir);
+    }
+    fs::read_dir(dir)?.try_for_each(|entry| if_found(remove_files(&entry?.path())).map(drop))
 }
 
 pub(crate) fn of_path(path: &Path, error: io::Error) -> io::Error {

@@ -425,7 +425,7 @@ pub fn replace_file(dir: &Path, name: &str, bytes: &[u8], durable: bool) -> io::
             other => other?,
         };
         inherit_owner(&temporary);
-        file.write_all_at(bytes, 0)?;
+        Wait::Unlikely.run(|| file.write_all_at(bytes, 0))?;
         let target = dir.join(name);
         if durable || target.try_exists()? {
             sync_data(&file)?;

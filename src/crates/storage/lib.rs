@@ -124,7 +124,7 @@ pub use id_files::{IdFiles, IdLine};
 pub use journal::{JOURNAL_FILE, Journal, TopicFiles};
 pub use lock::{Lock, LockGuard};
 pub use log::{Gap, Log, Scrub, Scrubbed, Synced, Syncing};
-pub use log_id::{BACKLOG, ChapterName, LogId};
+pub use log_id::{BACKLOG, ChapterName, LogId, RETAINED};
 pub use memory_disk::{MemoryDisk, MemoryHandle};
 pub use message::StoredMessage;
 pub use open_files::{OpenFiles, lacks_handles};

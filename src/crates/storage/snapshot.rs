@@ -207,7 +207,7 @@ fn link_folder(
     for name in &names {
         let path = from.join(name);
         let in_path = |error| of_path(&path, error);
-        let file = fs::metadata(&path).map_err(in_path)?;
+        let file = Wait::Unlikely.run(|| fs::metadata(&path)).map_err(in_path)?;
         if file.is_dir() && levels > 1 {
             link_folder(&path, &to.join(name), levels - 1, growing)?;
         } else if seq_in_name(name).is_some() && Some(name) != last_segment {

@@ -2,6 +2,7 @@
 
 pub(crate) mod checkpointer;
 pub(crate) mod dead_letters;
+pub(crate) mod disk_watch;
 
 use std::time::Duration;
 

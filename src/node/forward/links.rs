@@ -127,7 +127,7 @@ impl<'a> Nodes<'a> {
 
 impl Peers for Nodes<'_> {
     fn is_alive(&self, node: NodeId) -> bool {
-        self.address(node).is_some()
+        self.address(node).is_some() && !self.forwarder.registry.replication().is_hanging(node)
     }
 
     /// A living node counts as reachable until an attempt has shown otherwise.
@@ -137,7 +137,9 @@ impl Peers for Nodes<'_> {
 
     fn connected(&self) -> Vec<NodeId> {
         let links = &self.forwarder.links;
-        let nodes = self.living().map(|member| member.node);
+        let replication = self.forwarder.registry.replication();
+        let nodes =
+            self.living().map(|member| member.node).filter(|it| !replication.is_hanging(*it));
         nodes.filter(|node| links.is_usable(*node).unwrap_or(true)).collect()
     }
 }
@@ -154,6 +156,7 @@ async fn run_link(
     {
         if let Err(error) = converse(&forwarder, node, address, &mut calls).await {
             debug!(%node, %address, %error, "a stream for forwarding has failed");
+            forwarder.registry.replication().doubt_connection(node);
         }
         links.set_usable_for(node, Duration::ZERO);
         refuse_all(&mut calls);

@@ -2,15 +2,21 @@
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
 use grapevine_admin::words::counted;
 use grapevine_executor::Need;
 use grapevine_http::{ApiError, Outcome, Query, json};
+use grapevine_net::task;
 use serde::Serialize;
 
 use crate::Node;
+use crate::health::DISK_HANGS;
+
+/// Longest wait of an answer for the disk. `grapevine drain` waits 5 s.
+const DISK_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Progress of a drain.
 #[derive(Debug, Serialize)]
@@ -42,7 +48,7 @@ struct Messages {
 
 /// `GET /drain`: whether the node drains, and what is left.
 pub(super) async fn show(State(node): State<Arc<Node>>) -> Response {
-    document(&node)
+    saved_document(node).await
 }
 
 /// `POST /drain?exit_when_empty=true`. Without the parameter, the current value stays.
@@ -54,13 +60,43 @@ pub(super) async fn begin(State(node): State<Arc<Node>>, query: Query) -> Outcom
         Some(_) => return Err(ApiError::bad_request("INVALID_EXIT_WHEN_EMPTY")),
     };
     node.drain.begin(exits_when_empty);
-    Ok(document(&node))
+    Ok(saved_document(node).await)
 }
 
-/// `DELETE /drain`, `POST /undrain`.
-pub(super) async fn end(State(node): State<Arc<Node>>) -> Response {
-    node.drain.end();
-    document(&node)
+/// `DELETE /drain`, `POST /undrain`. That takes the lock of each topic, so it needs the disk.
+pub(super) async fn end(State(node): State<Arc<Node>>) -> Outcome {
+    if node.registry.health().is_hanging() {
+        return Err(ApiError::unavailable("DISK_HANGS"));
+    }
+    let ending = Arc::clone(&node);
+    task::blocking(move || ending.drain.end()).await.map_err(|_| ApiError::INTERNAL_ERROR)?;
+    Ok(saved_document(node).await)
+}
+
+/// Saves the state of the drain, and counts what is left. Both may wait for the disk, and the
+/// answer does not wait long.
+async fn saved_document(node: Arc<Node>) -> Response {
+    if !node.registry.health().is_hanging() {
+        let counting = Arc::clone(&node);
+        let counted = task::blocking(move || {
+            counting.drain.save();
+            document(&counting)
+        });
+        if let Ok(Ok(document)) = tokio::time::timeout(DISK_WAIT_MAX, counted).await {
+            return document;
+        }
+    }
+    json(&DrainDocument {
+        draining: node.registry.is_draining(),
+        exit_when_empty: node.drain.exits_when_empty(),
+        drained: false,
+        unfinished: node.registry.backlog().unfinished,
+        left: Vec::new(),
+        awaiting_replicas: None,
+        warning: node.drain.warning(),
+        waits_for: vec![DISK_HANGS.to_owned()],
+        retained: Vec::new(),
+    })
 }
 
 fn document(node: &Node) -> Response {

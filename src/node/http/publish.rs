@@ -246,6 +246,7 @@ async fn topic(node: &Node, query: &Query) -> Result<Arc<Topic>, ApiError> {
     if node.registry.is_draining() {
         return Err(DRAINING);
     }
+    node.registry.check_disk_answers(&name).map_err(|error| refusal(&error))?;
     node.registry.wait_for_policies().await;
     node.registry.topic(&name).await.map_err(|_| EXITING)
 }

@@ -21,6 +21,9 @@ pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Q
     let to = query.require("to", "MISSING_ARG_TO")?;
     let target = seek_target(to, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_TO"))?;
     let to = SeekRequest { target, drops: drops(&query)? };
+    if node.registry.replication().lock().core.is_sending_history(topic.name()) {
+        return Err(ApiError::unavailable("RETAINED_MESSAGES_ARE_MOVING"));
+    }
     let moved = task::blocking(move || topic.replay().seek(&channel, to, method != Method::POST));
     let moved = moved.await.map_err(|_| ApiError::INTERNAL_ERROR)?;
     moved.map(|moved| json(&moved)).map_err(|error| refusal(&error))

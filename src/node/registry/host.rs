@@ -9,10 +9,11 @@ use grapevine_broker::{Deleted, FileOptions, IdSource, Now, TopicOwner, Wakes};
 use grapevine_executor::{ExecutorState, Host};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Chapter, HomeRole, Queue, ReplicaTarget, Replicator};
-use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions, SmallFiles};
+use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions, SmallFiles, Wait};
 use parking_lot::MutexGuard;
 use tracing::warn;
 
+use crate::disk_space::size_and_free;
 use crate::health::Task;
 use crate::registry::Registry;
 use crate::topic::{Core, Topic};
@@ -67,6 +68,25 @@ impl Host for Registry {
         if let Some(found) = self.existing_topic(topic) {
             found.set_replicas(self.replication_factor(topic));
         }
+    }
+
+    fn is_disk_full(&self) -> bool {
+        // A disk that hangs has its own rules, which know when all disks do so at once.
+        self.lacks_space() || !self.health.is_ok() && !self.health.is_hanging()
+    }
+
+    fn is_disk_low(&self) -> bool {
+        // `-max-disk-bytes` does not count replicas, so none of its bytes are used here.
+        let space = &self.disk_space;
+        space.is_low() && space.bytes_to_free(0, space.size_and_free()) > 0
+    }
+
+    fn free_bytes(&self) -> u64 {
+        Wait::Unlikely.run(|| size_and_free(self.data_path())).map_or(u64::MAX, |disk| disk.free)
+    }
+
+    fn is_known_name(&self, topic: &TopicName) -> bool {
+        self.cluster.view().has_topic(topic)
     }
 
     fn keeps_history(&self, topic: &TopicName) -> bool {

@@ -1,8 +1,14 @@
 //! Whether this node takes publishes: a drain, and the other reasons why it does not.
 
+use std::io;
 use std::sync::atomic::Ordering;
 
+use grapevine_broker::PublishError;
+use grapevine_protocol::TopicName;
+
 use super::Registry;
+use crate::health::DISK_HANGS;
+use crate::topic::StoreError;
 
 pub(crate) const TOO_FEW_NODES: &str =
     "too few nodes are reachable for -min-replicas; publishes are refused";
@@ -23,6 +29,24 @@ impl Registry {
         }
         self.is_draining.store(is_draining, Ordering::Release);
         self.cluster.handle().write(|own| own.set_draining(is_draining));
+    }
+
+    /// Fails while the disk hangs, for a topic that needs other nodes. They go on without this one,
+    /// so a publish would wait without end.
+    ///
+    /// # Errors
+    ///
+    /// The error for the publisher.
+    pub(crate) fn check_disk_answers(&self, topic: &str) -> Result<(), StoreError> {
+        let needs_others = |name: TopicName| {
+            self.replication_factor(&name) > 1 || self.policies().needs_home(&name)
+        };
+        if self.health.is_hanging() && TopicName::new(topic).is_ok_and(needs_others) {
+            return Err(
+                PublishError::Disk(io::Error::new(io::ErrorKind::TimedOut, DISK_HANGS)).into()
+            );
+        }
+        Ok(())
     }
 
     /// Why publishers should go to other nodes; `None` if this one is ready.

@@ -75,6 +75,10 @@ struct Open {
     opener: NodeId,
     ends: Ends,
     frames: mpsc::UnboundedSender<Vec<u8>>,
+    /// Whether to check if a connection to the node opens. Its own stream does not show that.
+    needs_check: bool,
+    /// When the last check began.
+    checked_at: Option<tokio::time::Instant>,
 }
 
 impl Streams {
@@ -92,7 +96,17 @@ impl Streams {
         }
         self.note_start(peer.node, peer.epoch, ends.epoch);
         self.count += 1;
-        self.open.insert(peer.node, Open { number: self.count, opener, ends, frames });
+        self.open.insert(
+            peer.node,
+            Open {
+                number: self.count,
+                opener,
+                ends,
+                frames,
+                needs_check: opener == peer.node,
+                checked_at: None,
+            },
+        );
         Some(self.count)
     }
 
@@ -112,6 +126,29 @@ impl Streams {
     /// Ends the stream to `node`.
     pub(crate) fn close(&mut self, node: NodeId) {
         self.open.remove(&node);
+    }
+
+    /// Ends all streams, and returns their nodes.
+    pub(crate) fn close_all(&mut self) -> Vec<NodeId> {
+        std::mem::take(&mut self.open).into_keys().collect()
+    }
+
+    /// Returns whether to check now if a connection to `node` opens, and notes the attempt.
+    pub(crate) fn begin_check(&mut self, node: NodeId) -> bool {
+        let now = tokio::time::Instant::now();
+        let Some(open) = self.open.get_mut(&node) else { return false };
+        let is_due = open.needs_check && open.checked_at.is_none_or(|at| now - at >= GREET_MAX);
+        if is_due {
+            (open.needs_check, open.checked_at) = (false, Some(now));
+        }
+        is_due
+    }
+
+    /// Asks for another such check.
+    pub(crate) fn check_again(&mut self, node: NodeId) {
+        if let Some(open) = self.open.get_mut(&node) {
+            open.needs_check = true;
+        }
     }
 
     /// Ends the stream to `node` if it is not between the `present` ends. Returns whether it did.
@@ -182,7 +219,17 @@ mod tests {
             let mut streams = Streams::default();
             let ends = Ends::of(address(1), &member(2, 5));
             let frames = mpsc::unbounded_channel().0;
-            streams.open.insert(NODE, Open { number: 1, opener: NODE, ends, frames });
+            streams.open.insert(
+                NODE,
+                Open {
+                    number: 1,
+                    opener: NODE,
+                    ends,
+                    frames,
+                    needs_check: false,
+                    checked_at: None,
+                },
+            );
             assert_eq!(streams.close_if_outdated(NODE, &Ends::of(address(own), &other)), is_closed);
             assert_eq!(streams.begin_opening(NODE), is_closed);
         }

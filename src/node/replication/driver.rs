@@ -8,17 +8,16 @@ use grapevine_executor::{ALIVE_PERIOD, Executor, MEMBERS_PERIOD, SCRUB_PERIOD, U
 use grapevine_gossip::NodeId;
 use grapevine_net::task;
 use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Output};
-use tokio::net::TcpStream;
-use tokio::sync::mpsc;
+
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::{members, streams};
+use super::members;
 use crate::registry::Registry;
 use crate::replicas::{Locked, Replication};
 
 /// Drives the core for ever: passes in events, and carries out its outputs.
-pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<TcpStream>) {
+pub(crate) async fn run(registry: Arc<Registry>) {
     let cluster = registry.cluster().clone();
     let now = Instant::now();
     let grace = registry.init_grace();
@@ -52,9 +51,7 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
                 driver.poll_members_at = Instant::now();
             }
             () = driver.registry.replication().has_work() => {}
-            Some(stream) = accepted.recv() => {
-                task::spawn(streams::accept(Arc::clone(&driver.registry), stream));
-            }
+
             () = &mut timer => {
                 has_fired = true;
                 driver.wake().await;

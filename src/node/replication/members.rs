@@ -49,8 +49,15 @@ pub(super) fn poll(registry: &Arc<Registry>) {
     let members = members.collect();
     replication.submit(registry.clock().moment(), Input::Members(members));
     for member in others {
-        if replication.lock().streams.begin_opening(member.node) {
+        let mut state = replication.lock();
+        if state.streams.begin_opening(member.node) {
             task::spawn(streams::open(Arc::clone(registry), member.node, member.address));
+        } else if state.core.may_have_homes() && state.streams.begin_check(member.node) {
+            task::spawn(streams::check_connection(
+                Arc::clone(registry),
+                member.node,
+                member.address,
+            ));
         }
     }
 }

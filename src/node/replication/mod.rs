@@ -12,3 +12,4 @@ mod streams;
 
 pub(crate) use self::driver::{run, scrub};
 pub(crate) use self::homes::renew_lease;
+pub(crate) use self::streams::accept;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::identity::ProcessId;
 use grapevine_gossip::peer_stream::{self, Reader, Stream, Writer};
-use grapevine_net::sockets;
+use grapevine_net::{sockets, task};
 use grapevine_replication::Input;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -33,8 +33,28 @@ pub(super) async fn open(registry: Arc<Registry>, node: NodeId, to: SocketAddr) 
     }
 }
 
-/// Runs a stream that another node has opened, until it ends.
-pub(super) async fn accept(registry: Arc<Registry>, stream: TcpStream) {
+/// Tells the core whether a connection to a node opens, as forwarded publishes need it.
+pub(super) async fn check_connection(registry: Arc<Registry>, node: NodeId, to: SocketAddr) {
+    let opening = Stream::open(registry.cluster().handle(), peer_stream::FORWARDING, to);
+    let opened = tokio::time::timeout(GREET_MAX, opening).await;
+    let has_opened = matches!(opened, Ok(Ok(stream)) if stream.peer().node == node);
+    let mut state = registry.replication().lock();
+    state.core.note_connection(node, has_opened);
+    if !has_opened {
+        state.streams.check_again(node);
+    }
+    drop(state);
+    registry.replication().wake_driver();
+}
+
+/// Runs the streams that other nodes open, for ever. The driver cannot, because it waits for disks.
+pub(crate) async fn accept(registry: Arc<Registry>, mut accepted: mpsc::Receiver<TcpStream>) {
+    while let Some(stream) = accepted.recv().await {
+        task::spawn(run_accepted(Arc::clone(&registry), stream));
+    }
+}
+
+async fn run_accepted(registry: Arc<Registry>, stream: TcpStream) {
     let greeted = tokio::time::timeout(GREET_MAX, greet(&registry, stream, false));
     match greeted.await.unwrap_or_else(|late| Err(late.into())) {
         Ok(stream) => run_stream(registry, stream, false).await,
@@ -83,6 +103,10 @@ fn stream_opened(
     let ends = Ends::of_greeting(gossip.local_address(), member, epoch);
     let mut state = replication.lock();
     let number = state.streams.insert(peer, opener, ends, frames)?;
+    if let Some(notice) = state.core.hanging_notice() {
+        state.streams.send(node, notice);
+        return Some(number);
+    }
     state.core.handle(registry.clock().moment(), Input::StreamOpened { node, epoch });
     drop(state);
     registry.executor().review_dropped();

@@ -112,7 +112,8 @@ impl<'a> Publisher<'a> {
 
     /// Where the replication factor sends new messages.
     fn destination(self) -> Destination {
-        if self.topic.replication.wants_replicas() {
+        let replication = &self.topic.replication;
+        if replication.wants_replicas() || replication.flags().retains_in_chapters() {
             Destination::Chapter
         } else {
             Destination::OwnLog

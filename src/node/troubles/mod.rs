@@ -109,6 +109,9 @@ fn has_member_down(registry: &Registry) -> bool {
     registry.cluster().handle().members().iter().any(|it| it.state == MemberState::Down)
 }
 
+const NO_CONNECTIONS: &str = "other nodes cannot connect to its gossip port over TCP, so it is the \
+    home of no topic; check its firewall and -gossip-advertise-address";
+
 /// What an operator should know about the node itself, one sentence each. `unfinished`: its
 /// messages.
 pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
@@ -128,11 +131,13 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
     let fixed = [
         (registry.disk_space().is_over(), Kind::DiskBound, LIMIT_REACHED),
         (
-            registry.replication().lacks_nodes(registry.clock().moment()),
+            registry.replication().lacks_nodes(registry.clock().moment())
+                && !registry.health().is_hanging(),
             Kind::TooFewNodes,
             TOO_FEW_NODES,
         ),
-        (stalls::is_slow(), Kind::DiskSlow, "the disk is slow; clients wait for it"),
+        (registry.replication().takes_no_connections(), Kind::Link, NO_CONNECTIONS),
+        (is_ok && stalls::is_slow(), Kind::DiskSlow, "the disk is slow; clients wait for it"),
         (
             is_ok && registry.disk_space().is_low() && !registry.disk_space().is_over(),
             Kind::DiskLow,

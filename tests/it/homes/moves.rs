@@ -2,41 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Homed, RULES};
+use super::{Homed, RULES, assert_delivers, home_among, is_home, is_repeat};
 use crate::support::{
     Cluster, Frame, Nsqd, assert_says, eventually, eventually_ok, set_policy, tool,
 };
 
 const WARNING: &str = "WARNING: in_order and once do not cover a node out of reach topic=t";
-
-fn is_home(node: &Nsqd) -> bool {
-    node.get("/health/report").json()["home_of"][0] == "t"
-}
-
-/// Waits until one of these nodes is the home, and returns its index.
-fn home_among(cluster: &Cluster, indexes: &[usize]) -> usize {
-    let mut homes = Vec::new();
-    eventually("one node is the home", || {
-        homes = Vec::from_iter(indexes.iter().copied().filter(|&it| is_home(&cluster.nodes[it])));
-        homes.len() == 1
-    });
-    homes[0]
-}
-
-/// Publishes a message, and returns whether it was a repeat.
-fn is_repeat(node: &Nsqd, body: &str) -> bool {
-    let answer = node.post("/pub?topic=t", body.as_bytes());
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.header("x-nsq-repeats").is_some()
-}
-
-fn assert_delivers(node: &Nsqd, bodies: &[&str]) {
-    let mut consumer = node.consumer("t", "c", 10);
-    for body in bodies {
-        assert_eq!(consumer.take(), *body);
-    }
-    assert_eq!(consumer.frame_or_silence(Duration::from_millis(200)), Frame::Silence);
-}
 
 #[test]
 fn the_id_of_a_finished_message_survives_the_death_of_its_home() {
@@ -179,4 +150,51 @@ fn a_node_that_starts_alone_waits_only_once_for_the_last_home() {
     eventually("it is the home", || is_home(homed.node(1)));
     let took = launched.elapsed();
     assert!(took < 2 * time_limit - Duration::from_secs(1), "{took:?}");
+}
+
+#[test]
+fn a_late_message_whose_retry_the_home_has_stored_is_not_delivered() {
+    let mut homed = Homed::with(1, &["-takeover-after=2s"]);
+    assert!(!is_repeat(homed.node(1), "late") && !is_repeat(homed.node(1), "retried"));
+    homed.cluster.nodes[0].kill();
+    home_among(&homed.cluster, &[1]);
+    assert!(!is_repeat(homed.node(1), "retried"));
+    let mut consumer = homed.node(1).consumer("t", "c", 1);
+    assert_eq!(consumer.take(), "retried");
+
+    let seed = homed.node(1).gossip();
+    homed.cluster.nodes[0].set_seeds(vec![seed]);
+    homed.cluster.nodes[0].launch();
+    // What was finished just before the crash may come again.
+    while consumer.take() != "late" {}
+    assert!(!is_repeat(homed.node(1), "last"));
+    assert_eq!(consumer.take(), "last");
+}
+
+#[test]
+fn a_drain_waits_for_a_job_that_takes_longer_than_a_failover() {
+    let homed = Homed::with(1, &["-takeover-after=1s"]);
+    assert!(!is_repeat(homed.node(1), "long") && !is_repeat(homed.node(1), "next"));
+    let mut consumer = homed.node(1).consumer("t", "c", 1);
+    let (id, _, _) = consumer.message();
+    homed.node(0).post_ok("/drain", b"");
+    assert_eq!(consumer.frame_or_silence(Duration::from_secs(3)), Frame::Silence);
+    assert!(is_home(homed.node(0)) && !is_repeat(homed.node(1), "meanwhile"));
+    consumer.command(&format!("FIN {id}"), None);
+    assert_eq!([consumer.take(), consumer.take()], ["next", "meanwhile"]);
+    assert!(is_home(homed.node(1)));
+}
+
+#[test]
+fn a_message_that_a_stopping_home_takes_back_costs_no_attempt() {
+    for replicas in ["-replicas=1", "-replicas=2"] {
+        let mut homed = Homed::with(1, &[replicas]);
+        assert!(!is_repeat(homed.node(1), "held"));
+        let mut first = homed.node(1).consumer("t", "c", 1);
+        assert_eq!(first.message().1, 1);
+        first.command("RDY 0", None);
+        assert!(homed.cluster.nodes[0].terminate().success());
+        let (_, attempts, body) = homed.node(1).consumer("t", "c", 1).message();
+        assert_eq!((attempts, body.as_str()), (1, "held"), "{replicas}");
+    }
 }

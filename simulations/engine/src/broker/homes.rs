@@ -8,13 +8,16 @@
 
 mod flights;
 mod holders;
+mod progress;
 mod reach;
+mod retries;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_replication::Chapter;
 
 pub(crate) use self::flights::Flights;
+pub(crate) use self::progress::Progress;
 pub(crate) use self::reach::{HomeViews, Observed, Reach};
 use super::replication::is_own_logs;
 use super::{LocalTopic, Subscription};
@@ -62,6 +65,8 @@ pub(crate) struct StoredRecord<'a> {
     /// The channels that the home has.
     pub(crate) channels: &'a [u32],
     pub(crate) has_once: bool,
+    /// The home's wall time, in ns.
+    pub(crate) wall: i64,
 }
 
 #[derive(Debug, Default)]
@@ -98,6 +103,7 @@ struct Record {
     /// Where its writer has stored it.
     chapter: Chapter,
     seq: u64,
+    wall: i64,
     channels: BTreeSet<u32>,
     holders: Vec<Holder>,
     /// Most nodes that have had it at once.
@@ -111,6 +117,8 @@ struct Record {
     /// Whether an export has put it into several chapters, each for other channels. It is lost to a
     /// channel with any one of them.
     is_divided: bool,
+    /// Whether a compaction has copied it. The copy has no dedup id.
+    is_compacted: bool,
     /// How many records were stored before it.
     rank: usize,
 }
@@ -147,6 +155,8 @@ pub(crate) struct HomeLedger {
     ids_by_hash: BTreeMap<u128, usize>,
     /// The last compaction that each node has begun: its chapter, and the records in that.
     compactions: BTreeMap<LocalTopic, (Chapter, Vec<u64>)>,
+    /// The records whose retries a home has stored, with that home and the retry.
+    retried: BTreeMap<u64, (LocalTopic, u64)>,
     stored_batches: BTreeSet<u32>,
     refused_batches: BTreeSet<u32>,
     pub(crate) views: HomeViews,
@@ -232,12 +242,14 @@ impl HomeLedger {
             writer: node,
             chapter: at.chapter.clone(),
             seq: at.seq,
+            wall: at.wall,
             channels: at.channels.iter().copied().collect(),
             holders: vec![Holder { node, chapter: at.chapter.clone(), since: 0 }],
             replicas_max: 1,
             is_blind: before.is_some_and(|before| self.is_out_of_reach(reach, before)),
             has_overtaken: BTreeSet::new(),
             is_divided: false,
+            is_compacted: false,
             rank: self.records.len(),
         };
         self.records.insert(number, record);
@@ -261,7 +273,11 @@ impl HomeLedger {
     /// the publisher's repeat.
     pub(crate) fn ids_are_safe(&self, node: usize, hashes: &[u128]) -> Result {
         let mut ids = hashes.iter().filter_map(|hash| self.ids_by_hash.get(hash));
-        ids.find(|id| !self.is_safe(node, **id)).map_or(Ok(()), |id| {
+        // A compaction finishes the record with the id. No retry depends on that after an OK.
+        let is_old = |id: usize| {
+            self.messages[id].is_acknowledged && self.records_of(id).any(|it| it.is_compacted)
+        };
+        ids.find(|id| !self.is_safe(node, **id) && !is_old(**id)).map_or(Ok(()), |id| {
             let what = format!("message={:?} id-comes-first", self.messages[*id].records);
             Err(KEPT.broken(node, what))
         })
@@ -462,24 +478,5 @@ impl HomeLedger {
             }
         }
         Ok(())
-    }
-}
-
-impl Record {
-    fn is_at(&self, node: usize) -> bool {
-        self.holders.iter().any(|it| it.node == node)
-    }
-
-    /// Whether a home can get it for all channels.
-    fn is_within(&self, reach: &Reach) -> bool {
-        let covered = || self.holders.iter().filter(|it| reach.covers(it.node, it.since));
-        let mut parts = self.holders.iter().filter(|_| self.is_divided);
-        covered().next().is_some()
-            && parts.all(|holder| covered().any(|it| it.chapter == holder.chapter))
-    }
-
-    /// Whether all its channels are among these.
-    fn is_among(&self, channels: &BTreeSet<u32>) -> bool {
-        !channels.is_empty() && self.channels.is_subset(channels)
     }
 }

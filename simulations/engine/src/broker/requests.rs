@@ -23,6 +23,8 @@ const UNANSWERED_NS: u64 = grapevine_executor::DROP_WAIT.as_nanos() as u64;
 struct Made {
     /// When it was made, in ns of the run.
     at: u64,
+    /// The node that got it.
+    node: usize,
     topic: u32,
     channel: Option<u32>,
     request: Request,
@@ -68,11 +70,11 @@ impl RequestLedger {
     pub(crate) fn made(
         &mut self,
         at: u64,
-        (topic, channel): (u32, Option<u32>),
+        (LocalTopic { node, topic }, channel): (LocalTopic, Option<u32>),
         request: Request,
         nodes: usize,
     ) {
-        self.made.push(Made { at, topic, channel, request });
+        self.made.push(Made { at, node, topic, channel, request });
         if let (Request::Delete, Some(channel)) = (request, channel) {
             self.unlearned.extend((0..nodes).map(|node| (node, topic, channel)));
         }
@@ -195,8 +197,15 @@ impl RequestLedger {
 
     /// Whether a request has dropped a message from a channel for certain. In a partition, one side
     /// may release a backlog to
-    /// channels that the other side, which deletes the topic, does not know.
-    pub(crate) fn is_dropped(&self, number: u64, channel: u32, has_partition: bool) -> bool {
+    /// channels that the other side, which deletes the topic, does not know. And a node that
+    /// `has_left` for good may have been the only one to know of a request.
+    pub(crate) fn is_dropped(
+        &self,
+        number: u64,
+        channel: u32,
+        has_partition: bool,
+        has_left: impl Fn(usize) -> bool,
+    ) -> bool {
         let Some(message) = self.messages.get(&number) else { return false };
         self.made.iter().any(|made| {
             let covers = match (made.request, made.channel) {
@@ -205,6 +214,7 @@ impl RequestLedger {
                 _ => false,
             };
             covers
+                && !has_left(made.node)
                 && made.reaches(message.topic, Some(channel))
                 && message.at + SKEW_NS_MAX < made.at
         })

@@ -63,6 +63,8 @@ pub enum Fault {
     Leave { node: usize, restart: Option<Duration> },
     /// The process is stopped: timers do not fire and the socket buffer fills. Lasts.
     Pause { node: usize },
+    /// Other brokers cannot connect to this one. Gossip and its own connections work. Lasts.
+    Firewall { node: usize },
     /// The machine gets another address while its node runs. Lasts until the node notices it.
     NewAddress { node: usize },
     /// A broker goes back to a snapshot of its memory and its disk, as a virtual machine can.
@@ -137,6 +139,7 @@ kinds! {
     Self::Start { node } => "start", Move, None, Some(node);
     Self::Leave { node, .. } => "leave", Move, None, Some(node);
     Self::Pause { node } => "pause", Pause, Heavy, Some(node);
+    Self::Firewall { node } => "firewall", Other, None, Some(node);
     Self::NewAddress { node } => "new_address", Other, Heavy, Some(node);
     Self::Snapshot { node, .. } => "snapshot", Machine, None, Some(node);
     Self::SlowCpu { node, .. } => "slow_cpu", Pause, Heavy, Some(node);
@@ -279,6 +282,8 @@ pub enum DiskTrouble {
     Slow(Duration),
     /// Writes fail.
     Full,
+    /// The writes of a broker with replicas or homes do not return.
+    Hangs,
     /// Probability that a power failure leaves half of a write.
     Torn(f64),
     /// fsync succeeds, but nothing is durable.

@@ -40,6 +40,7 @@ mod replication;
 mod replication_checks;
 mod results;
 mod settings;
+mod sickness;
 mod stops;
 mod streams;
 
@@ -167,6 +168,7 @@ impl World<'_> {
             BrokerEvent::Forwarded { attempt, from } => {
                 self.forwarded(b, index, attempt, from as usize)?
             }
+            BrokerEvent::DiskWatch { periods } => self.watch_disk(b, index, periods)?,
             BrokerEvent::Gather => self.gather(b, index)?,
         }
         Ok(())

@@ -61,6 +61,7 @@ impl World<'_> {
                 self.nodes[node].pauses += 1;
                 self.record_process(node, ProcessChange::Paused);
             }
+            Fault::Firewall { .. } => {}
             Fault::NewAddress { node } => {
                 self.nodes[node].moves = self.nodes[node].moves.wrapping_add(1);
                 self.after(ADDRESS_CHECK_PERIOD, Event::End { fault: fault_number });
@@ -72,6 +73,7 @@ impl World<'_> {
             }
             Fault::SlowCpu { .. } | Fault::Disk { .. } | Fault::Wire { .. } => {
                 self.begin_rot(index);
+                self.begin_hang(index);
                 return self.update_nodes();
             }
             Fault::Clock { node, wall_jump_ms, rate } => {
@@ -126,6 +128,7 @@ impl World<'_> {
             Fault::Crash { .. }
             | Fault::Start { .. }
             | Fault::Leave { .. }
+            | Fault::Firewall { .. }
             | Fault::Junk { .. }
             | Fault::Snapshot { .. }
             | Fault::Tombstone { .. } => {}

@@ -5,9 +5,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_protocol::ChannelName;
 use grapevine_storage::{Batch, ChapterName, Disk, IdLine, LogId, Position};
 
-use crate::dedup::{Dedup, DedupStats, IdSet, RecordIds, Source};
+use crate::dedup::{Dedup, DedupStats, IdSet, LateRepeat, RecordIds, Source};
 use crate::{BatchEnd, Now, Role, Topic};
 
 impl<D: Disk> Topic<D> {
@@ -35,8 +36,8 @@ impl<D: Disk> Topic<D> {
         self.unsaved.set_void_ids(true);
     }
 
-    /// Forgets the ids of the messages from before the wall time `cutoff`. Ids have no exact time in
-    /// memory, so the newer ones are read from the logs again.
+    /// Forgets the ids of the messages from before the wall time `cutoff`. Ids have no exact time
+    /// in memory, so the newer ones are read from the logs again.
     ///
     /// # Errors
     ///
@@ -62,6 +63,28 @@ impl<D: Disk> Topic<D> {
         if let Some(dedup) = &mut self.dedup {
             dedup.set_cleared_at(wall);
         }
+    }
+
+    /// Sets whether a node that this home has gone on without may still bring messages.
+    pub fn set_expects_late_messages(&mut self, expects_late: bool) {
+        let is_ordered = self.may_be_ordered();
+        let Some(dedup) = &mut self.dedup else { return };
+        dedup.set_expects_late(expects_late, is_ordered);
+        let durable =
+            || self.channels.keys().filter(|name| !name.is_ephemeral()).cloned().collect();
+        let known = self.channels_at_failover.take();
+        self.channels_at_failover = expects_late.then(|| known.unwrap_or_else(durable));
+    }
+
+    /// The late messages that have arrived since the last call, and whose retries are stored. There
+    /// is a list for each key. A message may be finished only if all later ones in its list are.
+    pub fn take_late_repeats(&mut self) -> Vec<Vec<LateRepeat>> {
+        self.dedup.as_mut().map(|dedup| dedup.take_late_repeats()).unwrap_or_default()
+    }
+
+    /// The channels that have got those retries.
+    pub fn channels_with_retries(&self) -> &[ChannelName] {
+        self.channels_at_failover.as_deref().unwrap_or_default()
     }
 
     /// The logs that publishers have written to.

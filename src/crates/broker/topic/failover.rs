@@ -10,8 +10,8 @@ use std::ops::{ControlFlow, Range};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    BACKLOG, ChapterName, Disk, Found, Log, LogId, Position, PriorAttempts, Ranges, SavedChapter,
-    SavedCursor, SavedMessage,
+    BACKLOG, ChapterName, Disk, Found, Log, LogId, Position, PriorAttempts, RETAINED, Ranges,
+    SavedChapter, SavedCursor, SavedMessage,
 };
 
 use crate::catch_up::Progress;
@@ -67,10 +67,15 @@ pub(crate) struct InactiveCursor {
     pub(crate) pending: Vec<SavedMessage>,
 }
 
+/// A chapter from another node is read whole only up to this fraction of a segment.
+const READ_SHARE: u64 = 32;
+
 /// A chapter whose log has been searched, outside the topic's lock.
 pub struct Searched<D: Disk> {
     log: Log<D>,
     from: Position,
+    /// Whether `deferred` lacks all deferred publishes. Channels then find them as they read.
+    is_unread: bool,
     deferred: Vec<DeferredPublish>,
     /// For the seqs at which a channel or the backlog may begin, the position to read from.
     positions: BTreeMap<u64, Position>,
@@ -78,26 +83,35 @@ pub struct Searched<D: Disk> {
 }
 
 impl<D: Disk> Searched<D> {
-    /// Reads `log` from `from` on, which [`Topic::search_from`] has returned.
+    /// Reads `log` from `from` on, which [`Topic::search_from`] has returned. Other topics wait
+    /// meanwhile, so of a long log it reads only the files in which channels begin.
     ///
     /// # Errors
     ///
     /// When the log cannot be read.
     pub fn new(
         mut log: Log<D>,
-        from: Position,
+        from: Option<Position>,
         known: &KnownChapter,
         now: Now,
     ) -> io::Result<Self> {
-        let firsts = known.channels.values().map(|done| done.first_missing(0));
+        let readers = known.channels.iter().filter(|(name, _)| ***name != *RETAINED);
+        let firsts = readers.map(|(_, done)| done.first_missing(0));
         let mut wanted = Vec::from_iter(firsts.chain([known.backlog_from()]));
         wanted.sort_unstable_by(|a, b| b.cmp(a));
-        let from = from.clamp(log.start(), log.end());
-        let end = log.end();
+        let (start, end) = (log.start(), log.end());
+        let read_max = log.options().segment_bytes_max / READ_SHARE;
+        let is_unread = from.is_none() && end.offset - start.offset > read_max;
+        let from = from.unwrap_or_default().clamp(start, end);
         let mut deferred = Vec::new();
         let mut positions = BTreeMap::new();
         let mut last_end = from;
-        if wanted.last().is_some_and(|&first| first < end.seq) || from > log.start() {
+        if is_unread {
+            wanted.dedup();
+            for seq in wanted.into_iter().filter(|seq| *seq < end.seq) {
+                positions.insert(seq, find_record(&mut log, seq)?);
+            }
+        } else if wanted.last().is_some_and(|&first| first < end.seq) || from > start {
             log.read(from, end.seq, &mut |record| {
                 while let Some(seq) = wanted.pop_if(|seq| *seq <= record.position.seq) {
                     // The record may be damaged, and a channel must not begin after it.
@@ -112,7 +126,7 @@ impl<D: Disk> Searched<D> {
             })?;
         }
         log.go_idle();
-        Ok(Self { log, from, deferred, positions, progress: Progress::default() })
+        Ok(Self { log, from, is_unread, deferred, positions, progress: Progress::default() })
     }
 
     /// Finds how far the channels have got on other nodes. `saved` has their positions in the
@@ -122,16 +136,38 @@ impl<D: Disk> Searched<D> {
         known: &KnownChapter,
         saved: &BTreeMap<ChannelName, Position>,
     ) -> io::Result<()> {
-        let Self { log, from, positions, .. } = self;
+        let Self { log, from, is_unread, positions, .. } = self;
         let start = log.start();
         let end = log.end();
-        self.progress = Progress::find(log, known, |name, finished| match saved.get(name) {
-            Some(position) => (*position).clamp(start, end),
-            None => first_unfinished(positions, finished, *from, start..end),
-        })?;
+        self.progress =
+            Progress::find(log, known, *is_unread, |name, finished| match saved.get(name) {
+                Some(position) => (*position).clamp(start, end),
+                None => first_unfinished(positions, finished, *from, start..end),
+            })?;
         log.go_idle();
         Ok(())
     }
+}
+
+/// The position of the record `seq`, or of the damage that has destroyed it. It reads one file up
+/// to that place.
+fn find_record<D: Disk>(log: &mut Log<D>, seq: u64) -> io::Result<Position> {
+    let firsts = log.segments().into_iter().map(|segment| segment.first);
+    let mut found =
+        firsts.take_while(|first| first.seq <= seq).last().unwrap_or_default().max(log.start());
+    if found.seq < seq {
+        log.read(found, seq + 1, &mut |record| {
+            if record.position.seq <= seq {
+                found = if record.position.seq == seq { record.position } else { record.next };
+            }
+            if record.position.seq < seq {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+    }
+    Ok(found)
 }
 
 /// The position of the record `seq`, or an earlier one, in a log that spans `all`.
@@ -244,16 +280,20 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// The position from which a chapter's log must be searched for deferred publishes.
-    pub fn search_from(&self, name: ChapterName, known: &KnownChapter) -> Position {
-        let Some((id, saved)) = self.chapters.inactive(name) else { return Position::default() };
+    /// The position from which a chapter's log must be searched for deferred publishes. `None`: the
+    /// topic has never had the chapter, and its channels may as well find them as they read.
+    pub fn search_from(&self, name: ChapterName, known: &KnownChapter) -> Option<Position> {
+        let Some((id, saved)) = self.chapters.inactive(name) else {
+            // Limits must not take deferred messages for waiting ones.
+            return self.limits.policies().has_limits(&self.name).then(Position::default);
+        };
         let saved_end = |channel: &crate::Channel| Some(channel.inactive(id)?.cursor.known_end);
         let listed = known.channels.iter();
         let listed = listed.filter(|(name, done)| !name.is_ephemeral() && **done != Ranges::all());
         let of_listed = listed.map(|(name, _)| self.channels.get(name).and_then(saved_end));
         let ends = of_listed.map(Option::unwrap_or_default);
         let ends = ends.chain(self.channels.values().filter_map(saved_end));
-        ends.chain(saved.backlog_from).min().unwrap_or_default()
+        Some(ends.chain(saved.backlog_from).min().unwrap_or_default())
     }
 
     /// Gives a chapter to the channels (rule K3). Returns the channels that were created for it.
@@ -279,15 +319,11 @@ impl<D: Disk> Topic<D> {
         for publish in searched.deferred.iter_mut() {
             publish.pending.log_id = id;
         }
-        let Searched { mut log, from, mut deferred, positions, progress } = searched;
+        let Searched { mut log, from, is_unread, mut deferred, positions, progress } = searched;
         let start = log.start();
         let end = log.end();
         let reported = position_of(&positions, known.backlog_from(), start..end);
-        let backlog_from = match saved.as_ref().and_then(|saved| saved.backlog_from) {
-            Some(own) if known.channels.contains_key(BACKLOG) => Some(reported.max(own)),
-            Some(own) => Some(own),
-            None => known.began_as_backlog.then_some(reported),
-        };
+        let backlog_from = backlog_from(&known, saved.as_ref(), reported);
         let high_watermark = backlog_from.map_or(end, |from| from.clamp(start, end));
         let chapter =
             chapter_info(name, known, saved, backlog_from.map(|_| high_watermark.seq), end.seq);
@@ -295,6 +331,9 @@ impl<D: Disk> Topic<D> {
         let mut log = TopicLog::new(log, high_watermark, Some(chapter));
         log.deferred =
             deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));
+        if is_unread {
+            log.unread_end = end;
+        }
         self.logs.insert(id, log);
         self.unsaved.chapters_changed();
 
@@ -309,17 +348,17 @@ impl<D: Disk> Topic<D> {
                 let ListedChannel { finished, prior_attempts } = chapter.take_known(name);
                 let first =
                     first_unfinished(&positions, &finished, from, start..end).min(high_watermark);
-                let fresh = SavedCursor { next: first, known_end: first, ..Default::default() };
-                let fresh = InactiveCursor { cursor: fresh, pending: Vec::new() };
-                let mut saved = channel.inactive(id).cloned().unwrap_or(fresh);
-                if progress.advance(name, id, &mut saved, high_watermark) {
-                    let ahead = saved.pending.iter().filter(|it| it.position >= saved.cursor.next);
-                    saved.cursor.deferred_ahead = ahead.count() as u64;
-                }
+                let saved = progress.advance(name, id, channel.inactive(id), first, high_watermark);
                 let mut cursor = ChannelCursor::new(age, high_watermark);
                 cursor.elsewhere = finished;
                 cursor.prior_attempts = prior_attempts;
-                cursor.deferred_from = if saved_end.unwrap_or(first) < from { from } else { start };
+                cursor.deferred_from = if is_unread {
+                    high_watermark
+                } else if saved_end.unwrap_or(first) < from {
+                    from
+                } else {
+                    start
+                };
                 let restored = RestoredLog { id, records: &log.records, deferred: &deferred };
                 channel.add_chapter(restored, cursor, saved, now, wakes);
                 self.next_due = self.next_due.min(channel.next_due());
@@ -333,6 +372,19 @@ impl<D: Disk> Topic<D> {
     }
 }
 
+/// Where the backlog of a chapter begins, if it can have one. Other nodes say `reported`.
+fn backlog_from(
+    known: &KnownChapter,
+    saved: Option<&SavedChapter>,
+    reported: Position,
+) -> Option<Position> {
+    match saved.and_then(|saved| saved.backlog_from) {
+        Some(own) if known.channels.contains_key(BACKLOG) => Some(reported.max(own)),
+        Some(own) => Some(own),
+        None => known.began_as_backlog.then_some(reported),
+    }
+}
+
 /// Builds the state of a chapter that is being added. `high_watermark` is where its backlog begins,
 /// if it can have one.
 fn chapter_info(
@@ -342,12 +394,13 @@ fn chapter_info(
     high_watermark: Option<u64>,
     end: u64,
 ) -> ChapterInfo {
-    let durable = channels.into_iter().filter(|(name, _)| !name.is_ephemeral());
+    let durable = channels.iter().filter(|(name, _)| !name.is_ephemeral());
     let listed = durable.map(|(name, finished)| {
-        let prior_attempts = prior_attempts.remove(&name).unwrap_or_default();
-        (name, ListedChannel { finished, prior_attempts })
+        let prior_attempts = prior_attempts.remove(name).unwrap_or_default();
+        (name.clone(), ListedChannel { finished: finished.clone(), prior_attempts })
     });
     let mut chapter = ChapterInfo::found(name, listed.collect(), high_watermark.is_some());
+    chapter.adopt_history(&channels);
     let saved = saved.unwrap_or_default();
     if saved.is_local_only && !chapter.has_listed() {
         chapter.role = Role::LocalOnly;

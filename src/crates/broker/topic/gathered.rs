@@ -81,7 +81,7 @@ mod tests {
     use std::sync::Arc;
 
     use grapevine_protocol::ChannelName;
-    use grapevine_storage::{ChapterName, MemoryDisk, Position, Ranges};
+    use grapevine_storage::{ChapterName, MemoryDisk, Ranges};
 
     use super::*;
     use crate::edge_tests::{
@@ -126,7 +126,7 @@ mod tests {
         let channels = BTreeMap::from_iter(listed);
         let known = KnownChapter { channels, began_as_backlog: !has_channel, ..Default::default() };
         let name = ChapterName { number: numbers[0], ..ChapterName::default() };
-        let searched = Searched::new(open(&disk), Position::default(), &known, NOW).expect("reads");
+        let searched = Searched::new(open(&disk), None, &known, NOW).expect("reads");
         topic.add_chapter(name, searched, known, NOW, &mut Wakes::default()).expect("is new");
         topic.drop_excess(NOW).expect("reads");
     }

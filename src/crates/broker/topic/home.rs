@@ -3,11 +3,14 @@
 
 use grapevine_storage::{Disk, LogId};
 
-use crate::{Gate, Topic, Wakes};
+use crate::{Channel, Gate, Topic, Wakes};
 
 impl<D: Disk> Topic<D> {
     /// Sets whether the topic stores and delivers. All consumers wake up, as after a pause.
     pub fn set_gate(&mut self, gate: Gate, wakes: &mut Wakes) {
+        if matches!(gate, Gate::Home { .. }) && !matches!(self.gate, Gate::Home { .. }) {
+            self.work_before_home = self.work();
+        }
         let was_open = matches!(std::mem::replace(&mut self.gate, gate), Gate::Open);
         if was_open && matches!(self.gate, Gate::Open) {
             return;
@@ -15,6 +18,17 @@ impl<D: Disk> Topic<D> {
         for signal in self.channels.values().flat_map(|channel| channel.consumers().signals()) {
             wakes.push(signal);
         }
+    }
+
+    /// Whether the topic has stored or delivered messages as a home, since its gate was last
+    /// closed.
+    pub fn has_worked_as_home(&self) -> bool {
+        matches!(self.gate, Gate::Home { .. }) && self.work() != self.work_before_home
+    }
+
+    /// The number of messages that this process has stored and delivered.
+    fn work(&self) -> u64 {
+        self.message_count + self.durable_channels().map(Channel::deliveries).sum::<u64>()
     }
 
     /// Whether the topic neither stores nor delivers.
@@ -27,7 +41,8 @@ impl<D: Disk> Topic<D> {
         self.durable_channels().any(|channel| channel.pending().in_flight().len() > 0)
     }
 
-    /// Takes all messages of durable channels away from their consumers, as a timeout would.
+    /// Takes all messages of durable channels away from their consumers, as a timeout would. That
+    /// costs them no attempt.
     pub fn recall_in_flight(&mut self, wakes: &mut Wakes) {
         for (_, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
             channel.recall_in_flight(wakes);

@@ -50,6 +50,9 @@ impl<D: Disk> Topic<D> {
                 kept = capacity.min(to.seq.saturating_sub(from.seq));
             }
             channel.receive(id, from, to, kept, deferred, now);
+            if from < log.unread_end {
+                channel.find_deferred_below(id, log.unread_end);
+            }
             if log.chapter.as_ref().is_some_and(|it| it.is_suspended) && !name.is_ephemeral() {
                 channel.set_handed_over(id, true, wakes); // the channel may be new
             }

@@ -272,6 +272,11 @@ impl<D: Disk> Topic<D> {
         // If this process was restored from a snapshot, other nodes may know that its compaction
         // has ended. The old records are then finished, but their messages are not.
         let compacting = self.moves.seqs_of_last(id);
+        if let Some(chapter) = self.logs.get_mut(id).and_then(|it| it.chapter.as_mut()) {
+            for (name, done) in finished.iter().filter(|(name, _)| name.is_ephemeral()) {
+                chapter.apply_remote_history(name, done);
+            }
+        }
         for (name, done) in finished.iter().filter(|(name, _)| !name.is_ephemeral()) {
             let Some(chapter) = self.logs.get_mut(id).and_then(|it| it.chapter.as_mut()) else {
                 break;
@@ -476,12 +481,8 @@ impl Updates {
 }
 
 impl<D: Disk> Topic<D> {
-    /// Takes the updates for the replicas. Pass them on before the topic's lock is released, so
-    /// that they keep their order.
-    pub fn updates(&mut self) -> Vec<(ChapterName, ChapterUpdates)> {
-        if self.logs.chapter_count() == 0 {
-            return Vec::new();
-        }
+    /// Moves what the channels have done into the updates of their chapters.
+    pub(crate) fn collect_updates(&mut self) {
         for (name, channel) in &mut self.channels {
             let skipped = |id| {
                 mutant!(FinishesSkippedDamage, return Ranges::new());
@@ -493,9 +494,22 @@ impl<D: Disk> Topic<D> {
                 }
             }
         }
+    }
+
+    /// Takes the updates for the replicas. Pass them on before the topic's lock is released, so
+    /// that they keep their order.
+    pub fn updates(&mut self) -> Vec<(ChapterName, ChapterUpdates)> {
+        if self.logs.chapter_count() == 0 {
+            return Vec::new();
+        }
+        self.collect_updates();
+        let retains = self.retains_in_chapters();
         let durable = || self.channels.iter().filter(|(name, _)| !name.is_ephemeral());
         let updates = self.logs.iter_mut().filter_map(|(id, log)| {
             let chapter = log.chapter.as_mut()?;
+            if retains && !id.is_compacted() {
+                chapter.retain_from(log.records.start().seq);
+            }
             let mut updates = chapter.take_updates(log.high_watermark);
             updates.damage = log.records.take_unrepaired();
             let is_answered = |handover: &mut Handover| {

@@ -5,10 +5,10 @@ use std::ops::ControlFlow;
 use grapevine_protocol::Moment;
 use grapevine_storage::{Disk, LogId, Position, Record, SegmentInfo};
 
-use crate::Topic;
-use crate::chapter::Role;
+use crate::chapter::{ChapterInfo, Role};
 use crate::clock::{Now, Stamp};
 use crate::topic_log::TopicLog;
+use crate::{Gate, Topic};
 
 /// The retention state of one log.
 #[derive(Debug, Default)]
@@ -59,10 +59,33 @@ impl<D: Disk> Topic<D> {
         kept.min(floor)
     }
 
-    /// Number of finished messages that only retention keeps.
+    /// Whether the topic's retained messages belong in chapters, so that they move with its home.
+    pub fn retains_in_chapters(&self) -> bool {
+        self.limits.rules().retention.is_some() && !matches!(self.gate, Gate::Open)
+    }
+
+    /// Tells the replicas, with the next updates, which records they need not retain any more.
+    pub fn review_retention(&mut self, now: Now) {
+        let is_retained =
+            |log: &TopicLog<D>| log.chapter.as_ref().is_some_and(ChapterInfo::is_retained);
+        for id in self.logs.oldest_first(|_, log| is_retained(log)) {
+            let floor = self.floor(id);
+            let first =
+                if self.retains_in_chapters() { self.retained_from(id, floor, now) } else { floor };
+            if let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) {
+                chapter.retain_from(first.seq);
+            }
+        }
+    }
+
+    /// Number of finished messages that only retention keeps, and that do not move with a home.
     pub fn retained_messages(&self) -> u64 {
-        let from = self.logs.iter().filter_map(|(id, log)| Some((id, log.retention.from?)));
-        from.map(|(id, from)| self.floor(id).seq.saturating_sub(from.seq)).sum()
+        let staying = self.logs.iter().filter_map(|(id, log)| {
+            let moves_from = log.chapter.as_ref().and_then(ChapterInfo::replicas_retain_from);
+            let end = self.floor(id).seq.min(moves_from.unwrap_or(u64::MAX));
+            Some(end.saturating_sub(log.retention.from?.seq))
+        });
+        staying.sum()
     }
 
     /// Bytes of finished messages that only retention keeps.
@@ -70,7 +93,7 @@ impl<D: Disk> Topic<D> {
         let kept = self.logs.iter().filter(|(_, log)| log.retention.from.is_some());
         let bytes = kept.filter_map(|(id, log)| {
             let first = log.records.segments().first()?.first;
-            Some(log.free_below(self.floor(id)).offset.saturating_sub(first.offset))
+            Some(log.history_end(self.floor(id)).offset.saturating_sub(first.offset))
         });
         bytes.sum()
     }
@@ -102,13 +125,19 @@ impl<D: Disk> Topic<D> {
             let from = log.retention.from?.max(log.retention.given_up);
             let oldest = log.records.segments().into_iter().find(|segment| segment.end > from)?;
             let message = log.published_at(oldest.first).map_or(0, |stamp| stamp.id);
-            (oldest.first < log.free_below(floor)).then_some((message, id, oldest))
+            (oldest.first < log.history_end(floor)).then_some((message, id, oldest))
         });
         files.min_by_key(|(message, ..)| *message)
     }
 }
 
 impl<D: Disk> TopicLog<D> {
+    /// Where the files end that only retention keeps. All messages before `floor` are finished.
+    fn history_end(&self, floor: Position) -> Position {
+        let is_retained = self.chapter.as_ref().is_some_and(ChapterInfo::is_retained);
+        if is_retained { floor } else { self.free_below(floor) }
+    }
+
     /// The id and timestamp of the first message from `position` on, or `None` if none can be read
     /// there.
     fn published_at(&mut self, position: Position) -> Option<Stamp> {

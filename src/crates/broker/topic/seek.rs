@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
+use grapevine_protocol::ChannelName;
 use grapevine_storage::{Disk, LogId, Position, Ranges, Record};
 
 use crate::Channel;
@@ -198,7 +199,11 @@ impl<D: Disk> Topic<D> {
         wakes: &mut Wakes,
     ) -> Option<Moved> {
         let moved = self.preview(channel, seek)?;
-        let steps = self.steps(self.channels.get(channel)?, seek);
+        let (name, found) = self.channels.get_key_value(channel)?;
+        let (name, steps) = (name.clone(), self.steps(found, seek));
+        if steps.values().any(|step| step.to < step.next) && !name.is_ephemeral() {
+            self.begin_replay(&name, &steps, now);
+        }
         if !steps.is_empty() {
             let channel = self.channels.get_mut(channel)?;
             for (&id, step) in &steps {
@@ -213,11 +218,28 @@ impl<D: Disk> Topic<D> {
         Some(moved)
     }
 
+    /// Tells the replicas of the chapters in which a channel is about to go back.
+    fn begin_replay(&mut self, name: &ChannelName, steps: &BTreeMap<LogId, Step>, now: Now) {
+        // What the channel has finished so far must not count for the replay.
+        self.collect_updates();
+        for (id, step) in steps.iter().filter(|(_, step)| step.to < step.next) {
+            if let Some(chapter) = self.logs.get_mut(*id).and_then(|log| log.chapter.as_mut()) {
+                chapter.begin_replay(name, step.to.seq, step.end.seq, now.wall);
+            }
+        }
+    }
+
     /// Where a channel moves to in each log. Without `drops`, it does not move in logs where it has
     /// not passed the target yet.
     fn steps(&self, channel: &Channel, seek: &Seek) -> BTreeMap<LogId, Step> {
         let steps = seek.searches.iter().filter_map(|(&id, search)| {
-            let log = self.logs.get(id).filter(|log| log.role() != Some(Role::Demoted))?;
+            // A node that is not the home cannot pass on what the other nodes have forgotten.
+            let is_stranded =
+                |log: &TopicLog<D>| self.is_closed() && log.role() == Some(Role::LocalOnly);
+            let log = self
+                .logs
+                .get(id)
+                .filter(|log| log.role() != Some(Role::Demoted) && !is_stranded(log))?;
             // Files may have been removed since the search.
             let to = search.from.max(log.records.start()).min(log.high_watermark);
             let end = log.high_watermark;

@@ -7,14 +7,14 @@
 
 use std::io;
 
-use grapevine_broker::{KnownChapter, Role as LogRole};
+use grapevine_broker::{KnownChapter, Role as LogRole, replay_marks};
 use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{
     Aspect, Chapter, ChapterState, ClusterSettings, Entry, Input, PauseScope, Queue, Replicator,
     Role,
 };
-use grapevine_storage::{BACKLOG, Log, Ranges, SmallFile};
+use grapevine_storage::{BACKLOG, Log, RETAINED, Ranges, SmallFile};
 use tracing::warn;
 
 use super::cutoff::Cutoff;
@@ -136,8 +136,11 @@ impl<H: Host> Executor<'_, H> {
         if let Some(end) = dropped.get(BACKLOG) {
             self.finish_backlog(chapter, *end);
         }
-        for (channel, end) in &dropped {
-            self.submit(Input::Finished { chapter, channel, done: &Ranges::below(*end) });
+        let entries = self.host().replicator().finished(chapter).cloned().unwrap_or_default();
+        for (name, end) in &dropped {
+            for channel in replay_marks(&entries, name).iter().chain([name]) {
+                self.submit(Input::Finished { chapter, channel, done: &Ranges::below(*end) });
+            }
         }
         self.submit(Input::MustSave(chapter));
         true
@@ -203,6 +206,9 @@ fn covered_channels(
                 return Vec::new();
             }
             channels.clear();
+        }
+        if aspect == Aspect::Deletion {
+            channels.extend(state.channels.get_key_value(RETAINED).map(|(name, _)| name.clone()));
         }
         return channels.into_iter().chain(backlog).map(|name| (name, u64::MAX)).collect();
     };

@@ -106,6 +106,9 @@ impl Replicator {
 
     /// The other nodes that are expected, and to which there is no stream.
     pub fn absent_nodes(&self, now: Moment) -> Vec<AbsentNode> {
+        if self.has_stepped_down() {
+            return Vec::new(); // it is this node that is absent
+        }
         let absent = self.nodes.iter().filter(|(node, _)| {
             self.absence_of(now, *node).is_some()
                 && self.expects(*node)

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Position, PriorAttempts};
+use grapevine_storage::{Position, PriorAttempts, RETAINED, Ranges};
 
 use super::Replicator;
 use super::replica::Replica;
@@ -88,6 +88,35 @@ impl Replicator {
         self.replicas.get(chapter).filter(|replica| is_incoming(chapter, replica))?;
         let all = self.replicas.iter().filter(|(chapter, replica)| is_incoming(chapter, replica));
         Some(all.filter(|(_, it)| !it.is_finished()).map(|(_, it)| it.end().offset).sum())
+    }
+
+    /// Whether this node still has a chapter that it has exported for the home of a topic.
+    pub fn has_exported_chapter(&self, topic: &TopicName) -> bool {
+        self.chapters_of(topic).any(|(chapter, replica)| {
+            let stays = !replica.is_primary() && self.factor_of(chapter, replica) > 1;
+            (chapter.writer, chapter.epoch) == (self.me, self.epoch)
+                && replica.is_needed()
+                && !stays
+        })
+    }
+
+    /// Ends the retention in the replicas that other nodes deliver, to free their disk space. Their
+    /// primaries go on retaining these messages, but alone.
+    pub fn give_up_history(&mut self, now: Moment) {
+        let name = ChannelName::new(RETAINED).expect("the name is valid");
+        let retaining = self.replicas.iter().filter(|(_, replica)| {
+            !replica.is_primary()
+                && !replica.is_stale()
+                && replica.state().channels.contains_key(&name)
+        });
+        let ends = retaining.filter_map(|(chapter, replica)| {
+            let end = replica.state().first_unfinished(0, replica.end().seq);
+            (replica.state().first_needed(0, end) < end).then(|| (chapter.clone(), end))
+        });
+        for (chapter, end) in Vec::from_iter(ends) {
+            self.active.insert(&chapter);
+            self.finish(now, &chapter, &name, &Ranges::below(end));
+        }
     }
 
     /// The number of unfinished messages of a chapter whose primary is this node.

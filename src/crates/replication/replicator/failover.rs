@@ -115,7 +115,7 @@ impl Replicator {
         } else if keeps_crashing {
             sometimes!("failover_in_crash_loop");
             turn
-        } else if !self.expects(term.primary) {
+        } else if !self.expects(term.primary) || self.is_hanging(term.primary) {
             turn
         } else if self.leaving == Leaving::Drains && self.may_hand_over(now) {
             // This replica may be the last one, and only a primary can hand it over.

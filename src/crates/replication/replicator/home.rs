@@ -18,6 +18,9 @@
 //!
 //! - A node asks all others before its first claim. So a node that joins, or starts with an old
 //!   file, moves no home.
+//! - A claim that has replaced a lost home goes back to it, if nothing was stored or delivered
+//!   since. Otherwise an idle node would collect all homes each time that it is cut off.
+//! - A claim is remembered for as long as the cluster has the topic's name.
 //! - Each request of a home has a number. So an answer from before a broken stream or a stall
 //!   cannot count for a later wait.
 //! - A follower's unreplicated messages become chapters, as in a drain, so that shipping, terms and
@@ -43,12 +46,14 @@
 //! | `table` | the topics with homes, and which of them need a review |
 //! | `nodes` | which nodes take part, and since when they are out of reach |
 //! | `status` | the frames about claims |
+//! | `choice` | which nodes can be a home, and which one becomes it |
 //! | `wait` | the nodes that a home waits for |
 //! | `lead` | the home's side: gathering, and going on without a node |
 //! | `follow` | the other nodes' side: handing over, and replacing a home that is gone |
 //! | `relocate` | the planned move of a home that drains or stops |
 //! | `ids` | sending dedup ids to the home, and to its replicas |
 
+mod choice;
 mod follow;
 mod ids;
 mod lead;
@@ -83,7 +88,7 @@ use crate::home_role::{HomeChange, HomeProgress, HomeReport, HomeRole, PendingAc
 /// Shortest time for which a node is waited for. Streams to other nodes open within a second.
 const HOME_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
-/// How long a node remembers the home of a topic of which it has nothing.
+/// How long a node remembers at least the home of a topic of which it has nothing.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 
 /// What this node knows about the home of one topic.
@@ -143,11 +148,13 @@ struct Review {
     action: PendingAction,
     /// Whether nothing is due until the next event.
     is_settled: bool,
+    /// Whether a planned move has held deliveries back for longer than is usual.
+    is_overdue: bool,
 }
 
 impl Review {
     const fn waiting(role: HomeRole) -> Self {
-        Self { role, action: PendingAction::None, is_settled: false }
+        Self { role, action: PendingAction::None, is_settled: false, is_overdue: false }
     }
 }
 
@@ -191,7 +198,7 @@ impl Replicator {
     pub fn set_home_policy(&mut self, now: Moment, policy: HomePolicy) {
         for topic in self.homes.set_policy(policy) {
             self.clear_targets(&topic);
-            let change = self.homes.next_change(HomeRole::NoHome, PendingAction::None, 0);
+            let change = self.homes.next_change(HomeRole::NoHome);
             self.outputs.push_back(Output::HomeChanged { topic, change });
         }
         let mut topics = Vec::from_iter(self.replicas.keys().map(|it| it.topic.clone()));
@@ -229,6 +236,9 @@ impl Replicator {
 
     /// A report on each topic whose home this node knows or waits for.
     pub fn home_reports(&self) -> Vec<HomeReport> {
+        if self.has_stepped_down() {
+            return Vec::new(); // other nodes are the homes now
+        }
         let reports = self.homes.iter().map(|(topic, home)| HomeReport {
             topic: topic.clone(),
             role: home.role(),
@@ -274,7 +284,7 @@ impl Replicator {
     /// Asks all nodes before a claim, so that a node which starts or joins moves no home.
     fn review_asking(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
         let claim = self.homes.get(topic)?.claim;
-        if self.members.is_none() {
+        if self.members.is_none() || self.has_stepped_down() {
             return Some(Review::waiting(HomeRole::Unknown));
         }
         if matches!(self.homes.get(topic)?.phase, Phase::Asking(None)) {
@@ -294,19 +304,25 @@ impl Replicator {
                 // That home has not replied, so its time to return has already begun.
                 self.follower_mut(topic)?.begin_wait(asked_at);
             }
-            None => self.claim_for(now, topic, self.me, self.epoch),
+            // The messages of the last process are here.
+            None if claim.is_some() => self.claim_for(now, topic, self.me),
+            None => self.claim_for(now, topic, self.first_home(now, topic)),
         }
         Some(Review::waiting(HomeRole::Unknown))
     }
 
-    /// Makes a claim for a node, above the last one.
-    fn claim_for(&mut self, now: Moment, topic: &TopicName, node: NodeId, epoch: u64) {
+    /// Makes a claim above the last one, for this node or one in reach, and tells all nodes.
+    fn claim_for(&mut self, now: Moment, topic: &TopicName, node: NodeId) {
+        let epoch = if node == self.me { self.epoch } else { self.streams[&node].epoch };
         let last = self.homes.get(topic).and_then(|home| home.claim);
         let number = last.map_or(1, |last| last.number.saturating_add(1));
         self.adopt(now, topic, Term { number, primary: node, epoch });
+        if node != self.me {
+            self.tell_all(now, topic, HomeStep::Tells);
+        }
     }
 
-    /// Takes `claim` as the greatest one, and tells all nodes.
+    /// Takes `claim` as the greatest one.
     fn adopt(&mut self, now: Moment, topic: &TopicName, claim: Term) {
         self.clear_targets(topic);
         self.homes.note_change(topic);
@@ -318,7 +334,6 @@ impl Replicator {
             home.phase = Phase::Following(Follower::new(now));
             // The claim may be newer than what this node knows of the other one's absence.
             self.homes.end_absence(claim.primary);
-            self.tell_all(now, topic, HomeStep::Tells);
         } else if claim.epoch == self.epoch {
             self.begin_leading(now, topic);
         } else if !matches!(home.phase, Phase::Asking(_)) {
@@ -329,23 +344,34 @@ impl Replicator {
 
     /// Tells the caller of a new role or pending action.
     fn announce(&mut self, now: Moment, topic: &TopicName, review: Review) {
-        let Review { role, action, is_settled } = review;
+        let Review { role, action, is_settled, is_overdue } = review;
         self.homes.set_settled(topic, is_settled);
         let stalls = self.homes.stalls();
         let Some(home) = self.homes.get_mut(topic) else { return };
         let is_waiting = match role {
             HomeRole::Unknown | HomeRole::Gathers => true,
-            HomeRole::StoresOnly => action == PendingAction::None,
+            HomeRole::StoresOnly => action == PendingAction::None || is_overdue,
             HomeRole::NoHome | HomeRole::Serves | HomeRole::Follows(_) => false,
         };
         home.waits_since = is_waiting.then(|| home.waits_since.unwrap_or(now));
-        let is_same =
-            |it: HomeChange| it.role == role && it.action == action && it.stalls == stalls;
+        // The chapters of a node are delivered only some time after its answer.
+        let has_expected = home.announced.is_some_and(|it| it.expects_late_messages);
+        let expects_late_messages = role.is_home()
+            && (!home.missing.is_empty() || has_expected && role != HomeRole::Serves);
+        let is_same = |it: HomeChange| {
+            (it.role, it.action, it.stalls, it.expects_late_messages)
+                == (role, action, stalls, expects_late_messages)
+        };
         if home.announced.is_some_and(is_same) {
             return;
         }
         let highest_id = home.highest_id;
-        let change = self.homes.next_change(role, action, highest_id);
+        let change = HomeChange {
+            action,
+            expects_late_messages,
+            highest_id,
+            ..self.homes.next_change(role)
+        };
         if let Some(home) = self.homes.get_mut(topic) {
             home.announced = Some(change);
             home.progress = None;
@@ -387,23 +413,36 @@ impl Replicator {
         }
     }
 
-    /// Now and then, forgets the homes of topics of which this node has nothing, and the nodes that
-    /// have been missing for `-forget-after`.
-    pub(super) fn sweep_homes(&mut self, now: Moment) {
+    /// Now and then, returns the topics of which this node has had nothing for a while. It also
+    /// forgets the nodes that have been missing for `-forget-after`.
+    pub fn sweep_homes(&mut self, now: Moment) -> Vec<TopicName> {
         if !self.homes.is_sweep_due(now, UNUSED_MAX) {
-            return;
+            return Vec::new();
         }
         let forget_after = self.config.forget_after;
         self.homes.forget_absent_nodes(now, forget_after);
-        for topic in self.homes.topics() {
-            let has_replicas = self.chapters_of(&topic).next().is_some();
-            let Some(home) = self.homes.get_mut(&topic) else { continue };
-            home.missing.retain(|_, missing| now.since(missing.since()) < forget_after);
-            if !home.has_topic && !has_replicas && now.since(home.used_at) >= UNUSED_MAX {
-                self.homes.remove(&topic);
-                let change = self.homes.next_change(HomeRole::Unknown, PendingAction::None, 0);
-                self.outputs.push_back(Output::HomeChanged { topic, change });
+        let mut topics = self.homes.topics();
+        for topic in &topics {
+            if let Some(home) = self.homes.get_mut(topic) {
+                home.missing.retain(|_, missing| now.since(missing.since()) < forget_after);
             }
+        }
+        topics.retain(|topic| self.is_home_unused(now, topic));
+        topics
+    }
+
+    fn is_home_unused(&self, now: Moment, topic: &TopicName) -> bool {
+        self.homes.get(topic).is_some_and(|home| {
+            !self.has_anything_of(topic, home) && now.since(home.used_at) >= UNUSED_MAX
+        })
+    }
+
+    /// Forgets the home of such a topic, because the cluster has its name no more.
+    pub fn forget_home(&mut self, now: Moment, topic: &TopicName) {
+        if self.is_home_unused(now, topic) {
+            self.homes.remove(topic);
+            let change = self.homes.next_change(HomeRole::Unknown);
+            self.outputs.push_back(Output::HomeChanged { topic: topic.clone(), change });
         }
     }
 

@@ -262,3 +262,54 @@ fn a_home_waits_for_the_consumers_of_another_node_but_for_a_planted_bug() {
     };
     assert_home_waits(case, Mutant::AnswersWithInFlight);
 }
+
+#[test]
+fn a_home_does_not_move_to_a_node_whose_disk_is_full() {
+    for full in [1, 2] {
+        let mut nodes = with_home(3);
+        nodes.fill_disk(full);
+        nodes.stop(0);
+        assert_eq!(nodes.role(3 - full), HomeRole::Serves);
+    }
+}
+
+#[test]
+fn a_home_whose_disk_is_full_moves_only_with_a_small_backlog() {
+    for (backlog, home) in [(0, 1), (1 << 30, 0)] {
+        let mut nodes = with_home(2);
+        nodes.set_stuck_bytes(0, backlog);
+        nodes.fill_disk(0);
+        nodes.run(SECOND);
+        assert_eq!(nodes.role(home), HomeRole::Serves);
+    }
+}
+
+#[test]
+fn a_claim_goes_back_to_the_home_that_it_has_replaced_unless_it_was_used() {
+    for (is_used, home) in [(false, 0), (true, 1)] {
+        let mut nodes = with_home(2);
+        nodes.lose_sight_of(1, 0);
+        nodes.run(2 * Config::default().takeover_after);
+        assert_eq!(nodes.role(1), HomeRole::Serves);
+        if is_used {
+            nodes.use_home(1);
+        }
+        nodes.reconnect(0, 1);
+        nodes.run(SECOND);
+        assert_eq!(nodes.role(home), HomeRole::Serves);
+    }
+}
+
+#[test]
+fn a_home_that_drains_waits_for_long_jobs_but_for_a_planted_bug() {
+    let recalls = || {
+        let mut nodes = with_home(2);
+        nodes.hold_messages(0);
+        nodes.drain(0);
+        nodes.run(2 * Config::default().takeover_after);
+        assert_eq!(nodes.role(0), HomeRole::StoresOnly);
+        nodes.will_recall(0)
+    };
+    assert!(!recalls());
+    assert!(!IS_AVAILABLE || plant(Some(Mutant::DrainRecallsLongJobs), recalls));
+}

@@ -111,6 +111,7 @@ impl Replicator {
             | Input::Deleted(_)
             | Input::HomeProgress(..)
             | Input::Stalled(_)
+            | Input::DiskChecked
             | Input::Wake => {}
         }
     }

@@ -30,6 +30,7 @@ impl Output {
                 | Self::Remove(_)
                 | Self::Forget(_)
                 | Self::SaveIds(_)
+                | Self::CheckDisk
         )
     }
 
@@ -67,7 +68,8 @@ impl Output {
             | Self::ReadIds(_)
             | Self::AddIds { .. }
             | Self::SaveIds(_)
-            | Self::ForgetIds(_) => None,
+            | Self::ForgetIds(_)
+            | Self::CheckDisk => None,
         }
     }
 }

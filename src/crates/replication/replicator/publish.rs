@@ -136,7 +136,7 @@ impl Replicator {
     /// them, or no channel needs them any more.
     pub fn is_durable(&self, chapter: &Chapter, seqs: Range<u64>, min: usize) -> bool {
         let is_finished =
-            |replica: &Replica| replica.state().first_needed(seqs.start, seqs.end) >= seqs.end;
+            |replica: &Replica| replica.state().first_unfinished(seqs.start, seqs.end) >= seqs.end;
         self.replicas.get(chapter).is_some_and(is_finished)
             || self.replica_count(chapter, seqs.end).is_none_or(|replicas| replicas >= min)
     }

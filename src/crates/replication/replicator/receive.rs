@@ -16,7 +16,9 @@ use super::stream::{Run, Stream};
 use crate::chapter::{Chapter, ChapterState};
 use crate::cluster_settings::{Aspect, Entry, Queue, REPLICAS_MAX, Value, node_request_of};
 use crate::events::Output;
-use crate::frame::{Frame, FrameError, Payload, REVISION_TOPIC, StatusKind, Updates, span};
+use crate::frame::{
+    Frame, FrameError, HANGING_TOPIC, Payload, REVISION_TOPIC, StatusKind, Updates, span,
+};
 
 /// Most bytes of a record: its header, and the greatest length that fits into it. `-max-msg-size`
 /// is no limit here, because it may be higher at the writer, or have been higher when the record
@@ -83,6 +85,10 @@ impl Replicator {
             self.node_reached(now, from);
             return Ok(());
         }
+        if *chapter.topic == *HANGING_TOPIC {
+            self.receive_hanging_notice(now, from);
+            return Ok(());
+        }
         self.note_name(&chapter);
         if updates.is_some()
             && let Some(replica) = self.replicas.get_mut(&chapter)
@@ -147,13 +153,11 @@ impl Replicator {
             | Payload::Home(_)
             | Payload::DedupIds { .. }
             | Payload::ForgetIds => self.handle_topic_payload(now, from, chapter.topic, payload)?,
-            Payload::Leaving(is_leaving) => {
-                stream.is_leaving = is_leaving;
-                self.homes.mark_unsettled();
-            }
+            Payload::Leaving(is_leaving) => self.receive_leaving(from, is_leaving),
             Payload::Nodes(entries) => self.receive_nodes(now, from, entries)?,
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
             Payload::ConsumersWait => self.receive_consumers_wait(from, chapter),
+            Payload::Fitness(fitness) => self.receive_fitness(from, fitness),
             Payload::HasLeft => stream.has_left = true,
             Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
             Payload::LastRecord { at, checksum } => {
@@ -167,6 +171,11 @@ impl Replicator {
             Payload::FailbackRequest => self.receive_failback_request(now, from, &chapter),
         }
         Ok(())
+    }
+
+    fn receive_leaving(&mut self, from: NodeId, is_leaving: bool) {
+        self.stream_of_frame(from).is_leaving = is_leaving;
+        self.homes.mark_unsettled();
     }
 
     /// Handles the frames that are about a whole topic.
@@ -272,6 +281,10 @@ impl Replicator {
             mutant!(ReplicaOmitsChannel, state.channels.pop_first());
             let mut replica = Replica::empty(now, state);
             replica.skip_comparison(sender.from);
+            if replica.state().factor == 1 {
+                // Its records are checked as they arrive, and a full disk may wait to drop its own.
+                replica.damage_mut().note_verified(now);
+            }
             self.replicas.insert(chapter.clone(), replica);
             // Saved before the records, so that a start knows which channels they are for.
             self.save(&chapter, true);

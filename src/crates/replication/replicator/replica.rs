@@ -417,6 +417,12 @@ impl Replica {
         !self.is_stale() && !self.is_finished()
     }
 
+    /// Whether the replica is needed only because its topic retains finished messages.
+    pub(crate) fn is_history(&self) -> bool {
+        let last = self.last();
+        self.is_needed() && !self.has_hole() && self.state.first_unfinished(0, last) == last
+    }
+
     /// Number of records from `from` up to `end` that are not finished.
     pub(crate) fn count_unfinished(&self, from: u64, end: u64) -> u64 {
         let first = self.state.first_needed(from.min(end), end);

@@ -213,7 +213,7 @@ impl Replicator {
                 is_stale: replica.is_stale(),
                 is_suspended: replica.handover().is_suspended(),
                 records: replica.end().seq,
-                finished: replica.state().first_needed(0, replica.end().seq),
+                finished: replica.state().first_unfinished(0, replica.end().seq),
                 under_replicated: match replica.role() {
                     Role::Primary => self.under_replicated(chapter, replica),
                     Role::Secondary | Role::Candidate => 0,

@@ -9,7 +9,7 @@ use grapevine_storage::Span;
 
 use super::replicate::BYTES_UNDER_WAY_MAX;
 use crate::chapter::Chapter;
-use crate::frame::Updates;
+use crate::frame::{Fitness, Updates};
 
 /// The state of one stream to another node, dropped when the stream ends.
 #[derive(Debug)]
@@ -24,6 +24,11 @@ pub(super) struct Stream {
     pub(super) is_leaving: bool,
     /// Whether it has said that it stops, and has nothing left that a home lacks.
     pub(super) has_left: bool,
+    /// What the node has last said of itself as a home, and what it was last told of this one.
+    pub(super) fitness: Fitness,
+    pub(super) sent_fitness: Fitness,
+    /// Whether this node can open a connection to it, as far as it has tried.
+    pub(super) takes_connections: bool,
     /// The other node's epoch.
     pub(super) epoch: u64,
     /// Number of frames sent, and of frames read.
@@ -86,6 +91,9 @@ impl Stream {
             revision: 0,
             is_leaving: false,
             has_left: false,
+            fitness: Fitness::ASSUMED,
+            sent_fitness: Fitness::ASSUMED,
+            takes_connections: true,
             sent: 0,
             read: 0,
             asked_since: None,

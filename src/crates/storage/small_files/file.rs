@@ -11,6 +11,8 @@ pub enum SmallFile {
     ClusterId,
     /// The pauses of the whole cluster.
     ClusterPauses,
+    /// Written and removed again, to see whether the disk answers.
+    DiskCheck,
     /// Whether the node drains.
     Drain,
     /// The records of replicas that were emptied or deleted, and are not finished yet.
@@ -47,11 +49,12 @@ pub enum SmallFile {
 
 impl SmallFile {
     /// All of them, in the order above.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::ClockSteps,
         Self::ClusterChanges,
         Self::ClusterId,
         Self::ClusterPauses,
+        Self::DiskCheck,
         Self::Drain,
         Self::DroppedRecords,
         Self::ExpectedNodes,
@@ -77,6 +80,7 @@ impl SmallFile {
             Self::ClusterChanges => "cluster-changes",
             Self::ClusterId => "cluster.id",
             Self::ClusterPauses => "cluster-pauses",
+            Self::DiskCheck => "disk-check",
             Self::Drain => "drain",
             Self::DroppedRecords => "dropped-records",
             Self::ExpectedNodes => "expected-nodes",
@@ -115,6 +119,7 @@ impl SmallFile {
             | Self::ReplicationFactors
             | Self::StoppedNodes => true,
             Self::ClockSteps
+            | Self::DiskCheck
             | Self::Drain
             | Self::GossipEpoch
             | Self::GossipPeers

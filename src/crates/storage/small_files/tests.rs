@@ -25,7 +25,7 @@ fn the_files_have_the_names_and_the_copies_that_dd3dc62_expects() {
     assert_eq!(
         disk.list().unwrap().join(" "),
         "clock-steps cluster-changes cluster-changes.checked \
-         cluster-pauses cluster-pauses.checked cluster.id cluster.id.checked drain \
+         cluster-pauses cluster-pauses.checked cluster.id cluster.id.checked disk-check drain \
          dropped-records dropped-records.checked \
          expected-nodes expected-nodes.checked gossip.epoch gossip.names gossip.names.checked \
          gossip.peers homes homes.checked last-alive member-since node.id pauses-and-deletions \

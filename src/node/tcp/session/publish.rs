@@ -145,6 +145,9 @@ impl Session {
         let Some(registry) = self.port.registry.as_ref().filter(|it| !it.is_draining()) else {
             return Err(self.refused(verb, &StoreError::Draining, self.command_at));
         };
+        if let Err(error) = registry.check_disk_answers(name) {
+            return Err(self.refused(verb, &error, self.command_at));
+        }
         if let Some(recent) = &self.recent
             && **recent.name() == *name
             && !recent.is_exiting()

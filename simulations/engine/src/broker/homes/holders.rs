@@ -41,6 +41,9 @@ impl HomeLedger {
 
     /// Notes that a node has begun to compact records into a chapter.
     pub(crate) fn compaction_begun(&mut self, at: LocalTopic, into: Chapter, numbers: Vec<u64>) {
+        for number in &numbers {
+            self.records.entry(*number).and_modify(|record| record.is_compacted = true);
+        }
         self.compactions.insert(at, (into, numbers));
     }
 
@@ -85,6 +88,23 @@ impl HomeLedger {
 }
 
 impl Record {
+    pub(super) fn is_at(&self, node: usize) -> bool {
+        self.holders.iter().any(|it| it.node == node)
+    }
+
+    /// Whether a home can get it for all channels.
+    pub(super) fn is_within(&self, reach: &Reach) -> bool {
+        let covered = || self.holders.iter().filter(|it| reach.covers(it.node, it.since));
+        let mut parts = self.holders.iter().filter(|_| self.is_divided);
+        covered().next().is_some()
+            && parts.all(|holder| covered().any(|it| it.chapter == holder.chapter))
+    }
+
+    /// Whether all its channels are among these.
+    pub(super) fn is_among(&self, channels: &BTreeSet<u32>) -> bool {
+        !channels.is_empty() && self.channels.is_subset(channels)
+    }
+
     fn hold(&mut self, node: usize, chapter: &Chapter, now: u64) {
         if self.holders.iter().any(|it| it.node == node && it.chapter == *chapter) {
             return;

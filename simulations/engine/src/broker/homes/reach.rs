@@ -53,6 +53,8 @@ struct View {
     passed_over_at: Option<u64>,
     /// When it has last worked without another home (ns of the run).
     passed_other_at: Option<u64>,
+    /// When another home has last given up on this node, even if it has not worked then.
+    missed_at: Option<u64>,
     /// When it was last seen to be no home (ns of the run).
     no_home_at: Option<u64>,
     /// Since when it has delivered nothing (ns of the run).
@@ -97,6 +99,9 @@ impl HomeViews {
             self.views
                 .entry(LocalTopic { node, ..at })
                 .and_modify(|it| it.passed_over_at = Some(now));
+        }
+        for &node in &observed.missing {
+            self.views.entry(LocalTopic { node, ..at }).and_modify(|it| it.missed_at = Some(now));
         }
         let view = self.views.entry(at).or_default();
         let before = view.observed.role;
@@ -180,7 +185,7 @@ impl HomeViews {
     /// the run). The other home may have taken its chapters then, or finished their messages.
     pub(super) fn has_lost_split(&self, at: LocalTopic, since: u64) -> bool {
         self.views.get(&at).is_some_and(|view| {
-            view.passed_over_at.max(view.passed_other_at) >= Some(since)
+            view.passed_over_at.max(view.passed_other_at).max(view.missed_at) >= Some(since)
                 && view.no_home_at >= Some(since)
         })
     }

@@ -114,6 +114,23 @@ impl Host for Machine<'_> {
         self.process.borrow_mut().has_new_settings = true;
     }
 
+    fn is_disk_full(&self) -> bool {
+        self.store.borrow().is_full()
+    }
+
+    fn is_disk_low(&self) -> bool {
+        self.store.borrow().is_full()
+    }
+
+    fn free_bytes(&self) -> u64 {
+        if self.store.borrow().is_full() { 0 } else { u64::MAX }
+    }
+
+    /// No run deletes a topic that has a home.
+    fn is_known_name(&self, _: &TopicName) -> bool {
+        true
+    }
+
     fn keeps_history(&self, topic: &TopicName) -> bool {
         let has_retention =
             self.process.borrow().options.policies.rules(topic, None).retention.is_some();

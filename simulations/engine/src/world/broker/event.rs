@@ -61,6 +61,8 @@ pub(in crate::world) enum BrokerEvent {
     Step { batch: u32 },
     /// Such a batch, or its answer, arrives from another node.
     Forwarded { attempt: u32, from: u32 },
+    /// A node looks at its disk, which hangs.
+    DiskWatch { periods: u32 },
     /// A node exports messages for their home.
     Gather,
 }
@@ -92,6 +94,7 @@ impl BrokerEvent {
             Self::Step { batch } => (84, batch),
             Self::Forwarded { attempt, .. } => (85, attempt),
             Self::Gather => (86, 0),
+            Self::DiskWatch { periods } => (87, periods),
 
             Self::Backlogs => (88, 0),
             Self::NewMessage { topic, .. } => (89, topic),

@@ -43,9 +43,13 @@ impl Peers for KnownPeers {
 impl World<'_> {
     fn peers_of(&self, b: &Brokers, index: usize) -> KnownPeers {
         let cluster = self.nodes[index].cluster.iter();
+        let replicator = b.hosts[index].process.as_ref().and_then(|it| it.replicator());
+        let works = |node: &NodeId| replicator.as_ref().is_none_or(|it| !it.is_hanging(*node));
+        let alive = cluster.flat_map(|it| it.membership().active().keys()).copied();
+        let reached = b.streams.of(index).into_iter().filter(|it| self.takes_connections(*it));
         KnownPeers {
-            alive: cluster.flat_map(|it| it.membership().active().keys()).copied().collect(),
-            connected: b.streams.of(index).into_iter().map(|it| self.nodes[it].id).collect(),
+            alive: alive.filter(works).collect(),
+            connected: reached.map(|it| self.nodes[it].id).filter(works).collect(),
         }
     }
 
@@ -293,11 +297,16 @@ impl World<'_> {
             if !messages.batch.repeats().contains(&place) {
                 self.record_broker(at.node, "publish", number);
                 let seq = first + numbers.len() as u64;
-                let stored = StoredRecord { batch, chapter, seq, channels: &channels, has_once };
+                let wall = self.broker_now(at.node).wall;
+                let stored =
+                    StoredRecord { batch, chapter, seq, channels: &channels, has_once, wall };
                 if let Some(&hash) = hashes.get(numbers.len()) {
                     b.home_ledger.note_hash(id as usize, hash);
                 }
                 b.home_ledger.stored(&reach, Sent { id: id as usize, number }, stored)?;
+                if has_once {
+                    b.home_ledger.note_retry(at, number);
+                }
                 numbers.push(number);
             }
         }

@@ -1,4 +1,4 @@
-//! Watches the homes of topics, and checks the rules H1 to H7 as far as they need the brokers.
+//! Watches the homes of topics, and checks the rules H1 to H9 as far as they need the brokers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -94,6 +94,9 @@ impl World<'_> {
             self.note_taken_back(b, at.topic);
         }
         let before = b.home_ledger.views.observe(at, observed, self.now);
+        if !role.is_home() {
+            b.home_ledger.forget_retries(at);
+        }
         if *role != before {
             self.record(Some(at.node), What::Home { topic: at.topic, role: role_name(*role) });
             self.step_all_at(b, at.node);
@@ -179,7 +182,14 @@ impl World<'_> {
                 true => grapevine_executor::HOME_MOVE_MAX.min(b.plan.takeover_after) / 2,
                 false => b.plan.takeover_after / 2,
             };
-            let idle_since = b.home_ledger.views.idle_since(at);
+            // A home that drains waits for its consumers.
+            let host = &b.hosts[node];
+            let drains = b.is_planned && host.leaving == Leaving::Drains && host.stop.is_none();
+            let idle_since = b
+                .home_ledger
+                .views
+                .idle_since(at)
+                .filter(|_| !drains || b.home_ledger.views.role(at) != HomeRole::StoresOnly);
             if idle_since.is_some_and(|since| since + surely_within(wait) <= self.now) {
                 b.home_ledger.flights.end_where(|to| to.local_topic() == at);
                 b.replica_ledger.may_be_taken_back(at);
@@ -196,6 +206,10 @@ impl World<'_> {
     ) -> Result {
         let reach = self.reach_at_work(b, to.local_topic())?;
         b.home_ledger.note_progress(to, number, self.now);
+        b.home_ledger.is_not_superseded(to, number)?;
+        if let Some(progress) = &mut b.progress {
+            progress.delivered(to.topic, self.now);
+        }
         if b.rules.in_order.is_none() {
             b.home_ledger.delivered_in_any_order(number, to.channel);
             return Ok(());

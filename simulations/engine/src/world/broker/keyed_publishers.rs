@@ -38,6 +38,9 @@ impl World<'_> {
         let next = BrokerEvent::Publish { number: number + 1 };
         self.broker_after(pause(draw.exponential(0, 1.0 / b.plan.publish)), next);
         let topic = draw.pick(1, b.topics as usize) as u32;
+        if let Some(progress) = b.progress.as_ref().filter(|_| !self.is_healed) {
+            progress.check(topic, self.now)?;
+        }
         let only_repeats = b.rules.once.is_some() && draw.chance(3, REPEAT_SHARE);
         let key = (!only_repeats).then(|| KEYS.start + draw.pick(4, KEYS.len()) as u32);
         let entry = self.node_for_publisher(b, draw.pick(2, self.nodes.len()));
@@ -83,7 +86,7 @@ impl World<'_> {
             let host = &b.hosts[node];
             let stays = host.leaving == Leaving::No && host.stop.is_none();
             let is_ready = host.process.as_ref().is_some_and(|it| it.may_create());
-            self.nodes[node].is_up() && stays && is_ready
+            self.nodes[node].is_up() && stays && is_ready && !self.disk_hangs(node)
         })
     }
 
@@ -157,6 +160,15 @@ impl World<'_> {
             b.counters.refused += count;
         }
         self.check_wait(b, &batch)?;
+        if let Some(progress) = &mut b.progress {
+            progress.answered(
+                batch.entry,
+                batch.topic,
+                outcome == Outcome::Ok,
+                batch.sent_at,
+                self.now,
+            )?;
+        }
         let next = b.forwarding.batches.iter().find(|(_, it)| it.after == Some(number));
         match next.map(|(next, it)| (*next, it.forward.is_some())) {
             Some((next, _)) if outcome == Outcome::Ok => self.step_soon(b, next),

@@ -319,7 +319,9 @@ pub(super) fn store(
 ) -> std::result::Result<Published, PublishError> {
     let now = machine.now();
     let mut handle = Executor::new(machine).replication_handle(topic, now);
-    let (at, chapter) = if machine.replica_target(topic.name()).factor > 1 && !is_unreplicated {
+    let uses_chapters =
+        machine.replica_target(topic.name()).factor > 1 || topic.flags().retains_in_chapters();
+    let (at, chapter) = if uses_chapters && !is_unreplicated {
         let at = topic.with(|core, wakes| handle.publish(core, batch, wakes))?;
         (at, handle.chapter().cloned())
     } else {

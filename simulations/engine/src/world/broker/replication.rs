@@ -177,7 +177,7 @@ impl World<'_> {
 
     /// Carries out all outputs of a broker's replicator, in order.
     pub(super) fn run_replicator(&mut self, b: &mut Brokers, index: usize) -> Result {
-        while b.hosts[index].io_batch.is_empty() {
+        while b.hosts[index].io_batch.is_empty() && !self.disk_hangs(index) {
             let Some(mut replicator) =
                 b.hosts[index].process.as_ref().and_then(|it| it.replicator())
             else {

@@ -251,6 +251,10 @@ impl World<'_> {
         for number in b.requests.messages() {
             b.replica_ledger.excuse(number, |channel| b.requests.may_be_dropped(number, channel));
         }
+        for (number, channels) in b.home_ledger.superseded().filter(|_| b.rules.once.is_some()) {
+            b.replica_ledger
+                .excuse(number, |channel| channel.is_some_and(|it| channels.contains(&it)));
+        }
         let is_reused = |chapter: &Chapter| b.reused_ids.contains(&chapter.writer);
         replication::is_one_message_each(b.hosts.iter().map(|host| &host.store), is_reused)?;
         let heal = self.plan.heal_at.filter(|_| self.plan.core.is_none());

@@ -112,7 +112,7 @@ impl World<'_> {
         if request == Request::Delete {
             b.name_changes.push((index, topic, channel, NameChange::DeletedInCluster));
         }
-        b.requests.made(self.now, (topic, channel), request, self.nodes.len());
+        b.requests.made(self.now, (at, channel), request, self.nodes.len());
         self.on_machine(b, index, |it| Executor::new(it).request(&queue(topic, channel), request));
         Ok(())
     }
@@ -273,7 +273,7 @@ impl World<'_> {
             self.plan.faults.iter().any(|it| matches!(it.fault, Fault::Partition(_)));
         if is_late
             && self.plan.core.is_none()
-            && b.requests.is_dropped(number, channel, has_partition)
+            && b.requests.is_dropped(number, channel, has_partition, |it| self.nodes[it].has_left)
         {
             let what = format!("message={number} channel=c{channel}");
             return Err(violation("R16", "dropped-stays", node, what));

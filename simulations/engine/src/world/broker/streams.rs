@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use grapevine_executor::Executor;
+use grapevine_executor::{Executor, Host as _};
 use grapevine_gossip::NodeId;
 use grapevine_gossip::message::Liveness;
 use grapevine_replication::{Input, Member, answered_chapter};
@@ -53,7 +53,8 @@ impl World<'_> {
                 is_same_zone: self.plan.is_same_zone(index, other),
             });
             let is_up = self.nodes[other].is_up() && b.hosts[other].process.is_some();
-            if is_up && self.network.connects(index, other) && !b.streams.is_open(index, other) {
+            let connects = self.network.connects(index, other) && self.takes_connections(other);
+            if is_up && connects && !b.streams.is_open(index, other) {
                 reached.push(other);
             }
         }
@@ -65,10 +66,19 @@ impl World<'_> {
                 b.hosts[at].joined_id = Some(self.nodes[at].id);
                 let node = self.nodes[to].id;
                 let epoch = self.nodes[to].epoch;
+                let notice = self.on_machine(b, at, |it| it.replicator().hanging_notice());
+                if let Some(notice) = notice.flatten() {
+                    self.send_frame(b, at, node, notice);
+                    continue;
+                }
                 self.tell_replicator(b, at, Input::StreamOpened { node, epoch });
                 self.on_machine(b, at, |machine| Executor::new(machine).review_dropped());
                 self.run_replicator(b, at)?;
             }
+        }
+        for other in b.streams.of(index) {
+            let (node, has_opened) = (self.nodes[other].id, self.takes_connections(other));
+            self.on_machine(b, index, |it| it.replicator().note_connection(node, has_opened));
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
 
 use super::lead::Missing;
-use super::{Phase, Review, Target, about};
+use super::{MOVE_REST_BYTES_MAX, Phase, Review, Target, about};
 use crate::Replicator;
 use crate::chapter::{Chapter, Term};
 use crate::frame::{HomeStatus, HomeStep, Payload, StatusKind};
@@ -32,6 +32,7 @@ pub(super) struct Follower {
     since: Moment,
     /// The home's request that this node has yet to answer.
     request: Option<u64>,
+    requested_at: Moment,
     reported_at: Option<Moment>,
     ids: IdsSent,
     /// Whether the home has confirmed the answer, on the present stream.
@@ -59,6 +60,7 @@ impl Follower {
         Self {
             since: now,
             request: None,
+            requested_at: now,
             reported_at: None,
             ids: IdsSent::No,
             is_confirmed: false,
@@ -116,6 +118,7 @@ impl Replicator {
         match status.step {
             HomeStep::Gathers { request } => {
                 follower.request = Some(request);
+                follower.requested_at = now;
                 follower.reported_at = None;
                 follower.is_confirmed = false;
             }
@@ -129,6 +132,15 @@ impl Replicator {
         // By now the home waits for all nodes that this one has named.
         if follower.is_confirmed {
             home.earlier_homes.retain(|node| status.members.contains(node));
+        }
+        match status.step {
+            HomeStep::Gathers { .. } => {
+                for &node in &status.members {
+                    self.tell(now, topic, node, HomeStep::Tells);
+                }
+            }
+            HomeStep::Confirms => self.homes.end_move(topic),
+            _ => {}
         }
     }
 
@@ -157,12 +169,19 @@ impl Replicator {
             self.read_ids_for_home(topic);
         }
         let left = bytes_left.unwrap_or(0) + progress.map_or(0, |it| it.unexported_bytes);
-        self.report_to_home(now, topic, home, (!is_done).then_some(left));
-        let is_settled = is_done && is_listed && self.follower_mut(topic)?.request.is_none();
+        // The home pauses for a node that has anything left, so this one first finds that out.
+        let is_early = now.since(self.follower_mut(topic)?.requested_at) < REPORT_PERIOD;
+        if progress.is_some() || !is_early {
+            self.report_to_home(now, topic, home, (!is_done).then_some(left.max(1)));
+        }
+        let has_history = self.has_history_for_home(topic, claim);
+        let is_settled =
+            is_done && !has_history && is_listed && self.follower_mut(topic)?.request.is_none();
         Some(Review {
             role,
             action: PendingAction::HandOver { by: since + consumer_wait },
             is_settled,
+            is_overdue: false,
         })
     }
 
@@ -228,18 +247,42 @@ impl Replicator {
         !is_written_there && !replica.is_finished() && !is_outdated
     }
 
-    /// The bytes of this node's chapters that the home lacks. `None`: it has all, and this node is
-    /// the primary of none.
-    pub(super) fn bytes_for_home(&self, topic: &TopicName, claim: Term) -> Option<u64> {
-        let home = claim.primary;
+    /// This node's replicas of which the home lacks records, or is not the primary yet.
+    fn left_for_home<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        home: NodeId,
+    ) -> impl Iterator<Item = &'a Replica> {
         let concerned = self.chapters_of(topic);
-        let concerned = concerned.filter(|(it, replica)| self.concerns_home(it, replica, home));
-        let unsettled = concerned.filter(|(_, replica)| {
+        let concerned =
+            concerned.filter(move |(it, replica)| self.concerns_home(it, replica, home));
+        concerned.map(|(_, replica)| replica).filter(move |replica| {
             replica.role() != Role::Secondary
                 || !replica.is_at_rest()
                 || !replica.is_complete_at(home)
-        });
-        unsettled.map(|(_, replica)| replica.bytes_lacking_at(home)).reduce(|a, b| a + b)
+        })
+    }
+
+    /// The bytes of those that the home waits for; `None` if there are no such replicas. It does
+    /// not wait for a long copy of retained messages.
+    pub(super) fn bytes_for_home(&self, topic: &TopicName, claim: Term) -> Option<u64> {
+        let home = claim.primary;
+        let left = self.left_for_home(topic, home);
+        let lacking = left.map(|replica| (replica, replica.bytes_lacking_at(home)));
+        let awaited =
+            lacking.filter(|(it, bytes)| !it.is_history() || *bytes <= MOVE_REST_BYTES_MAX);
+        awaited.map(|(_, bytes)| bytes).reduce(|a, b| a + b)
+    }
+
+    /// Whether this node has retained messages that the home cannot replay yet.
+    pub(super) fn has_history_for_home(&self, topic: &TopicName, claim: Term) -> bool {
+        self.left_for_home(topic, claim.primary).any(Replica::is_history)
+    }
+
+    /// Whether retained messages of a topic are on their way from this node to its home.
+    pub fn is_sending_history(&self, topic: &TopicName) -> bool {
+        let claim = self.homes.get(topic).and_then(|home| home.claim);
+        claim.is_some_and(|it| it.primary != self.me && self.has_history_for_home(topic, it))
     }
 
     /// Asks a home that gossip has lost for any answer, so that a silent stream is closed. Returns
@@ -269,6 +312,9 @@ impl Replicator {
         if !has_replica && !self.homes.get(topic)?.has_topic || self.homes.is_stopping() {
             return Some(Review { is_settled: true, ..waiting });
         }
+        if self.has_stepped_down() {
+            return Some(waiting);
+        }
         let rank = |node| rank_for_topic(topic, node);
         let before = self.nodes_in_reach().into_iter().filter(|node| rank(*node) > rank(self.me));
         let delay = FAILOVER_STEP * before.count().min(CLAIM_STEPS_MAX) as u32;
@@ -291,7 +337,12 @@ impl Replicator {
         let since = *self.follower_mut(topic)?.gone_since.get_or_insert(now);
         if now.since(since) >= timeout {
             sometimes!("home_failed_over");
-            self.claim_for(now, topic, self.me, self.epoch);
+            let others = if self.can_serve() { Vec::new() } else { self.possible_homes(now) };
+            let next = self.next_home(topic, &others).unwrap_or(self.me);
+            self.claim_for(now, topic, next);
+            if let Some(leader) = self.leader_mut(topic) {
+                leader.note_replaced(claim);
+            }
         }
         Some(waiting)
     }

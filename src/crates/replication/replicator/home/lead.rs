@@ -10,11 +10,11 @@ use grapevine_protocol::{Moment, TopicName};
 use super::ids::IdReplicas;
 use super::relocate::Move;
 use super::wait::Wait;
-use super::{HOME_TIMEOUT_MIN, Phase, Review};
+use super::{HOME_TIMEOUT_MIN, Home, Phase, Review};
 use crate::Replicator;
-use crate::chapter::Chapter;
+use crate::chapter::{Chapter, Term};
 use crate::events::Output;
-use crate::frame::{HomeStatus, HomeStep};
+use crate::frame::{FITNESS_REVISION, HomeStatus, HomeStep};
 use crate::home_role::{HomeRole, PendingAction};
 use crate::known_nodes::NodeStatus;
 use crate::replicator::replica::{Replica, Role};
@@ -31,6 +31,9 @@ pub(super) struct Leader {
     waits_until: Option<Moment>,
     is_serving: bool,
     planned_move: Option<Move>,
+    /// The claim of the lost home that this one has replaced, until anything is stored or
+    /// delivered.
+    replaced: Option<Term>,
     id_replicas: IdReplicas,
 }
 
@@ -73,8 +76,16 @@ impl Leader {
         &mut self.planned_move
     }
 
+    pub(super) fn next_home(&self) -> Option<NodeId> {
+        self.planned_move.map(Move::to)
+    }
+
     pub(super) const fn id_replicas(&mut self) -> &mut IdReplicas {
         &mut self.id_replicas
+    }
+
+    pub(super) const fn note_replaced(&mut self, claim: Term) {
+        self.replaced = Some(claim);
     }
 
     pub(super) fn lose_node(&mut self, node: NodeId) {
@@ -111,6 +122,7 @@ impl Replicator {
             waits_until: None,
             is_serving: false,
             planned_move: None,
+            replaced: None,
             id_replicas: IdReplicas::default(),
         }));
         for node in self.nodes_in_reach() {
@@ -129,14 +141,42 @@ impl Replicator {
         }
     }
 
-    /// Waits for a node that has joined or come back.
+    /// Asks a node that has joined or come back. The topic pauses if that node is likely to have
+    /// messages, and otherwise only once it reports any.
     pub(super) fn await_returning(&mut self, now: Moment, topic: &TopicName, node: NodeId) {
-        let was_awaited = self.leader_mut(topic).is_some_and(|it| it.wait.is_awaited(node));
+        let is_missed = self.is_missed(topic, node);
+        let Some(leader) = self.leader_mut(topic) else { return };
+        let pauses = leader.wait.is_awaited(node)
+            || (is_missed || !leader.is_serving) && !mutant!(IgnoresReturningNode);
         self.request_answer(now, topic, node);
-        if let Some(leader) = self.leader_mut(topic) {
-            mutant!(IgnoresReturningNode && !was_awaited, leader.wait.end(node); return);
+        let Some(leader) = self.leader_mut(topic) else { return };
+        if pauses {
             leader.stop_serving();
+        } else {
+            leader.wait.end(node);
         }
+    }
+
+    /// Whether a node is likely to have messages of a topic, or would not say so.
+    fn is_missed(&self, topic: &TopicName, node: NodeId) -> bool {
+        // It may have the replicas of a node that is missing, if it is not that node itself.
+        let is_listed =
+            |home: &Home| !home.missing.is_empty() || home.earlier_homes.contains(&node);
+        self.homes.get(topic).is_some_and(is_listed) || !self.has_revision(node, FITNESS_REVISION)
+    }
+
+    /// Notes that this node has stored or delivered messages as the home of a topic.
+    pub fn note_home_used(&mut self, topic: &TopicName) {
+        if let Some(leader) = self.leader_mut(topic) {
+            leader.replaced = None;
+        }
+    }
+
+    /// The node that was the home before an unused claim of this one, if it is back in reach.
+    fn home_to_yield_to(&mut self, topic: &TopicName) -> Option<NodeId> {
+        let last = self.leader_mut(topic)?.replaced?;
+        let is_back = self.is_connected(last.primary) && self.is_alive(last.primary, last.epoch);
+        is_back.then_some(last.primary)
     }
 
     fn request_answer(&mut self, now: Moment, topic: &TopicName, node: NodeId) {
@@ -159,6 +199,7 @@ impl Replicator {
             return;
         };
         let me = self.me;
+        let is_missed = self.is_missed(topic, from);
         let Some(home) = self.homes.get_mut(topic) else { return };
         let Phase::Leading(leader) = &mut home.phase else { return };
         let is_current = |it: &&mut Request| it.number == request || mutant!(CountsOldAnswer);
@@ -168,9 +209,14 @@ impl Replicator {
         }
         if let HomeStep::Works { left, .. } = status.step {
             // A node that was given up is worth waiting for again once it makes progress.
-            if known.left.replace(left) != Some(left) && !leader.wait.is_awaited(from) {
+            let has_news = known.left.replace(left) != Some(left) && (is_missed || left > 0);
+            if has_news && !leader.wait.is_awaited(from) {
                 mutant!(IgnoresReturningNode, return);
-                leader.wait.resume(now, from, request);
+                if home.missing.contains_key(&from) {
+                    leader.wait.resume(now, from, request);
+                } else {
+                    leader.wait.insert(now, from, request);
+                }
                 leader.stop_serving();
             }
             leader.wait.note_left(now, from, request, left);
@@ -207,6 +253,14 @@ impl Replicator {
     }
 
     pub(super) fn review_leading(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
+        if self.has_stepped_down() {
+            return Some(Review::waiting(HomeRole::Gathers));
+        }
+        if let Some(last) = self.home_to_yield_to(topic) {
+            sometimes!("home_yields");
+            self.claim_for(now, topic, last);
+            return Some(Review::waiting(HomeRole::Unknown));
+        }
         for node in self.end_hopeless_waits(now, topic) {
             self.homes.get_mut(topic)?.earlier_homes.remove(&node);
             let is_excused = self.has_left(node) || !self.expects(node);
@@ -245,10 +299,12 @@ impl Replicator {
             self.outputs.push_back(Output::SaveIds(topic.clone()));
         }
         let are_ids_replicated = self.replicate_ids(now, topic);
+        let has_history = !self.chapters_of(topic).any(|(_, replica)| replica.awaits_delivery(now));
         Some(self.review_move(now, topic).unwrap_or(Review {
             role: HomeRole::Serves,
             action: PendingAction::None,
-            is_settled: are_ids_replicated && has_chapters,
+            is_settled: are_ids_replicated && has_history,
+            is_overdue: false,
         }))
     }
 
@@ -258,6 +314,7 @@ impl Replicator {
         let withheld = self.chapters_of(topic).filter(|(chapter, replica)| {
             replica.role() == Role::Secondary
                 && replica.awaits_delivery(now)
+                && !replica.is_history()
                 && !self.may_take_over_as_home(chapter, replica)
         });
         let primaries = BTreeSet::from_iter(withheld.map(|(_, it)| it.term().primary));
@@ -288,7 +345,7 @@ impl Replicator {
     }
 
     /// Takes the next step towards delivering each chapter of a topic. Returns whether all are
-    /// delivered.
+    /// delivered, except retained messages that another node is still handing over.
     fn take_chapters_over(&mut self, now: Moment, topic: &TopicName) -> bool {
         let pending = self.chapters_of(topic).filter(|(_, replica)| replica.awaits_delivery(now));
         for chapter in Vec::from_iter(pending.map(|(chapter, _)| chapter.clone())) {
@@ -298,7 +355,9 @@ impl Replicator {
                 Role::Primary => self.start_delivery(now, &chapter),
             }
         }
-        !self.chapters_of(topic).any(|(_, replica)| replica.awaits_delivery(now))
+        let may_follow =
+            |replica: &Replica| replica.is_history() && self.has_other_primary(replica);
+        self.chapters_of(topic).all(|(_, it)| !it.awaits_delivery(now) || may_follow(it))
     }
 
     /// Each frame may cause a review, so this must not ask sooner than a round would. The answer

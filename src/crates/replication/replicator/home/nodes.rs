@@ -122,6 +122,7 @@ impl Replicator {
             self.tell_of_leaving(node);
         }
         self.tell_of_left_nodes(node);
+        self.announce_fitness();
         for topic in self.homes.topics() {
             self.homes.mark(&topic);
             match self.homes.get_mut(&topic).map(|home| &mut home.phase) {

@@ -1,4 +1,4 @@
-//! Moves a home that drains or stops.
+//! Moves a home that drains or stops, or cannot serve.
 //!
 //! The home first copies its messages to the next one, while it goes on storing. Then it stops
 //! delivering, and waits for its consumers. Only then does it make a claim for the other node. So
@@ -7,17 +7,16 @@
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::sometimes;
+use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
 
 use super::follow::is_quiet;
 use super::{Home, Phase, Review, Target};
 use crate::Replicator;
 use crate::events::{Leaving, Member};
-use crate::home_role::{HomeRole, PendingAction};
-use crate::replicator::failover::rank_for_topic;
+use crate::home_role::{HomeProgress, HomeRole, PendingAction};
 
-/// Longest time that a stop waits for its homes to move. A home that takes longer stays.
+/// Longest time that a stop waits for homes whose moves make no progress. They stay then.
 pub const HOME_MOVE_MAX: Duration = Duration::from_secs(3);
 
 /// A home moves when the next one lacks at most this many bytes of its chapters, and at most as
@@ -32,10 +31,16 @@ pub(super) struct Move {
     suspended_at: Option<Moment>,
 }
 
+impl Move {
+    pub(super) const fn to(self) -> NodeId {
+        self.to
+    }
+}
+
 impl Replicator {
     /// Begins to move this node's homes, because it is about to stop.
     pub fn leave_homes(&mut self, now: Moment) {
-        self.homes.begin_stop();
+        self.homes.begin_stop(now);
         self.announce_leaving();
         self.review_homes(now);
     }
@@ -60,8 +65,26 @@ impl Replicator {
         self.homes.iter().all(|(topic, home)| has_left(topic, home))
     }
 
+    /// A number that changes while this node makes progress in leaving its homes.
+    pub fn progress_in_leaving_homes(&self) -> u64 {
+        let left = |(topic, home): (&TopicName, &Home)| {
+            let unexported = home.progress.map_or(0, |progress| progress.unexported_bytes);
+            let to = match &home.phase {
+                Phase::Leading(leader) => leader.next_home(),
+                Phase::Following(follower)
+                    if follower.is_confirmed() && self.has_handed_over(topic, home) =>
+                {
+                    return 0;
+                }
+                Phase::Following(_) | Phase::Asking(_) => home.claim.map(|claim| claim.primary),
+            };
+            1 + unexported + to.map_or(0, |node| self.bytes_lacking(topic, node, true))
+        };
+        self.homes.iter().map(left).sum()
+    }
+
     /// Whether no home, present or future, needs anything of this node.
-    pub(super) fn has_nothing_for_homes(&self) -> bool {
+    pub fn has_nothing_for_homes(&self) -> bool {
         self.homes.iter().all(|(topic, home)| {
             !self.has_anything_of(topic, home) || self.has_handed_over(topic, home)
         })
@@ -72,10 +95,12 @@ impl Replicator {
         let (Phase::Following(follower), Some(claim)) = (&home.phase, home.claim) else {
             return false;
         };
-        follower.has_only_chapters() && self.bytes_for_home(topic, claim).is_none()
+        follower.has_only_chapters()
+            && self.bytes_for_home(topic, claim).is_none()
+            && !self.has_history_for_home(topic, claim)
     }
 
-    fn has_anything_of(&self, topic: &TopicName, home: &Home) -> bool {
+    pub(super) fn has_anything_of(&self, topic: &TopicName, home: &Home) -> bool {
         home.has_topic || self.chapters_of(topic).next().is_some()
     }
 
@@ -85,35 +110,70 @@ impl Replicator {
         if self.homes.is_stopping() { wait.min(HOME_MOVE_MAX / 2) } else { wait }
     }
 
-    /// The nodes that could be a home.
-    fn next_homes(&self, now: Moment) -> Vec<NodeId> {
-        let mut nodes = self.available_nodes(now);
-        nodes.retain(|node| self.is_connected(*node) && !self.is_silent(*node));
-        nodes
+    /// When a home that has delivered nothing since `suspended_at` takes messages back from its
+    /// consumers. A drain lets them finish, however long their jobs are.
+    fn recall_at(&self, suspended_at: Moment) -> Option<Moment> {
+        let since = match self.homes.stopping_since() {
+            Some(since) => since.max(suspended_at),
+            None if self.leaving == Leaving::Drains && !mutant!(DrainRecallsLongJobs) => {
+                return None;
+            }
+            None => suspended_at,
+        };
+        Some(since + self.consumer_wait())
     }
 
     /// The bytes of a topic's chapters that a node lacks.
-    fn bytes_lacking(&self, topic: &TopicName, node: NodeId) -> u64 {
-        let unfinished = self.chapters_of(topic).filter(|(_, it)| it.is_needed());
-        unfinished.map(|(_, replica)| replica.bytes_lacking_at(node)).sum()
+    pub(super) fn bytes_lacking(&self, topic: &TopicName, node: NodeId, with_history: bool) -> u64 {
+        let needed = self.chapters_of(topic).map(|(_, replica)| replica);
+        let counted = needed.filter(|it| it.is_needed() && (with_history || !it.is_history()));
+        counted.map(|replica| replica.bytes_lacking_at(node)).sum()
+    }
+
+    /// Whether a home moves however large its backlog is. One that has filled this disk would fill
+    /// the next one too, so a full disk alone is no such reason.
+    fn takes_backlog_along(&self) -> bool {
+        self.is_leaving() || self.takes_no_connections()
+    }
+
+    /// The nodes to which a home may move now.
+    fn destinations(&self, now: Moment, topic: &TopicName) -> Vec<NodeId> {
+        let mut nodes = self.possible_homes(now);
+        if !self.takes_backlog_along() {
+            let progress = self.homes.get(topic).and_then(|home| home.progress);
+            let unexported = progress.map_or(0, |progress| progress.unexported_bytes);
+            nodes.retain(|it| {
+                unexported + self.bytes_lacking(topic, *it, false) <= MOVE_REST_BYTES_MAX
+            });
+        }
+        nodes
     }
 
     /// Takes the next step of a move. `None`: the home stays.
     pub(super) fn review_move(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
         // Once the stop has begun, there is no time left to hand the rest over.
-        let moves = self.is_leaving() && self.leaving != Leaving::Stops;
-        let nodes = if moves { self.next_homes(now) } else { Vec::new() };
+        let moves = (self.is_leaving() || !self.can_serve()) && self.leaving != Leaving::Stops;
+        let nodes = if moves { self.destinations(now, topic) } else { Vec::new() };
         let known = self.leader_mut(topic)?.planned_move().take();
         let kept = known.filter(|it| nodes.contains(&it.to));
         if known.is_some() && kept.is_none() {
             self.clear_targets(topic);
         }
-        let best = nodes.into_iter().min_by_key(|&node| {
-            (self.bytes_lacking(topic, node), std::cmp::Reverse(rank_for_topic(topic, node)))
-        });
-        let Some(mut planned) = kept.or(best.map(|to| Move { to, suspended_at: None })) else {
-            // A node that can take the home may come with time alone: its disk is free again.
-            return moves.then_some(Review::waiting(HomeRole::Serves));
+        let exports = self.takes_backlog_along();
+        let serving = Review {
+            action: PendingAction::Copy { exports, by: None },
+            ..Review::waiting(HomeRole::Serves)
+        };
+        let planned =
+            kept.or_else(|| Some(Move { to: self.next_home(topic, &nodes)?, suspended_at: None }));
+        let Some(mut planned) = planned else {
+            // A node that can take the home may come with time alone: its disk is free again. And
+            // the reports tell when the backlog on a full disk has become small.
+            return moves.then_some(if exports {
+                Review::waiting(HomeRole::Serves)
+            } else {
+                serving
+            });
         };
         for chapter in self.chapter_names(topic) {
             if self.replicas[&chapter].is_needed() {
@@ -121,29 +181,35 @@ impl Replicator {
             }
         }
         let home = self.homes.get(topic)?;
-        let progress = home.progress;
         let has_stopped = home.progress_as(HomeRole::StoresOnly).is_some_and(is_quiet);
-        let is_close = progress.is_some_and(|it| it.unexported_bytes <= MOVE_REST_BYTES_MAX)
-            && self.bytes_lacking(topic, planned.to) <= MOVE_REST_BYTES_MAX;
+        // A full disk exports in small steps, which need the next home to take each.
+        let is_exported = |it: HomeProgress| {
+            it.unexported_bytes <= MOVE_REST_BYTES_MAX || exports && !it.can_export
+        };
+        let has_report = home.progress.is_some();
+        let is_close = home.progress.is_some_and(is_exported)
+            && self.bytes_lacking(topic, planned.to, false) <= MOVE_REST_BYTES_MAX;
         match planned.suspended_at {
-            None if is_close => planned.suspended_at = Some(now),
+            None if is_close && self.homes.begins_move(now, topic) => {
+                planned.suspended_at = Some(now)
+            }
             Some(_) if is_close && has_stopped => {
                 sometimes!("home_moved");
-                let epoch = self.streams.get(&planned.to)?.epoch;
-                self.claim_for(now, topic, planned.to, epoch);
+                self.claim_for(now, topic, planned.to);
                 return Some(Review::waiting(HomeRole::Unknown));
             }
             // Publishers are faster than the copy, or the disk fails. Consumers must go on.
-            Some(since) if now.since(since) >= self.home_timeout() => planned.suspended_at = None,
+            Some(since) if has_report && !is_close && now.since(since) >= self.home_timeout() => {
+                planned.suspended_at = None;
+            }
             Some(_) | None => {}
         }
         *self.leader_mut(topic)?.planned_move() = Some(planned);
-        let (role, action) = match planned.suspended_at {
-            None => (HomeRole::Serves, PendingAction::Copy { by: None }),
-            Some(at) => {
-                (HomeRole::StoresOnly, PendingAction::Copy { by: Some(at + self.consumer_wait()) })
-            }
-        };
-        Some(Review { role, action, is_settled: false })
+        let Some(at) = planned.suspended_at else { return Some(serving) };
+        Some(Review {
+            action: PendingAction::Copy { exports, by: self.recall_at(at) },
+            is_overdue: now.since(at) >= self.home_timeout(),
+            ..Review::waiting(HomeRole::StoresOnly)
+        })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  a node without a claim    Asks     ->  all nodes, which send Replies
-//!  a node with a new claim   Tells    ->  all nodes, since some may not reach the home
+//!  a node with a new claim   Tells    ->  all nodes, which pass it on to those that would miss it
 //!  the home                  Gathers  ->  each node, which replies with Works, and then Answers
 //!  the home                  Confirms ->  a node whose answer it has saved; that node may leave
 //! ```
@@ -25,7 +25,9 @@ impl Replicator {
         let members = if has_members {
             self.living_nodes()
         } else if let Phase::Leading(leader) = &home.phase {
-            leader.awaited().take(REPLICA_NODES_MAX).collect()
+            let is_request = matches!(step, HomeStep::Gathers { .. });
+            let named = leader.awaited().filter(|node| !is_request || !self.is_connected(*node));
+            named.take(REPLICA_NODES_MAX).collect()
         } else {
             Vec::new()
         };
@@ -63,17 +65,21 @@ impl Replicator {
             return Err(FrameError::TooLong);
         }
         let claim = status.claim.map(Term::from);
-        let Some(home) = self.homes.insert_remote(topic, now) else {
+        // A node that only hears a question does not ask in turn, or all nodes would make a claim.
+        let is_concerned = claim.is_some() || self.homes.knows(topic);
+        let home = if is_concerned { self.homes.insert_remote(topic, now) } else { None };
+        let Some(home) = home else {
             self.reply_without_home(from, topic, status);
             return Ok(());
         };
         // A claim that only this node's file has may be outdated, so it is not followed yet.
         let is_confirmed = matches!(home.phase, Phase::Asking(_)) && home.claim == claim;
         if let Some(claim) = claim.filter(|it| is_confirmed || is_greater(topic, *it, home.claim)) {
-            self.adopt(now, topic, claim);
+            self.follow_claim(now, topic, from, claim);
         }
         let Some(home) = self.homes.get_mut(topic) else { return Ok(()) };
         let is_same_claim = home.claim == claim;
+        let is_follower = matches!(home.phase, Phase::Following(_));
         let is_from_home = is_same_claim && claim.is_some_and(|claim| claim.primary == from);
         match status.step {
             HomeStep::Asks if self.is_home(topic) => self.await_returning(now, topic, from),
@@ -87,9 +93,30 @@ impl Replicator {
             HomeStep::Tells | HomeStep::Gathers { .. } | HomeStep::Confirms if is_from_home => {
                 self.note_request(now, topic, &status);
             }
+            // The sender may not reach the home.
+            HomeStep::Tells | HomeStep::Gathers { .. } if !is_same_claim && is_follower => {
+                self.tell(now, topic, from, HomeStep::Tells);
+            }
             _ => {}
         }
         Ok(())
+    }
+
+    /// Adopts a claim that has come from another node. The last home may not reach that node, and
+    /// the followers of the last home may not either.
+    fn follow_claim(&mut self, now: Moment, topic: &TopicName, from: NodeId, claim: Term) {
+        let was_home = self.is_home(topic);
+        let last = self.homes.get(topic).and_then(|home| home.claim).map(|it| it.primary);
+        self.adopt(now, topic, claim);
+        if claim.primary == self.me {
+            return;
+        }
+        if was_home {
+            return self.tell_all(now, topic, HomeStep::Tells);
+        }
+        if let Some(last) = last.filter(|last| ![from, claim.primary].contains(last)) {
+            self.tell(now, topic, last, HomeStep::Tells);
+        }
     }
 
     /// Notes the reply to this node's question.
@@ -107,8 +134,8 @@ impl Replicator {
         }
     }
 
-    /// This node's policies give the topic no home, so it works for itself and nobody must wait for
-    /// it. If it gets the policy later, it asks, and the home then gathers again.
+    /// This node has nothing of the topic, or its policies give it no home, so nobody must wait for
+    /// it. If that changes, it asks, and the home then gathers again.
     fn reply_without_home(&mut self, to: NodeId, topic: &TopicName, status: HomeStatus) {
         let step = match status.step {
             HomeStep::Asks => HomeStep::Replies,

@@ -12,18 +12,31 @@ use super::Home;
 use super::nodes::Absence;
 use crate::Replicator;
 use crate::chapter::Term;
-use crate::home_role::{HomeChange, HomeRole, PendingAction};
+use crate::home_role::{HomeChange, HomeRole};
 
 /// Most topics whose homes a node keeps track of because other nodes name them.
 const REMOTE_HOMES_MAX: usize = 1_000_000;
 
+/// Most homes that take the last steps of a planned move at once.
+const MOVING_MAX: usize = 48;
+
+/// After this time such a home lets the next one begin. It may wait for a long job.
+const TURN_MAX: Duration = Duration::from_secs(2);
+
 /// Decides which topics need a home.
-pub struct HomePolicy(Box<dyn Fn(&TopicName) -> bool + Send>);
+pub struct HomePolicy(Option<NeedsHome>);
+
+type NeedsHome = Box<dyn Fn(&TopicName) -> bool + Send>;
 
 impl HomePolicy {
     /// A policy that gives a home to the topics for which `needs_home` is true.
     pub fn new(needs_home: impl Fn(&TopicName) -> bool + Send + 'static) -> Self {
-        Self(Box::new(needs_home))
+        Self(Some(Box::new(needs_home)))
+    }
+
+    /// The policy that gives no topic a home.
+    pub const fn none() -> Self {
+        Self(None)
     }
 }
 
@@ -61,8 +74,14 @@ pub(crate) struct Homes {
     stalls: u64,
     /// The last number that a change or a request has got.
     last_number: u64,
-    /// Whether this node is about to stop.
-    is_stopping: bool,
+    /// Since when this node is about to stop.
+    stopping_since: Option<Moment>,
+    /// Whether its disk refuses publishes.
+    is_disk_full: bool,
+    /// Whether the last reviews have found that it cannot serve as a home.
+    is_unfit: bool,
+    /// The homes that are in the last steps of a planned move, and since when.
+    moving: BTreeMap<TopicName, Moment>,
     next_sweep: Moment,
 }
 
@@ -78,7 +97,19 @@ impl Homes {
     }
 
     fn needs_home(&self, topic: &TopicName) -> bool {
-        self.policy.as_ref().is_some_and(|policy| (policy.0)(topic))
+        self.policy
+            .as_ref()
+            .and_then(|it| it.0.as_ref())
+            .is_some_and(|needs_home| needs_home(topic))
+    }
+
+    pub(super) fn has_policy(&self) -> bool {
+        self.policy.as_ref().is_some_and(|policy| policy.0.is_some())
+    }
+
+    /// Whether this process or the last one has heard of a topic's home.
+    pub(super) fn knows(&self, topic: &TopicName) -> bool {
+        self.by_topic.contains_key(topic) || self.restored.claims.contains_key(topic)
     }
 
     /// The entry of a topic, which is made if need be. `None`: the topic needs no home.
@@ -185,13 +216,9 @@ impl Homes {
         self.last_number
     }
 
-    pub(super) const fn next_change(
-        &mut self,
-        role: HomeRole,
-        action: PendingAction,
-        highest_id: u64,
-    ) -> HomeChange {
-        HomeChange { number: self.next_number(), role, action, stalls: self.stalls, highest_id }
+    /// A change to `role`, with nothing else to do.
+    pub(super) const fn next_change(&mut self, role: HomeRole) -> HomeChange {
+        HomeChange { number: self.next_number(), role, stalls: self.stalls, ..HomeChange::FIRST }
     }
 
     pub(super) const fn stalls(&self) -> u64 {
@@ -208,11 +235,46 @@ impl Homes {
     }
 
     pub(super) const fn is_stopping(&self) -> bool {
-        self.is_stopping
+        self.stopping_since.is_some()
     }
 
-    pub(super) const fn begin_stop(&mut self) {
-        self.is_stopping = true;
+    pub(super) const fn stopping_since(&self) -> Option<Moment> {
+        self.stopping_since
+    }
+
+    pub(super) fn begin_stop(&mut self, now: Moment) {
+        self.stopping_since.get_or_insert(now);
+    }
+
+    pub(super) const fn is_disk_full(&self) -> bool {
+        self.is_disk_full
+    }
+
+    pub(super) const fn set_disk_full(&mut self, is_full: bool) {
+        self.is_disk_full = is_full;
+    }
+
+    /// Notes whether this node can serve as a home. After a change, its homes may move or stay.
+    pub(super) fn note_fitness(&mut self, can_serve: bool) {
+        if std::mem::replace(&mut self.is_unfit, !can_serve) == can_serve {
+            self.mark_all();
+        }
+    }
+
+    /// Returns whether a home may take the last steps of its move now. Its clients wait during
+    /// those, and would wait for all other topics too if these moved at once.
+    pub(super) fn begins_move(&mut self, now: Moment, topic: &TopicName) -> bool {
+        self.moving.retain(|_, since| now.since(*since) < TURN_MAX);
+        let has_turn = self.moving.len() < MOVING_MAX;
+        if has_turn {
+            self.moving.insert(topic.clone(), now);
+        }
+        has_turn
+    }
+
+    /// Notes that the next home has all of a topic.
+    pub(super) fn end_move(&mut self, topic: &TopicName) {
+        self.moving.remove(topic);
     }
 
     /// Returns `true` once in each `period`.

@@ -128,6 +128,7 @@ impl Replicator {
                 || absence.duration(now) >= timeout
                 || absence.is_down() && self.is_replicated(topic)
                 || !self.expects(node)
+                || self.is_hanging(node)
         });
         if let Some(wait) = self.homes.get_mut(topic).and_then(|home| home.phase.wait_mut()) {
             for &node in awaited.keys() {

@@ -23,7 +23,11 @@ impl Replica {
         prior_attempts.retain(|&seq, attempt| {
             let before = known.get(&seq);
             let has_capacity = before.is_some() || known.len() < PRIOR_ATTEMPTS_MAX;
-            let is_new = has_capacity && !done.contains(seq) && attempt.is_after(before);
+            // A delivery that a home has taken back does not count.
+            let is_recalled =
+                before.is_some_and(|it| it.attempts.checked_sub(1) == Some(attempt.attempts));
+            let is_new =
+                has_capacity && !done.contains(seq) && (attempt.is_after(before) || is_recalled);
             if is_new {
                 known.insert(seq, *attempt);
             }

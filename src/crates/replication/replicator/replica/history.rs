@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::Moment;
-use grapevine_storage::{Fingerprint, Position, Span};
+use grapevine_storage::{Fingerprint, Position, RETAINED, Span};
 
 use super::Replica;
 use super::peers::Peer;
@@ -166,7 +166,8 @@ impl Replica {
             1 if term.primary == node => end.seq.min(sent_end),
             _ => sent_end,
         };
-        updates.channels.iter().any(|(name, finished)| {
+        // Any node may end the retention of a replica, when it runs out of space.
+        updates.channels.iter().filter(|(name, _)| ***name != *RETAINED).any(|(name, finished)| {
             let Some(known) = self.state.channels.get(name) else { return false };
             let last_unknown = finished.without(known).iter().last();
             // A deleted channel has finished all records that there will ever be.

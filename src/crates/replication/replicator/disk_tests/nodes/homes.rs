@@ -16,6 +16,7 @@ pub(super) struct HomeState {
     pub(super) has_policy: bool,
     saved: SavedHomes,
     role: HomeRole,
+    action: PendingAction,
     /// Bytes of messages that it never gets exported.
     stuck_bytes: u64,
     /// Whether its consumers never answer.
@@ -54,11 +55,25 @@ fn topic() -> TopicName {
 impl Nodes {
     /// Sets the policy at these nodes at once. If only one has it, that becomes the home.
     pub(crate) fn set_home_policy(&mut self, indexes: &[usize]) {
+        // The hash of the topic would choose among the nodes that take connections.
+        let Some(&first) = indexes.first() else { return };
+        let has_home = self.nodes.iter().any(|node| node.homes.has_policy);
+        self.note_connections(first, has_home);
         for &index in indexes {
             self.nodes[index].homes.has_policy = true;
             self.begin_homes(index);
         }
         self.work();
+        self.note_connections(first, true);
+        self.work();
+    }
+
+    /// Tells a node whether it can connect to the others.
+    fn note_connections(&mut self, index: usize, have_opened: bool) {
+        for other in self.running() {
+            let core = self.nodes[index].core.as_mut().unwrap();
+            core.note_connection(NodeId(other as u64), have_opened);
+        }
     }
 
     pub(super) fn begin_homes(&mut self, index: usize) {
@@ -81,7 +96,9 @@ impl Nodes {
         match output {
             Output::HomeChanged { topic, change: HomeChange { number, role, action, .. } } => {
                 node.homes.role = role;
+                node.homes.action = action;
                 let progress = HomeProgress {
+                    can_export: true,
                     change: number,
                     has_in_flight: node.homes.has_in_flight,
                     unexported_bytes: node.homes.stuck_bytes,
@@ -103,6 +120,11 @@ impl Nodes {
         self.nodes[index].homes.role
     }
 
+    /// Whether a home that moves has set a time at which it takes messages back from consumers.
+    pub(crate) fn will_recall(&self, index: usize) -> bool {
+        matches!(self.nodes[index].homes.action, PendingAction::Copy { by: Some(_), .. })
+    }
+
     pub(crate) fn warnings(&self, index: usize) -> &[NodeId] {
         &self.nodes[index].homes.warnings
     }
@@ -115,6 +137,16 @@ impl Nodes {
     /// Lets the consumers of a node hold their messages, from its next role on.
     pub(crate) fn hold_messages(&mut self, index: usize) {
         self.nodes[index].homes.has_in_flight = true;
+    }
+
+    pub(crate) fn fill_disk(&mut self, index: usize) {
+        self.nodes[index].core.as_mut().unwrap().set_disk_full(self.now, true);
+        self.work();
+    }
+
+    /// Tells a home that it has stored a message.
+    pub(crate) fn use_home(&mut self, index: usize) {
+        self.nodes[index].core.as_mut().unwrap().note_home_used(&topic());
     }
 
     /// The first step of a stop. Gossip says nothing of it.
@@ -175,6 +207,15 @@ impl Nodes {
     pub(crate) fn cut(&mut self, index: usize, other: usize) {
         self.tell(other, Input::StreamLost(NodeId(index as u64)));
         self.tell(index, Input::StreamLost(NodeId(other as u64)));
+    }
+
+    /// Lets two nodes find each other again.
+    pub(crate) fn reconnect(&mut self, index: usize, other: usize) {
+        self.tell_members();
+        for (from, to) in [(index, other), (other, index)] {
+            let epoch = self.nodes[to].epoch;
+            self.tell(from, Input::StreamOpened { node: NodeId(to as u64), epoch });
+        }
     }
 
     /// Lets a node lose another one, which still runs and is a member for all others.

@@ -1,0 +1,99 @@
+//! The rule H8: topics go on at the healthy nodes while one node is sick.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Result;
+use crate::oracle::Rule;
+use crate::plan::{BrokerPlan, DiskTrouble, Fault, Partition, Plan};
+use crate::world::nanos;
+
+const GOES_ON: Rule = Rule::new("H8", "goes-on");
+
+/// What a failover adds to `takeover_after`, if a disk hangs and messages have replicas.
+const FAILOVER_MAX: Duration = Duration::from_secs(5);
+
+/// What other faults add to twice that time. A stream stalls for 10 s before it ends.
+const PAUSE_EXTRA_MAX: Duration = Duration::from_secs(12);
+
+/// When each topic has last made progress, in ns of the run.
+#[derive(Debug)]
+pub(crate) struct Progress {
+    sick_node: usize,
+    wait_max: u64,
+    pause_max: u64,
+    acknowledged_at: BTreeMap<u32, u64>,
+    delivered_at: BTreeMap<u32, u64>,
+}
+
+/// The one node that a fault concerns.
+fn node_of(fault: &Fault) -> Option<usize> {
+    match fault {
+        Fault::Partition(Partition::Split(groups)) => match groups.as_slice() {
+            [group] if group.len() == 1 => Some(group[0]),
+            _ => None,
+        },
+        Fault::Disk { node, trouble: DiskTrouble::Hangs | DiskTrouble::Full }
+        | Fault::Firewall { node }
+        | Fault::Crash { node, .. } => Some(*node),
+        _ => None,
+    }
+}
+
+impl Progress {
+    /// `None` unless one node of a run is sick, and the others have all that they need to go on.
+    pub(crate) fn of(plan: &Plan, broker: &BrokerPlan) -> Option<Self> {
+        let faults = || plan.faults.iter().map(|timed| &timed.fault);
+        let sick_node = node_of(faults().next()?)?;
+        let is_busy = broker.publish >= 5.0 && broker.consumers > 0 && broker.requeue <= 0.1;
+        let applies = broker.homes.is_some()
+            && is_busy
+            && !broker.has_requests()
+            && plan.nodes > broker.min_replicas.max(2)
+            && faults().all(|fault| node_of(fault) == Some(sick_node));
+        let hangs =
+            |fault: &Fault| matches!(fault, Fault::Disk { trouble: DiskTrouble::Hangs, .. });
+        let pause_max = nanos(broker.takeover_after * 2 + PAUSE_EXTRA_MAX);
+        let wait_max = if broker.replicas > 1 && faults().all(hangs) {
+            nanos(broker.takeover_after + FAILOVER_MAX)
+        } else {
+            pause_max
+        };
+        let (acknowledged_at, delivered_at) = (BTreeMap::new(), BTreeMap::new());
+        applies.then_some(Self { sick_node, wait_max, pause_max, acknowledged_at, delivered_at })
+    }
+
+    /// Checks and notes the answer to a publish at `node`, which was sent at `sent_at`.
+    pub(crate) fn answered(
+        &mut self,
+        node: usize,
+        topic: u32,
+        is_ok: bool,
+        sent_at: u64,
+        now: u64,
+    ) -> Result {
+        if is_ok {
+            self.acknowledged_at.insert(topic, now);
+        }
+        if node == self.sick_node || now - sent_at <= self.wait_max {
+            return Ok(());
+        }
+        Err(GOES_ON.broken(node, format!("topic={topic} waited={}ms", (now - sent_at) / 1_000_000)))
+    }
+
+    pub(crate) fn delivered(&mut self, topic: u32, now: u64) {
+        self.delivered_at.insert(topic, now);
+    }
+
+    /// Checks a topic to which publishers still send.
+    pub(crate) fn check(&self, topic: u32, now: u64) -> Result {
+        for (what, times) in [("stores", &self.acknowledged_at), ("delivers", &self.delivered_at)] {
+            let last = times.get(&topic).copied().unwrap_or(0);
+            if now - last > self.pause_max {
+                let what = format!("topic={topic} {what}-nothing-since={}ms", last / 1_000_000);
+                return Err(GOES_ON.broken(self.sick_node, what));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,123 @@
+//! Chooses the node that becomes a home. It must be able to store messages, and other nodes must be
+//! able to connect to it.
+//!
+//! Streams open from either side, so a node behind a firewall has them all the same. It cannot tell
+//! that by itself. Each node therefore reports to each other one whether it can connect to it.
+
+use std::cmp::Reverse;
+
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
+use grapevine_protocol::{Moment, TopicName};
+
+use super::{MOVE_REST_BYTES_MAX, Phase};
+use crate::Replicator;
+use crate::frame::{FITNESS_REVISION, Fitness, Payload};
+use crate::replicator::failover::rank_for_topic;
+
+/// A node is out of reach if so many others cannot connect to it. With fewer, publishes go through
+/// a third node.
+const COMPLAINTS_MIN: usize = 2;
+
+impl Replicator {
+    /// Notes whether this node's disk refuses publishes.
+    pub fn set_disk_full(&mut self, now: Moment, is_full: bool) {
+        self.homes.set_disk_full(is_full);
+        self.announce_fitness();
+        self.review_homes(now);
+    }
+
+    /// Notes whether this node can open a connection to another one.
+    pub fn note_connection(&mut self, node: NodeId, has_opened: bool) {
+        if let Some(stream) = self.streams.get_mut(&node) {
+            stream.takes_connections = has_opened;
+            self.announce_fitness();
+        }
+    }
+
+    /// Whether any topic has a home, or could have one.
+    pub fn may_have_homes(&self) -> bool {
+        self.homes.has_policy()
+    }
+
+    /// Whether other nodes cannot connect to this one.
+    pub fn takes_no_connections(&self) -> bool {
+        let complaints =
+            self.streams.values().filter(|it| !it.fitness.connects_to_receiver).count();
+        complaints > 0 && complaints >= COMPLAINTS_MIN.min(self.streams.len())
+    }
+
+    /// Whether this node could serve as a home.
+    pub(super) fn can_serve(&self) -> bool {
+        mutant!(ChoosesAnyHome, return true);
+        !self.homes.is_disk_full() && !self.takes_no_connections()
+    }
+
+    /// Sends this node's fitness to the nodes for which it has changed.
+    pub(in crate::replicator) fn announce_fitness(&mut self) {
+        if !self.may_have_homes() {
+            return;
+        }
+        let can_serve = self.can_serve();
+        self.homes.note_fitness(can_serve);
+        let homes = self.home_count();
+        for node in self.nodes_in_reach() {
+            let stream = self.streams.get_mut(&node).expect("it is in reach");
+            let fitness =
+                Fitness { can_serve, homes, connects_to_receiver: stream.takes_connections };
+            let is_new = std::mem::replace(&mut stream.sent_fitness, fitness) != fitness;
+            if is_new && stream.revision >= FITNESS_REVISION {
+                self.send_about_node(node, Payload::Fitness(fitness));
+            }
+        }
+    }
+
+    pub(in crate::replicator) fn receive_fitness(&mut self, from: NodeId, fitness: Fitness) {
+        let stream = self.streams.get_mut(&from).expect("the frame has come on it");
+        let before = std::mem::replace(&mut stream.fitness, fitness);
+        if before.connects_to_receiver != fitness.connects_to_receiver {
+            self.announce_fitness();
+        }
+        self.homes.mark_unsettled();
+    }
+
+    fn home_count(&self) -> u32 {
+        let led = self.homes.iter().filter(|(_, home)| matches!(home.phase, Phase::Leading(_)));
+        u32::try_from(led.count()).unwrap_or(u32::MAX)
+    }
+
+    /// The other nodes that could serve as a home.
+    pub(super) fn possible_homes(&self, now: Moment) -> Vec<NodeId> {
+        let mut nodes = self.available_nodes(now);
+        nodes.retain(|node| {
+            let stream = &self.streams[node];
+            let can_serve = stream.fitness.can_serve && stream.takes_connections;
+            self.is_connected(*node)
+                && !stream.is_silent
+                && !self.crash_loops.has(now, *node)
+                && (can_serve || mutant!(ChoosesAnyHome))
+        });
+        nodes
+    }
+
+    /// The first home of a topic. The hash spreads the topics, and nodes that choose at the same
+    /// time choose the same one.
+    pub(super) fn first_home(&self, now: Moment, topic: &TopicName) -> NodeId {
+        let me = (self.can_serve() && !self.is_leaving()).then_some(self.me);
+        let nodes = self.possible_homes(now).into_iter().chain(me);
+        nodes.max_by_key(|node| rank_for_topic(topic, *node)).unwrap_or(self.me)
+    }
+
+    /// The one of `nodes` to which a home moves: one that lacks little of the topic, and among
+    /// those the one with the fewest homes. It counts as having one more from now on.
+    pub(super) fn next_home(&mut self, topic: &TopicName, nodes: &[NodeId]) -> Option<NodeId> {
+        let best = nodes.iter().copied().min_by_key(|node| {
+            let lacking = self.bytes_lacking(topic, *node, true);
+            let long_copy = if lacking > MOVE_REST_BYTES_MAX { lacking } else { 0 };
+            (long_copy, self.streams[node].fitness.homes, Reverse(rank_for_topic(topic, *node)))
+        })?;
+        let fitness = &mut self.streams.get_mut(&best)?.fitness;
+        fitness.homes = fitness.homes.saturating_add(1);
+        Some(best)
+    }
+}

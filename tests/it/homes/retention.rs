@@ -1,0 +1,87 @@
+//! Retained messages, and their replay, move with the home.
+
+use std::time::Duration;
+
+use super::{Homed, assert_delivers, home_among, is_repeat};
+use crate::support::{Frame, Nsqd, Trouble, assert_says, eventually, for_a_while};
+
+const RETENTION: &str = "[[policy]]\ntopic = '*'\nretention = '1h'\n";
+
+/// The messages that [`three_nodes`] has passed through.
+const FIRST: [&str; 3] = ["through 0", "through 1", "through 2"];
+
+fn three_nodes(flags: &[&str]) -> Homed {
+    let mut homed = Homed::around(RETENTION, |policy| Nsqd::start(&[flags, &[policy]].concat()));
+    homed.join(flags);
+    homed.join(flags);
+    homed
+}
+
+/// Drains the home until it has nothing left, and returns the next one.
+fn move_home(homed: &Homed) -> usize {
+    let home = homed.node(home_among(&homed.cluster, &[0, 1, 2]));
+    home.post_ok("/drain", b"");
+    eventually("it is drained", || home.get("/drain").json()["drained"] == true);
+    assert!(home.get("/drain").json()["retained"].as_array().is_none_or(Vec::is_empty));
+    home.post_ok("/undrain", b"");
+    home_among(&homed.cluster, &[0, 1, 2])
+}
+
+#[test]
+fn a_replay_delivers_each_message_once_and_in_order_however_often_the_home_has_moved() {
+    for replicas in ["-replicas=1", "-replicas=2"] {
+        let homed = three_nodes(&[replicas]);
+        let mut all = FIRST.to_vec();
+        for body in ["a", "b", "c"] {
+            let home = homed.node(move_home(&homed));
+            assert!(!is_repeat(home, body));
+            assert_delivers(home, &[body]);
+            all.push(body);
+        }
+        assert_says(homed.node(0), "seek t/c oldest", 0, "");
+        assert_delivers(homed.node(0), &all);
+    }
+}
+
+#[test]
+fn a_replay_goes_on_at_the_next_home() {
+    let homed = three_nodes(&[]);
+    assert_says(homed.node(0), "seek t/c oldest", 0, "");
+    let mut first = homed.node(0).consumer("t", "c", 1);
+    let (id, _, body) = first.message();
+    assert_eq!(body, FIRST[0]);
+    first.command("RDY 0", None);
+    first.command(&format!("FIN {id}"), None);
+    homed.node(0).wait_for_stat("t", "c", "in_flight_count", 0);
+    let home = homed.node(move_home(&homed));
+    let mut consumer = home.consumer("t", "c", 1);
+    assert_eq!([consumer.take(), consumer.take()], FIRST[1..]);
+    assert_eq!(consumer.frame_or_silence(Duration::from_millis(200)), Frame::Silence);
+}
+
+#[test]
+fn a_write_that_fails_at_a_replica_does_not_end_the_retention() {
+    let disk = Trouble::new("DISK_FULL");
+    let flags = ["-replicas=2", "-takeover-after=1s"];
+    let mut homed = Homed::around(RETENTION, |it| Nsqd::start(&[flags[0], flags[1], it]));
+    homed.join(&flags);
+    let replica = &mut homed.cluster.nodes[1];
+    disk.give_to(replica);
+    replica.restart();
+    assert_says(homed.node(0), "status -wait", 0, "");
+
+    disk.begin();
+    let is_failing = || homed.node(1).get("/ping").status != 200;
+    assert!(!is_repeat(homed.node(0), "last"));
+    eventually("a write fails", is_failing);
+    for_a_while(Duration::from_secs(2), "the disk is full", is_failing);
+    disk.end();
+    assert_says(homed.node(0), "status -wait", 0, "");
+
+    homed.cluster.nodes[0].kill();
+    home_among(&homed.cluster, &[1]);
+    eventually("the replay", || {
+        homed.node(1).post("/channel/seek?topic=t&channel=c&to=oldest", b"").json()["waiting"] == 3
+    });
+    assert_delivers(homed.node(1), &[FIRST[0], FIRST[1], "last"]);
+}

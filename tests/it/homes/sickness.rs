@@ -1,0 +1,79 @@
+//! A home that cannot work gives up its topics.
+
+use super::{Homed, home_among, is_home, is_repeat};
+use crate::support::{Frame, Nsqd, Trouble, assert_says, eventually, tool};
+
+const FLAGS: [&str; 2] = ["-replicas=2", "-takeover-after=1s"];
+
+/// Three nodes with replicas. The home has the trouble.
+fn with_trouble_at_home(trouble: &Trouble) -> Homed {
+    let mut homed = Homed::around("", |policy| trouble.node_with(&[FLAGS[0], FLAGS[1], policy]));
+    homed.join(&FLAGS);
+    homed.join(&FLAGS);
+    homed.wait_for_replicas();
+    homed
+}
+
+/// Publishes as a client does that repeats what got no `OK`.
+fn publish(node: &Nsqd, body: &str) {
+    eventually("it is stored", || node.post("/pub?topic=t", body.as_bytes()).status == 200);
+}
+
+/// The next `count` messages, without those that may come again because they were finished last.
+fn next_messages(node: &Nsqd, count: usize) -> Vec<String> {
+    let mut consumer = node.consumer("t", "c", 1);
+    let bodies = std::iter::repeat_with(|| consumer.take());
+    let is_old = |body: &str| body.starts_with("replicated") || body.starts_with("through");
+    bodies.filter(|body| !is_old(body)).take(count).collect()
+}
+
+#[test]
+fn a_home_whose_disk_hangs_is_replaced_and_takes_part_again_afterwards() {
+    let disk = Trouble::new("HANGS=\".seg\"");
+    let homed = with_trouble_at_home(&disk);
+    publish(homed.node(1), "before");
+    disk.begin();
+    publish(homed.node(1), "during");
+    home_among(&homed.cluster, &[1, 2]);
+    assert_eq!(next_messages(homed.node(2), 2), ["before", "during"]);
+
+    assert_eq!(homed.node(0).get("/health/ready").status, 503);
+    assert_eq!(homed.node(0).post("/pub?topic=t", b"refused").status, 503);
+    assert_says(homed.node(1), "status", 1, "the disk does not answer");
+    homed.node(0).post_ok("/drain", b"");
+    assert_eq!(homed.node(0).post("/undrain", b"").json()["message"], "DISK_HANGS");
+
+    disk.end();
+    eventually("the drain ends", || homed.node(0).post("/undrain", b"").status == 200);
+    publish(homed.node(0), "after");
+    assert!(is_repeat(homed.node(0), "during"));
+    assert_eq!(next_messages(homed.node(0), 1), ["after"]);
+    eventually("all is well", || tool(homed.node(1), "status").0 == Some(0));
+}
+
+#[test]
+fn a_home_whose_disk_is_full_moves() {
+    let disk = Trouble::new("DISK_FULL");
+    let homed = with_trouble_at_home(&disk);
+    publish(homed.node(1), "before");
+    disk.begin();
+    publish(homed.node(1), "during");
+    assert_eq!(next_messages(homed.node(2), 2), ["before", "during"]);
+    assert!(!is_home(homed.node(0)));
+}
+
+#[test]
+fn publishers_that_wait_at_a_home_whose_disk_hangs_lose_their_connections() {
+    let disk = Trouble::new("HANGS=\".seg\"");
+    let homed = with_trouble_at_home(&disk);
+    let mut clients = [homed.node(0).client(), homed.node(0).client()];
+    disk.begin();
+    // One is inside the write, and the other one waits behind it.
+    for (client, body) in clients.iter_mut().zip([b"a", b"b"]) {
+        client.command("PUB t", Some(body));
+    }
+    for client in &mut clients {
+        assert_eq!(client.frame(), Frame::Closed);
+    }
+    disk.end();
+}
