@@ -9,6 +9,8 @@ name: grapevine
 
 x-node: &node
   build: { context: .., dockerfile: deploy/Dockerfile }
+  # A stop may need 24 s to move the node's homes.
+  stop_grace_period: 30s
   command:
     - /nsqd
     - -data-path=/data
