@@ -6,14 +6,16 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from all_well import AllWell
 from consumers import Client, consumers_of
 from failovers import scattered
 from ledger import Ledger
 from manual import Manual
 from nodes import HTTP, Failure, Node, create_queues, running_cluster, wait_for
-from plan import EVENTS, LATE, ORDERS, Plan
+from plan import EVENTS, LATE, ORDERS, SICKNESSES, Plan
 from publishers import Publisher
 from replicas import wait_until_settled
+from sickness import build_library
 from steps import Operator
 from verdict import Verdict, lost
 from wire import request
@@ -29,16 +31,19 @@ class Episode:
         self.ledger = Ledger()
         self.violations: list[str] = []
         self.summary = ""
+        self.periods_well = 0
 
     def run(self, program: Path, folder: Path) -> None:
         plan = self.plan
         nodes: Sequence[Node] = []
         flags = plan.flags()
+        spares = len(flags) - plan.size
+        library = build_library(folder) if any(step.kind in SICKNESSES for step in plan.steps) else None
         try:
-            with running_cluster(program, folder, flags, "gateway" in plan.features, len(flags) - plan.size) as nodes:
+            with running_cluster(program, folder, flags, "gateway" in plan.features, spares, library) as nodes:
                 manual = Manual(program, nodes, plan.draw("commands"), self.ledger.note)
                 self.prepare(manual.members)
-                self.play(nodes, manual)
+                self.play(nodes, manual, AllWell(program, self.ledger, manual.members))
         except Failure as failure:
             self.violations.append(f"{failure.kind}: {failure}")
         if not self.plan.has_home():
@@ -49,6 +54,7 @@ class Episode:
         if not acknowledged:
             self.violations.append("stuck: no publish was acknowledged")
         self.summary = f"{self.ledger.now():.0f} s, {acknowledged} messages, {len(self.ledger.deliveries)} deliveries"
+        self.summary += f", {self.periods_well} times all well for 30 s"
         self.summary += "".join(f"; excused: {count} {what}" for what, count in verdict.excused.items())
 
     def prepare(self, nodes: Sequence[Node]) -> None:
@@ -63,7 +69,7 @@ class Episode:
             wait_for("all nodes have the policies", obstacle)
         create_queues(nodes, self.plan.queues())
 
-    def play(self, nodes: Sequence[Node], manual: Manual) -> None:
+    def play(self, nodes: Sequence[Node], manual: Manual, all_well: AllWell) -> None:
         """`nodes` has the spares too. The clients of a node work while it is a member."""
         plan, ledger, members = self.plan, self.ledger, manual.members
         consumers = {queue: consumers_of(plan, ledger, nodes, members, queue) for queue in plan.queues()}
@@ -74,11 +80,15 @@ class Episode:
             if plan.has_procedures() and it.topic == EVENTS and it.node in members:
                 it.fill(LARGE_BACKLOG if it.node is fullest else BACKLOG, BACKLOG_PADDING)
         with running([it for clients in consumers.values() for it in clients], self.violations):
-            with running([it.run for it in publishers], self.violations):
+            with running([all_well.watch, *(it.run for it in publishers)], self.violations):
                 operator = Operator(plan, ledger, nodes, manual)
                 for step in plan.steps:
                     operator.perform(step)
                 self.wait_for_publishers(members)
+                if any(step.kind in SICKNESSES for step in plan.steps):
+                    all_well.await_period()
+            self.violations += all_well.violations(list(consumers))
+            self.periods_well = sum(1 for _ in all_well.periods())
             with running(late, self.violations):
                 try:
                     wait_for("all messages are consumed", lambda: self.leftover(members))

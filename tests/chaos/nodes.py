@@ -1,5 +1,6 @@
 """Starts, stops and asks the processes of one cluster on loopback."""
 
+import os
 import random
 import shutil
 import signal
@@ -57,6 +58,9 @@ class Node:
         self.process: subprocess.Popen[bytes] | None = None
         # Counts the disks that it lost. With a new one it is another writer.
         self.disk = 0
+        # The library of sickness.py, if the node gets it, and the stem of the files that switch it on.
+        self.preload: Path | None = None
+        self.sickness = folder / f"{name}-has"
         self.data.mkdir()
         self.log.touch()
 
@@ -84,8 +88,9 @@ class Node:
         wait_for(f"{self.name} accepts {method} {path}", obstacle)
 
     def start(self) -> None:
+        env = {**os.environ, "LD_PRELOAD": str(self.preload), "SICKNESS": str(self.sickness)} if self.preload else None
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            self.process = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=env)
         self.tell("GET", "/stats")
 
     def check_running(self) -> None:
@@ -159,7 +164,12 @@ def own_network() -> Iterator[str]:
 
 @contextmanager
 def running_cluster(
-    program: Path, folder: Path, flags: Sequence[Sequence[str]], gateway: bool, spares: int = 0
+    program: Path,
+    folder: Path,
+    flags: Sequence[Sequence[str]],
+    gateway: bool,
+    spares: int = 0,
+    preload: Path | None = None,
 ) -> Iterator[list[Node]]:
     """One node for each list of flags. The last `spares` of them are not started, and are no seeds."""
     with own_network() as network, ExitStack() as stack:
@@ -175,6 +185,7 @@ def running_cluster(
             addresses = [f"-{name}-address={host}:{port}" for name, port in ports.items()]
             command = [*common, *addresses, f"-broadcast-address={host}", f"-node-id={number}", *own]
             nodes.append(Node(f"n{number}", host, folder, command))
+            nodes[-1].preload = preload
             stack.callback(nodes[-1].discard)
             if host in started:
                 nodes[-1].start()

@@ -13,6 +13,7 @@ GRAVES = (DEAD, "graves")
 
 PLANNED = ("stop", "drain", "pause")
 FAULTS = ("kill", "freeze", "lost-disk", "damage")
+SICKNESSES = ("hang", "full-disk", "closed-port", "flap", "crash-loop")
 # Those of the manual, each with the number of new nodes that it takes until the cluster has its size again.
 PROCEDURES = {
     "remove": 1,
@@ -23,7 +24,7 @@ PROCEDURES = {
     "rolling-restart": 0,
     "raise-factor": 0,
 }
-KINDS = (*PLANNED, *FAULTS, *PROCEDURES)
+KINDS = (*PLANNED, *FAULTS, *SICKNESSES, *PROCEDURES)
 FEATURES = ("in-order", "once", "dead-letters", "retention", "gateway", "http", "deferred", "requeues", "homes")
 
 STEPS = 6
@@ -126,11 +127,12 @@ def draw_plan(seed: int, episode: int, without: Collection[str]) -> Plan:
 
     unfit = set(without)
     if min_replicas == 1:
-        unfit |= {"lost-disk", "empty-disk", "forget"}
+        unfit |= {"lost-disk", "empty-disk", "forget", "hang", "flap"}
     if durability == "memory":
         unfit.add("damage")  # the writer's files need not have its messages, so nothing says when they are whole
-    mixes = [[*PLANNED, "stop", "drain"], [*PLANNED, "stop", "drain", *FAULTS * 2], [*KINDS, *PROCEDURES, *PROCEDURES]]
-    [wanted] = draw.choices(mixes, [2, 3, 5])
+    planned = [*PLANNED, "stop", "drain"]
+    mixes = [planned, [*planned, *FAULTS * 2], [*PLANNED, *SICKNESSES * 2], [*KINDS, *PROCEDURES, *PROCEDURES]]
+    [wanted] = draw.choices(mixes, [2, 3, 3, 5])
     kinds = [kind for kind in wanted if kind not in unfit] or [kind for kind in KINDS if kind not in unfit]
     if "raise-factor" in kinds and draw.random() < 0.35:
         replicas = 1
@@ -167,13 +169,14 @@ def draw_steps(
         kind = "raise-factor" if factor == 1 else draw.choice(possible)
         factor += kind == "raise-factor"
         paused = draw.choice(["topic", "channel", *([] if kind == "pause" else [None] * 3)])
+        # Over before anyone notices, about when the failover begins, or well after it.
+        lengths = [(0, 1), (2, 6), (8, 11), *([(32, 38)] * 2 if kind in SICKNESSES else [])]
         steps.append(
             Step(
                 kind=kind,
                 node=draw.randrange(size),
                 calm=draw.uniform(1, 3),
-                # Over before anyone notices, about when the failover begins, or well after it.
-                lasts=draw.uniform(*draw.choice([(0, 1), (2, 6), (8, 11)])),
+                lasts=draw.uniform(*draw.choice(lengths)),
                 paused=paused if may_pause else None,
                 restart=draw.choice([None, None, "kill", "stop"]),
                 loses_machine=draw.random() < 0.7 and kind in PROCEDURES and may_lose,

@@ -13,10 +13,11 @@ from failovers import log_sizes
 from ledger import Ledger, Period
 from manual import Manual
 from nodes import Node, create_queues
-from plan import BILLING, ORDERS, PROCEDURES, Plan, Step
+from plan import BILLING, ORDERS, PROCEDURES, SICKNESSES, Plan, Step
 from procedures import Procedures
 from replicas import wait_until_settled, wait_until_whole
 from rot import choose_spot
+from sickness import check_others_went_on, make_sick
 
 
 class Operator:
@@ -70,6 +71,10 @@ class Operator:
                 node.send(signal.SIGCONT)
             case "damage":
                 self.damage(node, step.restart)
+            case kind if kind in SICKNESSES:
+                began = self.ledger.now()
+                make_sick(node, kind, step.lasts, self.draw)
+                check_others_went_on(self.ledger, [it for it in self.nodes if it is not node], began, self.ledger.now())
             case _:
                 time.sleep(step.lasts / 2)
 

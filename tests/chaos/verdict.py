@@ -9,8 +9,8 @@ from ledger import Delivery, Ledger, Message
 from plan import AUDIT, BILLING, GRAVES, ORDERS, Plan, Queue
 
 LOST_DISKS = ("lost-disk", "empty-disk", "forget")
-KILLS = ("kill", "damage+kill", *LOST_DISKS)
-OUTAGES = (*KILLS, "freeze")
+KILLS = ("kill", "damage+kill", "crash-loop", *LOST_DISKS)
+OUTAGES = (*KILLS, "freeze", "hang", "flap")
 
 
 class Verdict:
@@ -81,6 +81,8 @@ class Verdict:
             return "after a try that a lost home did not answer" if is_unclear else None
         if self.happened(LOST_DISKS, message.node, began, ended):
             return "after a lost disk"  # the second went to what is another node
+        if self.happened(["crash-loop"], message.node, began, ended):
+            return "after a failover"  # whose ids only the node that delivers the backlog knows
         if "ok" not in outcomes and outcomes[0] == "refused":
             return "after a refusal"  # which does not count, though its message may be delivered
         # Ids are as durable as messages: a replica may have one that the writer had not written yet.
