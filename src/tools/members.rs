@@ -143,10 +143,12 @@ impl Gone {
                 backlog: Some(backlog),
             });
         }
-        let is_member = |absent: &Absent| members.iter().any(|it| it.node == absent.node);
+        // A node that has just started may list a dead member without its name.
+        let is_running =
+            |absent: &Absent| members.iter().any(|it| it.node == absent.node && !it.is_down());
         let mut absent = heard.iter().filter_map(SurveyedNode::report).flat_map(|it| &it.absent);
         let stopped = absent
-            .find(|it| (it.node == name || it.name_or_id() == name) && !is_member(it))
+            .find(|it| (it.node == name || it.name_or_id() == name) && !is_running(it))
             .ok_or(error)?;
         Ok(Self { id: stopped.node.clone(), name: stopped.name_or_id().to_owned(), backlog: None })
     }
@@ -334,5 +336,15 @@ mod tests {
         assert_eq!(found("pod"), Some("a"));
         assert_eq!(found("n2"), Some("b"));
         assert_eq!(found(""), None);
+    }
+
+    #[test]
+    fn a_dead_member_is_found_by_the_name_that_another_node_knows() {
+        let nameless =
+            Member { node: "a".to_owned(), state: "down".to_owned(), ..Member::default() };
+        let absent = vec![Absent { node: "a".to_owned(), name: "n1:4151".to_owned() }];
+        let report = grapevine_admin::health::Report { absent, ..Default::default() };
+        let heard = SurveyedNode { answer: Some(Ok(report)), ..Default::default() };
+        assert_eq!(Gone::find(&[heard], &[nameless], "n1:4151").unwrap().id, "a");
     }
 }
