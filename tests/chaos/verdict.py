@@ -75,6 +75,8 @@ class Verdict:
     def excuse_for_copy(self, message: Message, first: int, second: int) -> str | None:
         began, ended = message.sends[first].began, message.sends[second].ended
         outcomes = [send.outcome for send in message.sends[first:second]]
+        if set(outcomes) == {"refused"} and self.happened(["full-disk"], None, began, ended):
+            return "after a refusal"  # a full disk may lose the id of a message that was delivered from memory
         if self.plan.has_home():
             # A try without an OK may be on the home alone, while another home takes the next one.
             is_unclear = "ok" not in outcomes and self.happened(OUTAGES, None, began, message.sends[first].ended)
