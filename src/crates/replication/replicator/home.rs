@@ -306,7 +306,10 @@ impl Replicator {
             }
             // The messages of the last process are here.
             None if claim.is_some() => self.claim_for(now, topic, self.me),
-            None => self.claim_for(now, topic, self.first_home(now, topic)),
+            None => {
+                let first = self.new_home(now, topic);
+                self.claim_for(now, topic, first);
+            }
         }
         Some(Review::waiting(HomeRole::Unknown))
     }

@@ -100,12 +100,11 @@ impl Replicator {
         nodes
     }
 
-    /// The first home of a topic. The hash spreads the topics, and nodes that choose at the same
-    /// time choose the same one.
-    pub(super) fn first_home(&self, now: Moment, topic: &TopicName) -> NodeId {
-        let me = (self.can_serve() && !self.is_leaving()).then_some(self.me);
-        let nodes = self.possible_homes(now).into_iter().chain(me);
-        nodes.max_by_key(|node| rank_for_topic(topic, *node)).unwrap_or(self.me)
+    /// The node for which this one makes a claim when there is no home. That is this node if it
+    /// can serve, because it has the topic's clients.
+    pub(super) fn new_home(&mut self, now: Moment, topic: &TopicName) -> NodeId {
+        let others = if self.can_serve() { Vec::new() } else { self.possible_homes(now) };
+        self.next_home(topic, &others).unwrap_or(self.me)
     }
 
     /// The one of `nodes` to which a home moves: one that lacks little of the topic, and among

@@ -337,8 +337,7 @@ impl Replicator {
         let since = *self.follower_mut(topic)?.gone_since.get_or_insert(now);
         if now.since(since) >= timeout {
             sometimes!("home_failed_over");
-            let others = if self.can_serve() { Vec::new() } else { self.possible_homes(now) };
-            let next = self.next_home(topic, &others).unwrap_or(self.me);
+            let next = self.new_home(now, topic);
             self.claim_for(now, topic, next);
             if let Some(leader) = self.leader_mut(topic) {
                 leader.note_replaced(claim);

@@ -55,25 +55,11 @@ fn topic() -> TopicName {
 impl Nodes {
     /// Sets the policy at these nodes at once. If only one has it, that becomes the home.
     pub(crate) fn set_home_policy(&mut self, indexes: &[usize]) {
-        // The hash of the topic would choose among the nodes that take connections.
-        let Some(&first) = indexes.first() else { return };
-        let has_home = self.nodes.iter().any(|node| node.homes.has_policy);
-        self.note_connections(first, has_home);
         for &index in indexes {
             self.nodes[index].homes.has_policy = true;
             self.begin_homes(index);
         }
         self.work();
-        self.note_connections(first, true);
-        self.work();
-    }
-
-    /// Tells a node whether it can connect to the others.
-    fn note_connections(&mut self, index: usize, have_opened: bool) {
-        for other in self.running() {
-            let core = self.nodes[index].core.as_mut().unwrap();
-            core.note_connection(NodeId(other as u64), have_opened);
-        }
     }
 
     pub(super) fn begin_homes(&mut self, index: usize) {
