@@ -204,12 +204,15 @@ const PROOFS: &[(u32, &str, Proof)] = &[
     (47, "each topic gets a second home, and loses it", |s| {
         s.had("drop cut") > 0 && s.had("home serves") >= 6
     }),
+    (48, "three nodes leave while messages are published", |s| {
+        s.began("leave") == 3 && s.broker_metric("acknowledged") > 20
+    }),
 ];
 
 #[test]
 fn the_cases_are_numbered_and_each_says_what_it_is() {
     let files = files();
-    assert_eq!(files.len(), 47);
+    assert_eq!(files.len(), 48);
     for (index, (name, text)) in files.iter().enumerate() {
         assert!(name.starts_with(&format!("{:02}-", index + 1)), "{name}");
         let scenario = Scenario::parse(text, name).unwrap_or_else(|error| panic!("{error}"));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Homed, assert_delivers, home_among, is_repeat};
-use crate::support::{Frame, Nsqd, Trouble, assert_says, eventually, for_a_while};
+use crate::support::{Frame, Nsqd, Trouble, assert_says, eventually, for_a_while, tool};
 
 const RETENTION: &str = "[[policy]]\ntopic = '*'\nretention = '1h'\n";
 
@@ -38,7 +38,8 @@ fn a_replay_delivers_each_message_once_and_in_order_however_often_the_home_has_m
             assert_delivers(home, &[body]);
             all.push(body);
         }
-        assert_says(homed.node(0), "seek t/c oldest", 0, "");
+        // A node refuses this until it knows that the home has all retained messages.
+        eventually("the replay begins", || tool(homed.node(0), "seek t/c oldest").0 == Some(0));
         assert_delivers(homed.node(0), &all);
     }
 }
@@ -74,7 +75,8 @@ fn a_write_that_fails_at_a_replica_does_not_end_the_retention() {
     let is_failing = || homed.node(1).get("/ping").status != 200;
     assert!(!is_repeat(homed.node(0), "last"));
     eventually("a write fails", is_failing);
-    for_a_while(Duration::from_secs(2), "the disk is full", is_failing);
+    let preview = || homed.node(0).get("/channel/seek?topic=t&channel=c&to=oldest").json();
+    for_a_while(Duration::from_secs(2), "the home retains them", || preview()["again"] == 2);
     disk.end();
     assert_says(homed.node(0), "status -wait", 0, "");
 
