@@ -178,8 +178,7 @@ pub(crate) enum HomeStep {
 /// The revision of the frames that this build knows.
 pub(crate) const REVISION: u32 = FITNESS_REVISION;
 
-/// The first revision in which nodes say whether they can be a home, and in which a node that
-/// returns says whether it has anything for a home.
+/// The first revision in which nodes say whether they can be a home.
 pub(crate) const FITNESS_REVISION: u32 = 4;
 
 /// The first revision with the table of known nodes. Release 0.2.0 has revision 2.

@@ -32,7 +32,6 @@ pub(super) struct Follower {
     since: Moment,
     /// The home's request that this node has yet to answer.
     request: Option<u64>,
-    requested_at: Moment,
     reported_at: Option<Moment>,
     ids: IdsSent,
     /// Whether the home has confirmed the answer, on the present stream.
@@ -60,7 +59,6 @@ impl Follower {
         Self {
             since: now,
             request: None,
-            requested_at: now,
             reported_at: None,
             ids: IdsSent::No,
             is_confirmed: false,
@@ -118,7 +116,6 @@ impl Replicator {
         match status.step {
             HomeStep::Gathers { request } => {
                 follower.request = Some(request);
-                follower.requested_at = now;
                 follower.reported_at = None;
                 follower.is_confirmed = false;
             }
@@ -169,11 +166,7 @@ impl Replicator {
             self.read_ids_for_home(topic);
         }
         let left = bytes_left.unwrap_or(0) + progress.map_or(0, |it| it.unexported_bytes);
-        // The home pauses for a node that has anything left, so this one first finds that out.
-        let is_early = now.since(self.follower_mut(topic)?.requested_at) < REPORT_PERIOD;
-        if progress.is_some() || !is_early {
-            self.report_to_home(now, topic, home, (!is_done).then_some(left.max(1)));
-        }
+        self.report_to_home(now, topic, home, (!is_done).then_some(left));
         let has_history = self.has_history_for_home(topic, claim);
         let is_settled =
             is_done && !has_history && is_listed && self.follower_mut(topic)?.request.is_none();

@@ -10,11 +10,11 @@ use grapevine_protocol::{Moment, TopicName};
 use super::ids::IdReplicas;
 use super::relocate::Move;
 use super::wait::Wait;
-use super::{HOME_TIMEOUT_MIN, Home, Phase, Review};
+use super::{HOME_TIMEOUT_MIN, Phase, Review};
 use crate::Replicator;
 use crate::chapter::{Chapter, Term};
 use crate::events::Output;
-use crate::frame::{FITNESS_REVISION, HomeStatus, HomeStep};
+use crate::frame::{HomeStatus, HomeStep};
 use crate::home_role::{HomeRole, PendingAction};
 use crate::known_nodes::NodeStatus;
 use crate::replicator::replica::{Replica, Role};
@@ -141,28 +141,15 @@ impl Replicator {
         }
     }
 
-    /// Asks a node that has joined or come back. The topic pauses if that node is likely to have
-    /// messages, and otherwise only once it reports any.
+    /// Waits for a node that has joined or come back. It may have been the home of another side of
+    /// a partition, and this node cannot tell that before the answer.
     pub(super) fn await_returning(&mut self, now: Moment, topic: &TopicName, node: NodeId) {
-        let is_missed = self.is_missed(topic, node);
-        let Some(leader) = self.leader_mut(topic) else { return };
-        let pauses = leader.wait.is_awaited(node)
-            || (is_missed || !leader.is_serving) && !mutant!(IgnoresReturningNode);
+        let was_awaited = self.leader_mut(topic).is_some_and(|it| it.wait.is_awaited(node));
         self.request_answer(now, topic, node);
-        let Some(leader) = self.leader_mut(topic) else { return };
-        if pauses {
+        if let Some(leader) = self.leader_mut(topic) {
+            mutant!(IgnoresReturningNode && !was_awaited, leader.wait.end(node); return);
             leader.stop_serving();
-        } else {
-            leader.wait.end(node);
         }
-    }
-
-    /// Whether a node is likely to have messages of a topic, or would not say so.
-    fn is_missed(&self, topic: &TopicName, node: NodeId) -> bool {
-        // It may have the replicas of a node that is missing, if it is not that node itself.
-        let is_listed =
-            |home: &Home| !home.missing.is_empty() || home.earlier_homes.contains(&node);
-        self.homes.get(topic).is_some_and(is_listed) || !self.has_revision(node, FITNESS_REVISION)
     }
 
     /// Notes that this node has stored or delivered messages as the home of a topic.
@@ -199,7 +186,6 @@ impl Replicator {
             return;
         };
         let me = self.me;
-        let is_missed = self.is_missed(topic, from);
         let Some(home) = self.homes.get_mut(topic) else { return };
         let Phase::Leading(leader) = &mut home.phase else { return };
         let is_current = |it: &&mut Request| it.number == request || mutant!(CountsOldAnswer);
@@ -209,14 +195,9 @@ impl Replicator {
         }
         if let HomeStep::Works { left, .. } = status.step {
             // A node that was given up is worth waiting for again once it makes progress.
-            let has_news = known.left.replace(left) != Some(left) && (is_missed || left > 0);
-            if has_news && !leader.wait.is_awaited(from) {
+            if known.left.replace(left) != Some(left) && !leader.wait.is_awaited(from) {
                 mutant!(IgnoresReturningNode, return);
-                if home.missing.contains_key(&from) {
-                    leader.wait.resume(now, from, request);
-                } else {
-                    leader.wait.insert(now, from, request);
-                }
+                leader.wait.resume(now, from, request);
                 leader.stop_serving();
             }
             leader.wait.note_left(now, from, request, left);
