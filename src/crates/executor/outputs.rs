@@ -232,8 +232,8 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Whether a replica keeps what its state no longer needs. The state of a topic with a home
-    /// needs the retained records itself, until they expire.
+    /// Whether a replica keeps records that its state does not need. The state of a topic with a
+    /// home needs the retained records itself, until they expire.
     fn keeps_finished(self, chapter: &Chapter) -> bool {
         let replicator = self.host().replicator();
         let is_retained = replicator.finished(chapter).is_some_and(|it| it.contains_key(RETAINED));
