@@ -14,6 +14,8 @@ use crate::support::{Cluster, Frame, Nsqd, Port, RawClient, eventually, policy};
 
 const RULES: &str = "once = '10m'\n[[policy]]\ntopic = '*'\nchannel = 'c'\nin_order = true\n";
 
+const RETENTION: &str = "[[policy]]\ntopic = '*'\nretention = '1h'\n";
+
 /// Nodes whose topic `t` has the ordered channel `c`. The first node is its home.
 struct Homed {
     cluster: Cluster,

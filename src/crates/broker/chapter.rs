@@ -14,7 +14,7 @@ use crate::cursor::ChannelCursor;
 use crate::topic::handover::Handover;
 use crate::topic::replication::ChapterUpdates;
 use crate::topic_log::TopicLog;
-use crate::{Channel, ReplicationHandle, replay_marks};
+use crate::{Channel, ReplicationHandle, repeat_marks, replay_marks};
 
 /// This node's role for a chapter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -72,6 +72,8 @@ pub(crate) struct ChapterInfo {
     retained_from: Option<u64>,
     /// The [marks](crate::replay_marks) of the channels that have replayed the chapter.
     replays: BTreeMap<ChannelName, Vec<ChannelName>>,
+    /// The late messages whose retries are stored too. No replay delivers them.
+    repeats: Ranges,
     updates: ChapterUpdates,
 }
 
@@ -113,6 +115,7 @@ impl ChapterInfo {
             has_less_backlog: began_as_backlog,
             retained_from: None,
             replays: BTreeMap::new(),
+            repeats: Ranges::new(),
             updates: ChapterUpdates::default(),
         }
     }
@@ -120,6 +123,7 @@ impl ChapterInfo {
     /// Takes from the entries of the chapter's state what is retained and replayed.
     pub(crate) fn adopt_history(&mut self, entries: &BTreeMap<ChannelName, Ranges>) {
         self.retained_from = entries.get(RETAINED).map(|done| done.first_missing(0));
+        self.repeats = entries.get(RETAINED).map(repeat_marks::marked).unwrap_or_default();
         let marks = self.listed.keys().map(|name| (name.clone(), replay_marks(entries, name)));
         self.replays = marks.filter(|(_, marks)| !marks.is_empty()).collect();
     }
@@ -128,11 +132,26 @@ impl ChapterInfo {
     pub(crate) fn apply_remote_history(&mut self, name: &ChannelName, done: &Ranges) {
         if **name == *RETAINED {
             self.retained_from = self.retained_from.max(Some(done.first_missing(0)));
+            self.repeats.union(&repeat_marks::marked(done));
         } else if replay_marks::is_mark(name)
             && !self.replays.values().flatten().any(|it| it == name)
         {
             // The last primary began this replay just before it was lost. It ends there.
             self.updates.finished.push((name.clone(), Ranges::all()));
+        }
+    }
+
+    /// The records that no replay delivers.
+    pub(crate) const fn repeats(&self) -> &Ranges {
+        &self.repeats
+    }
+
+    /// Adds to those records, and tells the replicas if they retain the chapter.
+    pub(crate) fn add_repeats(&mut self, repeats: &Ranges) {
+        self.repeats.union(repeats);
+        if self.is_retained() {
+            let name = ChannelName::new(RETAINED).expect("the name is valid");
+            self.updates.finished.push((name, repeat_marks::marks(repeats)));
         }
     }
 
@@ -170,7 +189,9 @@ impl ChapterInfo {
         };
         self.list(channel, high_watermark);
         let mark = replay_marks::mark(channel, wall);
-        self.newly_listed.push((mark.clone(), Ranges::below(first.max(retained_from))));
+        let mut left_out = Ranges::below(first.max(retained_from));
+        left_out.union(&self.repeats);
+        self.newly_listed.push((mark.clone(), left_out));
         self.replays.entry(channel.clone()).or_default().push(mark);
         self.updates.must_save = true;
     }

@@ -5,7 +5,7 @@
 //! before the process has heard of another home.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use grapevine_protocol::Moment;
@@ -23,6 +23,7 @@ pub struct Lease {
     /// In nanoseconds, plus 1; 0: never.
     renewed_at: AtomicU64,
     stalls: AtomicU64,
+    is_suspended: AtomicBool,
 }
 
 impl Lease {
@@ -40,6 +41,12 @@ impl Lease {
         self.stalls.fetch_add(1, Ordering::AcqRel) + 1
     }
 
+    /// Stops or allows the deliveries of topics with chapters. Those of a node that has stepped down
+    /// fail over, so it would deliver what other nodes have finished.
+    pub fn set_suspended(&self, is_suspended: bool) {
+        self.is_suspended.store(is_suspended, Ordering::Release);
+    }
+
     fn holds(&self, stalls: u64, now: Moment) -> bool {
         now < Moment(self.renewed_at.load(Ordering::Acquire)) + LEASE_TIME
             && self.stalls.load(Ordering::Acquire) == stalls
@@ -47,11 +54,11 @@ impl Lease {
 }
 
 /// What a topic may do.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub enum Gate {
-    /// The topic has no home, so it may do everything.
-    #[default]
-    Open,
+    /// The topic has no home, so it may do everything while the lease of the process is not
+    /// suspended.
+    Open(Arc<Lease>),
     /// This node is the home. It stores, as long as the process does not stand still.
     Home {
         /// The lease of the process.
@@ -65,24 +72,39 @@ pub enum Gate {
     Closed,
 }
 
+impl Default for Gate {
+    fn default() -> Self {
+        Self::Open(Arc::default())
+    }
+}
+
 impl Gate {
+    pub(crate) const fn is_open(&self) -> bool {
+        matches!(self, Self::Open(_))
+    }
+
     #[inline] // for each publish
     pub(crate) fn stores(&self, now: Moment) -> bool {
         match self {
-            Self::Open => true,
+            Self::Open(_) => true,
             Self::Home { lease, stalls, .. } => lease.holds(*stalls, now),
             Self::Closed => false,
         }
     }
 
     /// Whether the topic delivers, unless the process has just stood still.
-    pub(crate) const fn may_deliver(&self) -> bool {
-        matches!(self, Self::Open | Self::Home { delivers: true, .. })
+    #[inline] // for each pull
+    pub(crate) fn may_deliver(&self, has_chapters: bool) -> bool {
+        match self {
+            Self::Open(lease) => !(has_chapters && lease.is_suspended.load(Ordering::Acquire)),
+            Self::Home { delivers, .. } => *delivers,
+            Self::Closed => false,
+        }
     }
 
     #[inline] // for each pull
-    pub(crate) fn delivers(&self, now: Moment) -> bool {
-        self.may_deliver() && self.stores(now)
+    pub(crate) fn delivers(&self, now: Moment, has_chapters: bool) -> bool {
+        self.may_deliver(has_chapters) && self.stores(now)
     }
 }
 
@@ -103,7 +125,7 @@ mod tests {
         let gate = home(&lease, 0);
         for now in (0..100).map(|tick| START + TICK * tick) {
             assert_eq!(lease.renew(now), None);
-            assert!(gate.stores(now) && gate.delivers(now + TICK));
+            assert!(gate.stores(now) && gate.delivers(now + TICK, true));
         }
     }
 
@@ -118,10 +140,10 @@ mod tests {
         let gate = home(&lease, 0);
         lease.renew(START);
         let later = START + LEASE_TIME + TICK;
-        assert!(!gate.stores(later) && !gate.delivers(later));
+        assert!(!gate.stores(later) && !gate.delivers(later, true));
         assert_eq!(lease.renew(later), Some(1));
         assert!(!gate.stores(later));
-        assert!(home(&lease, 1).delivers(later));
+        assert!(home(&lease, 1).delivers(later, true));
     }
 
     #[test]
@@ -147,8 +169,16 @@ mod tests {
         let lease: Arc<Lease> = Arc::default();
         lease.renew(START);
         let stores_only = Gate::Home { lease, stalls: 0, delivers: false };
-        assert!(stores_only.stores(START) && !stores_only.delivers(START));
-        assert!(Gate::Open.stores(START) && Gate::Open.delivers(START));
-        assert!(!Gate::Closed.stores(START) && !Gate::Closed.delivers(START));
+        assert!(stores_only.stores(START) && !stores_only.delivers(START, true));
+        assert!(Gate::default().stores(START) && Gate::default().delivers(START, true));
+        assert!(!Gate::Closed.stores(START) && !Gate::Closed.delivers(START, true));
+    }
+
+    #[test]
+    fn a_suspended_lease_stops_only_the_deliveries_of_topics_with_chapters() {
+        let lease = Arc::new(Lease::default());
+        let gate = Gate::Open(Arc::clone(&lease));
+        lease.set_suspended(true);
+        assert!(gate.stores(START) && gate.delivers(START, false) && !gate.delivers(START, true));
     }
 }

@@ -67,6 +67,7 @@ mod pending_messages;
 mod pending_positions;
 mod policy;
 mod policy_change;
+mod repeat_marks;
 mod replay_marks;
 mod replica_log;
 mod steps;

@@ -192,7 +192,7 @@ impl<D: Disk> Topic<D> {
             keys: KeyPolicy::default(),
             dedup: None,
             freed: Vec::new(),
-            gate: Gate::Open,
+            gate: Gate::default(),
             work_before_home: 0,
             channels_at_failover: None,
             is_paused: false,

@@ -28,6 +28,8 @@ enum Work {
     Close(Chapter),
     /// Detach a chapter and remove its files, because the other nodes have forgotten it.
     Remove(Chapter),
+    /// Give a forgotten chapter replicas again, because its topic now retains it at a home.
+    Replicate(Chapter),
 }
 
 impl<H: Host> Executor<'_, H> {
@@ -58,6 +60,9 @@ impl<H: Host> Executor<'_, H> {
                 self.host().replicator().note_home_used(topic.name());
             }
             self.host().replicator().set_ordered(topic.name(), core.may_be_ordered());
+            for name in core.history_to_replicate(self.host().now()) {
+                jobs.push(BackgroundJob(Work::Replicate(Chapter::of(topic.name(), name))));
+            }
             for (name, role) in core.unneeded_chapters(self.host().now()) {
                 let work = if role == PartRole::LocalOnly { Work::Remove } else { Work::Close };
                 jobs.push(BackgroundJob(work(Chapter::of(topic.name(), name))));
@@ -100,6 +105,11 @@ impl<H: Host> Executor<'_, H> {
         match work {
             Work::Restore(chapter) => self.restore_finished(&chapter),
             Work::Remove(chapter) => self.remove(&chapter),
+            Work::Replicate(chapter) => {
+                if let Err(error) = self.replicate_history(&chapter) {
+                    self.host().report_write(&chapter.topic, Some(&error));
+                }
+            }
             Work::Close(chapter) => {
                 if let Err(error) = self.close(&chapter) {
                     self.host().report_write(&chapter.topic, Some(&error));
@@ -111,7 +121,10 @@ impl<H: Host> Executor<'_, H> {
 
 impl BackgroundJob {
     const fn chapter(&self) -> &Chapter {
-        let (Work::Restore(chapter) | Work::Close(chapter) | Work::Remove(chapter)) = &self.0;
+        let (Work::Restore(chapter)
+        | Work::Close(chapter)
+        | Work::Remove(chapter)
+        | Work::Replicate(chapter)) = &self.0;
         chapter
     }
 }

@@ -12,7 +12,9 @@ use grapevine_broker::{KnownChapter, ReplicaLog, Role, Topic};
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::TopicName;
-use grapevine_replication::{Aspect, Chapter, Entry, Input, PauseScope, Queue, Report, Value};
+use grapevine_replication::{
+    Aspect, Chapter, ChapterState, Entry, Input, PauseScope, Queue, Report, Value,
+};
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Ranges};
 use tracing::{error, info, warn};
 
@@ -254,6 +256,24 @@ impl<H: Host> Executor<'_, H> {
         {
             error!(%chapter, %error, "cannot remove a replica");
         }
+    }
+
+    /// Undoes [`forget`](Self::forget) for a chapter whose retained messages must move with the
+    /// topic's home.
+    pub(crate) fn replicate_history(self, chapter: &Chapter) -> io::Result<()> {
+        let Some(Place::Forgotten(topic)) = self.places().get(chapter) else { return Ok(()) };
+        let Some(channels) = topic.stored().lock().entries_of_history(chapter.name()) else {
+            return Ok(());
+        };
+        let factor = self.host().replica_target(topic.name()).factor;
+        let state = ChapterState { channels, ..self.host().replicator().own_state(factor) };
+        // A start removes a folder that neither has a state nor is named by the journal.
+        self.host().write_state(chapter, &state.encode(), true)?;
+        self.close(chapter)?;
+        let Place::Replica(replica) = self.place(chapter)? else { return Ok(()) };
+        self.host().replicator().add_history(self.host().now().mono, chapter, state, replica.end());
+        self.host().wake_driver();
+        Ok(())
     }
 
     /// Attaches a finished chapter to its topic, if it is inactive there. The replicator does not

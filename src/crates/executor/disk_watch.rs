@@ -7,7 +7,7 @@ use grapevine_replication::Input;
 use grapevine_storage::SmallFile;
 use tracing::{info, warn};
 
-use crate::{Executor, Host};
+use crate::{Executor, Host, HostedTopic as _};
 
 /// Time between two calls of [`Executor::note_disk_wait`].
 pub const DISK_WATCH_PERIOD: Duration = Duration::from_millis(250);
@@ -24,7 +24,11 @@ impl<H: Host> Executor<'_, H> {
         if steps_down == replicator.has_stepped_down() {
             return false;
         }
-        let stalls = self.state().homes().interrupt_lease();
+        let lease = self.state().homes().lease();
+        let stalls = lease.interrupt();
+        if steps_down {
+            lease.set_suspended(true);
+        }
         replicator.set_stepped_down(self.host().now().mono, steps_down, stalls);
         drop(replicator);
         self.host().wake_driver();
@@ -38,6 +42,16 @@ impl<H: Host> Executor<'_, H> {
         true
     }
 
+    /// Lets the topics with chapters deliver again, unless the node has stepped down once more.
+    pub(crate) fn rejoin(self) {
+        let replicator = self.host().replicator();
+        self.state().homes().lease().set_suspended(replicator.has_stepped_down());
+        drop(replicator);
+        for topic in self.host().topics().iter().filter(|it| it.flags().is_replicated()) {
+            self.host().with_topic(topic, |core, _, wakes| core.wake_consumers(wakes));
+        }
+    }
+
     /// Follows the space that is left.
     pub(crate) fn review_space(self) {
         let is_full = self.host().is_disk_full();
@@ -45,9 +59,7 @@ impl<H: Host> Executor<'_, H> {
         let now = self.host().now().mono;
         let mut replicator = self.host().replicator();
         replicator.set_disk_full(now, is_full);
-        if is_low {
-            replicator.give_up_history(now);
-        }
+        replicator.set_disk_low(is_low);
         drop(replicator);
         self.host().wake_driver();
     }

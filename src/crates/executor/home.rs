@@ -52,9 +52,8 @@ impl AppliedHomes {
         Some(locked.changes.get(topic).copied().unwrap_or(HomeChange::FIRST))
     }
 
-    /// Closes the gates of all homes. Returns how often the process has stood still by now.
-    pub(crate) fn interrupt_lease(&self) -> u64 {
-        self.lease.interrupt()
+    pub(crate) fn lease(&self) -> &Lease {
+        &self.lease
     }
 
     fn set_busy(&self, topic: &TopicName, is_busy: bool) {
@@ -71,10 +70,10 @@ impl AppliedHomes {
     }
 
     fn gate(&self, change: Option<HomeChange>) -> Gate {
-        let Some(HomeChange { role, stalls, .. }) = change else { return Gate::Open };
         let lease = Arc::clone(&self.lease);
+        let Some(HomeChange { role, stalls, .. }) = change else { return Gate::Open(lease) };
         match role {
-            HomeRole::NoHome => Gate::Open,
+            HomeRole::NoHome => Gate::Open(lease),
             HomeRole::Serves => Gate::Home { lease, stalls, delivers: true },
             HomeRole::StoresOnly => Gate::Home { lease, stalls, delivers: false },
             HomeRole::Unknown | HomeRole::Gathers | HomeRole::Follows(_) => Gate::Closed,

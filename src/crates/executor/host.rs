@@ -109,8 +109,7 @@ pub trait Host {
     /// Whether publishes are refused, because the disk is full or fails.
     fn is_disk_full(&self) -> bool;
 
-    /// Whether the disk is so nearly full that replicas must give up retained messages. A failed
-    /// write alone is no such reason, because they never get them back.
+    /// Whether the disk is too full for replicas of retained messages.
     fn is_disk_low(&self) -> bool;
 
     /// The bytes that are free on it now, whatever `-max-disk-bytes` says.

@@ -42,6 +42,7 @@ impl<H: Host> Executor<'_, H> {
                 self.submit(Input::Finished { chapter, channel, done });
             }
             self.apply_updates(chapter, &listed);
+            self.change(topic, |core, _, _| core.exclude_from_replays(name, done));
         }
     }
 

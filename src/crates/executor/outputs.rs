@@ -75,6 +75,7 @@ impl<H: Host> Executor<'_, H> {
 
             Output::ForgetIds(topic) => self.forget_ids(&topic),
             Output::CheckDisk => self.check_disk(),
+            Output::Rejoined => self.rejoin(),
             Output::Acknowledge { chapter, through, replicas } => {
                 if let Some(waiters) = self.places().waiters(&chapter) {
                     waiters.update(|acknowledged| acknowledged.note(through, replicas));

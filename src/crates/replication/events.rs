@@ -502,6 +502,9 @@ pub enum Output {
     ForgetIds(TopicName),
     /// Write and sync any small file. Answer with [`Input::DiskChecked`], also after an error.
     CheckDisk,
+    /// The node had stepped down, and takes part again. Its topics may deliver the chapters that
+    /// they still have.
+    Rejoined,
 
     /// Answer the publishers of records below `through`.
     Acknowledge {

@@ -106,6 +106,12 @@ pub(crate) enum Payload<'a> {
     ConsumersWait,
     /// Only for nodes that have announced [`FITNESS_REVISION`].
     Fitness(Fitness),
+    // All further kinds are only for nodes that have announced [`HELD_TOPICS_REVISION`].
+    /// The topics with homes of which the sender has something. The last such frame follows the
+    /// first one of a stream, and completes the greeting.
+    HeldTopics { topics: Vec<&'a str>, is_last: bool },
+    /// Whether the sender's disk is too full for replicas of retained messages.
+    DiskLow(bool),
 }
 
 /// How well the sender would do as a home.
@@ -176,7 +182,13 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = FITNESS_REVISION;
+pub(crate) const REVISION: u32 = HELD_TOPICS_REVISION;
+
+/// The first revision in which a node says which homes must wait for it.
+pub(crate) const HELD_TOPICS_REVISION: u32 = 5;
+
+/// Most of those topics in one frame.
+pub(crate) const TOPICS_PER_FRAME_MAX: usize = 256;
 
 /// The first revision in which nodes say whether they can be a home.
 pub(crate) const FITNESS_REVISION: u32 = 4;

@@ -1,6 +1,7 @@
 //! `/channel/seek` moves a channel.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use data_encoding::BASE64;
@@ -8,12 +9,18 @@ use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::task;
+use grapevine_protocol::TopicName;
 use http::Method;
+use tokio::time::{Instant, sleep};
 use tracing::error;
 
 use super::topics::{CHANNEL_NOT_FOUND, topic_of_channel};
 use crate::Node;
 use crate::topic::{SeekError, SeekRequest};
+
+/// Longest time that a seek waits for retained messages to reach their home.
+const HISTORY_WAIT_MAX: Duration = Duration::from_secs(3);
+const HISTORY_CHECK_PERIOD: Duration = Duration::from_millis(20);
 
 /// `POST /channel/seek?topic=T&channel=C&to=...`: moves the channel. `GET` only counts.
 pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Query) -> Outcome {
@@ -21,12 +28,23 @@ pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Q
     let to = query.require("to", "MISSING_ARG_TO")?;
     let target = seek_target(to, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_TO"))?;
     let to = SeekRequest { target, drops: drops(&query)? };
-    if node.registry.replication().lock().core.is_sending_history(topic.name()) {
-        return Err(ApiError::unavailable("RETAINED_MESSAGES_ARE_MOVING"));
-    }
+    await_history(&node, topic.name()).await?;
     let moved = task::blocking(move || topic.replay().seek(&channel, to, method != Method::POST));
     let moved = moved.await.map_err(|_| ApiError::INTERNAL_ERROR)?;
     moved.map(|moved| json(&moved)).map_err(|error| refusal(&error))
+}
+
+/// Waits until the topic's home has the retained messages of this node, since a replay would miss
+/// them. After a move that takes a few round trips, unless many are left to copy.
+async fn await_history(node: &Node, topic: &TopicName) -> Result<(), ApiError> {
+    let deadline = Instant::now() + HISTORY_WAIT_MAX;
+    while node.registry.replication().lock().core.is_sending_history(topic) {
+        if Instant::now() >= deadline {
+            return Err(ApiError::unavailable("RETAINED_MESSAGES_ARE_MOVING"));
+        }
+        sleep(HISTORY_CHECK_PERIOD).await;
+    }
+    Ok(())
 }
 
 /// The parameter `drop`: whether unfinished messages before a place go.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Homed, RULES, assert_delivers, home_among, is_home, is_repeat};
+use super::{Homed, RETENTION, RULES, assert_delivers, home_among, is_home, is_repeat};
 use crate::support::{
     Cluster, Frame, Nsqd, assert_says, eventually, eventually_ok, set_policy, tool,
 };
@@ -154,7 +154,9 @@ fn a_node_that_starts_alone_waits_only_once_for_the_last_home() {
 
 #[test]
 fn a_late_message_whose_retry_the_home_has_stored_is_not_delivered() {
-    let mut homed = Homed::with(1, &["-takeover-after=2s"]);
+    let flag = "-takeover-after=2s";
+    let mut homed = Homed::around(RETENTION, |policy| Nsqd::start(&[flag, policy]));
+    homed.join(&[flag]);
     assert!(!is_repeat(homed.node(1), "late") && !is_repeat(homed.node(1), "retried"));
     homed.cluster.nodes[0].kill();
     home_among(&homed.cluster, &[1]);
@@ -169,6 +171,13 @@ fn a_late_message_whose_retry_the_home_has_stored_is_not_delivered() {
     while consumer.take() != "late" {}
     assert!(!is_repeat(homed.node(1), "last"));
     assert_eq!(consumer.take(), "last");
+
+    // Nor does a replay deliver it, also at the next home.
+    drop(consumer);
+    homed.node(1).post_ok("/drain", b"");
+    eventually("it is drained", || homed.node(1).get("/drain").json()["drained"] == true);
+    assert_says(homed.node(0), "seek t/c oldest", 0, "");
+    assert_delivers(homed.node(0), &["through 0", "through 1", "late", "retried", "last"]);
 }
 
 #[test]

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use super::{Homed, assert_delivers, home_among, is_repeat};
-use crate::support::{Frame, Nsqd, Trouble, assert_says, eventually, for_a_while, tool};
-
-const RETENTION: &str = "[[policy]]\ntopic = '*'\nretention = '1h'\n";
+use super::{Homed, RETENTION, assert_delivers, home_among, is_repeat};
+use crate::support::{Cluster, Frame, Nsqd, Trouble, assert_says, eventually, for_a_while};
 
 /// The messages that [`three_nodes`] has passed through.
 const FIRST: [&str; 3] = ["through 0", "through 1", "through 2"];
@@ -38,8 +36,7 @@ fn a_replay_delivers_each_message_once_and_in_order_however_often_the_home_has_m
             assert_delivers(home, &[body]);
             all.push(body);
         }
-        // A node refuses this until it knows that the home has all retained messages.
-        eventually("the replay begins", || tool(homed.node(0), "seek t/c oldest").0 == Some(0));
+        assert_says(homed.node(0), "seek t/c oldest", 0, "");
         assert_delivers(homed.node(0), &all);
     }
 }
@@ -86,4 +83,26 @@ fn a_write_that_fails_at_a_replica_does_not_end_the_retention() {
         homed.node(1).post("/channel/seek?topic=t&channel=c&to=oldest", b"").json()["waiting"] == 3
     });
     assert_delivers(homed.node(1), &[FIRST[0], FIRST[1], "last"]);
+}
+
+#[test]
+fn messages_that_replicas_have_retained_before_the_topic_had_a_home_move_with_it() {
+    let cluster = Cluster::with(2, &["-replicas=2"]);
+    let [first, second] = [&cluster.nodes[0], &cluster.nodes[1]];
+    assert_says(first, "policy set t retention=1h", 0, "");
+    first.create_channel("t", "c");
+    assert!(!is_repeat(first, "old"));
+    assert_delivers(first, &["old"]);
+    // The chapter ends with its channel, and is then forgotten.
+    first.create_channel("t", "other");
+    first.post_ok("/channel/delete?topic=t&channel=other", b"");
+    let replicas = |node: &Nsqd| node.get("/replicas").text().matches("\"topic\"").count();
+    eventually("no replica is left", || replicas(first) + replicas(second) == 0);
+
+    assert_says(first, "policy set t retention=1h once=1m", 0, "");
+    eventually("it has a replica again", || replicas(second) > 0);
+    first.post_ok("/drain", b"");
+    eventually("it is drained", || first.get("/drain").json()["drained"] == true);
+    assert_says(second, "seek t/c oldest", 0, "");
+    assert_delivers(second, &["old"]);
 }

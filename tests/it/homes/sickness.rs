@@ -77,3 +77,26 @@ fn publishers_that_wait_at_a_home_whose_disk_hangs_lose_their_connections() {
     }
     disk.end();
 }
+
+#[test]
+fn a_node_whose_disk_answers_again_does_not_deliver_what_others_have_finished() {
+    let disk = Trouble::new("HANGS=\".seg\"");
+    let sick = disk.node_with(&FLAGS);
+    let mut other = Nsqd::prepare(&FLAGS);
+    other.set_seeds(vec![sick.gossip()]);
+    other.launch();
+    sick.create_channel("t", "c");
+    sick.post_ok("/pub?topic=t", b"old");
+    eventually("it has a replica", || other.get("/replicas").text().contains("\"t\""));
+    assert_says(&sick, "status -wait", 0, "");
+    let mut waiting = sick.consumer("t", "c", 0);
+
+    disk.begin();
+    let mut publisher = sick.client();
+    publisher.command("PUB unrelated", Some(b"hangs"));
+    assert_eq!(other.consumer("t", "c", 1).take(), "old");
+    waiting.command("RDY 1", None);
+    disk.end();
+    publish(&sick, "new");
+    assert_eq!(waiting.take(), "new");
+}

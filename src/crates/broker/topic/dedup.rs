@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Batch, ChapterName, Disk, IdLine, LogId, Position};
+use grapevine_storage::{Batch, ChapterName, Disk, IdLine, LogId, Position, Ranges};
 
 use crate::dedup::{Dedup, DedupStats, IdSet, LateRepeat, RecordIds, Source};
 use crate::{BatchEnd, Now, Role, Topic};
@@ -80,6 +80,14 @@ impl<D: Disk> Topic<D> {
     /// is a list for each key. A message may be finished only if all later ones in its list are.
     pub fn take_late_repeats(&mut self) -> Vec<Vec<LateRepeat>> {
         self.dedup.as_mut().map(|dedup| dedup.take_late_repeats()).unwrap_or_default()
+    }
+
+    /// Keeps such messages of a chapter out of replays.
+    pub fn exclude_from_replays(&mut self, name: ChapterName, repeats: &Ranges) {
+        let log = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id));
+        if let Some(chapter) = log.and_then(|log| log.chapter.as_mut()) {
+            chapter.add_repeats(repeats);
+        }
     }
 
     /// The channels that have got those retries.

@@ -61,7 +61,7 @@ impl<D: Disk> Topic<D> {
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<Pulled> {
-        if !self.gate.delivers(now.mono) {
+        if !self.delivers(now) {
             // The gate wakes all consumers when it opens.
             return Ok(Pulled::default());
         }
@@ -99,17 +99,18 @@ impl<D: Disk> Topic<D> {
         now: Now,
         wakes: &mut Wakes,
     ) -> bool {
+        let delivers = self.delivers(now);
         let Some(channel) = self.channels.get_mut(channel) else {
             return true;
         };
         channel.expire(now, wakes);
-        !self.gate.delivers(now.mono) || channel.park(consumer)
+        !delivers || channel.park(consumer)
     }
 
     /// Requests a ready notification. Returns whether a message is waiting that no woken consumer
     /// will take. If not, the next such message wakes `consumer`, whether or not it has credit.
     pub fn listen(&mut self, channel: &str, consumer: ConsumerId) -> bool {
-        self.gate.may_deliver()
+        self.may_deliver()
             && self.channels.get_mut(channel).is_some_and(|channel| channel.listen(consumer))
     }
 

@@ -3,7 +3,7 @@
 
 use grapevine_storage::{Disk, LogId};
 
-use crate::{Channel, Gate, Topic, Wakes};
+use crate::{Channel, Gate, Now, Topic, Wakes};
 
 impl<D: Disk> Topic<D> {
     /// Sets whether the topic stores and delivers. All consumers wake up, as after a pause.
@@ -11,13 +11,29 @@ impl<D: Disk> Topic<D> {
         if matches!(gate, Gate::Home { .. }) && !matches!(self.gate, Gate::Home { .. }) {
             self.work_before_home = self.work();
         }
-        let was_open = matches!(std::mem::replace(&mut self.gate, gate), Gate::Open);
-        if was_open && matches!(self.gate, Gate::Open) {
-            return;
+        let stays_open = self.gate.is_open() && gate.is_open();
+        self.gate = gate;
+        if !stays_open {
+            self.wake_consumers(wakes);
         }
+    }
+
+    /// Wakes all consumers, because the gate may have opened.
+    pub fn wake_consumers(&self, wakes: &mut Wakes) {
         for signal in self.channels.values().flat_map(|channel| channel.consumers().signals()) {
             wakes.push(signal);
         }
+    }
+
+    /// Whether the topic delivers, unless the process has just stood still.
+    #[inline] // for each pull
+    pub(crate) fn may_deliver(&self) -> bool {
+        self.gate.may_deliver(self.logs.chapter_count() > 0)
+    }
+
+    #[inline] // for each pull
+    pub(crate) fn delivers(&self, now: Now) -> bool {
+        self.gate.delivers(now.mono, self.logs.chapter_count() > 0)
     }
 
     /// Whether the topic has stored or delivered messages as a home, since its gate was last

@@ -1,14 +1,17 @@
 //! Retention keeps finished messages for a time, so that channels can replay them.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use grapevine_protocol::Moment;
-use grapevine_storage::{Disk, LogId, Position, Record, SegmentInfo};
+use grapevine_protocol::{ChannelName, Moment};
+use grapevine_storage::{
+    ChapterName, Disk, LogId, Position, RETAINED, Ranges, Record, SegmentInfo,
+};
 
+use crate::Topic;
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::{Now, Stamp};
 use crate::topic_log::TopicLog;
-use crate::{Gate, Topic};
 
 /// The retention state of one log.
 #[derive(Debug, Default)]
@@ -61,7 +64,7 @@ impl<D: Disk> Topic<D> {
 
     /// Whether the topic's retained messages belong in chapters, so that they move with its home.
     pub fn retains_in_chapters(&self) -> bool {
-        self.limits.rules().retention.is_some() && !matches!(self.gate, Gate::Open)
+        self.limits.rules().retention.is_some() && !self.gate.is_open()
     }
 
     /// Tells the replicas, with the next updates, which records they need not retain any more.
@@ -76,6 +79,34 @@ impl<D: Disk> Topic<D> {
                 chapter.retain_from(first.seq);
             }
         }
+    }
+
+    /// The chapters that other nodes have forgotten, but that should move with the topic's home.
+    /// They were finished before the topic had a home, or under release 0.2.0.
+    pub fn history_to_replicate(&mut self, now: Now) -> Vec<ChapterName> {
+        if !self.retains_in_chapters() || self.durable_channels().next().is_none() {
+            return Vec::new();
+        }
+        let mut names = Vec::new();
+        for id in self.logs.oldest_first(|_, log| log.role() == Some(Role::LocalOnly)) {
+            let end = self.end_of(id);
+            // A replay that is under way ends first.
+            if self.floor(id) >= end && self.retained_from(id, end, now) < end {
+                names.extend(self.logs.get(id).and_then(|log| Some(log.chapter.as_ref()?.name)));
+            }
+        }
+        names
+    }
+
+    /// The entries of a new state for such a chapter. Its channels have finished all records.
+    pub fn entries_of_history(&self, name: ChapterName) -> Option<BTreeMap<ChannelName, Ranges>> {
+        let log = self.logs.get(self.logs.id_of(name)?)?;
+        let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
+        let finished = Ranges::below(log.records.end().seq);
+        let mut entries = BTreeMap::from_iter(durable.map(|it| (it.clone(), finished.clone())));
+        let retained = ChannelName::new(RETAINED).expect("the name is valid");
+        entries.insert(retained, Ranges::below(log.records.start().seq));
+        (entries.len() > 1 && log.role() == Some(Role::LocalOnly)).then_some(entries)
     }
 
     /// Number of finished messages that only retention keeps, and that do not move with a home.

@@ -73,6 +73,8 @@ pub(crate) struct Step {
     to: Position,
     next: Position,
     end: Position,
+    /// The records that the channel does not get again.
+    repeats: Ranges,
 }
 
 impl Seek {
@@ -173,7 +175,7 @@ impl<D: Disk> Topic<D> {
                 passed = passed.saturating_sub(skipped + finished);
                 waiting -= cursor.depth();
             }
-            waiting = waiting + step.end.seq - step.to.seq;
+            waiting += step.end.seq - step.to.seq - step.repeats.count(step.to.seq, step.end.seq);
             dropped += passed;
         }
         for (_, pending) in channel.pending().iter() {
@@ -244,7 +246,8 @@ impl<D: Disk> Topic<D> {
             let to = search.from.max(log.records.start()).min(log.high_watermark);
             let end = log.high_watermark;
             let next = channel.cursors().get(id).map_or(end, |cursor| cursor.next);
-            (seek.drops || to < next).then_some((id, Step { to, next, end }))
+            let repeats = log.chapter.as_ref().map(|it| it.repeats().clone()).unwrap_or_default();
+            (seek.drops || to < next).then_some((id, Step { to, next, end, repeats }))
         });
         steps.collect()
     }
@@ -270,6 +273,9 @@ impl ChannelCursor {
         self.deferred_from = step.end;
         // The other nodes still have these records as finished, so a failover ends the replay.
         self.elsewhere = self.elsewhere.without(&Ranges::from_iter([(step.to.seq, u64::MAX)]));
+        if !step.repeats.is_empty() {
+            self.finish_elsewhere(&step.repeats);
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::Moment;
+use grapevine_storage::RETAINED;
 
 use super::Replicator;
 use super::publish::InSync;
@@ -27,6 +28,9 @@ const LATE_TIMEOUTS_MAX: u32 = 5;
 /// A chapter ends when its state has more ranges of finished records, because each save writes all
 /// of them.
 const OPEN_RANGES_MAX: usize = 1 << 18;
+
+/// A chapter of retained messages ends at this size while one of its replicas is short of space.
+const LOW_DISK_BYTES_MAX: u64 = 1 << 20;
 
 /// An event that may end a chapter.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +60,10 @@ impl Replicator {
         let Writing::Open { since, min_replicas } = replica.writing() else { return false };
         let in_sync = match occasion {
             Occasion::NewTerm | Occasion::HomeElsewhere => return true,
-            Occasion::Round => return replica.state().range_count() > OPEN_RANGES_MAX,
+            Occasion::Round => {
+                return replica.state().range_count() > OPEN_RANGES_MAX
+                    || self.fills_low_disk(replica);
+            }
             Occasion::Acknowledgement(in_sync) => in_sync,
         };
         if self.leaving_for(&chapter.topic) != Leaving::No {
@@ -88,6 +95,16 @@ impl Replicator {
             || in_sync.passed_over.iter().any(|node| !self.is_only_late(now, replica, *node))
             || self.breaks_colocation(now, chapter, replica)
             || self.should_leave_zone(now, chapter, nodes)
+    }
+
+    /// Whether a node that is short of space stores a chapter mostly for its retained messages. It
+    /// can drop only a chapter that has ended.
+    fn fills_low_disk(&self, replica: &Replica) -> bool {
+        let end = replica.end();
+        end.offset >= LOW_DISK_BYTES_MAX
+            && replica.in_sync().iter().any(|node| self.has_low_disk(*node))
+            && replica.state().channels.contains_key(RETAINED)
+            && replica.state().first_unfinished(0, end.seq) > end.seq / 2
     }
 
     /// Whether an in-sync replica that publishers do not wait for is worth keeping all the same.

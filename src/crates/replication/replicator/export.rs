@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Position, PriorAttempts, RETAINED, Ranges};
+use grapevine_storage::{Position, PriorAttempts};
 
 use super::Replicator;
 use super::replica::Replica;
@@ -17,13 +17,33 @@ use crate::chapter::{Chapter, ChapterState, Term};
 impl Replicator {
     /// Names a chapter for exported messages of `topic`. Also returns its state, without channels.
     pub fn name_export(&mut self, topic: &TopicName, factor: u8) -> (Chapter, ChapterState) {
-        let state = ChapterState {
+        (self.next_chapter(topic), self.own_state(factor))
+    }
+
+    /// The state of a chapter that only this node has, without channels.
+    pub fn own_state(&self, factor: u8) -> ChapterState {
+        ChapterState {
             replica_nodes: [self.me].into(),
             term: Term { number: 0, primary: self.me, epoch: self.epoch },
             factor,
             ..ChapterState::default()
-        };
-        (self.next_chapter(topic), state)
+        }
+    }
+
+    /// Becomes the primary of a chapter that all nodes had forgotten, for its retained messages.
+    /// Its records up to `end` and its `state` are synced.
+    pub fn add_history(
+        &mut self,
+        now: Moment,
+        chapter: &Chapter,
+        state: ChapterState,
+        end: Position,
+    ) {
+        // Another node may have brought it back meanwhile.
+        if !self.replicas.contains_key(chapter) {
+            self.found(now, chapter.clone(), state, end);
+            self.begin_term(now, chapter);
+        }
     }
 
     /// Becomes the primary of that chapter. Its records up to `end` and its `state` are synced.
@@ -98,25 +118,6 @@ impl Replicator {
                 && replica.is_needed()
                 && !stays
         })
-    }
-
-    /// Ends the retention in the replicas that other nodes deliver, to free their disk space. Their
-    /// primaries go on retaining these messages, but alone.
-    pub fn give_up_history(&mut self, now: Moment) {
-        let name = ChannelName::new(RETAINED).expect("the name is valid");
-        let retaining = self.replicas.iter().filter(|(_, replica)| {
-            !replica.is_primary()
-                && !replica.is_stale()
-                && replica.state().channels.contains_key(&name)
-        });
-        let ends = retaining.filter_map(|(chapter, replica)| {
-            let end = replica.state().first_unfinished(0, replica.end().seq);
-            (replica.state().first_needed(0, end) < end).then(|| (chapter.clone(), end))
-        });
-        for (chapter, end) in Vec::from_iter(ends) {
-            self.active.insert(&chapter);
-            self.finish(now, &chapter, &name, &Ranges::below(end));
-        }
     }
 
     /// The number of unfinished messages of a chapter whose primary is this node.

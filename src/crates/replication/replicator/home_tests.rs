@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, plant};
+use grapevine_storage::RETAINED;
 
-use super::disk_tests::nodes::Nodes;
+use super::disk_tests::nodes::{Nodes, channel};
 use crate::{Config, HomeRole};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -312,4 +313,43 @@ fn a_home_that_drains_waits_for_long_jobs_but_for_a_planted_bug() {
     };
     assert!(!recalls());
     assert!(!IS_AVAILABLE || plant(Some(Mutant::DrainRecallsLongJobs), recalls));
+}
+
+#[test]
+fn a_home_waits_only_for_a_returning_node_that_has_something_of_its_topic() {
+    for (has_topic, role) in [(true, HomeRole::Gathers), (false, HomeRole::Serves)] {
+        let mut nodes = Nodes::new(2, Config::default());
+        nodes.set_home_policy(&[0]);
+        if has_topic {
+            nodes.set_stuck_bytes(1, 100);
+            nodes.set_home_policy(&[1]);
+            nodes.run(2 * Config::default().takeover_after);
+        }
+        nodes.cut(0, 1);
+        let changes = nodes.role_changes(0);
+        nodes.reconnect(0, 1);
+        assert_eq!(nodes.role(0), role);
+        assert_eq!(nodes.role_changes(0) > changes, has_topic);
+    }
+}
+
+#[test]
+fn a_node_that_is_short_of_space_gives_retained_messages_up_and_gets_them_again_later() {
+    for count in [2, 3] {
+        let mut nodes = with_home(count);
+        let (chapter, replica) = nodes.publish(10, 10);
+        nodes.finish(0, &chapter, RETAINED, 0);
+        nodes.finish(0, &chapter, &channel(), 10);
+        let others =
+            |nodes: &Nodes| (1..count).filter(|it| nodes.disk(*it, &chapter).is_some()).count();
+
+        nodes.set_disk_low(replica, true);
+        nodes.run(5 * SECOND);
+        assert!(nodes.disk(replica, &chapter).is_none());
+        assert_eq!(others(&nodes), count - 2, "a node with space takes its place");
+
+        nodes.set_disk_low(replica, false);
+        nodes.run(5 * SECOND);
+        assert_eq!(others(&nodes), 1);
+    }
 }

@@ -69,6 +69,7 @@ impl Output {
             | Self::AddIds { .. }
             | Self::SaveIds(_)
             | Self::ForgetIds(_)
+            | Self::Rejoined
             | Self::CheckDisk => None,
         }
     }

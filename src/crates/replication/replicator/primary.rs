@@ -125,6 +125,9 @@ impl Replicator {
         let replica_nodes = &replica.state().replica_nodes;
         let mut all = self.available_nodes(now);
         all.retain(|node| !replica.is_dropped_at(*node));
+        if replica.is_history() {
+            all.retain(|node| !self.has_low_disk(*node));
+        }
         let available = all.clone();
         let mut followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, replica));
         followed.retain(|node| all.contains(node));
@@ -196,10 +199,14 @@ impl Replicator {
         let may_drop = replica.is_primary() && !replica.is_open() && !replica.is_finished();
         // Only the home knows which replicas of its chapters it still needs.
         let may_drop = may_drop && (!self.has_home(&chapter.topic) || self.is_home(&chapter.topic));
-        if !may_drop || self.leaving != Leaving::No || !self.is_fully_replicated(chapter, replica) {
+        if !may_drop || self.leaving != Leaving::No {
             return;
         }
-        let surplus = replica.surplus_nodes();
+        let mut surplus = replica.surplus_nodes();
+        if !self.is_fully_replicated(chapter, replica) {
+            // Retained messages must not fill the disk of a node that only stores them.
+            surplus.retain(|node| replica.is_history() && self.has_low_disk(*node));
+        }
         // One of them may have the last good bytes of a record.
         if surplus.is_empty() || !self.is_verified(now, chapter) {
             return;

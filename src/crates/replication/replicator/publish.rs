@@ -76,7 +76,8 @@ impl Replicator {
         let followed = self.replicas_to_follow(now, &chapter, target.factor.into());
         in_sync.sort_by_key(|&node| {
             let rank = self.rank_of_topic(topic, node);
-            (self.is_silent(node), !followed.contains(&node), self.is_same_zone(node), rank)
+            let is_low = self.has_low_disk(node);
+            (self.is_silent(node), !followed.contains(&node), self.is_same_zone(node), is_low, rank)
         });
         in_sync.truncate(others);
         let state = ChapterState {
@@ -237,7 +238,7 @@ impl Replicator {
     /// How far the nodes that publishers wait for have a chapter. After a new claim they wait for
     /// the home too: it may not ask the other replicas again, so these count only with it.
     fn progress(&self, now: Moment, replica: &Replica, awaited: &[NodeId]) -> Progress {
-        let has = |node: &NodeId| replica.records_at(*node);
+        let has = |node: &NodeId| replica.safe_end_at(*node);
         let mut through = awaited.iter().map(has).fold(replica.end().seq, u64::min);
         let count = |through| replica.in_sync().iter().filter(|node| has(node) >= through).count();
         let target = replica.target().filter(|_| !mutant!(AcksWithoutNewHome));

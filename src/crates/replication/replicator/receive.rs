@@ -82,7 +82,7 @@ impl Replicator {
         if *chapter.topic == *REVISION_TOPIC {
             stream.revision = chapter.number;
             self.send_all_nodes(from);
-            self.node_reached(now, from);
+            self.answer_greeting(now, from);
             return Ok(());
         }
         if *chapter.topic == *HANGING_TOPIC {
@@ -158,6 +158,10 @@ impl Replicator {
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
             Payload::ConsumersWait => self.receive_consumers_wait(from, chapter),
             Payload::Fitness(fitness) => self.receive_fitness(from, fitness),
+            Payload::HeldTopics { topics, is_last } => {
+                self.receive_held_topics(now, from, &topics, is_last)?
+            }
+            Payload::DiskLow(is_low) => self.receive_disk_low(from, is_low),
             Payload::HasLeft => stream.has_left = true,
             Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
             Payload::LastRecord { at, checksum } => {

@@ -28,9 +28,9 @@ impl Replicator {
         }
     }
 
-    /// Whether there is a stream to `node`, and its first frame has arrived.
+    /// Whether there is a stream to `node`, and its greeting has arrived.
     pub(super) fn is_connected(&self, node: NodeId) -> bool {
-        self.streams.get(&node).is_some_and(|stream| stream.revision > 0)
+        self.streams.get(&node).is_some_and(|stream| stream.is_greeted)
     }
 
     /// Whether there is a stream to `node`, and it knows the frames of this revision.

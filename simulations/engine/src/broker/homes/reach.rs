@@ -67,6 +67,13 @@ struct View {
     unsure_until: u64,
 }
 
+impl View {
+    /// When it was last one of two homes (ns of the run).
+    fn last_split(&self) -> Option<u64> {
+        self.passed_over_at.max(self.passed_other_at).max(self.missed_at)
+    }
+}
+
 /// The views of all running nodes.
 #[derive(Debug, Default)]
 pub(crate) struct HomeViews {
@@ -118,6 +125,10 @@ impl HomeViews {
             view.idle_since = now;
         }
         if !view.rivals.is_empty() {
+            view.passed_over_at = Some(now);
+        }
+        // One of two homes has given way only when its topic obeys the new role.
+        if observed.is_closing() && view.last_split().is_some_and(|at| now - at < NOTICE_NS_MAX) {
             view.passed_over_at = Some(now);
         }
         if !observed.role.is_home() {
@@ -184,10 +195,9 @@ impl HomeViews {
     /// Whether a node has been one of two homes, and has given way, at any time from `since` (ns of
     /// the run). The other home may have taken its chapters then, or finished their messages.
     pub(super) fn has_lost_split(&self, at: LocalTopic, since: u64) -> bool {
-        self.views.get(&at).is_some_and(|view| {
-            view.passed_over_at.max(view.passed_other_at).max(view.missed_at) >= Some(since)
-                && view.no_home_at >= Some(since)
-        })
+        self.views
+            .get(&at)
+            .is_some_and(|view| view.last_split() >= Some(since) && view.no_home_at >= Some(since))
     }
 
     /// Since when a node has not served a topic (ns of the run).

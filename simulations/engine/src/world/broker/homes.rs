@@ -160,7 +160,10 @@ impl World<'_> {
                 }
             }
             Output::AddIds { ids, .. } => b.home_ledger.ids_are_safe(index, &ids.ids)?,
-            Output::Acknowledge { chapter, through, replicas: 2.. } => {
+            // Only the writer of a chapter has its publishers.
+            Output::Acknowledge { chapter, through, replicas: 2.. }
+                if self.index_of_id(chapter.writer) == Some(index) =>
+            {
                 let role =
                     self.on_machine(b, index, |it| Executor::new(it).home_role(&chapter.topic));
                 if let Some(HomeRole::Follows(home)) = role

@@ -12,7 +12,7 @@ use grapevine_protocol::{Moment, TopicName};
 
 use super::{MOVE_REST_BYTES_MAX, Phase};
 use crate::Replicator;
-use crate::frame::{FITNESS_REVISION, Fitness, Payload};
+use crate::frame::{FITNESS_REVISION, Fitness, HELD_TOPICS_REVISION, Payload};
 use crate::replicator::failover::rank_for_topic;
 
 /// A node is out of reach if so many others cannot connect to it. With fewer, publishes go through
@@ -25,6 +25,28 @@ impl Replicator {
         self.homes.set_disk_full(is_full);
         self.announce_fitness();
         self.review_homes(now);
+    }
+
+    /// Notes whether this node's disk is too full for replicas of retained messages. Their primaries
+    /// then move them to other nodes, or keep them alone until there is space.
+    pub fn set_disk_low(&mut self, is_low: bool) {
+        for node in self.nodes_in_reach() {
+            let stream = self.streams.get_mut(&node).expect("it is in reach");
+            let is_new = std::mem::replace(&mut stream.sent_disk_low, is_low) != is_low;
+            if is_new && stream.revision >= HELD_TOPICS_REVISION {
+                self.send_about_node(node, Payload::DiskLow(is_low));
+            }
+        }
+    }
+
+    pub(in crate::replicator) fn receive_disk_low(&mut self, from: NodeId, is_low: bool) {
+        self.streams.get_mut(&from).expect("the frame has come on it").is_disk_low = is_low;
+        self.active.insert_all();
+    }
+
+    /// Whether a node has said that.
+    pub(in crate::replicator) fn has_low_disk(&self, node: NodeId) -> bool {
+        self.streams.get(&node).is_some_and(|stream| stream.is_disk_low)
     }
 
     /// Notes whether this node can open a connection to another one.

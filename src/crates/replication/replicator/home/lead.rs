@@ -152,6 +152,17 @@ impl Replicator {
         }
     }
 
+    /// Tells the claim to a node that has nothing of the topic. The home goes on meanwhile, unless
+    /// the node reports messages after all.
+    pub(super) fn ask_without_waiting(&mut self, now: Moment, topic: &TopicName, node: NodeId) {
+        let was_awaited = self.leader_mut(topic).is_some_and(|it| it.wait.is_awaited(node));
+        self.request_answer(now, topic, node);
+        if let Some(leader) = self.leader_mut(topic).filter(|_| !was_awaited) {
+            leader.wait.end(node);
+            leader.requests.entry(node).and_modify(|request| request.left = Some(0));
+        }
+    }
+
     /// Notes that this node has stored or delivered messages as the home of a topic.
     pub fn note_home_used(&mut self, topic: &TopicName) {
         if let Some(leader) = self.leader_mut(topic) {

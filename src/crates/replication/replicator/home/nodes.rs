@@ -7,9 +7,15 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Phase;
+use super::table::REMOTE_HOMES_MAX;
 use crate::Replicator;
 use crate::events::{Leaving, Member};
-use crate::frame::{FrameError, HomeStep, Payload, REPLICA_NODES_MAX};
+use crate::frame::{
+    FrameError, HELD_TOPICS_REVISION, HomeStep, Payload, REPLICA_NODES_MAX, TOPICS_PER_FRAME_MAX,
+};
+
+/// Most topics in the greeting of a node: those that it has, and those that others have named.
+const HELD_TOPICS_MAX: usize = 4 * REMOTE_HOMES_MAX;
 
 /// A node to which there is no stream.
 #[derive(Clone, Copy, Debug)]
@@ -114,9 +120,56 @@ impl Replicator {
         self.homes.note_change_of_members();
     }
 
-    /// The first frame of a node has arrived on a new stream. It may have been another's home,
-    /// or have messages, so each home waits for its answer.
-    pub(in crate::replicator) fn node_reached(&mut self, now: Moment, node: NodeId) {
+    /// The first frame of a node has arrived on a new stream. Tells it which of its homes must wait
+    /// for this node: those of which this one has something, or knows another claim.
+    pub(in crate::replicator) fn answer_greeting(&mut self, now: Moment, node: NodeId) {
+        if !self.has_revision(node, HELD_TOPICS_REVISION) {
+            return self.node_reached(now, node, |_| true);
+        }
+        let held = self.homes.iter().filter(|(topic, home)| {
+            self.has_anything_of(topic, home) || home.claim.is_some_and(|it| it.primary != node)
+        });
+        let held = Vec::from_iter(held.map(|(topic, _)| topic.clone()));
+        let mut rest = &held[..];
+        loop {
+            let (some, others) = rest.split_at(rest.len().min(TOPICS_PER_FRAME_MAX));
+            let topics = some.iter().map(|topic| &**topic).collect();
+            self.send_about_node(node, Payload::HeldTopics { topics, is_last: others.is_empty() });
+            if others.is_empty() {
+                return;
+            }
+            rest = others;
+        }
+    }
+
+    pub(in crate::replicator) fn receive_held_topics(
+        &mut self,
+        now: Moment,
+        from: NodeId,
+        topics: &[&str],
+        is_last: bool,
+    ) -> Result<(), FrameError> {
+        let stream = self.streams.get_mut(&from).expect("the frame has come on it");
+        if stream.is_greeted {
+            return Err(FrameError::OutOfSequence);
+        }
+        if stream.held_topics.len() + topics.len() > HELD_TOPICS_MAX {
+            return Err(FrameError::TooLong);
+        }
+        for topic in topics {
+            stream.held_topics.insert(TopicName::new(*topic).map_err(|_| FrameError::Name)?);
+        }
+        if is_last {
+            let held = std::mem::take(&mut stream.held_topics);
+            self.node_reached(now, from, |topic| held.contains(topic));
+        }
+        Ok(())
+    }
+
+    /// A node has completed its greeting. It may have been another's home, or have messages, so the
+    /// homes of the topics that it `holds` wait for its answer.
+    fn node_reached(&mut self, now: Moment, node: NodeId, holds: impl Fn(&TopicName) -> bool) {
+        self.streams.get_mut(&node).expect("the greeting has come on it").is_greeted = true;
         self.homes.end_absence(node);
         if self.is_leaving() {
             self.tell_of_leaving(node);
@@ -126,7 +179,8 @@ impl Replicator {
         for topic in self.homes.topics() {
             self.homes.mark(&topic);
             match self.homes.get_mut(&topic).map(|home| &mut home.phase) {
-                Some(Phase::Leading(_)) => self.await_returning(now, &topic, node),
+                Some(Phase::Leading(_)) if holds(&topic) => self.await_returning(now, &topic, node),
+                Some(Phase::Leading(_)) => self.ask_without_waiting(now, &topic, node),
                 Some(Phase::Following(_)) => self.tell(now, &topic, node, HomeStep::Tells),
                 Some(Phase::Asking(Some(wait))) => {
                     wait.insert(now, node, 0);

@@ -231,6 +231,7 @@ impl World {
             | Output::ReadIds { .. }
             | Output::AddIds { .. }
             | Output::SaveIds { .. }
+            | Output::Rejoined
             | Output::CheckDisk
             | Output::ForgetIds { .. } => Err(format!("{x} has no home, but asks for {output:?}")),
             Output::Close { .. }

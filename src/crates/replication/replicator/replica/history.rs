@@ -166,7 +166,7 @@ impl Replica {
             1 if term.primary == node => end.seq.min(sent_end),
             _ => sent_end,
         };
-        // Any node may end the retention of a replica, when it runs out of space.
+        // The entry for retention also has numbers that are no records.
         updates.channels.iter().filter(|(name, _)| ***name != *RETAINED).any(|(name, finished)| {
             let Some(known) = self.state.channels.get(name) else { return false };
             let last_unknown = finished.without(known).iter().last();

@@ -231,6 +231,21 @@ impl Replica {
         self.end_at(node).map_or(0, |end| end.seq)
     }
 
+    /// The end of the records for which no publisher waits for `node`. It has them, or they are
+    /// finished, and so are never sent.
+    pub(crate) fn safe_end_at(&self, node: NodeId) -> u64 {
+        let has = self.records_at(node);
+        let is_left_out = has < self.end.seq
+            && self.peers.get(&node).is_some_and(|peer| !self.sends_finished_to(peer))
+            && !self.state.needs_any(has, self.end.seq);
+        if is_left_out { self.end.seq } else { has }
+    }
+
+    /// A replica notes the dedup ids of new records, even if they are finished already.
+    const fn sends_finished_to(&self, peer: &Peer) -> bool {
+        self.is_at_home && peer.is_from_start && self.has_waiting_publishers()
+    }
+
     /// The ends that other nodes have reported.
     pub(crate) fn remote_ends(&self) -> impl Iterator<Item = (NodeId, Position)> {
         self.peers.iter().filter_map(|(&node, peer)| Some((node, peer.has?)))
@@ -392,9 +407,8 @@ impl Replica {
         if !is_behind || self.state_file.is_refused() || !self.is_wanted_at(to) {
             return None;
         }
-        // A replica notes the dedup ids of new records, even if they are finished already.
-        let is_new = self.is_at_home && peer.is_from_start && self.has_waiting_publishers();
-        (is_new || self.state.needs_any(peer.sent.seq, self.end.seq)).then_some(peer.sent)
+        (self.sends_finished_to(peer) || self.state.needs_any(peer.sent.seq, self.end.seq))
+            .then_some(peer.sent)
     }
 
     /// Returns whether the caller must schedule records for `to`, which is late from now on.

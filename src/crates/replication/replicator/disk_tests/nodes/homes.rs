@@ -16,6 +16,7 @@ pub(super) struct HomeState {
     pub(super) has_policy: bool,
     saved: SavedHomes,
     role: HomeRole,
+    role_changes: usize,
     action: PendingAction,
     /// Bytes of messages that it never gets exported.
     stuck_bytes: u64,
@@ -81,6 +82,7 @@ impl Nodes {
         let node = &mut self.nodes[index];
         match output {
             Output::HomeChanged { topic, change: HomeChange { number, role, action, .. } } => {
+                node.homes.role_changes += usize::from(node.homes.role != role);
                 node.homes.role = role;
                 node.homes.action = action;
                 let progress = HomeProgress {
@@ -106,6 +108,10 @@ impl Nodes {
         self.nodes[index].homes.role
     }
 
+    pub(crate) fn role_changes(&self, index: usize) -> usize {
+        self.nodes[index].homes.role_changes
+    }
+
     /// Whether a home that moves has set a time at which it takes messages back from consumers.
     pub(crate) fn will_recall(&self, index: usize) -> bool {
         matches!(self.nodes[index].homes.action, PendingAction::Copy { by: Some(_), .. })
@@ -127,6 +133,11 @@ impl Nodes {
 
     pub(crate) fn fill_disk(&mut self, index: usize) {
         self.nodes[index].core.as_mut().unwrap().set_disk_full(self.now, true);
+        self.work();
+    }
+
+    pub(crate) fn set_disk_low(&mut self, index: usize, is_low: bool) {
+        self.nodes[index].core.as_mut().unwrap().set_disk_low(is_low);
         self.work();
     }
 
