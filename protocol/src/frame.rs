@@ -184,8 +184,8 @@ fn decode_message(mut data: Bytes) -> Result<Message, FrameError> {
     }
     let timestamp = data.get_i64();
     let attempts = data.get_u16();
-    let id = data.split_to(MESSAGE_ID_LEN);
-    let id = MessageId::from_bytes(&id).ok_or(FrameError::Message)?;
+    let id = MessageId::from_bytes(&data[..MESSAGE_ID_LEN]).ok_or(FrameError::Message)?;
+    data.advance(MESSAGE_ID_LEN);
     Ok(Message { timestamp, attempts, id, body: data })
 }
 

@@ -96,7 +96,7 @@ pub struct Registry {
     startup: Arc<Startup>,
     cluster: ClusterLink,
     active: ActiveTopics,
-    syncs: Syncs,
+    syncs: Arc<Syncs>,
     /// Wakes the task that syncs in the background.
     sync_wanted: Notify,
     holds_compaction_until: Mutex<Moment>,
@@ -125,7 +125,7 @@ impl Registry {
             creation: [const { Lock::new(()) }; CREATION_LOCKS],
             creation_queues: [const { tokio::sync::Mutex::const_new(()) }; CREATION_LOCKS],
             active: ActiveTopics::default(),
-            syncs: Syncs::new(),
+            syncs: Arc::new(Syncs::new()),
             numbers: AtomicU64::new(1),
             is_exiting: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
@@ -198,7 +198,7 @@ impl Registry {
     }
 
     /// The syncs for publishers.
-    pub(crate) const fn syncs(&self) -> &Syncs {
+    pub(crate) const fn syncs(&self) -> &Arc<Syncs> {
         &self.syncs
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::budget::CacheBudget;
 use crate::disk::Disk;
-use crate::record::Position;
+use crate::record::{HEADER_BYTES, Position};
 use crate::run::Run;
 use crate::segment::{Segment, Stop, Walk, walk};
 
@@ -29,6 +29,8 @@ struct Block {
     last_use: u64,
     /// For the block of [`Extent::One`]: its uses since it was loaded.
     single_uses: Option<u64>,
+    /// The length of the record after the last one, if its header was read too.
+    next_record_bytes: Option<u64>,
 }
 
 impl Block {
@@ -88,21 +90,25 @@ impl Blocks {
         extent: Extent,
         floor_offset: u64,
     ) -> io::Result<Loaded> {
+        let long_record = self.long_record_at(from);
         let for_singles = self.blocks.iter().position(|block| block.single_uses.is_some());
         let (i, bytes) = match (extent, for_singles) {
             (Extent::Onwards, _) => (self.choose(floor_offset), READ_BLOCK_BYTES),
             (Extent::One, None) => (self.choose(floor_offset), SMALL_BLOCK_BYTES),
             (Extent::One, Some(i)) => (i, self.blocks[i].next_single_bytes()),
         };
-        self.resize_to_usual(i);
+        self.resize_to_usual(i, long_record.unwrap_or(0));
         let block = &mut self.blocks[i];
+        block.next_record_bytes = None;
         block.single_uses = (extent == Extent::One).then_some(0);
         block.run.end = block.run.first;
         block.last_use = 0;
         let name = segment.name();
         let left = segment.end.offset - from.offset;
-        let mut wanted = bytes.min(block.run.buffer.len()).min(as_length(left));
+        let mut wanted = long_record.unwrap_or(bytes.min(block.run.buffer.len()));
         loop {
+            wanted = wanted.min(as_length(left));
+            self.grow(i, wanted);
             let block = &mut self.blocks[i];
             let buffer = &mut block.run.buffer[..wanted];
             let there = disk.read_at(&name, segment.file_offset(from.offset), buffer)?;
@@ -111,6 +117,9 @@ impl Blocks {
             let found = walk(&buffer[..there], from, segment.index_base, end_offset);
             if found.records > 0 {
                 block.last_use = self.uses;
+                if let Stop::Partial(bytes) = found.stop {
+                    block.next_record_bytes = Some(bytes);
+                }
                 let run = &mut block.run;
                 run.index_base = segment.index_base;
                 run.first = from;
@@ -118,14 +127,19 @@ impl Blocks {
                 return Ok(Loaded::Good(found));
             }
             match found.stop {
-                Stop::Partial(needed) => {
-                    wanted = as_length(needed);
-                    self.grow(i, wanted);
-                }
+                Stop::Partial(needed) => wanted = with_next_header(needed),
                 Stop::Damaged(reason) => return Ok(Loaded::Damaged(reason)),
                 Stop::End => return Ok(Loaded::Damaged("truncated before a header")),
             }
         }
+    }
+
+    /// The bytes to read for the record at `from`, if it is known to be long. A read of the usual
+    /// size would end inside the next long record, and that part would be read twice.
+    fn long_record_at(&self, from: Position) -> Option<usize> {
+        let before = self.blocks.iter().find(|block| block.run.end == from)?;
+        let bytes = with_next_header(before.next_record_bytes?);
+        (bytes >= LONG_RECORD_BYTES).then_some(bytes)
     }
 
     /// Frees everything.
@@ -159,7 +173,7 @@ impl Blocks {
     fn add(&mut self, bytes: usize) -> usize {
         self.taken += bytes as u64;
         let run = Run { buffer: vec![0; bytes], ..Run::default() };
-        self.blocks.push(Block { run, last_use: 0, single_uses: None });
+        self.blocks.push(Block { run, last_use: 0, single_uses: None, next_record_bytes: None });
         self.blocks.len() - 1
     }
 
@@ -172,13 +186,14 @@ impl Blocks {
         self.budget.take(more as u64);
     }
 
-    /// Frees what a long record needed. Lets a small block grow if there is memory for it.
-    fn resize_to_usual(&mut self, i: usize) {
+    /// Frees what a long record needed, except for `kept` bytes. Lets a small block grow if there
+    /// is memory for it.
+    fn resize_to_usual(&mut self, i: usize, kept: usize) {
         let buffer = &mut self.blocks[i].run.buffer;
-        let excess = buffer.len().saturating_sub(READ_BLOCK_BYTES);
+        let excess = buffer.len().saturating_sub(READ_BLOCK_BYTES.max(kept));
         let missing = READ_BLOCK_BYTES.saturating_sub(buffer.len());
         if excess > 0 {
-            buffer.truncate(READ_BLOCK_BYTES);
+            buffer.truncate(buffer.len() - excess);
             buffer.shrink_to_fit();
             self.taken -= excess as u64;
             self.budget.give_back(excess as u64);
@@ -195,12 +210,19 @@ impl Drop for Blocks {
     }
 }
 
+/// The next header tells how much the next read needs.
+fn with_next_header(record_bytes: u64) -> usize {
+    as_length(record_bytes).saturating_add(HEADER_BYTES)
+}
+
 fn as_length(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
 /// Bytes of one read: some hundred messages, so that the call adds little to the cost of each.
 pub(crate) const READ_BLOCK_BYTES: usize = 128 * 1024;
+/// Bytes from which a record is read on its own.
+const LONG_RECORD_BYTES: usize = READ_BLOCK_BYTES / 4;
 /// Bytes of a read for a lone message, or when the node's memory is used up.
 const SMALL_BLOCK_BYTES: usize = 4 * 1024;
 /// Read-ahead for single records, as a multiple of the bytes used in their block.

@@ -197,7 +197,18 @@ impl Driver {
     /// Carries out `first`, and beside it the work on other chapters' files. A device does many
     /// syncs in little more than the time of one.
     async fn carry_out_io_batch(&self, first: Output) {
-        let jobs = self.replication().lock().core.io_batch(first, IO_BATCH_JOBS_MAX);
+        let is_write = matches!(first, Output::Write { .. });
+        let mut jobs = self.replication().lock().core.io_batch(first, IO_BATCH_JOBS_MAX);
+        if is_write
+            && jobs.len() == 1
+            && let Some(job) = jobs.pop()
+        {
+            let registry = Arc::clone(&self.registry);
+            let written = self.registry.syncs().run(move || registry.executor().do_job(job));
+            if let Err(error) = written.await {
+                error!(%error, "disk operation on a replica failed");
+            }
+        }
         self.run_in_parallel(jobs, |it, job| it.do_job(job)).await;
     }
 

@@ -296,6 +296,11 @@ impl Connection {
             self.input = BytesMut::new();
         }
         let wanted = self.session.bytes_wanted().saturating_sub(self.input.len());
+        // More space would mean moving the part of a long command that has arrived.
+        let is_long = self.session.bytes_wanted() >= READ_BYTES_MAX / 4;
+        if is_long && (1..=self.input.capacity() - self.input.len()).contains(&wanted) {
+            return;
+        }
         let bytes = self.read_bytes.max(wanted.min(READ_BYTES_MAX));
         self.input.reserve(bytes);
     }

@@ -16,7 +16,7 @@ use crate::handles::process_limit;
 /// Longest sync of a fast device. Other clients may have to wait this long for a sync in place.
 const QUICK_SYNC_MAX: Duration = Duration::from_millis(1);
 
-/// The syncs for the publishers of all topics.
+/// The syncs that publishers wait for, of all topics and replicas.
 ///
 /// One at a time may run on a worker's own thread while the device is fast. The two switches to
 /// another thread and back would cost as much as the sync.
@@ -39,17 +39,35 @@ impl Syncs {
         self.permits.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Whether the caller may sync in place. It must call [`end`](Self::end) then.
-    fn begin(&self) -> bool {
-        self.was_quick.load(Ordering::Relaxed) && !self.is_running.swap(true, Ordering::Relaxed)
-    }
-
-    fn end(&self) {
-        self.is_running.store(false, Ordering::Relaxed);
-    }
-
-    fn note(&self, took: Duration) {
-        self.was_quick.store(took <= QUICK_SYNC_MAX, Ordering::Relaxed);
+    /// Runs work that ends with a sync: in place while the device is fast, else on another thread.
+    ///
+    /// # Errors
+    ///
+    /// The work has panicked.
+    pub(crate) async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let syncs = Arc::clone(self);
+        let timed = move || {
+            let started = Instant::now();
+            let result = work();
+            syncs.was_quick.store(started.elapsed() <= QUICK_SYNC_MAX, Ordering::Relaxed);
+            result
+        };
+        let was_quick = self.was_quick.load(Ordering::Relaxed);
+        if !was_quick || self.is_running.swap(true, Ordering::Relaxed) {
+            return task::blocking(timed).await.map_err(io::Error::other);
+        }
+        // In a task of its own: if the device hangs after all, a publisher still gets heartbeats.
+        let (reply, replied) = oneshot::channel();
+        let syncs = Arc::clone(self);
+        task::spawn(async move {
+            let result = Wait::Brief.run(timed);
+            syncs.is_running.store(false, Ordering::Relaxed);
+            let _ = reply.send(result);
+        });
+        replied.await.map_err(io::Error::other)
     }
 }
 
@@ -78,26 +96,12 @@ impl GroupSync {
         let _permit = registry.syncs().permit().await;
         let topic = Arc::clone(topic);
         // Keeps the lock, so that a failure is recorded even if the publisher is gone by then.
-        let mut sync = move || {
-            let started = Instant::now();
+        let sync = move || {
             let end = topic.core.lock().end_of(log_id).max(through).offset;
             let result = topic.core.sync(log_id, &topic.owner());
             waited.ended(end, topic.core.lock().end_of(log_id).max(through).offset, &result);
-            topic.registry.syncs().note(started.elapsed());
             result
         };
-        if !registry.syncs().begin() {
-            return task::blocking(sync).await.map_err(io::Error::other)?;
-        }
-        // In a task of its own: if the device hangs after all, the publisher still gets heartbeats.
-        let (reply, replied) = oneshot::channel();
-        let registry = Arc::clone(registry);
-        task::spawn(async move {
-            let result = Wait::Brief.run(&mut sync);
-            registry.syncs().end();
-            drop(sync);
-            let _ = reply.send(result);
-        });
-        replied.await.map_err(io::Error::other)?
+        registry.syncs().run(sync).await?
     }
 }
