@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf as _, BytesMut};
+use bytes::BytesMut;
 use grapevine_broker::Pulled;
 use grapevine_clock::Clock;
 use grapevine_protocol::{
@@ -16,7 +16,7 @@ use tracing::debug;
 use self::auth::SessionAuth;
 pub(crate) use self::delivery::Answer;
 use self::delivery::Subscription;
-use self::destination::Destination;
+use self::destination::{Again, Destination};
 use self::forward::UnderWay;
 use super::auth::Authenticator;
 use super::upgrade::{self, Upgrades};
@@ -127,7 +127,7 @@ impl Session {
         let destination = match (&port.gateway, &port.registry) {
             (Some(gateway), None) => {
                 let relay = Relay::new(gateway, "no node is reachable".to_owned());
-                Destination::Relay { relay, again_from: None }
+                Destination::Relay { relay, again: None }
             }
             _ => Destination::Undecided,
         };
@@ -279,15 +279,16 @@ impl Session {
                 }
             }
         };
-        let mut progress = self.end_of_turn(progress).await;
-        if let Destination::Relay { again_from, .. } = &mut self.destination
-            && let Some(from) = again_from.take()
+        let progress = self.end_of_turn(progress).await;
+        if let Destination::Relay { again, .. } = &mut self.destination
+            && let Some(Again { mut earlier, from }) = again.take()
         {
-            consumed = from;
-            progress = Progress::MayContinue;
+            earlier.unsplit(input.split_off(from));
+            *input = earlier;
             self.decoder = Decoder::default();
+            return Done { progress: Progress::MayContinue, commands };
         }
-        input.advance(consumed);
+        self.consume_input(input, consumed);
         Done { progress, commands }
     }
 
@@ -321,7 +322,7 @@ impl Session {
 
     /// Writes an error frame. Returns `true` if the error ends the connection.
     fn fail(&mut self, error: &ClientError) -> bool {
-        if matches!(self.destination, Destination::Relay { again_from: Some(_), .. }) {
+        if matches!(self.destination, Destination::Relay { again: Some(_), .. }) {
             return true;
         }
         debug!(client = %self.client.remote_address, %error, "command refused");

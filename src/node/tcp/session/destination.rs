@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use grapevine_broker::KeyExtractor;
 use grapevine_protocol::Verb;
 use grapevine_storage::Batch;
@@ -24,9 +25,17 @@ pub(super) enum Destination {
     /// outlasts the turn.
     Relay {
         relay: Box<Relay>,
-        /// Where the commands begin in the input that the own node has just refused.
-        again_from: Option<usize>,
+        /// The commands that the own node has just refused.
+        again: Option<Again>,
     },
+}
+
+/// Commands that must run again, with all that follow them.
+pub(super) struct Again {
+    /// Those of the last turn, which have left the input.
+    pub(super) earlier: BytesMut,
+    /// Where those of this turn begin in the input.
+    pub(super) from: usize,
 }
 
 /// The publishes whose messages are in the session's batch.

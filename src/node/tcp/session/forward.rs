@@ -6,17 +6,18 @@
 //!
 //! A large request outlasts its turn (`Session::begin_forward`), so that the node parses the next
 //! publishes while the home stores these. Whatever stores, sends or answers something calls
-//! `Session::await_home` first. A gateway's sessions wait within the turn, because the relay needs
-//! refused commands to be still in the input.
+//! `Session::await_home` first. A gateway keeps the commands of such a request, because refused
+//! ones run again and go to its relay.
 
 use std::sync::Arc;
 
+use bytes::{Buf as _, BytesMut};
 use grapevine_net::task::Tasks;
 use grapevine_protocol::{ClientError, frame};
 use grapevine_storage::Batch;
 
 use super::Session;
-use super::destination::{Commands, Destination, HomeRequest, PendingPublish};
+use super::destination::{Again, Commands, Destination, HomeRequest, PendingPublish};
 use crate::StoreError;
 use crate::forward::{self, Forwarder, Outcome};
 use crate::topic::Topic;
@@ -44,6 +45,8 @@ pub(super) struct UnderWay {
     unanswered: Unanswered,
     /// One task, which ends with the session.
     task: Tasks<Outcome>,
+    /// At a gateway, the input of the request's turn.
+    input: BytesMut,
 }
 
 impl Session {
@@ -74,15 +77,14 @@ impl Session {
 
     /// Whether the pending publishes may stay under way after this turn.
     ///
-    /// Not at a gateway, which needs the commands of a refused publish to be still in the input.
-    /// Not for a consumer either, which may get an error between two turns.
+    /// Not for a consumer, which may get an error between two turns.
     pub(super) fn may_read_ahead(&self) -> bool {
         let Destination::Home(request) = &self.destination else { return false };
         let is_large = request.bytes_with(&self.batch) >= READ_AHEAD_BYTES_MIN;
         // The answers to earlier commands need not wait for this home.
         let has_earlier = self.has_responses || self.awaits_home();
         (is_large || has_earlier)
-            && self.port.gateway.is_none()
+            && self.legs.is_none()
             && self.subscription.is_none()
             && !self.is_input_ended
             && !self.client.wake.is_closed()
@@ -102,7 +104,7 @@ impl Session {
         let topic = Arc::clone(&unanswered.topic);
         let mut task = Tasks::default();
         task.spawn(async move { forward::publish(&forwarder, &topic, &mut batches).await });
-        self.under_way = Some(Box::new(UnderWay { unanswered, task }));
+        self.under_way = Some(Box::new(UnderWay { unanswered, task, input: BytesMut::new() }));
         Ok(())
     }
 
@@ -112,10 +114,26 @@ impl Session {
         let Some(mut under_way) = self.under_way.take() else { return Ok(()) };
         let outcome = under_way.task.join_next().await.and_then(Result::ok);
         let outcome = outcome.unwrap_or_else(|| Outcome::failed(StoreError::NoAnswer));
-        self.acknowledge(&under_way.unanswered, outcome).inspect_err(|_| {
+        if outcome.error.is_some() {
             self.destination = Destination::Undecided;
             self.batch.clear();
-        })
+        }
+        let result = self.acknowledge(&under_way.unanswered, outcome);
+        if let Destination::Relay { again: Some(again), .. } = &mut self.destination {
+            // The position is one in the input of the last turn.
+            *again = Again { earlier: under_way.input.split_off(again.from), from: 0 };
+        }
+        result
+    }
+
+    /// Removes the commands of this turn from `input`.
+    pub(super) fn consume_input(&mut self, input: &mut BytesMut, bytes: usize) {
+        match &mut self.under_way {
+            Some(under_way) if self.port.gateway.is_some() => {
+                under_way.input = input.split_to(bytes);
+            }
+            _ => input.advance(bytes),
+        }
     }
 
     /// Completes the pending batches, once all that must come before them is settled.

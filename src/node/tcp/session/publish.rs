@@ -196,8 +196,8 @@ impl Session {
             Destination::Undecided => return Ok(()),
             Destination::ThisNode(pending) => pending,
             Destination::Home(request) => return Box::pin(self.forward(request)).await,
-            Destination::Relay { relay, again_from } => {
-                self.destination = Destination::Relay { relay, again_from };
+            Destination::Relay { relay, again } => {
+                self.destination = Destination::Relay { relay, again };
                 return Box::pin(self.flush_relay()).await;
             }
         };

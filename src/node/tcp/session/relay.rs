@@ -1,13 +1,13 @@
 //! Publishes at a gateway that its own node does not take.
 //!
-//! The own node is always tried first. If it refuses, the refused commands are still in the input.
-//! They run again, and go to another node.
+//! The own node is always tried first. If it refuses, the refused commands run again, and go to
+//! another node.
 
 use bytes::BytesMut;
 use grapevine_protocol::{ClientError, Command, PublishFailure, Verb, request};
 
 use super::Session;
-use super::destination::Destination;
+use super::destination::{Again, Destination};
 use crate::StoreError;
 use crate::gateway::relay::Relay;
 use crate::gateway::{Gateway, Purpose};
@@ -22,7 +22,8 @@ impl Session {
         {
             debug_assert!(!self.destination.has_unsent());
             let relay = Relay::new(gateway, error.reason());
-            self.destination = Destination::Relay { relay, again_from: Some(from) };
+            let again = Some(Again { earlier: BytesMut::new(), from });
+            self.destination = Destination::Relay { relay, again };
         }
         ClientError::publish_failed(verb, error.reason())
     }
