@@ -41,6 +41,13 @@ pub fn main(PubFlags { node: mut any, defer, key, id }: PubFlags, words: &[Strin
     if !matches!(words.len(), 1 | 2) || words.len() == 1 && std::io::stdin().is_terminal() {
         return Err("name a topic and one message in quotes, or pipe the message in".to_owned());
     }
+    if words.get(1).is_some_and(|body| body == "-") {
+        let topic = &words[0];
+        return Err(format!(
+            "to read the message from standard input, leave out the dash: \
+             grapevine pub {topic} < FILE"
+        ));
+    }
     let queue = Queue::named(&words[..1])?;
     if queue.channel.is_some() {
         let topic = &queue.topic;
@@ -101,7 +108,7 @@ async fn name_limit(servers: &Servers, refusal: &mut Unanswered) {
         "NOT_ENOUGH_REPLICAS" => {
             let count = setting("/config/min_replicas").await;
             let count = count.map_or_else(|| "more".to_owned(), |count| count.to_string());
-            format!("a message must be on {count} nodes (-min-replicas)")
+            format!("a message must be on {count} nodes (-min-replicas or -safety)")
         }
         "MAY_BE_STORED" => "the disk has failed, and the message may be delivered".to_owned(),
         "QUEUE_FULL" => "max_messages or max_bytes of a policy, or -max-disk-bytes, is reached; \

@@ -2,8 +2,12 @@
 
 use grapevine_admin::words::plain;
 
+/// Most characters in a line, unless names make it longer.
+const LINE_CHARS_MAX: usize = 100;
+
 /// Formats a table whose first row is the head. `right` says which columns are aligned to the
-/// right. Control characters become blanks, so that a server's text cannot break a line.
+/// right. Control characters become blanks, so that a server's text cannot break a line. A cell
+/// without a head is a remark, which goes below its row if it does not fit.
 pub(super) fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> String {
     let rows: Vec<Vec<String>> =
         rows.iter().map(|row| row.iter().map(|cell| plain(cell)).collect()).collect();
@@ -15,6 +19,11 @@ pub(super) fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> Stri
         let mut line = String::new();
         for (column, cell) in row.iter().enumerate() {
             let width = width(column).unwrap_or(0);
+            let is_remark = column >= rows[0].len();
+            if is_remark && line.chars().count() + cell.chars().count() > LINE_CHARS_MAX {
+                line = format!("{}\n{}", line.trim_end(), wrapped(cell));
+                continue;
+            }
             line += &match right(column) {
                 true => format!("{cell:>width$}  "),
                 false => format!("{cell:<width$}  "),
@@ -24,6 +33,20 @@ pub(super) fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> Stri
         text.push('\n');
     }
     text
+}
+
+/// A remark in indented lines.
+fn wrapped(remark: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in remark.split_whitespace() {
+        let fits =
+            |line: &&mut String| line.chars().count() + word.chars().count() < LINE_CHARS_MAX;
+        match lines.last_mut().filter(fits) {
+            Some(line) => *line += &format!(" {word}"),
+            None => lines.push(format!("  {word}")),
+        }
+    }
+    lines.join("\n")
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use grapevine_client::{Consumer, Delivery};
 use grapevine_net::task;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
 
 use super::archive::Archive;
 use super::folders::FileError;
@@ -17,6 +17,14 @@ const GIVE_BACK_WAIT: Duration = Duration::from_secs(1);
 
 /// Maximum number of messages that are written together.
 const BATCH_MAX: usize = 10_000;
+
+/// A channel with `in_order` sends the next message of a key only after the answer to the last one.
+/// So a message waits no longer than this for its sync.
+const SYNC_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The same for a message that its node has held back until the last sync. Those of other keys
+/// arrive within this time.
+const HELD_BACK_SYNC_WAIT: Duration = Duration::from_millis(2);
 
 /// The signals that the tool has received, for all topics.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,6 +40,10 @@ pub(super) struct Topic {
     consumer: Consumer,
     signals: watch::Receiver<Signals>,
     sync_interval: Duration,
+    /// When the waiting messages must be synced.
+    sync_at: Option<Instant>,
+    /// When the last sync began, in nanoseconds since 1970.
+    synced_at: i64,
     /// `None` only while a thread for blocking work has it.
     writer: Option<Box<Writer>>,
 }
@@ -63,7 +75,8 @@ impl Topic {
         sync_interval: Duration,
     ) -> Self {
         let writer = Writer { archive, waiting: Vec::new(), written: 0 };
-        Self { consumer, signals, sync_interval, writer: Some(Box::new(writer)) }
+        let writer = Some(Box::new(writer));
+        Self { consumer, signals, sync_interval, sync_at: None, synced_at: 0, writer }
     }
 
     /// Runs until the consumer has ended.
@@ -86,13 +99,18 @@ impl Topic {
         let mut is_stopping = false;
         loop {
             let waiting = &mut self.writer.as_mut().expect("no work is under way").waiting;
+            let sync_at = self.sync_at.unwrap_or_else(Instant::now);
             tokio::select! {
                 taken = self.consumer.next_batch(waiting, BATCH_MAX) => {
                     if taken == 0 {
                         return self.work(Work::End).await;
                     }
+                    self.plan_sync();
                     let sync = is_stopping || self.consumer.is_starved();
                     self.work(Work::Write { sync }).await?;
+                }
+                () = sleep_until(sync_at), if self.sync_at.is_some() => {
+                    self.work(Work::Write { sync: true }).await?;
                 }
                 _ = ticks.tick() => self.work(Work::Tick).await?,
                 Ok(()) = self.signals.changed() => {
@@ -112,10 +130,21 @@ impl Topic {
         }
     }
 
+    /// Sets the time of the next sync, after messages have arrived. Syncing each message that
+    /// comes on its own would make `-gzip` useless.
+    fn plan_sync(&mut self) {
+        let writer = self.writer.as_ref().expect("no work is under way");
+        let was_held_back =
+            writer.waiting.first().is_some_and(|it| it.timestamp() < self.synced_at);
+        let wait = if was_held_back { HELD_BACK_SYNC_WAIT } else { SYNC_WAIT_MAX };
+        self.sync_at.get_or_insert_with(|| Instant::now() + wait);
+    }
+
     /// Works on the files in another thread, so that a slow disk does not delay the connections.
     /// Then finishes the messages that are on the device.
     async fn work(&mut self, work: Work) -> Result<(), FileError> {
         let mut writer = self.writer.take().expect("no work is under way");
+        let began_at = grapevine_clock::wall_ns();
         let done = task::blocking(move || {
             let result = writer.work(work, &Now::read());
             (writer, result)
@@ -139,6 +168,8 @@ impl Topic {
             }
         }
         writer.written = 0;
+        self.sync_at = None;
+        self.synced_at = began_at;
         Ok(())
     }
 
