@@ -12,6 +12,7 @@ mod denial;
 mod homes;
 mod kind;
 mod nodes;
+mod protection;
 mod queues;
 mod replicas;
 mod report;
@@ -28,9 +29,10 @@ pub use self::denial::Denial;
 pub use self::homes::TopicHome;
 pub use self::kind::{Kind, Level};
 pub use self::nodes::{NoReport, NodeHealth, NodeState, SurveyedNode};
+pub use self::protection::Protection;
 pub use self::report::{
     Absent, Backlog, Blocking, Disk, Down, Failing, HomeState, Loading, OwnTrouble, Queue,
-    ReplicationFactors, Report, ReportedBacklog,
+    ReplicationFactors, Report, ReportedBacklog, Resources,
 };
 pub use self::stops::{RESTART_SECONDS_MAX, Stop, StopStage};
 use crate::words::Clock;
@@ -45,7 +47,7 @@ pub struct Trouble {
     /// What it is and why, for people.
     pub text: String,
     /// What helps.
-    pub advice: &'static str,
+    pub advice: String,
     /// The nodes that it is about.
     pub nodes: Vec<String>,
     /// Its topic; empty for a trouble of nodes.
@@ -59,16 +61,11 @@ pub struct Trouble {
 impl Trouble {
     fn of_nodes(kind: Kind, nodes: Vec<String>, text: String) -> Self {
         let (topic, channel) = Default::default();
-        Self {
-            level: kind.level(),
-            kind,
-            text,
-            advice: kind.advice(),
-            nodes,
-            topic,
-            channel,
-            messages: 0,
-        }
+        let advice = match &nodes[..] {
+            [node] => kind.advice().replace("NODE", node),
+            _ => kind.advice().to_owned(),
+        };
+        Self { level: kind.level(), kind, text, advice, nodes, topic, channel, messages: 0 }
     }
 
     /// Whether it concerns a topic or any of its channels; with `channel`, that one.
@@ -84,6 +81,8 @@ pub struct Health {
     /// Whether there are notices at most.
     #[serde(rename = "well")]
     pub is_well: bool,
+    /// One line that says what new messages survive, and how many messages are on one disk.
+    pub survives: String,
     /// The worst first.
     pub troubles: Vec<Trouble>,
     /// All members, by name.
@@ -101,12 +100,14 @@ impl Health {
         let (nodes, mut troubles) = nodes::judge(heard, &stops, clock);
         troubles.extend(stops.judge(heard, clock));
         troubles.extend(replicas::judge(heard));
+        troubles.extend(protection::judge(heard));
         troubles.extend(homes::judge(heard));
         troubles.extend(queues::judge(heard, clock));
         troubles.sort_by_key(|it| (it.level, it.kind, Reverse(it.messages)));
         let is_well = troubles.iter().all(|it| it.level == Level::Notice);
         Self {
             is_well,
+            survives: protection::summary(heard),
             troubles,
             nodes,
             homes: homes::list(heard),

@@ -246,7 +246,7 @@ groups:
             A policy with max_attempts moves such messages to the dead letters.
 
       - alert: GrapevineDeadLetters
-        expr: grapevine_troubles{kind="dead_letters"}
+        expr: grapevine_troubles{kind=~"dead_letters|all_failing"}
         for: 15m
         labels:
           severity: warning

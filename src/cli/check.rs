@@ -19,6 +19,7 @@ use grapevine_storage::{
 use grapevine_tools::command_line::{self, Started};
 use parking_lot::Mutex;
 
+mod file;
 mod format;
 mod replica;
 mod small_files;
@@ -40,13 +41,15 @@ pub(super) struct CheckFlags {
 }
 
 /// Checks a data path whose node is stopped. Exit code 1 if something is damaged or unreadable.
-/// A file instead of a directory is checked as the config file of a node.
+/// A file instead of a directory is checked as one that a node reads.
 pub(super) fn main(flags: CheckFlags, words: &[String]) -> Started {
-    let [path] = words else { return Err("name one data path or config file".to_owned()) };
+    let [path] = words else {
+        return Err("name one data path, or a config, policy, auth or key file".to_owned());
+    };
     let file = std::path::Path::new(path);
     let is_file = file.is_file() || !file.exists() && file.extension() == Some("toml".as_ref());
     if is_file && !flags.repair && flags.write_format.is_none() {
-        return Ok(crate::cli::check_config_file(path));
+        return Ok(file::check(path));
     }
     if flags.write_format.as_ref().is_some_and(|format| format != "1") {
         return Err("-write-format accepts only 1; a node writes format 2 itself".to_owned());

@@ -13,8 +13,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Command, CommandFactory as _};
-use grapevine_config::file::CONFIG_FILE_BYTES_MAX;
-use grapevine_config::{GatewayOptions, LookupdOptions, Options, go_flags, read_text};
+
+use grapevine_config::{GatewayOptions, LookupdOptions, Options, go_flags};
 use grapevine_process::terminal::{self, EXIT_USAGE};
 use grapevine_protocol::VERSION;
 
@@ -116,14 +116,6 @@ fn unknown(command: &str) -> ExitCode {
     };
     terminal::err(&format!("grapevine: there is no command {command:?}{hint}\n{HELP}"));
     ExitCode::from(EXIT_USAGE)
-}
-
-/// Checks the config file of a node or a file of policies, for `grapevine check FILE`.
-fn check_config_file(path: &str) -> ExitCode {
-    let text = read_text(Path::new(path), CONFIG_FILE_BYTES_MAX).unwrap_or_default();
-    let has_policies = text.lines().any(|line| line.trim().starts_with("[[policy]]"));
-    let flag = if has_policies { "policy-file" } else { "config" };
-    server::nsqd(vec![format!("-{flag}={path}"), "-check-config".to_owned()])
 }
 
 fn version(_: Vec<String>) -> ExitCode {

@@ -38,12 +38,18 @@ pub struct TlsFacts {
 pub struct Wake {
     notify: Notify,
     is_closed: AtomicBool,
+    is_forwarded: AtomicBool,
 }
 
 impl Wake {
     /// Returns after a call of [`Signal::wake`] or [`Signal::close`] since the last return.
     pub(crate) async fn wait(&self) {
         self.notify.notified().await;
+    }
+
+    /// See [`Signal::is_forwarded`].
+    pub(crate) fn set_forwarded(&self, is_forwarded: bool) {
+        self.is_forwarded.store(is_forwarded, Ordering::Relaxed);
     }
 
     /// Whether the connection must end.
@@ -60,6 +66,10 @@ impl Signal for Wake {
     fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
         self.notify.notify_one();
+    }
+
+    fn is_forwarded(&self) -> bool {
+        self.is_forwarded.load(Ordering::Relaxed)
     }
 }
 

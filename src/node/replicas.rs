@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use grapevine_config::ReplicasRule;
+use grapevine_config::{ReplicasRule, Safety};
 use grapevine_executor::ExecutorState;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_replication::{
-    AbsentNode, Config, DamageSummary, HomeReport, Input, Metrics, ReplicaTarget, Replicator,
-    Report, Shortage, Summary, TooFewNodes,
+    AbsentNode, Config, DamageSummary, HomeReport, Input, Metrics, NODES_WAIT_MAX, ReplicaTarget,
+    Replicator, Report, Shortage, Summary, TooFewNodes,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -28,6 +28,8 @@ use super::topic::{OutcomeCounters, Topic};
 pub struct ReplicationOptions {
     /// `-replicas`, in the order given.
     pub replicas: Vec<ReplicasRule>,
+    /// `-safety`.
+    pub safety: Safety,
     /// Periods and limits of the core.
     pub config: Config,
 }
@@ -51,6 +53,8 @@ pub(crate) struct Replication {
     needs_lease: Notify,
     /// Wakes the task that exports messages for their homes.
     export_wanted: Notify,
+    /// When a publish has first and last found too few nodes.
+    shortage: Mutex<Option<(Moment, Moment)>>,
 }
 
 /// The core and the streams, under one lock.
@@ -75,6 +79,7 @@ impl Replication {
             outcomes: OutcomeCounters::default(),
             needs_lease: Notify::new(),
             export_wanted: Notify::new(),
+            shortage: Mutex::default(),
         }
     }
 
@@ -126,7 +131,36 @@ impl Replication {
     /// Whether too few nodes are within reach for `-min-replicas`.
     pub(crate) fn lacks_nodes(&self, now: Moment) -> bool {
         let min = usize::from(self.options.config.min_replicas);
-        min > 1 && self.state.lock().core.available_nodes(now).len() + 1 < min
+        if min <= 1 {
+            return false;
+        }
+        let core = &self.state.lock().core;
+        core.available_nodes(now).len() + 1 < min.min(core.replicas_possible())
+    }
+
+    /// Notes that a publish has found too few nodes. Returns whether it may wait for more. Only
+    /// the first ones of a shortage do, so that publishers learn of an outage at once.
+    pub(crate) fn may_wait_for_nodes(&self, now: Moment) -> bool {
+        let mut shortage = self.shortage.lock();
+        let ongoing = shortage.filter(|(_, last)| now.since(*last) < NODES_WAIT_MAX);
+        let since = ongoing.map_or(now, |(since, _)| since);
+        *shortage = Some((since, now));
+        now.since(since) < NODES_WAIT_MAX
+    }
+
+    /// `-safety`.
+    pub(crate) const fn safety(&self) -> Safety {
+        self.options.safety
+    }
+
+    /// The lowest replication factor of a durable topic.
+    pub(crate) const fn factor_min(&self) -> u8 {
+        if self.options.config.has_safety { self.options.config.min_replicas } else { 1 }
+    }
+
+    /// See [`Replicator::cluster_size`].
+    pub(crate) fn cluster_size(&self) -> usize {
+        self.state.lock().core.cluster_size()
     }
 
     /// See [`Config::hang_timeout`].

@@ -1,5 +1,6 @@
 //! Statistics that several outputs show: memory of the process, latencies at quantiles.
 
+use grapevine_admin::health::Resources;
 use grapevine_protocol::documents::MemoryStats;
 use hdrhistogram::Histogram;
 
@@ -20,4 +21,16 @@ pub(crate) fn memory() -> Option<MemoryStats> {
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = resident.and_then(|text| text.trim().strip_suffix("kB")?.trim().parse::<u64>().ok());
     Some(MemoryStats { heap_in_use_bytes: kib? * 1_024, ..MemoryStats::default() })
+}
+
+/// The memory and the open files of the process. `None` where the system does not tell.
+pub(crate) fn resources() -> Option<Resources> {
+    const OPEN_FILES: &str = "/proc/self/fd";
+    // Since Linux 6.2, the size is the number of entries. That saves listing each connection.
+    let open_files = match std::fs::metadata(OPEN_FILES).ok()?.len() {
+        0 => std::fs::read_dir(OPEN_FILES).ok()?.count() as u64,
+        count => count,
+    };
+    let open_files_max = crate::handles::process_limit() as u64;
+    Some(Resources { memory: memory()?.heap_in_use_bytes, open_files, open_files_max })
 }

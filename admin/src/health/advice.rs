@@ -3,7 +3,8 @@
 use super::Kind;
 
 impl Kind {
-    /// What an operator can do, in a sentence or two.
+    /// What an operator can do, in a sentence or two. [`Trouble`](super::Trouble) fills in `NODE`,
+    /// `QUEUE` and `ID`.
     pub const fn advice(self) -> &'static str {
         match self {
             Self::Split => "Repair the network between the groups. They join again by themselves.",
@@ -21,6 +22,7 @@ impl Kind {
                 "Consume messages, or give the node more disk space."
             }
             Self::TooFewNodes | Self::Alone => "Start more nodes, or ask for fewer replicas.",
+            Self::AllDraining => "Add a node, or end a drain with `grapevine drain -undo NODE`.",
             Self::HomeWaits | Self::HomeIncomplete => {
                 "Start the named node, or check its disk and network."
             }
@@ -40,6 +42,10 @@ impl Kind {
             Self::ReplicasDiffer => {
                 "Give all nodes the same -replicas, or set the number in a policy."
             }
+            Self::SafetyDiffers => {
+                "Give all nodes the same -safety, and restart them one at a time."
+            }
+            Self::TwoNodes => "Add a third node.",
             Self::HeldBack => {
                 "Have them delivered. If nobody needs them, delete their topic afterwards."
             }
@@ -48,7 +54,12 @@ impl Kind {
             Self::Blocked => {
                 "Let a consumer finish the message, or run `grapevine dead make -id ID QUEUE`."
             }
-            Self::Failing => "Look at it with `grapevine peek`, and set max_attempts in a policy.",
+            Self::AllFailing => {
+                "Read the logs of the consumers. Once they work, run `grapevine dead return QUEUE`."
+            }
+            Self::Failing => {
+                "Look at it with `grapevine peek -id ID QUEUE`, and set max_attempts in a policy."
+            }
             Self::NoConsumer | Self::NoChannel => {
                 "Start a consumer that uses a lookup or a gateway, or delete the queue."
             }
@@ -58,7 +69,9 @@ impl Kind {
             }
             Self::Stuck => "Read the logs of the consumers. Long jobs need a longer msg_timeout.",
             Self::Slow => "Add consumers, or raise their max_in_flight.",
-            Self::DeadLetters => "See `grapevine dead list`, then `dead return` or `dead drop`.",
+            Self::DeadLetters => {
+                "See `grapevine dead list QUEUE`, then `dead return` or `dead drop`."
+            }
             Self::DiskSlow => "Check what else uses the disk.",
             Self::Starting | Self::Restart => "Wait. This ends by itself.",
             Self::Draining => {

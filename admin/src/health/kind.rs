@@ -54,6 +54,7 @@ kinds! {
     Storage "storage" Error "storage failure";
     DiskBound "disk_bound" Error "at -max-disk-bytes";
     TooFewNodes "too_few_nodes" Error "too few nodes";
+    AllDraining "all_draining" Error "all nodes drain";
     HomeWaits "home_waits" Error "waits for its home";
     Full "full" Error "full";
     WrongKey "wrong_key" Warning "wrong gossip key";
@@ -64,12 +65,14 @@ kinds! {
     Damaged "damaged" Warning "damaged replica";
     Replicas "copies" Warning "under-replicated";
     ReplicasDiffer "replicas_differ" Warning "replicas differ";
+    SafetyDiffers "safety_differs" Warning "safety differs";
     HeldBack "held_back" Warning "messages held back";
     Alone "alone" Warning "alone";
     HomeIncomplete "home_incomplete" Warning "home lacks a node";
     OlderBuild "older_build" Warning "older build";
     Overflow "overflow" Warning "dropping messages";
     Expiring "expiring" Warning "messages expire";
+    AllFailing "all_failing" Warning "all messages fail";
     Blocked "blocked" Warning "blocked key";
     Failing "failing" Warning "failing message";
     NoConsumer "no_consumer" Warning "no consumer";
@@ -78,6 +81,7 @@ kinds! {
     Stuck "stuck" Warning "stuck";
     Slow "slow" Warning "falling behind";
     DeadLetters "dead_letters" Warning "dead letters";
+    TwoNodes "two_nodes" Notice "only two nodes";
     DiskSlow "disk_slow" Notice "slow disk";
     DiskLow "disk_low" Notice "low disk space";
     Starting "starting" Notice "starting";

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::stops::Stops;
-use super::{Backlog, Denial, Disk, Kind, Level, Report, Trouble};
+use super::{Backlog, Denial, Disk, Kind, Level, Report, Resources, Trouble};
 use crate::sums::NodeRow;
 use crate::words::{Clock, count, counted, lasted, listed};
 
@@ -136,6 +136,8 @@ pub struct NodeHealth {
     pub backlog: Option<Backlog>,
     /// The disk space for its messages.
     pub disk: Option<Disk>,
+    /// What its process uses.
+    pub resources: Option<Resources>,
 }
 
 fn name<S: serde::Serializer>(row: &NodeRow, to: S) -> Result<S::Ok, S::Error> {
@@ -223,7 +225,9 @@ fn node(
 ) -> NodeHealth {
     let report = one.report();
     // A bad link is more often the fault of the member that its sentence names.
-    let said = report.into_iter().flat_map(|it| &it.troubles).filter(|it| it.kind != Kind::Link);
+    // That all nodes drain is no fault of this one either.
+    let said = report.into_iter().flat_map(|it| &it.troubles);
+    let said = said.filter(|it| !matches!(it.kind, Kind::Link | Kind::AllDraining));
     let bad = said.clone().filter(|it| it.kind.level() < Level::Notice);
     let is_down = one.is_down || reports.down.contains_key(&*one.id);
     let state = match report {
@@ -255,6 +259,7 @@ fn node(
         uptime: report.map(|it| uptime(it).unsigned_abs()),
         backlog: report.map(|it| it.backlog).or_else(reported),
         disk: report.and_then(|it| it.disk),
+        resources: report.and_then(|it| it.resources),
     }
 }
 
@@ -312,7 +317,7 @@ fn absence(
     if let Some(denial) = Denial::of(&node.reason).filter(|_| node.state != NodeState::Down) {
         let text = format!("{name} runs, but cannot be asked ({})", node.reason);
         let trouble = Trouble::of_nodes(Kind::NoAnswer, vec![name.clone()], text);
-        return Trouble { advice: denial.advice(), ..trouble };
+        return Trouble { advice: denial.advice().to_owned(), ..trouble };
     }
     let since = reports.since([&one.id].into_iter(), clock);
     let (kind, what) = match (node.state, one.may_be_cut_off()) {

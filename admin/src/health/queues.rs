@@ -28,6 +28,9 @@ const GROWTH_SHARE_MIN: f64 = 0.05;
 /// A backlog that shrinks is a trouble if its end is more seconds away.
 const TIME_TO_EMPTY_MAX: u64 = 600;
 
+/// So many dead letters without a FIN between them mean that consumers fail, and not a message.
+const DEAD_IN_A_ROW_MIN: u64 = 5;
+
 /// Most nodes that a sentence names.
 const NODES_MAX: usize = 3;
 
@@ -43,6 +46,7 @@ impl Queue {
             self.full.then_some(Kind::Full),
             (self.overflow > 0.0 && is_durable).then_some(Kind::Overflow),
             (self.expired > 0.0 && is_durable).then_some(Kind::Expiring),
+            (self.dead_in_a_row >= DEAD_IN_A_ROW_MIN).then_some(Kind::AllFailing),
             (!self.blocking.is_empty()).then_some(Kind::Blocked),
             self.failing.as_ref().filter(|_| self.blocking.is_empty()).map(|_| Kind::Failing),
             self.why_late().filter(|_| is_durable),
@@ -96,6 +100,7 @@ impl Queue {
         self.paused |= other.paused;
         self.failing = self.failing.take().max(other.failing.clone());
         self.dead += other.dead;
+        self.dead_in_a_row += other.dead_in_a_row;
         self.blocks_all |= other.blocks_all;
         self.blocking.extend_from_slice(&other.blocking);
         self.blocking.sort_by_key(|it| std::cmp::Reverse(it.behind));
@@ -130,12 +135,41 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
     let troubles = found.into_iter().map(|((topic, channel, kind), (sum, mut nodes))| {
         let sum = Queue { topic: topic.clone(), channel: channel.clone(), ..sum };
         nodes.sort_unstable();
-        let text = format!("{}: {}", sum.name(), sentence(kind, &sum, &nodes, clock));
+        let mut text = format!("{}: {}", sum.name(), sentence(kind, &sum, &nodes, clock));
+        if kind == Kind::NoConsumer {
+            text += &consumers_elsewhere(heard, &sum.name()).unwrap_or_default();
+        }
         let messages = sum.waiting + sum.dead;
+        let advice = advice(kind, &sum);
         let Queue { topic, channel, .. } = sum;
-        Trouble { topic, channel, messages, ..Trouble::of_nodes(kind, nodes, text) }
+        Trouble { topic, channel, messages, advice, ..Trouble::of_nodes(kind, nodes, text) }
     });
     troubles.collect()
+}
+
+/// The advice for a trouble, with commands that can be run as they stand.
+fn advice(kind: Kind, sum: &Queue) -> String {
+    let blocking = sum.blocking.first().map(|it| &it.id);
+    let id = blocking.or(sum.failing.as_ref().map(|it| &it.id));
+    // The name comes last, since it may have the other word in it.
+    kind.advice().replace("ID", id.map_or("ID", String::as_str)).replace("QUEUE", &sum.name())
+}
+
+/// The end of the sentence about a channel without consumers, if it has some at other nodes. Stock
+/// clients look for new nodes once a minute, and a gateway follows them at once.
+fn consumers_elsewhere(heard: &[SurveyedNode], name: &String) -> Option<String> {
+    let reported = heard.iter().filter_map(|one| Some((&one.row.address, one.report()?)));
+    let consumed = reported.clone().filter(|(_, report)| report.consumed.contains(name));
+    let mut nodes = Vec::from_iter(consumed.map(|(address, _)| address.clone()));
+    nodes.sort_unstable();
+    let gateways = reported.map(|(_, report)| &report.gateway).filter(|it| !it.is_empty());
+    let remedy = match gateways.min() {
+        Some(gateway) => format!("give them the gateway {gateway} as their lookup address"),
+        None => "start the nodes with -gateway, and give them its lookup address".to_owned(),
+    };
+    let only = listed(&nodes, NODES_MAX);
+    (!nodes.is_empty())
+        .then(|| format!("; its consumers are connected only to {only}, so {remedy}"))
 }
 
 fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String {
@@ -158,6 +192,12 @@ fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String 
              second",
             rate(sum.expired)
         ),
+        Kind::AllFailing => {
+            format!(
+                "the last {} messages at {at} have all become dead letters",
+                count(sum.dead_in_a_row)
+            )
+        }
         Kind::Failing => {
             let super::Failing { attempts, id } = sum.failing.clone().unwrap_or_default();
             format!("message {id} keeps failing at {at}, with {} attempts so far", count(attempts))
@@ -185,12 +225,13 @@ fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String 
         Kind::Slow => match sum.time_to_empty() {
             Some(time) => {
                 format!(
-                    "{wait}; consumers finish {out} per second and need {} to catch up",
+                    "{wait} at {at}; consumers finish {out} per second and need {} to catch up",
                     lasted(time)
                 )
             }
             None => format!(
-                "backlog grows by {growth} per second, consumers finish {out} per second; {wait}"
+                "at {at}, the backlog grows by {growth} per second, consumers finish {out} per \
+                 second; {wait}"
             ),
         },
         Kind::DeadLetters => {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use grapevine_protocol::documents::StatsDocument;
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, Stop};
+use super::{Kind, Protection, Stop};
 
 /// The report of a node.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -23,6 +23,8 @@ pub struct Report {
     pub troubles: Vec<OwnTrouble>,
     /// The disk space for its messages.
     pub disk: Option<Disk>,
+    /// What its process uses; `None` where the system does not tell.
+    pub resources: Option<Resources>,
     /// Its messages.
     pub backlog: Backlog,
     /// Its messages with fewer replicas than configured.
@@ -43,6 +45,12 @@ pub struct Report {
     pub stops: Vec<Stop>,
     /// The replication factors of its topics.
     pub replicas: ReplicationFactors,
+    /// How it protects its messages; `None` for a stock nsqd and for release 0.2.0.
+    pub protection: Option<Protection>,
+    /// The lookup address of its gateway; empty if it has none.
+    pub gateway: String,
+    /// Some of its channels that have consumers, as `topic/channel`.
+    pub consumed: Vec<String>,
     /// The topics whose home it is, or the first of them by name if there are very many.
     pub home_of: Vec<String>,
     /// Some of its topics whose home waits for a node, or has gone on without one.
@@ -96,6 +104,18 @@ pub struct Disk {
     pub size: u64,
     /// Those that are left.
     pub free: u64,
+}
+
+/// What the process of a node uses.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Resources {
+    /// Resident memory, in bytes.
+    pub memory: u64,
+    /// Open files and connections.
+    pub open_files: u64,
+    /// Their limit (`ulimit -n`).
+    pub open_files_max: u64,
 }
 
 /// The unfinished messages of a node. Each counts once for each channel.
@@ -257,6 +277,10 @@ pub struct Queue {
     /// A message that fails.
     #[serde(skip_serializing_if = "is_default")]
     pub failing: Option<Failing>,
+    /// The messages that have lately become dead letters, one after the other and with no FIN
+    /// between them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dead_in_a_row: u64,
     /// Up to ten messages that block their keys, the one with the most behind it first.
     #[serde(skip_serializing_if = "is_default")]
     pub blocking: Vec<Blocking>,

@@ -102,28 +102,38 @@ impl Frame {
         let shown = all.filter(|(index, it)| *index == 0 || about.covers(it)).take(SHOWN_MAX);
         let shown = Vec::from_iter(shown.map(|(_, it)| it));
         let more = health.troubles.len() - shown.len();
-        html! {
-            ul class="health" aria-label="Health of the cluster" {
+        // On a phone, all lines but the first are folded.
+        let (first, others) = shown.split_at(usize::from(!health.is_well).min(shown.len()));
+        let folded = if health.is_well { "notice" } else { "other trouble" };
+        let line = |trouble: &Trouble| {
+            html! { li class=(class(trouble.level)) {
+                a href=(self.link_of(trouble)) { (trouble.text) }
+                @if trouble.level < Level::Notice { small { (with_code(&trouble.advice)) } }
+            } }
+        };
+        html! { section class="health" aria-label="Health of the cluster" {
+            ul {
                 @if health.is_well {
                     li class="well" { "All is well on " (counted(health.nodes.len(), "node")) "." }
                 }
-                @for trouble in shown {
-                    li class=(class(trouble.level)) {
-                        a href=(self.link_of(trouble)) { (trouble.text) }
-                        @if trouble.level < Level::Notice { small { (with_code(trouble.advice)) } }
-                    }
-                }
-                @if more > 0 {
-                    li class="more" {
-                        @if matches!(about, About::All) {
-                            (counted(more, "more trouble")) ": see "
-                            a href=(self.link(&["channels"])) { "channels" } " and "
-                            a href=(self.link(&["nodes"])) { "nodes" }
-                        } @else { a href=(self.home()) { (counted(more, "more trouble")) } }
-                    }
+                @for trouble in first { (line(trouble)) }
+            }
+            @if !others.is_empty() {
+                details {
+                    summary { (counted(others.len(), folded)) }
+                    ul { @for trouble in others { (line(trouble)) } }
                 }
             }
-        }
+            @if more > 0 {
+                p class="more" {
+                    @if matches!(about, About::All) {
+                        (counted(more, "more trouble")) ": see "
+                        a href=(self.link(&["channels"])) { "channels" } " and "
+                        a href=(self.link(&["nodes"])) { "nodes" }
+                    } @else { a href=(self.home()) { (counted(more, "more trouble")) } }
+                }
+            }
+        } }
     }
 
     /// The page that shows the cause of a trouble, and has the buttons for it.

@@ -178,6 +178,11 @@ impl Handle {
         })
     }
 
+    /// See [`Cluster::has_found_cluster`](crate::Cluster::has_found_cluster).
+    pub fn has_found_cluster(&self) -> bool {
+        self.shared.cluster.lock().has_found_cluster()
+    }
+
     /// Whether another member runs that stores messages. An nsqlookupd does not.
     pub fn has_other_nodes(&self) -> bool {
         let cluster = self.shared.cluster.lock();

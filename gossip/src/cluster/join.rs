@@ -102,6 +102,12 @@ impl Cluster {
         self.seeds.destination(addr, &self.boot, self.membership.active())
     }
 
+    /// Whether this node has reached its cluster, or is the first of it: it has no seed but itself,
+    /// and remembers no member.
+    pub fn has_found_cluster(&self) -> bool {
+        self.exchanged_at.is_some() || self.join.is_synced() && self.join.peers().is_empty()
+    }
+
     /// Seeds that refuse this node or were never met.
     pub fn seed_troubles(&self) -> Vec<SeedFailure> {
         self.seeds.troubles(&self.boot, self.membership.active())

@@ -34,6 +34,8 @@ pub(super) struct Ports {
     pub(super) lookup_http: u16,
     pub(super) lookup_tcp: u16,
     pub(super) gossip: u16,
+    gateway_tcp: u16,
+    pub(super) gateway_http: u16,
 }
 
 /// A node, running or not. Its ports and files stay the same after a restart.
@@ -47,7 +49,8 @@ pub(super) struct LocalNode {
     key_file: PathBuf,
     /// Gossip port of the first node; the first node itself needs none.
     seed: Option<u16>,
-    replicas: u64,
+    /// The flags that all nodes have.
+    common_flags: Vec<String>,
     child: Option<Child>,
 }
 
@@ -61,25 +64,30 @@ impl LocalNode {
     pub(super) fn reserve(
         folder: &Path,
         count: usize,
-        replicas: u64,
+        common_flags: &[String],
         is_for_clients: bool,
     ) -> io::Result<Vec<Self>> {
-        let mut ports = free_ports(count * 5)?;
+        let mut ports = free_ports(count * USUAL_PORTS.len())?;
         if is_for_clients && USUAL_PORTS.into_iter().all(is_free) {
-            ports[..5].copy_from_slice(&USUAL_PORTS);
+            ports[..USUAL_PORTS.len()].copy_from_slice(&USUAL_PORTS);
         }
         let key_file = folder.join("keys.toml");
         std::fs::write(&key_file, key_entry(1, &rand::random(), true))?;
         let mut nodes: Vec<Self> = Vec::with_capacity(count);
-        for (index, ports) in ports.chunks_exact(5).enumerate() {
-            let &[tcp, http, lookup_http, lookup_tcp, gossip] = ports else { continue };
+        for (index, ports) in ports.chunks_exact(USUAL_PORTS.len()).enumerate() {
+            let &[tcp, http, lookup_http, lookup_tcp, gossip, gateway_tcp, gateway_http] = ports
+            else {
+                continue;
+            };
             let name = format!("node{}", index + 1);
             let folder = folder.join(&name);
             std::fs::create_dir(&folder)?;
             let seed = nodes.first().map(|node| node.ports.gossip);
-            let ports = Ports { tcp, http, lookup_http, lookup_tcp, gossip };
+            let ports =
+                Ports { tcp, http, lookup_http, lookup_tcp, gossip, gateway_tcp, gateway_http };
             let key_file = key_file.clone();
-            nodes.push(Self { name, ports, folder, key_file, seed, replicas, child: None });
+            let common_flags = common_flags.to_vec();
+            nodes.push(Self { name, ports, folder, key_file, seed, common_flags, child: None });
         }
         Ok(nodes)
     }
@@ -186,7 +194,8 @@ impl LocalNode {
     }
 
     fn flags(&self) -> Vec<String> {
-        let Ports { tcp, http, lookup_http, lookup_tcp, gossip } = self.ports;
+        let Ports { tcp, http, lookup_http, lookup_tcp, gossip, gateway_tcp, gateway_http } =
+            self.ports;
         let mut flags = vec![
             format!("-log-prefix=[{}] ", self.name),
             format!("-data-path={}", self.folder.display()),
@@ -194,12 +203,14 @@ impl LocalNode {
             format!("-tcp-address=127.0.0.1:{tcp}"),
             format!("-http-address=127.0.0.1:{http}"),
             "-https-address=".to_owned(),
-            format!("-replicas={}", self.replicas),
+            format!("-gateway-tcp-address=127.0.0.1:{gateway_tcp}"),
+            format!("-gateway-http-address=127.0.0.1:{gateway_http}"),
             format!("-lookup-http-address=127.0.0.1:{lookup_http}"),
             format!("-lookup-tcp-address=127.0.0.1:{lookup_tcp}"),
             format!("-gossip-address=127.0.0.1:{gossip}"),
             format!("-gossip-key-file={}", self.key_file.display()),
         ];
+        flags.extend_from_slice(&self.common_flags);
         flags.extend(self.seed.map(|seed| format!("-gossip-seed-address=127.0.0.1:{seed}")));
         flags
     }
@@ -210,7 +221,7 @@ impl LocalNode {
 const PORTS: Range<u16> = 20_000..30_000;
 
 /// The default ports of a node, in the order of [`Ports`].
-const USUAL_PORTS: [u16; 5] = [4150, 4151, 4161, 4160, 4162];
+const USUAL_PORTS: [u16; 7] = [4150, 4151, 4161, 4160, 4162, 4155, 4156];
 
 /// Time for a listener on this machine to take a connection.
 const PROBE: Duration = Duration::from_millis(100);

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
+use grapevine_config::Safety;
 use grapevine_config::go_flags::{self, Words};
 use grapevine_config::values::{count, duration};
 use grapevine_process::terminal::{self, EXIT_FAILURE};
@@ -30,9 +31,12 @@ pub(super) struct ClusterFlags {
     /// number of nodes, 1 to 16
     #[arg(long, value_name = "int", default_value = "3", value_parser = count)]
     nodes: u64,
-    /// replication factor: number of nodes that store each message
-    #[arg(long, value_name = "int", default_value = "1", value_parser = count)]
-    replicas: u64,
+    /// what an acknowledged message survives: process, machine or power, as for a node
+    #[arg(long, value_name = "string", default_value = "process")]
+    safety: Safety,
+    /// replication factor: number of nodes that store each message; by default as -safety says
+    #[arg(long, value_name = "int", value_parser = count)]
+    replicas: Option<u64>,
     /// publish and consume a stream while one node is killed and restarted, then exit
     #[arg(long)]
     demo: bool,
@@ -59,16 +63,25 @@ impl ClusterFlags {
             return Err(mistake(&format!("-nodes must be 1 to {NODES_MAX}")));
         }
         let replicas_max = flags.nodes.min(REPLICAS_MAX.into());
-        if !(1..=replicas_max).contains(&flags.replicas) {
+        if flags.replicas.is_some_and(|replicas| !(1..=replicas_max).contains(&replicas)) {
             let nodes = flags.nodes;
             return Err(mistake(&format!(
                 "-replicas must be 1 to {replicas_max} with -nodes={nodes}"
             )));
         }
+        if flags.replicas.is_some_and(|replicas| replicas < flags.safety.replicas_min().into()) {
+            return Err(mistake(&format!("-replicas=1 contradicts -safety={}", flags.safety)));
+        }
         if flags.demo && flags.nodes < 2 {
             return Err(mistake("-demo kills a node, so it needs at least 2"));
         }
         Ok(flags)
+    }
+
+    /// The flags that all nodes have.
+    fn of_nodes(&self) -> Vec<String> {
+        let replicas = self.replicas.map(|replicas| format!("-replicas={replicas}"));
+        std::iter::once(format!("-safety={}", self.safety)).chain(replicas).collect()
     }
 }
 
@@ -92,7 +105,7 @@ async fn run(flags: &ClusterFlags) -> io::Result<bool> {
     let stopped = stopped();
     let folder = tempfile::Builder::new().prefix("grapevine-cluster-").tempdir()?;
     let node_count = usize::try_from(flags.nodes).expect("at most NODES_MAX");
-    let mut nodes = LocalNode::reserve(folder.path(), node_count, flags.replicas, !flags.demo)?;
+    let mut nodes = LocalNode::reserve(folder.path(), node_count, &flags.of_nodes(), !flags.demo)?;
 
     let work = async {
         for node in &mut nodes {
@@ -109,7 +122,7 @@ async fn run(flags: &ClusterFlags) -> io::Result<bool> {
         if flags.demo {
             return demo::run(&mut nodes, flags.duration).await;
         }
-        terminal::out(&hints(&nodes));
+        terminal::out(&hints(&nodes, flags));
         std::future::pending().await
     };
     let outcome = tokio::select! {
@@ -164,20 +177,32 @@ async fn wait_until_formed(nodes: &mut [LocalNode]) -> io::Result<Duration> {
 
 fn table(nodes: &[LocalNode]) -> String {
     let mut text = format!(
-        "  {:<7} {:<17} {:<17} {:<17} {:<17} {}\n",
-        "node", "clients (TCP)", "HTTP", "lookupd HTTP", "lookupd TCP", "gossip"
+        "  {:<5} {:<15} {:<15} {:<15} {:<15} {:<15} {}\n",
+        "node", "clients (TCP)", "HTTP", "lookupd HTTP", "lookupd TCP", "gossip", "gateway lookup"
     );
     for node in nodes {
         let ports = &node.ports;
-        let columns = [ports.tcp, ports.http, ports.lookup_http, ports.lookup_tcp, ports.gossip];
-        let columns = columns.map(|port| format!("{:<17}", format!("127.0.0.1:{port}")));
-        text.push_str(format!("  {:<7} {}", node.name, columns.join(" ")).trim_end());
+        let columns = [
+            ports.tcp,
+            ports.http,
+            ports.lookup_http,
+            ports.lookup_tcp,
+            ports.gossip,
+            ports.gateway_http,
+        ];
+        let columns = columns.map(|port| format!("{:<15}", format!("127.0.0.1:{port}")));
+        text.push_str(format!("  {:<5} {}", node.name, columns.join(" ")).trim_end());
         text.push('\n');
     }
     text
 }
 
-fn hints(nodes: &[LocalNode]) -> String {
+fn hints(nodes: &[LocalNode], flags: &ClusterFlags) -> String {
+    let gateway = nodes.first().map_or(0, |node| node.ports.gateway_http);
+    let advice = match flags.safety {
+        Safety::Process => "With -safety=machine, messages also survive the loss of a node.\n",
+        Safety::Machine | Safety::Power => "",
+    };
     let first = nodes.first().map_or(0, |node| node.ports.http);
     let last = nodes.last().map_or(0, |node| node.ports.http);
     format!(
@@ -188,7 +213,9 @@ Try, in another terminal:
   curl 'http://127.0.0.1:{last}/nodes'                       ask any node who is alive
   curl 'http://127.0.0.1:{first}/stats'                       one node's topics and channels
 
-The web admin is at http://127.0.0.1:{first}/
+Give consumers 127.0.0.1:{gateway} as their lookup address. That gateway follows all nodes at once,
+whereas a consumer looks for new ones only once a minute.
+{advice}The web admin is at http://127.0.0.1:{first}/
 Ctrl-C stops the nodes and removes their files.
 "
     )

@@ -16,8 +16,8 @@ const WRITE: &str = "WRITE_DOCS";
 const SUBJECTS: [(&str, &[&str]); 11] = [
     ("Addresses", &["tcp-address", "http-address", "https-address", "broadcast-"]),
     ("Storage", &["data-path", "durability", "sync-", "max-bytes-per-file", "max-disk-"]),
-    ("Replication", &["replica", "forget-after", "min-replicas", "repair-", "takeover-"]),
-    ("Gateway", &["gateway-"]),
+    ("Replication", &["safety", "replica", "forget-after", "min-replicas", "repair-", "takeover-"]),
+    ("Gateway", &["gateway"]),
     (
         "Cluster",
         &[

@@ -57,8 +57,9 @@ impl Consumers {
         self.consumers.values().map(|consumer| &consumer.signal)
     }
 
+    /// The statistics of the consumers that are not [forwarded](Signal::is_forwarded).
     pub(crate) fn stats(&self) -> impl Iterator<Item = (ConsumerId, ConsumerStats)> {
-        self.consumers.values().map(|it| {
+        self.consumers.values().filter(|it| !it.signal.is_forwarded()).map(|it| {
             let Consumer { rdy, in_flight, message_count, finish_count, requeue_count, .. } = *it;
             let ready_count = rdy;
             let in_flight_count = in_flight;
@@ -671,6 +672,11 @@ pub trait Signal: Send + Sync {
     fn close(&self);
     /// Whether the consumer asks for messages from time to time, and is not ready in between.
     fn polls(&self) -> bool {
+        false
+    }
+    /// Whether the consumer is also subscribed at the topic's home, and gets its messages there.
+    /// Statistics count it only at the home.
+    fn is_forwarded(&self) -> bool {
         false
     }
 }

@@ -41,8 +41,8 @@ impl Lease {
         self.stalls.fetch_add(1, Ordering::AcqRel) + 1
     }
 
-    /// Stops or allows the deliveries of topics with chapters. Those of a node that has stepped down
-    /// fail over, so it would deliver what other nodes have finished.
+    /// Stops or allows the deliveries of topics with chapters. Those of a node that has stepped
+    /// down fail over, so it would deliver what other nodes have finished.
     pub fn set_suspended(&self, is_suspended: bool) {
         self.is_suspended.store(is_suspended, Ordering::Release);
     }

@@ -56,6 +56,16 @@ impl Address {
         text.parse().ok().map(|address: SocketAddr| address.ip()).filter(IpAddr::is_loopback)
     }
 
+    /// `port` on the host of this address, or else of `other`. If neither has one, no client comes
+    /// from another machine, so the port is on loopback.
+    pub(super) fn beside(&self, other: &Self, port: u16) -> Self {
+        let host = [self, other].into_iter().find_map(|address| match address {
+            Self::Tcp(text) => text.rsplit_once(':').map(|(host, _)| host),
+            Self::Off | Self::Unix(_) => None,
+        });
+        Self::Tcp(format!("{}:{port}", host.unwrap_or("127.0.0.1")))
+    }
+
     /// The same port at `ip`.
     pub fn at(&self, ip: IpAddr) -> Self {
         match self.port() {

@@ -157,6 +157,8 @@ impl Options {
             "broadcast_tcp_port" => Number(self.advertised_tcp_port().into()),
             "broadcast_http_port" => Number(self.advertised_http_port().into()),
             "broadcast_address" => Text(self.broadcast_address.clone()),
+            "gateway_tcp_address" => Text(self.gateway_tcp_address.to_string()),
+            "gateway_http_address" => Text(self.gateway_http_address.to_string()),
             "data_path" => Text(self.data_path.display().to_string()),
             "statsd_prefix" => Text(self.statsd_prefix_with_host()),
             "max_defer_timeout" => nanos(self.max_defer_timeout),

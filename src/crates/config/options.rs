@@ -9,8 +9,8 @@ use clap::Parser;
 
 use super::values::{count, duration, integer, port, size};
 use super::{
-    Address, Basics, Durability, GossipOptions, Live, LogFormat, ReplicasRule, ServerOptions,
-    TlsRequired, TlsVersion,
+    Address, Basics, Durability, GossipOptions, Live, LogFormat, ReplicasRule, Safety,
+    ServerOptions, TlsRequired, TlsVersion,
 };
 
 /// Options of a node: nsqd's flags, then ours.
@@ -220,10 +220,14 @@ pub struct Options {
     /// host:port where stock nsqds can register, as with nsqlookupd; empty disables it
     #[arg(long, value_name = "string", default_value = "0.0.0.0:4160")]
     pub lookup_tcp_address: Address,
-    /// host:port where NSQ clients get the messages of all nodes; empty disables it
+    /// open the gateway, where clients get the messages of all nodes: port 4155 for NSQ clients
+    /// and 4156 for their lookups, on the interfaces of -tcp-address and -http-address
+    #[arg(long)]
+    pub gateway: bool,
+    /// host:port where NSQ clients get the messages of all nodes; overrides -gateway
     #[arg(long, value_name = "string", default_value = "")]
     pub gateway_tcp_address: Address,
-    /// host:port of the gateway's /lookup, /pub, /mpub and /message/*; empty disables it
+    /// host:port of the gateway's /lookup, /pub, /mpub and /message/*; overrides -gateway
     #[arg(long, value_name = "string", default_value = "")]
     pub gateway_http_address: Address,
     /// host that the gateway's /lookup advertises; empty: the host of the request
@@ -238,6 +242,10 @@ pub struct Options {
     /// how long a tombstone hides a producer of a topic
     #[arg(long, value_name = "duration", default_value = "45s", value_parser = duration)]
     pub tombstone_lifetime: Duration,
+    /// what an acknowledged message survives: process (a crash), machine (the loss of one; two
+    /// replicas if the cluster has two nodes), or power (also a power failure of all; fsync)
+    #[arg(long, value_name = "string", default_value = "process")]
+    pub safety: Safety,
     /// when a publish is acknowledged: os (written to the operating system), fsync (synced to
     /// disk), or memory (as nsqd)
     #[arg(long, value_name = "string", default_value = "os")]

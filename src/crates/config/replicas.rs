@@ -32,6 +32,10 @@ impl ReplicasRule {
         Ok(Self { pattern, replicas })
     }
 
+    pub(super) const fn replicas(&self) -> u8 {
+        self.replicas
+    }
+
     /// The number for a topic, from the first pattern that matches, or else from the last value
     /// without a pattern.
     pub fn replicas_of(rules: &[Self], topic: &str) -> u8 {

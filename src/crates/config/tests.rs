@@ -11,10 +11,12 @@ use super::*;
 const NSQD_FLAGS: &str = include_str!("nsqd_flags.txt");
 
 /// Flags that nsqd does not have.
-const OUR_FLAGS: [&str; 35] = [
+const OUR_FLAGS: [&str; 37] = [
     "check-config",
     "gateway-tcp-address",
     "gateway-http-address",
+    "gateway",
+    "safety",
     "gateway-broadcast-address",
     "gateway-broadcast-tcp-port",
     "auth-file",

@@ -9,6 +9,9 @@ use super::live::NSQLOOKUPDS_MAX;
 use super::options::os_hostname;
 use super::{Address, Durability, LogFormat, Options, ReplicasRule, TlsRequired};
 
+const GATEWAY_TCP_PORT: u16 = 4155;
+const GATEWAY_HTTP_PORT: u16 = 4156;
+
 /// nsqd crashes if the interval is not longer than this.
 const STATSD_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
@@ -52,7 +55,9 @@ impl Options {
         if self.max_bytes_per_file == 0 {
             return Err("--max-bytes-per-file must be greater than 0".to_owned());
         }
+        self.apply_safety()?;
         self.check_min_replicas()?;
+        self.place_gateway();
         if self.repair_rate == 0 {
             return Err("--repair-rate must be greater than 0".to_owned());
         }
@@ -66,6 +71,21 @@ impl Options {
             self.broadcast_address = os_hostname();
         }
         Ok(())
+    }
+
+    /// Gives the ports of `-gateway` that have no address of their own those of the client ports.
+    fn place_gateway(&mut self) {
+        let is_open = |flag: &str| self.gateway && !self.basics.given.contains_key(flag);
+        let tcp = is_open("gateway-tcp-address")
+            .then(|| self.tcp_address.beside(&self.http_address, GATEWAY_TCP_PORT));
+        let http = is_open("gateway-http-address")
+            .then(|| self.http_address.beside(&self.tcp_address, GATEWAY_HTTP_PORT));
+        if let Some(address) = tcp {
+            self.gateway_tcp_address = address;
+        }
+        if let Some(address) = http {
+            self.gateway_http_address = address;
+        }
     }
 
     fn validate_tls(&mut self) -> Result<(), String> {

@@ -26,6 +26,9 @@ pub struct Config {
     pub repair_after: Duration,
     /// `-min-replicas`: a chapter with fewer replicas does not wait for `repair_after`.
     pub min_replicas: u8,
+    /// Whether `-safety` has set that minimum. No factor is lower then, and neither of the two asks
+    /// for more nodes than the cluster has.
+    pub has_safety: bool,
     /// `-repair-rate`: most bytes a second that this node sends to make new replicas.
     pub repair_rate: u64,
     /// `-forget-after`: how long finished chapters are remembered for nodes that are gone.
@@ -48,6 +51,7 @@ impl Default for Config {
             takeover_after: Duration::from_secs(10),
             repair_after: Duration::from_secs(300),
             min_replicas: 1,
+            has_safety: false,
             repair_rate: 32 * 1024 * 1024,
             forget_after: Duration::from_secs(7 * 24 * 3600),
             asking_max: Duration::from_secs(1),

@@ -93,7 +93,7 @@ pub use self::replicator::home::{
 };
 pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
 pub use self::replicator::leave::TooFewNodes;
-pub use self::replicator::publish::{ReplicaTarget, TooFew};
+pub use self::replicator::publish::{NODES_WAIT_MAX, ReplicaTarget, TooFew};
 pub use self::replicator::replica::Role;
 pub use self::replicator::replicate::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
 pub use self::replicator::report::{

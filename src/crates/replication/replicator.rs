@@ -6,6 +6,7 @@
 pub(crate) mod attempts;
 #[cfg(test)]
 mod case_tests;
+pub(crate) mod cluster_size;
 pub(crate) mod colocate;
 pub(crate) mod crash_loops;
 pub(crate) mod damage;
@@ -38,6 +39,8 @@ pub(crate) mod replica;
 pub(crate) mod replica_map;
 pub(crate) mod replicate;
 pub(crate) mod report;
+#[cfg(test)]
+mod safety_tests;
 pub(crate) mod send;
 pub(crate) mod settings;
 pub(crate) mod stream;
@@ -80,6 +83,8 @@ pub struct Replicator {
     /// When this node first got a list of members.
     members_since: Option<Moment>,
     nodes: KnownNodes,
+    /// Whether gossip has reached the cluster, or knows that this node is its first one.
+    has_found_cluster: bool,
     /// Until when this node may replace another one, because it has started on an empty disk.
     new_until: Option<Moment>,
     /// The nodes that have had a stream to this one until then. None of them is its predecessor.
@@ -139,6 +144,7 @@ impl Replicator {
             gone: BTreeMap::new(),
             members_since: None,
             nodes,
+            has_found_cluster: false,
             new_until: None,
             met_while_new: BTreeSet::new(),
             confirmed_entry: None,
@@ -393,7 +399,7 @@ impl Replicator {
             replica.assume_unconfirmed(self.me);
         }
         if mutant!(ReopensChapterOnRestart) && chapter.writer == self.me {
-            replica.open(now, 1);
+            replica.open(now);
             self.open.insert(chapter.clone());
         }
         self.active.insert(&chapter);

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use grapevine_clock::wall_ns;
-use grapevine_config::{FileStamp, POLICY_BYTES_MAX, check_new_policies, read_text};
+use grapevine_config::{FileStamp, POLICY_BYTES_MAX, Safety, check_new_policies, read_text};
 use grapevine_gossip::NodeId;
 use grapevine_replication::{Entry, PolicyText, Subject, Value};
 use grapevine_storage::{DataPath, SmallFile, is_lost};
@@ -66,6 +66,7 @@ impl PolicyFile {
         }
         if text != known.text() {
             check_new_policies(&text)?;
+            registry.replication().safety().check_policies(&text)?;
             let policies = PolicyText::new(text.clone(), &origin(&self.path));
             let taken = if self.text.is_some() || known.origin() == policies.origin() {
                 registry.executor().set_policies(policies)
@@ -119,13 +120,13 @@ pub(super) fn forget_lost_text(data_path: &DataPath) {
 /// # Errors
 ///
 /// One line that names the flag, the file and what is wrong.
-pub(crate) fn check_file(path: &str) -> Result<(), String> {
+pub(crate) fn check_file(path: &str, safety: Safety) -> Result<(), String> {
     if path.is_empty() {
         return Ok(());
     }
     let checked = read_file(Path::new(path)).and_then(|text| match text.trim() {
         "" => Ok(()),
-        _ => check_new_policies(&text),
+        _ => check_new_policies(&text).and_then(|()| safety.check_policies(&text)),
     });
     checked.map_err(|error| format!("--policy-file {path:?}: {error}"))
 }

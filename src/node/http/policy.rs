@@ -43,7 +43,9 @@ pub(super) async fn change(
         Err(BodyError::Broken) => return Err(ApiError::INTERNAL_ERROR),
     };
     let new = text_of_file(&new).map_err(|error| error.to_string());
-    match new.and_then(|new| check_new_policies(&new).map(|()| new)) {
+    let check =
+        |new: &str| check_new_policies(new).and_then(|()| node.options.safety.check_policies(new));
+    match new.and_then(|new| check(&new).map(|()| new)) {
         Ok(new) => replace(&node, &remote, new).await,
         Err(error) => Ok(refusal(StatusCode::BAD_REQUEST, &error)),
     }

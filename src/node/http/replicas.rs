@@ -93,6 +93,9 @@ pub(super) async fn set_factor(State(node): State<Arc<Node>>, query: Query) -> O
     let number = query.require("n", "MISSING_ARG_N")?.parse::<u8>().ok();
     let number = number.filter(|&number| number <= REPLICAS_MAX);
     let number = number.ok_or(ApiError::bad_request("INVALID_ARG_N"))?;
+    if number > 0 && number < node.options.safety.replicas_min() {
+        return Err(ApiError::bad_request("REPLICAS_CONTRADICT_SAFETY"));
+    }
     if topic.is_ephemeral() {
         return Err(ApiError::bad_request("TOPIC_IS_EPHEMERAL"));
     }

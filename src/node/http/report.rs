@@ -9,15 +9,15 @@ use std::time::Instant;
 use axum::extract::State;
 use axum::response::Response;
 use grapevine_admin::health::{
-    Absent, Down, Health, Kind, OwnTrouble, Queue, ReplicationFactors, Report, Selection,
-    SurveyedNode,
+    Absent, Down, Health, Kind, OwnTrouble, Protection, Queue, ReplicationFactors, Report,
+    Selection, SurveyedNode,
 };
 use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
 use grapevine_auth::http_auth::Visitor;
 use grapevine_clock::unix_seconds;
 use grapevine_clock::wall_ns;
-use grapevine_config::settings_of;
+use grapevine_config::{Durability, settings_of};
 use grapevine_gossip::agent::TransitionKind;
 use grapevine_http::{Query, json};
 use grapevine_protocol::documents::MemberState;
@@ -71,6 +71,8 @@ fn report(node: &Node, selection: &Selection) -> Report {
             queues.push(queue);
         }
     }
+    let consumed = queues.iter().filter(|queue| queue.consumers > 0).take(NAMES_MAX);
+    let consumed = consumed.map(Queue::name).collect();
     let found = selection.apply(&mut queues);
     if let Selection::One { topic, channel } = selection {
         // The settings hold also for a queue that is too new to be measured.
@@ -89,6 +91,7 @@ fn report(node: &Node, selection: &Selection) -> Report {
         start_time: node.started_at(),
         troubles,
         disk: registry.disk_space().disk(),
+        resources: crate::statistics::resources(),
         backlog,
         under_replicated: registry.replication().under_replicated_messages(),
         lacks_nodes: registry.replication().why_under_replicated(now.mono)
@@ -100,6 +103,9 @@ fn report(node: &Node, selection: &Selection) -> Report {
         long_jobs: long_jobs(&topics, now.mono),
         stops: node.peer_reports.stops().reports(unix_seconds()),
         replicas: replication_factors(registry, &topics),
+        protection: Some(protection(node)),
+        gateway: gateway_address(node),
+        consumed,
         home_of: homes::at_this_node(&topics),
         homes: homes::troubled(registry),
         older_builds: homes::older_builds(registry),
@@ -107,6 +113,31 @@ fn report(node: &Node, selection: &Selection) -> Report {
         queues,
         now: wall_ns(),
     }
+}
+
+fn protection(node: &Node) -> Protection {
+    let replication = node.registry.replication();
+    Protection {
+        safety: node.options.safety.to_string(),
+        min_replicas: node.options.min_replicas,
+        cluster_size: if replication.is_active() { replication.cluster_size() as u64 } else { 1 },
+        is_written: node.options.durability != Durability::Memory,
+        is_synced: node.options.durability == Durability::Fsync,
+    }
+}
+
+/// The lookup address of this node's gateway; empty if it has none.
+fn gateway_address(node: &Node) -> String {
+    let options = &node.options;
+    let host = match options.gateway_broadcast_address.as_str() {
+        "" => &options.broadcast_address,
+        host => host,
+    };
+    let port = options.gateway_http_address.port().filter(|port| *port > 0);
+    let address = |port| {
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    };
+    port.map(address).unwrap_or_default()
 }
 
 fn absent(registry: &Registry, now: Moment) -> Vec<Absent> {

@@ -53,6 +53,7 @@ impl Bench {
         };
         let registry_options = RegistryOptions {
             replication: crate::ReplicationOptions {
+                safety: Default::default(),
                 replicas: options.replicas.clone(),
                 config: Default::default(),
             },

@@ -227,7 +227,7 @@ impl Registry {
         if topic.is_ephemeral() {
             (1, FactorSource::Flag)
         } else if let Some(factor) = self.read_settings(|settings| settings.factor(topic)) {
-            (factor, FactorSource::Request)
+            self.with_safety(factor, FactorSource::Request)
         } else {
             self.factor_without_request(topic)
         }
@@ -239,10 +239,16 @@ impl Registry {
         factor
     }
 
+    /// A node without `-safety` may have accepted a request or a policy that contradicts it.
+    fn with_safety(&self, factor: u8, source: FactorSource) -> (u8, FactorSource) {
+        let least = self.replication.factor_min();
+        if factor < least { (least, FactorSource::Flag) } else { (factor, source) }
+    }
+
     fn factor_without_request(&self, topic: &str) -> (u8, FactorSource) {
         let rules = &self.options.replication.replicas;
         match self.policies().replicas(topic) {
-            Some(factor) => (factor, FactorSource::Policy),
+            Some(factor) => self.with_safety(factor, FactorSource::Policy),
             None => (ReplicasRule::replicas_of(rules, topic), FactorSource::Flag),
         }
     }

@@ -20,6 +20,7 @@ pub(super) const DRAIN_PERIOD: Duration = Duration::from_millis(200);
 pub(super) fn poll(registry: &Arc<Registry>) {
     let replication = registry.replication();
     let (me, _) = replication.identity();
+    let has_found_cluster = registry.cluster().handle().has_found_cluster();
     let all = registry.cluster().handle().members();
     let zone = |member: &agent::Member| {
         let record = member.record.as_ref();
@@ -48,6 +49,9 @@ pub(super) fn poll(registry: &Arc<Registry>) {
     });
     let members = members.collect();
     replication.submit(registry.clock().moment(), Input::Members(members));
+    if has_found_cluster {
+        replication.lock().core.note_cluster_found();
+    }
     for member in others {
         let mut state = replication.lock();
         if state.streams.begin_opening(member.node) {

@@ -27,8 +27,8 @@ const DEFAULT_CLUSTER: &str = "default";
 /// # Errors
 ///
 /// One line with the flag, the file and the reason.
-pub(crate) fn check_key_file(options: &GossipOptions) -> Result<(), String> {
-    if options.key_file.is_empty() { Ok(()) } else { KeyFile::open(&options.key_file).map(drop) }
+pub(crate) fn check_key_file(path: &str) -> Result<(), String> {
+    if path.is_empty() { Ok(()) } else { KeyFile::open(path).map(drop) }
 }
 
 /// Settings with which a program joins its cluster.

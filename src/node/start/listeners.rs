@@ -54,7 +54,7 @@ impl Listeners {
             lookup_tcp: conflicts
                 .bind(given, "lookup-tcp-address", &options.lookup_tcp_address)
                 .await?,
-            gateway: GatewayListeners::open(options).await?,
+            gateway: GatewayListeners::open_at_node(options).await?,
             conflicts,
         })
     }
@@ -85,6 +85,25 @@ impl GatewayListeners {
     pub(crate) async fn open(options: &Options) -> Result<Self, StartError> {
         let tcp = bind("gateway-tcp-address", &options.gateway_tcp_address).await?;
         Ok(Self { tcp, http: bind("gateway-http-address", &options.gateway_http_address).await? })
+    }
+
+    /// The same for a node. Another node on this machine may have the ports of `-gateway`, and its
+    /// gateway then serves the whole cluster.
+    async fn open_at_node(options: &Options) -> Result<Self, StartError> {
+        let is_named = |flag: &str| options.basics.given.contains_key(flag);
+        let has_usual_ports = !is_named("gateway-tcp-address") && !is_named("gateway-http-address");
+        match Self::open(options).await {
+            Err(StartError::Listen { error, .. })
+                if has_usual_ports && error.kind() == io::ErrorKind::AddrInUse =>
+            {
+                warn!(
+                    "the ports of -gateway are in use, so this node has no gateway; \
+                     -gateway-tcp-address and -gateway-http-address name others"
+                );
+                Ok(Self { tcp: None, http: None })
+            }
+            opened => opened,
+        }
     }
 
     /// Serves HTTP until `stop`, and TCP until the gateway stops.

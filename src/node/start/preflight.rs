@@ -17,8 +17,8 @@ pub fn node(options: &Options) -> Result<(), String> {
         return Err(format!("--data-path {:?} is not a directory", options.data_path));
     }
     client_port(options)?;
-    check_key_file(&options.gossip)?;
-    check_file(&options.policy_file)
+    check_key_file(&options.gossip.key_file)?;
+    check_file(&options.policy_file, options.safety)
 }
 
 /// Checks the files of an nsqlookupd.
@@ -26,12 +26,22 @@ pub fn lookupd(options: &LookupdOptions) -> Result<(), String> {
     if options.http_auth {
         AuthFile::open(&options.auth_file)?;
     }
-    check_key_file(&options.gossip)
+    check_key_file(&options.gossip.key_file)
 }
 
 /// Checks the files of a gateway.
 pub fn gateway(options: &GatewayOptions) -> Result<(), String> {
     client_port(&options.of_port()?)
+}
+
+/// Checks the file of `-auth-file`.
+pub fn auth_file(path: &str) -> Result<(), String> {
+    AuthFile::open(path).map(drop)
+}
+
+/// Checks the file of `-gossip-key-file`.
+pub fn key_file(path: &str) -> Result<(), String> {
+    check_key_file(path)
 }
 
 fn client_port(options: &Options) -> Result<(), String> {

@@ -1,7 +1,7 @@
 //! The settings of a node's components, from its options.
 
 use grapevine_broker::{OrderLimits, Settings};
-use grapevine_config::Options;
+use grapevine_config::{Options, Safety};
 use grapevine_replication::Config;
 
 use crate::import::ImportLimits;
@@ -31,8 +31,10 @@ pub(super) fn registry_options(options: &Options) -> RegistryOptions {
         init_grace: options.init_grace,
         replication: ReplicationOptions {
             replicas: options.replicas.clone(),
+            safety: options.safety,
             config: Config {
                 min_replicas: u8::try_from(options.min_replicas).unwrap_or(u8::MAX),
+                has_safety: options.safety > Safety::Process,
                 replication_timeout: options.replication_timeout,
                 takeover_after: options.takeover_after,
                 repair_after: options.repair_after,

@@ -33,6 +33,9 @@ const LONG_JOBS_LATELY_MAX: u64 = 4;
 /// A consumer's next job may be at another node, whose round shows it up to this time later.
 const NEXT_JOB_WITHIN: Duration = Duration::from_secs(2);
 
+/// Dead letters in a row are reported for this time after the last one.
+const DEAD_IN_A_ROW_FOR: Duration = Duration::from_secs(600);
+
 /// Shortest time between two log lines about the blocked keys of a channel.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -63,6 +66,8 @@ struct Watched {
     has_retried: bool,
     /// The last round that found none in flight after one that did.
     answered_at: Option<Moment>,
+    /// The dead letters since the last FIN, and the round that found the last of them.
+    dead_in_a_row: (u64, Moment),
     rates: Rates,
     meter: Meter,
     /// Since when each of `gauge.blocked` has held its key.
@@ -78,6 +83,7 @@ impl Watched {
         let mut rates = Rates::default();
         rates.update(&Gauge { expired: 0, ..gauge.clone() }, &gauge, now);
         Self {
+            dead_in_a_row: (if gauge.finished == 0 { gauge.dead } else { 0 }, now),
             gauge,
             waits_since: now,
             stands_since: now,
@@ -156,9 +162,20 @@ impl Watched {
         if before.in_flight > 0 && self.gauge.in_flight == 0 {
             self.answered_at = Some(now);
         }
+        if self.gauge.finished != before.finished {
+            self.dead_in_a_row = (0, now);
+        } else if self.gauge.dead > before.dead {
+            let earlier = self.dead_in_a_row(now);
+            self.dead_in_a_row = (earlier + self.gauge.dead - before.dead, now);
+        }
         self.rates.update(&before, &self.gauge, now);
         self.meter.update(&before, &self.gauge, now);
         self
+    }
+
+    fn dead_in_a_row(&self, now: Moment) -> u64 {
+        let (count, last) = self.dead_in_a_row;
+        if now.since(last) < DEAD_IN_A_ROW_FOR { count } else { 0 }
     }
 
     /// Whether consumers are at a job of seconds or more, or have only just ended one.
@@ -199,6 +216,7 @@ impl Watched {
             full: gauge.is_full,
             paused: gauge.is_paused,
             failing: gauge.failing.map(failing),
+            dead_in_a_row: self.dead_in_a_row(now.mono),
             blocks_all: gauge.reads_no_further && !blocking.is_empty(),
             blocking,
             ..Queue::default()

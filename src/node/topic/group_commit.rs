@@ -12,8 +12,10 @@
 
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use grapevine_broker::PublishError;
+use grapevine_executor::{DurabilityHost as _, Replicated};
 use grapevine_net::task;
 use grapevine_storage::Batch;
 use parking_lot::Mutex;
@@ -25,6 +27,9 @@ use crate::stalls;
 
 /// Most bytes of batches that are merged. Beyond that, copying costs more than another write.
 const MERGED_BYTES_MAX: usize = 64 * 1024;
+
+/// Time between two attempts of a publish that waits for enough nodes.
+const NODES_CHECK_PERIOD: Duration = Duration::from_millis(25);
 
 /// The batches that wait for a topic: one of each connection, and those of HTTP publishers that
 /// have hung up meanwhile.
@@ -59,12 +64,24 @@ impl Queued {
 
 impl Topic {
     /// As [`commit`](Self::commit), for a batch from any `source`.
-    pub(crate) fn commit_from(
+    pub(crate) async fn commit_from(
         self: &Arc<Self>,
         source: Source,
         batch: &mut Batch,
-    ) -> impl Future<Output = Result<PendingAck, StoreError>> {
-        self.publishes.commit(self, source, batch)
+    ) -> Result<PendingAck, StoreError> {
+        loop {
+            let result = self.publishes.commit(self, source, batch).await;
+            let lacks_nodes = matches!(result, Err(StoreError::Publish(PublishError::TooFew)));
+            if !lacks_nodes {
+                return result;
+            }
+            if !self.registry.replication().may_wait_for_nodes(self.registry.clock().moment()) {
+                self.count_publish(Replicated::of(0, self.replica_target()));
+                return result;
+            }
+            // Boxed: this is rare, and would be part of each connection's task.
+            Box::pin(tokio::time::sleep(NODES_CHECK_PERIOD)).await;
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use grapevine_broker::{BatchEnd, Now, PublishError, Wakes};
-use grapevine_executor::{Durability, DurabilityHost as _, Replicated, TopicReplication};
+use grapevine_executor::{Durability, TopicReplication};
 use grapevine_replication::Route;
 use grapevine_storage::{Batch, LogId};
 
@@ -84,9 +84,7 @@ impl<'a> Publisher<'a> {
             Err(StoreError::Publish(PublishError::Disk(error))) => {
                 topic.registry.health().failed(Task::Write, Some(&topic.name), error);
             }
-            Err(StoreError::Publish(PublishError::TooFew)) => {
-                topic.count_publish(Replicated::of(0, topic.replica_target()));
-            }
+
             Err(_) => {}
         }
         result

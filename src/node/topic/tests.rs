@@ -36,7 +36,11 @@ async fn registry(folder: &Path) -> Arc<Registry> {
         segment_bytes_max: 100_000,
         sync_every: 1,
         init_grace: Duration::ZERO,
-        replication: ReplicationOptions { replicas: Vec::new(), config: Default::default() },
+        replication: ReplicationOptions {
+            replicas: Vec::new(),
+            safety: Default::default(),
+            config: Default::default(),
+        },
     };
     Registry::new(
         DataPath::open(folder).unwrap(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_config::Safety;
 use tracing::{info, warn};
 
 use crate::registry::Registry;
@@ -17,6 +18,7 @@ pub(crate) fn why_alone(registry: &Registry) -> Option<String> {
     // The empty name matches only the rules and policies for all topics.
     let replicas = registry.default_replication_factor().max(registry.most_replicas());
     let is_alone = replicas > 1
+        && registry.replication().safety() == Safety::Process
         && registry.startup().is_over()
         && !registry.cluster().handle().has_other_nodes();
     is_alone.then(|| {

@@ -5,7 +5,7 @@ pub(crate) mod alone;
 use grapevine_admin::health::{Kind, OwnTrouble};
 use grapevine_admin::words::{count, counted, lasted};
 use grapevine_clock::unix_seconds;
-use grapevine_gossip::agent::TransitionKind;
+use grapevine_gossip::agent::{Member, TransitionKind};
 use grapevine_protocol::documents::MemberState;
 use grapevine_replication::Shortage;
 
@@ -109,6 +109,15 @@ fn has_member_down(registry: &Registry) -> bool {
     registry.cluster().handle().members().iter().any(|it| it.state == MemberState::Down)
 }
 
+/// Whether this node drains, and so does each other one that runs.
+fn all_drain(registry: &Registry) -> bool {
+    let (me, _) = registry.replication().identity();
+    let accepts = |it: &Member| {
+        it.node != me && it.state != MemberState::Down && it.stores_messages() && !it.is_draining()
+    };
+    registry.is_draining() && !registry.cluster().handle().members().iter().any(accepts)
+}
+
 const NO_CONNECTIONS: &str = "other nodes cannot connect to its gossip port over TCP, so it is the \
     home of no topic; check its firewall and -gossip-advertise-address";
 
@@ -137,6 +146,7 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
             TOO_FEW_NODES,
         ),
         (registry.replication().takes_no_connections(), Kind::Link, NO_CONNECTIONS),
+        (all_drain(registry), Kind::AllDraining, "all nodes drain, so publishes are refused"),
         (is_ok && stalls::is_slow(), Kind::DiskSlow, "the disk is slow; clients wait for it"),
         (
             is_ok && registry.disk_space().is_low() && !registry.disk_space().is_over(),

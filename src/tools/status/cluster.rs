@@ -15,6 +15,8 @@ pub(super) struct ClusterDocument {
     /// Whether there are notices at most, and all nodes agree.
     #[serde(rename = "well")]
     pub(super) is_well: bool,
+    /// What new messages survive, and how many messages are on one disk.
+    pub(super) survives: String,
     /// The worst first.
     pub(super) troubles: Vec<Trouble>,
     /// In order of their names.
@@ -113,6 +115,7 @@ pub(super) fn document(
     ClusterDocument {
         asked,
         is_well: health.is_well && disagreements.is_empty(),
+        survives: health.survives,
         troubles: health.troubles,
         nodes: health.nodes.into_iter().map(|node| status(node, stats_by_node)).collect(),
         channels: channels(stats_by_node),

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use grapevine_admin::health::{Level, NodeState, TopicHome, Trouble};
+use grapevine_admin::health::{Kind, Level, NodeState, TopicHome, Trouble};
 use grapevine_admin::words::{counted, plain};
 use grapevine_format::lasted_briefly;
 
@@ -33,7 +33,7 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
     let bad = cluster.nodes.iter().filter(|node| !node.state.is_well()).count();
     let mut text = troubles(cluster);
     text += &format!(
-        "{}, {}; version {}; asked {}\n\n",
+        "{}, {}; version {}; asked {}\n",
         counted(cluster.nodes.len(), "node"),
         match bad {
             0 if cluster.is_well => "all well".to_owned(),
@@ -44,10 +44,16 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
         versions.iter().copied().collect::<Vec<_>>().join(" and "),
         cluster.asked,
     );
+    if !cluster.survives.is_empty() {
+        text += &format!("{}\n", cluster.survives);
+    }
+    text += "\n";
     text += &nodes(&cluster.nodes, versions.len() > 1, now);
     let notices = cluster.troubles.iter().filter(|it| it.level == Level::Notice);
     // The table has the notices about nodes, but not about those that are stopped.
-    let notices = Vec::from_iter(notices.filter(|it| !it.topic.is_empty() || it.messages > 0));
+    let is_in_table =
+        |it: &Trouble| it.topic.is_empty() && it.messages == 0 && it.kind != Kind::TwoNodes;
+    let notices = Vec::from_iter(notices.filter(|it| !is_in_table(it)));
     if !notices.is_empty() {
         text += &format!("\n{}", sentences(&notices));
     }
@@ -88,7 +94,7 @@ fn sentences(troubles: &[&Trouble]) -> String {
     for of_kind in troubles[..troubles.len().min(TROUBLES_MAX)].chunk_by(is_alike) {
         text.extend(of_kind.iter().map(|it| plain(&it.text) + "\n"));
         if of_kind[0].level < Level::Notice {
-            text += &format!("  {}\n", of_kind[0].advice);
+            text += &format!("  {}\n", plain(&of_kind[0].advice));
         }
     }
     text + &more(troubles.len(), TROUBLES_MAX, "; -json has all")
@@ -187,11 +193,12 @@ mod tests {
         let cluster = ClusterDocument {
             asked: "a:1".to_owned(),
             is_well: false,
+            survives: String::new(),
             troubles: vec![Trouble {
                 level: Level::Error,
                 kind: grapevine_admin::health::Kind::Down,
                 text: "b:1 is down".to_owned(),
-                advice: "Start it.",
+                advice: "Start it.".to_owned(),
                 nodes: vec!["b:1".to_owned()],
                 topic: String::new(),
                 channel: String::new(),

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::{Homed, RETENTION, assert_delivers, home_among, is_repeat};
-use crate::support::{Cluster, Frame, Nsqd, Trouble, assert_says, eventually, for_a_while};
+use crate::support::{
+    Cluster, Frame, Nsqd, Trouble, assert_says, eventually, for_a_while, set_policy,
+};
 
 /// The messages that [`three_nodes`] has passed through.
 const FIRST: [&str; 3] = ["through 0", "through 1", "through 2"];
@@ -89,7 +91,7 @@ fn a_write_that_fails_at_a_replica_does_not_end_the_retention() {
 fn messages_that_replicas_have_retained_before_the_topic_had_a_home_move_with_it() {
     let cluster = Cluster::with(2, &["-replicas=2"]);
     let [first, second] = [&cluster.nodes[0], &cluster.nodes[1]];
-    assert_says(first, "policy set t retention=1h", 0, "");
+    set_policy(first, "retention = \"1h\"");
     first.create_channel("t", "c");
     assert!(!is_repeat(first, "old"));
     assert_delivers(first, &["old"]);
@@ -99,7 +101,7 @@ fn messages_that_replicas_have_retained_before_the_topic_had_a_home_move_with_it
     let replicas = |node: &Nsqd| node.get("/replicas").text().matches("\"topic\"").count();
     eventually("no replica is left", || replicas(first) + replicas(second) == 0);
 
-    assert_says(first, "policy set t retention=1h once=1m", 0, "");
+    set_policy(first, "retention = \"1h\"\nonce = \"1m\"");
     eventually("it has a replica again", || replicas(second) > 0);
     first.post_ok("/drain", b"");
     eventually("it is drained", || first.get("/drain").json()["drained"] == true);

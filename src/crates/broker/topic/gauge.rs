@@ -24,12 +24,14 @@ pub struct Gauge {
     pub deferred: u64,
     /// The waiting, in-flight and deferred messages that are in unreplicated logs.
     pub unreplicated: u64,
-    /// Subscribed connections.
+    /// Subscribed connections, without those that are forwarded to a home.
     pub consumers: u64,
     /// Messages received since the start of the process.
     pub received: u64,
     /// FINs since the start.
     pub finished: u64,
+    /// Messages that became dead letters since the start.
+    pub dead: u64,
     /// Messages that were dropped since the start, because the queue was full.
     pub overflowed: u64,
     /// Messages that were dropped since the start, because they were too old.

@@ -57,7 +57,7 @@ impl Replicator {
     /// All reasons for which the replicator ends a chapter.
     fn must_end(&self, now: Moment, chapter: &Chapter, occasion: Occasion<'_>) -> bool {
         let replica = &self.replicas[chapter];
-        let Writing::Open { since, min_replicas } = replica.writing() else { return false };
+        let Writing::Open { since } = replica.writing() else { return false };
         let in_sync = match occasion {
             Occasion::NewTerm | Occasion::HomeElsewhere => return true,
             Occasion::Round => {
@@ -69,8 +69,9 @@ impl Replicator {
         if self.leaving_for(&chapter.topic) != Leaving::No {
             return true;
         }
-        let min_replicas = usize::from(min_replicas);
-        if in_sync.awaited.len() + 1 < min_replicas {
+        let min_replicas = replica.promise().min_replicas();
+        let replicas = in_sync.awaited.len() + 1;
+        if replicas < min_replicas && replicas < self.replicas_possible() {
             return true;
         }
 

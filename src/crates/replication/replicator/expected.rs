@@ -93,15 +93,19 @@ impl Replicator {
     /// The other nodes that are expected and do not drain, whether they run or not.
     pub(super) fn staying_nodes(&self, now: Moment) -> impl Iterator<Item = NodeId> {
         let stays = move |node: &NodeId| {
-            let member = self.members.as_ref().and_then(|members| members.get(node));
-            let is_new = member
-                .zip(self.nodes.get(*node))
-                .is_some_and(|(it, entry)| it.epoch > entry.epoch());
-            member.is_none_or(|member| member.accepts_replicas)
-                && (is_new || self.nodes.status(*node) == NodeStatus::Stays)
-                && (member.is_some() || !self.is_forgotten(now, *node))
+            let is_member = self.members.as_ref().is_some_and(|all| all.contains_key(node));
+            self.means_to_stay(*node) && (is_member || !self.is_forgotten(now, *node))
         };
         self.nodes.iter().map(|(node, _)| node).filter(|node| *node != self.me).filter(stays)
+    }
+
+    /// Whether another node neither drains nor was removed, however long it has been away.
+    pub(super) fn means_to_stay(&self, node: NodeId) -> bool {
+        let member = self.members.as_ref().and_then(|members| members.get(&node));
+        let is_new =
+            member.zip(self.nodes.get(node)).is_some_and(|(it, entry)| it.epoch > entry.epoch());
+        member.is_none_or(|member| member.accepts_replicas)
+            && (is_new || self.nodes.status(node) == NodeStatus::Stays)
     }
 
     /// The other nodes that are expected, and to which there is no stream.

@@ -317,7 +317,7 @@ fn a_home_that_drains_waits_for_long_jobs_but_for_a_planted_bug() {
 
 #[test]
 fn a_home_waits_only_for_a_returning_node_that_has_something_of_its_topic() {
-    for (has_topic, role) in [(true, HomeRole::Gathers), (false, HomeRole::Serves)] {
+    for has_topic in [true, false] {
         let mut nodes = Nodes::new(2, Config::default());
         nodes.set_home_policy(&[0]);
         if has_topic {
@@ -328,7 +328,7 @@ fn a_home_waits_only_for_a_returning_node_that_has_something_of_its_topic() {
         nodes.cut(0, 1);
         let changes = nodes.role_changes(0);
         nodes.reconnect(0, 1);
-        assert_eq!(nodes.role(0), role);
+        nodes.run(Duration::from_millis(100));
         assert_eq!(nodes.role_changes(0) > changes, has_topic);
     }
 }

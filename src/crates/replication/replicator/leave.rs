@@ -95,7 +95,7 @@ impl Replicator {
 
     fn greatest_factor(&self) -> Option<usize> {
         let unfinished = self.replicas.iter().filter(|(_, it)| it.is_needed());
-        unfinished.map(|(chapter, it)| self.factor_of(chapter, it)).max()
+        unfinished.map(|(chapter, it)| self.full_factor_of(chapter, it)).max()
     }
 
     /// Number of other nodes that must have a chapter before a draining primary hands it over. It

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
@@ -18,9 +19,13 @@ use grapevine_storage::{Position, Ranges};
 use super::Replicator;
 use super::ending::Occasion;
 use super::home::Target;
-use super::replica::Replica;
+use super::replica::{Promise, Replica};
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::Output;
+
+/// How long a publish waits for enough nodes before it is refused. That covers the start of a node,
+/// and the copy to another one after a replica was lost.
+pub const NODES_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// How many replicas each message should get, and how many it must get.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -68,7 +73,7 @@ impl Replicator {
     ) -> Result<Chapter, TooFew> {
         let others = usize::from(target.factor.saturating_sub(1));
         let mut in_sync = self.available_nodes(now);
-        if in_sync.len().min(others) + 1 < usize::from(target.min) {
+        if in_sync.len().min(others) + 1 < self.fitted(target.min.into()) {
             return Err(TooFew);
         }
         let chapter = self.next_chapter(topic);
@@ -89,7 +94,8 @@ impl Replicator {
             is_deleted: false,
         };
         self.note_id_replicas(topic, &in_sync);
-        let replica = Replica::begun(now, state, in_sync, target.min, self.has_home(topic));
+        let promise = Promise::new(target.min.into(), self.replicas_possible());
+        let replica = Replica::begun(now, state, in_sync, promise, self.has_home(topic));
         self.replicas.insert(chapter.clone(), replica);
         self.open.insert(chapter.clone());
         self.active.insert(&chapter);
@@ -139,7 +145,9 @@ impl Replicator {
         let is_finished =
             |replica: &Replica| replica.state().first_unfinished(seqs.start, seqs.end) >= seqs.end;
         self.replicas.get(chapter).is_some_and(is_finished)
-            || self.replica_count(chapter, seqs.end).is_none_or(|replicas| replicas >= min)
+            || self
+                .replica_count(chapter, seqs.end)
+                .is_none_or(|replicas| replicas >= self.fitted(min))
     }
 
     /// Nodes that can take replicas now.
@@ -253,6 +261,16 @@ impl Replicator {
         Progress { through, others }
     }
 
+    /// Whether publishers whose replica is lost may get another one soon. Their chapter ends, and
+    /// a chapter below its minimum is repaired at once.
+    fn may_replace_replica(&self, now: Moment, replica: &Replica) -> bool {
+        replica.is_primary()
+            && replica.has_waiting_publishers()
+            && replica.target().is_none()
+            && replica.state_file().is_on_disk()
+            && self.available_nodes(now).len() + 1 >= replica.promise().min_replicas()
+    }
+
     /// Tells publishers how many replicas there are, without waiting for lost or late in-sync
     /// replicas.
     pub(super) fn acknowledge(&mut self, now: Moment, chapter: &Chapter) {
@@ -262,19 +280,30 @@ impl Replicator {
         if is_being_saved || !replica.is_open() && !replica.has_waiting_publishers() {
             return;
         }
+        let promise = replica.promise();
+        let is_overdue = promise.short_since().is_some_and(|at| now.since(at) >= NODES_WAIT_MAX);
         let (passed_over, awaited) = replica.in_sync().iter().partition(|&&node| {
-            self.is_lost(now, node)
+            is_overdue
+                || self.is_lost(now, node)
                 || replica.is_late_at(now, node, self.config.replication_timeout)
                 || self.is_silent(node)
         });
         let in_sync = InSync { awaited, passed_over };
         let Progress { through, others } = self.progress(now, replica, &in_sync.awaited);
-        let replicas = if replica.is_finished() {
-            usize::from(replica.state().factor) // what is finished needs no replicas
-        } else {
-            usize::from(file.is_on_disk()) + others
-        };
-        if self.replicas[chapter].acknowledge(through) {
+        let stored = usize::from(file.is_on_disk()) + others;
+        let factor = self.full_factor_of(chapter, replica);
+        // What is finished needs no replicas, and what all nodes have can get no more.
+        let is_complete = replica.is_finished()
+            || stored < factor
+                && stored >= promise.replicas_possible().min(self.replicas_possible()).max(1)
+                && replica.is_original();
+        let replicas = if is_complete { factor.max(replica.state().factor.into()) } else { stored };
+        if replicas < promise.min_replicas()
+            && !is_overdue
+            && self.may_replace_replica(now, replica)
+        {
+            self.replicas[chapter].note_short(now);
+        } else if self.replicas[chapter].acknowledge(through) {
             let chapter = chapter.clone();
             self.outputs.push_back(Output::Acknowledge { chapter, through, replicas });
         }

@@ -153,17 +153,16 @@ impl Replicator {
             | Payload::Home(_)
             | Payload::DedupIds { .. }
             | Payload::ForgetIds => self.handle_topic_payload(now, from, chapter.topic, payload)?,
-            Payload::Leaving(is_leaving) => self.receive_leaving(from, is_leaving),
-            Payload::Nodes(entries) => self.receive_nodes(now, from, entries)?,
+            Payload::Leaving(_)
+            | Payload::Nodes(_)
+            | Payload::Fitness(_)
+            | Payload::HeldTopics { .. }
+            | Payload::DiskLow(_)
+            | Payload::HasLeft
+            | Payload::LeftNodes(_) => self.handle_node_payload(now, from, payload)?,
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
             Payload::ConsumersWait => self.receive_consumers_wait(from, chapter),
-            Payload::Fitness(fitness) => self.receive_fitness(from, fitness),
-            Payload::HeldTopics { topics, is_last } => {
-                self.receive_held_topics(now, from, &topics, is_last)?
-            }
-            Payload::DiskLow(is_low) => self.receive_disk_low(from, is_low),
-            Payload::HasLeft => stream.has_left = true,
-            Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
+
             Payload::LastRecord { at, checksum } => {
                 self.compare(now, from, &chapter, Fingerprint { at: at.into(), checksum });
             }
@@ -173,6 +172,28 @@ impl Replicator {
             }
             Payload::Missing { first } => self.receive_missing(now, from, &chapter, first.into()),
             Payload::FailbackRequest => self.receive_failback_request(now, from, &chapter),
+        }
+        Ok(())
+    }
+
+    /// Handles a frame about its sender, or about other nodes.
+    fn handle_node_payload(
+        &mut self,
+        now: Moment,
+        from: NodeId,
+        payload: Payload<'_>,
+    ) -> Result<(), FrameError> {
+        match payload {
+            Payload::Leaving(is_leaving) => self.receive_leaving(from, is_leaving),
+            Payload::Nodes(entries) => self.receive_nodes(now, from, entries)?,
+            Payload::Fitness(fitness) => self.receive_fitness(from, fitness),
+            Payload::HeldTopics { topics, is_last } => {
+                self.receive_held_topics(now, from, &topics, is_last)?
+            }
+            Payload::DiskLow(is_low) => self.receive_disk_low(from, is_low),
+            Payload::HasLeft => self.stream_of_frame(from).has_left = true,
+            Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
+            _ => unreachable!("the caller passes only frames about nodes"),
         }
         Ok(())
     }

@@ -43,7 +43,7 @@ use self::peers::Peer;
 pub use self::role::Role;
 use self::role::RoleState;
 use self::state_file::StateFile;
-pub(crate) use self::writing::Writing;
+pub(crate) use self::writing::{Promise, Writing};
 use super::damage::Damage;
 use super::home::Target;
 use crate::chapter::{ChapterState, Term};
@@ -77,6 +77,7 @@ pub(crate) struct Replica {
 
     role: RoleState,
     writing: Writing,
+    promise: Promise,
     /// Publishers of records below this one know the number of replicas.
     acknowledged: u64,
     /// Whether the topic had a home when this node began the chapter.
@@ -131,6 +132,7 @@ impl Replica {
             history: History::default(),
             role: RoleState::secondary(now),
             writing: Writing::Closed,
+            promise: Promise::default(),
             acknowledged: end.seq,
             is_at_home: false,
             in_sync: Vec::new(),

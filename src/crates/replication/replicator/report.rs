@@ -270,7 +270,8 @@ impl Replicator {
 
     /// Number of unfinished messages with too few replicas, as far as this node must report them.
     pub fn under_replicated_messages(&self) -> u64 {
-        let unreplicated: u64 = self.unreplicated.values().map(|it| it.messages).sum();
+        let backlogs = self.unreplicated.values().filter(|it| self.fitted(it.factor.into()) > 1);
+        let unreplicated: u64 = backlogs.map(|it| it.messages).sum();
         self.under_replicated_as_primary() + self.messages_without_primary() + unreplicated
     }
 
@@ -338,7 +339,7 @@ impl Replicator {
             waits.max().map_or(Shortage::Copying, Shortage::RepairIn)
         });
         let of_backlogs = self.unreplicated.values().map(|it| {
-            if available + 1 < usize::from(it.factor) {
+            if available + 1 < self.fitted(it.factor.into()) {
                 Shortage::TooFewNodes
             } else {
                 Shortage::Backlog

@@ -97,6 +97,13 @@ impl Replicator {
 
     /// Number of nodes that should have a chapter.
     pub(super) fn factor_of(&self, chapter: &Chapter, replica: &Replica) -> usize {
-        usize::from(self.settings.factor(&chapter.topic).unwrap_or(replica.state().factor))
+        self.fitted(self.full_factor_of(chapter, replica))
+    }
+
+    /// The same in a cluster that is large enough.
+    pub(super) fn full_factor_of(&self, chapter: &Chapter, replica: &Replica) -> usize {
+        let least = if self.config.has_safety { self.config.min_replicas } else { 1 };
+        let requested = self.settings.factor(&chapter.topic).map(|factor| factor.max(least));
+        usize::from(requested.unwrap_or(replica.state().factor))
     }
 }

@@ -81,11 +81,13 @@ impl Session {
         let channel = subscription.channel.clone();
         let mut legs = Legs::to_home(gateway, &self.client, self.secret(), topic, channel);
         legs.set_ready(self.ready);
+        self.client.wake.set_forwarded(true);
         Some(Box::new(legs))
     }
 
     pub(super) fn end_legs(&mut self) {
         if let Some(legs) = self.legs.take() {
+            self.client.wake.set_forwarded(false);
             legs.end();
         }
     }

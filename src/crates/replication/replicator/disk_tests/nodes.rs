@@ -100,6 +100,7 @@ pub(crate) struct Nodes {
     reads: usize,
     /// Where the log ended each time that a node began to deliver a chapter.
     ends_at_delivery: Vec<u64>,
+    acknowledgements: Vec<usize>,
 }
 
 pub(crate) fn channel() -> ChannelName {
@@ -116,6 +117,7 @@ impl Nodes {
             freed_below: 0,
             reads: 0,
             ends_at_delivery: Vec::new(),
+            acknowledgements: Vec::new(),
         };
         for index in 0..count {
             all.start(index);
@@ -296,6 +298,24 @@ impl Nodes {
         self.work();
     }
 
+    /// Node 0 begins a chapter that needs two replicas, unless too few nodes are there.
+    pub(crate) fn begin_safely(&mut self) -> Option<Chapter> {
+        let topic = TopicName::new("t").unwrap();
+        let channels = BTreeSet::from([channel()]);
+        let core = self.nodes[0].core.as_mut().unwrap();
+        core.begin(self.now, &topic, &channels, false, ReplicaTarget { factor: 2, min: 2 }).ok()
+    }
+
+    /// Tells a node that gossip has found its cluster.
+    pub(crate) fn find_cluster(&mut self, index: usize) {
+        self.nodes[index].core.as_mut().unwrap().note_cluster_found();
+    }
+
+    /// The numbers of replicas that publishers were told.
+    pub(crate) fn acknowledgements(&self) -> &[usize] {
+        &self.acknowledgements
+    }
+
     /// Number of times that nodes have read records for other nodes.
     pub(crate) const fn reads(&self) -> usize {
         self.reads
@@ -354,6 +374,11 @@ impl Nodes {
             }
             Output::StartDelivery { chapter, .. } => {
                 self.ends_at_delivery.push(files.log(&chapter).end().seq)
+            }
+            Output::Acknowledge { replicas, .. } => self.acknowledgements.push(replicas),
+            Output::End(chapter) => {
+                let end = files.log(&chapter).end();
+                self.tell(index, Input::Ended { chapter: &chapter, end });
             }
             Output::Suspend(chapter) => self.tell(index, Input::Suspended(&chapter)),
             Output::Verify(chapter) => self.tell(index, Input::Verified(&chapter)),

@@ -27,8 +27,8 @@ impl Replicator {
         self.review_homes(now);
     }
 
-    /// Notes whether this node's disk is too full for replicas of retained messages. Their primaries
-    /// then move them to other nodes, or keep them alone until there is space.
+    /// Notes whether this node's disk is too full for replicas of retained messages. Their
+    /// primaries then move them to other nodes, or keep them alone until there is space.
     pub fn set_disk_low(&mut self, is_low: bool) {
         for node in self.nodes_in_reach() {
             let stream = self.streams.get_mut(&node).expect("it is in reach");

@@ -13,12 +13,40 @@ use crate::chapter::ChapterState;
 /// Whether this node writes new messages to a chapter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Writing {
-    /// It does. With fewer than `min_replicas` a publish fails.
-    Open { since: Moment, min_replicas: u8 },
+    /// It does.
+    Open { since: Moment },
     /// The caller was asked to end the chapter. It may add records until it answers.
     Ending,
     /// The chapter has ended, or another process is its writer.
     Closed,
+}
+
+/// What the publishers of a chapter need for their `OK`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Promise {
+    min_replicas: usize,
+    /// The number of replicas that was possible when the chapter began.
+    replicas_possible: usize,
+    /// Since when they wait for another node to take the place of a lost replica.
+    short_since: Option<Moment>,
+}
+
+impl Promise {
+    pub(crate) const fn new(min_replicas: usize, replicas_possible: usize) -> Self {
+        Self { min_replicas, replicas_possible, short_since: None }
+    }
+
+    pub(crate) const fn min_replicas(self) -> usize {
+        self.min_replicas
+    }
+
+    pub(crate) const fn replicas_possible(self) -> usize {
+        self.replicas_possible
+    }
+
+    pub(crate) const fn short_since(self) -> Option<Moment> {
+        self.short_since
+    }
 }
 
 impl Replica {
@@ -27,29 +55,39 @@ impl Replica {
         now: Moment,
         state: ChapterState,
         in_sync: Vec<NodeId>,
-        min_replicas: u8,
+        promise: Promise,
         is_at_home: bool,
     ) -> Self {
         let mut replica = Self {
             history: History::of_writer(),
             is_at_home,
+            promise,
             peers: in_sync.iter().map(|&node| (node, Peer::of_new_chapter())).collect(),
             in_sync,
             ..Self::empty(now, state)
         };
-        replica.open(now, min_replicas);
+        replica.open(now);
         replica.set_delivering(true);
         replica
     }
 
     /// Makes this node the writer, and so the first primary.
-    pub(crate) fn open(&mut self, now: Moment, min_replicas: u8) {
+    pub(crate) fn open(&mut self, now: Moment) {
         self.role = RoleState::primary(now);
-        self.writing = Writing::Open { since: now, min_replicas };
+        self.writing = Writing::Open { since: now };
     }
 
     pub(crate) const fn writing(&self) -> Writing {
         self.writing
+    }
+
+    pub(crate) const fn promise(&self) -> Promise {
+        self.promise
+    }
+
+    /// Notes that publishers begin or go on to wait for a new replica.
+    pub(crate) fn note_short(&mut self, now: Moment) {
+        self.promise.short_since.get_or_insert(now);
     }
 
     /// Whether this node may still add messages.

@@ -1,0 +1,76 @@
+//! `grapevine check FILE`: recognises one of a node's files, and checks it as the node would.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use grapevine_config::file::CONFIG_FILE_BYTES_MAX;
+use grapevine_config::{parse_keys, read_text};
+use grapevine_node::preflight;
+use grapevine_process::terminal;
+use grapevine_tools::command_line;
+
+use crate::cli::server;
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Kind {
+    Config,
+    Policies,
+    Auth,
+    GossipKeys,
+    /// A certificate or its private key.
+    Pem,
+}
+
+impl Kind {
+    fn of(path: &Path, text: &str) -> Self {
+        let has = |start: &str| text.lines().any(|line| line.trim().starts_with(start));
+        if has("[[policy]]") {
+            Self::Policies
+        } else if has("[[client]]") || has("[everyone]") {
+            Self::Auth
+        } else if has("-----BEGIN ") {
+            Self::Pem
+        } else if path.extension() == Some("key".as_ref()) || parse_keys(text).is_ok() {
+            Self::GossipKeys
+        } else {
+            Self::Config
+        }
+    }
+}
+
+/// Checks one file. Exit code 1 if it is not valid.
+pub(super) fn check(path: &str) -> ExitCode {
+    let text = read_text(Path::new(path), CONFIG_FILE_BYTES_MAX).unwrap_or_default();
+    let as_node = |flag| server::nsqd(vec![format!("-{flag}={path}"), "-check-config".to_owned()]);
+    let checked = match Kind::of(Path::new(path), &text) {
+        Kind::Config => return as_node("config"),
+        Kind::Policies => return as_node("policy-file"),
+        Kind::Auth => preflight::auth_file(path).map(|()| "auth file"),
+        Kind::GossipKeys => preflight::key_file(path).map(|()| "gossip key file"),
+        Kind::Pem => Err(format!(
+            "{path} is a certificate or a private key; check the config file that names it"
+        )),
+    };
+    let said = checked.map(|kind| terminal::out(&format!("{path} is a valid {kind}.\n")));
+    command_line::ended("check", said)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_recognised_by_its_content_and_a_damaged_key_by_its_name() {
+        for (name, text, kind) in [
+            ("a.toml", "replicas = 2\n", Kind::Config),
+            ("a.toml", "", Kind::Config),
+            ("a.toml", "# queues\n[[policy]]\n", Kind::Policies),
+            ("a.toml", "[[client]]\nsecret = 's'\n", Kind::Auth),
+            ("a.toml", "[everyone]\nhttp = []\n", Kind::Auth),
+            ("gossip.key", "too short\n", Kind::GossipKeys),
+            ("node.key", "-----BEGIN PRIVATE KEY-----\n", Kind::Pem),
+        ] {
+            assert_eq!(Kind::of(Path::new(name), text), kind, "{text}");
+        }
+    }
+}

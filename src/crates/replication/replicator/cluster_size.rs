@@ -1,0 +1,40 @@
+//! Under `-safety`, no message needs more replicas than the cluster has nodes. So one config serves
+//! a single node and a cluster.
+//!
+//! The size is that which the operator intends. It grows when a node joins, and shrinks only when
+//! one drains, is replaced or is forgotten. A crash or a partition never changes it, however long
+//! it lasts, so no node acknowledges alone because of one.
+//!
+//! Chapters keep their whole factor. When the cluster grows, ordinary repairs add their replicas.
+
+use super::Replicator;
+use crate::cluster_settings::REPLICAS_MAX;
+
+impl Replicator {
+    /// Notes that gossip has reached a seed or an earlier member, or knows that there is none. Call
+    /// this after the members of that moment were passed in.
+    pub const fn note_cluster_found(&mut self) {
+        self.has_found_cluster = true;
+    }
+
+    /// The most replicas that a message can be expected to have.
+    pub fn replicas_possible(&self) -> usize {
+        if self.config.has_safety { self.cluster_size() } else { REPLICAS_MAX.into() }
+    }
+
+    /// The number of nodes that the cluster is meant to have, with this one, as far as that matters
+    /// for replicas. A node that knows no other one yet takes the cluster for large.
+    pub fn cluster_size(&self) -> usize {
+        let most = usize::from(REPLICAS_MAX);
+        let mut others = self.nodes.iter().filter(|(node, _)| *node != self.me).peekable();
+        if others.peek().is_none() && !self.has_found_cluster {
+            return most;
+        }
+        1 + others.filter(|(node, _)| self.means_to_stay(*node)).take(most - 1).count()
+    }
+
+    /// A number of replicas, or as many as are possible if that is less.
+    pub(super) fn fitted(&self, replicas: usize) -> usize {
+        if replicas <= 1 { replicas } else { replicas.min(self.replicas_possible()) }
+    }
+}

@@ -1,0 +1,81 @@
+//! Under `-safety`, the replicas that a publish needs follow the intended size of the cluster.
+
+use std::time::Duration;
+
+use grapevine_gossip::NodeId;
+
+use super::disk_tests::nodes::Nodes;
+use crate::Config;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn config() -> Config {
+    Config { min_replicas: 2, has_safety: true, forget_after: 20 * SECOND, ..Config::default() }
+}
+
+fn cluster(count: usize) -> Nodes {
+    let mut nodes = Nodes::new(count, config());
+    nodes.find_cluster(0);
+    nodes
+}
+
+#[test]
+fn a_node_is_alone_only_once_gossip_knows_that_there_is_no_cluster() {
+    let mut nodes = Nodes::new(1, config());
+    assert_eq!(nodes.begin_safely(), None);
+    nodes.find_cluster(0);
+    assert!(nodes.begin_safely().is_some());
+}
+
+#[test]
+fn the_backlog_of_a_single_node_lacks_nothing_and_gets_replicas_when_another_one_joins() {
+    let mut nodes = cluster(1);
+    let chapter = nodes.begin_safely().unwrap();
+    nodes.append(&chapter);
+    assert_eq!(nodes.acknowledgements(), [2]);
+    assert_eq!(nodes.core(0).under_replicated_messages(), 0);
+
+    let other = nodes.add_at(1);
+    nodes.run(3 * SECOND);
+    assert_eq!(nodes.core(0).open_chapters().count(), 0, "new messages need both nodes");
+    assert!(nodes.disk(other, &chapter).is_some());
+}
+
+#[test]
+fn no_crash_and_no_restart_lets_a_node_acknowledge_alone_but_forgetting_the_others_does() {
+    let mut nodes = cluster(3);
+    nodes.run(SECOND);
+    nodes.kill(1);
+    nodes.kill(2);
+    nodes.run(2 * config().forget_after);
+    assert_eq!(nodes.begin_safely(), None);
+    nodes.kill(0);
+    nodes.start(0);
+    nodes.find_cluster(0);
+    assert_eq!(nodes.begin_safely(), None);
+    nodes.forget(NodeId(1));
+    assert_eq!(nodes.begin_safely(), None);
+    nodes.forget(NodeId(2));
+    assert!(nodes.begin_safely().is_some());
+}
+
+#[test]
+fn a_drain_shrinks_the_cluster() {
+    let mut nodes = cluster(2);
+    nodes.drain(1);
+    assert!(nodes.begin_safely().is_some());
+}
+
+#[test]
+fn a_publish_whose_replica_is_lost_gets_another_one_if_a_node_is_left() {
+    for (count, replicas) in [(3, 2), (2, 1)] {
+        let mut nodes = cluster(count);
+        let chapter = nodes.begin_safely().unwrap();
+        nodes.append(&chapter);
+        let lost = (1..count).find(|it| nodes.disk(*it, &chapter).is_some()).unwrap();
+        nodes.hold_frames(lost, |nodes| nodes.append(&chapter));
+        nodes.kill(lost);
+        nodes.run(SECOND);
+        assert_eq!(nodes.acknowledgements(), [2, replicas]);
+    }
+}
