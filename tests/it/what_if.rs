@@ -39,7 +39,7 @@ fn a_backlog_is_lost_with_its_node_until_it_has_replicas() {
     assert_eq!(before["verdict"], "violation");
     let advice = before["advice"][0].as_str().unwrap();
     assert!(advice.starts_with("orders has one replica: 5,000 messages are lost with"), "{advice}");
-    assert!(advice.ends_with("`replicas = 2` loses none."), "{advice}");
+    assert!(advice.ends_with("`safety = \"machine\"` loses none."), "{advice}");
 
     set_policy(full, "replicas = 2");
     assert_eq!(tool(full, "status -wait").0, Some(0));

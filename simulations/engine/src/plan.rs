@@ -353,7 +353,8 @@ impl BrokerPlan {
     /// Time after the healing by which failovers are over and consumers have caught up. Replicas
     /// may still be missing then.
     pub fn catch_up_time(&self) -> Duration {
-        let lag = self.deployment.as_ref().map_or(Duration::ZERO, |it| it.consumer_lag);
+        let lag = |it: &Deployment| it.consumer_lag + it.consumer_poll.unwrap_or_default();
+        let lag = self.deployment.as_ref().map_or(Duration::ZERO, lag);
         let timeouts = if self.timeout > 0.0 { 4 * self.msg_timeout } else { Duration::ZERO };
         CATCH_UP + self.takeover_after + lag + timeouts
     }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, TableComponent, presets};
+use comfy_table::{
+    Cell, CellAlignment, ColumnConstraint, ContentArrangement, Table, TableComponent, presets,
+};
 use grapevine_engine::rules_off;
 use serde_json::{Value, json};
 
@@ -17,6 +19,9 @@ use crate::{figures, text};
 
 /// Width of tables in columns. It fits common terminals.
 const WIDTH: u16 = 96;
+
+/// Width of tables with many columns.
+const WIDE_WIDTH: u16 = 100;
 
 /// Cell text for a metric without a measurement.
 const NOTHING: &str = "-";
@@ -125,9 +130,16 @@ pub(super) fn header<'a>(first: &str, labels: impl Iterator<Item = &'a str>) -> 
     row(first, stacked)
 }
 
-/// Lets a table be as wide as its content. A number that is broken in two cannot be read.
+/// Fits a table with many columns. Only names may be broken, since a number in two lines cannot be
+/// read.
 pub(super) fn wide(mut table: Table) -> Table {
-    table.set_content_arrangement(ContentArrangement::Disabled);
+    table.set_width(WIDE_WIDTH);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 1));
+        if column.index > 0 {
+            column.set_constraint(ColumnConstraint::ContentWidth);
+        }
+    }
     table
 }
 

@@ -12,18 +12,19 @@ use super::answer::{self, Answer};
 use super::source::quoted;
 use super::what_if_args::WhatIfArgs;
 use super::{Ending, Verdict, summary};
+use crate::plan::Durability;
 use crate::render::{self, Recording};
 use crate::results::Figures;
 use crate::scenario::CONSUMER_LAG;
 use crate::swarm::in_threads;
-use crate::what_if::{self, Cluster, Outage, Played, Rehearsal, Selection};
+use crate::what_if::{self, Cluster, Outage, Played, Rehearsal, STOCK_POLL, Safety, Selection};
 use crate::{figures, text};
 
 /// Width of the sentences below the table, in characters.
 const LINE_CHARS_MAX: usize = 100;
 
 pub(super) fn run(args: &WhatIfArgs, cluster: Cluster, answer: &mut Answer) -> Ending {
-    let real = with_changes(cluster, args);
+    let real = with_changes(cluster, args)?;
     let overview = overview(&real);
     let named = Outage::nodes_named(&real, args.outage.iter().chain(&args.survive));
     let cluster = what_if::reduce(real, &named)?;
@@ -52,7 +53,14 @@ pub(super) fn run(args: &WhatIfArgs, cluster: Cluster, answer: &mut Answer) -> E
     Ok(verdict(&played, &to_survive, answer))
 }
 
-fn with_changes(mut cluster: Cluster, args: &WhatIfArgs) -> Cluster {
+fn with_changes(mut cluster: Cluster, args: &WhatIfArgs) -> Result<Cluster, String> {
+    check_safety(args)?;
+    cluster.settings.has_gateway |= args.gateway;
+    if args.safety == Some(Safety::Process) {
+        cluster.change_replicas(|_| 1);
+        cluster.set_min_replicas(1);
+        cluster.set_durability(Durability::Kernel);
+    }
     if let Some(replicas) = args.replicas {
         cluster.change_replicas(|_| replicas.into());
     }
@@ -62,7 +70,24 @@ fn with_changes(mut cluster: Cluster, args: &WhatIfArgs) -> Cluster {
     if let Some(durability) = args.durability {
         cluster.set_durability(durability);
     }
-    cluster
+    if let Some(safety) = args.safety {
+        cluster.raise_to(safety);
+    }
+    Ok(cluster)
+}
+
+/// Refuses flags that a node would not accept together.
+fn check_safety(args: &WhatIfArgs) -> Result<(), String> {
+    let Some(safety) = args.safety else { return Ok(()) };
+    let is_replicated = safety != Safety::Process;
+    let flag = match args.durability {
+        _ if is_replicated && args.replicas == Some(1) => "--replicas",
+        _ if is_replicated && args.min_replicas == Some(1) => "--min-replicas",
+        Some(Durability::Memory) => "--durability",
+        Some(Durability::Kernel) if safety == Safety::Power => "--durability",
+        _ => return Ok(()),
+    };
+    Err(format!("{flag} contradicts --safety, which it can only raise"))
 }
 
 /// Describes the cluster in two sentences.
@@ -160,6 +185,14 @@ fn notes(cluster: &Cluster, first: &Rehearsal, played: &[Played]) -> Vec<String>
          are {} behind. Clients reach every node that runs, also in a zone that is cut off.",
         text::time(CONSUMER_LAG)
     )];
+    notes.push(match cluster.settings.has_gateway {
+        true => "Consumers use a gateway, and so follow the nodes within a second.".to_owned(),
+        false => format!(
+            "The nodes have no gateway, so consumers poll a lookup every {} s, as stock clients \
+             do. Each outage begins just after a poll.",
+            STOCK_POLL.as_secs()
+        ),
+    });
     notes.extend(cluster.notes.iter().cloned());
     notes.extend(figures::scaling(&first.plan));
     if cluster.zones().is_empty() {
@@ -221,6 +254,9 @@ fn verdict(played: &[Played], to_survive: &Selection<'_>, answer: &mut Answer) -
     if !guarded.is_empty() && verdict == Verdict::Pass {
         let outages = counted(guarded.len(), "outage");
         let mut sentence = format!("No acknowledged message is lost in the {outages} to survive.");
+        if let Some((_, name)) = greatest(guarded.iter().copied(), |it| it.never_acknowledged) {
+            sentence += &format!(" But publishers are refused for good in {name}.");
+        }
         if let Some((count, name)) = greatest(guarded, |it| it.dropped) {
             sentence += &format!(" Policies drop {count} in {name}.");
         }

@@ -7,7 +7,7 @@ use clap::{ArgMatches, Args};
 
 use crate::parse::time;
 use crate::plan::Durability;
-use crate::what_if::Cluster;
+use crate::what_if::{Cluster, Safety};
 
 /// Reads the cluster that the flags name. The simulator opens no sockets, so the program does that.
 /// It finds the flags that it has added to `what-if` in the matches.
@@ -15,15 +15,23 @@ pub type ReadCluster = fn(&ClusterArgs, &ArgMatches) -> Result<Cluster, String>;
 
 /// Flags of `simulate what-if`.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = "Outages: lose-node-NAME, lose-zone-NAME, cut-zone-NAME, power-cut and \
-    rolling-restart. A kind\nwithout a name, such as lose-node, means all of that kind, and `all` \
-    means all.\n\nExit codes: 0 no outage of --survive loses an acknowledged message, 1 one does, \
+#[command(
+    after_help = "Outages: lose-node-NAME, lose-zone-NAME, cut-zone-NAME, crash-NAME, power-cut \
+    and rolling-restart.\nA kind without a name, such as lose-node, means all of that kind, \
+    and `all` means all.\n\nExit codes: 0 no outage of --survive loses an acknowledged message, 1 one does, \
     2 invalid command\nline or file, or the cluster cannot be read, 4 a run has ended early \
-    because a rule was broken.")]
+    because a rule was broken."
+)]
 pub struct WhatIfArgs {
     /// Where the cluster is read from.
     #[command(flatten)]
     pub cluster: ClusterArgs,
+    /// Try this safety at all nodes
+    #[arg(long, value_name = "LEVEL")]
+    pub safety: Option<Safety>,
+    /// Try it with consumers that use a gateway, instead of polling a lookup once a minute
+    #[arg(long)]
+    pub gateway: bool,
     /// Try this replication factor for all topics
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=7))]
     pub replicas: Option<u8>,
@@ -70,7 +78,8 @@ pub struct ClusterArgs {
     /// Use these policies instead of the cluster's
     #[arg(long, value_name = "FILE")]
     pub policy_file: Option<PathBuf>,
-    /// Add a topic with its messages per second, or change the rate of one: orders=500
+    /// Add a topic with its messages per second, or change the rate of one: orders=500. It has the
+    /// channels that policies name, and orders/billing adds one
     #[arg(long, value_name = "NAME[=RATE]", value_parser = topic)]
     pub topic: Vec<TopicArg>,
 }
@@ -80,6 +89,8 @@ pub struct ClusterArgs {
 pub struct TopicArg {
     /// A valid name of a topic.
     pub name: String,
+    /// A valid name of one of its channels.
+    pub channel: Option<String>,
     /// Messages per second.
     pub rate: Option<f64>,
 }
@@ -92,14 +103,21 @@ const CUTS: std::ops::RangeInclusive<Duration> = Duration::from_secs(1)..=Durati
 
 fn topic(text: &str) -> Result<TopicArg, String> {
     let (name, rate) = text.split_once('=').map_or((text, None), |(name, it)| (name, Some(it)));
-    if grapevine_protocol::TopicName::new(name).ok().is_none_or(|it| it.is_ephemeral()) {
+    let (name, channel) = name.split_once('/').map_or((name, None), |(name, it)| (name, Some(it)));
+    let is_valid =
+        |name: &str| grapevine_protocol::TopicName::new(name).is_ok_and(|it| !it.is_ephemeral());
+    if !is_valid(name) || !channel.is_none_or(is_valid) {
         return Err("a name has 1 to 64 characters out of letters, digits, ., _ and -".to_owned());
     }
     let rate = rate.map(|rate| {
         let rate = rate.trim_end_matches("/s").parse().ok().filter(|rate| RATES.contains(rate));
         rate.ok_or("a rate is from 0.01 to 1000000000 messages per second: orders=500")
     });
-    Ok(TopicArg { name: name.to_owned(), rate: rate.transpose()? })
+    Ok(TopicArg {
+        name: name.to_owned(),
+        channel: channel.map(str::to_owned),
+        rate: rate.transpose()?,
+    })
 }
 
 fn durability(text: &str) -> Result<Durability, String> {

@@ -26,8 +26,8 @@ const OF_RANDOM_LOAD: [(&str, &str); 11] = [
 ];
 
 /// The keys that need named topics.
-const OF_NAMED_TOPICS: [&str; 5] =
-    ["policies", "node", "consumer_lag", "replication_timeout", "mem_queue_size"];
+const OF_NAMED_TOPICS: [&str; 6] =
+    ["policies", "node", "consumer_lag", "consumer_poll", "replication_timeout", "mem_queue_size"];
 
 /// Default time by which consumers stay behind.
 pub(crate) const CONSUMER_LAG: Duration = Duration::from_secs(1);
@@ -53,6 +53,7 @@ pub(super) fn add(table: &Key<'_>, node_set: &NodeSet, broker: BrokerPlan) -> Ch
         policies: text.to_owned(),
         nodes: nodes(&table.get("node"), node_set, &broker)?,
         consumer_lag: table.or("consumer_lag", CONSUMER_LAG),
+        consumer_poll: Some(table.or("consumer_poll", Duration::ZERO)).filter(|it| !it.is_zero()),
         replication_timeout: table.or("replication_timeout", Duration::from_secs(1)),
         mem_queue_size: table.or("mem_queue_size", 10_000),
     };

@@ -1,10 +1,13 @@
 //! Says what would help. A remedy is named together with what it does when the outage is played
 //! again with it.
 
+use std::time::Duration;
+
 use grapevine_format::{counted, listed};
 
-use super::cluster::{Backlog, Cluster, NEW_MESSAGES_ONLY, Topic};
-use super::outage::Kind;
+use super::cluster::{Backlog, Cluster, NEW_MESSAGES_ONLY, Safety, Topic};
+use super::outage::{Kind, Outage};
+use super::reduce::DRAIN_MAX;
 use super::{Played, Rehearsal};
 use crate::plan::Durability;
 use crate::results::Figures;
@@ -12,6 +15,9 @@ use crate::text;
 
 /// Most topics that a sentence names.
 const TOPICS_SHOWN_MAX: usize = 3;
+
+const MACHINE: &str = "safety = \"machine\"";
+const POWER: &str = "safety = \"power\"";
 
 /// A cause of a loss, and the setting that removes it.
 struct Remedy {
@@ -40,38 +46,98 @@ pub(crate) fn advice(cluster: &Cluster, played: &[Played]) -> Vec<String> {
     let worst = |figure: fn(&Figures) -> u64| {
         let all = others.clone().filter_map(|it| Some((figure(&it.results()?.total), it)));
         let (count, worst) = all.max_by_key(|(count, _)| *count).filter(|(count, _)| *count > 0)?;
-        Some((count, worst.outage.circumstance()))
+        Some((count, &worst.outage))
     };
-    if cluster.nodes.iter().any(|node| node.min_replicas < 2)
-        && let Some((count, when)) = worst(|it| it.under_replicated)
+    if cluster.nodes.len() > 1
+        && cluster.nodes.iter().any(|node| node.min_replicas < 2)
+        && let Some((count, outage)) = worst(|it| it.under_replicated)
     {
         advice.push(format!(
-            "{} acknowledged with too few replicas {when}, so a second failure could lose them; \
-             `min_replicas = 2` refuses a publish that only one node has.",
-            messages_are(count)
+            "{} acknowledged with too few replicas {}, so a second failure could lose them; \
+             `{MACHINE}` acknowledges no publish that only one node has.",
+            messages_are(count),
+            outage.circumstance()
         ));
     }
-    if let Some((_, when)) = worst(|it| it.never_acknowledged) {
+    if let Some((_, outage)) = worst(|it| it.never_acknowledged) {
         advice.push(format!(
-            "Publishers are refused for good {when}. Add nodes, so that at least `min_replicas` of \
-             them remain."
+            "Publishers are refused for good {}. Add nodes, so that at least `min_replicas` of \
+             them remain.",
+            outage.circumstance()
         ));
     }
-    if let Some((count, when)) = worst(|it| it.out_of_order) {
+    if let Some((count, outage)) = worst(|it| it.out_of_order) {
         advice.push(format!(
-            "{} out of order {when}. Order holds only among the nodes that a topic's home can \
-             reach.",
-            messages_are(count)
+            "{} out of order {}. Order holds only among the nodes that a topic's home can reach.",
+            messages_are(count),
+            outage.circumstance()
         ));
     }
-    if let Some((count, when)) = worst(|it| it.delivered_twice) {
-        advice.push(format!(
-            "{} delivered twice {when}. No setting prevents that, so consumers must tolerate \
-             duplicates.",
-            messages_are(count)
-        ));
+    if let Some((_, outage)) = worst(|it| it.message_wait_s as u64) {
+        advice.extend(of_waits(cluster, played, outage));
+    }
+    if let Some((count, outage)) = worst(|it| it.delivered_twice) {
+        advice.push(of_duplicates(cluster, outage, count));
     }
     advice
+}
+
+/// The figures of an outage with other settings.
+fn figures_with(changed: &Cluster, outage: &Outage) -> Option<Figures> {
+    let played = Rehearsal::new(changed, outage).ok()?.play(None);
+    played.results().map(|results| results.total)
+}
+
+fn with_safety(cluster: &Cluster, safety: Safety) -> Cluster {
+    let mut changed = cluster.clone();
+    changed.raise_to(safety);
+    changed
+}
+
+/// Recommends a gateway, if that at least halves the longest wait of a message.
+fn of_waits(cluster: &Cluster, played: &[Played], outage: &Outage) -> Option<String> {
+    if cluster.settings.has_gateway {
+        return None;
+    }
+    let wait = played.iter().find(|it| it.outage == *outage)?.results()?.total.message_wait_s;
+    let mut changed = cluster.clone();
+    changed.settings.has_gateway = true;
+    let shorter = figures_with(&changed, outage)?.message_wait_s;
+    let time = |seconds| text::time(Duration::from_secs_f64(seconds));
+    (shorter <= wait / 2.0).then(|| {
+        format!(
+            "Messages wait up to {} for the next lookup of their consumers {}; with \
+             `gateway = true`, and consumers that use it, they wait {}.",
+            time(wait),
+            outage.circumstance(),
+            time(shorter)
+        )
+    })
+}
+
+/// Tries the settings that can spare duplicates, and names the best one.
+fn of_duplicates(cluster: &Cluster, outage: &Outage, count: u64) -> String {
+    let mut draining = cluster.clone();
+    draining.settings.drain_on_stop = cluster.settings.drain_on_stop.max(DRAIN_MAX);
+    let mut trials = vec![(MACHINE, with_safety(cluster, Safety::Machine))];
+    if outage.kind() == Kind::RollingRestart {
+        trials.push(("drain_on_stop", draining));
+    }
+    trials.retain(|(_, it)| {
+        (&it.nodes, &it.topics, it.settings) != (&cluster.nodes, &cluster.topics, cluster.settings)
+    });
+    let results = trials.iter().filter_map(|(setting, changed)| {
+        Some((figures_with(changed, outage)?.delivered_twice, setting))
+    });
+    let twice = format!("{} delivered twice {}", messages_are(count), outage.circumstance());
+    match results.min() {
+        Some((0, setting)) => format!("{twice}; `{setting}` delivers none twice then."),
+        Some((fewer, setting)) if fewer <= count / 2 => format!(
+            "{twice}, and {} with `{setting}`. Consumers must tolerate duplicates.",
+            text::count(fewer)
+        ),
+        Some(_) | None => format!("{twice}, so consumers must tolerate duplicates."),
+    }
 }
 
 /// `1 message is`, `12,400 messages are`
@@ -96,8 +162,7 @@ fn of_loss(cluster: &Cluster, played: &Played) -> String {
             None => format!("{loss}."),
         };
     };
-    let again = Rehearsal::new(&changed, outage).map(|rehearsal| rehearsal.play(None));
-    match again.ok().as_ref().and_then(Played::results).map(|results| results.total.lost) {
+    match figures_with(&changed, outage).map(|figures| figures.lost) {
         Some(0) => format!("{cause}: {loss}; `{setting}` loses none."),
         Some(lost) => format!("{cause}: {loss}; `{setting}` still loses {}.", text::count(lost)),
         None => format!("{cause}: {loss}."),
@@ -138,9 +203,7 @@ fn more_replicas(cluster: &Cluster, played: &Played) -> Option<Remedy> {
         let names = nodes.iter().map(|node| &cluster.nodes[*node].name);
         cause += &format!(" at {}", listed(names, nodes.len()));
     }
-    let mut changed = cluster.clone();
-    changed.change_replicas(|factor| factor.max(2));
-    Some(Remedy { cause, setting: "replicas = 2", changed })
+    Some(Remedy { cause, setting: MACHINE, changed: with_safety(cluster, Safety::Machine) })
 }
 
 fn fsync(cluster: &Cluster) -> Option<Remedy> {
@@ -155,7 +218,5 @@ fn fsync(cluster: &Cluster) -> Option<Remedy> {
             format!("Messages are acknowledged before they are synced at {}", listed(names, some))
         }
     };
-    let mut changed = cluster.clone();
-    changed.set_durability(Durability::Fsync);
-    Some(Remedy { cause, setting: "durability = \"fsync\"", changed })
+    Some(Remedy { cause, setting: POWER, changed: with_safety(cluster, Safety::Power) })
 }

@@ -6,8 +6,22 @@ use std::time::Duration;
 use crate::plan::Durability;
 
 /// Simulated backlogs are published with the replication factor that is tried.
-pub(super) const NEW_MESSAGES_ONLY: &str = "A new replication factor applies only to new messages, \
-    so it helps as shown once the present backlog is consumed.";
+pub(super) const NEW_MESSAGES_ONLY: &str = "A new replication factor helps as shown once the \
+    present backlog has its replicas; `grapevine status -wait` returns then.";
+
+/// The time between two lookups of NSQ's client libraries.
+pub(crate) const STOCK_POLL: Duration = Duration::from_secs(60);
+
+/// The levels of `-safety`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
+pub enum Safety {
+    /// A message survives a crash of the process.
+    Process,
+    /// It survives the loss of one machine.
+    Machine,
+    /// It also survives a power failure of all machines.
+    Power,
+}
 
 /// A cluster with its load.
 #[derive(Clone, Debug, PartialEq)]
@@ -97,6 +111,8 @@ pub struct Settings {
     pub drain_on_stop: Duration,
     /// `-mem-queue-size`.
     pub mem_queue_size: u64,
+    /// Whether the nodes have a gateway, which consumers are then taken to use.
+    pub has_gateway: bool,
 }
 
 impl Cluster {
@@ -114,8 +130,26 @@ impl Cluster {
         for factor in self.topics.iter_mut().flat_map(|topic| &mut topic.replicas) {
             *factor = change(*factor);
         }
-        if self.topics.iter().any(|topic| topic.unfinished() > 0) {
+        let is_noted = self.notes.iter().any(|note| note == NEW_MESSAGES_ONLY);
+        if !is_noted && self.topics.iter().any(|topic| topic.unfinished() > 0) {
             self.notes.push(NEW_MESSAGES_ONLY.to_owned());
+        }
+    }
+
+    /// Raises the settings of all nodes, as `-safety` does.
+    pub(crate) fn raise_to(&mut self, safety: Safety) {
+        if safety == Safety::Process {
+            return;
+        }
+        let least = self.nodes.len().min(2);
+        self.change_replicas(|factor| factor.max(least));
+        for node in &mut self.nodes {
+            node.min_replicas = node.min_replicas.max(least);
+            if safety == Safety::Power {
+                node.durability = Durability::Fsync;
+            } else if node.durability == Durability::Memory {
+                node.durability = Durability::Kernel;
+            }
         }
     }
 

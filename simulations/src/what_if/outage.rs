@@ -20,7 +20,7 @@ const FAILOVER_MAX: Duration = Duration::from_secs(60);
 /// Time until the power is back.
 const POWER_RETURNS: Duration = Duration::from_secs(30);
 
-/// Time that a node is down in a rolling restart, beyond its drain.
+/// Time that a node is down after a crash, or in a rolling restart beyond its drain.
 const RESTART: Duration = Duration::from_secs(5);
 
 /// Time from its start until the next node stops.
@@ -37,11 +37,18 @@ pub(crate) enum Kind {
     CutZone,
     PowerCut,
     RollingRestart,
+    Crash,
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 5] =
-        [Self::LoseNode, Self::LoseZone, Self::CutZone, Self::PowerCut, Self::RollingRestart];
+    pub(super) const ALL: [Self; 6] = [
+        Self::LoseNode,
+        Self::LoseZone,
+        Self::CutZone,
+        Self::PowerCut,
+        Self::RollingRestart,
+        Self::Crash,
+    ];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -50,6 +57,7 @@ impl Kind {
             Self::CutZone => "cut-zone",
             Self::PowerCut => "power-cut",
             Self::RollingRestart => "rolling-restart",
+            Self::Crash => "crash",
         }
     }
 }
@@ -98,6 +106,9 @@ impl Outage {
         }
         add(Kind::PowerCut, "", &everyone);
         add(Kind::RollingRestart, "", &everyone);
+        for (index, node) in cluster.nodes.iter().enumerate() {
+            add(Kind::Crash, &node.name, &[index]);
+        }
         all
     }
 
@@ -132,6 +143,9 @@ impl Outage {
             Kind::CutZone => format!("Zone {target} is cut off for {}", text::time(self.cut_for)),
             Kind::PowerCut => format!("All nodes lose power for {}", text::time(POWER_RETURNS)),
             Kind::RollingRestart => "All nodes restart in turn".to_owned(),
+            Kind::Crash => {
+                format!("Node {target} is killed, and is back after {}", text::time(RESTART))
+            }
         }
     }
 
@@ -140,7 +154,9 @@ impl Outage {
         match self.kind {
             Kind::LoseNode => format!("with {}", self.target),
             Kind::LoseZone => format!("with zone {}", self.target),
-            Kind::CutZone | Kind::PowerCut | Kind::RollingRestart => self.circumstance(),
+            Kind::CutZone | Kind::PowerCut | Kind::RollingRestart | Kind::Crash => {
+                self.circumstance()
+            }
         }
     }
 
@@ -153,6 +169,7 @@ impl Outage {
             Kind::CutZone => format!("when zone {target} is cut off"),
             Kind::PowerCut => "in a power cut".to_owned(),
             Kind::RollingRestart => "in a rolling restart".to_owned(),
+            Kind::Crash => format!("when {target} crashes"),
         }
     }
 
@@ -176,6 +193,10 @@ impl Outage {
                 let crash =
                     format!("node = \"all\", disk = \"power_loss\", restart = \"{restart}\"");
                 (format!("label = \"power cut\"\ncrash = {{ {crash} }}"), POWER_RETURNS)
+            }
+            Kind::Crash => {
+                let crash = format!("node = {nodes}, restart = \"{}\"", span::format(RESTART));
+                (format!("label = \"killed\"\ncrash = {{ {crash} }}"), RESTART)
             }
             Kind::RollingRestart => {
                 let times =

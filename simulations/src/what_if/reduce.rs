@@ -25,7 +25,7 @@ const CHANNELS_MAX: usize = 3;
 
 /// Longest drain. A simulated node waits for all of it, although it hands over its few messages
 /// at once.
-const DRAIN_MAX: Duration = Duration::from_secs(5);
+pub(super) const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 /// Longest `-repair-after` that a plan may have. No outage lasts longer.
 const REPAIR_AFTER_MAX: Duration = Duration::from_secs(3600);
@@ -37,6 +37,12 @@ const TAKEOVER_AFTER_MAX: Duration = Duration::from_secs(600);
 pub(crate) fn reduce(mut cluster: Cluster, wanted: &[usize]) -> Result<Cluster, String> {
     let policies = grapevine_syntax::parse_policies(&cluster.policies)?;
     check_min_replicas(&cluster)?;
+    let most = cluster.topics.iter().flat_map(|topic| &topic.replicas).copied().max();
+    if let Some(factor) = most.filter(|factor| *factor > cluster.nodes.len()) {
+        cluster
+            .notes
+            .push(format!("{factor} replicas need {factor} nodes, so all messages have too few."));
+    }
     let zones = cluster.zones().len();
     if zones > ZONES_MAX {
         return Err(format!(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use toml::Value;
 
-use super::cluster::{Backlog, Cluster, Topic};
+use super::cluster::{Backlog, Cluster, STOCK_POLL, Topic};
 use super::outage::{Kind, Outage};
 use crate::plan::Durability;
 use crate::scenario::span;
@@ -86,6 +86,9 @@ fn of_broker(cluster: &Cluster, outage: &Outage) -> String {
     add("drain_on_stop", time(settings.drain_on_stop));
     add("mem_queue_size", number(settings.mem_queue_size));
     add("consumers", 1.into());
+    if !settings.has_gateway {
+        add("consumer_poll", time(STOCK_POLL));
+    }
     if !cluster.policies.trim().is_empty() {
         add("policies", cluster.policies.as_str().into());
     }

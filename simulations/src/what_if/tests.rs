@@ -25,6 +25,7 @@ fn cluster(replicas: usize, durability: Durability) -> Cluster {
             replication_timeout: Duration::from_secs(1),
             drain_on_stop: Duration::ZERO,
             mem_queue_size: 10_000,
+            has_gateway: true,
         },
         notes: Vec::new(),
     }
@@ -85,7 +86,8 @@ fn a_backlog_is_lost_with_its_node_and_the_advice_is_tried() {
     assert_eq!(played.each_ref().map(Played::lost), [0, 12_400, 0]);
     assert_eq!(
         advice(&cluster, &played)[0],
-        "orders has one replica: 12,400 messages are lost with n2; `replicas = 2` loses none."
+        "orders has one replica: 12,400 messages are lost with n2; \
+         `safety = \"machine\"` loses none."
     );
 }
 
@@ -259,4 +261,25 @@ fn a_guard_that_selects_no_outage_is_refused() {
     assert!(refusal("lose-zone").unwrap().contains("topology_zone"));
     assert!(refusal("lose-n2").unwrap().contains("lose-node-n2"));
     assert_eq!(refusal("lose-node"), None);
+}
+
+#[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
+fn stock_consumers_miss_a_restarted_node_until_their_next_lookup_and_a_gateway_does_not() {
+    let mut cluster = cluster(2, Durability::Kernel);
+    assert!(figures(&cluster, "rolling-restart").message_wait_s < 3.0);
+    cluster.settings.has_gateway = false;
+    for name in ["rolling-restart", "crash-n1"] {
+        assert!(figures(&cluster, name).message_wait_s > 25.0, "{name}");
+    }
+    let advice = advice(&cluster, &[play(&cluster, "rolling-restart")]);
+    assert!(advice.iter().any(|it| it.contains("`gateway = true`")), "{advice:?}");
+}
+
+#[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
+fn advice_on_duplicates_names_a_setting_that_a_run_has_found_to_help() {
+    let cluster = cluster(1, Durability::Kernel);
+    let advice = advice(&cluster, &[play(&cluster, "rolling-restart")]);
+    assert!(advice.iter().any(|it| it.contains("delivers none twice")), "{advice:?}");
 }

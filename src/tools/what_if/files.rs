@@ -74,6 +74,10 @@ fn options_of(path: &str) -> Result<Options, String> {
         if flags.iter().all(|(name, _)| name != "broadcast-address") {
             options.broadcast_address.clear();
         }
+        for (name, value) in flags {
+            options.basics.given.entry(name).or_default().push(value);
+        }
+        options.apply_safety()?;
         options.check_min_replicas().map(|()| options)
     };
     read().map_err(|why: String| format!("{path}: {why}"))

@@ -8,7 +8,7 @@ mod files;
 mod running;
 mod settings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use clap::{ArgMatches, Args as _, Command, CommandFactory as _};
 use grapevine_broker::{Pattern, Policies};
 use grapevine_config::{
-    Durability, Options, POLICY_BYTES_MAX, ReplicasRule, parse_policies, read_text,
+    Durability, Options, POLICY_BYTES_MAX, ReplicasRule, Safety, parse_policies, read_text,
 };
 use grapevine_format::listed;
 use grapevine_gossip::config::Profile;
@@ -38,6 +38,9 @@ const UNKNOWN_BODY_BYTES: u64 = 100;
 
 /// The default of `-sync-timeout`.
 const SIMULATED_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The default of `-sync-every`.
+const USUAL_SYNC_EVERY: u64 = 2500;
 
 /// Most names that a note lists.
 const NAMES_SHOWN_MAX: usize = 5;
@@ -106,6 +109,12 @@ fn read_cluster(args: &ClusterArgs, flags: &ArgMatches) -> Result<Cluster, Strin
     for topic in &args.topic {
         let known = found.topics.entry(topic.name.clone()).or_default();
         known.rate = topic.rate.or(known.rate);
+        if known.channels.is_empty() {
+            known.channels = channels_in_policies(&policies, &topic.name);
+        }
+        if let Some(channel) = topic.channel.as_ref().filter(|it| !known.channels.contains(it)) {
+            known.channels.push(channel.clone());
+        }
     }
     if found.topics.is_empty() {
         found.topics = examples(&policies, &found.nodes);
@@ -123,25 +132,32 @@ fn read_policies(path: &Path) -> Result<String, String> {
     checked.map_err(|why| format!("{}: {why}", path.display()))
 }
 
+/// What stands for `*` in a pattern.
+const ANY: &str = "example";
+
+/// A durable name that matches a pattern.
+fn matching(pattern: &Pattern) -> Option<String> {
+    let name = pattern.as_str().replace('*', ANY);
+    (TopicName::new(&name).is_ok() && !is_ephemeral(&name)).then_some(name)
+}
+
+/// A channel for each pattern that the policies of a topic have.
+fn channels_in_policies(policies: &Policies, topic: &str) -> Vec<String> {
+    let of_topic = policies.iter().filter(|policy| policy.topic.fits(topic));
+    let names = of_topic.filter_map(|policy| matching(policy.channel.as_ref()?));
+    BTreeSet::from_iter(names).into_iter().collect()
+}
+
 /// A topic for the pattern of each policy, one that is likely to match none, and one for the
 /// lowest factor in `-replicas`.
 fn examples(policies: &Policies, nodes: &[FoundNode]) -> BTreeMap<String, FoundTopic> {
-    const ANY: &str = "example";
     const FEWEST: &str = "example_with_fewest_replicas";
-    let matching = |pattern: &Pattern| {
-        let name = pattern.as_str().replace('*', ANY);
-        (TopicName::new(&name).is_ok() && !is_ephemeral(&name)).then_some(name)
-    };
-    let mut topics = BTreeMap::from([(ANY.to_owned(), FoundTopic::default())]);
-    for policy in policies.iter() {
-        if let Some(topic) = matching(&policy.topic) {
-            topics
-                .entry(topic)
-                .or_default()
-                .channels
-                .extend(policy.channel.iter().flat_map(matching));
-        }
-    }
+    let names =
+        policies.iter().filter_map(|policy| matching(&policy.topic)).chain([ANY.to_owned()]);
+    let mut topics = BTreeMap::from_iter(names.map(|name| {
+        let channels = channels_in_policies(policies, &name);
+        (name, FoundTopic { channels, ..FoundTopic::default() })
+    }));
     let lower = nodes.iter().filter_map(|node| {
         let fewest = usize::from(ReplicasRule::fewest_replicas(&node.options.replicas));
         (fewest < configured_replicas(policies, &node.options, ANY)).then_some(fewest)
@@ -156,7 +172,7 @@ fn examples(policies: &Policies, nodes: &[FoundNode]) -> BTreeMap<String, FoundT
 /// The replication factor of a topic at a node, unless a request overrides it.
 fn configured_replicas(policies: &Policies, options: &Options, topic: &str) -> usize {
     let by_flag = || ReplicasRule::replicas_of(&options.replicas, topic);
-    policies.replicas(topic).unwrap_or_else(by_flag).into()
+    policies.replicas(topic).unwrap_or_else(by_flag).max(options.safety.replicas_min()).into()
 }
 
 impl Found {
@@ -173,10 +189,13 @@ impl Found {
                 "No rate is known for {names}, so each gets {UNKNOWN_RATE} messages a second."
             ));
         }
-        if self.nodes.iter().any(|node| node.options.sync_timeout != SIMULATED_SYNC_TIMEOUT) {
+        let syncs_otherwise = |it: &Options| {
+            it.sync_timeout != SIMULATED_SYNC_TIMEOUT || it.sync_every != USUAL_SYNC_EVERY
+        };
+        if self.nodes.iter().any(|node| syncs_otherwise(&node.options)) {
             self.notes.push(format!(
-                "Simulated nodes sync every {} s, whatever sync_timeout is. With a longer time, a \
-                 power cut loses more.",
+                "Simulated nodes sync every {} s, whatever sync_timeout and sync_every are. \
+                 A power cut loses more with rarer syncs, and less with more frequent ones.",
                 SIMULATED_SYNC_TIMEOUT.as_secs()
             ));
         }
@@ -184,7 +203,7 @@ impl Found {
         let topics = self.topics.into_iter().map(|(name, topic)| {
             let replicas = self.nodes.iter().map(|node| {
                 let configured = || configured_replicas(policies, &node.options, &name);
-                topic.requested_replicas.unwrap_or_else(configured)
+                node.fitted(topic.requested_replicas.unwrap_or_else(configured), self.nodes.len())
             });
             let backlog =
                 (0..self.nodes.len()).map(|it| topic.backlog.get(&it).copied().unwrap_or_default());
@@ -201,7 +220,7 @@ impl Found {
         });
         Cluster {
             topics: topics.collect(),
-            nodes: self.nodes.iter().map(FoundNode::node).collect(),
+            nodes: self.nodes.iter().map(|it| it.node(self.nodes.len())).collect(),
             policies: self.policies,
             settings,
             notes: self.notes,
@@ -226,6 +245,10 @@ impl Found {
             replication_timeout: self.greatest("replication_timeout", |it| it.replication_timeout),
             drain_on_stop: self.greatest("drain_on_stop", |it| it.drain_on_stop),
             mem_queue_size: self.greatest("mem_queue_size", |it| it.mem_queue_size),
+            has_gateway: self
+                .nodes
+                .iter()
+                .any(|it| it.options.gateway || !it.options.gateway_tcp_address.is_off()),
         }
     }
 
@@ -239,7 +262,12 @@ impl Found {
 }
 
 impl FoundNode {
-    fn node(&self) -> Node {
+    /// A number of replicas. Under `-safety` it does not exceed the number of `nodes`.
+    fn fitted(&self, replicas: usize, nodes: usize) -> usize {
+        if self.options.safety == Safety::Process { replicas } else { replicas.min(nodes) }
+    }
+
+    fn node(&self, nodes: usize) -> Node {
         let options = &self.options;
         Node {
             name: self.name.clone(),
@@ -249,7 +277,8 @@ impl FoundNode {
                 Durability::Os => plan::Durability::Kernel,
                 Durability::Fsync => plan::Durability::Fsync,
             },
-            min_replicas: usize::try_from(options.min_replicas).unwrap_or(usize::MAX),
+            min_replicas: self
+                .fitted(usize::try_from(options.min_replicas).unwrap_or(usize::MAX), nodes),
             is_wan: options.gossip.profile == Profile::Wan,
         }
     }

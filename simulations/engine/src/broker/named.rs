@@ -22,6 +22,9 @@ const BACKLOG_ENDS: Duration = Duration::from_secs(10);
 /// Time from the first fault until consumers begin with a backlog.
 const AFTER_FAULT: Duration = Duration::from_millis(1);
 
+/// Longest time from a consumer's last quick lookup until the first fault.
+const LAST_POLL_BEFORE_FAULT: Duration = Duration::from_secs(1);
+
 /// Fewest publishers of a topic. Each has one key, and one message under way.
 const PUBLISHERS_MIN: usize = 20;
 
@@ -120,6 +123,16 @@ impl NamedTopics {
     pub(crate) fn consumers_begin(&self, topic: u32) -> u64 {
         let has_backlog = self.topic(topic).backlog.iter().any(|messages| *messages > 0);
         if has_backlog { self.outage_at } else { 0 }
+    }
+
+    /// The time between two lookups of stock consumers, once the first fault is near. Until then
+    /// they poll often, so that it finds them connected to all nodes, and just after a lookup.
+    pub(crate) fn slow_poll(&self, now: u64) -> Option<Duration> {
+        let is_near = now + nanos(LAST_POLL_BEFORE_FAULT) >= self.outage_at;
+        self.deployment
+            .consumer_poll
+            .filter(|_| is_near)
+            .map(|poll| poll.max(LAST_POLL_BEFORE_FAULT))
     }
 
     /// When the steady traffic of a topic begins. It must not add to a backlog.

@@ -230,6 +230,10 @@ fn amounts_of_deployment(deployment: &Deployment) -> Vec<(String, Amount)> {
         ("broker.topic".to_owned(), Count(deployment.topics.len(), NAMED_TOPICS_MAX)),
         ("broker.consumer_lag".to_owned(), Span(deployment.consumer_lag, DEFERRALS)),
         (
+            "broker.consumer_poll".to_owned(),
+            Span(deployment.consumer_poll.unwrap_or_default(), DEFERRALS),
+        ),
+        (
             "broker.replication_timeout".to_owned(),
             Span(deployment.replication_timeout, MSG_TIMEOUTS),
         ),

@@ -31,6 +31,10 @@ pub struct Deployment {
     pub nodes: Vec<NodeSettings>,
     /// How far consumers stay behind the publishers.
     pub consumer_lag: Duration,
+    /// The time between two lookups of a stock consumer. `None`: consumers follow the nodes within
+    /// a second, as through a gateway.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consumer_poll: Option<Duration>,
     /// `--replication-timeout`.
     pub replication_timeout: Duration,
     /// `--mem-queue-size`.
@@ -147,6 +151,7 @@ mod tests {
             policies: String::new(),
             nodes: vec![NodeSettings { durability: Durability::Kernel, min_replicas: 1 }; 3],
             consumer_lag: Duration::from_secs(1),
+            consumer_poll: None,
             replication_timeout: Duration::from_secs(1),
             mem_queue_size: 10_000,
         };

@@ -13,7 +13,7 @@ use crate::world::{STANDSTILL, World};
 /// Longest time between two polls of `/lookup`. Real clients take a minute, but runs are short.
 const POLL_SECONDS: f64 = 4.0;
 
-/// The same with named topics, whose waits shall be those of the cluster and not of its clients.
+/// The same with named topics, unless the scenario has stock consumers.
 const NAMED_POLL_SECONDS: f64 = 1.0;
 
 /// Pause before a consumer retries a node that was down. After `ATTEMPTS_MAX` attempts only a
@@ -45,12 +45,20 @@ impl World<'_> {
         let draw = b.rng.draw(&[POLL, u64::from(number), u64::from(poll)]);
         let longest = if b.named.is_some() { NAMED_POLL_SECONDS } else { POLL_SECONDS };
         let pause = Duration::from_secs_f64(longest * (0.25 + 0.75 * draw.unit(0)));
-        self.broker_after(pause, BrokerEvent::Poll { consumer: number, number: poll + 1 });
+        let slow_poll = b.named.as_ref().and_then(|named| named.slow_poll(self.now));
+        self.broker_after(
+            slow_poll.unwrap_or(pause),
+            BrokerEvent::Poll { consumer: number, number: poll + 1 },
+        );
         let Consumer { topic, channel, .. } = b.clients.consumers[number as usize];
         if !b.has_consumers(topic, channel) {
             return;
         }
-        let asked = draw.pick(1, self.nodes.len());
+        let mut asked = draw.pick(1, self.nodes.len());
+        if slow_poll.is_some() && !self.nodes[asked].is_up() {
+            // A stock consumer has several lookup addresses.
+            asked = self.nodes.iter().position(|node| node.is_up()).unwrap_or(asked);
+        }
         let node = &self.nodes[asked];
         let Some(cluster) = node.cluster.as_ref().filter(|_| node.is_up()) else { return };
         let consumer = &mut b.clients.consumers[number as usize];
@@ -87,7 +95,9 @@ impl World<'_> {
             return self.subscribe(b, number, index);
         }
         *prior_attempts += 1;
-        if *prior_attempts >= ATTEMPTS_MAX {
+        // A stock consumer does not call a node again that it has from a lookup.
+        let is_stock = b.named.as_ref().is_some_and(|named| named.slow_poll(self.now).is_some());
+        if *prior_attempts >= ATTEMPTS_MAX || is_stock {
             consumer.links.remove(&index);
             return Ok(());
         }
