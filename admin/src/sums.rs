@@ -28,5 +28,5 @@ pub use nodes::{NodeRow, NodeTopic, finish, nodes};
 pub use processes::{Process, processes};
 pub use recent::{Key, Point, Recent, row};
 pub use replicas::{Replicas, ReplicasRow, replicas};
-pub use stats::{ChannelSums, ClientRow, HostStats, TopicSums, channel, node, topic};
+pub use stats::{ChannelSums, ClientRow, HostStats, TopicSums, channel, node, publishers, topic};
 pub use topics::{TopicRow, inactive, topic_rows};

@@ -7,7 +7,7 @@ use grapevine_admin::SortOrder;
 use grapevine_admin::health::{Health, Queue, Selection, SurveyedNode, channel_rows};
 use grapevine_admin::history::{Request, Scope, Span};
 use grapevine_admin::pages::{ChannelPage, Content, TopicList, TopicPage, Wanted};
-use grapevine_admin::sums::{self, Cluster, HostStats, MetricSource, TopicRow};
+use grapevine_admin::sums::{self, ClientRow, Cluster, HostStats, MetricSource, TopicRow};
 use grapevine_clock::wall_ns;
 use grapevine_http::ApiError;
 use grapevine_protocol::documents::StatsTotals;
@@ -33,7 +33,7 @@ const NO_CLIENTS: &str = "&include_clients=false";
 /// The subject of a page. Pages with the same subject share the same answers.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(super) enum Subject {
-    /// One page of the list of topics.
+    /// The first page, with one part of the list of topics.
     Topics(Wanted),
     Topic(String),
     Channel(String, String),
@@ -103,6 +103,7 @@ impl Subject {
     /// The subject of its charts, if its page has any besides other content.
     pub(super) fn history(&self, span: Span) -> Option<Self> {
         let (scope, node) = match self {
+            Self::Topics(_) => (Scope::All, None),
             Self::Topic(name) => (Scope::Topic(name.clone()), None),
             Self::Channel(topic, name) => {
                 (Scope::Channel { topic: topic.clone(), channel: name.clone() }, None)
@@ -210,18 +211,26 @@ impl Admin {
     }
 
     async fn topic_page(&self, name: &str) -> Result<Found, Failure> {
-        let (found, queue) = tokio::join!(self.topic(name, Timeout::Page), self.queue(name, ""));
+        let (found, queue, publishers) = tokio::join!(
+            self.topic(name, Timeout::Page),
+            self.queue(name, ""),
+            self.publishers(name)
+        );
         let found = or_none(found)?;
         let known = self.known_channels(name, found.value.is_none()).await;
         let nodes = found.value.iter().flat_map(|sums| &sums.nodes);
         let nodes = Vec::from_iter(nodes.map(|node| node.node.clone()));
-        let page = |sums| Content::Topic(TopicPage { name: name.to_owned(), sums, known, queue });
+        let name = name.to_owned();
+        let page = |sums| Content::Topic(TopicPage { name, sums, known, queue, publishers });
         Ok(Found::new(found.map(page), nodes))
     }
 
     async fn channel_page(&self, topic: &str, name: &str) -> Result<Found, Failure> {
-        let (found, queue) =
-            tokio::join!(self.channel(topic, name, Timeout::Page), self.queue(topic, name));
+        let (found, queue, publishers) = tokio::join!(
+            self.channel(topic, name, Timeout::Page),
+            self.queue(topic, name),
+            self.publishers(topic)
+        );
         let found = or_none(found)?;
         let known = self.known_channels(topic, found.value.is_none()).await;
         let is_known = known.is_some_and(|names| names.iter().any(|it| it == name));
@@ -229,8 +238,19 @@ impl Admin {
         let nodes = Vec::from_iter(nodes.map(|node| node.node.clone()));
         let topic = topic.to_owned();
         let name = name.to_owned();
-        let page = |sums| Content::Channel(ChannelPage { topic, name, sums, is_known, queue });
+        let page =
+            |sums| Content::Channel(ChannelPage { topic, name, sums, is_known, queue, publishers });
         Ok(Found::new(found.map(page), nodes))
+    }
+
+    /// The publishers of a topic at the nodes that answer. Those of a topic with a home may be
+    /// connected to any node.
+    async fn publishers(&self, topic: &str) -> Vec<ClientRow> {
+        let Ok(nodes) = self.upstreams.nodes(Timeout::Page).await else { return Vec::new() };
+        // No channel can have this name, so the answers have no consumers.
+        let which = format!("&topic={}&channel=%21", escaped(topic));
+        let stats = self.upstreams.stats(&hosts(&nodes.value), &which, Timeout::Brief).await;
+        stats.map(|stats| sums::publishers(&stats.value, wall_ns())).unwrap_or_default()
     }
 
     /// The channels of a topic whose name lookups know, if that `is_needed`.

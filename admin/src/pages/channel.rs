@@ -12,11 +12,12 @@ use super::history::history;
 use super::list::{Listed, Wanted};
 use super::numbers::{cells, columns, head_with, row_head, text};
 use super::outcome::unknown;
+use super::publishers::publishers;
 use super::replay::replay_form;
 use super::topic::{CHANNEL, latencies, settings};
 use super::troubles::About;
 use crate::health::Queue;
-use crate::sums::{ChannelSums, Key, Metric, MetricSource, row};
+use crate::sums::{ChannelSums, ClientRow, Key, Metric, MetricSource, row};
 use crate::words::{count, counted};
 
 /// Metrics of the channel.
@@ -36,6 +37,8 @@ pub struct ChannelPage {
     pub is_known: bool,
     /// Its rates and settings; `None` on stock nsqds.
     pub queue: Option<Queue>,
+    /// The connections that have published to its topic.
+    pub publishers: Vec<ClientRow>,
 }
 
 impl Listed for ChannelSums {
@@ -60,7 +63,7 @@ pub(super) fn channel(frame: &Frame, page: &ChannelPage, wanted: &Wanted) -> Str
     let body = html! {
         (frame.trail(&[topic]))
         @match &page.sums {
-            Some(sums) => (found(frame, sums, page.queue.as_ref(), wanted)),
+            Some(sums) => (found(frame, sums, page, wanted)),
             None if page.is_known => {
                 h1 { (name) }
                 p { "This channel is registered. It will exist on the node that receives the first \
@@ -73,7 +76,8 @@ pub(super) fn channel(frame: &Frame, page: &ChannelPage, wanted: &Wanted) -> Str
     frame.page(Tab::Channels, About::Queue(topic, Some(name)), &format!("{topic} / {name}"), &body)
 }
 
-fn found(frame: &Frame, sums: &ChannelSums, queue: Option<&Queue>, wanted: &Wanted) -> Markup {
+fn found(frame: &Frame, sums: &ChannelSums, page: &ChannelPage, wanted: &Wanted) -> Markup {
+    let queue = page.queue.as_ref();
     let node = |node: &ChannelSums| {
         html! { tr data-row=(node.node) {
             (row_head(frame, &["nodes", &node.node], paused(node.paused)))
@@ -85,13 +89,14 @@ fn found(frame: &Frame, sums: &ChannelSums, queue: Option<&Queue>, wanted: &Want
     let columns = columns(&[text("Node"), text("Host")], &CHANNEL, None);
     html! {
         h1 { (sums.channel_name) (paused(sums.paused)) }
-        @if frame.may_change { (actions(frame, sums, queue.map_or(0, |it| it.dead))) }
         (head_with(frame, &HEAD, sums, &flow))
+        @if frame.may_change { (actions(frame, sums, queue.map_or(0, |it| it.dead))) }
         (frame.left_out())
         div { (latencies(&sums.e2e_processing_latency)) (settings(frame, queue)) }
         div { (blocking(frame, queue)) }
         (history(frame, wanted))
         (consumers(frame, &sums.clients, wanted))
+        (publishers(&page.publishers))
         section {
             h2 { (counted(sums.nodes.len(), "node")) }
             (wanted.beside(&columns, &sums.nodes, node))

@@ -63,17 +63,8 @@ pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -
     ];
     columns.extend(COUNTS.into_iter().chain([number("Connections")]));
     let draw = |Row { process, per_second }: &Row<'_>| {
-        let stats = &process.connections[0].stats;
         html! { tr data-row=(process.name()) {
-            th scope="row" {
-                (stats.client_id)
-                div class="small" {
-                    @for word in [&stats.hostname, &stats.user_agent] {
-                        @if !word.is_empty() { bdi { (word) } " \u{b7} " }
-                    }
-                    (process.host)
-                }
-            }
+            (process_head(process))
             (numbers([rate(*per_second)]))
             (numbers(process.counts().map(count)))
             (numbers([count(process.connections.len())]))
@@ -91,6 +82,20 @@ pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -
                 summary { (counted(clients.len(), "connection")) }
                 (connections(frame, clients, wanted))
             }
+        }
+    } }
+}
+
+/// The head of a row: the name of a process, its host and its library.
+pub(super) fn process_head(process: &Process<'_>) -> Markup {
+    let stats = &process.connections[0].stats;
+    html! { th scope="row" {
+        (stats.client_id)
+        div class="small" {
+            @for word in [&stats.hostname, &stats.user_agent] {
+                @if !word.is_empty() { bdi { (word) } " \u{b7} " }
+            }
+            (process.host)
         }
     } }
 }

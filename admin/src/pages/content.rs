@@ -8,7 +8,7 @@ use super::frame::Frame;
 use super::list::Wanted;
 use super::{
     ChannelPage, TopicPage, channel, channels, cluster, counter, history, lookup, node, nodes,
-    replicas, topic, topics,
+    overview, replicas, topic, topics,
 };
 use crate::health::{ChannelRow, Health};
 use crate::history::Timeline;
@@ -17,7 +17,7 @@ use crate::sums::{Cluster, Key, NodeRow, Replicas, TopicRow, TopicSums};
 /// The content of one page.
 #[derive(Clone, Debug)]
 pub enum Content {
-    /// The list of topics.
+    /// The first page, with the list of topics.
     Topics(TopicList),
     /// One topic over all nodes.
     Topic(TopicPage),
@@ -89,7 +89,7 @@ impl Content {
     /// Renders the page.
     pub fn page(&self, frame: &Frame, wanted: &Wanted) -> String {
         match self {
-            Self::Topics(list) => topics::topics(frame, list, wanted),
+            Self::Topics(list) => overview::overview(frame, list, wanted),
             Self::Topic(page) => topic::topic(frame, page, wanted),
             Self::Channel(page) => channel::channel(frame, page, wanted),
             Self::Channels { rows, is_truncated } => {

@@ -56,6 +56,7 @@ pub struct Frame {
 /// The entry of the navigation that a page belongs to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Tab {
+    Overview,
     Topics,
     Channels,
     Nodes,
@@ -74,11 +75,16 @@ impl Frame {
         if self.base.is_empty() { "/" } else { &self.base }
     }
 
+    /// The address of the list of topics, which is on the first page.
+    fn topics(&self) -> String {
+        format!("{}#topics", self.home())
+    }
+
     /// Links to the list of topics, and to the topic and the channel in `path`.
     pub(super) fn trail(&self, path: &[&str]) -> Markup {
         html! {
             p class="eyebrow" {
-                a href=(self.home()) { "Topics" }
+                a href=(self.topics()) { "Topics" }
                 @for (at, name) in path.iter().enumerate() {
                     a href=(self.link(&[&["topics"], &path[..=at]].concat())) { (name) }
                 }
@@ -126,7 +132,8 @@ impl Frame {
 
     fn any_page(&self, tab: Option<Tab>, title: &str, body: &Markup) -> String {
         let tabs = [
-            (Tab::Topics, "Topics", self.home().to_owned()),
+            (Tab::Overview, "Overview", self.home().to_owned()),
+            (Tab::Topics, "Topics", self.topics()),
             (Tab::Channels, "Channels", self.link(&["channels"])),
             (Tab::Nodes, "Nodes", self.link(&["nodes"])),
             (Tab::Policies, "Policies", self.link(&["policies"])),

@@ -48,7 +48,7 @@ pub(super) fn of_cluster(frame: &Frame, timeline: &Timeline, wanted: &Wanted) ->
     let body = html! {
         h1 { "All topics on all nodes" }
         (frame.views_of_nodes("history"))
-        (charts(timeline, &frame.clock, wanted))
+        (charts(&CHARTS, timeline, &frame.clock, wanted))
     };
     frame.page(Tab::Nodes, About::Nodes, "History", &body)
 }
@@ -57,11 +57,22 @@ pub(super) fn of_cluster(frame: &Frame, timeline: &Timeline, wanted: &Wanted) ->
 pub(super) fn history(frame: &Frame, wanted: &Wanted) -> Markup {
     // An element of its own, so that the others keep their places if there is no timeline.
     html! { div {
-        @if let Some(timeline) = &frame.timeline { (charts(timeline, &frame.clock, wanted)) }
+        @if let Some(timeline) = &frame.timeline {
+            (charts(&CHARTS, timeline, &frame.clock, wanted))
+        }
     } }
 }
 
-fn charts(timeline: &Timeline, clock: &Clock, wanted: &Wanted) -> Markup {
+/// The section of the first page, which has only the backlog and the rates.
+pub(super) fn main_charts(frame: &Frame, wanted: &Wanted) -> Markup {
+    html! {
+        @if let Some(timeline) = &frame.timeline {
+            (charts(&CHARTS[..2], timeline, &frame.clock, wanted))
+        }
+    }
+}
+
+fn charts(charts: &[Chart], timeline: &Timeline, clock: &Clock, wanted: &Wanted) -> Markup {
     let span = timeline.request().span;
     let timeline = &timeline.zoomed(shorter_lengths(span));
     let has_samples = timeline.samples().iter().any(Option::is_some);
@@ -82,7 +93,7 @@ fn charts(timeline: &Timeline, clock: &Clock, wanted: &Wanted) -> Markup {
         }
         div class="charts" data-start=(timeline.start()) data-step=(span.step())
             data-times=[has_charts.then(|| times.join("|"))] {
-            @if has_charts { @for chart in &CHARTS { (canvas.draw(chart)) } }
+            @if has_charts { @for chart in charts { (canvas.draw(chart)) } }
         }
         div {
             @if has_charts && !has_samples {
@@ -101,8 +112,15 @@ fn charts(timeline: &Timeline, clock: &Clock, wanted: &Wanted) -> Markup {
                 p class="small" { "Further nodes have reached that limit. See their pages." }
             }
         }
-        (marks::list(timeline.events(), clock))
-        @if has_charts { (legend(span, clock)) }
+        @if charts.len() == CHARTS.len() {
+            (marks::list(timeline.events(), clock))
+            @if has_charts { (legend(span, clock)) }
+        } @else if !timeline.events().is_empty() {
+            details class="legend" {
+                summary { "What the marks mean" }
+                (marks::list(timeline.events(), clock))
+            }
+        }
     } }
 }
 
@@ -206,7 +224,7 @@ mod tests {
 
     fn show(answers: Vec<NodeAnswer>) -> String {
         let timeline = Timeline::of(Request::default(), answers, END);
-        charts(&timeline, &Clock::default(), &Wanted::default()).into_string()
+        charts(&CHARTS, &timeline, &Clock::default(), &Wanted::default()).into_string()
     }
 
     #[test]

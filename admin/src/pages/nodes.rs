@@ -8,7 +8,7 @@ use super::frame::{Frame, Tab, headline};
 use super::list::{Listed, Wanted};
 use super::numbers::{ACTION, number, numbers, past_cell, text};
 use super::troubles::About;
-use crate::health::{Backlog, Health, NodeHealth, NodeState};
+use crate::health::{Backlog, Disk, Health, NodeHealth, NodeState};
 use crate::sums::{Key, Metric, signed};
 use crate::words::{count, counted, lasted, size};
 
@@ -119,10 +119,14 @@ pub(super) fn facts(node: &NodeHealth) -> [String; 4] {
     let facts = [
         node.backlog.map(|it| count(it.unfinished)),
         node.backlog.map(|it| count(it.only_here)),
-        node.disk.map(|it| format!("{} of {}", size(it.free), size(it.size))),
+        node.disk.map(disk_free),
         node.uptime.map(lasted),
     ];
     facts.map(|fact| fact.unwrap_or_else(|| "\u{2013}".to_owned()))
+}
+
+pub(super) fn disk_free(disk: Disk) -> String {
+    format!("{} of {}", size(disk.free), size(disk.size))
 }
 
 /// Tags for a node that is not simply well.

@@ -29,6 +29,21 @@ pub(super) fn head_with(
     of: &impl MetricSource,
     more: &[(Column, String)],
 ) -> Markup {
+    figures(frame, metrics, of, more, |metric| curve(frame, "", metric, true))
+}
+
+/// The same without curves, for a page whose charts show the metrics.
+pub(super) fn plain_head(frame: &Frame, metrics: &[Metric], of: &impl MetricSource) -> Markup {
+    figures(frame, metrics, of, &[], |_| html! {})
+}
+
+fn figures(
+    frame: &Frame,
+    metrics: &[Metric],
+    of: &impl MetricSource,
+    more: &[(Column, String)],
+    curve: impl Fn(Metric) -> Markup,
+) -> Markup {
     html! {
         dl class="figures" {
             @for (index, metric) in metrics.iter().enumerate() {
@@ -40,7 +55,7 @@ pub(super) fn head_with(
                         @if let Some(rate) = shown_rate(frame, "", *metric) {
                             " " span class="rate" { (rate) }
                         }
-                        (curve(frame, "", *metric, true))
+                        (curve(*metric))
                     }
                 }
                 @for (column, value) in more.iter().filter(|_| index == 0) {

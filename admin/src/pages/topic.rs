@@ -9,9 +9,10 @@ use super::history::history;
 use super::list::{Listed, Wanted};
 use super::numbers::{ACTION, cells, columns, head, row_head, text};
 use super::outcome::unknown;
+use super::publishers::publishers;
 use super::troubles::About;
 use crate::health::{Queue, TopicHome};
-use crate::sums::{ChannelSums, Key, LatencySums, Metric, MetricSource, TopicSums, row};
+use crate::sums::{ChannelSums, ClientRow, Key, LatencySums, Metric, MetricSource, TopicSums, row};
 use crate::words::{count, counted, latency, listed};
 
 /// Metrics of the topic.
@@ -31,6 +32,8 @@ pub struct TopicPage {
     pub known: Option<Vec<String>>,
     /// Its settings; `None` on stock nsqds.
     pub queue: Option<Queue>,
+    /// The connections that have published to it.
+    pub publishers: Vec<ClientRow>,
 }
 
 impl Listed for TopicSums {
@@ -70,7 +73,7 @@ pub(super) fn topic(frame: &Frame, page: &TopicPage, wanted: &Wanted) -> String 
     let body = html! {
         (frame.trail(&[]))
         @match (&page.sums, &page.known) {
-            (Some(sums), _) => (found(frame, &to, sums, page.queue.as_ref(), wanted)),
+            (Some(sums), _) => (found(frame, &to, sums, page, wanted)),
             (None, Some(channels)) => {
                 h1 { (name) }
                 @if frame.may_change {
@@ -91,19 +94,14 @@ pub(super) fn topic(frame: &Frame, page: &TopicPage, wanted: &Wanted) -> String 
     frame.page(Tab::Topics, About::Queue(name, None), name, &body)
 }
 
-fn found(
-    frame: &Frame,
-    to: &str,
-    sums: &TopicSums,
-    queue: Option<&Queue>,
-    wanted: &Wanted,
-) -> Markup {
+fn found(frame: &Frame, to: &str, sums: &TopicSums, page: &TopicPage, wanted: &Wanted) -> Markup {
+    let queue = page.queue.as_ref();
     let name = &sums.topic_name;
     let homes = frame.health.iter().flat_map(|health| &health.homes);
     html! {
         h1 { (name) (paused(sums.paused)) }
-        @if frame.may_change { (actions(frame, to, sums, queue.is_some())) }
         (head(frame, &HEAD, sums))
+        @if frame.may_change { (actions(frame, to, sums, queue.is_some())) }
         (frame.left_out())
         div {
             (latencies(&sums.e2e_processing_latency)) (settings(frame, queue))
@@ -114,13 +112,14 @@ fn found(
                 }
             }
         }
-        (history(frame, wanted))
         section {
             h2 { (headline(sums.channels.len(), "channel")) }
             @if sums.channels.is_empty() {
                 p { "The topic keeps its messages until a consumer creates the first channel." }
             } @else { (channel_table(frame, sums, wanted)) }
         }
+        (history(frame, wanted))
+        (publishers(&page.publishers))
         section {
             h2 { (counted(sums.nodes.len(), "node")) }
             (node_table(frame, sums, wanted))

@@ -1,36 +1,26 @@
-//! The first page: what is wrong, and the list of topics.
+//! The list of topics on the first page.
 
 use maud::{Markup, html};
 
 use super::content::TopicList;
 use super::form::{folded, name_field, paused};
-use super::frame::{Frame, Tab};
+use super::frame::Frame;
 use super::list::Wanted;
-use super::numbers::{TOTALS, cells, columns, head, number, row_head, text};
-use super::troubles::About;
+use super::numbers::{TOTALS, cells, columns, number, row_head, text};
+
 use crate::health::NodeState;
 use crate::sums::{Key, Metric, TopicRow, row};
-use crate::words::{count, counted};
+use crate::words::count;
 
 /// Metrics of each topic.
 const COLUMNS: [Metric; 4] =
     [Metric::Waiting, Metric::InFlight, Metric::Messages, Metric::Channels];
 
-/// The page of all topics, or of those that match the search.
-pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> String {
-    let away = frame.away().len();
-    let body = html! {
-        h1 {
-            @if list.all == 0 { "No topics yet" } @else { (counted(list.all, "topic")) }
-            " on " @if away > 0 { (count(list.nodes)) " of " } (counted(list.nodes + away, "node"))
-        }
+/// The section about all topics, or about those that match the search.
+pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Markup {
+    html! { section id="topics" {
+        h2 { "Topics" }
         div class="actions" { @if frame.may_change { (new_topic(frame)) } }
-        div {
-            @if let Some(totals) = list.totals.as_ref().filter(|_| list.all > 0) {
-                (head(frame, &TOTALS, totals))
-            }
-        }
-        (frame.left_out())
         @if list.all == 0 {
             p { "The first message creates a topic:" }
             pre {
@@ -49,8 +39,7 @@ pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> String
                  a topic to see its statistics."
             }
         }
-    };
-    frame.page(Tab::Topics, About::All, "Topics", &body)
+    } }
 }
 
 /// A node that takes messages.
@@ -111,7 +100,7 @@ mod tests {
             TopicList { rows: vec![row], found: 1, all: 3, nodes: 2, ..TopicList::default() };
         let show = |list: &TopicList, query| {
             let wanted = Wanted::of(&Query::parse(Some(query)).unwrap());
-            topics(&Frame::default(), list, &wanted)
+            crate::pages::overview::overview(&Frame::default(), list, &wanted)
         };
         let page = show(&list, "q=order");
         assert!(page.contains("href=\"/topics/orders\"") && page.contains(">1,234</td>"), "{page}");

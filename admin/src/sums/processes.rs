@@ -1,4 +1,4 @@
-//! Consumers by process. A process has a connection to each node.
+//! Clients by process. A process has a connection to each node.
 
 use std::collections::BTreeMap;
 
@@ -51,6 +51,11 @@ impl Process<'_> {
     /// Messages that it has finished.
     pub fn finished(&self) -> i64 {
         self.connections.iter().map(|it| signed(it.stats.finish_count)).sum()
+    }
+
+    /// Messages that it has published.
+    pub fn published(&self) -> u64 {
+        self.connections.iter().flat_map(|it| &it.stats.pub_counts).map(|it| it.count).sum()
     }
 
     /// Messages that it has finished in a second, since it connected.

@@ -23,6 +23,8 @@ pub struct HostStats {
     pub topics: Vec<TopicStats>,
     /// Sums over all its topics. If the node does not send them, over `topics`.
     pub totals: StatsTotals,
+    /// Its clients that have published, if it was asked for clients.
+    pub publishers: Vec<ClientStats>,
 }
 
 impl HostStats {
@@ -30,7 +32,8 @@ impl HostStats {
     pub fn new(node: String, hostname: String, document: StatsDocument) -> Self {
         let topics = document.topics.unwrap_or_default();
         let totals = document.totals.unwrap_or_else(|| StatsTotals::of(&topics));
-        Self { node, hostname, topics, totals }
+        let publishers = document.producers.unwrap_or_default();
+        Self { node, hostname, topics, totals, publishers }
     }
 }
 
@@ -100,7 +103,7 @@ pub struct ChannelSums {
     pub e2e_processing_latency: LatencySums,
 }
 
-/// A consumer, and its node.
+/// A client, and its node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct ClientRow {
     /// `host:port` of its node's HTTP.
@@ -238,6 +241,16 @@ pub fn channel(topic: &str, name: &str, hosts: &[HostStats], now_ns: i64) -> Opt
     sums.nodes.sort_by(|a, b| (&a.hostname, &a.node).cmp(&(&b.hostname, &b.node)));
     sums.clients.sort_by(|a, b| (&a.node, &a.stats.hostname).cmp(&(&b.node, &b.stats.hostname)));
     Some(sums)
+}
+
+/// The clients that have published to the topic for which the nodes were asked.
+pub fn publishers(hosts: &[HostStats], now_ns: i64) -> Vec<ClientRow> {
+    let mut rows = Vec::new();
+    for host in hosts {
+        let clients = host.publishers.iter().filter(|client| !client.pub_counts.is_empty());
+        rows.extend(clients.map(|client| ClientRow::of(&host.node, client, now_ns)));
+    }
+    rows
 }
 
 /// The topics of one node.
