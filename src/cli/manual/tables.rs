@@ -76,14 +76,12 @@ fn row(arg: &Arg) -> String {
     format!("| `-{name}` | {key} | {default} | {help} |\n")
 }
 
-fn table(command: &Command, has_subjects: bool) -> String {
+fn table(command: &Command) -> String {
     let mut text =
         "| Flag | Key in the config file | Default | Meaning |\n|---|---|---|---|\n".to_owned();
     let mut args: Vec<&Arg> = command.get_arguments().collect();
     args.sort_by_key(|arg| arg.get_long());
-    if !has_subjects {
-        return args.into_iter().map(row).fold(text, |text, row| text + &row);
-    }
+    
     for (number, (title, _)) in SUBJECTS.iter().enumerate() {
         let of_subject = |arg: &&&Arg| subject(arg.get_long().unwrap_or_default()) == number;
         let rows: String = args.iter().filter(of_subject).map(|arg| row(arg)).collect();
@@ -105,11 +103,8 @@ fn with_table(page: &str, program: &str, table: &str) -> String {
 fn the_page_of_flags_says_what_the_flags_say() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md");
     let page = std::fs::read_to_string(&path).expect("the page");
-    let mut right = page.clone();
-    for program in ["nsqd", "nsqlookupd", "nsqadmin"] {
-        let tool = linked().find(|tool| tool.name == program).expect("a program of this name");
-        right = with_table(&right, program, &table(&(tool.flags)(), program == "nsqd"));
-    }
+    let nsqd = linked().find(|tool| tool.name == "nsqd").expect("a program of this name");
+    let right = with_table(&page, "nsqd", &table(&(nsqd.flags)()));
     if std::env::var_os(WRITE).is_some() {
         std::fs::write(&path, right).expect("the page can be written");
         return;

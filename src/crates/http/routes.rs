@@ -229,6 +229,8 @@ pub struct Api {
     table: Vec<Route>,
     router: Router,
     refusal: Option<Bytes>,
+    /// Set if the port has TLS itself: the header with which a client asks for that.
+    tls_header: Option<&'static str>,
     guard: Option<Arc<dyn Guard>>,
     gate: Option<Arc<dyn Gate>>,
     home: Option<&'static str>,
@@ -296,8 +298,12 @@ impl Api {
 
     /// The same at a port that has TLS itself. It names no port, because a load balancer may have
     /// translated it.
+    ///
+    /// Lookups are answered too, because stock clients cannot make them over TLS. A request with
+    /// `tls_header` asks whether the port has TLS, and always gets the refusal.
     #[must_use]
-    pub fn refusing_plain_http_at_tls_port(mut self) -> Self {
+    pub fn refusing_plain_http_at_tls_port(mut self, tls_header: &'static str) -> Self {
+        self.tls_header = Some(tls_header);
         self.refusal = Some(r#"{"message": "TLS_REQUIRED"}"#.to_owned().into());
         self
     }
@@ -337,8 +343,7 @@ impl Api {
         let path = self.lost_for(&request, &path).map_or(path, str::to_owned);
         let prefix = forwarded_prefix(request.headers()).to_owned();
         let verdict = match self.find(request.method(), &path) {
-            // Probes of load balancers and supervisors tell no secrets.
-            Verdict::Found(route) if route.is_open_probe() => Verdict::Found(route),
+            Verdict::Found(route) if self.needs_no_tls(route, request.headers()) => Verdict::Found(route),
             _ if self.refusal.is_some() => Verdict::NotFound,
             found => found,
         };
@@ -383,6 +388,16 @@ impl Api {
         lead_below(&prefix, &mut response);
         line.write(response.status(), remote);
         response
+    }
+
+    /// Whether a request is answered without TLS where that is required. Probes of load balancers
+    /// and supervisors tell no secrets.
+    fn needs_no_tls(&self, route: &Route, headers: &HeaderMap) -> bool {
+        match self.tls_header {
+            None => route.is_open_probe(),
+            Some(header) if headers.contains_key(header) => false,
+            Some(_) => route.is_open_probe() || route.need == Need::Discovery,
+        }
     }
 
     /// The answer to a request that the guard, the route or the gate refuses.

@@ -46,6 +46,7 @@ tokio::task_local! {
 }
 
 /// What stands behind the port.
+#[derive(Clone)]
 pub(crate) struct GatewayBackend {
     pub(crate) gateway: Arc<Gateway>,
     /// `None` in `grapevine gateway`.

@@ -33,6 +33,7 @@ use bytes::Bytes;
 use grapevine_admin_server::{HostNode, PATH_OF_NODE};
 use grapevine_config::TlsRequired;
 use grapevine_http::{Api, CONNECTIONS_MAX, Remote, Routes, SingleValued, serve_connection};
+use grapevine_net::http_client::TLS_HEADER;
 use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::debug;
@@ -57,21 +58,21 @@ enum Encryption {
     All(Arc<ServerConfig>),
     /// Those that begin with a handshake.
     Optional(Arc<ServerConfig>),
-    /// The same, but the others are only told to use TLS.
-    Demanded(Arc<ServerConfig>),
+    /// The same, but the others get this API, which answers only lookups and probes.
+Demanded(Arc<ServerConfig>, Arc<Api>),
 }
 
 impl Encryption {
     /// The settings for a new connection; `None` if it does not use TLS.
     async fn of(self, transport: &Transport) -> Option<Arc<ServerConfig>> {
         match (self, transport) {
-            (Self::Optional(tls) | Self::Demanded(tls), Transport::Tcp(stream)) => {
+            (Self::Optional(tls) | Self::Demanded(tls, _), Transport::Tcp(stream)) => {
                 let mut first = [0];
                 // The server of plain HTTP deals with a client that is silent or gone.
                 let _ = tokio::time::timeout(FIRST_BYTE_WAIT_MAX, stream.peek(&mut first)).await;
                 (first == [TLS_HANDSHAKE]).then_some(tls)
             }
-            (Self::All(tls) | Self::Demanded(tls), _) => Some(tls),
+            (Self::All(tls) | Self::Demanded(tls, _), _) => Some(tls),
             (Self::None | Self::Optional(_), _) => None,
         }
     }
@@ -115,9 +116,16 @@ pub(super) async fn serve_gateway(
     tls: Option<Arc<ServerConfig>>,
     stop: watch::Receiver<bool>,
 ) {
-    let api = gateway::api(backend, tcp_port, listener.port().unwrap_or(0), tls.is_some());
-    // A command is given `host:port`, and must learn that this port has TLS.
-    let tls = tls.map_or(Encryption::None, Encryption::Demanded);
+    let http_port = listener.port().unwrap_or(0);
+    let api = |is_tls| gateway::api(backend.clone(), tcp_port, http_port, is_tls);
+    let (api, tls) = match tls {
+        None => (api(false), Encryption::None),
+        Some(tls) => {
+            // A command is given `host:port`, and must learn that this port has TLS.
+            let plain = api(false).refusing_plain_http_at_tls_port(TLS_HEADER);
+            (api(true), Encryption::Demanded(tls, Arc::new(plain)))
+        }
+    };
     accept_until(listener, &handles, api, tls, stop).await;
 }
 
@@ -264,10 +272,10 @@ async fn converse(
     encryption: Encryption,
     mut stop: watch::Receiver<bool>,
 ) {
-    let is_demanded = matches!(encryption, Encryption::Demanded(_));
+    
     let tls = tokio::select! {
         biased;
-        tls = encryption.of(&transport) => tls,
+        tls = encryption.clone().of(&transport) => tls,
         _ = stop.wait_for(|stop| *stop) => return,
     };
     if let Some(tls) = tls {
@@ -282,9 +290,9 @@ async fn converse(
                 return;
             }
         }
-    } else if is_demanded {
-        api = Arc::new(Routes::default().with_state(()).refusing_plain_http_at_tls_port());
-    }
+    } else if let Encryption::Demanded(_, plain) = encryption {
+api = plain;
+}
     let stopped = async { drop(stop.wait_for(|stop| *stop).await) };
     if let Err(error) = serve_connection(transport, remote.clone(), &api, stopped).await {
         debug!(client = %remote.0, %error, "http connection ended early");
