@@ -2,7 +2,7 @@
 //!
 //! A [`Scenario`] may leave values open ("3 to 9 nodes", "some faults"). A seed turns it into a
 //! [`Plan`] with exact values. [`SCHEMA`] has all keys with their types and meanings, and
-//! `docs/simulation.md` explains the usual ones.
+//! `docs/internals/simulator.md` explains the usual ones.
 
 pub mod axis;
 pub mod builtin;

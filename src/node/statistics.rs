@@ -24,13 +24,13 @@ pub(crate) fn memory() -> Option<MemoryStats> {
 }
 
 /// The memory and the open files of the process. `None` where the system does not tell.
-pub(crate) fn resources() -> Option<Resources> {
+pub(crate) fn resources(open_files_max: u64) -> Option<Resources> {
     const OPEN_FILES: &str = "/proc/self/fd";
     // Since Linux 6.2, the size is the number of entries. That saves listing each connection.
     let open_files = match std::fs::metadata(OPEN_FILES).ok()?.len() {
         0 => std::fs::read_dir(OPEN_FILES).ok()?.count() as u64,
         count => count,
     };
-    let open_files_max = crate::handles::process_limit() as u64;
+
     Some(Resources { memory: memory()?.heap_in_use_bytes, open_files, open_files_max })
 }

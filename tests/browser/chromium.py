@@ -37,7 +37,7 @@ const terms = [...document.querySelectorAll(".figures dt")];
 return terms.find(term => term.innerText.trim() === arguments[0])?.nextElementSibling.firstChild.data.trim() ?? "";
 """
 TEXTS = "return [...document.querySelectorAll(arguments[0])].map(one => one.innerText)"
-ROWS = "return [...document.querySelector('tbody')?.rows ?? []].map(row => row.dataset.row)"
+ROWS = "return [...document.querySelector('#topics tbody, main:not(:has(#topics)) tbody')?.rows ?? []].map(row => row.dataset.row)"
 CELLS = """
 const row = [...document.querySelectorAll("tr")].find(one => one.dataset.row === arguments[0]);
 const heads = row?.closest("table").tHead.rows[0].cells;
@@ -132,7 +132,7 @@ class Browser:
         return self.all(".health li")
 
     def rows(self):
-        """The names of the rows of the first table."""
+        """The names of the rows of the first table, or on the first page those of the topics."""
         return self.run(ROWS)
 
     def row(self, name):

@@ -100,13 +100,13 @@ class Admin(Server):
 class Node(Server):
     """A node. `http`, `tcp` and `gossip` are its addresses, `host:port`."""
 
-    def __init__(self, folder, seed=None, host="127.0.0.1", ports=None, wrap=(), auth_file=None):
+    def __init__(self, folder, seed=None, host="127.0.0.1", ports=None, wrap=(), auth_file=None, flags=()):
         """The system chooses the ports that `ports` does not name. `wrap` is a command that starts another."""
         folder.mkdir()
         ports = dict.fromkeys(("tcp", "http", "lookup-http", "lookup-tcp", "gossip"), 0) | (ports or {})
         command = [
             *wrap, PROGRAM, "nsqd", "-log-format=json", f"-data-path={folder}", f"-broadcast-address={host}",
-            "-https-address=", "-max-heartbeat-interval=15m",
+            "-https-address=", "-max-heartbeat-interval=15m", *flags,
             *(f"-{name}-address={host}:{port}" for name, port in ports.items()),
         ]
         self.secret = auth_file and SECRET

@@ -24,7 +24,7 @@ HOSTS = {f"queue-{number}": f"127.0.0.1{number}" for number in range(1, 5)}
 
 PICTURES = [
     # File, page, size of the window, colours.
-    ("admin", "/topics/orders", (1280, 900), "light"),
+    ("admin", "", (1280, 900), "light"),
 ]
 
 SIMULATIONS = [
@@ -32,7 +32,7 @@ SIMULATIONS = [
     ("split-brain", "run split-brain --html page.html", (1400, 1060), 25_000, False),
     ("split-brain-messages", "run split-brain --html page.html", (1400, 830), 15_000, True),
     ("hundred", "run hundred --html page.html", (1400, 1080), 30_000, False),
-    ("what-if", "what-if --nodes 5 --zones a,b --replicas 2 --topic orders=500 --outage lose-zone-b --html .",
+    ("what-if", "what-if --nodes 5 --zones a,b --safety machine --gateway --topic orders=500 --outage lose-zone-b --html .",
      (1400, 1300), 25_000, False),
 ]
 # Uses the page's controls, and returns when it has drawn the result.
@@ -141,7 +141,8 @@ def main():
     cluster = Cluster(0)
     for name in HOSTS:
         # Each node's machine has a name of its own.
-        cluster.add(host=name, ports=PORTS, wrap=("unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', name))
+        cluster.add(flags=["-safety=machine"], host=name, ports=PORTS,
+                    wrap=("unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', name))
     nodes = cluster.nodes
     for topic in TOPICS:
         cluster.publish(topic)

@@ -1,7 +1,10 @@
 """The pages of a cluster that is well. Those with troubles on them are checked in test_troubles.py."""
 
+import re
+
 import checks
 import pytest
+from chromium import PHONE
 from cluster import Consumer
 from selenium.webdriver.common.keys import Keys
 
@@ -10,14 +13,14 @@ LONGEST_NAME = "w" * 64
 
 # What each page is about, where it is, something that it says, and its entry in the navigation.
 PAGES = {
-    "a search that finds none": ("?q=%3Cscript%3E", "No topic matches <script>.", "Topics"),
+    "a search that finds none": ("?q=%3Cscript%3E", "No topic matches <script>.", "Overview"),
     "channel that no node has": (f"/topics/{LONGEST_NAME}/none", "No node has this channel.", "Channels"),
     "counter": ("/counter", "Messages of all channels", "Topics"),
     "lookup": ("/lookup", "New topic", "Topics"),
 }
 # These are made of the same parts as one of the above.
 ALIKE_PAGES = {
-    "topics": ("", "orders.old-2_x#ephemeral", "Topics"),
+    "topics": ("", "orders.old-2_x#ephemeral", "Overview"),
     "topic that no node has": ("/topics/none", "No node has this topic.", "Topics"),
     "messages of such a channel": ("/topics/orders/none/messages", "There is no such channel", "Topics"),
     "node that does not exist": ("/nodes/nowhere:1", "There is no such node", "Topics"),
@@ -73,3 +76,16 @@ def test_one_of_many_channels_is_found(busy, browser):
     assert browser.rows()[0] == "wide/deep-one"
     browser.fill("Find a channel", "wide e-", Keys.ENTER)
     browser.wait(lambda: browser.driver.current_url.endswith("?q=wide+e-&sort=waiting"), "keeps the order")
+
+
+def test_the_first_page_is_an_overview_in_each_look(busy, browser):
+    browser.open(busy.nodes[0], "")
+    browser.shows("New messages survive a crash", "Open files")
+    assert len(browser.all(".chart")) == 2
+    for node in busy.nodes:
+        row = browser.row(node.http)
+        assert re.fullmatch(r"[\d.]+ Mi?B", row["Memory"]) and re.fullmatch(r"\d+ of [\d,]+", row["Open files"]), row
+    checks.all_hold(browser, checks.ALL_LOOKS)
+    browser.look(PHONE)
+    assert browser.run("return document.querySelector('.chart').getBoundingClientRect().bottom") < PHONE[1]
+    browser.look()

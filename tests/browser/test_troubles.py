@@ -11,6 +11,7 @@ from typing import NamedTuple
 import checks
 import pytest
 import shop
+from chromium import PHONE
 from cluster import Cluster, wait
 from proxy import Proxy
 from selenium.webdriver.common.keys import Keys
@@ -119,6 +120,10 @@ def test_the_first_page_names_each_cause_and_leads_to_it(site, browser):
     assert browser.row("orders")["Waiting"] == str(12 * count)
     assert browser.heading() == ("4 topics on 3 nodes" if count == 3 else "4 topics on 2 of 3 nodes")
     assert (f"These statistics leave out {site.last.http}" in browser.text()) == (count == 2)
+    browser.look(PHONE)
+    assert browser.run("return document.querySelector('.figures').getBoundingClientRect().bottom") < PHONE[1]
+    assert "dead letters since" not in browser.text() or "dead letters since" in lines[0], "troubles fold"
+    browser.look()
     links = browser.all(".health li a")
     browser.press(*(link for link in links if link.endswith("where no consumer is connected")))
     browser.shows("No consumers")

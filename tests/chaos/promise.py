@@ -1,4 +1,4 @@
-"""Checks what the consumers of an ordered channel have seen, against the promise of docs/queues.md.
+"""Checks what the consumers of an ordered channel have seen, against the promise of docs/ordering.md.
 
 A message may come again in its turn. Only a kill excuses more:
 

@@ -1,4 +1,4 @@
-"""Holds a ledger against the promises of docs/guarantees.md and docs/queues.md. Each rule says what it excuses."""
+"""Holds a ledger against the promises of docs/guarantees.md and docs/ordering.md. Each rule says what it excuses."""
 
 import itertools
 import math

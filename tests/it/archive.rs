@@ -10,7 +10,7 @@ use flate2::read::MultiGzDecoder;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::support::{Nsqd, command_of, eventually, run_to_exit};
+use crate::support::{Nsqd, Running, command_of, eventually, run_to_exit, set_policy};
 
 const MESSAGES: usize = 10_000;
 
@@ -123,4 +123,17 @@ fn a_tail_finishes_what_it_shows_and_gives_back_the_rest() {
     assert!(shown.stdout.lines().all(|line| line.starts_with("t | ")), "{}", shown.stdout);
     node.wait_for_stat("t", "c", "depth", 2);
     node.wait_for_stat("t", "c", "in_flight_count", 0);
+}
+
+#[test]
+fn an_ordered_channel_is_archived_without_waiting_for_the_sync_interval() {
+    let node = Nsqd::start(&[]);
+    set_policy(&node, "channel = \"*\"\nin_order = true");
+    node.create_channel("t", "nsq_to_file");
+    node.post_ok("/mpub?topic=t", "x\n".repeat(100).as_bytes());
+    let folder = TempDir::new().expect("temporary folder");
+    let output = format!("-output-dir={}", folder.path().display());
+    let _archiver = Running::start(tool("nsq_to_file", &node, &[&output]));
+    node.wait_for_stat("t", "nsq_to_file", "depth", 0);
+    node.wait_for_stat("t", "nsq_to_file", "in_flight_count", 0);
 }

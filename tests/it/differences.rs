@@ -1,4 +1,4 @@
-//! Intended differences from NSQ 1.3.0. Each is a line of docs/compatibility.md.
+//! Intended differences from NSQ 1.3.0. See docs/internals/nsq-differences.md.
 
 use std::time::{Duration, Instant};
 

@@ -319,7 +319,7 @@ fn rolling_back_is_moving_the_old_files_back() {
     eventually("the second import has its own directory", is_aside);
 }
 
-/// For docs/benchmarks.md: `GRAPEVINE_TEST_SERVER="target/release/grapevine nsqd" cargo test
+/// For the benchmarks: `GRAPEVINE_TEST_SERVER="target/release/grapevine nsqd" cargo test
 /// --profile quick --test it a_million_messages -- --ignored --nocapture`.
 #[test]
 #[ignore = "a measurement, of a release build"]

@@ -41,6 +41,7 @@ mod replicated_backlog;
 mod replicated_features;
 mod replication;
 mod restart;
+mod safety;
 mod serving;
 mod simulate;
 mod small_files;

@@ -196,3 +196,9 @@ fn the_messages_of_a_pause_reach_all_channels_after_a_failover() {
         assert_eq!(cluster.nodes[1].consumer("t", channel, 1).take(), "x");
     }
 }
+
+#[test]
+fn a_dash_is_not_published_in_place_of_standard_input() {
+    let node = crate::support::Nsqd::start(&[]);
+    crate::support::assert_says(&node, "pub t -", 2, "leave out the dash: grapevine pub t < FILE");
+}

@@ -214,3 +214,23 @@ fn nsqadmin_takes_a_topic_off_one_node_by_a_tombstone() {
     bench.cluster.nodes[0].post_ok("/pub?topic=t", b"x");
     bench.cluster.wait_for_lookup("t", &[0, 1, 2], &[0, 2]);
 }
+
+#[test]
+fn a_topic_and_its_channels_list_the_publishers() {
+    if is_reference() {
+        return;
+    }
+    let node = Nsqd::start(&[]);
+    node.create_channel("t", "c");
+    let mut publisher = node.client();
+    publisher.command("IDENTIFY", Some(br#"{"client_id":"<checkout>"}"#));
+    publisher.expect_ok();
+    publisher.publish("t", b"x");
+    node.client().publish("another", b"x");
+    for path in ["/admin/topics/t", "/admin/topics/t/c"] {
+        eventually("the page names it", || {
+            let page = node.get(path).text();
+            page.contains("<h2>1 publisher</h2>") && page.contains("&lt;checkout&gt;")
+        });
+    }
+}

@@ -290,7 +290,7 @@ fn nothing_unfinished_is_left_in_the_product() {
 #[test]
 fn pages_name_tests_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let pages = ["compatibility", "internals"]
+    let pages = ["internals/nsq-differences", "internals/gossip"]
         .map(|name| std::fs::read_to_string(root.join(format!("docs/{name}.md"))).expect("a page"));
     let page = pages.join("\n");
     let sources = sources();
@@ -309,7 +309,7 @@ fn pages_name_tests_that_exist() {
         }
     }
     assert!(named > 10, "the page names tests");
-    assert_none(&unknown, "every test named in docs/compatibility.md and docs/security.md exists");
+    assert_none(&unknown, "every test that a page names exists");
 }
 
 /// The functions of `tests/it` that may sleep or have a limit of their own: the file, the beginning

@@ -312,3 +312,34 @@ fn a_wrong_clock_is_named() {
     clock.begin();
     named(&first, "clock", &[&format!("the clock of {} is 1 min 30 s ahead", second.http())]);
 }
+
+#[test]
+fn a_cluster_is_not_well_while_all_its_nodes_drain() {
+    let cluster = Cluster::of(2);
+    cluster.nodes[0].post_ok("/drain", b"");
+    assert_says(&cluster.nodes[0], "status", 0, "draining");
+    cluster.nodes[1].post_ok("/drain", b"");
+    eventually("it is a trouble", || {
+        let (code, said) = tool(&cluster.nodes[0], "status");
+        code == Some(1) && said.contains("all nodes drain, so publishes are refused")
+    });
+}
+
+#[test]
+fn a_channel_whose_messages_all_become_dead_letters_is_a_trouble_until_one_is_finished() {
+    let node = Nsqd::start(&[]);
+    set_policy(&node, "channel = \"c\"\nmax_attempts = 1");
+    // This channel takes the dead letters, so they are no trouble themselves.
+    let _archive = node.consumer("t.c.dead", "archive", 100);
+    let mut consumer = node.consumer("t", "c", 1);
+    node.post_ok("/mpub?topic=t", "x\n".repeat(5).as_bytes());
+    for _ in 0..5 {
+        let (id, ..) = consumer.message();
+        consumer.command(&format!("REQ {id} 0"), None);
+    }
+    eventually("it is a trouble", || tool(&node, "status").1.contains("the last 5 messages"));
+    assert_says(&node, "status", 1, "grapevine dead return t/c");
+    node.post_ok("/pub?topic=t", b"good");
+    consumer.take();
+    eventually("all is well", || tool(&node, "status").0 == Some(0));
+}

@@ -26,9 +26,6 @@ impl Kind {
             Self::HomeWaits | Self::HomeIncomplete => {
                 "Start the named node, or check its disk and network."
             }
-            Self::Full | Self::Overflow => {
-                "Add consumers, or raise the limit with `grapevine policy`."
-            }
             Self::WrongKey => "Give that node the key file of this cluster.",
             Self::Network | Self::Link => {
                 "Open the ports between all nodes, and check their addresses."
@@ -50,6 +47,22 @@ impl Kind {
                 "Have them delivered. If nobody needs them, delete their topic afterwards."
             }
             Self::OlderBuild => "Upgrade the named nodes to 0.2.0.",
+            Self::DiskSlow => "Check what else uses the disk.",
+            Self::Starting | Self::Restart => "Wait. This ends by itself.",
+            Self::Draining => {
+                "Stop the node when `grapevine drain -wait NODE` returns, or end the drain with \
+                 `-undo`."
+            }
+            Self::Paused => "Run `grapevine resume QUEUE` when consumers may go on.",
+            _ => self.advice_on_queue(),
+        }
+    }
+
+    const fn advice_on_queue(self) -> &'static str {
+        match self {
+            Self::Full | Self::Overflow => {
+                "Add consumers, or raise the limit with `grapevine policy`."
+            }
             Self::Expiring => "Add consumers, or raise message_ttl with `grapevine policy`.",
             Self::Blocked => {
                 "Let a consumer finish the message, or run `grapevine dead make -id ID QUEUE`."
@@ -72,14 +85,7 @@ impl Kind {
             Self::DeadLetters => {
                 "See `grapevine dead list QUEUE`, then `dead return` or `dead drop`."
             }
-            Self::DiskSlow => "Check what else uses the disk.",
-            Self::Starting | Self::Restart => "Wait. This ends by itself.",
-            Self::Draining => {
-                "Stop the node when `grapevine drain -wait NODE` returns, or end the drain with \
-                 `-undo`."
-            }
-            Self::Paused => "Run `grapevine resume QUEUE` when consumers may go on.",
-            Self::Other => "Ask with the tools of the newest build in the cluster.",
+            _ => "Ask with the tools of the newest build in the cluster.",
         }
     }
 }

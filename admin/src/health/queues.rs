@@ -230,8 +230,8 @@ fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String 
                 )
             }
             None => format!(
-                "at {at}, the backlog grows by {growth} per second, consumers finish {out} per \
-                 second; {wait}"
+                "backlog grows by {growth} per second, consumers finish {out} per second; {wait} \
+                 at {at}"
             ),
         },
         Kind::DeadLetters => {

@@ -273,3 +273,12 @@ fn a_node_that_keeps_the_asker_out_is_not_said_to_hang() {
     let withheld = "the server asks for a secret, but only members of the cluster get one";
     assert_eq!(Denial::of(withheld), Some(Denial::NoMember));
 }
+
+#[test]
+fn advice_has_the_real_names_and_each_kind_has_its_own() {
+    let blocking = vec![Blocking { id: "0a1b".to_owned(), ..Blocking::default() }];
+    let found = health(&[with("a", Queue { blocking, ..late() })]);
+    assert!(found.troubles[0].advice.contains("`grapevine dead make -id 0a1b t/c`"), "{found:?}");
+    let mut known = Kind::ALL.iter().filter(|kind| **kind != Kind::Other);
+    assert!(known.all(|kind| kind.advice() != Kind::Other.advice()));
+}

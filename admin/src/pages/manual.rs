@@ -7,10 +7,11 @@ use super::numbers::{table, text};
 use super::topics::any_node;
 
 /// The pages that users of the admin need most, with their subjects.
-const PAGES: [(&str, &str); 7] = [
+const PAGES: [(&str, &str); 8] = [
     ("tools.md", "This admin, its charts, and the commands"),
     ("troubleshooting.md", "Each trouble, and what helps"),
     ("queues.md", "Policies, limits, dead letters and replay"),
+    ("ordering.md", "Ordering by key, and deduplication"),
     ("operations.md", "Draining and removing nodes, full disks, failures"),
     ("replication.md", "Replicas and failover"),
     ("simulation.md", "Simulating outages and network partitions"),

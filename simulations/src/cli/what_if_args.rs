@@ -18,7 +18,8 @@ pub type ReadCluster = fn(&ClusterArgs, &ArgMatches) -> Result<Cluster, String>;
 #[command(
     after_help = "Outages: lose-node-NAME, lose-zone-NAME, cut-zone-NAME, crash-NAME, power-cut \
     and rolling-restart.\nA kind without a name, such as lose-node, means all of that kind, \
-    and `all` means all.\n\nExit codes: 0 no outage of --survive loses an acknowledged message, 1 one does, \
+    and `all` means all.\n\n\
+    Exit codes: 0 no outage of --survive loses an acknowledged message, 1 one does, \
     2 invalid command\nline or file, or the cluster cannot be read, 4 a run has ended early \
     because a rule was broken."
 )]

@@ -81,7 +81,7 @@ fn table(command: &Command) -> String {
         "| Flag | Key in the config file | Default | Meaning |\n|---|---|---|---|\n".to_owned();
     let mut args: Vec<&Arg> = command.get_arguments().collect();
     args.sort_by_key(|arg| arg.get_long());
-    
+
     for (number, (title, _)) in SUBJECTS.iter().enumerate() {
         let of_subject = |arg: &&&Arg| subject(arg.get_long().unwrap_or_default()) == number;
         let rows: String = args.iter().filter(of_subject).map(|arg| row(arg)).collect();

@@ -343,7 +343,9 @@ impl Api {
         let path = self.lost_for(&request, &path).map_or(path, str::to_owned);
         let prefix = forwarded_prefix(request.headers()).to_owned();
         let verdict = match self.find(request.method(), &path) {
-            Verdict::Found(route) if self.needs_no_tls(route, request.headers()) => Verdict::Found(route),
+            Verdict::Found(route) if self.needs_no_tls(route, request.headers()) => {
+                Verdict::Found(route)
+            }
             _ if self.refusal.is_some() => Verdict::NotFound,
             found => found,
         };

@@ -332,7 +332,7 @@ mod tests {
         assert_eq!(last(&recorder, "t49", Span::Hour, 3), [None, None, Some(waiting(3))]);
     }
 
-    /// The figures of `docs/benchmarks.md`. `BUSY` is the number of channels with traffic.
+    /// For `docs/internals/benchmarks.md`. `BUSY` is the number of channels with traffic.
     #[test]
     #[ignore = "a measurement, which takes minutes"]
     fn measurement_of_the_memory_of_a_day_with_five_thousand_channels() {

@@ -33,7 +33,7 @@ use bytes::Bytes;
 use grapevine_admin_server::{HostNode, PATH_OF_NODE};
 use grapevine_config::TlsRequired;
 use grapevine_http::{Api, CONNECTIONS_MAX, Remote, Routes, SingleValued, serve_connection};
-use grapevine_net::http_client::TLS_HEADER;
+use grapevine_net::TLS_HEADER;
 use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::debug;
@@ -59,7 +59,7 @@ enum Encryption {
     /// Those that begin with a handshake.
     Optional(Arc<ServerConfig>),
     /// The same, but the others get this API, which answers only lookups and probes.
-Demanded(Arc<ServerConfig>, Arc<Api>),
+    Demanded(Arc<ServerConfig>, Arc<Api>),
 }
 
 impl Encryption {
@@ -272,7 +272,6 @@ async fn converse(
     encryption: Encryption,
     mut stop: watch::Receiver<bool>,
 ) {
-    
     let tls = tokio::select! {
         biased;
         tls = encryption.clone().of(&transport) => tls,
@@ -291,8 +290,8 @@ async fn converse(
             }
         }
     } else if let Encryption::Demanded(_, plain) = encryption {
-api = plain;
-}
+        api = plain;
+    }
     let stopped = async { drop(stop.wait_for(|stop| *stop).await) };
     if let Err(error) = serve_connection(transport, remote.clone(), &api, stopped).await {
         debug!(client = %remote.0, %error, "http connection ended early");

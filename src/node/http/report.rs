@@ -91,7 +91,7 @@ fn report(node: &Node, selection: &Selection) -> Report {
         start_time: node.started_at(),
         troubles,
         disk: registry.disk_space().disk(),
-        resources: crate::statistics::resources(),
+        resources: crate::statistics::resources(crate::handles::process_limit() as u64),
         backlog,
         under_replicated: registry.replication().under_replicated_messages(),
         lacks_nodes: registry.replication().why_under_replicated(now.mono)

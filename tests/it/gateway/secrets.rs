@@ -386,3 +386,23 @@ fn a_node_without_roles_passes_the_secret_of_a_take_on_or_reports_the_refusal() 
     eventually("a take without a secret is refused", || near.post(TAKE, b"").status == 403);
     assert_eq!(ask(&near.http(), "POST", &format!("{TAKE}&format=raw&wait=1m"), "").text(), BODY);
 }
+
+#[test]
+fn a_gateway_that_requires_tls_answers_only_lookups_and_probes_without_it() {
+    if is_reference() {
+        return;
+    }
+    let files = files();
+    let flags = [&tls_flags(&files)[..], &auth_flags(&files)];
+    let (node, _) = recorded_node(&flags, &["-tls-required=true"], None);
+    let address = gateway(&node, "HTTP");
+    let status = |method, path, headers| {
+        request(&address, method, path, headers, b"x").expect("an answer").status
+    };
+    assert_eq!(status("GET", "/lookup?topic=t", &[]), 200);
+    assert_eq!(status("GET", "/health/ready", &[]), 200);
+    assert_eq!(status("GET", "/stats", &[]), 403);
+    assert_eq!(status("POST", "/pub?topic=t", &[]), 403);
+    // Commands ask in this way before they send a secret.
+    assert_eq!(status("GET", "/ping", &["X-NSQ-TLS: 1"]), 403);
+}

@@ -261,3 +261,15 @@ fn a_consumer_that_does_not_read_is_closed_and_the_home_gets_its_messages_back()
     homed.node(0).wait_for_stat("t", "c", "depth", 40);
     assert_eq!(publisher.frame_or_silence(Duration::from_millis(200)), Frame::Silence);
 }
+
+#[test]
+fn a_forwarded_consumer_is_counted_only_at_the_home() {
+    let homed = Homed::with(1, &[]);
+    let mut consumer = homed.node(1).consumer("t", "c", 20);
+    homed.node(0).post_ok("/pub?topic=t", b"one");
+    assert_eq!(consumer.take(), "one");
+    homed.node(0).wait_for_stat("t", "c", "client_count", 1);
+    homed.node(1).wait_for_stat("t", "c", "client_count", 0);
+    let line = "grapevine_channel_consumers{topic=\"t\",channel=\"c\"} 0";
+    eventually("the metric", || homed.node(1).get("/metrics").text().contains(line));
+}

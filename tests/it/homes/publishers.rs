@@ -375,3 +375,22 @@ fn the_limits_of_size_and_delay_are_those_of_the_clients_node() {
     }
     assert_eq!(homed.node(0).consumer("t", "c", 1).take(), large);
 }
+
+#[test]
+fn a_long_pipeline_at_a_gateway_keeps_its_order_while_the_gateways_node_drains() {
+    const COUNT: usize = 400;
+    let mut homed = Homed::with(0, &[]);
+    let ports = GatewayPorts::new();
+    homed.join(&ports.flags());
+    let mut client = ports.client();
+    for round in 0..6 {
+        client.send(&many_publishes(round * COUNT..(round + 1) * COUNT));
+        if round == 2 {
+            homed.node(1).post_ok("/drain", b"");
+        }
+    }
+    for _ in 0..6 * COUNT {
+        client.expect_ok();
+    }
+    assert_has_in_order(homed.node(0), 0..6 * COUNT);
+}

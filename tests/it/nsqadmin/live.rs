@@ -75,7 +75,8 @@ fn ten_viewers_cost_what_one_costs_and_none_costs_nothing() {
         }
     }
     // Viewers share an answer for a second, however far they drift apart.
-    let polls = asked();
+    // Each poll asks for the topic, and for its publishers.
+    let polls = asked() / 2;
     let seconds = started.elapsed().as_secs() as usize;
     assert!((3..=seconds + 1).contains(&polls), "{polls} polls in {seconds} s");
     drop(viewers);

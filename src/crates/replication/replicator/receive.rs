@@ -153,13 +153,7 @@ impl Replicator {
             | Payload::Home(_)
             | Payload::DedupIds { .. }
             | Payload::ForgetIds => self.handle_topic_payload(now, from, chapter.topic, payload)?,
-            Payload::Leaving(_)
-            | Payload::Nodes(_)
-            | Payload::Fitness(_)
-            | Payload::HeldTopics { .. }
-            | Payload::DiskLow(_)
-            | Payload::HasLeft
-            | Payload::LeftNodes(_) => self.handle_node_payload(now, from, payload)?,
+
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
             Payload::ConsumersWait => self.receive_consumers_wait(from, chapter),
 
@@ -172,6 +166,7 @@ impl Replicator {
             }
             Payload::Missing { first } => self.receive_missing(now, from, &chapter, first.into()),
             Payload::FailbackRequest => self.receive_failback_request(now, from, &chapter),
+            about_nodes => self.handle_node_payload(now, from, about_nodes)?,
         }
         Ok(())
     }
@@ -193,7 +188,7 @@ impl Replicator {
             Payload::DiskLow(is_low) => self.receive_disk_low(from, is_low),
             Payload::HasLeft => self.stream_of_frame(from).has_left = true,
             Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
-            _ => unreachable!("the caller passes only frames about nodes"),
+            _ => unreachable!("the caller handles frames about chapters and topics"),
         }
         Ok(())
     }

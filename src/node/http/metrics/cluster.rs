@@ -42,6 +42,6 @@ pub(super) fn write(page: &mut Exposition, link: &ClusterLink) {
     page.metric("grapevine_lookup_watches", help).add(&[], metrics.watches);
     let help = "Gossip packets received over UDP.";
     page.metric("grapevine_gossip_datagrams_total", help).add(&[], metrics.datagrams_in);
-    let help = "Gossip events by name; see docs/internals.md.";
+    let help = "Gossip events by name; see docs/internals/gossip.md.";
     page.metric("grapevine_gossip_events_total", help).by("event", metrics.counters);
 }

@@ -143,7 +143,7 @@ async fn the_dashboard_and_the_alerts_ask_for_metrics_that_exist() {
 #[tokio::test]
 async fn every_counter_that_the_limits_of_gossip_name_is_an_event() {
     let (_, metrics) = scrape(&Bench::new().await.api, "").await;
-    let page = include_str!("../../../../docs/internals.md");
+    let page = include_str!("../../../../docs/internals/gossip.md");
     let page = page.split("## Refused gossip").next().unwrap_or_default();
     let is_counter = |word: &&str| {
         let is_name = word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');

@@ -593,3 +593,32 @@ fn what_a_killed_process_had_not_synced_is_synced_by_the_next() {
     disk.crash(&mut |_| 0);
     assert_eq!(ids(&mut open(&disk).0), (0..12).collect::<Vec<_>>());
 }
+
+#[test]
+fn long_records_are_read_from_the_disk_once() {
+    for bytes in [50_000, 100_000, 300_000] {
+        let disk = MemoryDisk::new();
+        let options = LogOptions { segment_bytes_max: 1 << 30, ..options(Mode::WriteThrough) };
+        let (mut log, _) = Log::open(disk.clone(), options).unwrap();
+        for id in 0..40 {
+            let mut batch = Batch::new();
+            batch.push(&vec![7; bytes], 0);
+            log.append(&mut batch, id, 1, 0).unwrap();
+        }
+        log.go_idle();
+        let before = disk.bytes_read();
+        assert_eq!(ids_of_all(&mut log), Vec::from_iter(0..40));
+        let read = disk.bytes_read() - before;
+        assert!(read < log.end().offset * 105 / 100, "{read} bytes for records of {bytes}");
+    }
+}
+
+fn ids_of_all(log: &mut Log<MemoryDisk>) -> Vec<u64> {
+    let mut ids = Vec::new();
+    let visit = &mut |record: grapevine_storage::Record<'_>| {
+        ids.push(record.id);
+        ControlFlow::Continue(())
+    };
+    log.read(Position::default(), u64::MAX, visit).unwrap();
+    ids
+}

@@ -1,0 +1,54 @@
+//! `-safety`: one setting for a single node and for a cluster.
+
+use crate::support::{Cluster, Nsqd, assert_says, eventually, refusal, request, tool};
+
+const MACHINE: &str = "-safety=machine";
+
+#[test]
+fn a_single_node_is_well_and_its_backlog_gets_replicas_when_another_joins() {
+    let first = Nsqd::start(&[MACHINE]);
+    assert_says(&first, "status", 0, "survive a crash, but not the loss of a machine");
+    first.create_channel("t", "c");
+    first.post_ok("/pub?topic=t", b"early");
+
+    let mut second = Nsqd::prepare(&[MACHINE]);
+    second.set_seeds(vec![first.gossip()]);
+    second.launch();
+    let survives = "survive the loss of one machine; no messages are on one disk";
+    eventually("it has a replica", || tool(&second, "status").1.contains(survives));
+    assert_says(&second, "status -wait", 0, "the cluster has two nodes");
+}
+
+#[test]
+fn nobody_acknowledges_alone_after_a_crash_or_before_it_has_reached_its_seed() {
+    let mut cluster = Cluster::with(2, &[MACHINE]);
+    cluster.nodes[0].post_ok("/pub?topic=t", b"on both");
+    cluster.nodes[1].kill();
+    let mut new = Nsqd::prepare(&[MACHINE, "-init-grace=100ms"]);
+    new.set_seeds(vec![cluster.nodes[1].gossip()]);
+    new.launch();
+    for node in [&cluster.nodes[0], &new] {
+        let answer = node.post("/pub?topic=t", b"alone");
+        assert!(answer.text().contains("NOT_ENOUGH_REPLICAS"), "{}", answer.text());
+    }
+}
+
+#[test]
+fn a_contradiction_is_refused_with_both_names() {
+    let said = refusal(&["-safety=power", "-durability=os"]);
+    assert!(said.contains("--durability=os contradicts --safety=power"), "{said}");
+
+    let node = Nsqd::start(&[MACHINE]);
+    let policy = b"[[policy]]\ntopic = \"t\"\nreplicas = 1\n";
+    let answer = request(&node.http(), "PUT", "/config/policy", &[], policy).expect("an answer");
+    assert!(answer.text().contains("replicas = 1 contradicts safety"), "{}", answer.text());
+}
+
+#[test]
+fn nodes_with_different_values_are_a_trouble() {
+    let first = Nsqd::start(&[MACHINE]);
+    let mut second = Nsqd::prepare(&["-safety=power"]);
+    second.set_seeds(vec![first.gossip()]);
+    second.launch();
+    eventually("it is named", || tool(&first, "status").1.contains("safety is machine at"));
+}
