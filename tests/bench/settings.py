@@ -14,6 +14,8 @@ USUAL_SECONDS = 2.0
 class Settings:
     grapevine: Program
     nsqd: Program | None
+    # A directory with the programs of NATS.
+    nats: Path | None
     rounds: int
     seconds: float
 
