@@ -36,6 +36,7 @@ fi
 
 %files
 %defattr(-,root,root,-)
+/usr/share/grapevine
 %dir /etc/grapevine
 %config(noreplace) /etc/grapevine/grapevine.toml
 /usr/bin/grapevine

@@ -34,6 +34,11 @@ auth:
   # Whether HTTP requests need a secret too. Users of the web admin then log in.
   http: true
 
+# What an acknowledged message survives: machine (the loss of one) or power (also a power failure of all). It needs no
+# more replicas than there are nodes, and the values of `copies` then count only where they are higher. If it is empty,
+# `copies` alone decides.
+safety: ""
+
 copies:
   # Replication factor: the number of nodes that store each message, at most nsqd.replicaCount.
   replicas: 2

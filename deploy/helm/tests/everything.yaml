@@ -6,6 +6,7 @@ clusterName: orders
 gossip: { existingSecret: gossip }
 tls: { existingSecret: certificate, clientAuthPolicy: require-verify }
 auth: { existingSecret: clients }
+safety: power
 copies: { replicas: 3, minReplicas: 2 }
 zones: { spread: DoNotSchedule }
 nsqd: &pod

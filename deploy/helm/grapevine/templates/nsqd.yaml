@@ -2,7 +2,14 @@
 {{- $nsqd := .Values.nsqd }}
 {{- $security := include "grapevine.security" . | fromYaml }}
 {{- $copies := min .Values.copies.replicas (max $nsqd.replicaCount 1) }}
-{{- if gt (int64 .Values.copies.minReplicas) $copies }}
+{{- $minReplicas := int64 .Values.copies.minReplicas }}
+{{- $safety := .Values.safety | default "" }}
+{{- if not (has $safety (list "" "process" "machine" "power")) }}
+{{- fail "safety must be process, machine or power" }}
+{{- else if has $safety (list "machine" "power") }}
+{{- $minReplicas = max $minReplicas 2 }}
+{{- $copies = max .Values.copies.replicas $minReplicas }}
+{{- else if gt $minReplicas $copies }}
 {{- fail "copies.minReplicas is above copies.replicas or nsqd.replicaCount: every publish would fail" }}
 {{- end }}
 {{- $annotations := deepCopy ($nsqd.podAnnotations | default dict) }}
@@ -59,7 +66,10 @@ spec:
             - -gossip-key-file=/keys/keys.toml
             - -broadcast-address={{ include "grapevine.broadcastAddress" . }}
             - -replicas={{ $copies }}
-            - -min-replicas={{ .Values.copies.minReplicas }}
+            - -min-replicas={{ $minReplicas }}
+            {{- with $safety }}
+            - -safety={{ . }}
+            {{- end }}
             - -topology-region=$(REGION)
             - -topology-zone=$(ZONE)
             - -drain-on-stop={{ $nsqd.drainSeconds }}s
