@@ -37,7 +37,10 @@ const terms = [...document.querySelectorAll(".figures dt")];
 return terms.find(term => term.innerText.trim() === arguments[0])?.nextElementSibling.firstChild.data.trim() ?? "";
 """
 TEXTS = "return [...document.querySelectorAll(arguments[0])].map(one => one.innerText)"
-ROWS = "return [...document.querySelector('#topics tbody, main:not(:has(#topics)) tbody')?.rows ?? []].map(row => row.dataset.row)"
+ROWS = """
+const body = document.querySelector("#topics tbody, main:not(:has(#topics)) tbody");
+return [...body?.rows ?? []].map(row => row.dataset.row);
+"""
 CELLS = """
 const row = [...document.querySelectorAll("tr")].find(one => one.dataset.row === arguments[0]);
 const heads = row?.closest("table").tHead.rows[0].cells;

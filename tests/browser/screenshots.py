@@ -32,8 +32,8 @@ SIMULATIONS = [
     ("split-brain", "run split-brain --html page.html", (1400, 1060), 25_000, False),
     ("split-brain-messages", "run split-brain --html page.html", (1400, 830), 15_000, True),
     ("hundred", "run hundred --html page.html", (1400, 1080), 30_000, False),
-    ("what-if", "what-if --nodes 5 --zones a,b --safety machine --gateway --topic orders=500 --outage lose-zone-b --html .",
-     (1400, 1300), 25_000, False),
+    ("what-if", "what-if --nodes 5 --zones a,b --safety machine --gateway --topic orders=500 "
+     "--outage lose-zone-b --html .", (1400, 1300), 25_000, False),
 ]
 # Uses the page's controls, and returns when it has drawn the result.
 SHOW_MOMENT = """

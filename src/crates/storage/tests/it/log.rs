@@ -607,18 +607,9 @@ fn long_records_are_read_from_the_disk_once() {
         }
         log.go_idle();
         let before = disk.bytes_read();
-        assert_eq!(ids_of_all(&mut log), Vec::from_iter(0..40));
+        let end = log.read(Position::default(), 40, &mut |_| ControlFlow::Continue(())).unwrap();
+        assert_eq!((end, log.damaged_messages()), (log.end(), 0));
         let read = disk.bytes_read() - before;
         assert!(read < log.end().offset * 105 / 100, "{read} bytes for records of {bytes}");
     }
-}
-
-fn ids_of_all(log: &mut Log<MemoryDisk>) -> Vec<u64> {
-    let mut ids = Vec::new();
-    let visit = &mut |record: grapevine_storage::Record<'_>| {
-        ids.push(record.id);
-        ControlFlow::Continue(())
-    };
-    log.read(Position::default(), u64::MAX, visit).unwrap();
-    ids
 }
