@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use grapevine_config::Safety;
 use grapevine_executor::DRAIN_PERIOD;
 use grapevine_net::task;
 use grapevine_replication::TooFewNodes;
@@ -120,11 +121,15 @@ impl Drain {
     pub(crate) fn warning(&self) -> Option<String> {
         let TooFewNodes { factor, remaining } =
             self.registry.replication().too_few_nodes(self.registry.clock().moment())?;
+        let effect = match self.registry.replication().safety() {
+            Safety::Process => "with fewer nodes than -min-replicas, publishes are refused",
+            Safety::Machine | Safety::Power => {
+                "if that is less than -safety needs, publishes may be refused until this node has \
+                 stopped, and are then acknowledged with fewer replicas"
+            }
+        };
         let nodes = if remaining == 1 { "node remains" } else { "nodes remain" };
-        Some(format!(
-            "{remaining} {nodes} for a replication factor of {factor}; with fewer nodes than \
-             -min-replicas, publishes are refused"
-        ))
+        Some(format!("{remaining} {nodes} for a replication factor of {factor}; {effect}"))
     }
 
     fn set(&self, is_on: bool, exits_when_empty: bool) {

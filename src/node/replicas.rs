@@ -232,9 +232,9 @@ impl Replication {
         self.state.lock().core.stale_messages()
     }
 
-    /// See [`Replicator::under_replicated_as_primary`].
-    pub(crate) fn under_replicated_as_primary(&self) -> u64 {
-        self.state.lock().core.under_replicated_as_primary()
+    /// See [`Replicator::messages_without_second_replica`].
+    pub(crate) fn messages_without_second_replica(&self) -> u64 {
+        self.state.lock().core.messages_without_second_replica()
     }
 
     /// The number of unfinished messages that are not delivered, because their topic was deleted.

@@ -348,6 +348,8 @@ impl Topic {
     pub(crate) fn set_replicas(self: &Arc<Self>, replicas: u8) {
         if !self.name.is_ephemeral() && self.replication.set_factor(replicas) {
             info!(topic = %self.name, replicas, "replication factor changed");
+            // The next round must count anew what is on one disk.
+            self.core.touch();
             self.registry.executor().end_chapters(self);
         }
     }
@@ -391,7 +393,8 @@ impl Topic {
         if has_worked {
             self.metrics.update(&mut self.core.lock(), now);
         }
-        self.gauges.update(gauges, self.dead_letters().oldest(), now.mono);
+        let is_replicated = self.replication.wants_replicas();
+        self.gauges.update(gauges, is_replicated, self.dead_letters().oldest(), now.mono);
     }
 
     /// The regular round: writes a checkpoint, and compacts old messages.

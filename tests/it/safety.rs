@@ -4,12 +4,17 @@ use crate::support::{Cluster, Nsqd, assert_says, eventually, refusal, request, t
 
 const MACHINE: &str = "-safety=machine";
 
+fn is_refused(node: &Nsqd) -> bool {
+    node.post("/pub?topic=new", b"alone").text().contains("NOT_ENOUGH_REPLICAS")
+}
+
 #[test]
 fn a_single_node_is_well_and_its_backlog_gets_replicas_when_another_joins() {
     let first = Nsqd::start(&[MACHINE]);
     assert_says(&first, "status", 0, "survive a crash, but not the loss of a machine");
     first.create_channel("t", "c");
     first.post_ok("/pub?topic=t", b"early");
+    eventually("it is counted", || tool(&first, "status").1.contains("1 message is on one disk"));
 
     let mut second = Nsqd::prepare(&[MACHINE]);
     second.set_seeds(vec![first.gossip()]);
@@ -28,9 +33,40 @@ fn nobody_acknowledges_alone_after_a_crash_or_before_it_has_reached_its_seed() {
     new.set_seeds(vec![cluster.nodes[1].gossip()]);
     new.launch();
     for node in [&cluster.nodes[0], &new] {
-        let answer = node.post("/pub?topic=t", b"alone");
-        assert!(answer.text().contains("NOT_ENOUGH_REPLICAS"), "{}", answer.text());
+        assert!(is_refused(node));
     }
+}
+
+#[test]
+fn the_cluster_shrinks_when_a_drained_node_has_stopped_and_not_before() {
+    let mut cluster = Cluster::with(2, &[MACHINE, "-drain-on-stop=5s"]);
+    cluster.nodes[0].create_channel("t", "c");
+    cluster.nodes[0].post_ok("/pub?topic=t", b"on both");
+    let drain = format!("drain -wait {}", cluster.nodes[1].http());
+    assert_says(&cluster.nodes[0], &drain, 0, "until this node has stopped");
+    assert!(is_refused(&cluster.nodes[0]));
+
+    cluster.nodes[1].terminate();
+    cluster.nodes[0].post_ok("/pub?topic=t", b"alone");
+    let counted = "2 messages are on one disk";
+    eventually("both are counted", || tool(&cluster.nodes[0], "status").1.contains(counted));
+}
+
+#[test]
+fn a_stop_with_a_drain_does_not_let_the_last_node_acknowledge_alone() {
+    let mut cluster = Cluster::with(2, &[MACHINE, "-drain-on-stop=5s"]);
+    cluster.nodes[0].post_ok("/pub?topic=t", b"on both");
+    cluster.nodes[1].terminate();
+    assert!(is_refused(&cluster.nodes[0]));
+}
+
+#[test]
+fn a_backlog_without_replicas_is_on_one_disk_also_after_it_has_moved() {
+    let cluster = Cluster::with(2, &[]);
+    cluster.nodes[1].post_ok("/pub?topic=t", b"moves");
+    assert_says(&cluster.nodes[0], &format!("drain -wait {}", cluster.nodes[1].http()), 0, "");
+    let counted = "1 message is on one disk";
+    eventually("it is counted", || tool(&cluster.nodes[0], "status").1.contains(counted));
 }
 
 #[test]

@@ -77,7 +77,9 @@ impl Drain {
         // But one that has found no node for its homes still has their dedup ids.
         let is_needless = needs.iter().all(|need| *need == Need::Confirmation)
             && host.replicator().has_nothing_for_homes();
-        host.replicator().set_drained(is_needless);
+        let stays_expected =
+            self.deadline.is_some() && host.replicator().is_needed_for_safety(host.now().mono);
+        host.replicator().set_drained(is_needless && !stays_expected);
         host.wake_driver();
         let must_wait = match self.deadline {
             None => !needs.is_empty() || !executor.unfinished().is_empty(),

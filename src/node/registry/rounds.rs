@@ -59,12 +59,17 @@ impl Registry {
     pub(crate) fn backlog(&self) -> Backlog {
         let (active, idle) = self.active.with_idle_usage();
         let mut unfinished = idle.unfinished;
-        let mut only_here = idle.only_here + self.replication.under_replicated_as_primary();
+        let mut only_here = idle.only_here + self.replication.messages_without_second_replica();
         for backlog in active.iter().map(|topic| topic.gauges().backlog()) {
             unfinished += backlog.unfinished;
             only_here += backlog.only_here;
         }
-        Backlog { unfinished, only_here: only_here.min(unfinished) }
+        // Under `-safety`, the messages of a single node lack no replica, but have only its disk.
+        let is_single = self.replication.is_active() && self.replication.cluster_size() == 1;
+        Backlog {
+            unfinished,
+            only_here: if is_single { unfinished } else { only_here.min(unfinished) },
+        }
     }
 
     /// Lets no compaction of replicated messages begin for some `time`.

@@ -253,15 +253,17 @@ impl Gauges {
     pub(super) fn update(
         &self,
         gauges: Vec<Gauge>,
+        is_replicated: bool,
         dead_letter: Option<StoredMessage<'_>>,
         now: Moment,
     ) {
         let measured = &mut *self.0.lock();
         measured.letter = dead_letter.and_then(|it| serde_json::from_slice(&it.origin).ok());
-        measured.backlog = Backlog {
-            unfinished: gauges.iter().map(|it| it.waiting + it.in_flight + it.deferred).sum(),
-            only_here: gauges.iter().map(|it| it.unreplicated).sum(),
-        };
+        let unfinished = gauges.iter().map(|it| it.waiting + it.in_flight + it.deferred).sum();
+        // A chapter that has moved here has no other replica either, if the factor is 1.
+        let only_here =
+            if is_replicated { gauges.iter().map(|it| it.unreplicated).sum() } else { unfinished };
+        measured.backlog = Backlog { unfinished, only_here };
         // Both lists are in the order of their names.
         let mut known = std::mem::take(&mut measured.queues).into_iter().peekable();
         measured.queues = Vec::from_iter(gauges.into_iter().map(|gauge| {
@@ -296,7 +298,7 @@ impl Gauges {
         gauges.filter_map(|it| Some((it.channel.clone()?, it.behind))).collect()
     }
 
-    /// Unfinished messages, and those of them in logs without replicas.
+    /// Unfinished messages, and those of them that are not meant to have replicas.
     pub(crate) fn backlog(&self) -> Backlog {
         self.0.lock().backlog
     }

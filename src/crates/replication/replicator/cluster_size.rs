@@ -1,14 +1,18 @@
 //! Under `-safety`, no message needs more replicas than the cluster has nodes. So one config serves
 //! a single node and a cluster.
 //!
-//! The size is that which the operator intends. It grows when a node joins, and shrinks only when
-//! one drains, is replaced or is forgotten. A crash or a partition never changes it, however long
-//! it lasts, so no node acknowledges alone because of one.
+//! The size is the number of expected nodes. It grows when a node joins, and shrinks only when one
+//! is drained and stopped, replaced or forgotten. A crash or a partition never changes it, however
+//! long it lasts, so no node acknowledges alone because of one.
 //!
 //! Chapters keep their whole factor. When the cluster grows, ordinary repairs add their replicas.
 
+use grapevine_gossip::NodeId;
+use grapevine_protocol::Moment;
+
 use super::Replicator;
 use crate::cluster_settings::REPLICAS_MAX;
+use crate::known_nodes::NodeStatus;
 
 impl Replicator {
     /// Notes that gossip has reached a seed or an earlier member, or knows that there is none. Call
@@ -30,7 +34,16 @@ impl Replicator {
         if others.peek().is_none() && !self.has_found_cluster {
             return most;
         }
-        1 + others.filter(|(node, _)| self.means_to_stay(*node)).take(most - 1).count()
+        let runs = |node: NodeId| self.members.as_ref().is_some_and(|all| all.contains_key(&node));
+        1 + others.filter(|(node, _)| runs(*node) || self.expects(*node)).take(most - 1).count()
+    }
+
+    /// Whether this node must stay expected after a stop with `-drain-on-stop`. Such a stop may be
+    /// a mere restart, so only an operator's drain takes the cluster below its minimum.
+    pub fn is_needed_for_safety(&self, now: Moment) -> bool {
+        self.config.has_safety
+            && self.nodes.status(self.me) != NodeStatus::Drained
+            && self.staying_nodes(now).count() < self.config.min_replicas.into()
     }
 
     /// A number of replicas, or as many as are possible if that is less.

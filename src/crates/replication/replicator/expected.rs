@@ -100,7 +100,7 @@ impl Replicator {
     }
 
     /// Whether another node neither drains nor was removed, however long it has been away.
-    pub(super) fn means_to_stay(&self, node: NodeId) -> bool {
+    fn means_to_stay(&self, node: NodeId) -> bool {
         let member = self.members.as_ref().and_then(|members| members.get(&node));
         let is_new =
             member.zip(self.nodes.get(node)).is_some_and(|(it, entry)| it.epoch > entry.epoch());

@@ -272,7 +272,9 @@ impl Replicator {
     pub fn under_replicated_messages(&self) -> u64 {
         let backlogs = self.unreplicated.values().filter(|it| self.fitted(it.factor.into()) > 1);
         let unreplicated: u64 = backlogs.map(|it| it.messages).sum();
-        self.under_replicated_as_primary() + self.messages_without_primary() + unreplicated
+        let delivered = self.active_replicas().filter(|(_, replica)| replica.is_primary());
+        let as_primary: u64 = delivered.map(|(id, it)| self.under_replicated(id, it)).sum();
+        as_primary + self.messages_without_primary() + unreplicated
     }
 
     /// Number of replicated messages whose primary is out of reach, so that it cannot report them.
@@ -291,22 +293,15 @@ impl Replicator {
         orphans.map(|(_, replica)| replica.count_unfinished(0, replica.end().seq)).sum()
     }
 
-    /// Number of unfinished messages with too few replicas, in chapters whose primary is this node.
-    pub fn under_replicated_as_primary(&self) -> u64 {
+    /// Number of unfinished messages that should have another replica and have none, in chapters
+    /// whose primary is this node.
+    pub fn messages_without_second_replica(&self) -> u64 {
         let delivered = self.active_replicas().filter(|(_, replica)| replica.is_primary());
-        delivered.map(|(chapter, replica)| self.under_replicated(chapter, replica)).sum()
+        delivered.map(|(id, it)| on_fewer_nodes(it, self.factor_of(id, it).min(2))).sum()
     }
 
     fn under_replicated(&self, chapter: &Chapter, replica: &Replica) -> u64 {
-        let wanted = self.factor_of(chapter, replica).saturating_sub(1);
-        let others = replica.in_sync().iter();
-        let mut have: Vec<u64> = others.map(|node| replica.records_at(*node)).collect();
-        have.sort_unstable_by(|a, b| b.cmp(a));
-        let stored = match wanted {
-            0 => replica.end().seq,
-            wanted => have.get(wanted - 1).copied().unwrap_or(0),
-        };
-        replica.count_unfinished(stored, replica.promised_end())
+        on_fewer_nodes(replica, self.factor_of(chapter, replica))
     }
 
     /// Number of unfinished messages that no node in reach has, except nodes that leave.
@@ -348,4 +343,16 @@ impl Replicator {
         let failover = (self.messages_without_primary() > 0).then_some(Shortage::Failover);
         causes.chain(of_backlogs).chain(failover).max()
     }
+}
+
+/// Number of a primary's unfinished messages that fewer than so many `nodes` have.
+fn on_fewer_nodes(replica: &Replica, nodes: usize) -> u64 {
+    let others = replica.in_sync().iter();
+    let mut have: Vec<u64> = others.map(|node| replica.records_at(*node)).collect();
+    have.sort_unstable_by(|a, b| b.cmp(a));
+    let stored = match nodes.saturating_sub(1) {
+        0 => replica.end().seq,
+        wanted => have.get(wanted - 1).copied().unwrap_or(0),
+    };
+    replica.count_unfinished(stored, replica.promised_end())
 }

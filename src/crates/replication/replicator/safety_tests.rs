@@ -60,10 +60,10 @@ fn no_crash_and_no_restart_lets_a_node_acknowledge_alone_but_forgetting_the_othe
 }
 
 #[test]
-fn a_drain_shrinks_the_cluster() {
+fn a_node_that_drains_still_counts_so_the_other_one_does_not_acknowledge_alone() {
     let mut nodes = cluster(2);
     nodes.drain(1);
-    assert!(nodes.begin_safely().is_some());
+    assert_eq!(nodes.begin_safely(), None);
 }
 
 #[test]
