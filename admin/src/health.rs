@@ -62,8 +62,8 @@ impl Trouble {
     fn of_nodes(kind: Kind, nodes: Vec<String>, text: String) -> Self {
         let (topic, channel) = Default::default();
         let advice = match &nodes[..] {
-            [node] => kind.advice().replace("NODE", node),
-            _ => kind.advice().to_owned(),
+            [node, ..] => kind.advice().replace("NODE", node),
+            [] => kind.advice().to_owned(),
         };
         Self { level: kind.level(), kind, text, advice, nodes, topic, channel, messages: 0 }
     }

@@ -12,10 +12,10 @@ use grapevine_remote::servers::{Unanswered, escaped, query_of};
 use grapevine_remote::step::Step;
 
 use super::command_line::Started;
-use super::peek::{BODY_CHARS_MAX, OfNode, show, single_value, time};
+use super::peek::{OfNode, show, single_value, start_of, time};
 use super::plan::{ChangeFlags, Wording, verb};
 use super::queue::Queue;
-use super::table::table;
+use super::table::{BODY, table};
 
 #[derive(Clone, Debug, Parser)]
 // A node rewrites all letters to take some of them.
@@ -153,14 +153,14 @@ async fn make(change_flags: &ChangeFlags, queue: &Queue, id: &str) -> Result<(),
 }
 
 fn text(shown: &[OfNode<LettersDocument>]) -> String {
-    let head = ["node", "died", "reason", "attempts", "bytes", "id", "body"];
+    let head = ["node", "died", "reason", "attempts", "bytes", "id", BODY];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     let mut notes = String::new();
     for OfNode { node, found } in shown {
         rows.extend(found.letters.iter().map(|it| {
             let attempts = it.attempts.to_string();
             let bytes = it.bytes.to_string();
-            let body = it.body.chars().take(BODY_CHARS_MAX).collect();
+            let body = start_of(&it.body);
             vec![
                 node.clone(),
                 time(it.died),

@@ -12,10 +12,10 @@ use serde::Serialize;
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{Started, json_line};
 use super::queue::Queue;
-use super::table::table;
+use super::table::{BODY, table};
 
 /// Characters of a body in the table.
-pub(super) const BODY_CHARS_MAX: usize = 60;
+const BODY_CHARS_MAX: usize = 60;
 
 #[derive(Clone, Debug, Parser)]
 pub struct PeekFlags {
@@ -95,12 +95,19 @@ pub(super) fn show<T: Serialize>(
     if refused.is_empty() { Ok(()) } else { Err(in_one_line(&refused)) }
 }
 
+/// As much of a body as a table shows.
+pub(super) fn start_of(body: &str) -> String {
+    match body.char_indices().nth(BODY_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &body[..end]),
+        None => body.to_owned(),
+    }
+}
+
 fn text(shown: &[OfNode<MessagesDocument>]) -> String {
-    let head = ["node", "state", "published", "attempts", "bytes", "id", "body"];
+    let head = ["node", "state", "published", "attempts", "bytes", "id", BODY];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     for OfNode { node, found } in shown {
         rows.extend(found.messages.iter().map(|message| {
-            let body = message.body.chars().take(BODY_CHARS_MAX);
             vec![
                 node.clone(),
                 message.state.clone(),
@@ -108,7 +115,7 @@ fn text(shown: &[OfNode<MessagesDocument>]) -> String {
                 message.attempts.to_string(),
                 message.bytes.to_string(),
                 message.id.clone(),
-                body.collect(),
+                start_of(&message.body),
             ]
         }));
     }

@@ -5,9 +5,12 @@ use grapevine_admin::words::plain;
 /// Most characters in a line, unless names make it longer.
 const LINE_CHARS_MAX: usize = 100;
 
+/// The head of a column with the bodies of messages.
+pub(super) const BODY: &str = "body";
+
 /// Formats a table whose first row is the head. `right` says which columns are aligned to the
 /// right. Control characters become blanks, so that a server's text cannot break a line. A cell
-/// without a head is a remark, which goes below its row if it does not fit.
+/// without a head is a remark. It goes below its row if it does not fit, as does a message's body.
 pub(super) fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> String {
     let rows: Vec<Vec<String>> =
         rows.iter().map(|row| row.iter().map(|cell| plain(cell)).collect()).collect();
@@ -19,7 +22,7 @@ pub(super) fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> Stri
         let mut line = String::new();
         for (column, cell) in row.iter().enumerate() {
             let width = width(column).unwrap_or(0);
-            let is_remark = column >= rows[0].len();
+            let is_remark = rows[0].get(column).is_none_or(|head| head == BODY);
             if is_remark && line.chars().count() + cell.chars().count() > LINE_CHARS_MAX {
                 line = format!("{}\n{}", line.trim_end(), wrapped(cell));
                 continue;

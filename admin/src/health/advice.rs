@@ -17,7 +17,9 @@ impl Kind {
                  members forget NODE`."
             }
             Self::Seeds => "Correct the seed, start it, or remove it from the list.",
-            Self::Storage => "Free disk space by consuming messages, or repair the disk.",
+            Self::Storage => {
+                "If the disk is full, consume messages to free space. Otherwise repair it."
+            }
             Self::DiskBound | Self::DiskLow => {
                 "Consume messages, or give the node more disk space."
             }

@@ -138,6 +138,8 @@ pub(super) fn wide(mut table: Table) -> Table {
         column.set_padding((0, 1));
         if column.index > 0 {
             column.set_constraint(ColumnConstraint::ContentWidth);
+        } else {
+            column.set_delimiter('-');
         }
     }
     table

@@ -26,11 +26,14 @@ impl Kind {
         let has = |start: &str| text.lines().any(|line| line.trim().starts_with(start));
         if has("[[policy]]") {
             Self::Policies
-        } else if has("[[client]]") || has("[everyone]") {
+        } else if has("[[client") || has("[everyone]") {
             Self::Auth
         } else if has("-----BEGIN ") {
             Self::Pem
-        } else if path.extension() == Some("key".as_ref()) || parse_keys(text).is_ok() {
+        } else if path.extension() == Some("key".as_ref())
+            || has("[[key]]")
+            || parse_keys(text).is_ok()
+        {
             Self::GossipKeys
         } else {
             Self::Config
@@ -68,6 +71,7 @@ mod tests {
             ("a.toml", "[[client]]\nsecret = 's'\n", Kind::Auth),
             ("a.toml", "[everyone]\nhttp = []\n", Kind::Auth),
             ("gossip.key", "too short\n", Kind::GossipKeys),
+            ("keys.toml", "[[key]]\nid = 1\n", Kind::GossipKeys),
             ("node.key", "-----BEGIN PRIVATE KEY-----\n", Kind::Pem),
         ] {
             assert_eq!(Kind::of(Path::new(name), text), kind, "{text}");
