@@ -104,6 +104,10 @@ impl Replicator {
             }
             return self.ask(now, chapter, &asked);
         }
+        // A node that stops delivers nothing more, and loses sight of primaries that are well.
+        if self.leaving == Leaving::Stops && term.primary != self.me {
+            return;
+        }
         let turn = self.failover_turn(chapter, replica);
         let timeout = if has_home {
             // The home takes the chapter over. This node does so only for what the home cannot get.
