@@ -374,9 +374,15 @@ impl Membership {
 
     /// All known members and their states, this node first.
     pub fn states(&self) -> Vec<MemberState> {
-        std::iter::once(self.own_state())
-            .chain(self.foca.iter_membership_state().map(MemberState::from))
-            .collect()
+        let others = self.foca.iter_membership_state().map(MemberState::from).map(|mut state| {
+            // Any answer ends a check. But foca waits for a refutation, which never comes from a
+            // member that has missed all news of the suspicion.
+            if state.liveness == Liveness::Suspect && !self.is_checking(&state.identity) {
+                state.liveness = Liveness::Alive;
+            }
+            state
+        });
+        std::iter::once(self.own_state()).chain(others).collect()
     }
 
     /// Number of known members, including dead ones, without this node.

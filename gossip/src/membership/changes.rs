@@ -295,6 +295,15 @@ mod tests {
     }
 
     #[test]
+    fn a_suspect_that_has_answered_is_alive_although_it_has_refuted_nothing() {
+        let mut members = knows_forty();
+        members.apply(NOW, &[state(1, Liveness::Suspect)], false);
+        assert!(members.states().contains(&state(1, Liveness::Suspect)));
+        members.answered_by_stream(NOW, identity(1));
+        assert!(members.states().contains(&state(1, Liveness::Alive)));
+    }
+
+    #[test]
     fn a_list_with_this_node_as_dead_causes_a_renewal_and_no_checks_of_others() {
         let mut members = knows_forty();
         assert_eq!(hears_of_deaths(&mut members, 0..3), 0);
