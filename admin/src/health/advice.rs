@@ -23,7 +23,11 @@ impl Kind {
             Self::DiskBound | Self::DiskLow => {
                 "Consume messages, or give the node more disk space."
             }
-            Self::TooFewNodes | Self::Alone => "Start more nodes, or ask for fewer replicas.",
+            Self::TooFewNodes => {
+                "Start the nodes that `grapevine status -wait` names, add nodes, or ask for fewer \
+                 replicas."
+            }
+            Self::Alone => "Start more nodes, or ask for fewer replicas.",
             Self::AllDraining => "Add a node, or end a drain with `grapevine drain -undo NODE`.",
             Self::HomeWaits | Self::HomeIncomplete => {
                 "Start the named node, or check its disk and network."
