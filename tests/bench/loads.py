@@ -65,6 +65,10 @@ def measure(generator: Path, program: Program, load: Load, seconds: float) -> Re
     """One round on fresh servers: memory that a server has kept would not grow again."""
     flags = load.stock_flags(seconds) if program.is_stock else load.node_flags
     with running_cluster(program, load.nodes, flags) as nodes:
+        if len(nodes) > 1 and program.path == generator:
+            # Nodes that start together may need a second to open their replication streams.
+            wait = [str(generator), "status", "-wait", f"-nsqd-http-address={nodes[0].http}"]
+            subprocess.run(wait, check=True, capture_output=True)
         return put_load(generator, nodes, load, seconds)
 
 
