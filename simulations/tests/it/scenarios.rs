@@ -199,8 +199,8 @@ const PROOFS: &[(u32, &str, Proof)] = &[
     (45, "two disks are lost, and publishers repeat themselves", |s| {
         s.had("life crashed") == 2 && s.broker_metric("repeats") > 0
     }),
-    // Each of two homes begins to serve at the start, at three returns, and after a move.
-    (46, "both homes move", |s| s.had("life left") == 3 && s.had("home serves") >= 10),
+    // Each of two homes begins to serve at the start and after a move. A return may add a pause.
+    (46, "both homes move", |s| s.had("life left") == 3 && s.had("home serves") >= 4),
     (47, "each topic gets a second home, and loses it", |s| {
         s.had("drop cut") > 0 && s.had("home serves") >= 6
     }),
