@@ -47,7 +47,7 @@ fn the_cluster_shrinks_when_a_drained_node_has_stopped_and_not_before() {
     assert!(is_refused(&cluster.nodes[0]));
 
     cluster.nodes[1].terminate();
-    cluster.nodes[0].post_ok("/pub?topic=t", b"alone");
+    eventually("the other node knows of the stop", || !is_refused(&cluster.nodes[0]));
     let counted = "2 messages are on one disk";
     eventually("both are counted", || tool(&cluster.nodes[0], "status").1.contains(counted));
 }
