@@ -154,6 +154,7 @@ impl<H: Host> Executor<'_, H> {
         span: Span,
         bytes: &[u8],
     ) -> io::Result<Position> {
+        self.drop_in_arriving(chapter, span, bytes);
         let (end, created) = self.change(topic, |core, now, wakes| {
             let appended = core.append_span(chapter.name(), after, span, bytes, now, wakes);
             if let Ok(log) = core.log_of(chapter.name()) {

@@ -2,7 +2,7 @@
 
 use std::ops::{ControlFlow, Range};
 
-use crate::record::{Fingerprint, HEADER_BYTES, Header, Position, Record};
+use crate::record::{Fingerprint, HEADER_BYTES, Header, Position, Record, is_intact};
 
 /// Position of consecutive records of one segment.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -21,6 +21,22 @@ impl Span {
         let Self { index_base, first, end } = *self;
         let run = Run { index_base, first, end, buffer: bytes.to_vec() };
         let _ = run.visit(first, first.seq..end.seq, visit);
+    }
+
+    /// The seq of the first record in `bytes` that is damaged, or was not published before the wall
+    /// time `cutoff`.
+    pub fn end_of_older(&self, bytes: &[u8], cutoff: i64) -> u64 {
+        let mut seq = self.first.seq;
+        let mut rest = bytes;
+        while let Some(header) = Header::decode(rest)
+            && let Some((record, after)) = rest.split_at_checked(header.record_bytes() as usize)
+            && is_intact(record)
+            && header.timestamp < cutoff
+        {
+            seq += 1;
+            rest = after;
+        }
+        seq
     }
 
     /// The fingerprint of the last record in `bytes`, which are the records of this span.

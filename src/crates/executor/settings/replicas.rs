@@ -14,7 +14,7 @@ use grapevine_replication::{
     Aspect, Chapter, ChapterState, ClusterSettings, Entry, Input, PauseScope, Queue, Replicator,
     Role,
 };
-use grapevine_storage::{BACKLOG, Log, RETAINED, Ranges, SmallFile};
+use grapevine_storage::{BACKLOG, Log, RETAINED, Ranges, SmallFile, Span};
 use tracing::warn;
 
 use super::cutoff::Cutoff;
@@ -44,6 +44,43 @@ impl<H: Host> Executor<'_, H> {
     /// Applies the requests of the past to a chapter of salvaged records. These were in no log
     /// while the requests were followed.
     pub(crate) fn drop_in_salvaged(self, chapter: &Chapter, state: &ChapterState) {
+        for (channels, cutoff) in self.past_requests(chapter, state) {
+            self.note_dropped(chapter, channels, cutoff);
+        }
+    }
+
+    /// The same for records that are about to join a chapter which this node delivers. They come
+    /// from behind a gap or from a replica that was away, and must not bring a queue back.
+    pub(crate) fn drop_in_arriving(self, chapter: &Chapter, span: Span, bytes: &[u8]) {
+        let replicator = self.host().replicator();
+        let Some((state, Role::Primary)) = replicator.state(chapter) else { return };
+        let state = state.clone();
+        drop(replicator);
+        for (channels, cutoff) in self.past_requests(chapter, &state) {
+            let end = span.end_of_older(bytes, cutoff.wall());
+            let mut dropped = self.state().settings().dropped.lock();
+            for (channel, reached) in channels {
+                if end.min(reached) > span.first.seq {
+                    dropped.note(chapter, channel, end.min(reached));
+                }
+            }
+        }
+        if self.finish_dropped(chapter) {
+            let finished = self.host().replicator().finished(chapter).cloned();
+            let mut arriving = finished.unwrap_or_default();
+            for done in arriving.values_mut() {
+                *done = done.without(&Ranges::below(span.first.seq));
+            }
+            self.apply_updates(chapter, &arriving);
+        }
+    }
+
+    /// The emptyings and deletions that this node has followed, with what each covers of a chapter.
+    fn past_requests(
+        self,
+        chapter: &Chapter,
+        state: &ChapterState,
+    ) -> Vec<(Vec<(ChannelName, u64)>, Cutoff)> {
         let replicator = self.host().replicator();
         let settings = replicator.settings();
         let topic = Queue::new(chapter.topic.clone(), None);
@@ -53,11 +90,8 @@ impl<H: Host> Executor<'_, H> {
         });
         let requests = Vec::from_iter(requests);
         drop(replicator);
-        for (entry, channels, cutoff) in requests {
-            if self.was_member_for(&entry) {
-                self.note_dropped(chapter, channels, cutoff);
-            }
-        }
+        let followed = requests.into_iter().filter(|(entry, ..)| self.was_member_for(entry));
+        followed.map(|(_, channels, cutoff)| (channels, cutoff)).collect()
     }
 
     fn note_dropped(self, chapter: &Chapter, channels: Vec<(ChannelName, u64)>, cutoff: Cutoff) {
