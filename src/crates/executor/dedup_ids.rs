@@ -99,6 +99,24 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
+    /// Saves the ids that the start has read from a chapter, before its log is removed. The topic
+    /// keeps them out of its files for as long as it waits for the chapter.
+    pub(crate) fn save_ids_found_in(self, chapter: &Chapter) {
+        let host = self.host();
+        let Some(topic) = host.topic(&chapter.topic) else { return };
+        let was_awaited = host.with_topic(&topic, |core, _, _| {
+            let is_awaited = core.has_once()
+                && core.inactive_chapters().iter().any(|(name, _)| *name == chapter.name());
+            if is_awaited {
+                core.drop_inactive(chapter.name());
+            }
+            is_awaited
+        });
+        if was_awaited {
+            topic.stored().save(host.now(), &host.owner(&topic));
+        }
+    }
+
     pub(crate) fn forget_ids(self, name: &TopicName) {
         if let Some(topic) = self.host().topic(name) {
             self.host().with_topic(&topic, |core, _, _| core.forget_ids());

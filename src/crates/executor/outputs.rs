@@ -249,7 +249,10 @@ impl<H: Host> Executor<'_, H> {
             Some(Place::Topic(topic) | Place::Forgotten(topic)) => {
                 drop(self.detach(chapter, &topic, false))
             }
-            Some(Place::Replica(replica)) => replica.close(),
+            Some(Place::Replica(replica)) => {
+                self.save_ids_found_in(chapter);
+                replica.close();
+            }
             None => {}
         }
         self.places().remove(chapter);
