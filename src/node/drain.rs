@@ -125,7 +125,7 @@ impl Drain {
             Safety::Process => "with fewer nodes than -min-replicas, publishes are refused",
             Safety::Machine | Safety::Power => {
                 "if that is less than -safety needs, publishes may be refused until this node has \
-                 stopped, and are then acknowledged with fewer replicas"
+                 stopped or is forgotten, and are then acknowledged with fewer replicas"
             }
         };
         let nodes = if remaining == 1 { "node remains" } else { "nodes remain" };

@@ -79,7 +79,7 @@ impl Drain {
             && host.replicator().has_nothing_for_homes();
         let stays_expected =
             self.deadline.is_some() && host.replicator().is_needed_for_safety(host.now().mono);
-        host.replicator().set_drained(is_needless && !stays_expected);
+        host.replicator().set_drained(host.now().mono, is_needless && !stays_expected);
         host.wake_driver();
         let must_wait = match self.deadline {
             None => !needs.is_empty() || !executor.unfinished().is_empty(),

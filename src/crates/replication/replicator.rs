@@ -68,7 +68,7 @@ use crate::chapter::{ASSUMED, Chapter, ChapterState};
 use crate::cluster_settings::ClusterSettings;
 use crate::events::{Config, Input, Leaving, Member, Output};
 use crate::frame::StatusKind;
-use crate::known_nodes::{KnownNode, KnownNodes, NodeStatus};
+use crate::known_nodes::{KnownNode, KnownNodes};
 
 /// Decides which replicas a node stores and sends, and of which chapters it is the primary.
 #[derive(Debug)]
@@ -119,6 +119,8 @@ pub struct Replicator {
     leaving: Leaving,
     /// When `leaving` has last changed.
     leaving_since: Moment,
+    /// Whether this node drains, and other nodes have all that it had.
+    is_drained: bool,
     chapters_begun: u32,
     outputs: VecDeque<Output>,
     metrics: Metrics,
@@ -167,6 +169,7 @@ impl Replicator {
             homes: Homes::default(),
             leaving: Leaving::No,
             leaving_since: Moment::default(),
+            is_drained: false,
             chapters_begun: 0,
             outputs: VecDeque::new(),
             metrics: Metrics::default(),
@@ -251,12 +254,11 @@ impl Replicator {
     }
 
     fn set_leaving(&mut self, now: Moment, leaving: Leaving) {
-        // A stop with `-drain-on-stop` may follow a drain that is complete.
-        let is_drained = self.nodes.status(self.me) == NodeStatus::Drained;
         self.leaving = leaving;
         self.leaving_since = now;
         self.next_round = now;
-        self.set_drained(is_drained);
+        // A stop with `-drain-on-stop` may follow a drain that is complete.
+        self.set_drained(now, self.is_drained);
         self.announce_leaving();
     }
 

@@ -12,7 +12,6 @@ use grapevine_protocol::Moment;
 
 use super::Replicator;
 use crate::cluster_settings::REPLICAS_MAX;
-use crate::known_nodes::NodeStatus;
 
 impl Replicator {
     /// Notes that gossip has reached a seed or an earlier member, or knows that there is none. Call
@@ -38,12 +37,10 @@ impl Replicator {
         1 + others.filter(|(node, _)| runs(*node) || self.expects(*node)).take(most - 1).count()
     }
 
-    /// Whether this node must stay expected after a stop with `-drain-on-stop`. Such a stop may be
-    /// a mere restart, so only an operator's drain takes the cluster below its minimum.
+    /// Whether the nodes that stay are too few for `-safety`. This node then stays expected until
+    /// it stops after an operator's drain. A stop with `-drain-on-stop` may be a mere restart.
     pub fn is_needed_for_safety(&self, now: Moment) -> bool {
-        self.config.has_safety
-            && self.nodes.status(self.me) != NodeStatus::Drained
-            && self.staying_nodes(now).count() < self.config.min_replicas.into()
+        self.config.has_safety && self.staying_nodes(now).count() < self.config.min_replicas.into()
     }
 
     /// A number of replicas, or as many as are possible if that is less.

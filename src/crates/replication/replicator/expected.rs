@@ -45,7 +45,7 @@ impl Replicator {
             own = own.above(last);
         }
         self.nodes.merge(self.me, own);
-        self.set_drained(false);
+        self.set_drained(Moment::default(), false);
     }
 
     /// What to save for the next process, if that has changed since the last call. A node that
@@ -123,14 +123,19 @@ impl Replicator {
         absent.collect()
     }
 
-    /// Tells the cluster whether other nodes have all that this one had, if it drains. A stop
-    /// changes nothing about that.
-    pub fn set_drained(&mut self, is_drained: bool) {
+    /// Notes whether other nodes have all that this one had, if it drains. A stop changes nothing
+    /// about that.
+    pub fn set_drained(&mut self, now: Moment, is_drained: bool) {
+        if self.leaving != Leaving::Stops {
+            self.is_drained = is_drained && self.leaving == Leaving::Drains;
+        }
         let status = match self.leaving {
-            Leaving::Stops => return,
             Leaving::No => NodeStatus::Stays,
-            Leaving::Drains if is_drained => NodeStatus::Drained,
+            // Otherwise its crash, or a partition, would let the last node acknowledge alone.
+            Leaving::Drains if self.is_needed_for_safety(now) => NodeStatus::Drains,
+            Leaving::Drains | Leaving::Stops if self.is_drained => NodeStatus::Drained,
             Leaving::Drains => NodeStatus::Drains,
+            Leaving::Stops => return,
         };
         if self.nodes.status(self.me) != status {
             self.set_status(self.me, status);

@@ -142,7 +142,7 @@ impl Nodes {
         let core = self.nodes[index].core.as_mut().unwrap();
         let is_needed = core.messages_awaiting_replicas(self.now) > 0
             || core.has_finished_to_hand_over(self.now);
-        core.set_drained(!is_needed);
+        core.set_drained(self.now, !is_needed);
         self.work();
         let reports = self.core(index).report();
         !is_needed
