@@ -270,6 +270,11 @@ impl Replication {
         self.state.lock().core.why_under_replicated(now)
     }
 
+    /// See [`Replicator::messages_awaiting_failover_only_here`].
+    pub(crate) fn messages_awaiting_failover_only_here(&self) -> u64 {
+        self.state.lock().core.messages_awaiting_failover_only_here()
+    }
+
     /// See [`Replicator::messages_only_here`].
     pub(crate) fn messages_only_here(&self) -> u64 {
         self.state.lock().core.messages_only_here()

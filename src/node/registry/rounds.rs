@@ -66,9 +66,12 @@ impl Registry {
         }
         // Under `-safety`, the messages of a single node lack no replica, but have only its disk.
         let is_single = self.replication.is_active() && self.replication.cluster_size() == 1;
+        let only_here = if is_single { unfinished } else { only_here.min(unfinished) };
+        // No topic has these yet.
+        let awaiting_failover = self.replication.messages_awaiting_failover_only_here();
         Backlog {
-            unfinished,
-            only_here: if is_single { unfinished } else { only_here.min(unfinished) },
+            unfinished: unfinished + awaiting_failover,
+            only_here: only_here + awaiting_failover,
         }
     }
 

@@ -279,18 +279,32 @@ impl Replicator {
 
     /// Number of replicated messages whose primary is out of reach, so that it cannot report them.
     fn messages_without_primary(&self) -> u64 {
-        let orphans = self.active_replicas().filter(|(chapter, replica)| {
-            let term = replica.term();
+        let orphans = self.replicas_without_primary();
+        let replicated = orphans.filter(|(chapter, replica)| self.factor_of(chapter, replica) > 1);
+        replicated.map(|(_, replica)| replica.count_unfinished(0, replica.end().seq)).sum()
+    }
+
+    /// Number of such messages that no other node in reach has either.
+    pub fn messages_awaiting_failover_only_here(&self) -> u64 {
+        let only_here = self.replicas_without_primary().filter(|(chapter, replica)| {
+            self.full_factor_of(chapter, replica) > 1
+                && !replica.state().replica_nodes.iter().any(|it| self.streams.contains_key(it))
+        });
+        only_here.map(|(_, replica)| replica.count_unfinished(0, replica.end().seq)).sum()
+    }
+
+    fn replicas_without_primary(&self) -> impl Iterator<Item = (&Chapter, &Replica)> {
+        self.active_replicas().filter(|(_, replica)| {
             let lacks_primary = match replica.role() {
                 Role::Primary => false,
                 Role::Candidate => !replica.was_handed_over(),
                 Role::Secondary => {
-                    !self.has_other_primary(replica) || !self.streams.contains_key(&term.primary)
+                    !self.has_other_primary(replica)
+                        || !self.streams.contains_key(&replica.term().primary)
                 }
             };
-            lacks_primary && !replica.is_stale() && self.factor_of(chapter, replica) > 1
-        });
-        orphans.map(|(_, replica)| replica.count_unfinished(0, replica.end().seq)).sum()
+            lacks_primary && !replica.is_stale()
+        })
     }
 
     /// Number of unfinished messages that should have another replica and have none, in chapters

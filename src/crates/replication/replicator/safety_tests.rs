@@ -67,6 +67,35 @@ fn a_node_that_drains_still_counts_so_the_other_one_does_not_acknowledge_alone()
 }
 
 #[test]
+fn the_crash_of_a_drained_node_does_not_let_the_last_one_acknowledge_alone() {
+    for count in [2, 3] {
+        let mut nodes = cluster(count);
+        nodes.run(SECOND);
+        for index in 1..count {
+            nodes.drain(index);
+            assert!(nodes.is_drained(index));
+        }
+        for index in 1..count {
+            assert!(nodes.is_drained(index));
+            nodes.kill(index);
+        }
+        nodes.run(SECOND);
+        assert_eq!(nodes.begin_safely(), None);
+        assert_eq!(nodes.core(0).absent_nodes(nodes.now()).len(), count - 1);
+    }
+}
+
+#[test]
+fn the_messages_of_a_lost_primary_count_as_being_on_one_disk() {
+    let mut nodes = cluster(2);
+    let chapter = nodes.begin_safely().unwrap();
+    nodes.append(&chapter);
+    assert_eq!(nodes.core(1).messages_awaiting_failover_only_here(), 0);
+    nodes.kill(0);
+    assert_ne!(nodes.core(1).messages_awaiting_failover_only_here(), 0);
+}
+
+#[test]
 fn a_publish_whose_replica_is_lost_gets_another_one_if_a_node_is_left() {
     for (count, replicas) in [(3, 2), (2, 1)] {
         let mut nodes = cluster(count);
