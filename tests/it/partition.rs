@@ -25,7 +25,7 @@ const NODES: usize = 4;
 
 fn in_own_namespace(program: &str) -> Command {
     let mut command = command_of("unshare");
-    command.args(["--user", "--map-root-user", "--net", "--", program]);
+    command.args(["--user", "--map-root-user", "--net", "--mount", "--", program]);
     command
 }
 

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::partition::in_own_network;
 use crate::support::{
-    Cluster, Nsqd, Trouble, assert_says, command, eventually, eventually_ok, for_a_while, put_pipe,
-    repeat_during, set_policy, tool,
+    Cluster, Nsqd, Trouble, assert_says, command, command_of, eventually, eventually_ok,
+    for_a_while, put_pipe, repeat_during, set_policy, tool,
 };
 
 /// Waits until `node` names a trouble of this `kind` with all these `words`. `meanwhile` keeps the
@@ -232,6 +233,27 @@ fn a_full_disk_is_named() {
     node.create_channel("t", "c");
     disk.begin();
     named_while(&node, "storage", &["the disk is full"], || drop(node.post("/pub?topic=t", b"x")));
+}
+
+#[test]
+#[ignore = "needs user, network and mount namespaces, with unshare and ip"]
+fn a_disk_that_another_program_fills_is_named_at_an_idle_node() {
+    in_own_network(a_disk_that_another_program_fills_is_named_at_an_idle_node, || {
+        let mut node = Nsqd::prepare(&[]);
+        std::fs::create_dir_all(node.data_path()).expect("the data path");
+        let mut mount = command_of("mount");
+        mount.args(["-t", "tmpfs", "-o", "size=4m", "none"]).arg(node.data_path());
+        assert!(mount.status().expect("mount runs").success());
+        node.launch();
+        assert_says(&node, "status", 0, "all well");
+
+        let filler = node.data_path().join("filler");
+        assert!(std::fs::write(&filler, vec![0; 4 << 20]).is_err());
+        named(&node, "storage", &["the disk is full"]);
+        std::fs::remove_file(filler).expect("the filler");
+        eventually("it is well again", || tool(&node, "status").0 == Some(0));
+        node.post_ok("/pub?topic=t", b"x");
+    });
 }
 
 #[test]

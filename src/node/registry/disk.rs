@@ -35,6 +35,16 @@ impl Registry {
             self.reserve.give_up();
         }
         self.measure_disk();
+        // Other programs may fill the disk of an idle node, which has no write that would fail.
+        let has_no_space =
+            self.disk_space.size_and_free().is_some_and(|disk| disk.free < PROBE_BYTES as u64);
+        if has_no_space && !self.health.is_disk_full() {
+            self.try_data_path();
+        }
+    }
+
+    fn try_data_path(&self) {
+        self.health.tried(Task::Write, None, self.data_path.probe(PROBE_BYTES).err().as_ref());
     }
 
     /// Measures how much space is left, and deletes retained messages in time to free some.
@@ -82,7 +92,12 @@ impl Registry {
         let was_full = self.reserve.is_given_up();
         let has_space = self.reserve.restore();
         for (task, topic) in self.health.quiet(has_space, was_full) {
-            let Some(topic) = topic else { continue };
+            let Some(topic) = topic else {
+                if task == Task::Write {
+                    self.try_data_path();
+                }
+                continue;
+            };
             let can_try = match task {
                 Task::Create | Task::Write => true,
                 Task::Replica => !self.replication.executor_state().has_failed_sync(&topic),
