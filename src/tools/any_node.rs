@@ -182,7 +182,9 @@ pub(super) fn name_those_that_left(view: &MembersDocument) {
     let addresses = Vec::from_iter(left.map(|it| plain(&it.gossip_address)));
     if !addresses.is_empty() {
         let addresses = listed(&addresses, 5);
-        terminal::err(&format!("Note: stopped, and not asked (gossip address): {addresses}\n"));
+        terminal::err(&format!(
+            "Note: these nodes have stopped within the last hour (gossip address): {addresses}\n"
+        ));
     }
 }
 

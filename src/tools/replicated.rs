@@ -45,6 +45,8 @@ struct Shortfall {
 impl Shortfall {
     fn of(nodes: &[SurveyedNode]) -> Self {
         let mut all = Self::default();
+        let reports = nodes.iter().filter_map(SurveyedNode::report);
+        let absent = BTreeSet::from_iter(reports.flat_map(|it| &it.absent).map(|it| &it.node));
         for node in nodes {
             let has = |report: &Report, kind| report.troubles.iter().any(|it| it.kind == kind);
             match &node.answer {
@@ -60,7 +62,10 @@ impl Shortfall {
                 // A lookup has no HTTP port of a node, so it was not asked.
                 None if !node.is_unknown => {}
                 Some(_) | None => {
-                    all.away.insert(node.row.address.clone());
+                    // Gossip may know only the gossip address of a node that others have named.
+                    if !absent.contains(&node.id) {
+                        all.away.insert(node.row.address.clone());
+                    }
                     all.awaits_answer |= !node.is_down;
                 }
             }

@@ -28,7 +28,7 @@ impl<'a> NodeNames<'a> {
         Self { registry, members: OnceCell::new() }
     }
 
-    /// Of a node that has left, only the id is known. That is what `/replicas/forget` takes.
+    /// Of a node that is no longer expected, only the id is known.
     fn of(&self, node: NodeId) -> String {
         let members = self.members.get_or_init(|| {
             let members = self.registry.cluster().handle().members().into_iter();
@@ -37,7 +37,9 @@ impl<'a> NodeNames<'a> {
                 let name = record.map(|record| record.producer.node());
                 (member.node, name.unwrap_or_else(|| member.address.to_string()))
             });
-            named.collect()
+            let absent = self.registry.replication().absent_nodes(self.registry.clock().moment());
+            let absent = absent.into_iter().filter_map(|it| Some((it.node, it.address?)));
+            named.chain(absent).collect()
         });
         members.get(&node).cloned().unwrap_or_else(|| format!("node {node}"))
     }
