@@ -28,8 +28,14 @@ impl Replicator {
         }
     }
 
-    /// Whether there is a stream to `node`, and its greeting has arrived.
+    /// Whether there is a stream to `node`, and its first frame has arrived. Frames about chapters
+    /// may follow at once.
     pub(super) fn is_connected(&self, node: NodeId) -> bool {
+        self.streams.get(&node).is_some_and(|stream| stream.revision > 0)
+    }
+
+    /// Whether `node` has also said which homes must wait for it. That takes a round trip longer.
+    pub(super) fn has_greeted(&self, node: NodeId) -> bool {
         self.streams.get(&node).is_some_and(|stream| stream.is_greeted)
     }
 

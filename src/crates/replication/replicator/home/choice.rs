@@ -114,7 +114,7 @@ impl Replicator {
         nodes.retain(|node| {
             let stream = &self.streams[node];
             let can_serve = stream.fitness.can_serve && stream.takes_connections;
-            self.is_connected(*node)
+            self.has_greeted(*node)
                 && !stream.is_silent
                 && !self.crash_loops.has(now, *node)
                 && (can_serve || mutant!(ChoosesAnyHome))

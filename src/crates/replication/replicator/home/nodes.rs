@@ -52,7 +52,7 @@ impl Absence {
 impl Replicator {
     /// The nodes to which this one is connected.
     pub(super) fn nodes_in_reach(&self) -> Vec<NodeId> {
-        self.streams.keys().copied().filter(|node| self.is_connected(*node)).collect()
+        self.streams.keys().copied().filter(|node| self.has_greeted(*node)).collect()
     }
 
     /// The nodes that this one takes for alive, as other nodes are told.
@@ -85,7 +85,7 @@ impl Replicator {
         let mut all = BTreeSet::from_iter(self.living_nodes().into_iter().chain(restored));
         all.remove(&self.me);
         for &node in &all {
-            if !self.is_connected(node) {
+            if !self.has_greeted(node) {
                 self.homes.absence(node, now);
             }
         }
