@@ -51,10 +51,9 @@ impl<D: Disk> StoredTopic<D> {
         let _one_at_a_time = device.lock();
         let begun = {
             let mut core = self.lock();
-            // Replicated logs are not preallocated, because a start finds holes in them by the
-            // length of the file.
-            if self.options.is_fsync && log_id == LogId::OWN && !core.is_exiting() {
-                core.own_log().preallocate();
+            let is_awaited = self.options.is_fsync && !log_id.is_compacted() && !core.is_exiting();
+            if let Some(log) = core.log_mut(log_id).filter(|_| is_awaited) {
+                log.records.preallocate();
             }
             core.begin_sync(log_id)
         };

@@ -120,6 +120,13 @@ impl<D: Disk> ReplicaLog<D> {
         self.log.lock().as_ref().is_some_and(Log::needs_rewrite)
     }
 
+    /// See [`Log::preallocate`].
+    pub fn preallocate(&self) {
+        if let Some(log) = self.log.lock().as_mut() {
+            log.preallocate();
+        }
+    }
+
     /// Syncs the records to the device. After a failure, it rewrites those that may be lost.
     ///
     /// # Errors

@@ -149,7 +149,12 @@ impl<H: Host> Executor<'_, H> {
         }));
         let must_sync = self.host().is_fsync() && written.iter().any(|(_, end)| end.is_ok());
         let synced = if must_sync {
-            self.place(chapter).and_then(|place| self.sync(chapter, &place))
+            self.place(chapter).and_then(|place| {
+                if let Place::Replica(replica) = &place {
+                    replica.preallocate();
+                }
+                self.sync(chapter, &place)
+            })
         } else {
             Ok(())
         };

@@ -86,8 +86,10 @@ fn find_cut<D: Disk>(
         // A log would go on behind such a file, as if it had all of its records.
         let is_before_headerless = next.is_none() && seqs.last() > Some(&segment.first.seq);
         let name = segment.name();
+        // The file was preallocated, so its length does not tell where its records end.
+        let is_long = next.is_some() && disk.len(&name)? > segment.bytes();
         let is_damaged = found.report.damaged.iter().any(|damage| damage.segment == name);
-        if !is_short && !is_before_headerless && !is_damaged {
+        if !is_short && !is_long && !is_before_headerless && !is_damaged {
             continue;
         }
         let read = read_file_of(disk, segment)?;

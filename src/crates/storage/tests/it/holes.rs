@@ -82,6 +82,15 @@ fn a_replica_ends_before_its_first_hole_and_keeps_what_follows() {
 }
 
 #[test]
+fn records_that_are_missing_in_a_preallocated_file_are_a_hole() {
+    let (disk, names) = written();
+    disk.truncate(&names[1], disk.len(&names[1]).unwrap() - 64).unwrap();
+    disk.preallocate(&names[1], 4_096).unwrap();
+    assert!(set_aside_behind_hole(&disk, |_, _| true).unwrap());
+    assert_eq!(lost(&disk), [open(&disk).end().seq]);
+}
+
+#[test]
 fn a_replica_without_its_beginning_begins_again() {
     let (disk, names) = written();
     disk.remove(&names[0]).unwrap();
