@@ -4,7 +4,6 @@
 
 use std::io;
 use std::pin::Pin;
-use std::task::Poll;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -13,7 +12,7 @@ use grapevine_net::task::Tasks;
 use grapevine_protocol::{Moment, frame};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::oneshot;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{sleep_until, timeout, timeout_at};
 
 use super::transport::Transport;
 
@@ -54,17 +53,15 @@ impl<'a> Heartbeats<'a> {
 
     /// Awaits `work`, and starts a heartbeat task if a heartbeat is due before it ends.
     pub(crate) async fn during<F: Future>(self, mut work: Pin<&mut F>) -> F::Output {
-        // Most work ends at once, and needs no timer.
-        let first = std::future::poll_fn(|context| Poll::Ready(work.as_mut().poll(context))).await;
-        if let Poll::Ready(output) = first {
-            return output;
-        }
         if let Some(next) = self.next
             && self.interval.is_some()
         {
-            match timeout_at(self.clock.instant(next), work.as_mut()).await {
-                Ok(output) => return output,
-                Err(_) => self.start(),
+            // Most work ends at once, so the timer is made only when it is first polled.
+            let is_due = async { sleep_until(self.clock.instant(next)).await };
+            tokio::select! {
+                biased;
+                output = work.as_mut() => return output,
+                () = is_due => self.start(),
             }
         }
         work.await

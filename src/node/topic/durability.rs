@@ -40,6 +40,10 @@ impl PendingAck {
         loop {
             match self.0.step(topic.as_ref()) {
                 DurabilityStep::Sync { log_id, end } => {
+                    if self.0.waiters().is_some() {
+                        // The records go out first, because the replicas have the longer way.
+                        tokio::task::yield_now().await;
+                    }
                     let group = self.0.waiters().map_or(&topic.group_sync, |it| it.group_sync());
                     group.sync_through(topic, log_id, end).await.map_err(StoreError::NotSynced)?;
                     self.0.synced();

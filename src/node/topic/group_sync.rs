@@ -59,15 +59,9 @@ impl Syncs {
         if !was_quick || self.is_running.swap(true, Ordering::Relaxed) {
             return task::blocking(timed).await.map_err(io::Error::other);
         }
-        // In a task of its own: if the device hangs after all, a publisher still gets heartbeats.
-        let (reply, replied) = oneshot::channel();
-        let syncs = Arc::clone(self);
-        task::spawn(async move {
-            let result = Wait::Brief.run(timed);
-            syncs.is_running.store(false, Ordering::Relaxed);
-            let _ = reply.send(result);
-        });
-        replied.await.map_err(io::Error::other)
+        let result = Wait::Brief.run(timed);
+        self.is_running.store(false, Ordering::Relaxed);
+        Ok(result)
     }
 }
 
@@ -102,6 +96,10 @@ impl GroupSync {
             waited.ended(end, topic.core.lock().end_of(log_id).max(through).offset, &result);
             result
         };
-        registry.syncs().run(sync).await?
+        // In a task of its own: if the device hangs after all, a publisher still gets heartbeats.
+        let (reply, replied) = oneshot::channel();
+        let syncs = Arc::clone(registry.syncs());
+        task::spawn(async move { drop(reply.send(syncs.run(sync).await)) });
+        replied.await.map_err(io::Error::other)??
     }
 }
