@@ -178,6 +178,17 @@ pub fn decode_frame(input: &mut BytesMut, max: usize) -> Result<Option<Frame>, F
     }
 }
 
+/// The id and the length of the message frame at the beginning of `input`. `None` unless a whole
+/// one is there.
+#[inline]
+pub fn peek_message(input: &[u8]) -> Option<(MessageId, usize)> {
+    let (size, rest) = input.split_first_chunk::<4>()?;
+    let data = rest.get(..usize::try_from(i32::from_be_bytes(*size)).ok()?)?;
+    let fields = data.strip_prefix(&FrameType::Message.as_u32().to_be_bytes())?;
+    let id = fields.get(MESSAGE_FIELDS_LEN - MESSAGE_ID_LEN..MESSAGE_FIELDS_LEN)?;
+    Some((MessageId::from_bytes(id)?, size.len() + data.len()))
+}
+
 fn decode_message(mut data: Bytes) -> Result<Message, FrameError> {
     if data.len() < MESSAGE_FIELDS_LEN {
         return Err(FrameError::Message);
@@ -192,6 +203,17 @@ fn decode_message(mut data: Bytes) -> Result<Message, FrameError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_whole_message_is_peeked() {
+        let mut out = BytesMut::new();
+        message(&mut out, 1, 1, 7, b"hello");
+        let len = out.len();
+        response(&mut out, &[b'x'; 40]);
+        assert_eq!(peek_message(&out), Some((MessageId::from_u64(7), len)));
+        assert_eq!(peek_message(&out[len..]), None);
+        assert!((0..len).all(|end| peek_message(&out[..end]).is_none()));
+    }
 
     #[test]
     fn a_message_frame_has_nsqds_bytes() {

@@ -30,7 +30,10 @@ pub fn rdy(out: &mut BytesMut, count: usize) {
 
 /// Appends `FIN`.
 pub fn fin(out: &mut BytesMut, id: MessageId) {
-    line(out, &[b"FIN", id.as_bytes()]);
+    // There is one for each message, so it is written in one piece.
+    let mut line = *b"FIN ----------------\n";
+    line[4..20].copy_from_slice(id.as_bytes());
+    out.extend_from_slice(&line);
 }
 
 /// Appends `REQ`; the delay in milliseconds.

@@ -9,8 +9,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
-use grapevine_protocol::frame::{Frame, HEARTBEAT, decode_frame};
-use grapevine_protocol::request;
+use grapevine_protocol::frame::{Frame, HEARTBEAT, decode_frame, peek_message};
+use grapevine_protocol::{MessageId, request};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep, sleep_until};
 
@@ -144,6 +144,23 @@ impl Wire {
             }
         };
         Err(ClientError::unexpected(&self.address, what))
+    }
+
+    /// Moves the messages that have been read already to `output`, without decoding them. It stops
+    /// at a frame of another kind, and at the first message that `admits` refuses.
+    pub fn pass_messages(
+        &mut self,
+        output: &mut BytesMut,
+        mut admits: impl FnMut(MessageId) -> bool,
+    ) {
+        let mut passed = 0;
+        while let Some((id, len)) = peek_message(&self.input[passed..])
+            && admits(id)
+        {
+            passed += len;
+        }
+        output.extend_from_slice(&self.input[..passed]);
+        self.input.advance(passed);
     }
 
     /// As [`poll_read`](Self::poll_read). A peer that is silent for too long is an error too.

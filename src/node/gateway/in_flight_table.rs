@@ -8,6 +8,7 @@
 //! which a message may cross a lower RDY. Waiting here would block the message's key.
 
 use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
 use std::time::Duration;
 
 use grapevine_client::{Credits, NodeId, ReadyUpdate, Terms, VISIT};
@@ -65,9 +66,21 @@ enum Source {
 #[derive(Debug)]
 struct Delivered {
     source: Source,
-    arrived: Moment,
     deadline: Moment,
-    timeouts: Timeouts,
+    /// The latest deadline that TOUCH can give it.
+    deadline_max: Moment,
+    timeout: Duration,
+}
+
+impl Delivered {
+    fn new(node: NodeId, timeouts: Timeouts, arrived: Moment, now: Moment) -> Self {
+        Self {
+            source: Source::Node(node),
+            deadline: now + timeouts.message,
+            deadline_max: arrived + timeouts.max,
+            timeout: timeouts.message,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -167,6 +180,21 @@ impl InFlightTable {
         self.credits.notified(node);
     }
 
+    /// Takes a message that the client may have at once, and whose id it does not have. Returns
+    /// `false` for any other one, which must be passed to [`arrived`](Self::arrived).
+    pub(super) fn admit(&mut self, node: NodeId, id: MessageId, now: Moment) -> bool {
+        let has_credit = self.passes_late || self.delivered.len() < self.ready;
+        if !has_credit || !self.waiting.is_empty() {
+            return false;
+        }
+        let Entry::Vacant(entry) = self.delivered.entry(id) else { return false };
+        let timeouts = *self.timeouts.get(&node).expect("only open legs are read");
+        let delivered = entry.insert(Delivered::new(node, timeouts, now, now));
+        self.next_timeout = self.next_timeout.min(delivered.deadline);
+        self.credits.received(node, 1, now);
+        true
+    }
+
     pub(super) fn arrived(
         &mut self,
         node: NodeId,
@@ -174,6 +202,9 @@ impl InFlightTable {
         now: Moment,
         step: &mut impl FnMut(Step),
     ) {
+        if self.admit(node, message.id, now) {
+            return step(Step::Deliver(message));
+        }
         self.forget_timed_out(node, &message, now);
         self.credits.received(node, 1, now);
         let timeouts = *self.timeouts.get(&node).expect("only open legs are read");
@@ -219,8 +250,7 @@ impl InFlightTable {
     /// Begins the timeout of a message anew. Returns as [`answered`](Self::answered).
     pub(super) fn touched(&mut self, id: MessageId, now: Moment) -> Option<NodeId> {
         let delivered = self.delivered.get_mut(&id)?;
-        let Timeouts { message, max } = delivered.timeouts;
-        delivered.deadline = (now + message).min(delivered.arrived + max);
+        delivered.deadline = (now + delivered.timeout).min(delivered.deadline_max);
         self.next_timeout = self.next_timeout.min(delivered.deadline);
         match delivered.source {
             Source::Node(node) => Some(node),
@@ -302,9 +332,8 @@ impl InFlightTable {
         if now.since(arrived) > UNNOTICED_WAIT {
             step(Step::Touch(node, message.id));
         }
-        let deadline = now + timeouts.message;
-        self.next_timeout = self.next_timeout.min(deadline);
-        let delivered = Delivered { source: Source::Node(node), arrived, deadline, timeouts };
+        let delivered = Delivered::new(node, timeouts, arrived, now);
+        self.next_timeout = self.next_timeout.min(delivered.deadline);
         if let Some(replaced) = self.delivered.insert(message.id, delivered) {
             debug_assert_eq!(replaced.source, Source::Lost { has_replicas: true });
             self.lost -= 1;

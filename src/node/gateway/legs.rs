@@ -361,6 +361,12 @@ impl Legs {
     ) -> Result<bool, LegError> {
         let Some(leg) = self.legs.get_mut(&id) else { return Ok(false) };
         while output.len() < OUTPUT_BYTES_MAX {
+            let before = output.len();
+            leg.to.wire.pass_messages(output, |it| self.in_flight_table.admit(id, it, now));
+            if output.len() > before {
+                leg.active_at = now;
+                continue;
+            }
             match leg.to.wire.frame()? {
                 Some(Frame::Message(message)) => {
                     leg.active_at = now;
