@@ -35,6 +35,8 @@ fn nobody_acknowledges_alone_after_a_crash_or_before_it_has_reached_its_seed() {
     for node in [&cluster.nodes[0], &new] {
         assert!(is_refused(node));
     }
+    let refused = "New messages are refused until more nodes can store them; 1 message is on";
+    eventually("it is said", || tool(&cluster.nodes[0], "status").1.contains(refused));
 }
 
 #[test]

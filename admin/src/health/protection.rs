@@ -65,7 +65,12 @@ pub(super) fn summary(heard: &[SurveyedNode]) -> String {
     let which = if is_mixed { "Messages without replicas" } else { "New messages" };
     let on_one_disk: u64 = reports.iter().map(|report| report.backlog.only_here).sum();
     let verb = if on_one_disk == 1 { "is" } else { "are" };
-    format!("{which} survive {survived}; {} {verb} on one disk.", counted(on_one_disk, "message"))
+    let stored = format!("{} {verb} on one disk", counted(on_one_disk, "message"));
+    let refuses = |report: &&Report| report.troubles.iter().any(|it| it.kind == Kind::TooFewNodes);
+    if is_replicated && reports.iter().all(refuses) {
+        return format!("New messages are refused until more nodes can store them; {stored}.");
+    }
+    format!("{which} survive {survived}; {stored}.")
 }
 
 /// The troubles of nodes with different values of `-safety`, and of a cluster of two.
