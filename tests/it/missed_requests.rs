@@ -72,6 +72,24 @@ fn a_node_that_returns_creates_empties_and_deletes_what_it_has_missed() {
 }
 
 #[test]
+fn a_new_topic_does_not_get_a_deleted_channel_that_a_frozen_node_still_announces() {
+    if is_reference() {
+        return;
+    }
+    let cluster = Cluster::of(2);
+    let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
+    second.create_channel("t", "c");
+    second.create_channel("t", "d");
+    cluster.wait_until_agreed();
+    second.freeze();
+    assert_eq!(first.post("/cluster/delete?topic=t&channel=d", b"").status, 200);
+    first.post_ok("/pub?topic=t", b"1");
+    eventually("the topic has the other channel", || depths(first) == "c=1");
+    second.thaw();
+    eventually("the node has caught up", || depths(second) == "c=0");
+}
+
+#[test]
 fn what_a_node_has_accepted_since_a_request_stays() {
     if is_reference() {
         return;

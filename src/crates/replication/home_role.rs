@@ -108,7 +108,7 @@ pub struct HomeProgress {
     pub has_in_flight: bool,
     /// About how many bytes of unfinished messages are in no chapter.
     pub unexported_bytes: u64,
-    /// Whether the disk has room to export them while this node keeps its replicas.
+    /// Whether the disk has space to export them while this node keeps its replicas.
     pub can_export: bool,
     /// No message of this node has a higher id.
     pub highest_id: u64,
