@@ -22,9 +22,12 @@ impl<H: Host> Executor<'_, H> {
         if !self.state().homes().shares_ids(&chapter.topic) {
             return;
         }
-        let Some(Place::Replica(replica)) = self.places().get(chapter) else { return };
+        // The replica may still be in its topic, if this node has been its primary for a while.
+        let Some(place) = self.places().get(chapter) else { return };
         // After an error, a repeat may be stored twice. The scrub reports the damage.
-        let Ok(ids) = replica.with_log(|log| RecordIds::read(log, first)) else { return };
+        let Ok(ids) = self.with_log(chapter, &place, |log| RecordIds::read(log, first)) else {
+            return;
+        };
         let topic = ids.last_published().and_then(|at| self.topic_for_ids(&chapter.topic, at));
         if let Some(topic) = topic {
             topic.stored().lock().note_replicated_ids(ids, self.host().now());
