@@ -106,11 +106,8 @@ pub(crate) enum Payload<'a> {
     ConsumersWait,
     /// Only for nodes that have announced [`FITNESS_REVISION`].
     Fitness(Fitness),
-    // All further kinds are only for nodes that have announced [`HELD_TOPICS_REVISION`].
-    /// The topics with homes of which the sender has something. The last such frame follows the
-    /// first one of a stream, and completes the greeting.
-    HeldTopics { topics: Vec<&'a str>, is_last: bool },
-    /// Whether the sender's disk is too full for replicas of retained messages.
+    /// Whether the sender's disk is too full for replicas of retained messages. Only for nodes that
+    /// have announced [`DISK_LOW_REVISION`].
     DiskLow(bool),
 }
 
@@ -182,13 +179,10 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = HELD_TOPICS_REVISION;
+pub(crate) const REVISION: u32 = DISK_LOW_REVISION;
 
-/// The first revision in which a node says which homes must wait for it.
-pub(crate) const HELD_TOPICS_REVISION: u32 = 5;
-
-/// Most of those topics in one frame.
-pub(crate) const TOPICS_PER_FRAME_MAX: usize = 256;
+/// The first revision in which a node says that its disk is nearly full.
+pub(crate) const DISK_LOW_REVISION: u32 = 5;
 
 /// The first revision in which nodes say whether they can be a home.
 pub(crate) const FITNESS_REVISION: u32 = 4;
@@ -202,8 +196,8 @@ pub(crate) const NODES_PER_FRAME_MAX: usize = 32;
 /// The topic of a frame that is about no topic.
 pub(crate) const NODE_TOPIC: &str = "node#ephemeral";
 
-/// The topic of the first frame on a stream: a `NoReplica` whose chapter number is the sender's
-/// [`REVISION`]. No replica has an ephemeral topic.
+/// The topic of the first frame on a stream. Its chapter number is the sender's [`REVISION`], and
+/// its payload has the [held topics](crate::held_topics). No replica has an ephemeral topic.
 pub(crate) const REVISION_TOPIC: &str = "revision#ephemeral";
 
 /// The topic of the only frame that a node sends while its disk hangs, also a `NoReplica`.

@@ -25,6 +25,7 @@
 //! | `events` | the inputs, outputs and configuration of the replicator |
 //! | `forward` | [`Forward`], the way of a publisher's batch to the home of its topic |
 //! | `frame` | the frames between nodes, and the state file |
+//! | `held_topics` | the topics whose homes must wait for a node that returns |
 //! | `home_role` | what a node does for a topic that has a home |
 //! | `known_nodes` | the nodes that have joined, and which of them are still expected |
 //! | `replicator` | [`Replicator`] |
@@ -82,6 +83,7 @@ mod cluster_settings;
 mod events;
 mod forward;
 mod frame;
+mod held_topics;
 mod home_role;
 mod known_nodes;
 mod replicator;

@@ -19,6 +19,7 @@ use crate::events::Output;
 use crate::frame::{
     Frame, FrameError, HANGING_TOPIC, Payload, REVISION_TOPIC, StatusKind, Updates, span,
 };
+use crate::held_topics::HeldTopics;
 
 /// Most bytes of a record: its header, and the greatest length that fits into it. `-max-msg-size`
 /// is no limit here, because it may be higher at the writer, or have been higher when the record
@@ -82,7 +83,7 @@ impl Replicator {
         if *chapter.topic == *REVISION_TOPIC {
             stream.revision = chapter.number;
             self.send_all_nodes(from);
-            self.answer_greeting(now, from);
+            self.node_reached(now, from, &HeldTopics::of_greeting(&payload));
             return Ok(());
         }
         if *chapter.topic == *HANGING_TOPIC {
@@ -182,9 +183,7 @@ impl Replicator {
             Payload::Leaving(is_leaving) => self.receive_leaving(from, is_leaving),
             Payload::Nodes(entries) => self.receive_nodes(now, from, entries)?,
             Payload::Fitness(fitness) => self.receive_fitness(from, fitness),
-            Payload::HeldTopics { topics, is_last } => {
-                self.receive_held_topics(now, from, &topics, is_last)?
-            }
+
             Payload::DiskLow(is_low) => self.receive_disk_low(from, is_low),
             Payload::HasLeft => self.stream_of_frame(from).has_left = true,
             Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,

@@ -20,23 +20,19 @@ impl Replicator {
         self.outputs.push_back(Output::Send { to, frame });
     }
 
-    /// Tells a node which kinds of frames this build knows.
+    /// Tells a node which kinds of frames this build knows, and which homes must wait for this one.
     pub(super) fn announce_revision(&mut self, to: NodeId) {
         if let Ok(topic) = TopicName::new(REVISION_TOPIC) {
             let revision = Chapter { topic, writer: self.me, epoch: 0, number: REVISION };
-            self.send(to, &revision, Payload::NoReplica);
+            let held = self.held_topics(to).encode();
+            let payload = held.as_ref().map_or(Payload::NoReplica, |bytes| Payload::More { bytes });
+            self.send(to, &revision, payload);
         }
     }
 
-    /// Whether there is a stream to `node`, and its first frame has arrived. Frames about chapters
-    /// may follow at once.
+    /// Whether there is a stream to `node`, and its first frame has arrived.
     pub(super) fn is_connected(&self, node: NodeId) -> bool {
         self.streams.get(&node).is_some_and(|stream| stream.revision > 0)
-    }
-
-    /// Whether `node` has also said which homes must wait for it. That takes a round trip longer.
-    pub(super) fn has_greeted(&self, node: NodeId) -> bool {
-        self.streams.get(&node).is_some_and(|stream| stream.is_greeted)
     }
 
     /// Whether there is a stream to `node`, and it knows the frames of this revision.

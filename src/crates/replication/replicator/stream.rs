@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use grapevine_protocol::{Moment, TopicName};
+use grapevine_protocol::Moment;
 use grapevine_storage::Span;
 
 use super::replicate::BYTES_UNDER_WAY_MAX;
@@ -20,10 +20,7 @@ pub(super) struct Stream {
     pub(super) is_silent: bool,
     /// The [revision](crate::frame::REVISION) of frames that the node has announced; 0 until then.
     pub(super) revision: u32,
-    /// Whether the node has completed its greeting.
-    pub(super) is_greeted: bool,
-    /// Until then: the topics that it has named as its own.
-    pub(super) held_topics: BTreeSet<TopicName>,
+
     /// Whether its disk is too full for retained messages, and what it was told of this one.
     pub(super) is_disk_low: bool,
     pub(super) sent_disk_low: bool,
@@ -96,8 +93,7 @@ impl Stream {
         Self {
             epoch,
             revision: 0,
-            is_greeted: false,
-            held_topics: BTreeSet::new(),
+
             is_disk_low: false,
             sent_disk_low: false,
             is_leaving: false,

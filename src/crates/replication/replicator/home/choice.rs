@@ -12,7 +12,7 @@ use grapevine_protocol::{Moment, TopicName};
 
 use super::{MOVE_REST_BYTES_MAX, Phase};
 use crate::Replicator;
-use crate::frame::{FITNESS_REVISION, Fitness, HELD_TOPICS_REVISION, Payload};
+use crate::frame::{DISK_LOW_REVISION, FITNESS_REVISION, Fitness, Payload};
 use crate::replicator::failover::rank_for_topic;
 
 /// A node is out of reach if so many others cannot connect to it. With fewer, publishes go through
@@ -33,7 +33,7 @@ impl Replicator {
         for node in self.nodes_in_reach() {
             let stream = self.streams.get_mut(&node).expect("it is in reach");
             let is_new = std::mem::replace(&mut stream.sent_disk_low, is_low) != is_low;
-            if is_new && stream.revision >= HELD_TOPICS_REVISION {
+            if is_new && stream.revision >= DISK_LOW_REVISION {
                 self.send_about_node(node, Payload::DiskLow(is_low));
             }
         }
@@ -114,7 +114,7 @@ impl Replicator {
         nodes.retain(|node| {
             let stream = &self.streams[node];
             let can_serve = stream.fitness.can_serve && stream.takes_connections;
-            self.has_greeted(*node)
+            self.is_connected(*node)
                 && !stream.is_silent
                 && !self.crash_loops.has(now, *node)
                 && (can_serve || mutant!(ChoosesAnyHome))

@@ -78,7 +78,7 @@ impl Replicator {
     /// Has the caller read the ids for this node's answer.
     pub(super) fn read_ids_for_home(&mut self, topic: &TopicName) {
         let home = self.homes.get(topic).and_then(|home| home.claim).map(|claim| claim.primary);
-        let is_in_reach = home.is_some_and(|home| self.has_greeted(home));
+        let is_in_reach = home.is_some_and(|home| self.is_connected(home));
         let Some(follower) = self.follower_mut(topic).filter(|_| is_in_reach) else { return };
         if *follower.ids() == IdsSent::No {
             *follower.ids() = IdsSent::Reading;
@@ -120,7 +120,7 @@ impl Replicator {
     /// is left to do for now.
     pub(super) fn replicate_ids(&mut self, now: Moment, topic: &TopicName) -> bool {
         let mut nodes = self.available_nodes(now);
-        nodes.retain(|node| self.has_greeted(*node));
+        nodes.retain(|node| self.is_connected(*node));
         if nodes.is_empty() || !self.homes.get(topic).is_some_and(|home| home.is_replicated) {
             return true;
         }

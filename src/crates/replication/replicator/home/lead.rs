@@ -173,7 +173,7 @@ impl Replicator {
     /// The node that was the home before an unused claim of this one, if it is back in reach.
     fn home_to_yield_to(&mut self, topic: &TopicName) -> Option<NodeId> {
         let last = self.leader_mut(topic)?.replaced?;
-        let is_back = self.has_greeted(last.primary) && self.is_alive(last.primary, last.epoch);
+        let is_back = self.is_connected(last.primary) && self.is_alive(last.primary, last.epoch);
         is_back.then_some(last.primary)
     }
 

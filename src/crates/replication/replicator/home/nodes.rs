@@ -7,15 +7,11 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Phase;
-use super::table::REMOTE_HOMES_MAX;
+
 use crate::Replicator;
 use crate::events::{Leaving, Member};
-use crate::frame::{
-    FrameError, HELD_TOPICS_REVISION, HomeStep, Payload, REPLICA_NODES_MAX, TOPICS_PER_FRAME_MAX,
-};
-
-/// Most topics in the greeting of a node: those that it has, and those that others have named.
-const HELD_TOPICS_MAX: usize = 4 * REMOTE_HOMES_MAX;
+use crate::frame::{FrameError, HomeStep, Payload, REPLICA_NODES_MAX};
+use crate::held_topics::HeldTopics;
 
 /// A node to which there is no stream.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +48,7 @@ impl Absence {
 impl Replicator {
     /// The nodes to which this one is connected.
     pub(super) fn nodes_in_reach(&self) -> Vec<NodeId> {
-        self.streams.keys().copied().filter(|node| self.has_greeted(*node)).collect()
+        self.streams.keys().copied().filter(|node| self.is_connected(*node)).collect()
     }
 
     /// The nodes that this one takes for alive, as other nodes are told.
@@ -85,7 +81,7 @@ impl Replicator {
         let mut all = BTreeSet::from_iter(self.living_nodes().into_iter().chain(restored));
         all.remove(&self.me);
         for &node in &all {
-            if !self.has_greeted(node) {
+            if !self.is_connected(node) {
                 self.homes.absence(node, now);
             }
         }
@@ -120,56 +116,23 @@ impl Replicator {
         self.homes.note_change_of_members();
     }
 
-    /// The first frame of a node has arrived on a new stream. Tells it which of its homes must wait
-    /// for this node: those of which this one has something, or knows another claim.
-    pub(in crate::replicator) fn answer_greeting(&mut self, now: Moment, node: NodeId) {
-        if !self.has_revision(node, HELD_TOPICS_REVISION) {
-            return self.node_reached(now, node, |_| true);
-        }
+    /// The topics whose homes at `node` must wait for this node: those of which it has something,
+    /// or knows another claim.
+    pub(in crate::replicator) fn held_topics(&self, node: NodeId) -> HeldTopics {
         let held = self.homes.iter().filter(|(topic, home)| {
             self.has_anything_of(topic, home) || home.claim.is_some_and(|it| it.primary != node)
         });
-        let held = Vec::from_iter(held.map(|(topic, _)| topic.clone()));
-        let mut rest = &held[..];
-        loop {
-            let (some, others) = rest.split_at(rest.len().min(TOPICS_PER_FRAME_MAX));
-            let topics = some.iter().map(|topic| &**topic).collect();
-            self.send_about_node(node, Payload::HeldTopics { topics, is_last: others.is_empty() });
-            if others.is_empty() {
-                return;
-            }
-            rest = others;
-        }
+        HeldTopics::of(held.map(|(topic, _)| topic))
     }
 
-    pub(in crate::replicator) fn receive_held_topics(
+    /// The first frame of a node has arrived on a new stream. It may have been another's home, or
+    /// have messages, so the homes of the `held` topics wait for its answer.
+    pub(in crate::replicator) fn node_reached(
         &mut self,
         now: Moment,
-        from: NodeId,
-        topics: &[&str],
-        is_last: bool,
-    ) -> Result<(), FrameError> {
-        let stream = self.streams.get_mut(&from).expect("the frame has come on it");
-        if stream.is_greeted {
-            return Err(FrameError::OutOfSequence);
-        }
-        if stream.held_topics.len() + topics.len() > HELD_TOPICS_MAX {
-            return Err(FrameError::TooLong);
-        }
-        for topic in topics {
-            stream.held_topics.insert(TopicName::new(*topic).map_err(|_| FrameError::Name)?);
-        }
-        if is_last {
-            let held = std::mem::take(&mut stream.held_topics);
-            self.node_reached(now, from, |topic| held.contains(topic));
-        }
-        Ok(())
-    }
-
-    /// A node has completed its greeting. It may have been another's home, or have messages, so the
-    /// homes of the topics that it `holds` wait for its answer.
-    fn node_reached(&mut self, now: Moment, node: NodeId, holds: impl Fn(&TopicName) -> bool) {
-        self.streams.get_mut(&node).expect("the greeting has come on it").is_greeted = true;
+        node: NodeId,
+        held: &HeldTopics,
+    ) {
         self.homes.end_absence(node);
         if self.is_leaving() {
             self.tell_of_leaving(node);
@@ -179,7 +142,9 @@ impl Replicator {
         for topic in self.homes.topics() {
             self.homes.mark(&topic);
             match self.homes.get_mut(&topic).map(|home| &mut home.phase) {
-                Some(Phase::Leading(_)) if holds(&topic) => self.await_returning(now, &topic, node),
+                Some(Phase::Leading(_)) if held.may_have(&topic) => {
+                    self.await_returning(now, &topic, node)
+                }
                 Some(Phase::Leading(_)) => self.ask_without_waiting(now, &topic, node),
                 Some(Phase::Following(_)) => self.tell(now, &topic, node, HomeStep::Tells),
                 Some(Phase::Asking(Some(wait))) => {

@@ -52,11 +52,11 @@ impl Replicator {
         let stays = |node: &NodeId| self.streams.get(node).is_some_and(|it| !it.is_leaving);
         let may_move = self.nodes_in_reach().iter().any(stays);
         // A node that has just started has no streams yet, and may turn out to be the home.
-        let is_expected = |it: &Member| it.accepts_replicas && !self.has_greeted(it.node);
+        let is_expected = |it: &Member| it.accepts_replicas && !self.is_connected(it.node);
         let expects_streams = self.members.as_ref().is_none_or(|all| all.values().any(is_expected));
         let has_left = |topic: &TopicName, home: &Home| match (&home.phase, home.claim) {
             (Phase::Leading(_), _) => !self.has_anything_of(topic, home) || !may_move,
-            (Phase::Following(follower), Some(claim)) if self.has_greeted(claim.primary) => {
+            (Phase::Following(follower), Some(claim)) if self.is_connected(claim.primary) => {
                 follower.is_confirmed() && self.has_handed_over(topic, home)
             }
             (Phase::Asking(_), _) => !may_move && !expects_streams,

@@ -19,14 +19,14 @@ use crate::frame::{FrameError, HomeStatus, HomeStep, Payload, REPLICA_NODES_MAX}
 impl Replicator {
     /// Sends the claim of a topic to a node.
     pub(super) fn tell(&mut self, now: Moment, topic: &TopicName, to: NodeId, step: HomeStep) {
-        let Some(home) = self.homes.get(topic).filter(|_| self.has_greeted(to)) else { return };
+        let Some(home) = self.homes.get(topic).filter(|_| self.is_connected(to)) else { return };
         let has_members =
             matches!(step, HomeStep::Replies | HomeStep::Works { .. } | HomeStep::Answers { .. });
         let members = if has_members {
             self.living_nodes()
         } else if let Phase::Leading(leader) = &home.phase {
             let is_request = matches!(step, HomeStep::Gathers { .. });
-            let named = leader.awaited().filter(|node| !is_request || !self.has_greeted(*node));
+            let named = leader.awaited().filter(|node| !is_request || !self.is_connected(*node));
             named.take(REPLICA_NODES_MAX).collect()
         } else {
             Vec::new()

@@ -15,7 +15,7 @@ use crate::chapter::Term;
 use crate::home_role::{HomeChange, HomeRole};
 
 /// Most topics whose homes a node keeps track of because other nodes name them.
-pub(super) const REMOTE_HOMES_MAX: usize = 1_000_000;
+const REMOTE_HOMES_MAX: usize = 1_000_000;
 
 /// Most homes that take the last steps of a planned move at once.
 const MOVING_MAX: usize = 48;

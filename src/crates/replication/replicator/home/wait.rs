@@ -120,7 +120,7 @@ impl Replicator {
         let mut awaited = wait.map(|wait| wait.awaited.clone()).unwrap_or_default();
         let timeout = self.home_timeout();
         awaited.retain(|&node, awaited| {
-            if self.has_greeted(node) {
+            if self.is_connected(node) {
                 return now.since(awaited.progress_at) >= timeout;
             }
             let absence = *self.homes.absence(node, now);
