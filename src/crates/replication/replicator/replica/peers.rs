@@ -404,7 +404,10 @@ impl Replica {
     pub(crate) fn lacks(&self, to: NodeId) -> Option<Position> {
         let peer = self.peers.get(&to).filter(|peer| !peer.is_reading && !peer.is_dropping)?;
         let is_behind = peer.has.is_some() && peer.sent.seq < self.end.seq;
-        if !is_behind || self.state_file.is_refused() || !self.is_wanted_at(to) {
+        // The file should name a node before that gets records. But a home must get them from a
+        // full disk too, and if the file lacks it, a crash costs only duplicates.
+        let must_save_first = self.state_file.is_refused() && !self.is_target(to);
+        if !is_behind || must_save_first || !self.is_wanted_at(to) {
             return None;
         }
         (self.sends_finished_to(peer) || self.state.needs_any(peer.sent.seq, self.end.seq))
