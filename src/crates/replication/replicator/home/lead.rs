@@ -280,8 +280,14 @@ impl Replicator {
         }
         if !leader.is_serving {
             let answered_at = *leader.answered_at.get_or_insert(now);
+            // Such a chapter has its own timeout, which may end a moment after this one.
+            let is_catching_up = self
+                .chapters_of(topic)
+                .any(|(_, it)| it.awaits_delivery(now) && it.is_catching_up());
             if !has_chapters
-                && (now.since(answered_at) < timeout || self.give_up_on_primaries(now, topic))
+                && (now.since(answered_at) < timeout
+                    || is_catching_up
+                    || self.give_up_on_primaries(now, topic))
             {
                 let stores = self.homes.get(topic)?.role() == HomeRole::StoresOnly;
                 let role = if stores { HomeRole::StoresOnly } else { HomeRole::Gathers };

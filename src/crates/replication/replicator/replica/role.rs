@@ -307,6 +307,13 @@ impl Replica {
         true
     }
 
+    /// Whether [`begins_delivery`](Self::begins_delivery) waits for the log to grow. That ends by
+    /// itself.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.role.as_primary().is_some_and(|it| it.catching_up.is_some() && !it.is_delivering)
+            && !self.handover().is_suspended()
+    }
+
     /// Notes that the delivery could not start. This node may have another role by now.
     pub(crate) fn note_failed_delivery(&mut self, now: Moment) {
         if let Some(primary) = self.role.as_primary_mut() {
