@@ -59,8 +59,11 @@ impl HomeLedger {
         // Compactions and exports copy messages that were in flight without their ids.
         let late = &self.records[&number];
         let may_lack_id = late.is_compacted || is_own_logs(&late.chapter);
+        // After a partition, a third node may pass the record on before its writer has answered.
+        let is_writer_missing = self.views.missing(*home).any(|node| node == late.writer);
         if *home != to.local_topic()
             || may_lack_id
+            || is_writer_missing
             || self.has_later_without_retry(number)
             || ![number, *retry].iter().all(has_both)
         {
