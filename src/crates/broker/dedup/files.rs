@@ -86,7 +86,7 @@ impl Dedup {
         files.covered.retain(|source, _| is_there(source));
         // A chapter that has left the topic is finished, or another node has it.
         let gone = Vec::from_iter(files.ids.keys().copied().filter(|source| !is_there(source)));
-        for source in gone {
+        for &source in &gone {
             safe.insert(source, Position { seq: u64::MAX, offset: 0 });
         }
         // The files count these lines as the own log's, so they repeat how far that is covered.
@@ -96,6 +96,8 @@ impl Dedup {
         for (source, safe) in safe {
             lines.extend(files.take_line(source, safe, now));
         }
+        // If such a chapter returns, its log is searched again.
+        files.covered.retain(|source, _| !gone.contains(source));
         files.is_new = false;
         files.ids.retain(|_, unsaved| !unsaved.is_empty());
         lines
