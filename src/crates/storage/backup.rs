@@ -16,11 +16,12 @@ use std::path::{Path, PathBuf};
 use parking_lot::MutexGuard;
 use rustix::fs::{FlockOperation, flock, statvfs};
 
+use crate::checked_files;
 use crate::data_path::{DataPath, of_path, remove_dir};
 use crate::device::sync_all;
 use crate::files::{
-    TEMPORARY_SUFFIX, create_dir, if_found, names_in, read_file, remove_file, replace_file,
-    sync_dir,
+    DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, names_in, read_file, remove_file,
+    replace_file, sync_dir,
 };
 use crate::reserve::RESERVE_FILE;
 use crate::snapshot::copy_file;
@@ -169,6 +170,7 @@ impl NewBackup<'_> {
         // These files are replaced whole, and none must be as old as the topics.
         let left_out = [left_out, &[RESERVE_FILE, MANIFEST_FILE]].concat();
         copy_files(data_path.dir(), &self.dir, &left_out)?;
+        checked_files::complete_writes(&DirDisk::new(&self.dir))?;
         copy_files(&data_path.dir().join(STAGING_DIR), &self.dir.join(STAGING_DIR), &[])?;
         data_path.snapshots().copy_growing()?;
         Ok(&self.dir)

@@ -151,6 +151,16 @@ pub(crate) fn repair(disk: &impl Disk) -> io::Result<()> {
     Ok(())
 }
 
+/// Makes each file match its copy, in a folder into which the two were copied one after the other.
+pub(crate) fn complete_writes(disk: &impl Disk) -> io::Result<()> {
+    for file in SmallFile::ALL.into_iter().filter(|file| file.has_checksum()) {
+        if let Compared::DamagedFile(content) = compare(disk, file.name())? {
+            disk.replace(file.name(), &content, false)?;
+        }
+    }
+    Ok(())
+}
+
 fn has_checksum(name: &str) -> bool {
     SmallFile::ALL.iter().any(|file| file.has_checksum() && file.name() == name)
 }

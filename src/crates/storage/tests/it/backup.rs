@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use grapevine_storage::{BackupError, DataPath, Disk as _};
+use grapevine_storage::{BackupError, DataPath, Disk as _, SmallFile};
 use tempfile::TempDir;
 
 const FIRST: &str = "00000000000000000000.seg";
@@ -184,4 +184,17 @@ fn a_backup_on_which_a_node_runs_or_has_run_is_not_replaced() {
     assert!(matches!(data_path.begin_backup(), Err(BackupError::Foreign(_))));
     assert!(matches!(data_path.remove_backup(), Err(BackupError::Foreign(_))));
     assert_unchanged(&data_path.backup_dir());
+}
+
+#[test]
+fn a_small_file_that_is_being_replaced_is_whole_in_the_backup() {
+    let (folder, data_path) = data_path();
+    let file = SmallFile::GossipNames;
+    data_path.small_files().save(file, "old\n", true);
+    data_path.small_files().save(file, "new\n", true);
+    // The copy with the checksum is replaced first.
+    fs::write(folder.path().join(file.name()), "old\n").unwrap();
+    let backup = DataPath::open(back_up(&data_path, || ())).unwrap();
+    assert_eq!(backup.small_files().fault(file).unwrap(), None);
+    assert_eq!(fs::read(backup.dir().join(file.name())).unwrap(), b"new\n");
 }
