@@ -32,8 +32,18 @@ pub(super) struct StoredMeanwhile {
     by_id: FxHashMap<u128, (Source, RecordId)>,
     /// Whether a channel has `in_order`.
     is_ordered: bool,
-    /// By key: the repeats that no other late message follows, each with its wall time.
-    found: BTreeMap<Option<u32>, Vec<(i64, LateRepeat)>>,
+    /// The late messages of each key. Chapters are attached side by side, so they come in any order.
+    found: BTreeMap<Option<u32>, LateOfKey>,
+}
+
+/// The place of a late message among those of its key: its wall time, and its record.
+type Turn = (i64, u64);
+
+#[derive(Debug, Default)]
+struct LateOfKey {
+    repeats: BTreeMap<(Turn, ChapterName), LateRepeat>,
+    /// The last message that has no retry. Only channels with `in_order` need it.
+    last_other: Option<Turn>,
 }
 
 /// Most ids that are noted. Retries come soon after a failover, so later ones are left out.
@@ -64,6 +74,7 @@ impl StoredMeanwhile {
         window: i64,
     ) {
         for late in records {
+            let turn = (late.wall, late.seq);
             let stored = self.by_id.get(&late.id);
             let age = stored.map(|(_, stored)| stored.wall.saturating_sub(late.wall));
             if let Some((source, stored)) =
@@ -71,19 +82,46 @@ impl StoredMeanwhile {
             {
                 let repeat =
                     LateRepeat { late: (chapter, late.seq), stored: (*source, stored.seq) };
-                self.found.entry(late.key).or_default().push((late.wall, repeat));
+                self.found.entry(late.key).or_default().repeats.insert((turn, chapter), repeat);
             } else if self.is_ordered
                 && age != Some(0)
-                && let Some(found) = self.found.get_mut(&late.key)
+                && (self.found.len() < IDS_MAX || self.found.contains_key(&late.key))
             {
-                found.retain(|(wall, _)| *wall > late.wall);
+                let last = &mut self.found.entry(late.key).or_default().last_other;
+                *last = (*last).max(Some(turn));
             }
         }
     }
 
-    /// The repeats of each key, in the order of their arrival.
+    /// The repeats of each key that no other late message follows, oldest first.
     pub(super) fn take_found(&mut self) -> Vec<Vec<LateRepeat>> {
         let by_key = std::mem::take(&mut self.found).into_values();
-        by_key.map(|found| found.into_iter().map(|(_, repeat)| repeat).collect()).collect()
+        let last_repeats = by_key.map(|LateOfKey { repeats, last_other }| {
+            let last = repeats.into_iter().filter(|((turn, _), _)| Some(*turn) > last_other);
+            Vec::from_iter(last.map(|(_, repeat)| repeat))
+        });
+        last_repeats.filter(|repeats| !repeats.is_empty()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeat_stays_before_a_later_message_of_its_key_in_whatever_order_they_arrive() {
+        let chapter = ChapterName { writer: 1, epoch: 1, number: 1 };
+        let record = |id, wall| RecordId { seq: 0, wall, id, key: Some(5) };
+        for arrivals in [[1, 2, 3], [2, 1, 3], [3, 2, 1]] {
+            let mut meanwhile = StoredMeanwhile::default();
+            meanwhile.set_ordered(true);
+            meanwhile.note(None, RecordId { seq: 1, ..record(1, 50) });
+            meanwhile.note(None, RecordId { seq: 3, ..record(3, 50) });
+            for id in arrivals {
+                meanwhile.check(chapter, &[record(id, id as i64)].into(), 100);
+            }
+            let third = LateRepeat { late: (chapter, 0), stored: (None, 3) };
+            assert_eq!(meanwhile.take_found(), [[third]], "{arrivals:?}");
+        }
     }
 }
