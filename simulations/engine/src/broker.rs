@@ -140,6 +140,8 @@ pub(crate) struct Host {
     pub(crate) publishers: Publishers,
     /// Work on replicas that waits for the disk. All later outputs wait behind it.
     pub(crate) io_batch: Vec<Vec<grapevine_replication::Output>>,
+    /// Such work that hangs. Only the outputs of its topic wait behind it.
+    pub(crate) hanging_jobs: Vec<Vec<grapevine_replication::Output>>,
     /// The finished messages in answers that wait behind other outputs.
     pub(crate) answers: BTreeMap<Chapter, streams::FinishedRanges>,
     /// Answers that have come while outputs waited. They reach the topics behind those outputs.

@@ -256,6 +256,7 @@ fn broken(trouble: DiskTrouble) -> String {
         }
         DiskTrouble::Full => "is full".into(),
         DiskTrouble::Hangs => "hangs".into(),
+        DiskTrouble::TopicHangs => "hangs for one topic".into(),
         DiskTrouble::Torn(_) => "may tear writes".into(),
         DiskTrouble::FsyncLies => "ignores fsync".into(),
         DiskTrouble::Rot => "flips bits and zeroes blocks".into(),

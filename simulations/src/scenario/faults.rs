@@ -256,6 +256,7 @@ fn disk(of: &Key<'_>, node: usize) -> Checked<Fault> {
         of.get("torn").draw().map(DiskTrouble::Torn),
         flag("full", DiskTrouble::Full),
         flag("hangs", DiskTrouble::Hangs),
+        flag("topic_hangs", DiskTrouble::TopicHangs),
         flag("fsync_lies", DiskTrouble::FsyncLies),
         flag("fsync_fails", DiskTrouble::FsyncFails),
         flag("rot", DiskTrouble::Rot),
@@ -263,8 +264,8 @@ fn disk(of: &Key<'_>, node: usize) -> Checked<Fault> {
     match Vec::from_iter(troubles.into_iter().flatten())[..] {
         [trouble] => Ok(Fault::Disk { node, trouble }),
         _ => of.refuse(
-            "set one of latency, full = true, hangs = true, torn, fsync_lies = true, \
-             fsync_fails = true, rot = true",
+            "set one of latency, full = true, hangs = true, topic_hangs = true, torn, \
+             fsync_lies = true, fsync_fails = true, rot = true",
         ),
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use grapevine_broker::Role as PartRole;
 use grapevine_hooks::mutant;
+use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, HomeRole, Role};
 
 use crate::{Executor, Host, HostedTopic as _};
@@ -68,6 +69,8 @@ impl<H: Host> Executor<'_, H> {
                 jobs.push(BackgroundJob(work(Chapter::of(topic.name(), name))));
             }
         }
+        // An output of a blocked topic is still being carried out.
+        jobs.retain(|job| !self.host().replicator().is_blocked(job.topic()));
         // Jobs run side by side, so a chapter gets one at a time.
         jobs.sort_by(|a, b| a.chapter().cmp(b.chapter()));
         jobs.dedup_by(|a, b| a.chapter() == b.chapter());
@@ -120,6 +123,11 @@ impl<H: Host> Executor<'_, H> {
 }
 
 impl BackgroundJob {
+    /// The topic whose files it works on.
+    pub const fn topic(&self) -> &TopicName {
+        &self.chapter().topic
+    }
+
     const fn chapter(&self) -> &Chapter {
         let (Work::Restore(chapter)
         | Work::Close(chapter)

@@ -236,7 +236,7 @@ impl<H: Host> Executor<'_, H> {
             let is_open = report.finished < report.records;
             report.role == Role::Primary && is_open && report.replica_nodes.values().any(has_all)
         });
-        !can_hand_over && !replicator.has_work()
+        !can_hand_over && replicator.has_no_outputs()
     }
 }
 

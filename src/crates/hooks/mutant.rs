@@ -354,6 +354,8 @@ mutants! {
         "a late message is delivered, although its home has stored the retry",
     S04 DrainRecallsLongJobs Sick
         "a home that drains takes messages away from consumers that are still in time",
+    S05 StreamWaitsForBlockedTopic Sick
+        "a write that hangs at a replica stops the records of all topics",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

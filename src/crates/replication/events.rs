@@ -317,7 +317,8 @@ impl Input<'_> {
     }
 }
 
-/// Work for the caller, which must carry out all outputs in order.
+/// Work for the caller, which must carry out all outputs in order. If one hangs, the caller may
+/// [block its topic](crate::Replicator::block_topic) and go on.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Output {
     /// Send a frame on the current stream to `to`, never on a later one.

@@ -109,6 +109,9 @@ pub(crate) enum Payload<'a> {
     /// Whether the sender's disk is too full for replicas of retained messages. Only for nodes that
     /// have announced [`DISK_LOW_REVISION`].
     DiskLow(bool),
+    /// Other frames, each of which counts as if it had come alone. Only for nodes that have
+    /// announced [`BUNDLE_REVISION`].
+    Bundle(Vec<&'a [u8]>),
 }
 
 /// How well the sender would do as a home.
@@ -179,7 +182,10 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = DISK_LOW_REVISION;
+pub(crate) const REVISION: u32 = BUNDLE_REVISION;
+
+/// The first revision in which one frame carries those of many topics.
+pub(crate) const BUNDLE_REVISION: u32 = 6;
 
 /// The first revision in which a node says that its disk is nearly full.
 pub(crate) const DISK_LOW_REVISION: u32 = 5;
@@ -194,7 +200,7 @@ pub(crate) const NODES_REVISION: u32 = 3;
 pub(crate) const NODES_PER_FRAME_MAX: usize = 32;
 
 /// The topic of a frame that is about no topic.
-pub(crate) const NODE_TOPIC: &str = "node#ephemeral";
+const NODE_TOPIC: &str = "node#ephemeral";
 
 /// The topic of the first frame on a stream. Its chapter number is the sender's [`REVISION`], and
 /// its payload has the [held topics](crate::held_topics). No replica has an ephemeral topic.
@@ -315,6 +321,27 @@ impl<'a> Frame<'a> {
         Self { seen, chapter, payload }
     }
 
+    /// A frame that is about no topic.
+    pub(crate) const fn about_node(seen: u64, payload: Payload<'a>) -> Self {
+        let chapter = WireChapter { topic: NODE_TOPIC, writer: NodeId(0), epoch: 0, number: 0 };
+        Self { seen, chapter, payload }
+    }
+
+    /// A frame that only counts, and says how many frames its sender has processed.
+    pub(crate) fn empty(seen: u64) -> Vec<u8> {
+        Self::about_node(seen, Payload::NoReplica).encode()
+    }
+
+    /// One frame that carries all of `frames`.
+    pub(crate) fn bundle(frames: &[Vec<u8>]) -> Vec<u8> {
+        Frame::about_node(0, Payload::Bundle(frames.iter().map(Vec::as_slice).collect())).encode()
+    }
+
+    /// Whether an encoded frame is about this topic.
+    pub(crate) fn is_about(frame: &[u8], topic: &str) -> bool {
+        Frame::decode(frame).is_ok_and(|frame| frame.chapter.topic == topic)
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         codec::encode(self)
     }
@@ -324,12 +351,21 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// The chapter of a frame that answers a request for a status; `None` for other frames. The
-/// simulator uses it to check failovers.
-pub fn answered_chapter(frame: &[u8]) -> Option<Chapter> {
-    let Frame { chapter, payload, .. } = Frame::decode(frame).ok()?;
-    matches!(payload, Payload::Status { kind: StatusKind::Answer, .. })
-        .then(|| chapter.chapter().ok())?
+/// The frames that a frame carries, or else that frame itself.
+pub(crate) fn frames_in(frame: &[u8]) -> Vec<&[u8]> {
+    match Frame::decode(frame) {
+        Ok(Frame { payload: Payload::Bundle(frames), .. }) => frames,
+        _ => vec![frame],
+    }
+}
+
+/// The chapters for which a frame answers a request for a status. The simulator uses them to check
+/// failovers.
+pub fn answered_chapters(frame: &[u8]) -> Vec<Chapter> {
+    let frames = frames_in(frame).into_iter().filter_map(|frame| Frame::decode(frame).ok());
+    let answers =
+        frames.filter(|it| matches!(it.payload, Payload::Status { kind: StatusKind::Answer, .. }));
+    answers.filter_map(|frame| frame.chapter.chapter().ok()).collect()
 }
 
 impl WireChapter<'_> {

@@ -55,6 +55,8 @@
 //! | `diverge` | noticing two histories under one chapter's name |
 //! | `settings` | replication factors, and the frames that carry settings |
 //! | `idle` | leaving idle replicas out of the regular rounds |
+//! | `output_queue`, `blocked` | the order of outputs, and topics whose disk work hangs |
+//! | `bundles` | sending the frames of many topics in one |
 //! | `io_batch` | which outputs may be carried out in parallel |
 //! | `report` | reports and metrics for operators |
 //!
@@ -108,7 +110,7 @@ pub use cluster_settings::{
 };
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use forward::{Arrival, FORWARD_WAIT_MAX, Forward, ForwardAnswer, ForwardStep, Peers};
-pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapter};
+pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapters};
 pub use home_role::{HomeChange, HomeProgress, HomeReport, HomeRole, PendingAction, Route};
 pub use replicator::Replicator;
 pub use salvage::{SalvageFiles, SalvageJob, SalvageRest, Salvaged};

@@ -4,6 +4,10 @@
 //! The submodules add the rest; the table in the package's documentation lists them.
 
 pub(crate) mod attempts;
+pub(crate) mod blocked;
+#[cfg(test)]
+mod blocked_tests;
+pub(crate) mod bundles;
 #[cfg(test)]
 mod case_tests;
 pub(crate) mod cluster_size;
@@ -29,6 +33,7 @@ pub(crate) mod io_batch;
 pub(crate) mod leave;
 #[cfg(test)]
 mod model_tests;
+pub(crate) mod output_queue;
 pub(crate) mod primary;
 pub(crate) mod publish;
 pub(crate) mod receive;
@@ -53,12 +58,15 @@ use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{BACKLOG, Position, Ranges};
 
+use self::blocked::Unwritten;
+use self::bundles::Bundles;
 use self::crash_loops::CrashLoops;
 use self::diverge::Diverged;
 use self::hanging::Hanging;
 use self::home::Homes;
 use self::idle::ActiveSet;
 use self::io_batch::IO_BATCH_JOBS_MAX;
+use self::output_queue::OutputQueue;
 use self::replica::{Joined, Replica, Role};
 use self::replica_map::ReplicaMap;
 use self::replicate::RateLimiter;
@@ -95,8 +103,7 @@ pub struct Replicator {
     hanging: Hanging,
     repair_limiter: RateLimiter,
     streams: BTreeMap<NodeId, Stream>,
-    /// Number of unfinished writes of records from closed streams, by sender.
-    lost_writes: BTreeMap<NodeId, usize>,
+    unwritten: Unwritten,
     replicas: ReplicaMap,
     /// The chapters that this node writes.
     open: BTreeSet<Chapter>,
@@ -122,7 +129,8 @@ pub struct Replicator {
     /// Whether this node drains, and other nodes have all that it had.
     is_drained: bool,
     chapters_begun: u32,
-    outputs: VecDeque<Output>,
+    outputs: OutputQueue,
+    bundles: Bundles,
     metrics: Metrics,
     next_round: Moment,
 }
@@ -154,7 +162,7 @@ impl Replicator {
             hanging: Hanging::default(),
             repair_limiter: RateLimiter::new(config.repair_rate),
             streams: BTreeMap::new(),
-            lost_writes: BTreeMap::new(),
+            unwritten: Unwritten::default(),
             replicas: ReplicaMap::default(),
             open: BTreeSet::new(),
             awaiting_durability: BTreeSet::new(),
@@ -171,7 +179,8 @@ impl Replicator {
             leaving_since: Moment::default(),
             is_drained: false,
             chapters_begun: 0,
-            outputs: VecDeque::new(),
+            outputs: OutputQueue::default(),
+            bundles: Bundles::default(),
             metrics: Metrics::default(),
             next_round: Moment::default(),
         }
@@ -267,11 +276,6 @@ impl Replicator {
         self.start_delivery(now, chapter);
     }
 
-    /// The next piece of work, if there is any.
-    pub fn poll(&mut self) -> Option<Output> {
-        self.outputs.pop_front()
-    }
-
     /// When to pass in [`Input::Wake`]; `None`: there is nothing to wait for.
     pub fn next_wake(&self, now: Moment) -> Option<Moment> {
         let is_waiting = |chapter: &Chapter| {
@@ -321,7 +325,7 @@ impl Replicator {
         let horizon = self.config.repair_after.max(self.config.forget_after);
         let is_recent = |since: Moment| now.since(since) < horizon;
         self.gone.retain(|node, since| !is_back(node) && is_recent(*since));
-        self.lost_writes.retain(|_, writes| *writes > 0);
+        self.unwritten.forget_idle_nodes();
         self.crash_loops.retain(|node| streams.contains_key(node) || self.gone.contains_key(node));
         self.note_joins(&members);
         self.note_members(now, &members);
@@ -360,9 +364,9 @@ impl Replicator {
     fn stream_lost(&mut self, now: Moment, node: NodeId) {
         let Some(stream) = self.streams.remove(&node) else { return };
         self.active.insert_all();
-        *self.lost_writes.entry(node).or_default() += stream.writes();
         // Frames for this stream must not go to the next one.
-        self.outputs.retain(|output| !matches!(output, Output::Send { to, .. } if *to == node));
+        self.outputs.drop_frames(node);
+        self.bundles.drop_frames(node);
         self.node_lost(now, node, stream.has_left);
         self.gone.entry(node).or_insert(now);
         if stream.is_leaving {
@@ -470,7 +474,12 @@ impl Replicator {
 
     /// Whether the caller has outputs to carry out.
     pub fn has_work(&self) -> bool {
-        !self.outputs.is_empty()
+        !self.outputs.ready().is_empty() || !self.bundles.is_empty()
+    }
+
+    /// Whether the caller has got all outputs, also those of blocked topics.
+    pub fn has_no_outputs(&self) -> bool {
+        !self.has_work() && !self.outputs.has_blocked_topics()
     }
 
     /// Joins `updates` into a chapter's state. Changes are sent to other nodes later.
@@ -525,7 +534,7 @@ impl Replicator {
             matches!(output, Output::Save { .. }) && output.chapter() == Some(chapter)
         };
         if let Some(Output::Save { is_durable: was_durable, .. }) =
-            self.outputs.pop_back_if(is_replaced)
+            self.outputs.of_topic(&chapter.topic).pop_back_if(is_replaced)
         {
             is_durable |= was_durable;
         }
@@ -552,9 +561,9 @@ impl Replicator {
             Output::Read { chapter: of, .. } | Output::Write { chapter: of, .. } => of == chapter,
             _ => false,
         };
-        let outputs = std::mem::take(&mut self.outputs).into_iter();
-        let (refused, others): (VecDeque<_>, VecDeque<_>) = outputs.partition(relies_on_it);
-        self.outputs = others;
+        let queue = self.outputs.of_topic(&chapter.topic);
+        let (refused, others): (VecDeque<_>, _) = queue.drain(..).partition(relies_on_it);
+        *queue = others;
         for output in refused {
             match output {
                 Output::Read { to, from, .. } => self.read(now, chapter, to, from, None),

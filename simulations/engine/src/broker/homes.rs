@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_replication::Chapter;
 
 pub(crate) use self::flights::Flights;
-pub(crate) use self::progress::Progress;
+pub(crate) use self::progress::{HANGING_TOPIC, Progress};
 pub(crate) use self::reach::{HomeViews, Observed, Reach};
 use super::replication::is_own_logs;
 use super::{LocalTopic, Subscription};

@@ -17,8 +17,8 @@ pub(crate) type FinishedRanges = BTreeMap<ChannelName, Ranges>;
 #[derive(Debug)]
 pub(crate) struct SentFrame {
     pub(crate) bytes: Vec<u8>,
-    /// For an answer about a chapter: the finished messages that its sender knew.
-    pub(crate) known: Option<(Chapter, FinishedRanges)>,
+    /// For each answer about a chapter: the finished messages that its sender knew.
+    pub(crate) known: Vec<(Chapter, FinishedRanges)>,
 }
 
 /// One direction of a stream.

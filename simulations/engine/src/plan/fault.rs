@@ -284,6 +284,8 @@ pub enum DiskTrouble {
     Full,
     /// The writes of a broker with replicas or homes do not return.
     Hangs,
+    /// The same for its work on the replicas of the first topic alone.
+    TopicHangs,
     /// Probability that a power failure leaves half of a write.
     Torn(f64),
     /// fsync succeeds, but nothing is durable.

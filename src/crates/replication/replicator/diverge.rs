@@ -101,7 +101,7 @@ impl Replicator {
         self.open.remove(chapter);
         self.unsent_updates.remove(chapter);
         // What other nodes have stored under this name may be other messages.
-        for output in &mut self.outputs {
+        for output in self.outputs.of_topic(&chapter.topic) {
             if let Output::Acknowledge { chapter: of, replicas, .. } = output
                 && of == chapter
             {

@@ -77,7 +77,8 @@ impl Output {
 
 impl Replicator {
     /// Takes the outputs that may be carried out beside `first`, which [`poll`](Self::poll) has
-    /// just returned. All must be done before the next poll.
+    /// just returned. All must be done before the next poll, unless their topics are
+    /// [blocked](Self::block_topic).
     ///
     /// Each of at most `jobs_max` jobs is for another chapter. A job is one output, or writes in a
     /// row, which one sync can serve.
@@ -88,9 +89,9 @@ impl Replicator {
         // A newer state may pass the outputs that only read.
         let mut saves_only = BTreeSet::new();
         let is_write = |output: &Output| matches!(output, Output::Write { .. });
-        for output in std::mem::take(&mut self.outputs) {
+        for output in std::mem::take(self.outputs.ready_mut()) {
             let Some(chapter) = output.chapter().filter(|it| !closed.contains(*it)).cloned() else {
-                self.outputs.push_back(output);
+                self.outputs.ready_mut().push_back(output);
                 continue;
             };
             let may_join = match jobs.get(&chapter) {
@@ -111,7 +112,7 @@ impl Replicator {
                 let needs_no_state =
                     matches!(output, Output::Read { .. } | Output::Acknowledge { .. });
                 if needs_no_state { &mut saves_only } else { &mut closed }.insert(chapter);
-                self.outputs.push_back(output);
+                self.outputs.ready_mut().push_back(output);
             }
         }
         jobs.into_values().collect()
@@ -140,8 +141,16 @@ mod tests {
         let send = || Output::Send { to: NodeId(2), frame: vec![] };
         let end = || Output::End(chapter(3));
         let mut core = Replicator::new(NodeId(1), 1, Config::default());
-        core.outputs.extend([send(), save(1), save(2), end(), save(3), save(4), save(5)]);
+        core.outputs.ready_mut().extend([
+            send(),
+            save(1),
+            save(2),
+            end(),
+            save(3),
+            save(4),
+            save(5),
+        ]);
         assert_eq!(core.io_batch(save(1), 3), [[save(1)], [save(2)], [save(4)]]);
-        assert_eq!(core.outputs, [send(), save(1), end(), save(3), save(5)]);
+        assert_eq!(*core.outputs.ready(), [send(), save(1), end(), save(3), save(5)]);
     }
 }

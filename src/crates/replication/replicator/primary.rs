@@ -84,7 +84,8 @@ impl Replicator {
         let in_reach: Vec<NodeId> = in_reach.copied().collect();
         for &node in &in_reach {
             self.send_status(now, node, chapter, StatusKind::Ask);
-            self.replicas[chapter].await_answer(node, self.streams[&node].sent);
+            let frame = self.last_frame(node, &chapter.topic);
+            self.replicas[chapter].await_answer(node, frame);
         }
         !in_reach.is_empty()
     }

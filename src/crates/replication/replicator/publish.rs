@@ -17,6 +17,7 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Position, Ranges};
 
 use super::Replicator;
+use super::blocked::UNSENT;
 use super::ending::Occasion;
 use super::home::Target;
 use super::replica::{Promise, Replica};
@@ -218,9 +219,12 @@ impl Replicator {
         self.awaiting_durability
             .retain(|chapter| replicas.get(chapter).is_some_and(Replica::has_waiting_publishers));
         let chapters = Vec::from_iter(self.awaiting_durability.iter().cloned());
-        for (node, since) in chapters.iter().flat_map(|chapter| replicas[chapter].late_peers()) {
+        let late = chapters.iter().flat_map(|chapter| replicas[chapter].late_peers());
+        // A topic that is blocked at either end says nothing about the node.
+        for (node, frame, since) in late.filter(|(_, frame, _)| *frame != UNSENT) {
             if let Some(stream) = self.streams.get_mut(&node)
                 && !stream.is_silent
+                && stream.peer_processed < frame
                 && now.since(since.max(stream.received_at)) >= self.config.replication_timeout
             {
                 stream.is_silent = true;

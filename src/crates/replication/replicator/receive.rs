@@ -51,7 +51,7 @@ impl Replicator {
         let Some(stream) = self.streams.get_mut(&from) else { return };
         stream.received_at = now;
         stream.is_silent = false;
-        if let Err(error) = self.handle_frame(now, from, bytes) {
+        if let Err(error) = self.handle_frames(now, from, bytes) {
             self.stream_lost(now, from);
             self.outputs.push_back(Output::Close { node: from, reason: error.to_string() });
         }
@@ -62,15 +62,38 @@ impl Replicator {
         self.streams.get_mut(&from).expect("a stream ends only between two frames")
     }
 
-    fn handle_frame(&mut self, now: Moment, from: NodeId, bytes: &[u8]) -> Result<(), FrameError> {
-        let Frame { seen, chapter, payload } = Frame::decode(bytes)?;
+    /// Handles a frame, or each frame of a bundle.
+    fn handle_frames(&mut self, now: Moment, from: NodeId, bytes: &[u8]) -> Result<(), FrameError> {
+        let frames = match Frame::decode(bytes)? {
+            Frame { payload: Payload::Bundle(frames), .. } => frames,
+            frame => return self.handle_frame(now, from, frame),
+        };
+        for frame in frames {
+            if !self.streams.contains_key(&from) {
+                break;
+            }
+            self.handle_frame(now, from, Frame::decode(frame)?)?;
+            if self.homes.has_marked() {
+                self.review_homes(now);
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_frame(
+        &mut self,
+        now: Moment,
+        from: NodeId,
+        frame: Frame<'_>,
+    ) -> Result<(), FrameError> {
+        let Frame { seen, chapter, payload } = frame;
         let chapter = chapter.chapter()?;
         self.active.insert(&chapter);
         self.homes.mark_if_unsettled(&chapter.topic);
+        self.stream_of_frame(from).read += 1;
+        self.count_as_processed(from);
         let stream = self.stream_of_frame(from);
-        stream.read += 1;
         stream.asked_since = None;
-        stream.count_as_processed();
         stream.peer_processed = stream.peer_processed.max(seen);
         if stream.run.is_some() && !matches!(payload, Payload::More { .. }) {
             return Err(FrameError::OutOfSequence);
@@ -167,6 +190,7 @@ impl Replicator {
             }
             Payload::Missing { first } => self.receive_missing(now, from, &chapter, first.into()),
             Payload::FailbackRequest => self.receive_failback_request(now, from, &chapter),
+            Payload::Bundle(_) => return Err(FrameError::OutOfSequence),
             about_nodes => self.handle_node_payload(now, from, about_nodes)?,
         }
         Ok(())
@@ -330,7 +354,13 @@ impl Replicator {
             // After a crash the state file must show the skipped records as finished.
             self.save(&chapter, true);
         }
-        self.stream_of_frame(from).begin_write();
+        // The frame with these records counts as processed only after the write.
+        let stream = self.stream_of_frame(from);
+        stream.processed = stream.processed.min(stream.read - 1);
+        self.unwritten.begin(from, &chapter.topic, bytes.len());
+        if self.is_blocked(&chapter.topic) {
+            self.confirm_arrival(from);
+        }
         self.outputs.push_back(Output::Write { chapter, from, after, span, bytes });
     }
 
@@ -343,14 +373,8 @@ impl Replicator {
         end: Position,
         is_written: bool,
     ) {
-        match self.lost_writes.get_mut(&from).filter(|writes| **writes > 0) {
-            Some(writes) => *writes -= 1, // from an earlier stream
-            None => {
-                if let Some(stream) = self.streams.get_mut(&from) {
-                    stream.end_write();
-                }
-            }
-        }
+        self.unwritten.end(from, &chapter.topic);
+        self.count_as_processed(from);
         // The replica may have been removed during the write.
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         replica.note_written(end, is_written);

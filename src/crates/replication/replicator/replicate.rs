@@ -16,7 +16,8 @@ use crate::frame::{PIECE_BYTES_MAX, Payload};
 /// Most bytes of records that are read and sent at a time, unless one record is longer.
 pub const SPAN_BYTES_MAX: usize = 256 * 1024;
 
-/// Most bytes of unconfirmed records on the way to one node. Above that, publishers wait.
+/// Most bytes of unconfirmed records on the way to one node, and also of one chapter that waits
+/// there for its disk. Above that, publishers wait.
 pub const BYTES_UNDER_WAY_MAX: usize = 4 * 1024 * 1024;
 
 /// Limits the bytes that repairs send.
@@ -93,7 +94,8 @@ impl Replicator {
             // A replica may have been removed while it waited here.
             let Some(replica) = self.replicas.get_mut(&chapter) else { continue };
             let Some(from) = replica.begin_read(to) else { continue };
-            reads += 1;
+            // Nobody knows when a blocked topic is read, so no group waits for it.
+            reads += usize::from(!self.outputs.is_blocked(&chapter.topic));
             self.outputs.push_back(Output::Read { chapter, to, from });
         }
         stream.begin_group(reads);
@@ -143,7 +145,7 @@ impl Replicator {
             [] => Payload::Unreadable { index_base, first, end },
             bytes => Payload::Records { index_base, first, end, bytes },
         });
-        let sent = self.streams.get(&to).map_or(0, |stream| stream.sent);
+        let sent = self.last_frame(to, &chapter.topic);
         let replica = &mut self.replicas[chapter];
         replica.note_sent(to, span, bytes, sent);
         let is_repair = replica.is_repair_at(to);

@@ -9,12 +9,17 @@ use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{Frame, NODE_TOPIC, Payload, REVISION, REVISION_TOPIC, StatusKind};
+use crate::frame::{Frame, Payload, REVISION, REVISION_TOPIC, StatusKind};
 
 impl Replicator {
     /// Sends one frame, if there is a stream.
     pub(super) fn send(&mut self, to: NodeId, chapter: &Chapter, payload: Payload<'_>) {
         let Some(stream) = self.streams.get_mut(&to) else { return };
+        if self.outputs.is_blocked(&chapter.topic) {
+            let frame = Frame::new(0, chapter, payload).encode();
+            self.outputs.of_topic(&chapter.topic).push_back(Output::Send { to, frame });
+            return self.confirm_arrival(to);
+        }
         stream.sent += 1;
         let frame = Frame::new(stream.processed, chapter, payload).encode();
         self.outputs.push_back(Output::Send { to, frame });
@@ -42,8 +47,10 @@ impl Replicator {
 
     /// Sends a frame that is about no topic.
     pub(super) fn send_about_node(&mut self, to: NodeId, payload: Payload<'_>) {
-        let topic = TopicName::new(NODE_TOPIC).expect("the name is valid");
-        self.send(to, &Chapter { topic, writer: NodeId(0), epoch: 0, number: 0 }, payload);
+        let Some(stream) = self.streams.get_mut(&to) else { return };
+        stream.sent += 1;
+        let frame = Frame::about_node(stream.processed, payload).encode();
+        self.outputs.push_back(Output::Send { to, frame });
     }
 
     /// Sends the part of the state that `to` lacks, or all of it with `is_whole`.

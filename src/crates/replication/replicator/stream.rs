@@ -40,10 +40,9 @@ pub(super) struct Stream {
     pub(super) read: u64,
     /// Since when a request waits for any frame of the other node.
     pub(super) asked_since: Option<Moment>,
-    /// Number of frames that are processed: all their records are written.
+    /// Number of frames that are processed: their records are written, or their topic is
+    /// [blocked](super::blocked).
     pub(super) processed: u64,
-    /// Number of unfinished writes of records from this stream.
-    writing: usize,
     /// When the other node last reported that it cannot write.
     pub(super) full_at: Option<Moment>,
     /// Number of this node's frames that the other node has processed.
@@ -105,7 +104,6 @@ impl Stream {
             read: 0,
             asked_since: None,
             processed: 0,
-            writing: 0,
             full_at: None,
             received_at: Moment::default(),
             is_silent: false,
@@ -153,30 +151,8 @@ impl Stream {
         self.full_at.is_some_and(|at| now.since(at) < FULL_PERIOD)
     }
 
-    /// Number of unfinished writes.
-    pub(super) const fn writes(&self) -> usize {
-        self.writing
-    }
-
-    /// Notes that a write of records from this stream has begun.
-    pub(super) const fn begin_write(&mut self) {
-        // The frame with these records counts as processed only after the write.
-        if self.writing == 0 {
-            self.processed = self.read - 1;
-        }
-        self.writing += 1;
-    }
-
-    /// Notes that a write has ended, successful or not.
-    pub(super) fn end_write(&mut self) {
-        self.writing = self.writing.saturating_sub(1);
-        self.count_as_processed();
-    }
-
-    /// Counts all frames read as processed, unless a write is unfinished.
-    pub(super) const fn count_as_processed(&mut self) {
-        if self.writing == 0 {
-            self.processed = self.read;
-        }
+    /// Lets new groups begin, whatever becomes of those that are under way.
+    pub(super) fn forget_groups(&mut self) {
+        self.groups.clear();
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Result;
 use crate::oracle::Rule;
-use crate::plan::{BrokerPlan, DiskTrouble, Fault, Partition, Plan};
+use crate::plan::{BrokerPlan, DiskTrouble, Fault, Partition, Plan, TimedFault};
 use crate::world::nanos;
 
 const GOES_ON: Rule = Rule::new("H8", "goes-on");
@@ -16,12 +16,21 @@ const FAILOVER_MAX: Duration = Duration::from_secs(5);
 /// What other faults add to twice that time. A stream stalls for 10 s before it ends.
 const PAUSE_EXTRA_MAX: Duration = Duration::from_secs(12);
 
+/// The topic of [`DiskTrouble::TopicHangs`].
+pub(crate) const HANGING_TOPIC: u32 = 0;
+
+/// How long a publisher of another topic may wait meanwhile. That is less than the replication
+/// timeout, after which it would go on with fewer replicas.
+const OTHER_TOPIC_WAIT_MAX: Duration = Duration::from_millis(900);
+
 /// When each topic has last made progress, in ns of the run.
 #[derive(Debug)]
 pub(crate) struct Progress {
     sick_node: usize,
     wait_max: u64,
     pause_max: u64,
+    /// From when on one topic hangs at times, if that is all and the node never steps down.
+    one_topic_hangs_from: Option<u64>,
     acknowledged_at: BTreeMap<u32, u64>,
     delivered_at: BTreeMap<u32, u64>,
 }
@@ -33,7 +42,10 @@ fn node_of(fault: &Fault) -> Option<usize> {
             [group] if group.len() == 1 => Some(group[0]),
             _ => None,
         },
-        Fault::Disk { node, trouble: DiskTrouble::Hangs | DiskTrouble::Full }
+        Fault::Disk {
+            node,
+            trouble: DiskTrouble::Hangs | DiskTrouble::TopicHangs | DiskTrouble::Full,
+        }
         | Fault::Firewall { node }
         | Fault::Crash { node, .. } => Some(*node),
         _ => None,
@@ -51,16 +63,31 @@ impl Progress {
             && !broker.has_requests()
             && plan.nodes > broker.min_replicas.max(2)
             && faults().all(|fault| node_of(fault) == Some(sick_node));
-        let hangs =
-            |fault: &Fault| matches!(fault, Fault::Disk { trouble: DiskTrouble::Hangs, .. });
+        let hangs = |fault: &Fault| {
+            matches!(
+                fault,
+                Fault::Disk { trouble: DiskTrouble::Hangs | DiskTrouble::TopicHangs, .. }
+            )
+        };
         let pause_max = nanos(broker.takeover_after * 2 + PAUSE_EXTRA_MAX);
         let wait_max = if broker.replicas > 1 && faults().all(hangs) {
             nanos(broker.takeover_after + FAILOVER_MAX)
         } else {
             pause_max
         };
-        let (acknowledged_at, delivered_at) = (BTreeMap::new(), BTreeMap::new());
-        applies.then_some(Self { sick_node, wait_max, pause_max, acknowledged_at, delivered_at })
+        let is_short_hang = |timed: &TimedFault| {
+            matches!(timed.fault, Fault::Disk { trouble: DiskTrouble::TopicHangs, .. })
+                && timed.lasts.is_some_and(|lasts| lasts < broker.takeover_after)
+        };
+        let first_at = plan.faults.iter().map(|timed| nanos(timed.at)).min();
+        applies.then_some(Self {
+            sick_node,
+            wait_max,
+            pause_max,
+            one_topic_hangs_from: first_at.filter(|_| plan.faults.iter().all(is_short_hang)),
+            acknowledged_at: BTreeMap::new(),
+            delivered_at: BTreeMap::new(),
+        })
     }
 
     /// Checks and notes the answer to a publish at `node`, which was sent at `sent_at`.
@@ -75,7 +102,14 @@ impl Progress {
         if is_ok {
             self.acknowledged_at.insert(topic, now);
         }
-        if node == self.sick_node || now - sent_at <= self.wait_max {
+        let is_unconcerned =
+            topic != HANGING_TOPIC && self.one_topic_hangs_from.is_some_and(|from| sent_at >= from);
+        let is_in_time = if is_unconcerned {
+            now - sent_at <= nanos(OTHER_TOPIC_WAIT_MAX)
+        } else {
+            node == self.sick_node || now - sent_at <= self.wait_max
+        };
+        if is_in_time {
             return Ok(());
         }
         Err(GOES_ON.broken(node, format!("topic={topic} waited={}ms", (now - sent_at) / 1_000_000)))

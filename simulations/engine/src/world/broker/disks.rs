@@ -108,6 +108,7 @@ impl World<'_> {
         host.process = snapshot.process.take();
         host.store = std::mem::take(&mut snapshot.store);
         host.io_batch = std::mem::take(&mut snapshot.io_batch);
+        host.hanging_jobs = std::mem::take(&mut snapshot.hanging_jobs);
         host.answers.clear();
         host.answers_received.clear();
         host.publishers.clear();

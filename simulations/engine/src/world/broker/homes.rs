@@ -74,9 +74,8 @@ impl World<'_> {
         // The ids that came with an answer may wait for the disk, while the topic already stores.
         let applied = self.on_machine(b, at.node, |it| Executor::new(it).home_role(&report.topic));
         let applied = applied.unwrap_or_default();
-        let is_storing_early = applied == HomeRole::StoresOnly
-            && role.is_home()
-            && !b.hosts[at.node].io_batch.is_empty();
+        let is_storing_early =
+            applied == HomeRole::StoresOnly && role.is_home() && b.hosts[at.node].waits_for_disk();
         let role = if is_storing_early { &HomeRole::StoresOnly } else { role };
         if !missing.is_empty() && !b.may_be_out_of_reach {
             let what = format!("topic={} warns-without-cause of={missing:?}", report.topic);

@@ -85,7 +85,9 @@ impl World<'_> {
         (0..count).map(|step| (first + step) % count).find(|&node| {
             let host = &b.hosts[node];
             let stays = host.leaving == Leaving::No && host.stop.is_none();
-            let is_ready = host.process.as_ref().is_some_and(|it| it.may_create());
+            let is_ready = host.process.as_ref().is_some_and(|it| {
+                it.may_create() && it.replicator().is_none_or(|it| !it.has_stepped_down())
+            });
             self.nodes[node].is_up() && stays && is_ready && !self.disk_hangs(node)
         })
     }

@@ -66,6 +66,7 @@ impl World<'_> {
         host.is_drained = false;
         host.stored_in_stop.clear();
         host.io_batch.clear();
+        host.hanging_jobs.clear();
         host.answers.clear();
         host.answers_received.clear();
         host.publishers.clear();
@@ -178,12 +179,16 @@ impl World<'_> {
     /// Carries out all outputs of a broker's replicator, in order.
     pub(super) fn run_replicator(&mut self, b: &mut Brokers, index: usize) -> Result {
         while b.hosts[index].io_batch.is_empty() && !self.disk_hangs(index) {
+            self.end_hanging_jobs(b, index)?;
             let Some(mut replicator) =
                 b.hosts[index].process.as_ref().and_then(|it| it.replicator())
             else {
                 break;
             };
             let Some(output) = replicator.poll() else {
+                if !replicator.has_no_outputs() {
+                    break;
+                }
                 let mut answers = b.hosts[index].answers_received.clone();
                 answers.retain(|(chapter, _)| replicator.state(chapter).is_some());
                 drop(replicator);
@@ -197,13 +202,16 @@ impl World<'_> {
                 break;
             };
             let is_file_work = output.is_file_work();
-            let jobs = if is_file_work {
+            let mut jobs = if is_file_work {
                 replicator.io_batch(output, IO_BATCH_JOBS_MAX)
             } else {
                 vec![vec![output]]
             };
             drop(replicator);
-            if is_file_work && !b.plan.disk_delay.is_zero() {
+            if is_file_work {
+                self.let_jobs_hang(b, index, &mut jobs);
+            }
+            if is_file_work && !jobs.is_empty() && !b.plan.disk_delay.is_zero() {
                 b.hosts[index].io_batch = jobs;
                 self.broker_later(b.plan.disk_delay, index, BrokerEvent::IoBatchEnded);
             } else {
@@ -262,7 +270,12 @@ impl World<'_> {
 
     /// The jobs of a batch run side by side, so any may end first. The last ones do here, because
     /// the order of their chapters would hide mistakes.
-    fn do_jobs(&mut self, b: &mut Brokers, index: usize, jobs: Vec<Vec<Output>>) -> Result {
+    pub(super) fn do_jobs(
+        &mut self,
+        b: &mut Brokers,
+        index: usize,
+        jobs: Vec<Vec<Output>>,
+    ) -> Result {
         for job in jobs.into_iter().rev() {
             self.do_job(b, index, job)?;
         }

@@ -61,8 +61,7 @@ impl World<'_> {
         }
         // Outputs keep their order, so the topic hears the core's updates after a batch of disk
         // work.
-        let process =
-            b.hosts[index].process.as_ref().filter(|_| b.hosts[index].io_batch.is_empty());
+        let process = b.hosts[index].process.as_ref().filter(|_| !b.hosts[index].waits_for_disk());
         // A restored process ends the compaction that it had begun, whatever it hears of the old
         // place.
         let repeats_compaction = b.reused_ids.contains(&self.nodes[index].id)
@@ -137,7 +136,7 @@ impl World<'_> {
             core.is_paused() || core.is_exporting()
         });
         let is_held_up = !process.awaited_chapters(topic).is_empty()
-            || !host.io_batch.is_empty()
+            || host.waits_for_disk()
             || reports.iter().any(|report| report.is_suspended || report.damaged > 0)
             || self.now < host.keys_busy_until
             // The rule cannot tell which damage the broker has met so far.

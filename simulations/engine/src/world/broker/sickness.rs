@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use grapevine_executor::{DISK_WATCH_PERIOD, Executor};
+use grapevine_executor::{DISK_WATCH_PERIOD, Executor, Host as _};
+use grapevine_replication::Output;
 
 use super::{BrokerEvent, Result};
-use crate::broker::Brokers;
-use crate::broker::homes::Outcome;
+use crate::broker::homes::{HANGING_TOPIC, Outcome};
+use crate::broker::{Brokers, names};
 use crate::plan::{DiskTrouble, Fault};
 use crate::world::World;
 
@@ -43,6 +44,35 @@ impl World<'_> {
         self.has_fault(|fault| *fault == Fault::Disk { node, trouble: DiskTrouble::Hangs })
     }
 
+    fn topic_hangs(&self, node: usize) -> bool {
+        self.has_fault(|fault| *fault == Fault::Disk { node, trouble: DiskTrouble::TopicHangs })
+    }
+
+    /// Takes the jobs that hang out of a batch. Their topic is blocked, as a real node does it.
+    pub(super) fn let_jobs_hang(&self, b: &mut Brokers, index: usize, jobs: &mut Vec<Vec<Output>>) {
+        if !self.topic_hangs(index) {
+            return;
+        }
+        let topic = names::topic(HANGING_TOPIC);
+        let hanging = Vec::from_iter(jobs.extract_if(.., |job| job[0].topic() == Some(&topic)));
+        if !hanging.is_empty() {
+            b.hosts[index].hanging_jobs.extend(hanging);
+            self.on_machine(b, index, |it| it.replicator().block_topic(it.now().mono, &topic));
+        }
+    }
+
+    /// Ends these jobs, if the fault is over.
+    pub(super) fn end_hanging_jobs(&mut self, b: &mut Brokers, index: usize) -> Result {
+        if b.hosts[index].hanging_jobs.is_empty() || self.topic_hangs(index) {
+            return Ok(());
+        }
+        let jobs = std::mem::take(&mut b.hosts[index].hanging_jobs);
+        self.do_jobs(b, index, jobs)?;
+        let topic = names::topic(HANGING_TOPIC);
+        self.on_machine(b, index, |it| it.replicator().unblock_topic(it.now().mono, &topic));
+        Ok(())
+    }
+
     pub(super) fn takes_connections(&self, node: usize) -> bool {
         !self.has_fault(|fault| *fault == Fault::Firewall { node })
     }
@@ -54,7 +84,9 @@ impl World<'_> {
 
     /// Begins to watch a disk, if the fault lets it hang.
     pub(in crate::world) fn begin_hang(&mut self, fault: usize) {
-        if let Fault::Disk { node, trouble: DiskTrouble::Hangs } = self.plan.faults[fault].fault {
+        if let Fault::Disk { node, trouble: DiskTrouble::Hangs | DiskTrouble::TopicHangs } =
+            self.plan.faults[fault].fault
+        {
             self.broker_later(DISK_WATCH_PERIOD, node, BrokerEvent::DiskWatch { periods: 1 });
         }
     }
@@ -62,7 +94,9 @@ impl World<'_> {
     /// Does what the task of a real node does, for a disk that has hung for so many `periods`.
     pub(super) fn watch_disk(&mut self, b: &mut Brokers, index: usize, periods: u32) -> Result {
         let mut waited = Duration::ZERO;
-        if self.disk_hangs(index) {
+        if self.disk_hangs(index) || self.topic_hangs(index) {
+            let has_begun = self.disk_hangs(index) || !b.hosts[index].hanging_jobs.is_empty();
+            let periods = if has_begun { periods } else { 0 };
             waited = DISK_WATCH_PERIOD * periods;
             self.broker_later(
                 DISK_WATCH_PERIOD,

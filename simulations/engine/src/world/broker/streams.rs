@@ -5,7 +5,7 @@ use std::time::Duration;
 use grapevine_executor::{Executor, Host as _};
 use grapevine_gossip::NodeId;
 use grapevine_gossip::message::Liveness;
-use grapevine_replication::{Input, Member, answered_chapter};
+use grapevine_replication::{Input, Member, answered_chapters};
 
 use super::{BrokerEvent, Result};
 use crate::broker::process::Process;
@@ -18,9 +18,14 @@ use crate::world::World;
 const STALL_NS_MAX: u64 = 10_000_000_000;
 
 impl Host {
+    /// Whether any outputs wait behind work on the disk.
+    pub(super) const fn waits_for_disk(&self) -> bool {
+        !self.io_batch.is_empty() || !self.hanging_jobs.is_empty()
+    }
+
     /// Notes what the answers say that wait behind work on the disk, before a frame adds to it.
     fn note_waiting_answers(&mut self) {
-        let process = self.process.as_ref().filter(|_| !self.io_batch.is_empty());
+        let process = self.process.as_ref().filter(|_| self.waits_for_disk());
         let Some(replicator) = process.and_then(Process::replicator) else { return };
         let mut last = None;
         while let Some(chapter) = replicator.chapter_after(last.as_ref()) {
@@ -90,14 +95,14 @@ impl World<'_> {
 
     pub(super) fn send_frame(&mut self, b: &mut Brokers, from: usize, to: NodeId, bytes: Vec<u8>) {
         let Some(to) = self.index_of_id(to) else { return };
-        let known = answered_chapter(&bytes).and_then(|chapter| {
+        let known = answered_chapters(&bytes).into_iter().filter_map(|chapter| {
             let host = &b.hosts[from];
             let present = || host.process.as_ref()?.finished(&chapter);
             let done = host.answers.get(&chapter).cloned().or_else(present)?;
             Some((chapter, done))
         });
+        let frame = SentFrame { known: known.collect(), bytes };
         let delay = self.network.stream_delay(from, to);
-        let frame = SentFrame { bytes, known };
         let Some((number, at)) = b.streams.send(from, to, frame, self.now, delay) else { return };
         let event = BrokerEvent::Frame { from: from as u32, number };
         self.broker_later(Duration::from_nanos(at - self.now), to, event);

@@ -10,7 +10,7 @@ use grapevine_storage::Span;
 
 use super::faults::Faults;
 use super::machine::{Done, File, Machine, RECORD_BYTES, Served, cursor};
-use crate::frame::{Frame, Payload, StatusKind, Updates};
+use crate::frame::{Frame, Payload, StatusKind, Updates, frames_in};
 use crate::{
     Chapter, ChapterState, Config, Input, Leaving, Member, Output, ReplicaTarget, Replicator,
 };
@@ -162,7 +162,7 @@ impl World {
             Output::Send { to, frame } => {
                 let y = slot(to.0);
                 if self.is_open[x][y] && self.machines[y].id == to.0 {
-                    self.streams[x][y].push_back(frame);
+                    self.streams[x][y].extend(frames_in(&frame).into_iter().map(<[u8]>::to_vec));
                 }
                 Ok(())
             }

@@ -11,6 +11,7 @@ use super::Replica;
 use crate::frame::StatusKind;
 use crate::replicator::home::Target;
 use crate::replicator::receive::{FrameSender, Status};
+use crate::replicator::replicate::BYTES_UNDER_WAY_MAX;
 
 /// What another node has reported about its replica, and what was sent to it.
 #[derive(Clone, Debug, Default)]
@@ -91,6 +92,13 @@ impl Peer {
     /// Whether the node is not being sent records, has refused none, and keeps its replica.
     pub(super) const fn is_in_step(&self) -> bool {
         !self.is_reading && !self.has_refused && !self.is_dropping
+    }
+
+    /// Whether the node has yet to store so many records that it gets no more. Its stream does not
+    /// limit those of a topic that is blocked there.
+    fn has_too_much_under_way(&self) -> bool {
+        let bytes = self.sent.offset.saturating_sub(self.has.unwrap_or_default().offset);
+        self.pending_frame > 0 && bytes >= BYTES_UNDER_WAY_MAX as u64
     }
 
     fn has_records(&self) -> bool {
@@ -187,6 +195,19 @@ impl Replica {
         let peer = self.peer(node);
         peer.pending_frame = frame;
         peer.finished_mark = 0;
+    }
+
+    /// Lets each node that has yet to answer wait for another frame, because the frames of this
+    /// chapter leave later than their numbers said.
+    pub(crate) fn renumber_requests(&mut self, now: Moment, frame_for: impl Fn(NodeId) -> u64) {
+        let mut has_requests = false;
+        for (&node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.pending_frame > 0) {
+            peer.pending_frame = frame_for(node);
+            has_requests = true;
+        }
+        if has_requests {
+            self.ask_soon(now);
+        }
     }
 
     /// Each node with the number of the last such frame, or 0 once it has answered.
@@ -307,11 +328,11 @@ impl Replica {
         })
     }
 
-    /// The nodes that have not stored all that they were sent, and since when they have stored
-    /// nothing.
-    pub(crate) fn late_peers(&self) -> impl Iterator<Item = (NodeId, Moment)> {
+    /// The nodes that have not stored all that they were sent. Each comes with the number of its
+    /// last frame, and with the time since which it has stored nothing.
+    pub(crate) fn late_peers(&self) -> impl Iterator<Item = (NodeId, u64, Moment)> {
         let behind = self.peers.iter().filter(|(_, it)| it.has.is_some_and(|has| has < it.sent));
-        behind.filter_map(|(&node, peer)| Some((node, peer.late_since?)))
+        behind.filter_map(|(&node, peer)| Some((node, peer.pending_frame, peer.late_since?)))
     }
 
     /// Whether `node` has reported that it needs none of this replica's records.
@@ -407,7 +428,8 @@ impl Replica {
         // The file should name a node before that gets records. But a home must get them from a
         // full disk too, and if the file lacks it, a crash costs only duplicates.
         let must_save_first = self.state_file.is_refused() && !self.is_target(to);
-        if !is_behind || must_save_first || !self.is_wanted_at(to) {
+        if !is_behind || must_save_first || peer.has_too_much_under_way() || !self.is_wanted_at(to)
+        {
             return None;
         }
         (self.sends_finished_to(peer) || self.state.needs_any(peer.sent.seq, self.end.seq))

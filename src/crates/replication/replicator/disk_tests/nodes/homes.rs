@@ -4,7 +4,7 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 
 use super::{Nodes, STEP};
-use crate::frame::{Frame, Payload};
+use crate::frame::{Frame, Payload, frames_in};
 use crate::{
     Chapter, ChapterState, HOME_MOVE_MAX, HomeChange, HomePolicy, HomeProgress, HomeRole, Input,
     Leaving, Output, PendingAction, SavedHomes, Term,
@@ -32,12 +32,14 @@ pub(super) struct HomeState {
 
 impl HomeState {
     /// Returns the output, unless it is a frame that must not arrive yet.
-    pub(super) fn hold(&mut self, output: Output) -> Option<Output> {
-        if let Output::Send { frame, .. } = &output
+    pub(super) fn hold(&mut self, mut output: Output) -> Option<Output> {
+        if let Output::Send { frame, .. } = &mut output
             && self.drops_other_frames
-            && !matches!(Frame::decode(frame).unwrap().payload, Payload::Home(_))
         {
-            return None;
+            let is_claim =
+                |it: &&[u8]| matches!(Frame::decode(it).unwrap().payload, Payload::Home(_));
+            let claims = frames_in(frame).into_iter().filter(is_claim);
+            *frame = Frame::bundle(&Vec::from_iter(claims.map(<[u8]>::to_vec)));
         }
         match &mut self.held {
             Some(held) if matches!(output, Output::Send { .. }) => {
