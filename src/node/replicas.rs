@@ -1,6 +1,7 @@
 //! The replicas of this node: the [`Replicator`], here called the core, and the state of its
 //! executor. Topics append to them. The tasks that drive the core are in `replication`.
 
+mod driver_state;
 mod streams;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use grapevine_replication::{
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use self::driver_state::DriverState;
 use self::streams::Streams;
 pub(crate) use self::streams::{Ends, GREET_MAX};
 use super::topic::{OutcomeCounters, Topic};
@@ -57,10 +59,11 @@ pub(crate) struct Replication {
     shortage: Mutex<Option<(Moment, Moment)>>,
 }
 
-/// The core and the streams, under one lock.
+/// The core, the streams and the work of the driver, under one lock.
 pub(crate) struct Locked {
     pub(crate) core: Replicator,
     pub(crate) streams: Streams,
+    pub(crate) driver: DriverState,
 }
 
 impl Replication {
@@ -72,7 +75,11 @@ impl Replication {
             options,
             me,
             epoch,
-            state: Mutex::new(Locked { core, streams: Streams::default() }),
+            state: Mutex::new(Locked {
+                core,
+                streams: Streams::default(),
+                driver: DriverState::default(),
+            }),
             topics_with_updates: Mutex::default(),
             has_work: Notify::new(),
             is_active: AtomicBool::new(is_on),

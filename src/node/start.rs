@@ -292,11 +292,11 @@ fn start_tasks(
     let streams =
         registry.cluster().handle().take_streams(grapevine_gossip::peer_stream::REPLICATION);
     tasks.spawn(replication::accept(Arc::clone(registry), streams));
-    tasks.spawn(replication::run(Arc::clone(registry)));
+    tasks.spawn(replication::supervisor::run(Arc::clone(registry)));
     tasks.spawn(replication::export::gather(Arc::clone(registry)));
     tasks.spawn(replication::renew_lease(Arc::clone(registry)));
     tasks.spawn(forward::run(Arc::clone(&node.forwarder)));
-    tasks.spawn(replication::scrub(Arc::clone(registry)));
+    tasks.spawn(replication::upkeep::run(Arc::clone(registry)));
     if !registry.is_fsync() {
         tasks.spawn(checkpointer::run_syncs(Arc::clone(registry), node.options.sync_timeout));
     }

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use crate::support::{Nsqd, Trouble, eventually, get};
+use crate::support::{Nsqd, Trouble, command, eventually, get};
 
 #[test]
 fn files_that_hang_hold_up_neither_probes_nor_heartbeats_nor_other_topics() {
@@ -91,25 +91,45 @@ fn a_log_that_is_not_read_holds_up_no_client() {
     child.kill().and_then(|()| child.wait()).expect("it ends");
 }
 
-#[test]
-fn a_quiet_replicated_topic_whose_write_hangs_holds_up_no_other() {
+/// Lets the files of one topic hang at the node that is published to, or at its replica. Another
+/// topic must go on, with both replicas.
+fn assert_other_topic_goes_on(hangs_at_writer: bool, durability: &str) {
     let disk = Trouble::new("HANGS=\"/hangs\"");
-    let node = disk.node_with(&["-replicas=2", "-node-id=1"]);
-    let mut other = Nsqd::prepare(&["-replicas=2", "-node-id=2"]);
-    other.set_seeds(vec![node.gossip()]);
+    let flags = |id| ["-replicas=2", "-min-replicas=2", "-takeover-after=10m", durability, id];
+    let sick = disk.node_with(&flags("-node-id=1"));
+    let mut other = Nsqd::prepare(&flags("-node-id=2"));
+    other.set_seeds(vec![sick.gossip()]);
     other.launch();
+    let writer = if hangs_at_writer { &sick } else { &other };
     for topic in ["hangs", "healthy"] {
-        crate::replication::wait_for_replicas(&node, topic);
+        crate::replication::wait_for_replicas(writer, topic);
     }
-    let mut waits = node.client();
-    waits.publish("hangs", b"x");
-    disk.begin();
-    waits.command("PUB hangs", Some(b"x"));
-    eventually("the disk is slow", || node.log().contains("the disk is slow"));
-    let healthy = || node.get("/stats?format=json&topic=healthy").json()["topics"][0].take();
-    let before = healthy()["replication"]["degraded"].clone();
-    node.client().publish("healthy", b"x");
-    assert!(before.is_u64() && healthy()["replication"]["degraded"] == before);
+    // The node must be reading or writing records of the topic when its files begin to hang.
+    let mut busy = Vec::from_iter((0..4).map(|_| writer.client()));
+    let mut healthy = writer.client();
+    for round in 0..200 {
+        if round == 20 {
+            disk.begin();
+        }
+        for client in &mut busy {
+            // A refusal closes the connection.
+            let _ = client.try_send(&command("PUB hangs", Some(b"x")));
+        }
+        healthy.publish("healthy", b"x");
+    }
+
     disk.end();
-    waits.expect_ok();
+    eventually("the topic goes on", || writer.post("/pub?topic=hangs", b"x").status == 200);
+}
+
+#[test]
+fn a_write_that_hangs_at_the_primary_holds_up_no_other_topic() {
+    assert_other_topic_goes_on(true, "-durability=os");
+    assert_other_topic_goes_on(true, "-durability=fsync");
+}
+
+#[test]
+fn a_write_that_hangs_at_a_replica_holds_up_no_other_topic() {
+    assert_other_topic_goes_on(false, "-durability=os");
+    assert_other_topic_goes_on(false, "-durability=fsync");
 }

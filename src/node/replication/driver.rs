@@ -1,43 +1,44 @@
 //! The task that drives the core. It wakes the core on time, sends its frames, and has the executor
-//! carry out its other outputs in order.
+//! carry out its other outputs in order. If it hangs, the [supervisor](super::supervisor) replaces
+//! it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_executor::{ALIVE_PERIOD, Executor, MEMBERS_PERIOD, SCRUB_PERIOD, UPDATES_PERIOD};
+use grapevine_executor::{ALIVE_PERIOD, MEMBERS_PERIOD, UPDATES_PERIOD};
 use grapevine_gossip::NodeId;
-use grapevine_net::task;
+
+use grapevine_protocol::TopicName;
 use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Output};
 
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
+use super::jobs::{self, run_in_parallel};
 use super::members;
 use crate::registry::Registry;
 use crate::replicas::{Locked, Replication};
 
-/// Drives the core for ever: passes in events, and carries out its outputs.
-pub(crate) async fn run(registry: Arc<Registry>) {
+/// Passes in events and carries out outputs, until the driver with this `number` is replaced.
+pub(super) async fn run(registry: Arc<Registry>, number: u64) {
     let cluster = registry.cluster().clone();
     let now = Instant::now();
     let grace = registry.init_grace();
     let poll_members_at = now;
     let send_updates_at = now;
-    let note_alive_at = now;
     let mut driver = Driver {
         registry,
+        number,
         poll_members_at,
         send_updates_at,
-        note_alive_at,
+        check_idle_topics_at: now,
         is_in_cluster: false,
-        includes_idle_topics: true,
     };
     // The core starts no failover before the cluster has answered, or `grace` is over.
     let mut joined = Box::pin(async move { cluster.first_sync(grace).await });
     let mut timer = std::pin::pin!(tokio::time::sleep_until(now));
     let mut has_fired = true;
-    loop {
-        driver.carry_out_all().await;
+    while driver.carry_out_all().await {
         // Setting a timer takes the lock of all timers, so a timer that is too early is left as it
         // is.
         let wake_at = driver.wake_at();
@@ -58,31 +59,36 @@ pub(crate) async fn run(registry: Arc<Registry>) {
             }
         }
     }
-}
-
-/// Scrubs the replicas for ever. A slow disk holds up only this task.
-pub(crate) async fn scrub(registry: Arc<Registry>) {
-    loop {
-        tokio::time::sleep(SCRUB_PERIOD).await;
-        if registry.replication().is_active() {
-            let registry = Arc::clone(&registry);
-            if let Err(error) = task::blocking(move || registry.executor().scrub()).await {
-                error!(%error, "cannot scrub the replicas");
-            }
-        }
-    }
+    // This driver may have taken a notification that was meant for the next one.
+    driver.replication().wake_driver();
 }
 
 struct Driver {
     registry: Arc<Registry>,
+    number: u64,
     /// When to read the list of members, and when to report finished messages.
     poll_members_at: Instant,
     send_updates_at: Instant,
-    /// When to note that this node runs.
-    note_alive_at: Instant,
+    /// When a search for background jobs includes idle topics again. Time alone ends the retention
+    /// of a chapter.
+    check_idle_topics_at: Instant,
     is_in_cluster: bool,
-    /// Whether the next search for background jobs includes idle topics.
-    includes_idle_topics: bool,
+}
+
+/// What the driver does next, outside the core's lock.
+enum Step {
+    /// Let the tasks run that it has woken.
+    Yield,
+    /// Answer publishers, which waits for nothing.
+    Answer(Output),
+    /// Carry out an output on its own thread, because that seldom waits.
+    InPlace(Output),
+    /// Carry out jobs that wait for the device.
+    Batch(Vec<Vec<Output>>),
+    /// Wait for more work.
+    Sleep,
+    /// Leave the work to the driver that has replaced it.
+    End,
 }
 
 impl Driver {
@@ -115,70 +121,108 @@ impl Driver {
             }
             self.registry.executor().review_homes();
         }
-        if self.note_alive_at <= now {
-            // Time alone ends the retention of a chapter, so idle topics are checked now and then.
-            self.includes_idle_topics = true;
-            self.note_alive_at = now + ALIVE_PERIOD;
-            self.registry.executor().note_alive();
-        }
+
         if self.poll_members_at <= now {
             let is_draining = self.registry.is_draining();
             self.poll_members_at =
                 now + if is_draining { members::DRAIN_PERIOD } else { MEMBERS_PERIOD };
-            self.registry.executor().save_settings();
             if self.is_in_cluster {
                 members::poll(&self.registry);
             }
-            self.run_background_jobs().await;
+            self.run_background_jobs(now).await;
         }
         self.replication().submit(self.registry.clock().moment(), Input::Wake);
     }
 
     /// Attaches and detaches the chapters that no output concerns. No output is carried out
     /// meanwhile.
-    async fn run_background_jobs(&mut self) {
-        let topics = match std::mem::take(&mut self.includes_idle_topics) {
-            true => self.replication().executor_state().topics(),
-            false => self.registry.active_topics(),
+    async fn run_background_jobs(&mut self, now: Instant) {
+        let topics = if self.check_idle_topics_at <= now {
+            self.check_idle_topics_at = now + ALIVE_PERIOD;
+            self.replication().executor_state().topics()
+        } else {
+            self.registry.active_topics()
         };
         let mut jobs = self.registry.executor().background_jobs(&topics).into_iter().peekable();
         while jobs.peek().is_some() {
-            self.run_in_parallel(jobs.by_ref().take(IO_BATCH_JOBS_MAX).collect(), |it, job| {
-                it.run_background_job(job)
-            })
-            .await;
+            let batch = Vec::from_iter(jobs.by_ref().take(IO_BATCH_JOBS_MAX));
+            {
+                let mut state = self.replication().lock();
+                if !state.driver.step(self.number) {
+                    return; // the next driver finds these jobs again
+                }
+                batch.iter().for_each(|job| state.driver.begin_job(Some(job.topic())));
+            }
+            let batch = batch.into_iter().map(|job| {
+                jobs::detached(&self.registry, Some(job.topic().clone()), |it| {
+                    it.run_background_job(job)
+                })
+            });
+            run_in_parallel(batch.collect()).await;
         }
     }
 
-    async fn carry_out_all(&self) {
+    /// Carries out all outputs. Returns `false` if this driver was replaced.
+    async fn carry_out_all(&self) -> bool {
+        let mut has_woken_task = false;
         loop {
-            let output = {
-                let mut state = self.replication().lock();
-                match state.core.poll() {
-                    // Sent under the lock, so that the frame goes to the current stream.
-                    Some(Output::Send { to, frame }) => {
-                        state.streams.send(to, frame);
-                        continue;
-                    }
-                    Some(Output::Close { node, reason }) => {
-                        warn!(%node, reason, "a node violates the replication protocol");
-                        self.close(&mut state, node);
-                        continue;
-                    }
-                    Some(Output::HangUp(node)) => {
-                        info!(%node, "no answer from a node that left; replication stream closed");
-                        self.close(&mut state, node);
-                        continue;
-                    }
-                    output => output,
+            match self.next_step(&mut has_woken_task) {
+                Step::Yield => tokio::task::yield_now().await,
+                Step::Answer(output) => self.registry.executor().carry_out(output),
+                Step::InPlace(output) => {
+                    let topic = output.topic().cloned();
+                    jobs::run(&self.registry, topic, |it| it.carry_out(output));
                 }
-            };
-            match output {
-                Some(output) if self.waits_for(&output) => self.carry_out_io_batch(output).await,
-                Some(output) => self.registry.executor().carry_out(output),
-                None => return,
+                Step::Batch(jobs) => self.carry_out_io_batch(jobs).await,
+                Step::Sleep => return true,
+                Step::End => return false,
             }
         }
+    }
+
+    /// Sends the next frames, and begins the work that follows them.
+    ///
+    /// tokio keeps the task that was woken last for this thread, so that task would hang with the
+    /// driver. `has_woken_task` tells whether there may be one, which then gets its turn first.
+    fn next_step(&self, has_woken_task: &mut bool) -> Step {
+        let state = &mut *self.replication().lock();
+        if !state.driver.step(self.number) {
+            return Step::End;
+        }
+        while let Some(output) = state.core.poll() {
+            match output {
+                // Sent under the lock, so that the frame goes to the current stream.
+                Output::Send { to, frame } => state.streams.send(to, frame),
+                Output::Close { node, reason } => {
+                    warn!(%node, reason, "a node violates the replication protocol");
+                    self.close(state, node);
+                }
+                Output::HangUp(node) => {
+                    info!(%node, "no answer from a node that left; replication stream closed");
+                    self.close(state, node);
+                }
+                Output::Acknowledge { .. } => {
+                    *has_woken_task = true;
+                    return Step::Answer(output);
+                }
+                output if std::mem::take(has_woken_task) => {
+                    state.core.put_back(output);
+                    return Step::Yield;
+                }
+                output if self.waits_for(&output) => {
+                    let jobs = state.core.io_batch(output, IO_BATCH_JOBS_MAX);
+                    jobs.iter().for_each(|job| state.driver.begin_job(topic_of(job)));
+                    return Step::Batch(jobs);
+                }
+                output => {
+                    *has_woken_task = !matches!(output, Output::Read { .. } | Output::Write { .. });
+                    state.driver.begin_job(output.topic());
+                    return Step::InPlace(output);
+                }
+            }
+            *has_woken_task = true;
+        }
+        Step::Sleep
     }
 
     /// Whether an output waits for the device, and not only for the page cache.
@@ -194,38 +238,20 @@ impl Driver {
         }
     }
 
-    /// Carries out `first`, and beside it the work on other chapters' files. A device does many
-    /// syncs in little more than the time of one.
-    async fn carry_out_io_batch(&self, first: Output) {
-        let is_write = matches!(first, Output::Write { .. });
-        let mut jobs = self.replication().lock().core.io_batch(first, IO_BATCH_JOBS_MAX);
-        if is_write
-            && jobs.len() == 1
-            && let Some(job) = jobs.pop()
+    /// Carries out work on the files of several chapters side by side. A device does many syncs in
+    /// little more than the time of one.
+    async fn carry_out_io_batch(&self, jobs: Vec<Vec<Output>>) {
+        let is_one_write = jobs.len() == 1 && matches!(jobs[0][..], [Output::Write { .. }, ..]);
+        let jobs = jobs.into_iter().map(|job| {
+            jobs::detached(&self.registry, topic_of(&job).cloned(), |it| it.do_job(job))
+        });
+        let mut jobs = Vec::from_iter(jobs);
+        if let Some(job) = jobs.pop_if(|_| is_one_write)
+            && let Err(error) = self.registry.syncs().run(job).await
         {
-            let registry = Arc::clone(&self.registry);
-            let written = self.registry.syncs().run(move || registry.executor().do_job(job));
-            if let Err(error) = written.await {
-                error!(%error, "disk operation on a replica failed");
-            }
+            error!(%error, "disk operation on a replica failed");
         }
-        self.run_in_parallel(jobs, |it, job| it.do_job(job)).await;
-    }
-
-    async fn run_in_parallel<J: Send + 'static>(
-        &self,
-        jobs: Vec<J>,
-        work: fn(Executor<'_, Registry>, J),
-    ) {
-        let running = Vec::from_iter(jobs.into_iter().map(|job| {
-            let registry = Arc::clone(&self.registry);
-            task::blocking(move || work(registry.executor(), job))
-        }));
-        for job in running {
-            if let Err(error) = job.await {
-                error!(%error, "disk operation on a replica failed");
-            }
-        }
+        run_in_parallel(jobs).await;
     }
 
     /// Ends the stream to a node. It may be a newer one than the core has given up, so the core is
@@ -234,4 +260,8 @@ impl Driver {
         state.streams.close(node);
         state.core.handle(self.registry.clock().moment(), Input::StreamLost(node));
     }
+}
+
+fn topic_of(job: &[Output]) -> Option<&TopicName> {
+    job.first().and_then(Output::topic)
 }

@@ -7,9 +7,11 @@
 mod driver;
 pub(crate) mod export;
 mod homes;
+mod jobs;
 mod members;
 mod streams;
+pub(crate) mod supervisor;
+pub(crate) mod upkeep;
 
-pub(crate) use self::driver::{run, scrub};
 pub(crate) use self::homes::renew_lease;
 pub(crate) use self::streams::accept;

@@ -1,0 +1,33 @@
+//! The regular work on files that no output waits for. A slow disk holds up only these tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_executor::{ALIVE_PERIOD, Executor, MEMBERS_PERIOD, SCRUB_PERIOD};
+use grapevine_net::task;
+use tracing::error;
+
+use crate::registry::Registry;
+
+/// Scrubs the replicas, saves the cluster's settings, and notes that this node runs, for ever.
+pub(crate) async fn run(registry: Arc<Registry>) {
+    tokio::join!(
+        repeat(&registry, SCRUB_PERIOD, |executor| executor.scrub()),
+        repeat(&registry, MEMBERS_PERIOD, |executor| executor.save_settings()),
+        repeat(&registry, ALIVE_PERIOD, |executor| executor.note_alive()),
+    );
+}
+
+/// Does `work` as soon as the node takes part in replication, and then once in each `period`.
+async fn repeat(registry: &Arc<Registry>, period: Duration, work: fn(Executor<'_, Registry>)) {
+    while !registry.replication().is_active() {
+        tokio::time::sleep(MEMBERS_PERIOD).await;
+    }
+    loop {
+        let registry = Arc::clone(registry);
+        if let Err(error) = task::blocking(move || work(registry.executor())).await {
+            error!(%error, "regular work on the files of replication has failed");
+        }
+        tokio::time::sleep(period).await;
+    }
+}
