@@ -97,7 +97,7 @@ fn an_ordered_topic_gets_a_chapter_only_when_its_gap_is_filled() {
     flip_bit(&nodes, 0, &chapter, 10);
     nodes.start(1);
     nodes.start(0);
-    nodes.set_ordered();
+    nodes.set_ordered(0);
     nodes.run(Duration::from_secs(5));
     assert_eq!(nodes.ends_at_delivery(), [COUNT], "or the next chapter would pass the rest");
 }
@@ -107,7 +107,7 @@ fn an_ordered_topic_does_not_wait_for_a_gap_that_no_node_can_fill() {
     let (mut nodes, chapter) = stopped_pair();
     flip_bit(&nodes, 0, &chapter, 10);
     nodes.start(0);
-    nodes.set_ordered();
+    nodes.set_ordered(0);
     nodes.run(Duration::from_secs(5));
     assert_eq!(nodes.ends_at_delivery(), [10]);
 }
@@ -310,7 +310,7 @@ fn the_backlog_of_an_ordered_topic_is_on_one_replica_again_after_that_has_restar
     for is_ordered in [true, false] {
         let mut nodes = Nodes::new(3, Config::default());
         if is_ordered {
-            nodes.set_ordered();
+            nodes.set_ordered(0);
         }
         let (_, replica) = nodes.publish(COUNT, BODY_BYTES);
         nodes.kill(replica);

@@ -221,6 +221,26 @@ fn a_home_takes_a_chapter_over_whose_primary_falls_silent_after_its_answer_and_s
     assert_eq!(nodes.consume(), Vec::from_iter(0..10));
 }
 
+#[test]
+fn a_new_home_serves_only_after_it_has_begun_to_deliver_a_chapter_that_lacks_records() {
+    let mut nodes = Nodes::new(3, Config::default());
+    let (chapter, home) = nodes.publish(10, 10);
+    nodes.set_ordered(home);
+    nodes.withhold_records(0);
+    nodes.append(&chapter);
+    // The home waits a moment for this node before it becomes the primary.
+    nodes.drop_frames_about_chapters(3 - home);
+    // Without the policy, node 0 answers at once, and stays the primary.
+    nodes.set_home_policy(&[home]);
+    for _ in 0..600 {
+        nodes.run(Duration::from_millis(100));
+        if nodes.role(home) == HomeRole::Serves {
+            return assert_eq!(nodes.ends_at_delivery(), [10]);
+        }
+    }
+    panic!("the home does not serve");
+}
+
 /// Checks that a case ends with a home that waits, and that it does not with the bug.
 fn assert_home_waits(case: fn() -> Nodes, bug: Mutant) {
     assert_eq!(case().role(0), HomeRole::Gathers);

@@ -242,8 +242,8 @@ impl Nodes {
     }
 
     /// Gives the topic of [`publish`](Self::publish) the policy `in_order`.
-    pub(crate) fn set_ordered(&mut self) {
-        self.nodes[0].core.as_mut().unwrap().set_ordered(&TopicName::new("t").unwrap(), true);
+    pub(crate) fn set_ordered(&mut self, index: usize) {
+        self.nodes[index].core.as_mut().unwrap().set_ordered(&TopicName::new("t").unwrap(), true);
     }
 
     pub(crate) fn drain(&mut self, index: usize) {

@@ -28,6 +28,8 @@ pub(super) struct HomeState {
     held: Option<Vec<Output>>,
     /// Whether only its frames about claims arrive.
     drops_other_frames: bool,
+    /// Whether it never gets to read records for other nodes.
+    withholds_records: bool,
 }
 
 impl HomeState {
@@ -40,6 +42,9 @@ impl HomeState {
                 |it: &&[u8]| matches!(Frame::decode(it).unwrap().payload, Payload::Home(_));
             let claims = frames_in(frame).into_iter().filter(is_claim);
             *frame = Frame::bundle(&Vec::from_iter(claims.map(<[u8]>::to_vec)));
+        }
+        if self.withholds_records && matches!(output, Output::Read { .. }) {
+            return None;
         }
         match &mut self.held {
             Some(held) if matches!(output, Output::Send { .. }) => {
@@ -200,6 +205,11 @@ impl Nodes {
     pub(crate) fn drop_frames_about_chapters(&mut self, index: usize) {
         self.work();
         self.nodes[index].homes.drops_other_frames = true;
+    }
+
+    /// From now on, a node says which records it has, but sends none.
+    pub(crate) fn withhold_records(&mut self, index: usize) {
+        self.nodes[index].homes.withholds_records = true;
     }
 
     /// Ends the stream between two nodes. Gossip says nothing of it.
