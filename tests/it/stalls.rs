@@ -133,3 +133,28 @@ fn a_write_that_hangs_at_a_replica_holds_up_no_other_topic() {
     assert_other_topic_goes_on(false, "-durability=os");
     assert_other_topic_goes_on(false, "-durability=fsync");
 }
+
+#[test]
+fn a_topic_leaves_a_replica_whose_write_hangs_for_a_third_node() {
+    let flags = ["-replicas=2", "-min-replicas=2", "-takeover-after=10m"];
+    let disk = Trouble::new("HANGS=\"/hangs\"");
+    let sick = disk.node_with(&flags);
+    let join = || {
+        let mut node = Nsqd::prepare(&flags);
+        node.set_seeds(vec![sick.gossip()]);
+        node.launch();
+        node
+    };
+    let writer = join();
+    crate::replication::wait_for_replicas(&writer, "hangs");
+    let third = join();
+    crate::replication::wait_for_replicas(&third, "other");
+    disk.begin();
+    // A busy machine may refuse the first one, whose chapter the third node must copy.
+    eventually("the topic goes on", || writer.post("/pub?topic=hangs", b"x").status == 200);
+    let mut publisher = writer.client();
+    for _ in 0..20 {
+        publisher.publish("hangs", b"x");
+    }
+    disk.end();
+}

@@ -26,7 +26,7 @@ use crate::frame::{Frame, Payload};
 const BLOCKED_BYTES_MAX: usize = 8 * BYTES_UNDER_WAY_MAX;
 
 /// Stands for the number of a frame that waits with its topic. No node has processed it.
-pub(super) const UNSENT: u64 = u64::MAX;
+const UNSENT: u64 = u64::MAX;
 
 /// The records of other nodes that are not written yet, also those from streams that have ended.
 #[derive(Debug, Default)]

@@ -156,13 +156,15 @@ fn a_topic_that_hangs_at_either_node_holds_up_no_other_and_catches_up() {
             // Longer than the replication timeout, so that a silent node would be passed over.
             nodes.wait(Duration::from_millis(100));
             nodes.wait(Duration::from_millis(if round == 5 { 1500 } else { 0 }));
-            assert!(!nodes.cores[WRITER].is_silent(id(REPLICA)));
+            assert!(!nodes.cores[WRITER].is_silent(id(REPLICA), &healthy.topic));
             nodes.append(&healthy);
             nodes.work();
             assert_eq!(nodes.replicated.get(&healthy), Some(&round), "node {at}");
         }
         assert_eq!(nodes.replicated.get(&hangs), None);
+        assert_eq!(nodes.cores[WRITER].is_silent(id(REPLICA), &hangs.topic), at == REPLICA);
         nodes.end_hang();
+        assert!(!nodes.cores[WRITER].is_silent(id(REPLICA), &hangs.topic));
         assert_eq!(nodes.cores[REPLICA].replicas[&hangs].end().seq, 20);
         let [writer, replica] = &nodes.cores;
         assert_eq!(writer.streams[&id(REPLICA)].sent, replica.streams[&id(WRITER)].read);

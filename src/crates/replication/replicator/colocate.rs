@@ -45,7 +45,7 @@ impl Replicator {
             let member = self.members.as_ref().and_then(|members| members.get(node));
             member.is_some_and(|member| member.accepts_replicas && !member.is_suspect)
                 && !self.is_lost(now, *node)
-                && !self.is_silent(*node)
+                && !self.is_silent(*node, &chapter.topic)
                 && oldest.is_complete_at(*node)
         };
         let healthy = oldest.in_sync().iter().copied().filter(is_healthy);

@@ -162,6 +162,15 @@ impl Replicator {
             may_come
         });
         all.truncate(wanted);
+        if replica.is_short_of_replicas() {
+            // Publishers wait, so each silent replica gets another node beside it.
+            let is_silent = |node: &NodeId| self.is_silent(*node, &chapter.topic);
+            let spare = available.iter().filter(|node| !all.contains(node) && !is_silent(node));
+            let mut spare = Vec::from_iter(spare.copied());
+            spare.sort_by_key(|&node| (replica.bytes_behind(node), self.is_same_zone(node)));
+            spare.truncate(all.iter().filter(|node| is_silent(node)).count());
+            all.extend(spare);
+        }
         // These come in addition until they have caught up, and then replace the others.
         followed.retain(|node| !all.contains(node));
         all.extend(followed);

@@ -17,10 +17,10 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Position, Ranges};
 
 use super::Replicator;
-use super::blocked::UNSENT;
 use super::ending::Occasion;
 use super::home::Target;
 use super::replica::{Promise, Replica};
+use super::stream::Stream;
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::Output;
 
@@ -83,7 +83,13 @@ impl Replicator {
         in_sync.sort_by_key(|&node| {
             let rank = self.rank_of_topic(topic, node);
             let is_low = self.has_low_disk(node);
-            (self.is_silent(node), !followed.contains(&node), self.is_same_zone(node), is_low, rank)
+            (
+                self.is_silent(node, topic),
+                !followed.contains(&node),
+                self.is_same_zone(node),
+                is_low,
+                rank,
+            )
         });
         in_sync.truncate(others);
         let state = ChapterState {
@@ -173,7 +179,8 @@ impl Replicator {
     /// Whether `node` is in another zone, and seems to work.
     pub(super) fn is_healthy_elsewhere(&self, node: NodeId) -> bool {
         let member = self.members.as_ref().and_then(|members| members.get(&node));
-        member.is_some_and(|it| !it.is_same_zone && !it.is_suspect) && !self.is_silent(node)
+        member.is_some_and(|it| !it.is_same_zone && !it.is_suspect)
+            && !self.streams.get(&node).is_some_and(Stream::is_partly_silent)
     }
 
     /// Whether all of `nodes` are in this node's zone, although a healthy node of another zone
@@ -219,20 +226,33 @@ impl Replicator {
         self.awaiting_durability
             .retain(|chapter| replicas.get(chapter).is_some_and(Replica::has_waiting_publishers));
         let chapters = Vec::from_iter(self.awaiting_durability.iter().cloned());
-        let late = chapters.iter().flat_map(|chapter| replicas[chapter].late_peers());
-        // A topic that is blocked at either end says nothing about the node.
-        for (node, frame, since) in late.filter(|(_, frame, _)| *frame != UNSENT) {
-            if let Some(stream) = self.streams.get_mut(&node)
-                && !stream.is_silent
-                && stream.peer_processed < frame
-                && now.since(since.max(stream.received_at)) >= self.config.replication_timeout
-            {
-                stream.is_silent = true;
-                self.active.insert_all();
-            }
+        for chapter in chapters.iter() {
+            self.note_silent_nodes(now, chapter);
         }
         for chapter in chapters.iter() {
             self.acknowledge(now, chapter);
+        }
+    }
+
+    /// Notes the nodes that are late with the records of a chapter, and have fallen silent. One that
+    /// has confirmed their arrival is silent only about this topic.
+    fn note_silent_nodes(&mut self, now: Moment, chapter: &Chapter) {
+        if self.is_blocked(&chapter.topic) {
+            return; // the records have not left this node
+        }
+        let is_long = |since| now.since(since) >= self.config.replication_timeout;
+        for (node, frame, since) in self.replicas[chapter].late_peers() {
+            let Some(stream) = self.streams.get_mut(&node).filter(|_| is_long(since)) else {
+                continue;
+            };
+            let is_new = if stream.peer_processed < frame {
+                is_long(stream.received_at) && !std::mem::replace(&mut stream.is_silent, true)
+            } else {
+                frame > 0 && stream.silent_topics.insert(chapter.topic.clone())
+            };
+            if is_new {
+                self.active.insert_all();
+            }
         }
     }
 
@@ -243,8 +263,9 @@ impl Replicator {
         }
     }
 
-    pub(super) fn is_silent(&self, node: NodeId) -> bool {
-        self.streams.get(&node).is_some_and(|stream| stream.is_silent)
+    /// Whether a node was late with records, and has sent nothing about a topic since.
+    pub(super) fn is_silent(&self, node: NodeId, topic: &TopicName) -> bool {
+        self.streams.get(&node).is_some_and(|it| it.is_silent || it.silent_topics.contains(topic))
     }
 
     /// How far the nodes that publishers wait for have a chapter. After a new claim they wait for
@@ -290,7 +311,7 @@ impl Replicator {
             is_overdue
                 || self.is_lost(now, node)
                 || replica.is_late_at(now, node, self.config.replication_timeout)
-                || self.is_silent(node)
+                || self.is_silent(node, &chapter.topic)
         });
         let in_sync = InSync { awaited, passed_over };
         let Progress { through, others } = self.progress(now, replica, &in_sync.awaited);

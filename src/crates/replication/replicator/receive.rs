@@ -94,6 +94,7 @@ impl Replicator {
         self.count_as_processed(from);
         let stream = self.stream_of_frame(from);
         stream.asked_since = None;
+        stream.silent_topics.remove(&chapter.topic);
         stream.peer_processed = stream.peer_processed.max(seen);
         if stream.run.is_some() && !matches!(payload, Payload::More { .. }) {
             return Err(FrameError::OutOfSequence);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use grapevine_protocol::Moment;
+use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::Span;
 
 use super::replicate::BYTES_UNDER_WAY_MAX;
@@ -18,6 +18,9 @@ pub(super) struct Stream {
     pub(super) received_at: Moment,
     /// Whether the node was late with records, and has sent nothing since. No topic waits for it.
     pub(super) is_silent: bool,
+    /// The topics whose records it has got and not stored in time, and about which it has sent
+    /// nothing since. They are [blocked](super::blocked) there, and do not wait for it.
+    pub(super) silent_topics: BTreeSet<TopicName>,
     /// The [revision](crate::frame::REVISION) of frames that the node has announced; 0 until then.
     pub(super) revision: u32,
 
@@ -107,6 +110,7 @@ impl Stream {
             full_at: None,
             received_at: Moment::default(),
             is_silent: false,
+            silent_topics: BTreeSet::new(),
             peer_processed: 0,
             updates: None,
             run: None,
@@ -114,6 +118,11 @@ impl Stream {
             repairs: BTreeSet::new(),
             groups: VecDeque::new(),
         }
+    }
+
+    /// Whether the node is silent, at least about one topic.
+    pub(super) fn is_partly_silent(&self) -> bool {
+        self.is_silent || !self.silent_topics.is_empty()
     }
 
     /// Whether another group may be sent.

@@ -115,7 +115,7 @@ impl Replicator {
             let stream = &self.streams[node];
             let can_serve = stream.fitness.can_serve && stream.takes_connections;
             self.is_connected(*node)
-                && !stream.is_silent
+                && !stream.is_partly_silent()
                 && !self.crash_loops.has(now, *node)
                 && (can_serve || mutant!(ChoosesAnyHome))
         });

@@ -90,6 +90,11 @@ impl Replica {
         self.promise.short_since.get_or_insert(now);
     }
 
+    /// Whether publishers wait for another node to take the place of a replica.
+    pub(crate) const fn is_short_of_replicas(&self) -> bool {
+        self.promise.short_since.is_some() && self.has_waiting_publishers()
+    }
+
     /// Whether this node may still add messages.
     pub(crate) fn is_open(&self) -> bool {
         self.writing != Writing::Closed
