@@ -1,6 +1,7 @@
 //! What waits for a device holds up only those who asked for it.
 
 use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 use crate::support::{Nsqd, Trouble, command, eventually, get};
 
@@ -157,4 +158,29 @@ fn a_topic_leaves_a_replica_whose_write_hangs_for_a_third_node() {
         publisher.publish("hangs", b"x");
     }
     disk.end();
+}
+
+#[test]
+fn a_topic_that_hangs_after_its_backlog_was_handed_over_holds_up_no_other() {
+    let flags = ["-replicas=2", "-min-replicas=2", "-takeover-after=10m"];
+    let disk = Trouble::new("HANGS=\"/hangs\"");
+    let mut node = disk.node_with(&flags);
+    let mut other = Nsqd::prepare(&flags);
+    other.set_seeds(vec![node.gossip()]);
+    other.launch();
+    node.create_channel("hangs", "c");
+    let takes = |node: &Nsqd, topic| node.post(&format!("/pub?topic={topic}"), b"x").status == 200;
+    eventually("there is a backlog", || takes(&node, "hangs"));
+    node.restart();
+    eventually("both topics have replicas", || takes(&node, "hangs") && takes(&node, "healthy"));
+    let (mut waits, mut healthy) = (node.client(), node.client());
+    disk.begin();
+    waits.command("PUB hangs", Some(b"x"));
+    // The node looks for chapters to take back once a second, and may replace four drivers.
+    let until = Instant::now() + Duration::from_secs(3);
+    while Instant::now() < until {
+        healthy.publish("healthy", b"x");
+    }
+    disk.end();
+    waits.expect_ok();
 }

@@ -180,8 +180,13 @@ impl<H: Host> Executor<'_, H> {
     /// overtake the old ones.
     pub(crate) fn fail_back(self, topic: &Arc<H::Topic>) {
         let mut chapters = self.host().replicator().own_chapters_for_failback(topic.name());
-        if !chapters.is_empty() {
-            self.state().note_expecting(topic);
+        if chapters.is_empty() {
+            return;
+        }
+        self.state().note_expecting(topic);
+        // A topic whose disk hangs must not hold the driver up. The next round looks again.
+        if !self.host().try_lock(topic).is_some_and(|core| core.may_be_ordered()) {
+            return;
         }
         chapters.retain(|chapter| self.request_failback(chapter, topic));
         self.await_chapters(topic, &chapters);

@@ -42,7 +42,8 @@ impl<'a> DeadLetters<'a> {
 
     /// Whether [`outgoing`](Self::outgoing) would return any. No I/O.
     pub(crate) fn has_outgoing(self) -> bool {
-        self.topic.core.lock().has_dead_letters()
+        // A topic whose disk hangs must not keep back the dead letters of others.
+        self.topic.lock_for_driver().is_some_and(|mut core| core.has_dead_letters())
     }
 
     /// Messages of the topic's channels that must be stored as dead letters.
