@@ -362,7 +362,9 @@ fn delivering(registry: &Registry, role: HomeRole, have_topic: Vec<Peer>) -> Vec
         HomeRole::Follows(home) => {
             let members = registry.cluster().handle().members().into_iter();
             let records = members.filter(|member| member.node == home).filter_map(|it| it.record);
-            records.map(|record| Peer::of(&record.producer)).collect()
+            // A home that restarts is a member a moment before it announces its port.
+            let listening = records.filter(|record| record.producer.tcp_port != 0);
+            listening.map(|record| Peer::of(&record.producer)).collect()
         }
         HomeRole::Unknown | HomeRole::Gathers | HomeRole::StoresOnly | HomeRole::Serves => {
             Vec::new()
