@@ -27,8 +27,11 @@ impl HomeLedger {
             for node in from.into_iter().chain([to]) {
                 record.hold(node, chapter, now);
             }
-            let id_holders = &mut self.messages[record.id].id_holders;
-            id_holders.entry(to).or_insert(IdHolder { since: now, is_saved: false });
+            // A compacted record has no id.
+            if !record.is_compacted || *chapter == record.chapter {
+                let id_holders = &mut self.messages[record.id].id_holders;
+                id_holders.entry(to).or_insert(IdHolder { since: now, is_saved: false });
+            }
         }
     }
 
