@@ -59,6 +59,9 @@ def records_of_file(file: Path, finished: int) -> range:
     while at < len(data):
         if end := _record_end(data, at, seq - index_base):
             at, seq = end, seq + 1
+        elif not any(data[at:]):
+            # A segment that is synced often has preallocated zeros. The callers check that no record is missing.
+            break
         elif seq < finished:
             # The other replicas may have removed these records, so no node can repair them.
             starts = (it for it in range(at, len(data)) if _record_end(data, it, finished - index_base))
