@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tracing::{debug, info, warn};
 
 use crate::host::DiskOf;
+use crate::places::Place;
 use crate::{Executor, Host, HostedTopic as _};
 
 /// The first word of the line with the members. No topic has this name.
@@ -131,6 +132,9 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn home_changed(self, name: &TopicName, change: HomeChange) {
         let homes = self.state().homes();
         self.host().ids().raise(change.highest_id);
+        if change.role == HomeRole::StoresOnly {
+            self.raise_ids_above_replicas(name);
+        }
         let before = homes.locked.lock().changes.insert(name.clone(), change).map(|it| it.role);
         // A topic that is being created takes its role from the table, and must not miss this one.
         let topic = self.host().topic_after_creation(name);
@@ -158,6 +162,19 @@ impl<H: Host> Executor<'_, H> {
             self.apply_role(topic);
         }
         self.review_action(name);
+    }
+
+    /// Lets new messages of a topic come after those in its replicas. A home may store before it
+    /// delivers these, and the ids of a node that has restarted are ahead of the clock.
+    fn raise_ids_above_replicas(self, name: &TopicName) {
+        let chapters = self.host().replicator().chapter_names(name);
+        for chapter in &chapters {
+            if let Some(Place::Replica(replica)) = self.places().get(chapter)
+                && let Ok(highest) = replica.with_log(|log| Ok(log.highest_found_id()))
+            {
+                self.host().ids().raise(highest);
+            }
+        }
     }
 
     /// Sets the gate of a topic. The role is read under the topic's lock, so the latest one wins.
