@@ -9,8 +9,8 @@ use grapevine_broker::{Gate, Lease, Policies, Topic};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{
-    HomeChange, HomePolicy, HomeProgress, HomeRole, Input, MOVE_REST_BYTES_MAX, PendingAction,
-    SavedHomes, Term,
+    HomeChange, HomePolicy, HomeProgress, HomePurpose, HomeRole, Input, MOVE_REST_BYTES_MAX,
+    PendingAction, SavedHomes, Term,
 };
 use grapevine_storage::{SharedText, SmallFile};
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ impl AppliedHomes {
     pub(crate) fn shares_ids(&self, topic: &TopicName) -> bool {
         let locked = self.locked.lock();
         let policies = locked.policies.as_ref().filter(|policies| !policies.is_empty());
-        policies.is_some_and(|it| it.needs_home(topic) && it.rules(topic, None).once.is_some())
+        policies.is_some_and(|it| purpose_of_home(it, topic) == Some(HomePurpose::Deduplication))
     }
 
     /// What is in force for a topic; `None` if the policies give it no home.
@@ -92,7 +92,7 @@ impl<H: Host> Executor<'_, H> {
             locked.policies = Some(Arc::clone(&policies));
         }
         let policy = if policies.has_homes() {
-            HomePolicy::new(move |topic| policies.needs_home(topic))
+            HomePolicy::new(move |topic| purpose_of_home(&policies, topic))
         } else {
             HomePolicy::none()
         };
@@ -342,6 +342,16 @@ impl<H: Host> Executor<'_, H> {
         }
         self.host().replicator().restore_homes(saved);
         Ok(false)
+    }
+}
+
+fn purpose_of_home(policies: &Policies, topic: &TopicName) -> Option<HomePurpose> {
+    if !policies.needs_home(topic) {
+        None
+    } else if policies.rules(topic, None).once.is_some() {
+        Some(HomePurpose::Deduplication)
+    } else {
+        Some(HomePurpose::Ordering)
     }
 }
 

@@ -89,8 +89,11 @@ impl Replicator {
     /// node must not take over without having heard from it.
     pub(super) fn is_leftover(&self, chapter: &Chapter, replica: &Replica) -> bool {
         let term = replica.term();
-        chapter.writer == self.me
-            && chapter.epoch != self.epoch
+        // From the second handover on, other nodes than the writer have leftovers. But such a node
+        // may also have been about to get the chapter, so it waits for no primary that is removed.
+        let may_have_passed_on = term.number >= 2 && self.expects(term.primary);
+        (chapter.writer == self.me || may_have_passed_on)
+            && replica.was_found_on_disk()
             && term.primary != self.me
             && !replica.is_vacant()
             && !replica.has_heard_of_records()

@@ -39,7 +39,8 @@
 //!   meanwhile would wait for them, and report them as missing.
 //! - Publishes wait for all answers, at most `takeover_after`. Then the home stores, but still does
 //!   not deliver. So a backlog that is still arriving comes first, and a large one does not stop
-//!   publishers.
+//!   publishers. With `once`, they also wait while an earlier home makes progress, since its ids
+//!   come last.
 //!
 //! | file in `home/` | holds |
 //! |---|---|
@@ -75,7 +76,7 @@ pub use self::ids::DedupIds;
 use self::lead::{Leader, Missing};
 pub use self::relocate::{HOME_MOVE_MAX, MOVE_REST_BYTES_MAX};
 pub(super) use self::table::Homes;
-pub use self::table::{HomePolicy, SavedHomes};
+pub use self::table::{HomePolicy, HomePurpose, SavedHomes};
 use self::wait::Wait;
 use super::Replicator;
 use super::failover::rank_for_topic;

@@ -373,3 +373,42 @@ fn a_node_that_is_short_of_space_gives_retained_messages_up_and_gets_them_again_
         assert_eq!(others(&nodes), 1);
     }
 }
+
+/// Node 0 gives its home to node 1, and hands its backlog over for longer than `takeover_after`.
+fn hand_over_slowly(nodes: &mut Nodes) {
+    nodes.set_stuck_bytes(0, 100);
+    nodes.leave_homes(0);
+    for _ in 0..20 {
+        nodes.run(SECOND);
+        nodes.export_bytes(0, 1);
+    }
+}
+
+#[test]
+fn a_new_home_with_once_stores_nothing_while_the_backlog_of_the_last_one_is_arriving() {
+    let mut nodes = with_home(2);
+    nodes.set_once(1);
+    hand_over_slowly(&mut nodes);
+    assert_eq!(nodes.role(1), HomeRole::Gathers);
+    nodes.export_bytes(0, 80);
+    nodes.run(SECOND);
+    assert_eq!(nodes.role(1), HomeRole::Serves);
+    assert_eq!(nodes.warnings(1), []);
+}
+
+#[test]
+fn a_new_home_with_once_goes_on_when_that_backlog_stops_arriving() {
+    let mut nodes = with_home(2);
+    nodes.set_once(1);
+    hand_over_slowly(&mut nodes);
+    nodes.run(Config::default().takeover_after + 2 * SECOND);
+    assert_eq!(nodes.role(1), HomeRole::Serves);
+    assert_eq!(nodes.warnings(1), [NodeId(0)]);
+}
+
+#[test]
+fn a_new_home_without_once_stores_while_that_backlog_is_arriving() {
+    let mut nodes = with_home(2);
+    hand_over_slowly(&mut nodes);
+    assert_eq!(nodes.role(1), HomeRole::StoresOnly);
+}

@@ -207,3 +207,23 @@ fn a_chapter_below_min_replicas_is_repaired_at_once_and_only_up_to_that() {
         assert_eq!(complete_replicas(&nodes, &chapter).len(), 2);
     }
 }
+
+#[test]
+fn a_node_through_which_unreplicated_messages_have_moved_waits_for_their_last_primary() {
+    let mut nodes = Nodes::new(2, Config::default());
+    let chapter = nodes.write_chapter(COUNT, 10, 1);
+    remove(&mut nodes, 0);
+    let last = nodes.add_at(2);
+    // The node in the middle stops before it is told to drop its copy.
+    nodes.keep_files(1);
+    remove(&mut nodes, 1);
+    assert!(nodes.disk(1, &chapter).is_some());
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.consume().len() as u64, COUNT);
+
+    nodes.kill(last);
+    nodes.start(1);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.consume().len(), 0, "these messages are finished");
+    assert!(nodes.core(1).has_stale_replicas(), "the operator is told of them");
+}

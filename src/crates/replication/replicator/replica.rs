@@ -71,6 +71,8 @@ pub(crate) struct Replica {
     next: Position,
     /// The greatest end that another node has reported for its replica.
     remote_end: u64,
+    /// Whether the log was there before this process knew the chapter.
+    was_found_on_disk: bool,
     hole: Option<Hole>,
     damage: Damage,
     history: History,
@@ -127,6 +129,7 @@ impl Replica {
             end,
             next: end,
             remote_end: 0,
+            was_found_on_disk: false,
             hole: None,
             damage: Damage::default(),
             history: History::default(),
@@ -150,7 +153,7 @@ impl Replica {
     /// A replica that is on the disk.
     pub(crate) fn found(now: Moment, state: ChapterState, end: Position) -> Self {
         let replica = Self::new(now, state, end);
-        Self { state_file: StateFile::found(replica.version), ..replica }
+        Self { state_file: StateFile::found(replica.version), was_found_on_disk: true, ..replica }
     }
 
     /// The only replica of a chapter into which this process has exported messages.
@@ -164,6 +167,7 @@ impl Replica {
             role: RoleState::primary(now),
             history: History::of_writer(),
             prior_attempts,
+            was_found_on_disk: false,
             ..Self::found(now, state, end)
         }
     }
@@ -394,6 +398,10 @@ impl Replica {
     /// Notes that the chapter has at least `end` records, according to another node.
     pub(crate) fn note_remote_end(&mut self, end: u64) {
         self.remote_end = self.remote_end.max(end);
+    }
+
+    pub(crate) const fn was_found_on_disk(&self) -> bool {
+        self.was_found_on_disk
     }
 
     /// Whether any other node has reported records of the chapter to this process.

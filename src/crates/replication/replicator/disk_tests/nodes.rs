@@ -29,6 +29,8 @@ const STEP: Duration = Duration::from_millis(100);
 struct Files {
     disks: BTreeMap<Chapter, MemoryDisk>,
     logs: BTreeMap<Chapter, Log<MemoryDisk>>,
+    /// Whether dropped replicas stay on the disk.
+    are_kept: bool,
 }
 
 impl Files {
@@ -246,6 +248,11 @@ impl Nodes {
         self.nodes[index].core.as_mut().unwrap().set_ordered(&TopicName::new("t").unwrap(), true);
     }
 
+    /// From now on, a node never gets to remove the files of a replica.
+    pub(crate) fn keep_files(&mut self, index: usize) {
+        self.nodes[index].files.are_kept = true;
+    }
+
     pub(crate) fn drain(&mut self, index: usize) {
         self.nodes[index].leaving = Leaving::Drains;
         self.tell(index, Input::Leaving(Leaving::Drains));
@@ -383,6 +390,7 @@ impl Nodes {
             Output::Suspend(chapter) => self.tell(index, Input::Suspended(&chapter)),
             Output::Verify(chapter) => self.tell(index, Input::Verified(&chapter)),
             Output::Free { below, .. } => self.freed_below = self.freed_below.max(below),
+            Output::Remove(_) if files.are_kept => {}
             Output::Remove(chapter) | Output::Forget(chapter) => files.discard(&chapter),
             other => self.carry_out_for_damage(index, other),
         }

@@ -10,7 +10,7 @@ use grapevine_protocol::{Moment, TopicName};
 use super::ids::IdReplicas;
 use super::relocate::Move;
 use super::wait::Wait;
-use super::{HOME_TIMEOUT_MIN, Phase, Review};
+use super::{HOME_TIMEOUT_MIN, HomePurpose, Phase, Review};
 use crate::Replicator;
 use crate::chapter::{Chapter, Term};
 use crate::events::Output;
@@ -265,12 +265,13 @@ impl Replicator {
         }
         let has_chapters = self.take_chapters_over(now, topic);
         let timeout = self.home_timeout();
+        let awaits_ids = self.awaits_ids_of_earlier_home(topic);
         let leader = self.leader_mut(topic)?;
         if leader.waits_until.is_some_and(|until| now < until) {
             return Some(Review::waiting(HomeRole::Gathers));
         }
         if !leader.wait.is_over() && !mutant!(HomeWorksWithoutAnswers) {
-            if leader.wait.duration(now) < timeout {
+            if leader.wait.duration(now) < timeout || awaits_ids {
                 return Some(Review::waiting(HomeRole::Gathers));
             }
             for node in Vec::from_iter(leader.wait.nodes()) {
@@ -304,6 +305,17 @@ impl Replicator {
             is_settled: are_ids_replicated && has_history,
             is_overdue: false,
         }))
+    }
+
+    /// Whether the dedup ids of an earlier home are on their way, behind its backlog. Publishers do
+    /// not wait again for a node without which messages were stored already.
+    fn awaits_ids_of_earlier_home(&self, topic: &TopicName) -> bool {
+        let Some(home) = self.homes.get(topic) else { return false };
+        let Phase::Leading(leader) = &home.phase else { return false };
+        let is_handing_over =
+            |node: &NodeId| leader.wait.is_advancing(*node) && !home.missing.contains_key(node);
+        home.earlier_homes.iter().any(is_handing_over)
+            && self.homes.purpose(topic) == Some(HomePurpose::Deduplication)
     }
 
     /// Goes on without the nodes that have become the primary of a chapter after their answer, and

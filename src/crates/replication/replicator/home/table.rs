@@ -26,11 +26,20 @@ const TURN_MAX: Duration = Duration::from_secs(2);
 /// Decides which topics need a home.
 pub struct HomePolicy(Option<NeedsHome>);
 
-type NeedsHome = Box<dyn Fn(&TopicName) -> bool + Send>;
+type NeedsHome = Box<dyn Fn(&TopicName) -> Option<HomePurpose> + Send>;
+
+/// What a topic needs its home for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum HomePurpose {
+    /// Only `in_order`. A new home can store messages before it has the older ones.
+    Ordering,
+    /// `once`, with or without `in_order`. A new home needs the ids of the last one for that.
+    Deduplication,
+}
 
 impl HomePolicy {
-    /// A policy that gives a home to the topics for which `needs_home` is true.
-    pub fn new(needs_home: impl Fn(&TopicName) -> bool + Send + 'static) -> Self {
+    /// A policy that gives a home to the topics for which `needs_home` returns a purpose.
+    pub fn new(needs_home: impl Fn(&TopicName) -> Option<HomePurpose> + Send + 'static) -> Self {
         Self(Some(Box::new(needs_home)))
     }
 
@@ -97,10 +106,12 @@ impl Homes {
     }
 
     fn needs_home(&self, topic: &TopicName) -> bool {
-        self.policy
-            .as_ref()
-            .and_then(|it| it.0.as_ref())
-            .is_some_and(|needs_home| needs_home(topic))
+        self.purpose(topic).is_some()
+    }
+
+    pub(super) fn purpose(&self, topic: &TopicName) -> Option<HomePurpose> {
+        let needs_home = self.policy.as_ref()?.0.as_ref()?;
+        needs_home(topic)
     }
 
     pub(super) fn has_policy(&self) -> bool {

@@ -26,9 +26,15 @@ struct Awaited {
     left: Option<u64>,
     /// When the node was asked, or has last made progress.
     progress_at: Moment,
+    /// Whether `left` has fallen. A node whose link flaps is only asked again and again.
+    has_advanced: bool,
 }
 
 impl Awaited {
+    const fn asked(now: Moment, request: u64) -> Self {
+        Self { request, left: None, progress_at: now, has_advanced: false }
+    }
+
     /// Whether the node has begun to work on its answer.
     const fn is_heard(&self) -> bool {
         self.left.is_some()
@@ -37,7 +43,7 @@ impl Awaited {
 
 impl Wait {
     pub(super) fn new(now: Moment, nodes: BTreeSet<NodeId>, request: u64) -> Self {
-        let awaited = Awaited { request, left: None, progress_at: now };
+        let awaited = Awaited::asked(now, request);
         let awaited = nodes.into_iter().map(|node| (node, awaited)).collect();
         Self { since: now, awaited, ended: BTreeSet::new() }
     }
@@ -53,7 +59,7 @@ impl Wait {
     /// The same without a new beginning of the wait.
     pub(super) fn resume(&mut self, now: Moment, node: NodeId, request: u64) {
         self.ended.remove(&node);
-        self.awaited.insert(node, Awaited { request, left: None, progress_at: now });
+        self.awaited.insert(node, Awaited::asked(now, request));
     }
 
     /// Whether the wait has ever included a node.
@@ -65,10 +71,16 @@ impl Wait {
         self.awaited.contains_key(&node)
     }
 
+    /// Whether a node is awaited, and has handed over a part of what it had.
+    pub(super) fn is_advancing(&self, node: NodeId) -> bool {
+        self.awaited.get(&node).is_some_and(|awaited| awaited.has_advanced)
+    }
+
     /// Notes what a node has left to do for a request.
     pub(super) fn note_left(&mut self, now: Moment, node: NodeId, request: u64, left: u64) {
         let awaited = self.awaited.get_mut(&node).filter(|it| it.request == request);
         if let Some(awaited) = awaited.filter(|it| it.left != Some(left)) {
+            awaited.has_advanced |= awaited.left.is_some_and(|before| left < before);
             awaited.left = Some(left);
             awaited.progress_at = now;
         }

@@ -6,8 +6,8 @@ use grapevine_protocol::TopicName;
 use super::{Nodes, STEP};
 use crate::frame::{Frame, Payload, frames_in};
 use crate::{
-    Chapter, ChapterState, HOME_MOVE_MAX, HomeChange, HomePolicy, HomeProgress, HomeRole, Input,
-    Leaving, Output, PendingAction, SavedHomes, Term,
+    Chapter, ChapterState, HOME_MOVE_MAX, HomeChange, HomePolicy, HomeProgress, HomePurpose,
+    HomeRole, Input, Leaving, Output, PendingAction, SavedHomes, Term,
 };
 
 /// What one node has that concerns homes.
@@ -18,6 +18,8 @@ pub(super) struct HomeState {
     role: HomeRole,
     role_changes: usize,
     action: PendingAction,
+    /// Its last report about that action.
+    progress: Option<HomeProgress>,
     /// Bytes of messages that it never gets exported.
     stuck_bytes: u64,
     /// Whether its consumers never answer.
@@ -70,11 +72,17 @@ impl Nodes {
         self.work();
     }
 
+    /// Adds `once` to the policy of a node, until its next start.
+    pub(crate) fn set_once(&mut self, index: usize) {
+        let policy = HomePolicy::new(|_| Some(HomePurpose::Deduplication));
+        self.nodes[index].core.as_mut().unwrap().set_home_policy(self.now, policy);
+    }
+
     pub(super) fn begin_homes(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let core = node.core.as_mut().unwrap();
         core.restore_homes(node.homes.saved.clone());
-        core.set_home_policy(self.now, HomePolicy::new(|_| true));
+        core.set_home_policy(self.now, HomePolicy::new(|_| Some(HomePurpose::Ordering)));
         core.note_topic(self.now, &topic(), false);
     }
 
@@ -99,6 +107,7 @@ impl Nodes {
                     unexported_bytes: node.homes.stuck_bytes,
                     highest_id: 0,
                 };
+                node.homes.progress = Some(progress);
                 if action != PendingAction::None {
                     self.tell(index, Input::HomeProgress(&topic, progress));
                 }
@@ -131,6 +140,14 @@ impl Nodes {
     /// Sets how many bytes a node reports as not exported, from its next role on.
     pub(crate) fn set_stuck_bytes(&mut self, index: usize, bytes: u64) {
         self.nodes[index].homes.stuck_bytes = bytes;
+    }
+
+    /// Lets a node report that it has exported some of these bytes after all.
+    pub(crate) fn export_bytes(&mut self, index: usize, bytes: u64) {
+        let progress = self.nodes[index].homes.progress.as_mut().unwrap();
+        progress.unexported_bytes -= bytes;
+        let progress = *progress;
+        self.tell(index, Input::HomeProgress(&topic(), progress));
     }
 
     /// Lets the consumers of a node hold their messages, from its next role on.
