@@ -1,9 +1,9 @@
 //! What waits for a device holds up only those who asked for it.
 
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::support::{Nsqd, Trouble, command, eventually, get};
+use crate::support::{Nsqd, Trouble, command, eventually, for_a_while, get};
 
 #[test]
 fn files_that_hang_hold_up_neither_probes_nor_heartbeats_nor_other_topics() {
@@ -177,10 +177,10 @@ fn a_topic_that_hangs_after_its_backlog_was_handed_over_holds_up_no_other() {
     disk.begin();
     waits.command("PUB hangs", Some(b"x"));
     // The node looks for chapters to take back once a second, and may replace four drivers.
-    let until = Instant::now() + Duration::from_secs(3);
-    while Instant::now() < until {
+    for_a_while(Duration::from_secs(3), "the other topic goes on", || {
         healthy.publish("healthy", b"x");
-    }
+        true
+    });
     disk.end();
     waits.expect_ok();
 }

@@ -32,7 +32,8 @@ pub(super) struct StoredMeanwhile {
     by_id: FxHashMap<u128, (Source, RecordId)>,
     /// Whether a channel has `in_order`.
     is_ordered: bool,
-    /// The late messages of each key. Chapters are attached side by side, so they come in any order.
+    /// The late messages of each key. Chapters are attached side by side, so they come in any
+    /// order.
     found: BTreeMap<Option<u32>, LateOfKey>,
 }
 

@@ -163,29 +163,42 @@ impl Replicator {
         });
         all.truncate(wanted);
         if replica.is_short_of_replicas() {
-            // Publishers wait, so each silent replica gets another node beside it.
-            let is_silent = |node: &NodeId| self.is_silent(*node, &chapter.topic);
-            let spare = available.iter().filter(|node| !all.contains(node) && !is_silent(node));
-            let mut spare = Vec::from_iter(spare.copied());
-            spare.sort_by_key(|&node| (replica.bytes_behind(node), self.is_same_zone(node)));
-            spare.truncate(all.iter().filter(|node| is_silent(node)).count());
+            let spare = self.spares_for_silent(chapter, &all, &available);
             all.extend(spare);
         }
         // These come in addition until they have caught up, and then replace the others.
         followed.retain(|node| !all.contains(node));
         all.extend(followed);
         if self.leaving == Leaving::No && self.should_leave_zone(now, chapter, &all) {
-            let elsewhere = available.into_iter().filter(|node| self.is_healthy_elsewhere(*node));
-            let order = |&node: &NodeId| {
-                (
-                    replica.bytes_behind(node),
-                    !replica_nodes.contains(&node),
-                    rank(writer_seed(chapter), node),
-                )
-            };
-            all.extend(elsewhere.min_by_key(order));
+            all.extend(self.best_in_other_zone(chapter, &available));
         }
         all
+    }
+
+    /// One more of the `available` nodes for each of the `chosen` that is silent, so that waiting
+    /// publishers get their answer.
+    fn spares_for_silent(
+        &self,
+        chapter: &Chapter,
+        chosen: &[NodeId],
+        available: &[NodeId],
+    ) -> Vec<NodeId> {
+        let replica = &self.replicas[chapter];
+        let is_silent = |node: &NodeId| self.is_silent(*node, &chapter.topic);
+        let spare = available.iter().filter(|node| !chosen.contains(node) && !is_silent(node));
+        let mut spare = Vec::from_iter(spare.copied());
+        spare.sort_by_key(|&node| (replica.bytes_behind(node), self.is_same_zone(node)));
+        spare.truncate(chosen.iter().filter(|node| is_silent(node)).count());
+        spare
+    }
+
+    fn best_in_other_zone(&self, chapter: &Chapter, available: &[NodeId]) -> Option<NodeId> {
+        let replica = &self.replicas[chapter];
+        let elsewhere = available.iter().copied().filter(|node| self.is_healthy_elsewhere(*node));
+        elsewhere.min_by_key(|&node| {
+            let is_new = !replica.state().replica_nodes.contains(&node);
+            (replica.bytes_behind(node), is_new, rank(writer_seed(chapter), node))
+        })
     }
 
     pub(super) fn is_draining_member(&self, node: NodeId) -> bool {

@@ -234,8 +234,8 @@ impl Replicator {
         }
     }
 
-    /// Notes the nodes that are late with the records of a chapter, and have fallen silent. One that
-    /// has confirmed their arrival is silent only about this topic.
+    /// Notes the nodes that are late with the records of a chapter, and have fallen silent. One
+    /// that has confirmed their arrival is silent only about this topic.
     fn note_silent_nodes(&mut self, now: Moment, chapter: &Chapter) {
         if self.is_blocked(&chapter.topic) {
             return; // the records have not left this node
