@@ -412,3 +412,16 @@ fn a_new_home_without_once_stores_while_that_backlog_is_arriving() {
     hand_over_slowly(&mut nodes);
     assert_eq!(nodes.role(1), HomeRole::StoresOnly);
 }
+
+#[test]
+fn a_node_that_drains_replaces_a_lost_home_with_one_that_stays() {
+    for (draining, staying) in [(1, 2), (2, 1)] {
+        let mut nodes = with_home(3);
+        nodes.drain(draining);
+        nodes.kill(0);
+        let changes = nodes.role_changes(draining);
+        nodes.run(3 * Config::default().takeover_after);
+        assert_eq!(nodes.role(staying), HomeRole::Serves);
+        assert_eq!(nodes.role_changes(draining) - changes, 2, "it waits, and then follows");
+    }
+}

@@ -123,9 +123,11 @@ impl Replicator {
     }
 
     /// The node for which this one makes a claim when there is no home. That is this node if it
-    /// can serve, because it has the topic's clients.
+    /// can serve and stays, because it has the topic's clients.
     pub(super) fn new_home(&mut self, now: Moment, topic: &TopicName) -> NodeId {
-        let others = if self.can_serve() { Vec::new() } else { self.possible_homes(now) };
+        // Nobody waits for a node that is drained, so two such homes would replace each other.
+        let is_suited = self.can_serve() && !self.is_leaving();
+        let others = if is_suited { Vec::new() } else { self.possible_homes(now) };
         self.next_home(topic, &others).unwrap_or(self.me)
     }
 
