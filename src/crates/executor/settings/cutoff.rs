@@ -30,6 +30,11 @@ impl Cutoff {
         Self { covers_all: true, ..self }
     }
 
+    /// The cutoff that is right however late it is applied.
+    pub(super) const fn only_older(self) -> Self {
+        Self { covers_all: false, ..self }
+    }
+
     /// The cutoff at a node that learns of the request at `now`, in Unix milliseconds.
     pub(super) fn learned_at(self, now: u64) -> Self {
         let is_prompt = Duration::from_millis(now.saturating_sub(self.before)) < PROMPT_MAX;

@@ -26,6 +26,7 @@ impl<H: Host> Executor<'_, H> {
             Some(channel) => empty_channel(core, channel, cutoff, now, wakes),
             None => empty_backlog(core, cutoff, now),
         });
+        self.drop_in_demoted(queue, Aspect::Emptying, cutoff);
         if queue.channel().is_none() {
             self.ids_cleared(&topic, cutoff);
         }
@@ -43,6 +44,12 @@ impl<H: Host> Executor<'_, H> {
             self.delete_queue(&topic, queue, cutoff);
         }
         self.forget_if_deleted(queue);
+    }
+
+    /// Looks at the replicas once more, after the topic has dropped its messages. The delivery of a
+    /// chapter may have ended between the two, so that each has left it to the other.
+    fn drop_in_demoted(self, queue: &Queue, aspect: Aspect, cutoff: Cutoff) {
+        self.drop_in_replicas(queue, aspect, cutoff.only_older());
     }
 
     fn is_topic_deleted_later(self, queue: &Queue) -> bool {
@@ -89,6 +96,7 @@ impl<H: Host> Executor<'_, H> {
             }
             channels.iter().try_for_each(|it| empty_channel(core, it, cutoff, now, wakes))
         });
+        self.drop_in_demoted(queue, Aspect::Deletion, cutoff);
         // A request to create a channel may have overtaken the deletion.
         let is_created = |channel: &ChannelName| {
             self.host().replicator().settings().is_created(&queue.with_channel(channel))
