@@ -177,7 +177,7 @@ impl Directory {
         loop {
             let watch = registry.cluster().handle().watch(topic);
             let mut roles = registry.existing_topic(topic).map(|topic| topic.watch_home());
-            let role = roles.as_mut().map(|roles| *roles.borrow_and_update());
+            let role = roles.as_mut().map(|roles| trusted(registry, *roles.borrow_and_update()));
             let found = registry.cluster().view().lookup(topic).unwrap_or_default().producers;
             let count = found.len();
             let others = self.others(found);
@@ -210,7 +210,10 @@ impl Directory {
     /// What the own node does for a topic. Without a node, or without the topic, no home is known.
     pub(crate) fn home_role(&self, topic: &str) -> HomeRole {
         let Source::Gossip(registry) = &self.source else { return HomeRole::NoHome };
-        registry.existing_topic(topic).map(|topic| topic.home_role()).unwrap_or_default()
+        registry
+            .existing_topic(topic)
+            .map(|topic| trusted(registry, topic.home_role()))
+            .unwrap_or_default()
     }
 
     /// The other nodes that take messages, the nearest first.
@@ -353,6 +356,12 @@ impl MemberSource for Directory {
             self.for_caller(lookups, credentials.cloned()).members().await
         })
     }
+}
+
+/// The role to go by. A node that has stepped down hears of no new home, so its gateway asks all
+/// nodes of the topic. Only the home among them delivers.
+fn trusted(registry: &Registry, role: HomeRole) -> HomeRole {
+    if registry.has_stepped_down() { HomeRole::NoHome } else { role }
 }
 
 /// The other nodes that may deliver a topic's messages: its home, or else all that `have_topic`.

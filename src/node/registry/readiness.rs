@@ -31,8 +31,13 @@ impl Registry {
         self.cluster.handle().write(|own| own.set_draining(is_draining));
     }
 
-    /// Fails while the node has stepped down, for a topic that needs other nodes. They go on without
-    /// this one, so a publish would wait without end.
+    /// Whether other nodes go on without this one, because its disk hangs.
+    pub(crate) fn has_stepped_down(&self) -> bool {
+        self.health.is_hanging() && self.replication.lock().core.has_stepped_down()
+    }
+
+    /// Fails while the node has stepped down, for a topic that needs other nodes. They go on
+    /// without this one, so a publish would wait without end.
     ///
     /// # Errors
     ///
@@ -41,10 +46,7 @@ impl Registry {
         let needs_others = |name: TopicName| {
             self.replication_factor(&name) > 1 || self.policies().needs_home(&name)
         };
-        if self.health.is_hanging()
-            && self.replication.lock().core.has_stepped_down()
-            && TopicName::new(topic).is_ok_and(needs_others)
-        {
+        if self.has_stepped_down() && TopicName::new(topic).is_ok_and(needs_others) {
             return Err(
                 PublishError::Disk(io::Error::new(io::ErrorKind::TimedOut, DISK_HANGS)).into()
             );

@@ -1,6 +1,6 @@
 //! A home that cannot work gives up its topics.
 
-use super::{Homed, home_among, is_home, is_repeat};
+use super::{GatewayPorts, Homed, home_among, is_home, is_repeat};
 use crate::support::{Frame, Nsqd, Trouble, assert_says, eventually, tool};
 
 const FLAGS: [&str; 2] = ["-replicas=2", "-takeover-after=1s"];
@@ -99,4 +99,27 @@ fn a_node_whose_disk_answers_again_does_not_deliver_what_others_have_finished() 
     disk.end();
     publish(&sick, "new");
     assert_eq!(waiting.take(), "new");
+}
+
+#[test]
+fn the_gateway_of_a_home_whose_disk_hangs_serves_its_clients_from_the_next_home() {
+    let disk = Trouble::new("HANGS=\".seg\"");
+    let gateway = GatewayPorts::new();
+    let start = |policy: &str| disk.node_with(&[&FLAGS[..], &gateway.flags(), &[policy]].concat());
+    let mut homed = Homed::around("", start);
+    homed.join(&FLAGS);
+    homed.join(&FLAGS);
+    homed.wait_for_replicas();
+    let mut consumer = gateway.client();
+    consumer.command("SUB t c", None);
+    consumer.expect_ok();
+    consumer.command("RDY 1", None);
+
+    disk.begin();
+    publish(homed.node(1), "during");
+    // The last finished messages may come again first.
+    eventually("the message comes", || consumer.take() == "during");
+    gateway.client().publish("t", b"relayed");
+    assert_eq!(consumer.take(), "relayed");
+    disk.end();
 }
