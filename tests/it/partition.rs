@@ -3,6 +3,8 @@
 //! The test starts itself again in a namespace of its own, where it may make networks. Each node
 //! has two links there: one to the other nodes, which the test cuts, and one to its clients.
 
+mod silence;
+
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write as _;
@@ -35,6 +37,13 @@ fn ip(words: &str) {
     done(Command::new("ip").args(words.split(' ')), words);
 }
 
+/// Runs a command in the network namespace of process `pid`.
+fn run_beside(pid: u32, words: &str) {
+    let mut command = Command::new("nsenter");
+    command.arg(format!("--net=/proc/{pid}/ns/net")).args(words.split(' '));
+    done(&mut command, words);
+}
+
 #[track_caller]
 fn done(command: &mut Command, what: &str) {
     let output = command.output().unwrap_or_else(|error| panic!("{what}: {error}"));
@@ -58,6 +67,20 @@ impl Drop for Node {
 
 impl Node {
     fn start(number: usize) -> Self {
+        Self::start_with(number, &[])
+    }
+
+    /// Starts the first node, and makes it the home of the topic.
+    fn start_as_home(number: usize) -> Self {
+        let home = Self::start(number);
+        let once = policy("once = '10m'");
+        let answer = request(&home.http(), "PUT", "/config/policy", &[], once.as_bytes());
+        assert_eq!(answer.expect("an answer").status, 200);
+        home.post_ok("/pub?topic=t", "first");
+        home
+    }
+
+    fn start_with(number: usize, flags: &[&str]) -> Self {
         let dir = TempDir::new().expect("temporary folder");
         let log = File::create(dir.path().join("log")).expect("log file");
         let mut command = command_of("unshare");
@@ -71,7 +94,7 @@ impl Node {
         command.arg(format!("-broadcast-address=10.78.{number}.2"));
         command.arg(format!("-node-id={number}"));
         command.arg(format!("-data-path={}", dir.path().display()));
-        command.stdin(Stdio::piped());
+        command.args(flags).stdin(Stdio::piped());
         command.stdout(log.try_clone().expect("log file")).stderr(log);
         let mut child = command.spawn().expect("unshare runs");
         Self::link(number, child.id());
@@ -102,10 +125,13 @@ impl Node {
             "link set eth1 up".to_owned(),
         ];
         for words in &inside {
-            let mut command = Command::new("nsenter");
-            command.arg(format!("--net=/proc/{pid}/ns/net")).arg("ip").args(words.split(' '));
-            done(&mut command, words);
+            run_beside(pid, &format!("ip {words}"));
         }
+    }
+
+    /// Runs a command in the node's network.
+    fn run(&self, words: &str) {
+        run_beside(self.child.id(), words);
     }
 
     fn http(&self) -> String {
@@ -236,12 +262,7 @@ fn a_publish_goes_through_a_third_node_while_the_link_to_its_home_is_cut() {
 }
 
 fn cut_one_link() {
-    let home = Node::start(1);
-    let once = policy("once = '10m'");
-    let answer = request(&home.http(), "PUT", "/config/policy", &[], once.as_bytes());
-    assert_eq!(answer.expect("an answer").status, 200);
-    home.post_ok("/pub?topic=t", "first");
-    let nodes = [home, Node::start(2), Node::start(3)];
+    let nodes = [Node::start_as_home(1), Node::start(2), Node::start(3)];
     wait_for_members(&nodes, 3);
     nodes[1].post_ok("/pub?topic=t", "directly");
     // Two isolated ports of a bridge reach all others, but not each other.

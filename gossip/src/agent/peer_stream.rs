@@ -132,7 +132,9 @@ impl Stream {
     ///
     /// As [`greet`](Self::greet).
     pub async fn open(gossip: &Handle, kind: Kind, address: SocketAddr) -> io::Result<Self> {
-        Self::greet(gossip, kind, TcpStream::connect(address).await?, gossip.process(), true).await
+        let socket = TcpStream::connect(address).await?;
+        sockets::ready(&socket);
+        Self::greet(gossip, kind, socket, gossip.process(), true).await
     }
 
     /// Answers a stream from [`Handle::take_streams`].
@@ -141,10 +143,11 @@ impl Stream {
     ///
     /// As [`greet`](Self::greet).
     pub async fn accept(gossip: &Handle, kind: Kind, socket: TcpStream) -> io::Result<Self> {
+        sockets::ready(&socket);
         Self::greet(gossip, kind, socket, gossip.process(), false).await
     }
 
-    /// Exchanges greetings on `socket`, in the name of `me`.
+    /// Exchanges greetings on `socket`, in the name of `me`. The caller has set its options.
     ///
     /// # Errors
     ///
@@ -156,7 +159,6 @@ impl Stream {
         me: ProcessId,
         is_opener: bool,
     ) -> io::Result<Self> {
-        sockets::ready(&socket);
         let keys = gossip.shared.cluster.lock().peer_stream_keys();
         let format = keys.codec.format();
         let greeted = greeting::exchange(&mut socket, kind, keys, me, is_opener).await?;

@@ -24,6 +24,11 @@ const PROBES_MAX: u32 = 9;
 /// The longest time a vanished peer can hold a connection: one silence, then every probe.
 pub const VANISHED_MAX: Duration = PROBE_PERIOD.saturating_mul(1 + PROBES_MAX);
 
+/// The same for a [peer that always reads](limit_silence), and the time between its probes.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+const SILENT_PROBE_PERIOD: Duration = Duration::from_secs(1);
+const SILENT_PROBES_MAX: u32 = 3;
+
 /// Connections that the kernel queues. Its default of 128 is small when many clients reconnect.
 const BACKLOG: i32 = 4_096;
 
@@ -202,12 +207,29 @@ pub fn ready(stream: &TcpStream) {
 /// Ends a connection whose peer leaves data unread, or unacknowledged, for [`VANISHED_MAX`].
 /// Otherwise Linux tries for a quarter of an hour, or for ever.
 pub fn limit_unread(stream: &TcpStream) {
+    set_user_timeout(stream, VANISHED_MAX);
+}
+
+/// Ends a connection after a short silence of the peer's machine, also an idle one. This suits only
+/// a peer that always reads, because Linux counts a full receive buffer as silence too.
+pub fn limit_silence(stream: &TcpStream) {
+    let probes = TcpKeepalive::new()
+        .with_time(SILENCE_MAX - SILENT_PROBE_PERIOD * SILENT_PROBES_MAX)
+        .with_interval(SILENT_PROBE_PERIOD)
+        .with_retries(SILENT_PROBES_MAX);
+    if let Err(error) = SockRef::from(stream).set_tcp_keepalive(&probes) {
+        tracing::debug!(%error, "cannot set socket options");
+    }
+    set_user_timeout(stream, SILENCE_MAX);
+}
+
+fn set_user_timeout(stream: &TcpStream, timeout: Duration) {
     #[cfg(target_os = "linux")]
-    if let Err(error) = SockRef::from(stream).set_tcp_user_timeout(Some(VANISHED_MAX)) {
+    if let Err(error) = SockRef::from(stream).set_tcp_user_timeout(Some(timeout)) {
         tracing::debug!(%error, "cannot set socket options");
     }
     #[cfg(not(target_os = "linux"))]
-    let _ = stream;
+    let _ = (stream, timeout);
 }
 
 /// A UDP socket. IPv4 addresses always have their IPv4 form, even if the socket has both families.

@@ -30,6 +30,7 @@ pub(super) mod answer_times;
 mod deliveries;
 mod dialer;
 pub(super) mod directory;
+mod down_members;
 mod gossip_addresses;
 pub(super) mod http_consumer;
 mod in_flight_table;

@@ -18,13 +18,13 @@ use grapevine_gossip::peer_stream::{self, PIECE_BYTES, Reader, Stream, Writer};
 use grapevine_gossip::{Handle, NodeId};
 use grapevine_net::sockets;
 use grapevine_net::task::{self, Tasks};
-use grapevine_protocol::documents::MemberState;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::debug;
 
+use super::down_members::{self, Processes};
 use super::{ANSWER_TIME_MAX, Gateway, LEG_HEARTBEAT, PIPE_BYTES};
 use crate::handles::Caller;
 use crate::listener::{self, Port};
@@ -36,12 +36,6 @@ const PIECE_BYTES_MIN: usize = 1_024;
 
 /// How long one direction may go on after the other has ended, to deliver the last answers.
 const LINGER_MAX: Duration = Duration::from_secs(5);
-
-/// Time between two looks for members that are down.
-const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Nodes, each with an epoch.
-type Processes = BTreeSet<(NodeId, u64)>;
 
 /// Opens a tunnel to `home`, which gossips at `address`. The caller limits the time.
 pub(super) async fn open(
@@ -67,7 +61,7 @@ pub(crate) async fn accept(gateway: Arc<Gateway>, mut stop: watch::Receiver<bool
     let quota = gateway.handles.quota(Caller::Client, usize::MAX);
     let down = watch::Sender::new(BTreeSet::new());
     let mut watching = Tasks::default();
-    watching.spawn(watch_members(gossip.clone(), down.clone()));
+    watching.spawn(down_members::watch(Arc::clone(registry), down.clone()));
     loop {
         let next = async { Some((sockets.recv().await?, quota.acquire().await)) };
         let (socket, handle) = tokio::select! {
@@ -81,18 +75,6 @@ pub(crate) async fn accept(gateway: Arc<Gateway>, mut stop: watch::Receiver<bool
             }
             drop(handle);
         });
-    }
-}
-
-/// Keeps the list of members that are down.
-async fn watch_members(gossip: Handle, down: watch::Sender<Processes>) {
-    loop {
-        let members = gossip.members().into_iter().filter(|it| it.state == MemberState::Down);
-        let now = Processes::from_iter(members.map(|it| (it.node, it.epoch)));
-        if *down.borrow() != now {
-            down.send_replace(now);
-        }
-        sleep(MEMBERS_INTERVAL).await;
     }
 }
 

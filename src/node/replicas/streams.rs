@@ -10,16 +10,23 @@ use std::time::Duration;
 
 use grapevine_gossip::identity::ProcessId;
 use grapevine_gossip::{NodeId, agent};
+use grapevine_protocol::documents::MemberState;
 use tokio::sync::mpsc;
 
 /// Longest time for connecting and greeting.
 pub(crate) const GREET_MAX: Duration = Duration::from_secs(3);
+
+/// How long a member may be without a stream before that is a trouble. Gossip usually finds a dead
+/// one sooner.
+const MISSING_MAX: Duration = Duration::from_secs(10);
 
 /// The open streams, and the nodes to which one is being opened.
 #[derive(Default)]
 pub(crate) struct Streams {
     open: BTreeMap<NodeId, Open>,
     opening: BTreeMap<NodeId, tokio::time::Instant>,
+    /// The addresses of the members that are alive and have no stream, and since when.
+    missing: BTreeMap<SocketAddr, tokio::time::Instant>,
     count: u64,
     /// Members whose gossip has taken a new epoch since their start.
     starts: BTreeMap<NodeId, Start>,
@@ -187,6 +194,24 @@ impl Streams {
         true
     }
 
+    /// Notes which of the other `members` answer in gossip, but have no stream.
+    pub(crate) fn note_missing(&mut self, members: &[&agent::Member]) {
+        let before = std::mem::take(&mut self.missing);
+        for member in members {
+            if member.state == MemberState::Alive && !self.open.contains_key(&member.node) {
+                let since = before.get(&member.address).copied();
+                self.missing
+                    .insert(member.address, since.unwrap_or_else(tokio::time::Instant::now));
+            }
+        }
+    }
+
+    /// The addresses of the members for which that has lasted.
+    pub(crate) fn long_missing(&self) -> Vec<SocketAddr> {
+        let lasting = self.missing.iter().filter(|(_, since)| since.elapsed() >= MISSING_MAX);
+        lasting.map(|(address, _)| *address).collect()
+    }
+
     /// Notes that the attempt to open a stream to `node` is over.
     pub(crate) fn end_opening(&mut self, node: NodeId) {
         self.opening.remove(&node);
@@ -195,8 +220,6 @@ impl Streams {
 
 #[cfg(test)]
 mod tests {
-    use grapevine_protocol::documents::MemberState;
-
     use super::*;
 
     const NODE: NodeId = NodeId(2);

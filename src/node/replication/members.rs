@@ -52,6 +52,7 @@ pub(super) fn poll(registry: &Arc<Registry>) {
     if has_found_cluster {
         replication.lock().core.note_cluster_found();
     }
+    replication.lock().streams.note_missing(&others);
     for member in others {
         let mut state = replication.lock();
         if state.streams.begin_opening(member.node) {

@@ -63,7 +63,9 @@ async fn run_accepted(registry: Arc<Registry>, stream: TcpStream) {
 }
 
 async fn greet(registry: &Registry, socket: TcpStream, is_opener: bool) -> io::Result<Stream> {
-    sockets::limit_unread(&socket);
+    sockets::ready(&socket);
+    // Gossip may still reach the other node, and no new stream opens while this one seems to work.
+    sockets::limit_silence(&socket);
     let (node, epoch) = registry.replication().identity();
     let me = ProcessId { node, epoch };
     Stream::greet(registry.cluster().handle(), peer_stream::REPLICATION, socket, me, is_opener)

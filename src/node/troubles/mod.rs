@@ -121,6 +121,18 @@ fn all_drain(registry: &Registry) -> bool {
 const NO_CONNECTIONS: &str = "other nodes cannot connect to its gossip port over TCP, so it is the \
     home of no topic; check its firewall and -gossip-advertise-address";
 
+/// Gossip needs only UDP, so it does not notice a firewall that blocks TCP.
+fn missing_streams_trouble(registry: &Registry) -> Option<String> {
+    let missing = registry.replication().lock().streams.long_missing();
+    // A node whose disk hangs may not get to open its streams.
+    let (first, others) = missing.split_first().filter(|_| !registry.health().is_hanging())?;
+    let more =
+        if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    Some(format!(
+        "it has no replication stream to the member at {first}{more}; open the gossip port for TCP"
+    ))
+}
+
 /// What an operator should know about the node itself, one sentence each. `unfinished`: its
 /// messages.
 pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
@@ -157,6 +169,7 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
     let refused = gossip.refused_caller().filter(|_| seeds.is_empty());
     let own = [
         gossip.network_trouble().map(|text| (Kind::Network, text)),
+        missing_streams_trouble(registry).map(|text| (Kind::Link, text)),
         refused.map(|caller| (Kind::WrongKey, wrong_key(caller))),
         (!is_ok).then(|| (Kind::Storage, storage())),
         node.crashes.trouble(now).map(|text| (Kind::Crashes, text)),

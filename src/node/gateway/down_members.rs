@@ -1,0 +1,80 @@
+//! Ends the legs of nodes that gossip finds to be down. Their heartbeats are too rare to tell, and
+//! the messages that they hold would wait for their timeouts.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_broker::Signal as _;
+use grapevine_gossip::NodeId;
+use grapevine_gossip::agent::Member;
+use grapevine_protocol::documents::MemberState;
+use tokio::sync::watch;
+use tracing::info;
+
+use crate::registry::Registry;
+
+/// Time between two looks for members that are down.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Nodes, each with an epoch.
+pub(super) type Processes = BTreeSet<(NodeId, u64)>;
+
+/// Keeps the list of members that are down, by which tunnels end. Closes the legs at the TCP port.
+pub(super) async fn watch(registry: Arc<Registry>, down: watch::Sender<Processes>) {
+    loop {
+        let members = registry.cluster().handle().members();
+        let all_down = members.iter().filter(|it| it.state == MemberState::Down);
+        let now = Processes::from_iter(all_down.map(|it| (it.node, it.epoch)));
+        if *down.borrow() != now {
+            let before = down.send_replace(now);
+            close_legs_from(&registry, &lost_machines(&members, &before));
+        }
+        tokio::time::sleep(MEMBERS_INTERVAL).await;
+    }
+}
+
+/// The machines whose last member has just gone down. A leg at the TCP port does not name its node.
+fn lost_machines(members: &[Member], down_before: &Processes) -> BTreeSet<IpAddr> {
+    let new = members.iter().filter(|it| !down_before.contains(&(it.node, it.epoch)));
+    let mut lost = BTreeSet::from_iter(new.map(|member| member.address.ip()));
+    for member in members.iter().filter(|it| it.state != MemberState::Down) {
+        lost.remove(&member.address.ip());
+    }
+    // All programs of this machine may connect from such an address.
+    lost.retain(|machine| !machine.is_loopback());
+    lost
+}
+
+fn close_legs_from(registry: &Registry, machines: &BTreeSet<IpAddr>) {
+    for client in registry.all_clients() {
+        let Ok(remote) = client.remote_address.parse::<SocketAddr>() else { continue };
+        let is_leg = !client.settings().origin.is_empty() && client.subscription().is_some();
+        if is_leg && machines.contains(&remote.ip()) {
+            info!(client = %remote, "closing a consumer, because its gateway's node is down");
+            client.wake.close();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_is_lost_once_and_only_with_its_last_member() {
+        let member = |node, host, state| {
+            let address = SocketAddr::from(([10, 0, 0, host], 4162));
+            Member { node: NodeId(node), address, state, epoch: 1, version: 1, record: None }
+        };
+        let members = [
+            member(1, 1, MemberState::Down),
+            member(2, 1, MemberState::Suspect),
+            member(3, 2, MemberState::Down),
+            member(4, 3, MemberState::Down),
+        ];
+        let lost = lost_machines(&members, &[(NodeId(4), 1)].into());
+        assert_eq!(lost, [IpAddr::from([10, 0, 0, 2])].into());
+    }
+}

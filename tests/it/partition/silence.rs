@@ -1,0 +1,54 @@
+//! Connections between nodes that fall silent, while both ends take them for open.
+
+use super::{Node, in_own_network, ip, wait_for_members};
+use crate::support::{RawClient, eventually, post};
+
+#[test]
+#[ignore = "needs user and network namespaces, with unshare, nsenter, ip and nft"]
+fn a_home_moves_when_a_firewall_cuts_the_connections_that_it_has() {
+    in_own_network(a_home_moves_when_a_firewall_cuts_the_connections_that_it_has, raise_firewall);
+}
+
+fn raise_firewall() {
+    let nodes = [Node::start_as_home(1), Node::start(2), Node::start(3)];
+    wait_for_members(&nodes, 3);
+    let [home, other, _] = &nodes;
+    other.post_ok("/pub?topic=t", "before");
+
+    // Gossip goes on over UDP, so the home stays a member.
+    home.run("nft add table ip firewall");
+    home.run("nft add chain ip firewall in { type filter hook input priority 0 ; }");
+    home.run("nft add rule ip firewall in iifname eth0 ip protocol tcp drop");
+    eventually("the fault is named", || {
+        let troubles = other.json("/health/troubles").to_string();
+        troubles.contains("no replication stream to the member at 10.77.0.1:4162")
+    });
+
+    home.run("nft flush chain ip firewall in ; add rule ip firewall in tcp dport 4162 drop");
+    eventually("a publish gets OK", || {
+        post(&other.http(), "/pub?topic=t", b"after").is_ok_and(|it| it.status == 200)
+    });
+}
+
+#[test]
+#[ignore = "needs user and network namespaces, with unshare, nsenter and ip"]
+fn a_node_takes_its_messages_back_from_the_gateway_of_a_lost_machine() {
+    in_own_network(a_node_takes_its_messages_back_from_the_gateway_of_a_lost_machine, lose_gateway);
+}
+
+fn lose_gateway() {
+    let flags = ["-broadcast-address=10.77.0.1", "-msg-timeout=15m"];
+    let nodes = [Node::start_with(1, &flags), Node::start_with(2, &["-gateway"])];
+    wait_for_members(&nodes, 2);
+    nodes[0].post_ok("/pub?topic=t", "held");
+    let mut lost = RawClient::v2("10.78.2.2:4155");
+    lost.command("SUB t c", None);
+    lost.expect_ok();
+    lost.command("RDY 10", None);
+    assert_eq!(lost.message().2, "held");
+
+    ip("link set c2 master part");
+    assert_eq!(nodes[0].consumer().take(), "held");
+    // Missing heartbeats would have ended the leg too, but only after a minute.
+    eventually("gossip was the cause", || nodes[0].log().contains("its gateway's node is down"));
+}
