@@ -4,6 +4,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_admin::health::Disk;
+use grapevine_protocol::Moment;
 use grapevine_storage::DataPath;
 use parking_lot::Mutex;
 use rustix::fs::statvfs;
@@ -35,6 +36,7 @@ pub(crate) struct DiskSpace {
     /// Whether there was a backup when disk space was last found to be low.
     has_backup: AtomicBool,
     disk: Mutex<Option<Disk>>,
+    full_since: Mutex<Option<Moment>>,
 }
 
 impl DiskSpace {
@@ -51,6 +53,16 @@ impl DiskSpace {
     /// Whether little is left, of the disk or of the limit.
     pub(crate) fn is_low(&self) -> bool {
         self.is_low.load(Ordering::Relaxed)
+    }
+
+    /// Notes whether the disk itself is full, whatever the limit is.
+    pub(crate) fn note_full(&self, is_full: bool, now: Moment) {
+        let mut since = self.full_since.lock();
+        *since = is_full.then(|| since.unwrap_or(now));
+    }
+
+    pub(crate) fn full_since(&self) -> Option<Moment> {
+        *self.full_since.lock()
     }
 
     /// The limit, and the bytes of messages at the last measurement. `None` without a limit.

@@ -3,15 +3,21 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use grapevine_admin::health::Disk;
 use grapevine_protocol::TopicName;
 
 use super::Registry;
+use crate::Topic;
 use crate::disk_space::{full, size_and_free};
 use crate::health::Task;
 
 /// Bytes that must fit on the disk before a failing topic counts as healthy: space for some
 /// messages, not only for a directory entry.
 const PROBE_BYTES: usize = 64 * 1024;
+
+const fn has_no_space(disk: Disk) -> bool {
+    disk.free < PROBE_BYTES as u64
+}
 
 impl Registry {
     /// Whether the disk is so full that the reserve was given up, and nothing new may be written.
@@ -36,9 +42,8 @@ impl Registry {
         }
         self.measure_disk();
         // Other programs may fill the disk of an idle node, which has no write that would fail.
-        let has_no_space =
-            self.disk_space.size_and_free().is_some_and(|disk| disk.free < PROBE_BYTES as u64);
-        if has_no_space && !self.health.is_disk_full() {
+        if self.disk_space.size_and_free().is_some_and(has_no_space) && !self.health.is_disk_full()
+        {
             self.try_data_path();
         }
     }
@@ -54,6 +59,8 @@ impl Registry {
         let used =
             idle.disk_bytes + topics.iter().map(|topic| topic.storage().disk_bytes()).sum::<u64>();
         let disk = size_and_free(&self.data_path);
+        let is_full = self.has_given_up_reserve() || disk.is_some_and(has_no_space);
+        self.disk_space.note_full(is_full, self.clock.moment());
         let freed = self.give_up_history(self.disk_space.bytes_to_free(used, disk));
         // Retained messages that are about to be deleted are no reason to refuse publishes.
         let history =
@@ -64,13 +71,24 @@ impl Registry {
         }
     }
 
+    /// Whether a topic keeps its retained messages on a full disk for now. Its home is about to
+    /// move to a replica, and deleting them here would delete them there too.
+    pub(super) fn spares_history(&self, topic: &Topic) -> bool {
+        let full_for = self.disk_space.full_since().map(|since| self.clock.moment().since(since));
+        full_for.is_some_and(|time| time < self.replication.hang_timeout())
+            && topic.replication().flags().retains_in_chapters()
+            && self.replication_factor(topic.name()) > 1
+            && self.replication.lock().core.has_other_members()
+    }
+
     /// Deletes the oldest retained messages of all topics, until `bytes` are freed. Returns the
     /// bytes freed.
     fn give_up_history(&self, bytes: u64) -> u64 {
         if bytes == 0 || self.policies().is_empty() {
             return 0;
         }
-        let topics = self.all_topics();
+        let mut topics = self.all_topics();
+        topics.retain(|topic| !self.spares_history(topic));
         let oldest = |index: usize| Some((topics[index].storage().oldest_history()?, index));
         let mut by_age: BTreeSet<_> = (0..topics.len()).filter_map(oldest).collect();
         let mut freed = 0;

@@ -31,7 +31,7 @@ impl ReplicationState {
         Self { factor: AtomicU8::new(factor), ..Self::default() }
     }
 
-    pub(super) const fn flags(&self) -> &TopicFlags {
+    pub(crate) const fn flags(&self) -> &TopicFlags {
         &self.flags
     }
 
