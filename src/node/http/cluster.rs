@@ -74,6 +74,10 @@ async fn request(registry: &Arc<Registry>, query: &Query, request: Request) -> O
         let code = if is_pause { "EPHEMERAL_HAS_NO_CLUSTER_PAUSE" } else { "QUEUE_IS_EPHEMERAL" };
         return Err(ApiError::bad_request(code));
     }
+    // It would wait here without end, whereas a command can go on to the next node.
+    if registry.health().is_hanging() {
+        return Err(ApiError::unavailable("DISK_HANGS"));
+    }
     // A request must win against those that were made while this node was down.
     registry.wait_for_settings().await;
     if request == Request::Create {
