@@ -29,6 +29,31 @@ fn take(node: &Nsqd, channel: &str, count: usize) -> Vec<String> {
     bodies
 }
 
+/// Begins a replay. A node that has started may refuse that until it delivers its old chapters.
+fn seek_oldest(node: &Nsqd) -> Value {
+    let mut answer = Value::Null;
+    eventually("the retained messages are there", || {
+        answer = node.post("/channel/seek?topic=t&channel=c&to=oldest", b"").json();
+        answer["message"] != "RETAINED_MESSAGES_ARE_MOVING"
+    });
+    answer
+}
+
+#[test]
+fn a_replay_right_after_a_crash_has_the_messages_of_the_last_process() {
+    if is_reference() {
+        return;
+    }
+    let policy = "[[policy]]\ntopic = \"t\"\nretention = \"1h\"\n";
+    let mut cluster = pair(policy, &["-takeover-after=1h"]);
+    let node = &mut cluster.nodes[0];
+    node.post_ok("/mpub?topic=t", b"1\n2\n3");
+    assert_eq!(take(node, "c", 3), ["1", "2", "3"]);
+    node.kill();
+    node.launch();
+    assert_eq!(seek_oldest(node)["waiting"], 3);
+}
+
 #[test]
 fn retention_keeps_for_a_replay_what_the_replicas_have_forgotten() {
     if is_reference() {
@@ -43,7 +68,7 @@ fn retention_keeps_for_a_replay_what_the_replicas_have_forgotten() {
     eventually("the chapter is forgotten", || chapters(node, "t").is_empty());
     node.kill();
     node.launch();
-    assert_eq!(node.post("/channel/seek?topic=t&channel=c&to=oldest", b"").json()["again"], 3);
+    assert_eq!(seek_oldest(node)["again"], 3);
     node.post_ok("/channel/create?topic=t&channel=audit&from=1h", b"");
     for channel in ["c", "audit"] {
         assert_eq!(take(node, channel, 3), ["1", "2", "3"], "{channel}");

@@ -281,6 +281,20 @@ impl<H: Host> Executor<'_, H> {
         Ok(())
     }
 
+    /// Whether chapters are on their way to the topic's home, or back into the topic after a start.
+    pub fn would_replay_miss_chapters(self, name: &TopicName) -> bool {
+        let Some(topic) = self.host().topic(name) else { return false };
+        let mut own = self.host().replicator().chapters_in_own_term(name);
+        own.retain(|chapter| self.places().topic_of(chapter).is_none());
+        let is_inactive = |chapter: &Chapter| {
+            let core = self.host().try_lock(&topic);
+            core.is_none_or(|it| it.inactive_chapters().iter().any(|it| it.0 == chapter.name()))
+        };
+        let is_unfinished = |chapter: &Chapter| !self.host().replicator().is_finished(chapter);
+        own.iter().any(|chapter| is_unfinished(chapter) || is_inactive(chapter))
+            || self.host().replicator().is_sending_history(name)
+    }
+
     /// Attaches a finished chapter to its topic, if it is inactive there. The replicator does not
     /// ask for that, but its messages may be retained for replays.
     pub(crate) fn restore_finished(self, chapter: &Chapter) {

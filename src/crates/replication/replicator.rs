@@ -368,7 +368,10 @@ impl Replicator {
         self.outputs.drop_frames(node);
         self.bundles.drop_frames(node);
         self.node_lost(now, node, stream.has_left);
-        self.gone.entry(node).or_insert(now);
+        // A silent node has been gone since the first request that it left unanswered.
+        let silent_since = stream.asked_since.unwrap_or(now);
+        let gone_since = self.gone.entry(node).or_insert(now);
+        *gone_since = silent_since.min(*gone_since);
         if stream.is_leaving {
             self.crash_loops.note_clean_stop(node);
         }

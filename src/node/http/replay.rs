@@ -34,11 +34,11 @@ pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Q
     moved.map(|moved| json(&moved)).map_err(|error| refusal(&error))
 }
 
-/// Waits until the topic's home has the retained messages of this node, since a replay would miss
-/// them. After a move that takes a few round trips, unless many are left to copy.
+/// Waits until a replay would get all retained messages of this node. After a start or a move of
+/// the home, that takes a few round trips, unless many are left to copy.
 async fn await_history(node: &Node, topic: &TopicName) -> Result<(), ApiError> {
     let deadline = Instant::now() + HISTORY_WAIT_MAX;
-    while node.registry.replication().lock().core.is_sending_history(topic) {
+    while node.registry.executor().would_replay_miss_chapters(topic) {
         if Instant::now() >= deadline {
             return Err(ApiError::unavailable("RETAINED_MESSAGES_ARE_MOVING"));
         }

@@ -238,7 +238,8 @@ fn the_chapters_of_a_host_without_power_fail_over_although_its_stream_looks_open
         }
     }
     let [(left, WRITER), (delivered, REPLICA)] = seen[..] else { panic!("{seen:?}") };
-    assert!(left <= 5 && delivered <= left + 12, "{seen:?}");
+    assert!(left <= 5, "{seen:?}");
+    assert_eq!(delivered, 10, "the time until the stream was closed counts for takeover_after");
 }
 
 #[test]

@@ -57,6 +57,14 @@ impl Replicator {
         }
     }
 
+    /// The chapters of a topic whose primary is this node, or is going to be after a start.
+    pub fn chapters_in_own_term(&self, topic: &TopicName) -> Vec<Chapter> {
+        let own = self
+            .chapters_of(topic)
+            .filter(|(_, it)| it.term().primary == self.me && !it.is_stale());
+        own.map(|(chapter, _)| chapter.clone()).collect()
+    }
+
     /// Whether another node seems to be the primary of a replica's chapter.
     pub(super) fn has_other_primary(&self, replica: &Replica) -> bool {
         let term = replica.term();
@@ -124,6 +132,9 @@ impl Replicator {
         } else if self.leaving == Leaving::Drains && self.may_hand_over(now) {
             // This replica may be the last one, and only a primary can hand it over.
             self.config.takeover_after.min(FAILOVER_STEP) + turn
+        } else if self.is_overdue(now, term.primary, turn) {
+            // Gossip needs some time to correct a wrong verdict, for example after a stall here.
+            self.config.takeover_after / 2 + turn
         } else {
             self.config.takeover_after + turn
         };
@@ -131,6 +142,12 @@ impl Replicator {
             let has_taken_over = self.take_over(now, chapter);
             self.metrics.failovers += u64::from(has_taken_over && term.primary != self.me);
         }
+    }
+
+    /// Whether `-takeover-after` has passed since a node failed, which gossip found only later.
+    fn is_overdue(&self, now: Moment, node: NodeId, turn: Duration) -> bool {
+        let timeout = self.config.takeover_after + turn;
+        self.gone.get(&node).is_some_and(|since| now.since(*since) >= timeout)
     }
 
     /// How much longer than the first replica this node waits. The last primary comes first, if it
