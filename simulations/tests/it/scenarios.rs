@@ -207,6 +207,9 @@ const PROOFS: &[(u32, &str, Proof)] = &[
     (48, "three nodes leave while messages are published", |s| {
         s.began("leave") == 3 && s.broker_metric("acknowledged") > 20
     }),
+    (49, "files hang while messages are published", |s| {
+        s.began("disk") > 0 && s.broker_metric("acknowledged") > 20
+    }),
 ];
 
 #[test]

@@ -88,6 +88,8 @@ pub struct Replicator {
     members: Option<BTreeMap<NodeId, Member>>,
     /// Nodes that are gone, and since when.
     gone: BTreeMap<NodeId, Moment>,
+    /// When the stream to such a node ended, or carried the first request that got no answer.
+    silent_since: BTreeMap<NodeId, Moment>,
     /// When this node first got a list of members.
     members_since: Option<Moment>,
     nodes: KnownNodes,
@@ -152,6 +154,7 @@ impl Replicator {
             config,
             members: None,
             gone: BTreeMap::new(),
+            silent_since: BTreeMap::new(),
             members_since: None,
             nodes,
             has_found_cluster: false,
@@ -325,6 +328,7 @@ impl Replicator {
         let horizon = self.config.repair_after.max(self.config.forget_after);
         let is_recent = |since: Moment| now.since(since) < horizon;
         self.gone.retain(|node, since| !is_back(node) && is_recent(*since));
+        self.silent_since.retain(|_, since| is_recent(*since));
         self.unwritten.forget_idle_nodes();
         self.crash_loops.retain(|node| streams.contains_key(node) || self.gone.contains_key(node));
         self.note_joins(&members);
@@ -344,6 +348,7 @@ impl Replicator {
         self.hanging.forget(node);
         self.stream_lost(now, node);
         self.gone.remove(&node);
+        self.silent_since.remove(&node);
         self.streams.insert(node, Stream::new(epoch));
         self.note_running(node, epoch);
         self.crash_loops.note_running(now, node, epoch);
@@ -368,10 +373,8 @@ impl Replicator {
         self.outputs.drop_frames(node);
         self.bundles.drop_frames(node);
         self.node_lost(now, node, stream.has_left);
-        // A silent node has been gone since the first request that it left unanswered.
-        let silent_since = stream.asked_since.unwrap_or(now);
-        let gone_since = self.gone.entry(node).or_insert(now);
-        *gone_since = silent_since.min(*gone_since);
+        self.gone.entry(node).or_insert(now);
+        self.silent_since.insert(node, stream.asked_since.unwrap_or(now));
         if stream.is_leaving {
             self.crash_loops.note_clean_stop(node);
         }

@@ -147,7 +147,7 @@ impl Replicator {
     /// Whether `-takeover-after` has passed since a node failed, which gossip found only later.
     fn is_overdue(&self, now: Moment, node: NodeId, turn: Duration) -> bool {
         let timeout = self.config.takeover_after + turn;
-        self.gone.get(&node).is_some_and(|since| now.since(*since) >= timeout)
+        self.silent_since.get(&node).is_some_and(|since| now.since(*since) >= timeout)
     }
 
     /// How much longer than the first replica this node waits. The last primary comes first, if it
