@@ -291,7 +291,7 @@ impl Replicator {
     fn may_replace_replica(&self, now: Moment, replica: &Replica) -> bool {
         replica.is_primary()
             && replica.has_waiting_publishers()
-            && replica.target().is_none()
+            && !matches!(replica.target(), Some(Target::Home { .. }))
             && replica.state_file().is_on_disk()
             && self.available_nodes(now).len() + 1 >= replica.promise().min_replicas()
     }

@@ -108,3 +108,20 @@ fn a_publish_whose_replica_is_lost_gets_another_one_if_a_node_is_left() {
         assert_eq!(nodes.acknowledgements(), [2, replicas]);
     }
 }
+
+#[test]
+fn a_publish_waits_for_a_late_replica_also_while_its_home_is_about_to_move() {
+    let mut nodes = cluster(2);
+    nodes.set_home_policy(&[0]);
+    nodes.set_home_policy(&[1]);
+    let chapter = nodes.begin_safely().unwrap();
+    nodes.append(&chapter);
+    nodes.hold_messages(0);
+    nodes.leave_homes(0);
+    let late = nodes.hold_frames(1, |nodes| {
+        nodes.append(&chapter);
+        nodes.run(2 * SECOND);
+    });
+    nodes.release_frames(1, late);
+    assert_eq!(nodes.acknowledgements(), [2, 2]);
+}
