@@ -120,6 +120,8 @@ pub(crate) struct Process {
     pub(crate) salvaged: Vec<Chapter>,
     /// Whether the executor has asked for an export to a home. It is not on the queue yet.
     pub(crate) wants_export: bool,
+    /// Whether the background jobs of the last period have yet to run.
+    pub(crate) are_jobs_due: bool,
     /// `None` if messages have no replicas.
     pub(crate) replication: Option<Rc<Replication>>,
 }
@@ -168,6 +170,7 @@ impl Process {
             has_new_settings: false,
             salvaged: Vec::new(),
             wants_export: false,
+            are_jobs_due: false,
             replication: None,
         }
     }

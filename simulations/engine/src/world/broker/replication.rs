@@ -164,16 +164,32 @@ impl World<'_> {
                 let executor = Executor::new(machine);
                 machine.small_files().retry();
                 executor.save_settings();
-                if !has_io_batch && !machine.replicator().has_work() {
-                    for it in executor.background_jobs(&machine.topics()) {
-                        executor.run_background_job(it);
-                    }
-                }
             });
+            if let Some(process) = &mut b.hosts[index].process {
+                process.are_jobs_due = true;
+            }
+        }
+        if !has_io_batch {
+            self.run_background_jobs(b, index);
         }
         self.exchange_settings_if_due(b, index, number);
         self.tell_replicator(b, index, Input::Wake);
         self.run_replicator(b, index)
+    }
+
+    /// Runs the background jobs that are due. As in a node, they wait for the outputs before them.
+    fn run_background_jobs(&self, b: &mut Brokers, index: usize) {
+        let Some(process) = &mut b.hosts[index].process else { return };
+        let has_work = process.replicator().is_some_and(|it| it.has_work());
+        if has_work || !std::mem::take(&mut process.are_jobs_due) {
+            return;
+        }
+        self.on_machine(b, index, |machine| {
+            let executor = Executor::new(machine);
+            for job in executor.background_jobs(&machine.topics()) {
+                executor.run_background_job(job);
+            }
+        });
     }
 
     /// Carries out all outputs of a broker's replicator, in order.
