@@ -121,11 +121,11 @@ fn planted_bugs_of_replicas_are_found() {
     // Two primaries show only while their chapter is unfinished.
     let unconsumed = copies.set("broker.consumers", "0").expect("a key");
     // A failover that is too early shows in the order of a key.
-    let homes = builtin::find("homes").expect("it is built in");
+    let handovers = builtin::find("handovers").expect("it is built in");
     // `model_tests` of the replication package looks for the other bugs of replicas.
     for (mutant, scenario) in [
         (Mutant::CountsSentAsStored, &copies),
-        (Mutant::FailsOverWithoutAnswers, &homes),
+        (Mutant::FailsOverWithoutAnswers, &handovers),
         (Mutant::ReplacesFinishesOnNewTerm, &copies),
         (Mutant::IgnoresGreaterTerm, &unconsumed),
         (Mutant::ReplicaOmitsChannel, &copies),
