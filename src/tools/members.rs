@@ -164,7 +164,7 @@ async fn forget(
     survey::ask(servers, &mut heard, &Selection::Troubled, Timeout::Page).await;
     let Gone { id, name, backlog } = Gone::find(&heard, members, name)?;
     let cost = backlog.map_or(
-        "its messages are not known".to_owned(),
+        "it did not report how many messages it had".to_owned(),
         |Backlog { unfinished, only_here }| {
             let replicated = unfinished.saturating_sub(only_here);
             format!(
