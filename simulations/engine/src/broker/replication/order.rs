@@ -198,7 +198,7 @@ impl ReplicaLedger {
     /// there. `is_open`: whether the node delivers a record, and does not know it as finished.
     pub(crate) fn has_no_free_key(
         &self,
-        node: usize,
+        LocalTopic { node, topic }: LocalTopic,
         channel: u32,
         is_open: impl Fn(&(Chapter, u64)) -> bool,
     ) -> Result {
@@ -207,10 +207,15 @@ impl ReplicaLedger {
         let waits = |it: &Message| {
             is_new(it) && it.due.is_none() && it.channels.contains(&channel) && is_here(it)
         };
+        // A message from before the replication factor was raised holds its key too, and the ledger
+        // does not know which node has it.
+        let may_be_here = |it: &Message| {
+            it.is_unreplicated() && it.local.topic == topic && !it.finished.contains(&channel)
+        };
         let is_busy = |key: u32| {
             let mut of_key =
                 self.messages.iter().rev().filter(|(number, _)| key_of(**number) == key);
-            of_key.any(|(_, it)| !is_new(it) && is_here(it))
+            of_key.any(|(_, it)| !is_new(it) && (is_here(it) || may_be_here(it)))
         };
         let mut keys = BTreeSet::new();
         let waiting = self.messages.iter().filter(|(_, it)| waits(it)).map(|(number, _)| *number);

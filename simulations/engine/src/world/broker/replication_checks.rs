@@ -147,7 +147,7 @@ impl World<'_> {
         let primary_chapters = process.primary_chapters(topic);
         let name = names::channel(channel);
         let Some(replicator) = process.replicator() else { return Ok(()) };
-        b.replica_ledger.has_no_free_key(index, channel, |(chapter, seq)| {
+        b.replica_ledger.has_no_free_key(local, channel, |(chapter, seq)| {
             let finished = replicator.finished(chapter).and_then(|all| all.get(&name));
             primary_chapters.get(chapter).is_some_and(|end| seq < end)
                 && finished.is_some_and(|it| !it.contains(*seq))
