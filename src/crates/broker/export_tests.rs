@@ -364,3 +364,12 @@ fn a_channel_that_is_emptied_before_it_gets_its_chapter_stays_empty() {
     history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
     history.finish_all();
 }
+
+#[cfg(feature = "mutants")]
+#[test]
+fn the_planted_bug_of_exports_is_found() {
+    use grapevine_hooks::mutant::{Mutant, plant};
+
+    let test = a_consumer_of_an_ordered_channel_does_not_hold_up_other_channels;
+    assert!(std::panic::catch_unwind(|| plant(Some(Mutant::ExportPassesInFlight), test)).is_err());
+}
