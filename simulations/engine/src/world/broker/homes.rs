@@ -11,7 +11,7 @@ use super::{BrokerEvent, Result};
 use crate::broker::forwarding::SentBatch;
 use crate::broker::homes::{Observed, Reach, SETTLES, TOLD};
 use crate::broker::policies::numbers_in;
-use crate::broker::process::Answer;
+use crate::broker::process::{Answer, Process};
 use crate::broker::{Brokers, LocalTopic, Subscription, names};
 use crate::plan::{DiskFate, Fault};
 use crate::trace::What;
@@ -140,6 +140,17 @@ impl World<'_> {
             self.broker_later(EXPORT_TIME, index, BrokerEvent::Gather);
         }
         self.run_replicator(b, index)
+    }
+
+    /// Tells the ledger which chapters without replicas a process had handed over when it ended.
+    /// Its files of them are no replicas: the next process leaves them to their new primaries.
+    pub(super) fn forget_leftovers(&self, b: &mut Brokers, index: usize, process: &Process) {
+        let me = self.nodes[index].id;
+        for report in process.replicator().map(|it| it.report()).unwrap_or_default() {
+            if report.factor == 1 && report.chapter.writer == me && report.term.primary != me {
+                b.home_ledger.removed(index, &report.chapter);
+            }
+        }
     }
 
     /// Tells the ledger where records and ids go, by an output that is about to be carried out.

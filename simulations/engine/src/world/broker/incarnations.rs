@@ -222,6 +222,7 @@ impl World<'_> {
         let b = &mut *brokers;
         if let Some(mut process) = b.hosts[index].process.take() {
             self.observe_end(b, index, &mut process);
+            self.forget_leftovers(b, index, &process);
             for consumer in process.waiting_consumers() {
                 b.clients.consumers[consumer as usize].links.remove(&index);
             }
