@@ -144,11 +144,16 @@ impl Dedup {
         self.is_cut = false;
     }
 
-    /// Begins or ends to look for [late repeats](LateRepeat).
-    pub(crate) fn set_expects_late(&mut self, expects_late: bool, is_ordered: bool) {
-        self.meanwhile = expects_late.then(|| self.meanwhile.take().unwrap_or_default());
+    /// Begins or ends to look for [late repeats](LateRepeat). A node that does not store yet notes
+    /// what arrives too: it may learn only afterwards that it is a home which misses a node.
+    pub(crate) fn set_expects_late(&mut self, expects_late: bool, stores: bool, is_ordered: bool) {
+        let is_watching = expects_late || !stores;
+        self.meanwhile = is_watching.then(|| self.meanwhile.take().unwrap_or_default());
         if let Some(meanwhile) = &mut self.meanwhile {
             meanwhile.set_ordered(is_ordered);
+            if !expects_late {
+                meanwhile.forget_retries();
+            }
         }
     }
 

@@ -61,6 +61,13 @@ impl StoredMeanwhile {
         self.found.clear();
     }
 
+    /// Forgets what this node has stored as a home, so that nothing gives way to it any more.
+    pub(super) fn forget_retries(&mut self) {
+        if !self.by_id.is_empty() {
+            *self = Self { is_ordered: self.is_ordered, ..Self::default() };
+        }
+    }
+
     pub(super) fn note(&mut self, source: Source, record: RecordId) {
         if self.by_id.len() < IDS_MAX {
             self.by_id.insert(record.id, (source, record));
@@ -94,11 +101,12 @@ impl StoredMeanwhile {
         }
     }
 
-    /// The repeats of each key that no other late message follows, oldest first.
+    /// The repeats of each key that no other late message follows, oldest first. The other
+    /// messages are remembered, because the next node that returns may bring earlier ones.
     pub(super) fn take_found(&mut self) -> Vec<Vec<LateRepeat>> {
-        let by_key = std::mem::take(&mut self.found).into_values();
-        let last_repeats = by_key.map(|LateOfKey { repeats, last_other }| {
-            let last = repeats.into_iter().filter(|((turn, _), _)| Some(*turn) > last_other);
+        let last_repeats = self.found.values_mut().map(|LateOfKey { repeats, last_other }| {
+            let repeats = std::mem::take(repeats);
+            let last = repeats.into_iter().filter(|((turn, _), _)| Some(*turn) > *last_other);
             Vec::from_iter(last.map(|(_, repeat)| repeat))
         });
         last_repeats.filter(|repeats| !repeats.is_empty()).collect()
@@ -124,5 +132,18 @@ mod tests {
             let third = LateRepeat { late: (chapter, 0), stored: (None, 3) };
             assert_eq!(meanwhile.take_found(), [[third]], "{arrivals:?}");
         }
+    }
+
+    #[test]
+    fn a_repeat_stays_before_a_later_message_that_another_node_has_brought_earlier() {
+        let chapter = ChapterName { writer: 1, epoch: 1, number: 1 };
+        let record = |id, wall| RecordId { seq: 0, wall, id, key: Some(5) };
+        let mut meanwhile = StoredMeanwhile::default();
+        meanwhile.set_ordered(true);
+        meanwhile.check(chapter, &[record(2, 2)].into(), 100);
+        assert!(meanwhile.take_found().is_empty());
+        meanwhile.note(None, record(1, 50));
+        meanwhile.check(chapter, &[record(1, 1)].into(), 100);
+        assert!(meanwhile.take_found().is_empty());
     }
 }

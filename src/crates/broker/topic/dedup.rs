@@ -65,11 +65,12 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Sets whether a node that this home has gone on without may still bring messages.
-    pub fn set_expects_late_messages(&mut self, expects_late: bool) {
+    /// Sets whether a node that this home has gone on without may still bring messages. `stores`:
+    /// whether this node takes the topic's publishes now.
+    pub fn set_expects_late_messages(&mut self, expects_late: bool, stores: bool) {
         let is_ordered = self.may_be_ordered();
         let Some(dedup) = &mut self.dedup else { return };
-        dedup.set_expects_late(expects_late, is_ordered);
+        dedup.set_expects_late(expects_late, stores, is_ordered);
         let durable =
             || self.channels.keys().filter(|name| !name.is_ephemeral()).cloned().collect();
         let known = self.channels_at_failover.take();

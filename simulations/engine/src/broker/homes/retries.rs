@@ -31,14 +31,14 @@ impl HomeLedger {
         self.retried.retain(|_, (home, _)| *home != at);
     }
 
-    /// Whether the writer of a record has stored a later one of the same key that is delivered
+    /// Whether another node than `home` has stored a later record of the same key that is delivered
     /// anyway.
-    fn has_later_without_retry(&self, number: u64) -> bool {
+    fn has_later_without_retry(&self, number: u64, home: usize) -> bool {
         let record = &self.records[&number];
-        let key_of =
-            |it: &Record| (self.messages[it.id].topic, self.messages[it.id].key, it.writer);
+        let key_of = |it: &Record| (self.messages[it.id].topic, self.messages[it.id].key);
         self.records.iter().any(|(other, it)| {
             it.rank > record.rank
+                && it.writer != home
                 && key_of(it) == key_of(record)
                 && !self.retried.contains_key(other)
         })
@@ -64,7 +64,7 @@ impl HomeLedger {
         if *home != to.local_topic()
             || may_lack_id
             || is_writer_missing
-            || self.has_later_without_retry(number)
+            || self.has_later_without_retry(number, to.node)
             || ![number, *retry].iter().all(has_both)
         {
             return Ok(());
