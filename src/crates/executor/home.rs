@@ -184,11 +184,9 @@ impl<H: Host> Executor<'_, H> {
         self.host().with_topic(topic, |core, now, wakes| {
             let change = homes.change(topic.name());
             core.set_gate(homes.gate(change), wakes);
-            let role = change.map_or(HomeRole::NoHome, |change| change.role);
-            let stores = matches!(role, HomeRole::NoHome | HomeRole::StoresOnly | HomeRole::Serves);
-            let expects_late = change.is_some_and(|it| it.expects_late_messages);
-            core.set_expects_late_messages(expects_late, stores);
+            core.set_expects_late_messages(change.is_some_and(|it| it.expects_late_messages));
             topic.flags().set_retains_in_chapters(core.retains_in_chapters());
+            let role = change.map_or(HomeRole::NoHome, |change| change.role);
             let has_action = change.is_some_and(|change| change.action != PendingAction::None);
             if core.is_exporting() && !has_action && (role != HomeRole::NoHome || !is_draining) {
                 core.set_exporting(false, now, wakes);

@@ -65,9 +65,10 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Sets whether a node that this home has gone on without may still bring messages. `stores`:
-    /// whether this node takes the topic's publishes now.
-    pub fn set_expects_late_messages(&mut self, expects_late: bool, stores: bool) {
+    /// Sets whether a node that this home has gone on without may still bring messages. Call this
+    /// after [`set_gate`](Self::set_gate).
+    pub fn set_expects_late_messages(&mut self, expects_late: bool) {
+        let stores = !matches!(self.gate, crate::Gate::Closed);
         let is_ordered = self.may_be_ordered();
         let Some(dedup) = &mut self.dedup else { return };
         dedup.set_expects_late(expects_late, stores, is_ordered);
