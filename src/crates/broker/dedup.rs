@@ -49,6 +49,8 @@ pub(crate) type Source = Option<ChapterName>;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecordId {
     seq: u64,
+    /// The id of the message, by which `in_order` sorts.
+    message_id: u64,
     /// When the record was published, by the wall clock.
     wall: i64,
     id: u128,
@@ -267,7 +269,8 @@ impl Dedup {
             if let Some(id) = message.keys.id {
                 let seq = first_seq + message.index as u64;
                 self.remember(id, mono(now));
-                let record = RecordId { seq, wall: now.wall, id, key: message.keys.key };
+                let key = message.keys.key;
+                let record = RecordId { seq, message_id: message.id, wall: now.wall, id, key };
                 self.note(source, record);
                 if let Some(meanwhile) = &mut self.meanwhile {
                     meanwhile.note(source, record);
@@ -322,6 +325,7 @@ fn ids_from<D: Disk>(
         if let Some(id) = record.keys().id {
             all.push_back(RecordId {
                 seq: record.position.seq,
+                message_id: record.id,
                 wall: record.timestamp,
                 id,
                 key: record.keys().key,

@@ -37,14 +37,13 @@ pub(super) struct StoredMeanwhile {
     found: BTreeMap<Option<u32>, LateOfKey>,
 }
 
-/// The place of a late message among those of its key: its wall time, and its record.
-type Turn = (i64, u64);
-
+/// The late messages of one key, by their message ids. Those give the order of delivery, whereas
+/// the wall times of two nodes may not.
 #[derive(Debug, Default)]
 struct LateOfKey {
-    repeats: BTreeMap<(Turn, ChapterName), LateRepeat>,
+    repeats: BTreeMap<(u64, ChapterName), LateRepeat>,
     /// The last message that has no retry. Only channels with `in_order` need it.
-    last_other: Option<Turn>,
+    last_other: Option<u64>,
 }
 
 /// Most ids that are noted. Retries come soon after a failover, so later ones are left out.
@@ -82,7 +81,6 @@ impl StoredMeanwhile {
         window: i64,
     ) {
         for late in records {
-            let turn = (late.wall, late.seq);
             let stored = self.by_id.get(&late.id);
             let age = stored.map(|(_, stored)| stored.wall.saturating_sub(late.wall));
             if let Some((source, stored)) =
@@ -90,13 +88,14 @@ impl StoredMeanwhile {
             {
                 let repeat =
                     LateRepeat { late: (chapter, late.seq), stored: (*source, stored.seq) };
-                self.found.entry(late.key).or_default().repeats.insert((turn, chapter), repeat);
+                let of_key = self.found.entry(late.key).or_default();
+                of_key.repeats.insert((late.message_id, chapter), repeat);
             } else if self.is_ordered
                 && age != Some(0)
                 && (self.found.len() < IDS_MAX || self.found.contains_key(&late.key))
             {
                 let last = &mut self.found.entry(late.key).or_default().last_other;
-                *last = (*last).max(Some(turn));
+                *last = (*last).max(Some(late.message_id));
             }
         }
     }
@@ -106,7 +105,7 @@ impl StoredMeanwhile {
     pub(super) fn take_found(&mut self) -> Vec<Vec<LateRepeat>> {
         let last_repeats = self.found.values_mut().map(|LateOfKey { repeats, last_other }| {
             let repeats = std::mem::take(repeats);
-            let last = repeats.into_iter().filter(|((turn, _), _)| Some(*turn) > *last_other);
+            let last = repeats.into_iter().filter(|((id, _), _)| Some(*id) > *last_other);
             Vec::from_iter(last.map(|(_, repeat)| repeat))
         });
         last_repeats.filter(|repeats| !repeats.is_empty()).collect()
@@ -117,33 +116,47 @@ impl StoredMeanwhile {
 mod tests {
     use super::*;
 
+    const CHAPTER: ChapterName = ChapterName { writer: 1, epoch: 1, number: 1 };
+
+    /// A record of one key, whose message id follows its wall time.
+    const fn record(id: u128, wall: i64) -> RecordId {
+        RecordId { seq: 0, message_id: wall.unsigned_abs(), wall, id, key: Some(5) }
+    }
+
     #[test]
     fn a_repeat_stays_before_a_later_message_of_its_key_in_whatever_order_they_arrive() {
-        let chapter = ChapterName { writer: 1, epoch: 1, number: 1 };
-        let record = |id, wall| RecordId { seq: 0, wall, id, key: Some(5) };
         for arrivals in [[1, 2, 3], [2, 1, 3], [3, 2, 1]] {
             let mut meanwhile = StoredMeanwhile::default();
             meanwhile.set_ordered(true);
             meanwhile.note(None, RecordId { seq: 1, ..record(1, 50) });
             meanwhile.note(None, RecordId { seq: 3, ..record(3, 50) });
             for id in arrivals {
-                meanwhile.check(chapter, &[record(id, id as i64)].into(), 100);
+                meanwhile.check(CHAPTER, &[record(id, id as i64)].into(), 100);
             }
-            let third = LateRepeat { late: (chapter, 0), stored: (None, 3) };
+            let third = LateRepeat { late: (CHAPTER, 0), stored: (None, 3) };
             assert_eq!(meanwhile.take_found(), [[third]], "{arrivals:?}");
         }
     }
 
     #[test]
     fn a_repeat_stays_before_a_later_message_that_another_node_has_brought_earlier() {
-        let chapter = ChapterName { writer: 1, epoch: 1, number: 1 };
-        let record = |id, wall| RecordId { seq: 0, wall, id, key: Some(5) };
         let mut meanwhile = StoredMeanwhile::default();
         meanwhile.set_ordered(true);
-        meanwhile.check(chapter, &[record(2, 2)].into(), 100);
+        meanwhile.check(CHAPTER, &[record(2, 2)].into(), 100);
         assert!(meanwhile.take_found().is_empty());
         meanwhile.note(None, record(1, 50));
-        meanwhile.check(chapter, &[record(1, 1)].into(), 100);
+        meanwhile.check(CHAPTER, &[record(1, 1)].into(), 100);
         assert!(meanwhile.take_found().is_empty());
+    }
+
+    #[test]
+    fn a_repeat_goes_after_an_earlier_message_from_a_node_whose_clock_is_ahead() {
+        let mut meanwhile = StoredMeanwhile::default();
+        meanwhile.set_ordered(true);
+        meanwhile.check(CHAPTER, &[RecordId { wall: 30, ..record(1, 1) }].into(), 100);
+        meanwhile.note(None, record(2, 50));
+        meanwhile.check(CHAPTER, &[record(2, 2)].into(), 100);
+        let repeat = LateRepeat { late: (CHAPTER, 0), stored: (None, 0) };
+        assert_eq!(meanwhile.take_found(), [[repeat]]);
     }
 }

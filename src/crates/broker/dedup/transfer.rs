@@ -229,7 +229,8 @@ mod tests {
     #[test]
     fn ids_of_a_replica_count_from_their_publish() {
         let mut dedup = dedup();
-        let record = |id, seconds| RecordId { seq: 0, wall: at(seconds).wall, id, key: None };
+        let record =
+            |id, seconds| RecordId { seq: 0, message_id: 0, wall: at(seconds).wall, id, key: None };
         dedup.note_replicated(RecordIds([record(1, 0), record(2, 60)].into()), at(110));
         assert_eq!(known(&mut dedup, at(110)), [2]);
         assert_eq!(known(&mut dedup, at(160)), []);
