@@ -101,7 +101,7 @@ impl Listener {
                     let handle = quota.acquire().await;
                     (accepting.next(|cx| self.poll_accept(cx)).await, handle)
                 }, if has_capacity => {
-                    let served = stalls::watch_publisher(socket, serve(transport, remote));
+                    let served = stalls::watch_client(socket, serve(transport, remote));
                     connections.spawn(async move {
                         served.await;
                         drop(handle);

@@ -38,14 +38,14 @@ use grapevine_storage::Wait;
 use tokio::runtime::{Builder, Runtime};
 use tracing::warn;
 
+pub(crate) use self::clients::{DiskWait, close_waiting_clients, watch_client};
 use self::operations::Operation;
 pub(crate) use self::operations::longest_wait;
-pub(crate) use self::publishers::{Publishing, close_waiting_publishers, watch_publisher};
 use self::standby::Standby;
 
+mod clients;
 mod holds;
 mod operations;
-mod publishers;
 mod standby;
 mod thread_state;
 

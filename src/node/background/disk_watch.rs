@@ -23,7 +23,7 @@ pub(crate) async fn run(registry: Arc<Registry>) {
             replication.close_streams(registry.clock().moment());
         }
         if replication.lock().core.has_stepped_down() {
-            stalls::close_waiting_publishers(DISK_WATCH_PERIOD);
+            stalls::close_waiting_clients(DISK_WATCH_PERIOD);
         }
     }
 }

@@ -36,6 +36,12 @@ impl Registry {
         self.health.is_hanging() && self.replication.lock().core.has_stepped_down()
     }
 
+    /// Whether this node was the home of a topic when it stepped down.
+    pub(crate) fn has_given_up_home(&self, topic: &str) -> bool {
+        self.has_stepped_down()
+            && self.existing_topic(topic).is_some_and(|topic| topic.home_role().is_home())
+    }
+
     /// Fails while the node has stepped down, for a topic that needs other nodes. They go on
     /// without this one, so a publish would wait without end.
     ///

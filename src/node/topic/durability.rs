@@ -35,7 +35,7 @@ impl PendingAck {
     ///
     /// The sync fails, or there are fewer replicas than `-min-replicas`.
     pub async fn durable(mut self, topic: &Arc<Topic>) -> Result<(), StoreError> {
-        let _publishing = crate::stalls::Publishing::begin();
+        let _waiting = crate::stalls::DiskWait::begin();
         let clock = topic.registry.clock();
         loop {
             match self.0.step(topic.as_ref()) {

@@ -97,7 +97,7 @@ impl PublishQueue {
         source: Source,
         batch: &mut Batch,
     ) -> Result<PendingAck, StoreError> {
-        let _publishing = stalls::Publishing::begin();
+        let _waiting = stalls::DiskWait::begin();
         // On a slow disk the publisher's task must stay free to send heartbeats.
         let is_writer = !stalls::is_slow() && self.begin_writing();
         if is_writer && may_write_now(topic) {

@@ -80,6 +80,22 @@ fn publishers_that_wait_at_a_home_whose_disk_hangs_lose_their_connections() {
 }
 
 #[test]
+fn consumers_of_a_home_whose_disk_hangs_are_sent_to_other_nodes() {
+    let disk = Trouble::new("HANGS=\".seg\"");
+    let homed = with_trouble_at_home(&disk);
+    let mut consumer = homed.node(0).consumer("t", "c", 0);
+    disk.begin();
+    publish(homed.node(1), "during");
+    assert_eq!(consumer.frame(), Frame::Closed);
+
+    let mut again = homed.node(0).client();
+    again.command("SUB t c", None);
+    let refusal = "E_SUB_FAILED SUB failed the disk does not answer";
+    assert_eq!(again.frame(), Frame::Error(refusal.to_owned()));
+    disk.end();
+}
+
+#[test]
 fn a_node_whose_disk_answers_again_does_not_deliver_what_others_have_finished() {
     let disk = Trouble::new("HANGS=\".seg\"");
     let sick = disk.node_with(&FLAGS);

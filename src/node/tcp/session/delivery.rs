@@ -21,7 +21,9 @@ use grapevine_protocol::{
 use tracing::error;
 
 use super::{PULL_BYTES_MAX, Session};
-use crate::gateway::legs::Legs;
+use crate::gateway::legs::{Legs, NODE_SCOPE};
+use crate::health::DISK_HANGS;
+use crate::stalls::DiskWait;
 use crate::topic::{Core, Topic};
 
 /// Maximum number of messages in a pull. Limits the time that the topic's lock is held.
@@ -53,6 +55,8 @@ impl Answer {
 pub(super) struct Subscription {
     pub(super) topic: Arc<Topic>,
     pub(super) channel: ChannelName,
+    /// Set while this node is the topic's home. If its disk hangs, it hears of no next home.
+    pub(super) at_home: Option<DiskWait>,
 }
 
 impl Session {
@@ -73,6 +77,10 @@ impl Session {
             return Ok(());
         }
         let registry = self.port.registry.clone().ok_or(ClientError::sub_failed("exiting"))?;
+        // A gateway finds the next home itself, and needs no error for that.
+        if registry.has_given_up_home(&topic) && self.decoder.words() != NODE_SCOPE {
+            return Err(ClientError::sub_failed(DISK_HANGS));
+        }
         Box::pin(registry.wait_for_settings()).await;
         let mut result = Err(SubscribeError::Exiting);
         for _ in 0..SUBSCRIBE_ATTEMPTS_MAX {
@@ -84,7 +92,7 @@ impl Session {
                 Err(SubscribeError::TooManyConsumers(_)) => break,
                 Ok(()) => {
                     self.client.set_subscription(topic, channel.clone());
-                    self.subscription = Some(Subscription { topic: found, channel });
+                    self.subscription = Some(Subscription { topic: found, channel, at_home: None });
                     Box::pin(self.subscribe_at_home()).await?;
                     self.subscribed();
                     return Ok(());

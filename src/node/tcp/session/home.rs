@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use super::Session;
 use crate::forward;
 use crate::gateway::legs::{Legs, NODE_SCOPE};
+use crate::stalls::DiskWait;
 
 /// How long SUB waits for the home to create its channel. The leg creates it otherwise.
 const CHANNEL_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -51,8 +52,12 @@ impl Session {
 
     /// Opens or ends the leg to the home, as the role of this node asks.
     pub(super) fn follow_home(&mut self) {
-        let Some(subscription) = &self.subscription else { return };
-        match (subscription.topic.home_role(), &mut self.legs) {
+        let Some(subscription) = &mut self.subscription else { return };
+        let role = subscription.topic.home_role();
+        if role.is_home() != subscription.at_home.is_some() {
+            subscription.at_home = role.is_home().then(DiskWait::begin);
+        }
+        match (role, &mut self.legs) {
             (HomeRole::Follows(_), None) => self.legs = self.leg_to_home(),
             // The earlier home still takes the answers to what the client holds.
             (HomeRole::NoHome, Some(legs)) => legs.begin_closing(),

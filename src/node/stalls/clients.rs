@@ -1,7 +1,7 @@
-//! Closes the connections of publishers that wait for a disk that hangs, so that they try another
-//! node.
+//! Closes the connections of clients that wait for a disk that hangs, so that they try another
+//! node. These are publishers, and the consumers of a topic whose home this node was.
 //!
-//! A publisher's task cannot do that itself, because its thread may be inside the write. So the
+//! A client's task cannot do that itself, because its thread may be inside the write. So the
 //! socket is shut down from outside, by its number.
 
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ tokio::task_local! {
 /// The side of a connection's task.
 struct Registration {
     id: u64,
-    /// Counts up when a publish begins and when it ends, so it is odd in between.
+    /// Counts up when a [`DiskWait`] begins and when it ends, so it is odd in between.
     count: Arc<AtomicU64>,
 }
 
@@ -48,8 +48,8 @@ struct Watched {
     waited: Duration,
 }
 
-/// Watches the publishes of `connection`, which serves `socket`.
-pub(crate) fn watch_publisher(
+/// Watches `connection`, which serves `socket`.
+pub(crate) fn watch_client(
     socket: RawFd,
     connection: impl Future<Output = ()>,
 ) -> impl Future<Output = ()> {
@@ -65,17 +65,17 @@ pub(crate) fn watch_publisher(
     OWN.scope(own, connection)
 }
 
-/// A step of a publish by this task, until it is dropped.
-pub(crate) struct Publishing(());
+/// Says that the client of this task depends on the disk, until it is dropped.
+pub(crate) struct DiskWait(());
 
-impl Publishing {
+impl DiskWait {
     pub(crate) fn begin() -> Self {
         advance_count(1);
         Self(())
     }
 }
 
-impl Drop for Publishing {
+impl Drop for DiskWait {
     fn drop(&mut self) {
         advance_count(0);
     }
@@ -88,9 +88,9 @@ fn advance_count(lowest_bit: u64) {
     });
 }
 
-/// Closes the connections whose publish does not end. Call this once in each `period` while other
+/// Closes the connections whose wait does not end. Call this once in each `period` while other
 /// nodes go on without this one.
-pub(crate) fn close_waiting_publishers(period: Duration) {
+pub(crate) fn close_waiting_clients(period: Duration) {
     for it in CONNECTIONS.lock().values_mut() {
         let count = it.count.load(Relaxed);
         let has_stayed = std::mem::replace(&mut it.last_count, count) == count && count & 1 == 1;
