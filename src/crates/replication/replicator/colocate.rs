@@ -10,6 +10,7 @@ use grapevine_protocol::{Moment, TopicName};
 use super::Replicator;
 use super::replica::Replica;
 use crate::chapter::Chapter;
+use crate::events::Leaving;
 
 impl Replicator {
     /// Notes whether any channel of a topic has `in_order`.
@@ -49,7 +50,10 @@ impl Replicator {
                 && oldest.is_complete_at(*node)
         };
         let healthy = oldest.in_sync().iter().copied().filter(is_healthy);
-        let followed = Vec::from_iter(healthy.take(factor.saturating_sub(1)));
+        // A drain copies even chapters without replicas, and one node must get them all.
+        let is_handed_over = self.leaving == Leaving::Drains && !self.has_home(&chapter.topic);
+        let count = factor.saturating_sub(1).max(usize::from(is_handed_over));
+        let followed = Vec::from_iter(healthy.take(count));
         // A new home collects the chapters from any nodes, so another zone is worth more to it.
         let prefers_zone = self.has_home(&chapter.topic) && self.lack_other_zone(now, &followed);
         if prefers_zone { Vec::new() } else { followed }
