@@ -210,12 +210,15 @@ const PROOFS: &[(u32, &str, Proof)] = &[
     (49, "files hang while messages are published", |s| {
         s.began("disk") > 0 && s.broker_metric("acknowledged") > 20
     }),
+    (50, "a node is killed three times while it leaves", |s| {
+        s.had("life crashed") == 3 && s.broker_metric("acknowledged") > 100
+    }),
 ];
 
 #[test]
 fn the_cases_are_numbered_and_each_says_what_it_is() {
     let files = files();
-    assert_eq!(files.len(), 49);
+    assert_eq!(files.len(), 50);
     for (index, (name, text)) in files.iter().enumerate() {
         assert!(name.starts_with(&format!("{:02}-", index + 1)), "{name}");
         let scenario = Scenario::parse(text, name).unwrap_or_else(|error| panic!("{error}"));

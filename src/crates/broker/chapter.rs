@@ -203,6 +203,7 @@ impl ChapterInfo {
             backlog_from: self.began_as_backlog.then_some(high_watermark),
             is_local_only: self.role == Role::LocalOnly,
             deleted: self.deleted.iter().map(|(name, end)| (name.to_string(), *end)).collect(),
+            originals_end: None,
         }
     }
 

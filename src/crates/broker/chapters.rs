@@ -22,6 +22,8 @@ pub(crate) struct Chapters {
     inactive: BTreeMap<LogId, SavedChapter>,
     /// Chapters of the last process that channels with `in_order` wait for.
     awaited: BTreeSet<ChapterName>,
+    /// The chapter of an export that has not ended (see `topic::export`).
+    exporting: Option<(LogId, SavedChapter)>,
     /// The highest id that any log of the topic has had.
     last_log_id: LogId,
 }
@@ -33,6 +35,7 @@ impl Chapters {
             open_for_compaction: None,
             inactive: BTreeMap::new(),
             awaited: BTreeSet::new(),
+            exporting: None,
             last_log_id: LogId::COMPACTED,
         }
     }
@@ -40,12 +43,13 @@ impl Chapters {
     /// Restores the chapters from the journal, which are all inactive at first. `used_ids` are the
     /// logs in which channels have a saved cursor.
     pub(crate) fn recovered(
-        inactive: BTreeMap<LogId, SavedChapter>,
+        mut inactive: BTreeMap<LogId, SavedChapter>,
         used_ids: impl Iterator<Item = LogId>,
     ) -> Self {
         let ids = used_ids.chain(inactive.keys().copied());
         let last_log_id = ids.fold(LogId::COMPACTED, LogId::max);
-        Self { inactive, last_log_id, ..Self::new() }
+        let exporting = inactive.extract_if(.., |_, saved| saved.originals_end.is_some()).last();
+        Self { inactive, exporting, last_log_id, ..Self::new() }
     }
 
     /// Allocates the log id for a chapter that is being added.
@@ -76,6 +80,19 @@ impl Chapters {
             Purpose::Publishes => self.open_for_publishes = None,
             Purpose::Compaction => self.open_for_compaction = None,
         }
+    }
+
+    pub(crate) const fn exporting(&self) -> Option<&(LogId, SavedChapter)> {
+        self.exporting.as_ref()
+    }
+
+    pub(crate) fn set_exporting(&mut self, id: LogId, saved: SavedChapter) {
+        debug_assert!(self.exporting.is_none(), "a topic has one export at a time");
+        self.exporting = Some((id, saved));
+    }
+
+    pub(crate) fn take_exporting(&mut self) -> Option<ChapterName> {
+        self.exporting.take().map(|(_, saved)| saved.name)
     }
 
     pub(crate) const fn all_inactive(&self) -> &BTreeMap<LogId, SavedChapter> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, ChapterName, Log, LogOptions, MemoryDisk, Mode, TopicFiles,
+    Batch, CacheBudget, ChapterName, Disk as _, Log, LogOptions, MemoryDisk, Mode, TopicFiles,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -35,21 +35,30 @@ fn log_options() -> LogOptions {
     LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 400, cache }
 }
 
-/// A topic whose channel `a` may have `in_order`. Each channel has one consumer.
-fn topic(is_ordered: bool, now: Now) -> StoredTopic<MemoryDisk> {
-    let options = FileOptions { log: log_options(), compacted: log_options(), is_fsync: false };
-    let settings = Arc::new(Settings {
+fn file_options() -> FileOptions {
+    FileOptions { log: log_options(), compacted: log_options(), is_fsync: false }
+}
+
+fn settings() -> Arc<Settings> {
+    Arc::new(Settings {
         mem_queue_size: 100,
         msg_timeout_max: Duration::MAX,
         channel_consumers_max: 0,
         latency_window: None,
         clock_steps: ClockSteps::default(),
         order: OrderLimits::default(),
-    });
-    let log = MemoryDisk::default();
-    let files = TopicFiles { log: log.clone(), compacted: MemoryDisk::default(), journal: log };
-    let topic =
-        StoredTopic::create(TopicName::new("t").unwrap(), files, options, settings).unwrap();
+    })
+}
+
+fn files(log: MemoryDisk) -> TopicFiles<MemoryDisk> {
+    TopicFiles { log: log.clone(), compacted: MemoryDisk::default(), journal: log }
+}
+
+/// A topic whose channel `a` may have `in_order`. Each channel has one consumer.
+fn topic(is_ordered: bool, now: Now) -> StoredTopic<MemoryDisk> {
+    let name = TopicName::new("t").unwrap();
+    let files = files(MemoryDisk::default());
+    let topic = StoredTopic::create(name, files, file_options(), settings()).unwrap();
     let mut core = topic.lock();
     core.set_policies(&Arc::new(Policies::new(vec![Policy {
         topic: Pattern::new("*").unwrap(),
@@ -363,6 +372,41 @@ fn a_channel_that_is_emptied_before_it_gets_its_chapter_stays_empty() {
     history.add_chapters();
     history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
     history.finish_all();
+}
+
+/// Whether a start would discard the chapter of an export that it has interrupted, after `damage`
+/// has got the topic's disk and the names of its segments.
+fn discards_copy(is_paused: bool, damage: impl FnOnce(&MemoryDisk, &[String])) -> bool {
+    let mut history = History::new(1);
+    history.set_paused(is_paused);
+    for _ in 0..40 {
+        history.publish();
+    }
+    let chapter = ChapterName { epoch: 1, writer: 1, number: 1 };
+    history.topic.lock().mark_copy(chapter);
+    assert!(history.topic.save(history.now, &Quiet));
+
+    let disk = history.topic.lock().own_log().disk().snapshot();
+    let mut segments = disk.list().unwrap();
+    segments.retain(|name| name.ends_with(".seg"));
+    segments.sort();
+    damage(&disk, &segments);
+    let name = TopicName::new("t").unwrap();
+    let (topic, _) =
+        StoredTopic::load(name, files(disk), file_options(), settings(), history.now, &Quiet)
+            .unwrap();
+    topic.lock().take_copy() == Some(chapter)
+}
+
+#[test]
+fn a_start_discards_the_copy_of_an_export_only_if_it_has_all_originals() {
+    for is_paused in [false, true] {
+        assert!(discards_copy(is_paused, |_, _| {}));
+        assert!(!discards_copy(is_paused, |disk, all| disk.remove(&all[0]).unwrap()));
+        assert!(!discards_copy(is_paused, |disk, all| disk.remove(&all[1]).unwrap()));
+        assert!(!discards_copy(is_paused, |disk, all| disk.remove(all.last().unwrap()).unwrap()));
+        assert!(!discards_copy(is_paused, |disk, _| disk.damage("journal", |it| it[40] ^= 1)));
+    }
 }
 
 #[cfg(feature = "mutants")]

@@ -130,13 +130,21 @@ impl<D: Disk> StoredTopic<D> {
         if is_lost {
             owner.tell(Notice::Lost(Loss::Topic));
         }
-        for lost in missing(&log, compacted.as_ref(), &found)? {
-            owner.tell(Notice::Lost(Loss::Messages(&lost)));
+        let missing = missing(&log, compacted.as_ref(), &found)?;
+        for lost in &missing {
+            owner.tell(Notice::Lost(Loss::Messages(lost)));
         }
+        let is_whole = found.flaws.is_empty()
+            && missing.is_empty()
+            && found.chapters.values().all(|it| it.originals_end <= Some(log.end().seq));
         // With replication the own log is empty, so an empty log does not prove that there were no
         // channels.
         let lacks_channels = found.topic.is_none();
-        let core = Topic::recover(name, log, compacted, found, settings, now)?;
+        let mut core = Topic::recover(name, log, compacted, found, settings, now)?;
+        if !is_whole {
+            // The copy that an export has left may be all that remains of some messages.
+            core.take_copy();
+        }
         let highest_id = recovery.highest_id.max(core.highest_pending_id());
         let topic = Self::new(core, Some((journal, files.compacted)), options);
         topic.lacks_channels.store(lacks_channels, std::sync::atomic::Ordering::Relaxed);

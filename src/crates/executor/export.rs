@@ -5,8 +5,9 @@
 //!
 //! 1. The state of a deleted chapter. A start removes the folder.
 //! 2. The records, which are then synced.
-//! 3. The real state. From now on a start delivers the copies, and the originals too.
-//! 4. A checkpoint of the topic without the originals. Only then are their files removed.
+//! 3. A checkpoint of the topic that marks the chapter as a copy.
+//! 4. The real state. A start still removes the folder, unless originals are missing.
+//! 5. A checkpoint without the mark and the originals. Only then are their files removed.
 //!
 //! The messages are copied, and their files are not linked. A copy begins at record 0 and has only
 //! what is needed, so it is an ordinary chapter: no format changes, and older builds can take it.
@@ -15,10 +16,10 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{Export, KnownChapter, ReplicaLog, Topic};
-use grapevine_hooks::sometimes;
+use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, ChapterState, HomeRole, Leaving};
-use grapevine_storage::Batch;
+use grapevine_storage::{Batch, read_chapter_state};
 use tracing::info;
 
 use crate::host::DiskOf;
@@ -114,6 +115,7 @@ impl<H: Host> Executor<'_, H> {
         let written = self.write_export(topic, export, purpose, &chapter, state);
         if !matches!(written, Ok(Written::Chapter)) {
             self.remove(&chapter);
+            topic.stored().lock().take_copy();
         }
         if written.is_err() {
             self.state().exports().postpone(topic.name(), self.host().now().mono);
@@ -247,6 +249,9 @@ impl<H: Host> Executor<'_, H> {
         host.write_state(chapter, &deleted.encode(), true)?;
         let log = self.open_replica(chapter)?;
         self.copy_messages(topic, &mut export, purpose, &log)?;
+        topic.stored().lock().mark_copy(chapter.name());
+        // The export goes on without the mark if this fails, because it may free the disk.
+        topic.stored().save(host.now(), &host.owner(topic));
         let written = host.with_topic(topic, |core, now, _| -> io::Result<Written> {
             let known = core.exported_chapter(&export).filter(|_| !self.state().is_stopping());
             let Some(KnownChapter { channels, began_as_backlog, prior_attempts }) = known else {
@@ -273,10 +278,29 @@ impl<H: Host> Executor<'_, H> {
             }
             Ok(Written::Chapter)
         })?;
+        topic.stored().save(host.now(), &host.owner(topic));
         host.wake_driver();
         self.state().note_expecting(topic);
-        topic.stored().save(host.now(), &host.owner(topic));
         Ok(written)
+    }
+
+    /// Removes the chapter of an export that a crash has interrupted, since the topic still has its
+    /// messages. Call this before the chapters are loaded.
+    pub(crate) fn discard_copy(self, topic: &H::Topic) -> io::Result<()> {
+        let Some(name) = topic.stored().lock().take_copy() else { return Ok(()) };
+        mutant!(KeepsInterruptedExport, return Ok(()));
+        let chapter = Chapter::of(topic.name(), name);
+        if !self.host().has_chapter(&chapter) {
+            return Ok(());
+        }
+        let file = read_chapter_state(&self.host().chapter_disk(&chapter)?)?;
+        let state = file.and_then(|bytes| ChapterState::decode(&bytes));
+        // Other nodes would wait for the records of a chapter that they have heard of.
+        if state.is_some_and(|it| it.replica_nodes.iter().all(|&node| node == self.state().me())) {
+            sometimes!("interrupted_export_discarded");
+            self.host().remove_chapter(&chapter)?;
+        }
+        Ok(())
     }
 
     /// Copies the messages of an export into `log`, and syncs them.

@@ -47,6 +47,11 @@ impl<H: Host> Executor<'_, H> {
     pub fn load_chapters(self) -> io::Result<bool> {
         let host = self.host();
         let is_stale = self.time_away()? >= self.state().config().forget_after;
+        for topic in host.topics() {
+            self.discard_copy(&topic).map_err(|error| {
+                io::Error::new(error.kind(), format!("topic {}: {error}", topic.name()))
+            })?;
+        }
         let chapters = host.chapters()?;
         let mut has_chapters = false;
         let in_chapter = |chapter: &Chapter, error: io::Error| {

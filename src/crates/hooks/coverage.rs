@@ -121,6 +121,7 @@ pub const POINTS: &[&str] = &[
     "gap_salvaged",
     "backlog_replicated",
     "export_on_full_disk",
+    "interrupted_export_discarded",
     "node_replaced",
     "forgotten_node_returns",
     // Homes.

@@ -316,6 +316,8 @@ mutants! {
         "a writer takes its ordered chapters back only at a start",
     K13 ExportPassesInFlight Handovers
         "an export of an ordered topic does not wait for the messages that consumers hold",
+    K14 KeepsInterruptedExport Handovers
+        "after a crash during an export, both the copies and the originals are delivered",
 
     H01 HomeWorksWithoutAnswers Homes
         "a new home works before the other nodes have answered",

@@ -28,7 +28,14 @@ pub struct SavedChapter {
     pub is_local_only: bool,
     /// Channels that were deleted before the release, and the number of records at that time.
     pub deleted: BTreeMap<String, u64>,
+    /// Set while the chapter has copies of messages that the topic's own logs have too: the seq at
+    /// which the own log ends.
+    pub originals_end: Option<u64>,
 }
+
+/// Stands for [`SavedChapter::originals_end`] in the list of deleted channels. No chapter lists an
+/// ephemeral channel, so older builds ignore it.
+const ORIGINALS_END: &str = "export.originals#ephemeral";
 
 /// How far a channel has read a log. Messages below `next` that are not pending are finished.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -205,7 +212,9 @@ impl SavedChapter {
         out.bool(self.backlog_from.is_some());
         out.position(self.backlog_from.unwrap_or_default());
         out.bool(self.is_local_only);
-        out.list(self.deleted.iter(), |out, (channel, records)| {
+        let mut entries = self.deleted.clone();
+        entries.extend(self.originals_end.map(|end| (ORIGINALS_END.to_owned(), end)));
+        out.list(entries.iter(), |out, (channel, records)| {
             out.name(channel);
             out.u64(*records);
         });
@@ -215,8 +224,10 @@ impl SavedChapter {
         let name = ChapterName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
         let backlog_from = input.bool()?.then_some(input.position()?);
         let is_local_only = input.bool()?;
-        let deleted = input.list(NAME_BYTES, |input| Ok((input.name()?, input.u64()?)))?;
-        Ok(Self { name, backlog_from, is_local_only, deleted: deleted.into_iter().collect() })
+        let entries = input.list(NAME_BYTES, |input| Ok((input.name()?, input.u64()?)))?;
+        let mut deleted = BTreeMap::from_iter(entries);
+        let originals_end = deleted.remove(ORIGINALS_END);
+        Ok(Self { name, backlog_from, is_local_only, deleted, originals_end })
     }
 }
 

@@ -106,6 +106,8 @@ pub(crate) struct Process {
     pub(crate) is_grace_over: bool,
     /// The process is stopping and accepts nothing more.
     pub(crate) is_exiting: bool,
+    /// The process is killed when it has written the state of a chapter.
+    pub(crate) is_being_killed: bool,
     /// When the earliest check of deadlines on the queue is due. `u64::MAX`: there is none.
     pub(crate) armed_at: u64,
     /// Numbers of dropped messages that the ledger knows.
@@ -163,6 +165,7 @@ impl Process {
             is_synced: false,
             is_grace_over: false,
             is_exiting: false,
+            is_being_killed: false,
             armed_at: u64::MAX,
             dropped: Counted::new(),
             dead_letters: BTreeMap::new(),

@@ -170,7 +170,7 @@ impl ReplicaLedger {
         self.messages.get(&number).is_none_or(|message| message.places.len() > 1)
     }
 
-    /// Whether a crash during an export may have left a message in two places at once.
+    /// Whether a fault of a disk during an export may have left a message in two places at once.
     pub(crate) fn may_be_exported(&self, number: u64) -> bool {
         self.messages.get(&number).is_some_and(Message::is_unreplicated)
     }

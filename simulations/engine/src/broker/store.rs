@@ -74,6 +74,8 @@ pub(crate) struct Store {
     content: Content,
     /// The content at these moments (ns), if a fault will restore an old state.
     history: Option<Vec<(u64, Content)>>,
+    /// The content at which a process is killed. What it writes afterwards does not count.
+    at_kill: Option<Content>,
     is_full: bool,
     lies: bool,
     has_bad_syncs: bool,
@@ -206,6 +208,18 @@ impl Store {
     pub(crate) fn remember(&mut self, now: u64) {
         if let Some(history) = &mut self.history {
             history.push((now, self.content.snapshot()));
+        }
+    }
+
+    /// Notes the present content as the one at which the process is killed.
+    pub(crate) fn note_kill(&mut self) {
+        self.at_kill = Some(self.content.snapshot());
+    }
+
+    /// Undoes all writes since the last call of [`note_kill`](Self::note_kill).
+    pub(crate) fn go_back_to_kill(&mut self) {
+        if let Some(content) = self.at_kill.take() {
+            self.replace(content);
         }
     }
 

@@ -191,6 +191,9 @@ impl World<'_> {
             _ => node.disk.crash(self.now, draw),
         }
         node.fate = Some(fate);
+        if fate == DiskFate::Keep {
+            self.interrupt_export(index);
+        }
         self.end_process(index, End::Crashed);
         if fate == DiskFate::PowerLoss {
             self.broker_loses_power(index);

@@ -138,7 +138,8 @@ impl<D: Disk> Topic<D> {
             let chapter = log.chapter.as_ref().filter(|chapter| chapter.role != Role::Demoted)?;
             Some((id, chapter.saved(log.high_watermark)))
         });
-        active.chain(self.chapters.all_inactive().clone()).collect()
+        let inactive = self.chapters.all_inactive().clone();
+        active.chain(inactive).chain(self.chapters.exporting().cloned()).collect()
     }
 
     /// Applies the result of writing `checkpoint`. Returns the segments that may be removed.

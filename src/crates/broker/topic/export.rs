@@ -1,8 +1,11 @@
 //! The steps of an [`Export`], which moves unreplicated messages into a chapter.
 //!
 //! The owner suspends the topic's deliveries, plans an export, and reads its messages in batches.
-//! Once the new chapter is durable, it ends the export and adds the chapter as after a failover. A
-//! crash before the next checkpoint leaves both records, and both are delivered.
+//! Once the new chapter is durable, it ends the export and adds the chapter as after a failover.
+//!
+//! The chapter and the journal are two files, so a crash can leave a message in both. The journal
+//! decides which one counts: it first names the chapter as a copy, and one later checkpoint drops
+//! both that mark and the originals. A start discards a chapter that is still marked.
 
 use std::io;
 
@@ -92,6 +95,22 @@ impl<D: Disk> Topic<D> {
         export.read(&mut self.logs, batch)
     }
 
+    /// Marks the chapter of an export as a copy. Save the topic before the chapter gets its state.
+    pub fn mark_copy(&mut self, name: ChapterName) {
+        let id = self.next_log_id(Purpose::Publishes);
+        let originals_end = Some(self.logs.own.records.end().seq);
+        self.chapters.set_exporting(id, SavedChapter { name, originals_end, ..Default::default() });
+        self.unsaved.chapters_changed();
+    }
+
+    /// Removes that mark, and returns the chapter that had it. After a start, the topic has all the
+    /// originals of that chapter.
+    pub fn take_copy(&mut self) -> Option<ChapterName> {
+        let name = self.chapters.take_exporting()?;
+        self.unsaved.chapters_changed();
+        Some(name)
+    }
+
     /// What the channels need of an export's chapter now. Returns `None` if the topic has changed
     /// so that the export is void. Keep the lock until [`end_export`](Self::end_export).
     pub fn exported_chapter(&self, export: &Export) -> Option<KnownChapter> {
@@ -122,6 +141,7 @@ impl<D: Disk> Topic<D> {
     /// Drops the originals of an export. `chapter` has the copies, unless the export is empty. It
     /// is inactive until it is added, so that it notices a channel that is emptied or deleted.
     pub fn end_export(&mut self, export: &Export, chapter: Option<ChapterName>) {
+        self.take_copy();
         let mut backlog_from = None;
         if let Messages::Backlog(copy) = export.messages() {
             self.drop_backlog(LogId::OWN, copy.range().end);

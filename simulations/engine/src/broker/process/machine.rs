@@ -155,7 +155,11 @@ impl Host for Machine<'_> {
     }
 
     fn write_state(&self, chapter: &Chapter, state: &[u8], is_durable: bool) -> io::Result<()> {
-        self.chapter_disk(chapter)?.replace(CHAPTER_STATE_FILE, state, is_durable)
+        self.chapter_disk(chapter)?.replace(CHAPTER_STATE_FILE, state, is_durable)?;
+        if self.process.borrow().is_being_killed {
+            self.store.borrow_mut().note_kill();
+        }
+        Ok(())
     }
 
     fn remove_chapter(&self, chapter: &Chapter) -> io::Result<()> {

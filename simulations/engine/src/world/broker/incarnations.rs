@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_broker::Now;
-use grapevine_executor::Executor;
+use grapevine_executor::{Executor, ExportStep, Host as _};
 use grapevine_gossip::ProducerId;
 use grapevine_protocol::Moment;
 
@@ -214,6 +214,23 @@ impl World<'_> {
             b.home_ledger.flights.end_where(|to| (to.node, to.conn) == (index, conn));
             self.connect_after(Duration::from_millis(500), state.consumer, index);
         }
+    }
+
+    /// Lets a process that is about to be killed begin an export, if it has a reason for one. It
+    /// dies at the worst moment, when both the chapter and the topic have the messages.
+    pub(in crate::world) fn interrupt_export(&mut self, index: usize) {
+        let Some(mut b) = self.brokers.take() else { return };
+        let host = &mut b.hosts[index];
+        let can_write = !host.waits_for_disk();
+        if let Some(process) = host.process.as_mut().filter(|_| can_write) {
+            process.is_being_killed = true;
+            self.on_machine(&mut b, index, |machine| {
+                let export = |topic| Executor::new(machine).export(topic);
+                machine.topics().iter().any(|it| matches!(export(it), Ok(ExportStep::Moved)))
+            });
+            b.hosts[index].store.go_back_to_kill();
+        }
+        self.brokers = Some(b);
     }
 
     /// Ends the broker of a process that ended.

@@ -34,8 +34,9 @@ impl World<'_> {
         if has_homes {
             self.note_taken_back(b, subscription.topic);
         }
+        let has_bad_disk = b.hosts.iter().any(|host| host.has_lost_data || host.was_full);
         let may_be_doubled = b.replica_ledger.was_compacted(message.number)
-            || !b.is_planned && b.replica_ledger.may_be_exported(message.number);
+            || has_bad_disk && b.replica_ledger.may_be_exported(message.number);
         if is_calm || !may_be_doubled {
             b.replica_ledger.deliveries.delivered(
                 subscription,
