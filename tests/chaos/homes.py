@@ -1,4 +1,4 @@
-"""The ordered topic of one-queue and home-speed, and its home."""
+"""The ordered topic of the scripts that test homes, and its home."""
 
 from collections.abc import Sequence
 
