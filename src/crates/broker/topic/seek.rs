@@ -13,7 +13,7 @@ use grapevine_protocol::ChannelName;
 use grapevine_storage::{Disk, LogId, Position, Ranges, Record};
 
 use crate::Channel;
-use crate::chapter::Role;
+use crate::chapter::{ChapterInfo, Role};
 use crate::clock::{Now, Stamp};
 use crate::cursor::ChannelCursor;
 use crate::in_flight::PendingMessage;
@@ -113,9 +113,13 @@ impl<D: Disk> Topic<D> {
             let is_over = seek.searches.get(&id).is_some_and(|search| search.is_over);
             !is_over && !id.is_compacted() && log.role() != Some(Role::Demoted)
         };
+        let retains_in_chapters = self.retains_in_chapters();
         let Some((id, log)) = self.logs.iter_mut().find(|(id, log)| is_searched(*id, log)) else {
             return Ok(true);
         };
+        // The files may have more than the replicas retain. The next home would skip that part.
+        let chapter = log.chapter.as_ref().filter(|_| retains_in_chapters);
+        let first_retained = chapter.and_then(ChapterInfo::replicas_retain_from).unwrap_or(0);
         let high_watermark = log.high_watermark;
         let target = seek.target;
         let begun =
@@ -138,7 +142,7 @@ impl<D: Disk> Topic<D> {
         log.records.read(from, high_watermark.seq, &mut |record: Record<'_>| {
             let timestamp = steps.published(Stamp::of(&record), now);
             let stamp = Stamp { id: record.id, timestamp };
-            if !target.is_after(stamp) {
+            if !target.is_after(stamp) && record.position.seq >= first_retained {
                 found = Some(stamp);
                 return ControlFlow::Break(());
             }

@@ -1,8 +1,9 @@
 //! Cases with chapters that another node wrote.
 
-use grapevine_storage::{ChapterName, MemoryDisk, Position, Ranges};
+use grapevine_storage::{ChapterName, MemoryDisk, Position, RETAINED, Ranges};
 
 use super::*;
+use crate::Gate;
 
 fn after(steps: &[Step]) -> Twin {
     let mut twin = Twin::new(Node::new(true, &Arc::default()), NOW);
@@ -63,6 +64,27 @@ fn what_was_finished_elsewhere_does_not_come() {
     assert_eq!(successor.node.lock().stats(NOW, &|_| true).channels[0].depth, 4, "5, 6, 7 and 9");
     successor.take(Step::Finish { channel: "c", pick: 1, count: 1 });
     assert_eq!(successor.drain(&["c"]), [[0, 5, 6, 7, 9].into()]);
+}
+
+#[test]
+fn a_replay_at_a_home_begins_where_the_next_home_could_continue_it() {
+    let mut home = successor_of(&mut with_messages(10));
+    let rules = Rules { retention: Some(Duration::from_secs(3_600)), ..Rules::default() };
+    let topic = Pattern::new("*").expect("valid");
+    let policy = Policy { topic, channel: None, rules, fields: Default::default() };
+    home.node.lock().set_policies(&Arc::new(Policies::new(vec![policy])));
+    assert_eq!(home.pull("c", 10).len(), 10);
+    home.take(Step::Finish { channel: "c", pick: 0, count: 10 });
+
+    // An earlier home was short of disk space, and has given up the first four.
+    let retained = [(ChannelName::new(RETAINED).expect("valid"), Ranges::below(4))];
+    let chapter = first_chapter(&home).0;
+    let mut core = home.node.lock();
+    let wakes = &mut Wakes::default();
+    core.set_gate(Gate::Home { lease: Arc::default(), stalls: 0, delivers: true }, wakes);
+    core.apply_remote_progress(chapter, &retained.into(), NOW, wakes);
+    let moved = crate::edge_tests::seek(&mut core, Seek::new(Target::Oldest, false), NOW);
+    assert_eq!(moved.again, 6);
 }
 
 #[test]
