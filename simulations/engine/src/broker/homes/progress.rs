@@ -10,7 +10,7 @@ use crate::world::nanos;
 
 const GOES_ON: Rule = Rule::new("H8", "goes-on");
 
-/// What a failover adds to `takeover_after`, if a disk hangs and messages have replicas.
+/// What a failover adds to `takeover_after`, if a disk hangs.
 const FAILOVER_MAX: Duration = Duration::from_secs(5);
 
 /// What other faults add to twice that time. A stream stalls for 10 s before it ends.
@@ -70,7 +70,7 @@ impl Progress {
             )
         };
         let pause_max = nanos(broker.takeover_after * 2 + PAUSE_EXTRA_MAX);
-        let wait_max = if broker.replicas > 1 && faults().all(hangs) {
+        let wait_max = if faults().all(hangs) {
             nanos(broker.takeover_after + FAILOVER_MAX)
         } else {
             pause_max
@@ -121,9 +121,11 @@ impl Progress {
 
     /// Checks a topic to which publishers still send.
     pub(crate) fn check(&self, topic: u32, now: u64) -> Result {
-        for (what, times) in [("stores", &self.acknowledged_at), ("delivers", &self.delivered_at)] {
+        // A publisher that gets an error and tries again is still waiting.
+        let stores = ("stores", &self.acknowledged_at, self.wait_max);
+        for (what, times, max) in [stores, ("delivers", &self.delivered_at, self.pause_max)] {
             let last = times.get(&topic).copied().unwrap_or(0);
-            if now - last > self.pause_max {
+            if now - last > max {
                 let what = format!("topic={topic} {what}-nothing-since={}ms", last / 1_000_000);
                 return Err(GOES_ON.broken(self.sick_node, what));
             }

@@ -321,7 +321,8 @@ impl Replicator {
         } else if is_restarted || may_run {
             self.home_timeout() + delay // a home that is back claims the topic itself
         } else if !self.is_replicated(topic) {
-            self.config.takeover_after + delay
+            // A node whose disk hangs has used up that time before it stepped down.
+            if self.is_hanging(claim.primary) { delay } else { self.config.takeover_after + delay }
         } else if has_replica {
             Duration::ZERO
         } else {
