@@ -20,6 +20,10 @@ pub(crate) const GREET_MAX: Duration = Duration::from_secs(3);
 /// one sooner.
 const MISSING_MAX: Duration = Duration::from_secs(10);
 
+/// Time between two checks of a connection that has not failed. They go to one node after the
+/// other, so that a large cluster costs a node no more than a small one.
+const ROUTINE_CHECK_PERIOD: Duration = Duration::from_secs(4);
+
 /// The open streams, and the nodes to which one is being opened.
 #[derive(Default)]
 pub(crate) struct Streams {
@@ -30,6 +34,8 @@ pub(crate) struct Streams {
     count: u64,
     /// Members whose gossip has taken a new epoch since their start.
     starts: BTreeMap<NodeId, Start>,
+    /// The node of the last routine check, and its time.
+    last_routine_check: Option<(NodeId, tokio::time::Instant)>,
 }
 
 /// The epoch in which a process has started. Its terms and greetings carry this one.
@@ -158,6 +164,21 @@ impl Streams {
         }
     }
 
+    /// Asks for a check of the next node, if one is due. Open streams outlive a new firewall, so
+    /// otherwise only clients would notice it. Each node begins after its own id, `me`.
+    pub(crate) fn plan_routine_check(&mut self, me: NodeId) {
+        let now = tokio::time::Instant::now();
+        let (last, at) = *self.last_routine_check.get_or_insert((me, now));
+        if now - at < ROUTINE_CHECK_PERIOD {
+            return;
+        }
+        let nodes = || self.open.keys().copied();
+        if let Some(next) = nodes().find(|node| *node > last).or_else(|| nodes().next()) {
+            self.last_routine_check = Some((next, now));
+            self.check_again(next);
+        }
+    }
+
     /// Ends the stream to `node` if it is not between the `present` ends. Returns whether it did.
     pub(crate) fn close_if_outdated(&mut self, node: NodeId, present: &Ends) -> bool {
         let is_outdated = self.open.get(&node).is_some_and(|open| open.ends.are_outdated(present));
@@ -256,6 +277,24 @@ mod tests {
             assert_eq!(streams.close_if_outdated(NODE, &Ends::of(address(own), &other)), is_closed);
             assert_eq!(streams.begin_opening(NODE), is_closed);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_connections_to_all_nodes_are_checked_in_turn_without_a_failure() {
+        let me = NodeId(3);
+        let others = [NodeId(1), NodeId(2), NodeId(4)];
+        let mut streams = Streams::default();
+        for node in others {
+            let ends = Ends::of(address(1), &member(2, 5));
+            streams.insert(ProcessId { node, epoch: 5 }, me, ends, mpsc::unbounded_channel().0);
+        }
+        let mut checked = Vec::new();
+        for _ in 0..=8 {
+            streams.plan_routine_check(me);
+            checked.extend(others.into_iter().filter(|node| streams.begin_check(*node)));
+            tokio::time::advance(ROUTINE_CHECK_PERIOD / 2).await;
+        }
+        assert_eq!(checked, [4, 1, 2, 4].map(NodeId));
     }
 
     #[test]

@@ -53,6 +53,7 @@ pub(super) fn poll(registry: &Arc<Registry>) {
         replication.lock().core.note_cluster_found();
     }
     replication.lock().streams.note_missing(&others);
+    replication.lock().streams.plan_routine_check(me);
     for member in others {
         let mut state = replication.lock();
         if state.streams.begin_opening(member.node) {
