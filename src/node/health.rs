@@ -227,6 +227,13 @@ impl Health {
             && self.troubles.lock().values().any(|trouble| trouble.is_disk_full)
     }
 
+    /// Whether a trouble says that publishes are refused for lack of disk space.
+    pub(crate) fn refuses_publishes(&self) -> bool {
+        let troubles = self.troubles.lock();
+        let mut of_full_disk = troubles.iter().filter(|(_, trouble)| trouble.is_disk_full);
+        of_full_disk.any(|((task, _), _)| matches!(task, Task::Create | Task::Write))
+    }
+
     /// The failures of each task.
     pub(crate) fn failures(&self) -> [TaskFailures; Task::ALL.len()] {
         let mut failures = Task::ALL.map(|task| {

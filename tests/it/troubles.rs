@@ -235,16 +235,21 @@ fn a_full_disk_is_named() {
     named_while(&node, "storage", &["the disk is full"], || drop(node.post("/pub?topic=t", b"x")));
 }
 
+/// Launches a node whose data path is a file system of 4 MiB.
+fn start_on_small_disk(node: &mut Nsqd) {
+    std::fs::create_dir_all(node.data_path()).expect("the data path");
+    let mut mount = command_of("mount");
+    mount.args(["-t", "tmpfs", "-o", "size=4m", "none"]).arg(node.data_path());
+    assert!(mount.status().expect("mount runs").success());
+    node.launch();
+}
+
 #[test]
 #[ignore = "needs user, network and mount namespaces, with unshare and ip"]
 fn a_disk_that_another_program_fills_is_named_at_an_idle_node() {
     in_own_network(a_disk_that_another_program_fills_is_named_at_an_idle_node, || {
         let mut node = Nsqd::prepare(&[]);
-        std::fs::create_dir_all(node.data_path()).expect("the data path");
-        let mut mount = command_of("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=4m", "none"]).arg(node.data_path());
-        assert!(mount.status().expect("mount runs").success());
-        node.launch();
+        start_on_small_disk(&mut node);
         assert_says(&node, "status", 0, "all well");
 
         let filler = node.data_path().join("filler");
@@ -253,6 +258,28 @@ fn a_disk_that_another_program_fills_is_named_at_an_idle_node() {
         std::fs::remove_file(filler).expect("the filler");
         eventually("it is well again", || tool(&node, "status").0 == Some(0));
         node.post_ok("/pub?topic=t", b"x");
+    });
+}
+
+#[test]
+#[ignore = "needs user, network and mount namespaces, with unshare and ip"]
+fn a_full_disk_stays_a_trouble_at_a_node_that_only_stores_replicas() {
+    in_own_network(a_full_disk_stays_a_trouble_at_a_node_that_only_stores_replicas, || {
+        let writer = Nsqd::start(&["-replicas=2"]);
+        let mut replica = Nsqd::prepare(&["-replicas=2"]);
+        replica.set_seeds(vec![writer.gossip()]);
+        start_on_small_disk(&mut replica);
+        writer.create_channel("t", "c");
+        writer.post_ok("/pub?topic=t", b"x");
+        assert_says(&writer, "status -wait", 0, "");
+
+        assert!(std::fs::write(replica.data_path().join("filler"), vec![0; 4 << 20]).is_err());
+        let says_so = || {
+            writer.post_ok("/pub?topic=t", &[b'x'; 8_192]);
+            replica.get("/ping").text().contains("publishes are refused")
+        };
+        eventually("it says that it is full", says_so);
+        for_a_while(Duration::from_secs(3), "it goes on saying so", says_so);
     });
 }
 

@@ -109,6 +109,11 @@ impl Registry {
     pub(super) fn retry_failed_tasks(&self) {
         let was_full = self.reserve.is_given_up();
         let has_space = self.reserve.restore();
+        // Small writes succeed in the space of the reserve, and end their troubles. But all
+        // messages are still refused.
+        if !has_space && !self.health.refuses_publishes() {
+            self.health.failed(Task::Write, None, &full());
+        }
         for (task, topic) in self.health.quiet(has_space, was_full) {
             let Some(topic) = topic else {
                 if task == Task::Write {
