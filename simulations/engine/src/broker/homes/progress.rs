@@ -27,6 +27,8 @@ const OTHER_TOPIC_WAIT_MAX: Duration = Duration::from_millis(900);
 #[derive(Debug)]
 pub(crate) struct Progress {
     sick_node: usize,
+    /// When the first fault begins. A topic that was idle before then has not paused.
+    sick_from: u64,
     wait_max: u64,
     pause_max: u64,
     /// From when on one topic hangs at times, if that is all and the node never steps down.
@@ -79,12 +81,13 @@ impl Progress {
             matches!(timed.fault, Fault::Disk { trouble: DiskTrouble::TopicHangs, .. })
                 && timed.lasts.is_some_and(|lasts| lasts < broker.takeover_after)
         };
-        let first_at = plan.faults.iter().map(|timed| nanos(timed.at)).min();
+        let sick_from = plan.faults.iter().map(|timed| nanos(timed.at)).min()?;
         applies.then_some(Self {
             sick_node,
+            sick_from,
             wait_max,
             pause_max,
-            one_topic_hangs_from: first_at.filter(|_| plan.faults.iter().all(is_short_hang)),
+            one_topic_hangs_from: plan.faults.iter().all(is_short_hang).then_some(sick_from),
             acknowledged_at: BTreeMap::new(),
             delivered_at: BTreeMap::new(),
         })
@@ -125,7 +128,7 @@ impl Progress {
         let stores = ("stores", &self.acknowledged_at, self.wait_max);
         for (what, times, max) in [stores, ("delivers", &self.delivered_at, self.pause_max)] {
             let last = times.get(&topic).copied().unwrap_or(0);
-            if now - last > max {
+            if now.saturating_sub(last.max(self.sick_from)) > max {
                 let what = format!("topic={topic} {what}-nothing-since={}ms", last / 1_000_000);
                 return Err(GOES_ON.broken(self.sick_node, what));
             }
