@@ -284,6 +284,16 @@ impl<H: Host> Executor<'_, H> {
         Ok(written)
     }
 
+    /// Takes the last step of an export early, if the state of its chapter is about to be saved.
+    /// Other nodes hear of the chapter after that, and a start could not discard it any more.
+    pub(crate) fn commit_export(self, chapter: &Chapter) {
+        let is_exporting = self.state().exports().is_running(&chapter.topic);
+        let topic = is_exporting.then(|| self.host().topic(&chapter.topic)).flatten();
+        if let Some(topic) = topic.filter(|_| chapter.writer == self.state().me()) {
+            topic.stored().save(self.host().now(), &self.host().owner(&topic));
+        }
+    }
+
     /// Removes the chapter of an export that a crash has interrupted, since the topic still has its
     /// messages. Call this before the chapters are loaded.
     pub(crate) fn discard_copy(self, topic: &H::Topic) -> io::Result<()> {
@@ -295,7 +305,8 @@ impl<H: Host> Executor<'_, H> {
         }
         let file = read_chapter_state(&self.host().chapter_disk(&chapter)?)?;
         let state = file.and_then(|bytes| ChapterState::decode(&bytes));
-        // Other nodes would wait for the records of a chapter that they have heard of.
+        // If the last checkpoint has failed, other nodes may have heard of the chapter. They would
+        // wait for its records.
         if state.is_some_and(|it| it.replica_nodes.iter().all(|&node| node == self.state().me())) {
             sometimes!("interrupted_export_discarded");
             self.host().remove_chapter(&chapter)?;

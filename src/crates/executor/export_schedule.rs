@@ -41,6 +41,10 @@ impl ExportSchedule {
         self.running.insert(topic.clone())
     }
 
+    pub(crate) fn is_running(&self, topic: &TopicName) -> bool {
+        self.running.contains(topic)
+    }
+
     pub(crate) fn end(&mut self, topic: &TopicName) {
         self.running.remove(topic);
     }

@@ -205,6 +205,7 @@ impl<H: Host> Executor<'_, H> {
         if let Some(Place::Forgotten(_)) = self.places().get(chapter) {
             self.remove(chapter); // another node has brought it back, so its folder begins anew
         }
+        self.commit_export(chapter);
         let host = self.host();
         // Without the state, the next start does not know which channels the records are for.
         let is_durable = is_durable || host.is_fsync() && !host.has_chapter(chapter);
