@@ -396,8 +396,10 @@ impl Replicator {
             stream.asked_since.is_some_and(|since| now.since(since) >= self.config.silence_max)
         };
         let gone = self.streams.iter().filter(|(node, _)| !members.contains_key(node));
-        let silent = gone
-            .filter(|(node, stream)| is_silent(stream) || !self.nodes.status(**node).is_expected());
+        // The last list of members may be older than the start of a node.
+        let has_left =
+            |node: &NodeId| self.gone.contains_key(node) && !self.nodes.status(*node).is_expected();
+        let silent = gone.filter(|(node, stream)| is_silent(stream) || has_left(node));
         let silent = silent.map(|(&node, _)| node);
         for node in Vec::from_iter(silent) {
             self.stream_lost(now, node);
