@@ -153,6 +153,27 @@ fn a_node_that_starts_alone_waits_only_once_for_the_last_home() {
 }
 
 #[test]
+fn late_messages_of_a_home_that_had_just_restarted_come_before_newer_ones() {
+    let mut homed = Homed::with(1, &["-takeover-after=2s"]);
+    let seed = homed.node(1).gossip();
+    homed.cluster.nodes[0].set_seeds(vec![seed]);
+    homed.cluster.nodes[0].kill();
+    homed.cluster.nodes[0].launch();
+    let home = home_among(&homed.cluster, &[0, 1]);
+    assert!(!is_repeat(homed.node(1 - home), "first"));
+    homed.cluster.nodes[home].kill();
+    home_among(&homed.cluster, &[1 - home]);
+    assert!(!is_repeat(homed.node(1 - home), "second"));
+    homed.cluster.nodes[home].launch();
+    assert_says(homed.node(home), "status -wait", 0, "");
+    eventually("the late message is there", || is_repeat(homed.node(home), "first"));
+    let mut consumer = homed.node(home).consumer("t", "c", 1);
+    // What was finished just before the crash may come again.
+    let mut bodies = std::iter::repeat_with(|| consumer.take());
+    assert_eq!(bodies.find(|it| !it.starts_with("through")).as_deref(), Some("first"));
+}
+
+#[test]
 fn a_late_message_whose_retry_the_home_has_stored_is_not_delivered() {
     let flag = "-takeover-after=2s";
     let mut homed = Homed::around(RETENTION, |policy| Nsqd::start(&[flag, policy]));

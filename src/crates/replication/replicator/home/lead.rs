@@ -19,6 +19,10 @@ use crate::home_role::{HomeRole, PendingAction};
 use crate::known_nodes::NodeStatus;
 use crate::replicator::replica::{Replica, Role};
 
+/// How far the message ids of a lost home may have risen since it reported them, while they were
+/// ahead of the clock: by 262,144 messages. That puts the next home one more second ahead.
+const UNREPORTED_IDS: u64 = 1 << 34;
+
 /// The state of a home.
 #[derive(Debug)]
 pub(super) struct Leader {
@@ -343,6 +347,7 @@ impl Replicator {
 
     /// Notes that the home stores, or also delivers, although a node has not answered.
     fn note_missing(&mut self, now: Moment, topic: &TopicName, node: NodeId, is_passed_over: bool) {
+        let reported_id = self.homes.highest_id();
         let Some(home) = self.homes.get_mut(topic) else { return };
         if let Some(missing) = home.missing.get_mut(&node) {
             missing.is_passed_over |= is_passed_over;
@@ -350,6 +355,8 @@ impl Replicator {
         }
         sometimes!("home_lacks_node");
         home.missing.insert(node, Missing { since: now, is_passed_over, late_messages: 0 });
+        // Late messages are sorted by id, so new ones must come after them.
+        home.highest_id = home.highest_id.max(reported_id.saturating_add(UNREPORTED_IDS));
         self.outputs.push_back(Output::NodeMissing { topic: topic.clone(), node });
         self.tell_all(now, topic, HomeStep::Tells);
     }

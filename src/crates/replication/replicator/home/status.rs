@@ -17,6 +17,12 @@ use crate::chapter::Term;
 use crate::frame::{FrameError, HomeStatus, HomeStep, Payload, REPLICA_NODES_MAX};
 
 impl Replicator {
+    /// Notes the first message id of this process. After a restart it is ahead of the clock, and
+    /// the next home must know that even if this one is lost.
+    pub fn note_first_id(&mut self, id: u64) {
+        self.homes.note_id(id);
+    }
+
     /// Sends the claim of a topic to a node.
     pub(super) fn tell(&mut self, now: Moment, topic: &TopicName, to: NodeId, step: HomeStep) {
         let Some(home) = self.homes.get(topic).filter(|_| self.is_connected(to)) else { return };
@@ -32,10 +38,11 @@ impl Replicator {
             Vec::new()
         };
         let missing = home.missing.keys().copied().take(REPLICA_NODES_MAX);
+        let own_id = home.progress.map_or(0, |progress| progress.highest_id);
         let status = HomeStatus {
             claim: home.claim.map(Into::into),
             step,
-            highest_id: home.progress.map_or(0, |progress| progress.highest_id),
+            highest_id: own_id.max(self.homes.highest_id()),
             members,
             missing: missing.collect(),
         };
@@ -64,6 +71,7 @@ impl Replicator {
         if status.members.len().max(status.missing.len()) > REPLICA_NODES_MAX {
             return Err(FrameError::TooLong);
         }
+        self.homes.note_id(status.highest_id);
         let claim = status.claim.map(Term::from);
         // A node that only hears a question does not ask in turn, or all nodes would make a claim.
         let is_concerned = claim.is_some() || self.homes.knows(topic);

@@ -83,6 +83,8 @@ pub(crate) struct Homes {
     stalls: u64,
     /// The last number that a change or a request has got.
     last_number: u64,
+    /// The highest message id that this node has begun with, or that another one has reported.
+    highest_id: u64,
     /// Since when this node is about to stop.
     stopping_since: Option<Moment>,
     /// Whether its disk refuses publishes.
@@ -112,6 +114,14 @@ impl Homes {
     pub(super) fn purpose(&self, topic: &TopicName) -> Option<HomePurpose> {
         let needs_home = self.policy.as_ref()?.0.as_ref()?;
         needs_home(topic)
+    }
+
+    pub(super) const fn highest_id(&self) -> u64 {
+        self.highest_id
+    }
+
+    pub(super) fn note_id(&mut self, id: u64) {
+        self.highest_id = self.highest_id.max(id);
     }
 
     pub(super) fn has_policy(&self) -> bool {
