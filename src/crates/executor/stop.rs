@@ -3,7 +3,7 @@
 //! 1. With `-drain-on-stop`, the node waits for consumers, and until the nodes that stay have all
 //!    its messages.
 //! 2. It moves its homes, while the clients of its gateway answer the messages that they have. The
-//!    deadline moves too, for as long as that makes progress.
+//!    deadline moves too, for as long as that makes progress or waits for consumers.
 //! 3. It refuses publishes with replicas. It hands its chapters over, after consumers have answered
 //!    or 0.5 s have passed.
 
@@ -136,7 +136,8 @@ impl Stop {
             }
             Phase::MovingHomes { until, progress } => {
                 if !executor.has_left_homes() {
-                    if now < until || self.extends_move(executor, progress) {
+                    let until = self.extend_move(executor, until, progress);
+                    if now < until {
                         return StopStep::WaitUntil(now + POLL_PERIOD);
                     }
                     warn!(
@@ -169,16 +170,25 @@ impl Stop {
         }
     }
 
-    /// Gives the homes more time, if they have moved on since `last`. Returns whether it did.
-    fn extends_move<H: Host>(&mut self, executor: Executor<'_, H>, last: u64) -> bool {
-        let progress = executor.host().replicator().progress_in_leaving_homes();
-        if progress == last || self.overtime >= OVERTIME_MAX {
-            return false;
+    /// Gives the homes more time than `until` while they wait for consumers, or if they have moved
+    /// on since `last`. Returns the new end.
+    fn extend_move<H: Host>(
+        &mut self,
+        executor: Executor<'_, H>,
+        until: Moment,
+        last: u64,
+    ) -> Moment {
+        let now = executor.host().now().mono;
+        let replicator = executor.host().replicator();
+        let progress = if now < until { last } else { replicator.progress_in_leaving_homes() };
+        if progress == last && !replicator.awaits_consumers_of_homes() {
+            return until;
         }
-        let wanted = executor.host().now().mono + HOME_MOVE_MAX;
+        let wanted = now + HOME_MOVE_MAX;
         self.overtime = OVERTIME_MAX.min(self.overtime + wanted.since(self.end_of_homes()));
-        self.phase = Phase::MovingHomes { until: wanted.min(self.end_of_homes()), progress };
-        true
+        let until = wanted.min(self.end_of_homes());
+        self.phase = Phase::MovingHomes { until, progress };
+        until
     }
 
     /// Checks the drain if that is due, and reports what is left at its end.

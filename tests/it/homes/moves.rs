@@ -216,6 +216,20 @@ fn a_drain_waits_for_a_job_that_takes_longer_than_a_failover() {
 }
 
 #[test]
+fn a_stop_waits_for_a_job_that_takes_longer_than_a_move() {
+    let mut homed = Homed::with(1, &["-replicas=2"]);
+    assert!(!is_repeat(homed.node(1), "long") && !is_repeat(homed.node(1), "next"));
+    let mut consumer = homed.node(1).consumer("t", "c", 1);
+    let (id, _, _) = consumer.message();
+    homed.cluster.nodes[0].signal(rustix::process::Signal::TERM);
+    assert_eq!(consumer.frame_or_silence(Duration::from_secs(5)), Frame::Silence);
+    assert!(is_home(homed.node(0)) && !is_repeat(homed.node(1), "meanwhile"));
+    consumer.command(&format!("FIN {id}"), None);
+    assert_eq!([consumer.take(), consumer.take()], ["next", "meanwhile"]);
+    assert!(homed.cluster.nodes[0].wait().success());
+}
+
+#[test]
 fn a_message_that_a_stopping_home_takes_back_costs_no_attempt() {
     for replicas in ["-replicas=1", "-replicas=2"] {
         let mut homed = Homed::with(1, &[replicas]);

@@ -19,6 +19,10 @@ use crate::home_role::{HomeProgress, HomeRole, PendingAction};
 /// Longest time that a stop waits for homes whose moves make no progress. They stay then.
 pub const HOME_MOVE_MAX: Duration = Duration::from_secs(3);
 
+/// How long a home that stops waits for the jobs of its consumers. That is half of the time that a
+/// stop may take, so that the rest is left for the move.
+const STOP_JOBS_MAX: Duration = Duration::from_secs(10);
+
 /// A home moves when the next one lacks at most this many bytes of its chapters, and at most as
 /// many are not in chapters yet.
 pub const MOVE_REST_BYTES_MAX: u64 = 4 << 20;
@@ -111,16 +115,24 @@ impl Replicator {
     }
 
     /// When a home that has delivered nothing since `suspended_at` takes messages back from its
-    /// consumers. A drain lets them finish, however long their jobs are.
+    /// consumers. A drain lets them finish, however long their jobs are, and a stop as long as it
+    /// may.
     fn recall_at(&self, suspended_at: Moment) -> Option<Moment> {
-        let since = match self.homes.stopping_since() {
-            Some(since) => since.max(suspended_at),
-            None if self.leaving == Leaving::Drains && !mutant!(DrainRecallsLongJobs) => {
-                return None;
-            }
-            None => suspended_at,
+        let earliest = suspended_at + self.consumer_wait();
+        match self.homes.stopping_since() {
+            Some(since) => Some(earliest.max(since + STOP_JOBS_MAX)),
+            None if self.leaving == Leaving::Drains && !mutant!(DrainRecallsLongJobs) => None,
+            None => Some(earliest),
+        }
+    }
+
+    /// Whether a home that is about to move waits only for the answers of its consumers.
+    pub fn awaits_consumers_of_homes(&self) -> bool {
+        let awaits = |home: &Home| {
+            let is_moving = matches!(&home.phase, Phase::Leading(it) if it.next_home().is_some());
+            is_moving && home.progress_as(HomeRole::StoresOnly).is_some_and(|it| it.has_in_flight)
         };
-        Some(since + self.consumer_wait())
+        self.homes.iter().any(|(_, home)| awaits(home))
     }
 
     /// The bytes of a topic's chapters that a node lacks.
