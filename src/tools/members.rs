@@ -235,8 +235,8 @@ impl Drain {
         let retained = self.retained.iter().map(|Retained { topic, messages }| {
             let messages = counted(*messages, "finished message");
             format!(
-                "topic {topic} retains {messages} for replays at this node, which a drain \
-                 does not move"
+                "topic {topic} retains {messages} for replays at this node, which the drain \
+                 could not move"
             )
         });
         too_few.chain(retained).collect()

@@ -41,6 +41,7 @@ mod replicated_backlog;
 mod replicated_features;
 mod replication;
 mod restart;
+mod retention;
 mod safety;
 mod serving;
 mod simulate;

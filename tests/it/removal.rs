@@ -101,9 +101,10 @@ fn a_drain_names_the_retained_messages_that_it_leaves_behind() {
     }
     let cluster = Cluster::of(2);
     let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
-    set_policy(leaving, "retention = \"1h\"");
     leaving.create_channel("t", "c");
+    // Only messages from before the policy stay behind, if they have no replicas.
     leaving.post_ok("/mpub?topic=t", b"1\n2\n3");
+    set_policy(leaving, "retention = \"1h\"");
     take_all_of_channel("t", "c", &[leaving], ["1", "2", "3"].map(str::to_owned).into());
     eventually("they are retained", || {
         leaving.get("/drain").json()["retained"][0]["messages"] == 3

@@ -1,5 +1,4 @@
-//! Features together with replication: replays, retention, dead letters, pauses, deletions, long
-//! delays.
+//! Features together with replication: dead letters, pauses, deletions, long delays.
 
 use serde_json::Value;
 
@@ -27,52 +26,6 @@ fn take(node: &Nsqd, channel: &str, count: usize) -> Vec<String> {
     let bodies = (0..count).map(|_| consumer.take()).collect();
     node.wait_for_stat("t", channel, "in_flight_count", 0);
     bodies
-}
-
-/// Begins a replay. A node that has started may refuse that until it delivers its old chapters.
-fn seek_oldest(node: &Nsqd) -> Value {
-    let mut answer = Value::Null;
-    eventually("the retained messages are there", || {
-        answer = node.post("/channel/seek?topic=t&channel=c&to=oldest", b"").json();
-        answer["message"] != "RETAINED_MESSAGES_ARE_MOVING"
-    });
-    answer
-}
-
-#[test]
-fn a_replay_right_after_a_crash_has_the_messages_of_the_last_process() {
-    if is_reference() {
-        return;
-    }
-    let policy = "[[policy]]\ntopic = \"t\"\nretention = \"1h\"\n";
-    let mut cluster = pair(policy, &["-takeover-after=1h"]);
-    let node = &mut cluster.nodes[0];
-    node.post_ok("/mpub?topic=t", b"1\n2\n3");
-    assert_eq!(take(node, "c", 3), ["1", "2", "3"]);
-    node.kill();
-    node.launch();
-    assert_eq!(seek_oldest(node)["waiting"], 3);
-}
-
-#[test]
-fn retention_keeps_for_a_replay_what_the_replicas_have_forgotten() {
-    if is_reference() {
-        return;
-    }
-    let mut cluster = pair("[[policy]]\ntopic = \"t\"\nretention = \"1h\"\n", &[]);
-    let node = &mut cluster.nodes[0];
-    node.post_ok("/mpub?topic=t", b"1\n2\n3");
-    assert_eq!(take(node, "c", 3), ["1", "2", "3"]);
-    node.create_channel("t", "ends-the-part");
-    node.post_ok("/channel/delete?topic=t&channel=ends-the-part", b"");
-    eventually("the chapter is forgotten", || chapters(node, "t").is_empty());
-    node.kill();
-    node.launch();
-    assert_eq!(seek_oldest(node)["again"], 3);
-    node.post_ok("/channel/create?topic=t&channel=audit&from=1h", b"");
-    for channel in ["c", "audit"] {
-        assert_eq!(take(node, channel, 3), ["1", "2", "3"], "{channel}");
-    }
 }
 
 #[test]

@@ -117,9 +117,9 @@ impl Policies {
             .any(|policy| policy.rules.max_attempts.is_some() || policy.rules.in_order.is_some())
     }
 
-    /// Whether any topic can be replicated.
-    pub fn has_replicas(&self) -> bool {
-        self.0.iter().any(|policy| policy.rules.replicas > Some(1))
+    /// Whether any topic can have chapters, for its replicas or for its retention.
+    pub fn has_chapters(&self) -> bool {
+        self.0.iter().any(|it| it.rules.replicas > Some(1) || it.rules.retention.is_some())
     }
 
     /// Whether one node must store and deliver all messages of a topic: it has `once`, or a channel

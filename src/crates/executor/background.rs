@@ -29,7 +29,7 @@ enum Work {
     Close(Chapter),
     /// Detach a chapter and remove its files, because the other nodes have forgotten it.
     Remove(Chapter),
-    /// Give a forgotten chapter replicas again, because its topic now retains it at a home.
+    /// Give a forgotten chapter replicas again, because its topic retains it.
     Replicate(Chapter),
 }
 

@@ -1,21 +1,20 @@
 //! Starts the delivery of a chapter when this node becomes its primary, and ends it when the
 //! chapter is forgotten.
 //!
-//! Replicas protect what is unfinished. Replays and retention concern finished messages, so they
-//! are a matter of the primary alone: its log may stay after all other nodes have forgotten the
-//! chapter.
+//! Replicas protect what is unfinished or retained. The primary's log may stay after all other
+//! nodes have forgotten the chapter, because an ephemeral channel or a replay still reads it.
 
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{KnownChapter, ReplicaLog, Role, Topic};
+use grapevine_broker::{KnownChapter, ReplicaLog, Role, Topic, replay_marks};
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{
     Aspect, Chapter, ChapterState, Entry, Input, PauseScope, Queue, Report, Value,
 };
-use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Ranges};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, RETAINED, Ranges};
 use tracing::{error, info, warn};
 
 use crate::host::DiskOf;
@@ -126,8 +125,13 @@ impl<H: Host> Executor<'_, H> {
         if let Some(finished) = self.host().replicator().finished(chapter) {
             known.channels.clone_from(finished);
         }
-        if topic.stored().takes_lack_of_channels() || known.lacks_channels() {
+        if self.host().replicator().was_handed_over(chapter) {
+            topic.stored().lock().forget_replayed_positions(chapter.name(), &known);
+        }
+        let is_retained = known.channels.contains_key(RETAINED);
+        if topic.stored().takes_lack_of_channels() || known.lacks_channels() || is_retained {
             // New messages must not get only those channels that this chapter happens to create.
+            // And a replay needs a channel that has finished the chapter.
             self.host().create_known_channels(&topic);
         }
         let messages = self.attach(chapter, &topic, known)?;
@@ -216,7 +220,11 @@ impl<H: Host> Executor<'_, H> {
 
     fn has_consumers_for(self, chapter: &Chapter, core: &Topic<DiskOf<H>>) -> bool {
         let replicator = self.host().replicator();
-        core.consumed_channels().any(|channel| replicator.has_messages_for(chapter, channel))
+        core.consumed_channels().any(|channel| {
+            let replays = replicator.finished(chapter).map(|it| replay_marks(it, channel));
+            let mut readers = replays.iter().flatten().chain([channel]);
+            readers.any(|reader| replicator.has_messages_for(chapter, reader))
+        })
     }
 
     /// Asks for a chapter of a topic with `in_order`. Returns whether the topic must wait for it.
@@ -263,8 +271,7 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Undoes [`forget`](Self::forget) for a chapter whose retained messages must move with the
-    /// topic's home.
+    /// Undoes [`forget`](Self::forget) for a chapter whose messages are retained.
     pub(crate) fn replicate_history(self, chapter: &Chapter) -> io::Result<()> {
         let Some(Place::Forgotten(topic)) = self.places().get(chapter) else { return Ok(()) };
         let Some(channels) = topic.stored().lock().entries_of_history(chapter.name()) else {
@@ -281,10 +288,11 @@ impl<H: Host> Executor<'_, H> {
         Ok(())
     }
 
-    /// Whether chapters are on their way to the topic's home, or back into the topic after a start.
+    /// Whether chapters are on their way to this node or to the topic's home, or back into the
+    /// topic after a start.
     pub fn would_replay_miss_chapters(self, name: &TopicName) -> bool {
         let Some(topic) = self.host().topic(name) else { return false };
-        let mut own = self.host().replicator().chapters_in_own_term(name);
+        let mut own = self.host().replicator().chapters_for_replay(name);
         own.retain(|chapter| self.places().topic_of(chapter).is_none());
         let is_inactive = |chapter: &Chapter| {
             let core = self.host().try_lock(&topic);

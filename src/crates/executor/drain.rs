@@ -41,6 +41,8 @@ pub enum Need {
     Node(AbsentNode),
     /// A node that stays has no disk space for them.
     DiskSpace,
+    /// So many retained messages have not moved to the nodes that stay.
+    Retained(u64),
     /// So many messages are in old replicas, which no other node knows.
     OldReplicas(u64),
     /// No node that stays knows that an absent one has finished messages.
@@ -145,11 +147,14 @@ impl<H: Host> Executor<'_, H> {
         all
     }
 
-    /// The finished messages that each topic retains for replays. A drain leaves them here.
+    /// The finished messages of each topic that only this node retains for replays.
     pub fn retained(self) -> Vec<(TopicName, u64)> {
-        let topics = self.host().topics().into_iter();
-        let all = topics.map(|it| (it.name().clone(), it.stored().lock().retained_messages()));
-        all.filter(|(_, messages)| *messages > 0).collect()
+        let mut all = self.host().replicator().retained_only_here();
+        for topic in self.host().topics() {
+            let messages = topic.stored().lock().retained_messages();
+            *all.entry(topic.name().clone()).or_default() += messages;
+        }
+        all.into_iter().filter(|(_, messages)| *messages > 0).collect()
     }
 
     /// Why other nodes cannot do without this one.
@@ -170,6 +175,10 @@ impl<H: Host> Executor<'_, H> {
             if replicator.has_full_node(now) {
                 needs.push(Need::DiskSpace);
             }
+        }
+        let retained = replicator.retained_to_hand_over(now);
+        if retained > 0 {
+            needs.push(Need::Retained(retained));
         }
         let stale = replicator.stale_messages();
         if stale > 0 {
@@ -194,6 +203,8 @@ impl<H: Host> Executor<'_, H> {
         match need {
             Need::Export(_) | Need::Replicas(_) | Need::Node(_) | Need::DiskSpace => may_hand_over,
             Need::Finished | Need::Homes => true,
+            // Each restart would take all its time, to copy days of messages that nobody waits for.
+            Need::Retained(_) => false,
             // Only an operator can end this wait.
             Need::OldReplicas(_) => false,
             // A node that returns after its stop is expected again anyway.

@@ -51,7 +51,7 @@ impl TopicFlags {
     }
 
     /// Whether publishes go to chapters even without replicas, so that the retained messages can
-    /// move with the topic's home.
+    /// move to another node.
     pub fn retains_in_chapters(&self) -> bool {
         self.retains_in_chapters.load(Ordering::Relaxed)
     }
@@ -117,9 +117,6 @@ pub trait Host {
 
     /// Whether any member has a topic, or remembers its name.
     fn is_known_name(&self, topic: &TopicName) -> bool;
-
-    /// Whether a replica of this topic retains finished messages, for replays after a failover.
-    fn keeps_history(&self, topic: &TopicName) -> bool;
 
     /// Puts the policies in force that the cluster's settings have now.
     fn policies_changed(&self);

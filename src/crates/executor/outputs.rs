@@ -7,7 +7,7 @@ use grapevine_broker::KnownChapter;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_replication::{Chapter, Input, Output, SPAN_BYTES_MAX};
-use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, RETAINED, Span};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Span};
 use tracing::{error, info, warn};
 
 use crate::places::Place;
@@ -223,8 +223,6 @@ impl<H: Host> Executor<'_, H> {
 
     fn free(self, chapter: &Chapter, below: u64) {
         let freed = self.place(chapter).and_then(|place| match place {
-            // This node may deliver the chapter later, and then replays it.
-            Place::Replica(_) if self.keeps_finished(chapter) => Ok(()),
             Place::Replica(replica) => replica.free(below, || {
                 self.host().chapter_disk(chapter)?.sync_replaced(&[CHAPTER_STATE_FILE])
             }),
@@ -237,15 +235,6 @@ impl<H: Host> Executor<'_, H> {
         if let Err(error) = freed {
             warn!(%chapter, %error, "cannot free the disk space of finished messages in a replica");
         }
-    }
-
-    /// Whether a replica keeps records that its state does not need. The state of a topic with a
-    /// home needs the retained records itself, until they expire.
-    fn keeps_finished(self, chapter: &Chapter) -> bool {
-        let replicator = self.host().replicator();
-        let is_retained = replicator.finished(chapter).is_some_and(|it| it.contains_key(RETAINED));
-        drop(replicator);
-        !is_retained && self.host().keeps_history(&chapter.topic)
     }
 
     /// Removes a chapter with all its files.

@@ -164,7 +164,9 @@ impl Stop {
                 if now < until && !executor.is_handed_over() {
                     return StopStep::WaitUntil(now + POLL_PERIOD);
                 }
-                warn_of_messages_left(executor.host().replicator().messages_to_hand_over());
+                let has_drained = !self.drain_on_stop.is_zero();
+                let left = executor.host().replicator().messages_to_hand_over(has_drained);
+                warn_of_messages_left(left);
                 StopStep::Exit
             }
         }

@@ -152,6 +152,20 @@ impl ChapterState {
         needed.count(from, end)
     }
 
+    /// Whether the replicas keep finished records for the topic's retention.
+    pub(crate) fn is_retained(&self) -> bool {
+        self.channels.contains_key(RETAINED)
+    }
+
+    /// Number of records from `from` up to `end` that only retention needs.
+    pub(crate) fn count_retained(&self, from: u64, end: u64) -> u64 {
+        if !self.is_retained() {
+            return 0;
+        }
+        let first = self.first_needed(from, end);
+        (end - first).saturating_sub(self.count_needed(first, end))
+    }
+
     /// Adds everything that is in `other`.
     pub fn join(&mut self, other: &Self) {
         for (channel, done) in &other.channels {
@@ -190,7 +204,7 @@ impl ChapterState {
 
     /// The same without the records that only [retention](RETAINED) needs.
     pub fn first_unfinished(&self, from: u64, end: u64) -> u64 {
-        if self.is_deleted || !self.channels.contains_key(RETAINED) {
+        if self.is_deleted || !self.is_retained() {
             return self.first_needed(from, end);
         }
         self.finished_by_readers().map(|done| done.first_missing(from)).fold(end, u64::min)

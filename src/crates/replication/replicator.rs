@@ -44,6 +44,7 @@ pub(crate) mod replica;
 pub(crate) mod replica_map;
 pub(crate) mod replicate;
 pub(crate) mod report;
+mod retained;
 #[cfg(test)]
 mod safety_tests;
 pub(crate) mod send;

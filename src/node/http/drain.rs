@@ -150,6 +150,9 @@ fn sentence(need: &Need) -> String {
             )
         }
         Need::DiskSpace => "a node has no disk space; `grapevine status` names it".to_owned(),
+        Need::Retained(messages) => {
+            format!("{} must move to other nodes", counted(*messages, "retained message"))
+        }
         Need::OldReplicas(messages) => format!(
             "{} in old replicas may be nowhere else; `grapevine status` says what to do",
             counted(*messages, "message")

@@ -18,7 +18,7 @@ use super::topics::{CHANNEL_NOT_FOUND, topic_of_channel};
 use crate::Node;
 use crate::topic::{SeekError, SeekRequest};
 
-/// Longest time that a seek waits for retained messages to reach their home.
+/// Longest time that a seek waits for retained messages to reach the node that replays them.
 const HISTORY_WAIT_MAX: Duration = Duration::from_secs(3);
 const HISTORY_CHECK_PERIOD: Duration = Duration::from_millis(20);
 
@@ -34,8 +34,8 @@ pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Q
     moved.map(|moved| json(&moved)).map_err(|error| refusal(&error))
 }
 
-/// Waits until a replay would get all retained messages of this node. After a start or a move of
-/// the home, that takes a few round trips, unless many are left to copy.
+/// Waits until a replay would get all retained messages of this node. After a start or a
+/// handover, that takes a few round trips, unless many are left to copy.
 async fn await_history(node: &Node, topic: &TopicName) -> Result<(), ApiError> {
     let deadline = Instant::now() + HISTORY_WAIT_MAX;
     while node.registry.executor().would_replay_miss_chapters(topic) {

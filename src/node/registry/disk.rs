@@ -76,7 +76,7 @@ impl Registry {
     pub(super) fn spares_history(&self, topic: &Topic) -> bool {
         let full_for = self.disk_space.full_since().map(|since| self.clock.moment().since(since));
         full_for.is_some_and(|time| time < self.replication.hang_timeout())
-            && topic.replication().flags().retains_in_chapters()
+            && self.executor().home_role(topic.name()).is_home()
             && self.replication_factor(topic.name()) > 1
             && self.replication.lock().core.has_other_members()
     }

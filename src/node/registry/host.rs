@@ -89,10 +89,6 @@ impl Host for Registry {
         self.cluster.view().has_topic(topic)
     }
 
-    fn keeps_history(&self, topic: &TopicName) -> bool {
-        self.policies().rules(topic, None).retention.is_some() && !self.disk_space.is_low()
-    }
-
     fn policies_changed(&self) {
         self.apply_policies();
     }

@@ -25,7 +25,7 @@ impl Registry {
         };
         let has_chapters = self.executor().load_chapters().map_err(in_data_path)?;
         let has_factors = self.read_settings(ClusterSettings::has_factors);
-        if has_chapters || has_factors || self.policies().has_replicas() {
+        if has_chapters || has_factors || self.policies().has_chapters() {
             self.activate_replication();
         }
         Ok(())

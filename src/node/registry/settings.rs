@@ -142,7 +142,7 @@ impl Registry {
         self.note_event(Event { at, kind: EventKind::Policies, name: new.origin().to_owned() });
         let _creation = self.creating();
         self.settings_link.policies.store(Arc::clone(&policies));
-        if policies.has_replicas() {
+        if policies.has_chapters() {
             self.activate_replication();
         }
         for topic in self.all_topics() {

@@ -50,7 +50,8 @@ pub(super) fn detached<W: FnOnce(Executor<'_, Registry>) + Send>(
 /// Gives each job a thread, and waits for all of them.
 pub(super) async fn run_in_parallel(jobs: Vec<impl FnOnce() + Send + 'static>) {
     for job in Vec::from_iter(jobs.into_iter().map(task::blocking)) {
-        if let Err(error) = job.await {
+        // A job that has not begun is cancelled when the process ends.
+        if let Some(error) = job.await.err().filter(|error| !error.is_cancelled()) {
             error!(%error, "disk operation on a replica failed");
         }
     }

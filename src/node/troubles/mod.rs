@@ -64,7 +64,7 @@ fn old_replicas_trouble(registry: &Registry) -> Option<String> {
     })
 }
 
-/// The sentence about unfinished messages that lack replicas.
+/// The sentence about messages that lack replicas.
 fn replication_trouble(registry: &Registry) -> Option<String> {
     let why = match registry.replication().why_under_replicated(registry.clock().moment())? {
         Shortage::Copying => "they are being copied".to_owned(),

@@ -95,14 +95,8 @@ fn messages_that_replicas_have_retained_before_the_topic_had_a_home_move_with_it
     first.create_channel("t", "c");
     assert!(!is_repeat(first, "old"));
     assert_delivers(first, &["old"]);
-    // The chapter ends with its channel, and is then forgotten.
-    first.create_channel("t", "other");
-    first.post_ok("/channel/delete?topic=t&channel=other", b"");
-    let replicas = |node: &Nsqd| node.get("/replicas").text().matches("\"topic\"").count();
-    eventually("no replica is left", || replicas(first) + replicas(second) == 0);
-
     set_policy(first, "retention = \"1h\"\nonce = \"1m\"");
-    eventually("it has a replica again", || replicas(second) > 0);
+    home_among(&cluster, &[0, 1]);
     first.post_ok("/drain", b"");
     eventually("it is drained", || first.get("/drain").json()["drained"] == true);
     assert_says(second, "seek t/c oldest", 0, "");

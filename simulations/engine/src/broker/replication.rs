@@ -38,6 +38,8 @@ struct Message {
     places: Vec<(Chapter, u64)>,
     /// The end of a deferred publish.
     due: Option<Timestamp>,
+    /// The time of the run up to which it is retained, even if all channels have finished it.
+    retained_until: u64,
     /// Number of nodes that had the message when it was acknowledged; 0 if it was not.
     promised: usize,
     /// Number of replicas that faults have destroyed.
@@ -127,6 +129,7 @@ impl ReplicaLedger {
             let message = Message {
                 places: vec![(chapter.clone(), seq)],
                 due,
+                retained_until: 0,
                 promised: 0,
                 lost: 0,
                 was_unreadable: false,
@@ -141,6 +144,13 @@ impl ReplicaLedger {
             };
             self.order.stored(number, &message);
             self.messages.insert(number, message);
+        }
+    }
+
+    /// Notes that messages are retained up to this time of the run.
+    pub(crate) fn retain(&mut self, numbers: &[u64], until: u64) {
+        for number in numbers {
+            self.messages.entry(*number).and_modify(|message| message.retained_until = until);
         }
     }
 
@@ -412,19 +422,21 @@ impl ReplicaLedger {
         }
     }
 
-    /// R12: each acknowledged message that a channel needs is on `wanted` disks, by the counts in
-    /// `replicas`. With `concerned`, only those messages are checked. What was lost before excuses
-    /// no later loss of them.
+    /// R12: each acknowledged message that a channel needs, or that is retained `now`, is on
+    /// `wanted` disks, by the counts in `replicas`. With `concerned`, only those messages are
+    /// checked. What was lost before excuses no later loss of them.
     pub(crate) fn are_replicated(
         &mut self,
         replicas: &BTreeMap<u64, usize>,
         wanted: usize,
         concerned: Option<&BTreeSet<u64>>,
+        now: u64,
     ) -> Result {
         for (number, message) in &mut self.messages {
+            let is_retained = now < message.retained_until && !message.channels.is_empty();
             let is_owed = message.promised > 0
                 && !message.was_unreadable
-                && !message.channels.is_subset(&message.finished);
+                && (is_retained || !message.channels.is_subset(&message.finished));
             if !is_owed || concerned.is_some_and(|all| !all.contains(number)) {
                 continue;
             }

@@ -199,6 +199,17 @@ impl<D: Disk> Topic<D> {
         all.filter_map(|(name, it)| Some((name.clone(), it.inactive(id)?.cursor.next))).collect()
     }
 
+    /// Forgets those positions for the channels that have a replay in `known`. Another primary may
+    /// have begun it since the journal was written.
+    pub fn forget_replayed_positions(&mut self, name: ChapterName, known: &KnownChapter) {
+        let Some(id) = self.chapters.inactive_id(name) else { return };
+        for (name, channel) in &mut self.channels {
+            if !crate::replay_marks(&known.channels, name).is_empty() {
+                channel.set_inactive(id, None);
+            }
+        }
+    }
+
     /// The inactive chapters, and for each whether the other nodes have forgotten it.
     pub fn inactive_chapters(&self) -> Vec<(ChapterName, bool)> {
         self.chapters.inactive_names()

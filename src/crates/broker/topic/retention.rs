@@ -62,9 +62,10 @@ impl<D: Disk> Topic<D> {
         kept.min(floor)
     }
 
-    /// Whether the topic's retained messages belong in chapters, so that they move with its home.
+    /// Whether the topic retains messages. They belong in chapters then, even without replicas,
+    /// because only chapters can move to another node.
     pub fn retains_in_chapters(&self) -> bool {
-        self.limits.rules().retention.is_some() && !self.gate.is_open()
+        self.limits.rules().retention.is_some() && !self.name.is_ephemeral()
     }
 
     /// Tells the replicas, with the next updates, which records they need not retain any more.
@@ -81,8 +82,8 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// The chapters that other nodes have forgotten, but that should move with the topic's home.
-    /// They were finished before the topic had a home, or under release 0.2.0.
+    /// The chapters that other nodes have forgotten, but should retain. They were finished before
+    /// the topic had a durable channel, or under release 0.2.0.
     pub fn history_to_replicate(&mut self, now: Now) -> Vec<ChapterName> {
         if !self.retains_in_chapters() || self.durable_channels().next().is_none() {
             return Vec::new();
@@ -109,7 +110,7 @@ impl<D: Disk> Topic<D> {
         (entries.len() > 1 && log.role() == Some(Role::LocalOnly)).then_some(entries)
     }
 
-    /// Number of finished messages that only retention keeps, and that do not move with a home.
+    /// Number of finished messages that only retention keeps, and that cannot move to another node.
     pub fn retained_messages(&self) -> u64 {
         let staying = self.logs.iter().filter_map(|(id, log)| {
             let moves_from = log.chapter.as_ref().and_then(ChapterInfo::replicas_retain_from);

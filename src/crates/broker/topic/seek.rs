@@ -117,7 +117,7 @@ impl<D: Disk> Topic<D> {
         let Some((id, log)) = self.logs.iter_mut().find(|(id, log)| is_searched(*id, log)) else {
             return Ok(true);
         };
-        // The files may have more than the replicas retain. The next home would skip that part.
+        // The files may have more than the replicas retain. The next primary would skip that part.
         let chapter = log.chapter.as_ref().filter(|_| retains_in_chapters);
         let first_retained = chapter.and_then(ChapterInfo::replicas_retain_from).unwrap_or(0);
         let high_watermark = log.high_watermark;
@@ -275,7 +275,7 @@ impl ChannelCursor {
         self.skip_all();
         self.next = step.to;
         self.deferred_from = step.end;
-        // The other nodes still have these records as finished, so a failover ends the replay.
+        // The other nodes still have these records as finished. They learn of a replay by its mark.
         self.elsewhere = self.elsewhere.without(&Ranges::from_iter([(step.to.seq, u64::MAX)]));
         if !step.repeats.is_empty() {
             self.finish_elsewhere(&step.repeats);

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::Moment;
-use grapevine_storage::RETAINED;
 
 use super::Replicator;
 use super::publish::InSync;
@@ -104,7 +103,7 @@ impl Replicator {
         let end = replica.end();
         end.offset >= LOW_DISK_BYTES_MAX
             && replica.in_sync().iter().any(|node| self.has_low_disk(*node))
-            && replica.state().channels.contains_key(RETAINED)
+            && replica.state().is_retained()
             && replica.state().first_unfinished(0, end.seq) > end.seq / 2
     }
 

@@ -57,14 +57,6 @@ impl Replicator {
         }
     }
 
-    /// The chapters of a topic whose primary is this node, or is going to be after a start.
-    pub fn chapters_in_own_term(&self, topic: &TopicName) -> Vec<Chapter> {
-        let own = self
-            .chapters_of(topic)
-            .filter(|(_, it)| it.term().primary == self.me && !it.is_stale());
-        own.map(|(chapter, _)| chapter.clone()).collect()
-    }
-
     /// Whether another node seems to be the primary of a replica's chapter.
     pub(super) fn has_other_primary(&self, replica: &Replica) -> bool {
         let term = replica.term();
@@ -90,6 +82,9 @@ impl Replicator {
             return;
         }
         let has_home = self.has_home(&chapter.topic);
+        if self.wants_history_back(chapter, replica) {
+            self.begin_failback(now, chapter);
+        }
         if !has_home && self.request_failback(now, chapter) {
             self.take_over(now, chapter);
             return;
@@ -116,8 +111,19 @@ impl Replicator {
         if self.leaving == Leaving::Stops && term.primary != self.me {
             return;
         }
+        let timeout = self.failover_timeout(now, chapter, keeps_crashing);
+        if self.replicas[chapter].note_primary_gone(now) >= timeout {
+            let has_taken_over = self.take_over(now, chapter);
+            self.metrics.failovers += u64::from(has_taken_over && term.primary != self.me);
+        }
+    }
+
+    /// For how long a chapter must be without a primary before this node takes it over.
+    fn failover_timeout(&self, now: Moment, chapter: &Chapter, keeps_crashing: bool) -> Duration {
+        let replica = &self.replicas[chapter];
+        let term = replica.term();
         let turn = self.failover_turn(chapter, replica);
-        let timeout = if has_home {
+        if self.has_home(&chapter.topic) {
             // The home takes the chapter over. This node does so only for what the home cannot get.
             self.config.takeover_after + FAILOVER_STEP + turn
         } else if replica.is_vacant() {
@@ -137,10 +143,6 @@ impl Replicator {
             self.config.takeover_after / 2 + turn
         } else {
             self.config.takeover_after + turn
-        };
-        if self.replicas[chapter].note_primary_gone(now) >= timeout {
-            let has_taken_over = self.take_over(now, chapter);
-            self.metrics.failovers += u64::from(has_taken_over && term.primary != self.me);
         }
     }
 

@@ -137,10 +137,11 @@ impl Replicator {
     pub fn needs_failback(&self, chapter: &Chapter) -> bool {
         let mut later =
             self.written_by(&chapter.topic, chapter.writer).skip_while(|(it, _)| *it <= chapter);
-        !self.has_home(&chapter.topic)
-            && (self.leaving == Leaving::No
-                || self.awaits_export(chapter)
-                || later.any(|(_, it)| it.role() != Role::Secondary && !it.is_finished()))
+        let is_delivered_here =
+            |it: &Replica| it.role() != Role::Secondary && !it.is_finished() && !it.is_history();
+        let may_be_overtaken = !self.replicas.get(chapter).is_some_and(Replica::is_history)
+            && (self.awaits_export(chapter) || later.any(|(_, it)| is_delivered_here(it)));
+        !self.has_home(&chapter.topic) && (self.leaving == Leaving::No || may_be_overtaken)
     }
 
     pub(super) fn begin_failback(&mut self, now: Moment, chapter: &Chapter) {
@@ -298,6 +299,10 @@ impl Replicator {
                 replica.in_sync().iter().copied().filter(|it| replica.is_complete_at(*it)).collect()
             }
             // Earlier chapters that are on their way back must go together with this one.
+            // Nodes that are short of space take no retained messages, so fewer may have to do.
+            Leaving::Drains if replica.is_history() => {
+                replica.in_sync().iter().copied().filter(|it| replica.is_complete_at(*it)).collect()
+            }
             Leaving::Drains
                 if self.is_fully_replicated(chapter, replica)
                     && !self.awaits_earlier_failback(chapter)
@@ -308,13 +313,14 @@ impl Replicator {
             Leaving::Drains => Vec::new(),
         };
         nodes.retain(|node| !replica.is_open() && self.streams.contains_key(node));
-        Some(nodes)
+        // Retained messages may take long to copy. They follow, and hold up no unfinished ones.
+        (!nodes.is_empty() || !replica.is_history()).then_some(nodes)
     }
 
     fn awaits_earlier_failback(&self, chapter: &Chapter) -> bool {
         let mut earlier =
             self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
-        earlier.any(|(_, replica)| replica.wants_failback() && !replica.is_finished())
+        earlier.any(|(_, it)| it.wants_failback() && !it.is_finished() && !it.is_history())
     }
 
     fn set_suspended(&mut self, chapter: &Chapter, is_suspended: bool) {

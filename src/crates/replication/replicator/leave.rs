@@ -34,9 +34,12 @@ impl Replicator {
         self.replicas.iter().map(|(chapter, it)| self.awaiting_replicas(chapter, it, staying)).sum()
     }
 
-    /// Number of unfinished messages in this node's replicas that none of those nodes has.
-    pub fn messages_to_hand_over(&self) -> u64 {
-        self.replicas.iter().map(|(chapter, it)| self.awaiting_replicas(chapter, it, 1)).sum()
+    /// Number of unfinished messages in this node's replicas that none of those nodes has. Those
+    /// with a factor of 1 count only if the node `has_drained`, since they stay otherwise.
+    pub fn messages_to_hand_over(&self, has_drained: bool) -> u64 {
+        let all = self.replicas.iter();
+        let moving = all.filter(|(chapter, it)| has_drained || self.factor_of(chapter, it) > 1);
+        moving.map(|(chapter, it)| self.awaiting_replicas(chapter, it, 1)).sum()
     }
 
     /// Whether any other node may stay, so that waiting for it makes sense.
@@ -118,7 +121,7 @@ impl Replicator {
         replica.count_lacking(chapter.writer, wanted, |node| self.stays_in_reach(node))
     }
 
-    fn stays_in_reach(&self, node: NodeId) -> bool {
+    pub(super) fn stays_in_reach(&self, node: NodeId) -> bool {
         let member = self.members.as_ref().and_then(|members| members.get(&node));
         member.is_some_and(|member| member.accepts_replicas)
             && self.streams.contains_key(&node)

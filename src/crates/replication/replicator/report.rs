@@ -268,7 +268,8 @@ impl Replicator {
         self.replicas.get(chapter).map(|replica| &replica.state().channels)
     }
 
-    /// Number of unfinished messages with too few replicas, as far as this node must report them.
+    /// Number of unfinished or retained messages with too few replicas, as far as this node must
+    /// report them.
     pub fn under_replicated_messages(&self) -> u64 {
         let backlogs = self.unreplicated.values().filter(|it| self.fitted(it.factor.into()) > 1);
         let unreplicated: u64 = backlogs.map(|it| it.messages).sum();
@@ -281,7 +282,11 @@ impl Replicator {
     fn messages_without_primary(&self) -> u64 {
         let orphans = self.replicas_without_primary();
         let replicated = orphans.filter(|(chapter, replica)| self.factor_of(chapter, replica) > 1);
-        replicated.map(|(_, replica)| replica.count_unfinished(0, replica.end().seq)).sum()
+        let needed = |replica: &Replica| {
+            let end = replica.end().seq;
+            replica.count_unfinished(0, end) + replica.state().count_retained(0, end)
+        };
+        replicated.map(|(_, replica)| needed(replica)).sum()
     }
 
     /// Number of such messages that no other node in reach has either.
@@ -315,7 +320,11 @@ impl Replicator {
     }
 
     fn under_replicated(&self, chapter: &Chapter, replica: &Replica) -> u64 {
-        on_fewer_nodes(replica, self.factor_of(chapter, replica))
+        let factor = self.factor_of(chapter, replica);
+        // Retained messages do without replicas rather than fill a disk.
+        let has_space = !self.streams.keys().any(|node| self.has_low_disk(*node));
+        let retained = replica.state().count_retained(end_on(replica, factor), replica.end().seq);
+        on_fewer_nodes(replica, factor) + if has_space { retained } else { 0 }
     }
 
     /// Number of unfinished messages that no node in reach has, except nodes that leave.
@@ -361,12 +370,16 @@ impl Replicator {
 
 /// Number of a primary's unfinished messages that fewer than so many `nodes` have.
 fn on_fewer_nodes(replica: &Replica, nodes: usize) -> u64 {
+    replica.count_unfinished(end_on(replica, nodes), replica.promised_end())
+}
+
+/// Number of a primary's records that so many `nodes` have.
+fn end_on(replica: &Replica, nodes: usize) -> u64 {
     let others = replica.in_sync().iter();
     let mut have: Vec<u64> = others.map(|node| replica.records_at(*node)).collect();
     have.sort_unstable_by(|a, b| b.cmp(a));
-    let stored = match nodes.saturating_sub(1) {
+    match nodes.saturating_sub(1) {
         0 => replica.end().seq,
         wanted => have.get(wanted - 1).copied().unwrap_or(0),
-    };
-    replica.count_unfinished(stored, replica.promised_end())
+    }
 }

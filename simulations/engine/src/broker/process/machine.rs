@@ -131,12 +131,6 @@ impl Host for Machine<'_> {
         true
     }
 
-    fn keeps_history(&self, topic: &TopicName) -> bool {
-        let has_retention =
-            self.process.borrow().options.policies.rules(topic, None).retention.is_some();
-        has_retention && !self.store.borrow().is_full()
-    }
-
     fn chapters(&self) -> io::Result<Vec<Chapter>> {
         Ok(self.store.borrow().chapters())
     }

@@ -278,18 +278,20 @@ impl World<'_> {
         }
         let concerned = drained.map(|index| needed_at(b, index));
         let wanted = b.factor().min(staying.len());
-        b.replica_ledger.are_replicated(&replicas, wanted, concerned.as_ref())
+        b.replica_ledger.are_replicated(&replicas, wanted, concerned.as_ref(), self.now)
     }
 }
 
-/// The messages on a node's disk that it does not know to be finished.
+/// The messages on a node's disk that it does not know to be finished, or that it retains.
 fn needed_at(b: &Brokers, index: usize) -> BTreeSet<u64> {
     let host = &b.hosts[index];
     let Some(replicator) = host.process.as_ref().and_then(|it| it.replicator()) else {
         return BTreeSet::new();
     };
     let needed = records(&host.store).into_iter().filter(|((chapter, seq), _)| {
-        replicator.state(chapter).is_some_and(|(state, _)| state.count_needed(*seq, seq + 1) > 0)
+        replicator
+            .state(chapter)
+            .is_some_and(|(state, _)| state.first_needed(*seq, seq + 1) == *seq)
     });
     needed.map(|(_, number)| number).collect()
 }

@@ -18,7 +18,7 @@ use crate::broker::process::{Machine, NoLog, Polled, SimulatedTopic};
 use crate::broker::publishers::{Publish, TopicOfPublish};
 use crate::broker::replication::{Timestamp, own_logs};
 use crate::broker::{Brokers, LocalTopic, names};
-use crate::world::World;
+use crate::world::{World, nanos};
 
 /// How far a publish has come.
 enum Progress {
@@ -107,6 +107,9 @@ impl World<'_> {
             }
             b.observer.stored(&stored, &channels);
             b.replica_ledger.stored(&stored, local, &chapter, first, &channels, due);
+            if let Some(retention) = b.rules_at(index).retention {
+                b.replica_ledger.retain(&stored, self.now + nanos(retention));
+            }
             self.record_broker(index, "publish", numbers[0]);
         }
         if !b.is_written() && b.plan.hands_over {

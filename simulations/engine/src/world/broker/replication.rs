@@ -73,7 +73,8 @@ impl World<'_> {
         for process in host.process.iter_mut() {
             process.start_replication(node.id, node.epoch, host.store.node());
         }
-        let home_policies = b.plan.may_have_homes().then(|| b.options(index).policies);
+        let has_roles = b.plan.may_have_homes() || b.rules.retention.is_some();
+        let home_policies = has_roles.then(|| b.options(index).policies);
         let earlier = b.named.as_ref().and_then(|it| it.earlier_homes(index, node.id, self.now));
         let address = format!("n{index}-{}:4151", b.hosts[index].machine);
         let loaded = self.on_machine(b, index, |machine| {

@@ -136,7 +136,7 @@ impl Nodes {
     }
 
     pub(crate) fn left_to_hand_over(&self, index: usize) -> u64 {
-        self.core(index).messages_to_hand_over()
+        self.core(index).messages_to_hand_over(true)
     }
 
     /// Checks a drain as the executor does. Returns whether the node may be removed.

@@ -304,10 +304,20 @@ impl Replica {
         wanted: usize,
         counts: impl Fn(NodeId) -> bool,
     ) -> u64 {
-        debug_assert!(wanted > 0);
         if self.is_stale() {
             return 0; // it is never copied, so only an operator can end a wait for it
         }
+        self.state.count_needed(self.end_on_others(writer, wanted, counts), self.end_with_salvage())
+    }
+
+    /// The number of records that `wanted` of the other nodes have, among those that `counts`.
+    pub(crate) fn end_on_others(
+        &self,
+        writer: NodeId,
+        wanted: usize,
+        counts: impl Fn(NodeId) -> bool,
+    ) -> u64 {
+        debug_assert!(wanted > 0);
         let mut ends = Vec::new();
         for &node in self.peers.keys().filter(|node| counts(**node) && !self.is_dropped_at(**node))
         {
@@ -316,8 +326,7 @@ impl Replica {
             ends.push(if is_writing { u64::MAX } else { self.records_at(node) });
         }
         ends.sort_unstable_by(|a, b| b.cmp(a));
-        let stored = ends.get(wanted - 1).copied().unwrap_or(0);
-        self.state.count_needed(stored, self.end_with_salvage())
+        ends.get(wanted - 1).copied().unwrap_or(0)
     }
 
     /// Whether `node` has not reported its end, or has lacked records for `timeout` without storing

@@ -1,0 +1,196 @@
+//! Retained messages and replays of topics without a home, while nodes fail, restart and drain.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::replication::wait_for_replicas;
+use crate::support::{Cluster, Frame, Nsqd, assert_says, eventually, is_reference, set_policy};
+
+const ALL: [&str; 3] = ["1", "2", "3"];
+
+/// Nodes whose first one has stored [`ALL`] for channel `c` of a topic with a retention.
+fn retaining(count: usize, flags: &[&str]) -> Cluster {
+    let cluster = Cluster::with(count, flags);
+    let first = &cluster.nodes[0];
+    set_policy(first, "retention = \"1h\"");
+    first.create_channel("t", "c");
+    if flags.contains(&"-replicas=2") {
+        wait_for_replicas(first, "first");
+    }
+    first.post_ok("/mpub?topic=t", ALL.join("\n").as_bytes());
+    cluster
+}
+
+/// Takes and finishes `count` messages.
+fn take(node: &Nsqd, channel: &str, count: usize) -> Vec<String> {
+    let mut consumer = node.consumer("t", channel, 0);
+    let mut bodies = Vec::new();
+    for _ in 0..count {
+        consumer.command("RDY 1", None);
+        let (id, _, body) = consumer.message();
+        consumer.command("RDY 0", None);
+        consumer.command(&format!("FIN {id}"), None);
+        bodies.push(body);
+    }
+    node.wait_for_stat("t", channel, "in_flight_count", 0);
+    bodies
+}
+
+fn assert_delivers(node: &Nsqd, bodies: &[&str]) {
+    assert_eq!(take(node, "c", bodies.len()), bodies);
+    let mut consumer = node.consumer("t", "c", 1);
+    assert_eq!(consumer.frame_or_silence(Duration::from_millis(200)), Frame::Silence);
+}
+
+/// Begins a replay. A node refuses that while retained messages are on their way to it.
+fn seek_oldest(node: &Nsqd) -> Value {
+    let mut answer = Value::Null;
+    eventually("the retained messages are there", || {
+        answer = node.post("/channel/seek?topic=t&channel=c&to=oldest", b"").json();
+        answer["message"] != "RETAINED_MESSAGES_ARE_MOVING"
+    });
+    answer
+}
+
+fn wait_for_replay(node: &Nsqd) {
+    let preview = || node.get("/channel/seek?topic=t&channel=c&to=oldest").json();
+    eventually("the node could replay all", || preview()["waiting"] == ALL.len());
+}
+
+/// Waits until the replica at `node` knows that this many messages are unfinished.
+fn wait_for_replica(node: &Nsqd, unfinished: u64) {
+    eventually("the replica is up to date", || {
+        let chapter = &node.get("/replicas?topic=t").json()["chapters"][0];
+        chapter["messages"] == ALL.len() && chapter["finished"] == ALL.len() as u64 - unfinished
+    });
+}
+
+fn end_chapter(node: &Nsqd) {
+    node.create_channel("t", "ends-the-chapter");
+    node.post_ok("/channel/delete?topic=t&channel=ends-the-chapter", b"");
+}
+
+fn drain(node: &Nsqd) -> Value {
+    node.post_ok("/drain", b"");
+    eventually("it is drained", || node.get("/drain").json()["drained"] == true);
+    node.get("/drain").json()
+}
+
+#[test]
+fn a_replay_right_after_a_crash_has_the_messages_of_the_last_process() {
+    if is_reference() {
+        return;
+    }
+    for replicas in ["-replicas=1", "-replicas=2"] {
+        let mut cluster = retaining(2, &[replicas, "-takeover-after=1h"]);
+        let node = &mut cluster.nodes[0];
+        assert_delivers(node, &ALL);
+        node.kill();
+        node.launch();
+        assert_eq!(seek_oldest(node)["waiting"], 3, "{replicas}");
+        node.post_ok("/channel/create?topic=t&channel=audit&from=1h", b"");
+        for channel in ["c", "audit"] {
+            assert_eq!(take(node, channel, 3), ALL, "{replicas} {channel}");
+        }
+    }
+}
+
+#[test]
+fn retained_messages_survive_their_node() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = retaining(2, &["-replicas=2", "-takeover-after=1s"]);
+    let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    assert_delivers(first, &ALL);
+    end_chapter(first);
+    wait_for_replica(heir, 0);
+    first.kill();
+    wait_for_replay(heir);
+    assert_eq!(seek_oldest(heir)["again"], 3);
+    assert_delivers(heir, &ALL);
+}
+
+#[test]
+fn a_replay_goes_on_after_a_failover() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = retaining(2, &["-replicas=2", "-takeover-after=1s"]);
+    let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    assert_delivers(first, &ALL);
+    seek_oldest(first);
+    assert_eq!(take(first, "c", 1), ALL[..1]);
+    wait_for_replica(heir, 2);
+    first.kill();
+    heir.wait_for_stat("t", "c", "depth", 2);
+    assert_delivers(heir, &ALL[1..]);
+}
+
+#[test]
+fn a_replay_goes_on_after_a_restart() {
+    if is_reference() {
+        return;
+    }
+    for (count, replicas) in [(1, "-replicas=1"), (2, "-replicas=2")] {
+        let mut cluster = retaining(count, &[replicas]);
+        let node = &mut cluster.nodes[0];
+        assert_delivers(node, &ALL);
+        seek_oldest(node);
+        assert_eq!(take(node, "c", 1), ALL[..1]);
+        node.restart();
+        assert_delivers(node, &ALL[1..]);
+    }
+}
+
+#[test]
+fn retained_messages_return_to_their_node_with_a_replay_that_began_elsewhere() {
+    if is_reference() {
+        return;
+    }
+    for is_replayed in [false, true] {
+        let mut cluster = retaining(2, &["-replicas=2", "-takeover-after=1s"]);
+        let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
+        assert_delivers(first, &ALL);
+        assert!(first.terminate().success());
+        wait_for_replay(heir);
+        if is_replayed {
+            seek_oldest(heir);
+        }
+        first.launch();
+        if !is_replayed {
+            wait_for_replay(first);
+            seek_oldest(first);
+        }
+        assert_delivers(first, &ALL);
+    }
+}
+
+#[test]
+fn a_drain_moves_retained_messages_and_a_replay_delivers_each_once() {
+    if is_reference() {
+        return;
+    }
+    for replicas in ["-replicas=1", "-replicas=2"] {
+        let cluster = retaining(2, &[replicas]);
+        let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
+        assert_delivers(leaving, &ALL);
+        end_chapter(leaving);
+        leaving.post_ok("/pub?topic=t", b"4");
+        assert!(drain(leaving)["retained"].as_array().is_none_or(Vec::is_empty), "{replicas}");
+        assert_says(staying, "seek t/c oldest", 0, "");
+        assert_delivers(staying, &["1", "2", "3", "4"]);
+        assert_eq!(leaving.channel_stats("t", "c")["depth"], 0, "{replicas}");
+    }
+}
+
+#[test]
+fn the_drain_of_the_only_node_ends_and_names_its_retained_messages() {
+    if is_reference() {
+        return;
+    }
+    let cluster = retaining(1, &[]);
+    assert_delivers(&cluster.nodes[0], &ALL);
+    assert_eq!(drain(&cluster.nodes[0])["retained"][0]["messages"], 3);
+}
