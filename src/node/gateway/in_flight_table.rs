@@ -63,7 +63,7 @@ enum Source {
     },
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Delivered {
     source: Source,
     deadline: Moment,
@@ -180,19 +180,35 @@ impl InFlightTable {
         self.credits.notified(node);
     }
 
-    /// Takes a message that the client may have at once, and whose id it does not have. Returns
-    /// `false` for any other one, which must be passed to [`arrived`](Self::arrived).
-    pub(super) fn admit(&mut self, node: NodeId, id: MessageId, now: Moment) -> bool {
-        let has_credit = self.passes_late || self.delivered.len() < self.ready;
-        if !has_credit || !self.waiting.is_empty() {
-            return false;
+    /// Lets `offer` name the messages that have arrived from a node, and takes those that the
+    /// client may have at once and whose ids it does not have. Returns their number. A message that
+    /// is refused must be passed to [`arrived`](Self::arrived).
+    pub(super) fn admit(
+        &mut self,
+        node: NodeId,
+        now: Moment,
+        offer: impl FnOnce(&mut dyn FnMut(MessageId) -> bool),
+    ) -> usize {
+        if !self.waiting.is_empty() {
+            return 0;
         }
-        let Entry::Vacant(entry) = self.delivered.entry(id) else { return false };
         let timeouts = *self.timeouts.get(&node).expect("only open legs are read");
-        let delivered = entry.insert(Delivered::new(node, timeouts, now, now));
-        self.next_timeout = self.next_timeout.min(delivered.deadline);
-        self.credits.received(node, 1, now);
-        true
+        let delivered = Delivered::new(node, timeouts, now, now);
+        let before = self.delivered.len();
+        offer(&mut |id| {
+            let has_credit = self.passes_late || self.delivered.len() < self.ready;
+            match self.delivered.entry(id) {
+                Entry::Vacant(entry) if has_credit => entry.insert(delivered),
+                Entry::Vacant(_) | Entry::Occupied(_) => return false,
+            };
+            true
+        });
+        let count = self.delivered.len() - before;
+        if count > 0 {
+            self.next_timeout = self.next_timeout.min(delivered.deadline);
+            self.credits.received(node, count, now);
+        }
+        count
     }
 
     pub(super) fn arrived(
@@ -202,7 +218,7 @@ impl InFlightTable {
         now: Moment,
         step: &mut impl FnMut(Step),
     ) {
-        if self.admit(node, message.id, now) {
+        if self.admit(node, now, |admits| _ = admits(message.id)) > 0 {
             return step(Step::Deliver(message));
         }
         self.forget_timed_out(node, &message, now);

@@ -361,9 +361,8 @@ impl Legs {
     ) -> Result<bool, LegError> {
         let Some(leg) = self.legs.get_mut(&id) else { return Ok(false) };
         while output.len() < OUTPUT_BYTES_MAX {
-            let before = output.len();
-            leg.to.wire.pass_messages(output, |it| self.in_flight_table.admit(id, it, now));
-            if output.len() > before {
+            let wire = &mut leg.to.wire;
+            if self.in_flight_table.admit(id, now, |it| wire.pass_messages(output, it)) > 0 {
                 leg.active_at = now;
                 continue;
             }

@@ -247,6 +247,14 @@ impl Session {
             self.command_at = consumed;
             match self.decoder.decode(&input[consumed..], self.protocol, &self.port.options.limits)
             {
+                // Most commands of a consumer are these, and a future for each would cost more.
+                Ok(Decoded::Command { command: Command::Fin(id), consumed: length })
+                    if !self.destination.has_unsent() =>
+                {
+                    self.answers.push(Answer::Finish(id));
+                    consumed += length;
+                    commands += 1;
+                }
                 Ok(Decoded::Command { command, consumed: length }) => {
                     let result = self.execute(command).await;
                     consumed += length;
