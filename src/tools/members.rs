@@ -229,9 +229,13 @@ impl Drain {
         Vec::from_iter([left].into_iter().chain(self.waits_for.iter().cloned())).join("; ")
     }
 
-    /// What the removal of the node costs.
+    /// The warning that too few nodes remain.
+    fn too_few(&self) -> Option<String> {
+        self.warning.as_ref().map(|warning| format!("after this drain, {warning}"))
+    }
+
+    /// What the removal of the node costs, once it is empty.
     fn warnings(&self) -> Vec<String> {
-        let too_few = self.warning.iter().map(|warning| format!("after this drain, {warning}"));
         let retained = self.retained.iter().map(|Retained { topic, messages }| {
             let messages = counted(*messages, "finished message");
             format!(
@@ -239,7 +243,7 @@ impl Drain {
                  could not move"
             )
         });
-        too_few.chain(retained).collect()
+        self.too_few().into_iter().chain(retained).collect()
     }
 }
 
@@ -265,7 +269,7 @@ pub fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
             (false, false) => ("/drain", "draining"),
         };
         let preview = servers.get::<Drain>(&node, "/drain").await;
-        let first_warnings = preview.as_ref().map(Drain::warnings).unwrap_or_default();
+        let first_warnings = Vec::from_iter(preview.as_ref().ok().and_then(Drain::too_few));
         if !flags.undo {
             warn(&first_warnings);
         }
