@@ -5,21 +5,26 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::replication::wait_for_replicas;
-use crate::support::{Cluster, Frame, Nsqd, assert_says, eventually, is_reference, set_policy};
+use crate::support::{
+    Cluster, Frame, Nsqd, assert_says, eventually, is_reference, set_policy, tool,
+};
 
 const ALL: [&str; 3] = ["1", "2", "3"];
 
 /// Nodes whose first one has stored [`ALL`] for channel `c` of a topic with a retention.
 fn retaining(count: usize, flags: &[&str]) -> Cluster {
     let cluster = Cluster::with(count, flags);
-    let first = &cluster.nodes[0];
-    set_policy(first, "retention = \"1h\"");
-    first.create_channel("t", "c");
-    if flags.contains(&"-replicas=2") {
-        wait_for_replicas(first, "first");
-    }
-    first.post_ok("/mpub?topic=t", ALL.join("\n").as_bytes());
+    fill(&cluster.nodes[0], flags.contains(&"-replicas=2"));
     cluster
+}
+
+fn fill(node: &Nsqd, has_replicas: bool) {
+    set_policy(node, "retention = \"1h\"");
+    node.create_channel("t", "c");
+    if has_replicas {
+        wait_for_replicas(node, "first");
+    }
+    node.post_ok("/mpub?topic=t", ALL.join("\n").as_bytes());
 }
 
 /// Takes and finishes `count` messages.
@@ -84,8 +89,10 @@ fn a_replay_right_after_a_crash_has_the_messages_of_the_last_process() {
     }
     for replicas in ["-replicas=1", "-replicas=2"] {
         let mut cluster = retaining(2, &[replicas, "-takeover-after=1h"]);
-        let node = &mut cluster.nodes[0];
+        let [node, other] = &mut cluster.nodes[..] else { panic!("two nodes") };
         assert_delivers(node, &ALL);
+        // It may be killed before it has saved this address, and must ask what is finished.
+        node.set_seeds(vec![other.gossip()]);
         node.kill();
         node.launch();
         assert_eq!(seek_oldest(node)["waiting"], 3, "{replicas}");
@@ -168,6 +175,72 @@ fn retained_messages_return_to_their_node_with_a_replay_that_began_elsewhere() {
 }
 
 #[test]
+fn a_replay_that_began_after_a_failover_goes_on_when_the_writer_returns() {
+    if is_reference() {
+        return;
+    }
+    // Both nodes begin a term of the same number, and their ids decide.
+    let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s"]);
+    let id = |node: &Nsqd| node.get("/members").json()["node"].to_string();
+    cluster.nodes.sort_by_key(id);
+    let [heir, writer] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    fill(writer, true);
+    assert_delivers(writer, &ALL);
+    // Creating a channel saves the positions of the others.
+    writer.create_channel("t", "other");
+    writer.set_seeds(vec![heir.gossip()]);
+    writer.kill();
+    wait_for_replay(heir);
+    seek_oldest(heir);
+    writer.launch();
+    assert_delivers(writer, &ALL);
+}
+
+#[test]
+fn a_topic_that_was_deleted_while_its_node_was_away_retains_nothing() {
+    if is_reference() {
+        return;
+    }
+    for is_created_again in [false, true] {
+        let mut cluster = retaining(2, &[]);
+        let [away, other] = &mut cluster.nodes[..] else { panic!("two nodes") };
+        assert_delivers(away, &ALL);
+        away.set_seeds(vec![other.gossip()]);
+        assert!(away.terminate().success());
+        assert_says(other, "delete -yes t", 0, "");
+        if is_created_again {
+            assert_says(other, "create t/c", 0, "");
+        }
+        away.launch();
+        eventually("the chapter is gone", || {
+            away.get("/replicas?topic=t").json()["chapters"].as_array().is_none_or(Vec::is_empty)
+        });
+        let seek = || away.get("/channel/seek?topic=t&channel=c&to=oldest").json();
+        if is_created_again {
+            eventually("nothing is retained", || seek()["waiting"] == 0);
+        } else {
+            eventually("the topic is gone", || seek()["message"] == "TOPIC_NOT_FOUND");
+        }
+    }
+}
+
+#[test]
+fn a_drain_ends_when_a_third_node_has_the_retained_messages_too() {
+    if is_reference() {
+        return;
+    }
+    let cluster = retaining(3, &["-replicas=2"]);
+    let leaving = &cluster.nodes[0];
+    let rules = "retention = '1h'\nscope = 'node'\n[[policy]]\ntopic = '*'\nchannel = 'c'\n";
+    set_policy(leaving, &format!("{rules}in_order = true"));
+    assert_delivers(leaving, &ALL);
+    drain(leaving);
+    for node in &cluster.nodes[1..] {
+        wait_for_replica(node, 0);
+    }
+}
+
+#[test]
 fn a_drain_moves_retained_messages_and_a_replay_delivers_each_once() {
     if is_reference() {
         return;
@@ -178,7 +251,8 @@ fn a_drain_moves_retained_messages_and_a_replay_delivers_each_once() {
         assert_delivers(leaving, &ALL);
         end_chapter(leaving);
         leaving.post_ok("/pub?topic=t", b"4");
-        assert!(drain(leaving)["retained"].as_array().is_none_or(Vec::is_empty), "{replicas}");
+        let (code, said) = tool(staying, &format!("drain -wait {}", leaving.http()));
+        assert!(code == Some(0) && !said.contains("retains"), "{replicas}: {said}");
         assert_says(staying, "seek t/c oldest", 0, "");
         assert_delivers(staying, &["1", "2", "3", "4"]);
         assert_eq!(leaving.channel_stats("t", "c")["depth"], 0, "{replicas}");

@@ -65,11 +65,13 @@ impl<H: Host> Executor<'_, H> {
 
     /// Starts to deliver a chapter to consumers, or reports that this has failed.
     pub(crate) fn start_delivery(self, chapter: &Chapter, known: KnownChapter) {
+        // This comes first. A deletion that removes the topic later must not find it made anew.
+        let topic = self.host().topic(&chapter.topic);
         if self.drop_before_delivery(chapter) {
             return self.answer(Input::DeliveryFailed(chapter));
         }
         let delivered = self.is_withheld(chapter).and_then(|is_withheld| {
-            if is_withheld { Ok(false) } else { self.deliver(chapter, known).map(|()| true) }
+            if is_withheld { Ok(false) } else { self.deliver(chapter, topic, known).map(|()| true) }
         });
         match &delivered {
             Ok(true) => drop(self.state().deleted().lock().remove(chapter)),
@@ -113,10 +115,15 @@ impl<H: Host> Executor<'_, H> {
         Ok(true)
     }
 
-    fn deliver(self, chapter: &Chapter, mut known: KnownChapter) -> io::Result<()> {
-        let topic = self
-            .host()
-            .create_topic(&chapter.topic, |new| self.begin_topic(new, PauseScope::AnyNode))?;
+    /// Attaches a chapter to its `topic`, which is created if this node lacks it.
+    fn deliver(
+        self,
+        chapter: &Chapter,
+        topic: Option<Arc<H::Topic>>,
+        mut known: KnownChapter,
+    ) -> io::Result<()> {
+        let begin = |new: &_| self.begin_topic(new, PauseScope::AnyNode);
+        let topic = topic.map_or_else(|| self.host().create_topic(&chapter.topic, begin), Ok)?;
         let mut earlier = self.host().replicator().expected_with(chapter);
         mutant!(FailoverIgnoresChapterOrder, earlier.clear());
         self.await_chapters(&topic, &earlier);
@@ -125,7 +132,7 @@ impl<H: Host> Executor<'_, H> {
         if let Some(finished) = self.host().replicator().finished(chapter) {
             known.channels.clone_from(finished);
         }
-        if self.host().replicator().was_handed_over(chapter) {
+        if self.host().replicator().may_be_replayed_elsewhere(chapter) {
             topic.stored().lock().forget_replayed_positions(chapter.name(), &known);
         }
         let is_retained = known.channels.contains_key(RETAINED);
@@ -292,15 +299,16 @@ impl<H: Host> Executor<'_, H> {
     /// topic after a start.
     pub fn would_replay_miss_chapters(self, name: &TopicName) -> bool {
         let Some(topic) = self.host().topic(name) else { return false };
-        let mut own = self.host().replicator().chapters_for_replay(name);
-        own.retain(|chapter| self.places().topic_of(chapter).is_none());
-        let is_inactive = |chapter: &Chapter| {
-            let core = self.host().try_lock(&topic);
-            core.is_none_or(|it| it.inactive_chapters().iter().any(|it| it.0 == chapter.name()))
+        let own = self.host().replicator().chapters_for_replay(name);
+        // A chapter has its place at the topic a moment before the channels have it.
+        let is_missing = |chapter: &Chapter| {
+            let Some(core) = self.host().try_lock(&topic) else { return true };
+            let is_inactive = core.inactive_chapters().iter().any(|it| it.0 == chapter.name());
+            let is_attached = core.chapter(chapter.name()).is_some();
+            drop(core);
+            !is_attached && (is_inactive || !self.host().replicator().is_finished(chapter))
         };
-        let is_unfinished = |chapter: &Chapter| !self.host().replicator().is_finished(chapter);
-        own.iter().any(|chapter| is_unfinished(chapter) || is_inactive(chapter))
-            || self.host().replicator().is_sending_history(name)
+        own.iter().any(is_missing) || self.host().replicator().is_sending_history(name)
     }
 
     /// Attaches a finished chapter to its topic, if it is inactive there. The replicator does not
@@ -314,8 +322,12 @@ impl<H: Host> Executor<'_, H> {
             }
             core.channel_names().map(|name| (name.clone(), Ranges::all())).collect()
         };
-        self.submit(Input::DeliveryStarted(chapter));
         let finished = self.host().replicator().finished(chapter).cloned();
+        // What the replicas have retained has expired or was deleted, if the chapter is finished.
+        if finished.as_ref().is_some_and(|entries| entries.contains_key(RETAINED)) {
+            return self.host().with_topic(&topic, |core, _, _| core.drop_inactive(chapter.name()));
+        }
+        self.submit(Input::DeliveryStarted(chapter));
         let known = KnownChapter::finished(finished.unwrap_or(channels));
         if let Err(error) = self.close(chapter).and_then(|()| self.attach(chapter, &topic, known)) {
             warn!(%chapter, %error, "finished messages cannot be replayed");

@@ -1,6 +1,7 @@
 //! Retention keeps finished messages for a time, so that channels can replay them.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::{ChannelName, Moment};
@@ -146,6 +147,26 @@ impl<D: Disk> Topic<D> {
             log.records.give_up_last();
         }
         oldest.bytes
+    }
+
+    /// Gives up the messages from before the wall time `cutoff`, at which the cluster has deleted
+    /// the topic. This node may keep the topic for newer ones.
+    ///
+    /// # Errors
+    ///
+    /// A log cannot be read.
+    pub fn end_retention_before(&mut self, cutoff: i64, now: Now) -> io::Result<()> {
+        if !self.retains_in_chapters() {
+            return Ok(());
+        }
+        for (id, end) in self.ends_of_older(cutoff, now)? {
+            let Some(log) = self.logs.get_mut(id) else { continue };
+            log.retention.given_up = log.retention.given_up.max(end);
+            if let Some(chapter) = &mut log.chapter {
+                chapter.retain_from(end.seq);
+            }
+        }
+        Ok(())
     }
 
     /// The oldest retained file, with the id of its first message and the id of its log.

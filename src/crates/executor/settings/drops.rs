@@ -93,6 +93,7 @@ impl<H: Host> Executor<'_, H> {
         self.drop_messages(topic, queue, |core, now, wakes| {
             if queue.channel().is_none() {
                 empty_backlog(core, cutoff, now)?;
+                core.end_retention_before(cutoff.wall(), now)?;
             }
             channels.iter().try_for_each(|it| empty_channel(core, it, cutoff, now, wakes))
         });

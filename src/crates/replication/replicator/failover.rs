@@ -98,7 +98,9 @@ impl Replicator {
             let mut asked = BTreeSet::from([term.primary]);
             // The primary may leave too. Then this node must learn that another one has it all.
             let is_needed = self.leaving != Leaving::No
-                && self.awaiting_replicas(chapter, replica, usize::MAX) > 0;
+                && (self.awaiting_replicas(chapter, replica, usize::MAX) > 0
+                    || self.retained_lacking(chapter, replica, self.factor_of(chapter, replica))
+                        > 0);
             let replica = &mut self.replicas[chapter];
             replica.note_primary_alive();
             if is_needed {

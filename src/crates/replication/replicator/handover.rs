@@ -298,11 +298,11 @@ impl Replicator {
             Leaving::Stops => {
                 replica.in_sync().iter().copied().filter(|it| replica.is_complete_at(*it)).collect()
             }
-            // Earlier chapters that are on their way back must go together with this one.
             // Nodes that are short of space take no retained messages, so fewer may have to do.
             Leaving::Drains if replica.is_history() => {
                 replica.in_sync().iter().copied().filter(|it| replica.is_complete_at(*it)).collect()
             }
+            // Earlier chapters that are on their way back must go together with this one.
             Leaving::Drains
                 if self.is_fully_replicated(chapter, replica)
                     && !self.awaits_earlier_failback(chapter)

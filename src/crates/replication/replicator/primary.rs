@@ -104,8 +104,11 @@ impl Replicator {
         }
         self.open.remove(chapter);
         self.unsent_updates.remove(chapter);
-        let is_history = replica.is_primary() && !replica.state().is_deleted;
-        let output = if is_history { Output::Forget } else { Output::Remove };
+        // The topic may still read the log, or retain it if the replicas have not done so.
+        let may_be_needed = replica.is_primary()
+            && !replica.state().is_deleted
+            && (replica.is_delivering() || !replica.state().is_retained());
+        let output = if may_be_needed { Output::Forget } else { Output::Remove };
         self.outputs.push_back(output(chapter.clone()));
     }
 

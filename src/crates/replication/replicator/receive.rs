@@ -449,6 +449,7 @@ impl Replicator {
         let before = replica.term();
         replica.set_stale(false); // another node knows the chapter
         let mut updates = updates.unwrap_or_default();
+        replica.note_readers(&updates);
         updates.replica_nodes.extend([from, self.me]);
         mutant!(ReplicaOmitsChannel, updates.channels.pop_first());
         self.limit_assumed(now, chapter, &updates);

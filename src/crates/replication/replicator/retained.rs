@@ -35,6 +35,11 @@ impl Replicator {
         covered.map(|(chapter, _)| chapter.clone()).collect()
     }
 
+    /// Whether another primary may have begun a replay of a chapter since this process started.
+    pub fn may_be_replayed_elsewhere(&self, chapter: &Chapter) -> bool {
+        self.replicas.get(chapter).is_some_and(Replica::has_new_readers)
+    }
+
     /// The retained messages that no node which stays has, by topic.
     pub fn retained_only_here(&self) -> BTreeMap<TopicName, u64> {
         let mut all = BTreeMap::new();
@@ -68,7 +73,12 @@ impl Replicator {
     }
 
     /// The retained messages of a replica that are on fewer than `wanted` of the nodes that stay.
-    fn retained_lacking(&self, chapter: &Chapter, replica: &Replica, wanted: usize) -> u64 {
+    pub(super) fn retained_lacking(
+        &self,
+        chapter: &Chapter,
+        replica: &Replica,
+        wanted: usize,
+    ) -> u64 {
         let stored =
             replica.end_on_others(chapter.writer, wanted.max(1), |node| self.stays_in_reach(node));
         replica.state().count_retained(stored, replica.end().seq)

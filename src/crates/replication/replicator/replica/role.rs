@@ -14,7 +14,7 @@ use grapevine_protocol::Moment;
 
 use super::Replica;
 use super::hole::Stalled;
-use crate::chapter::Term;
+use crate::chapter::{ChapterState, Term};
 use crate::replicator::handover::Handover;
 
 /// Time after which a delivery that could not start is tried again.
@@ -42,6 +42,8 @@ pub(super) struct RoleState {
     failback_since: Option<Moment>,
     /// Whether a running primary has handed the chapter over to this process.
     was_handed_over: bool,
+    /// Whether another node has told this process of a channel or a replay.
+    has_new_readers: bool,
     /// The earliest time to start the delivery after a failure.
     retry_delivery_at: Moment,
 }
@@ -89,6 +91,7 @@ impl RoleState {
             vacant_term: None,
             failback_since: None,
             was_handed_over: false,
+            has_new_readers: false,
             retry_delivery_at: now,
         }
     }
@@ -188,6 +191,17 @@ impl Replica {
     /// Whether a running primary has ever handed the chapter over to this process.
     pub(crate) const fn was_handed_over(&self) -> bool {
         self.role.was_handed_over
+    }
+
+    /// Whether another node has listed a channel or begun a replay that this one's files lack.
+    pub(crate) const fn has_new_readers(&self) -> bool {
+        self.role.has_new_readers
+    }
+
+    /// Notes whether the state of another node has such a reader. Call this before it is joined.
+    pub(crate) fn note_readers(&mut self, theirs: &ChapterState) {
+        let mut names = theirs.channels.keys();
+        self.role.has_new_readers |= names.any(|name| !self.state.channels.contains_key(name));
     }
 
     pub(crate) const fn note_handed_over(&mut self) {
