@@ -71,11 +71,17 @@ impl<H: Host> Executor<'_, H> {
             return self.answer(Input::DeliveryFailed(chapter));
         }
         let delivered = self.is_withheld(chapter).and_then(|is_withheld| {
-            if is_withheld { Ok(false) } else { self.deliver(chapter, topic, known).map(|()| true) }
+            if is_withheld {
+                Ok(false)
+            } else {
+                self.deliver(chapter, topic.clone(), known).map(|()| true)
+            }
         });
         match &delivered {
             Ok(true) => drop(self.state().deleted().lock().remove(chapter)),
             Ok(false) => {}
+            // Its topic was deleted meanwhile.
+            Err(_) if topic.is_some_and(|it| it.stored().lock().is_exiting()) => {}
             Err(error) => {
                 error!(%chapter, %error, "cannot fail over to a replica; trying again later")
             }
