@@ -21,10 +21,10 @@ BACKLOG = 15
 TIME = r"\d\d:\d\d(:\d\d)? \S+"
 
 # For each trouble: its sentence, the tag of the node, and the heading of the page about who sees whom.
-# A drain hands all over within seconds, except the message that a consumer holds. Its tests come first, while gossip
-# notices the death.
+# A drain hands all over within seconds, except the topic of which a consumer holds a message. Its tests come first,
+# while gossip notices the death.
 TROUBLES = {
-    "drained": ("{last}: draining, .*; 1 left", "draining, 1 left", "All 3 members see each other"),
+    "drained": ("{last}: draining, .*; 13 left", "draining, 13 left", "All 3 members see each other"),
     "killed": ("{last} is down since .*; 15 messages wait there", "down", "1 of 3 members down"),
     "cut": ("network partition since .*{last}", "partitioned", "1 of 3 members partitioned"),
 }
