@@ -57,9 +57,9 @@ impl Replicator {
     pub fn retained_to_hand_over(&self, now: Moment) -> u64 {
         let takers = self.staying_nodes(now).filter(|node| !self.has_low_disk(*node)).count();
         let left = |(chapter, replica): (&Chapter, &Replica)| {
-            if takers == 0 || !replica.is_history() || self.has_home(&chapter.topic) {
+            if takers == 0 || !replica.is_needed() {
                 0
-            } else if replica.is_primary() {
+            } else if replica.is_primary() && !self.has_home(&chapter.topic) {
                 replica.state().count_retained(0, replica.end().seq)
             } else {
                 self.retained_lacking(
