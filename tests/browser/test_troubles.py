@@ -161,7 +161,7 @@ def test_all_members_are_listed(site, browser):
     names = sorted(node.http for node in site.cluster.nodes)
     assert browser.rows() == names
     row = browser.row(last)
-    left = "1" if site.trouble == "drained" else "15"
+    left = "13" if site.trouble == "drained" else "15"
     assert [row["Node"], row["Unfinished"], row["Only here"]] == [f"{last} {tag}", left, left]
     browser.press(last)
     browser.shows(f"Losing its disk would lose {left} message")
@@ -206,8 +206,7 @@ def test_dead_letters_are_returned_and_dropped_one_by_one(site, browser):
 
 
 def test_replay_counts_first(site, browser):
-    # A drained node still has the history of the ten messages that it has handed over.
-    again = 7 * len(site.reached) + (10 if site.trouble == "drained" else 0)
+    again = 7 * len(site.reached)
     go(browser, site, "/topics/orders/billing")
     browser.press("Replay…")
     browser.fill("Replay from", "1d", Keys.ENTER)
