@@ -1,4 +1,4 @@
-//! Moves the retained messages of topics without a home.
+//! Decides where retained messages go, and counts those that a drain waits for.
 //!
 //! A chapter that only retention needs fails over and is handed over like any other. It returns to
 //! its writer, so that a replay at one node gets what was published there. A home takes all
