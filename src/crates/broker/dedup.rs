@@ -28,8 +28,8 @@ use grapevine_storage::{Batch, ChapterName, Disk, Log, Position};
 use rustc_hash::FxHashSet;
 
 use self::files::UnsavedIds;
-pub use self::late::LateRepeat;
 use self::late::StoredMeanwhile;
+pub use self::late::{LateRepeat, Retries, Retry};
 use self::originals::Index;
 pub use self::transfer::{IdSet, RecordIds};
 
@@ -148,14 +148,29 @@ impl Dedup {
 
     /// Begins or ends to look for [late repeats](LateRepeat). A node that does not store yet notes
     /// what arrives too: it may learn only afterwards that it is a home which misses a node.
-    pub(crate) fn set_expects_late(&mut self, expects_late: bool, stores: bool, is_ordered: bool) {
+    ///
+    /// Returns the retries that a home has stored, when it ceases to be the home.
+    pub(crate) fn set_expects_late(
+        &mut self,
+        expects_late: bool,
+        stores: bool,
+        is_ordered: bool,
+    ) -> Vec<Retry> {
         let is_watching = expects_late || !stores;
         self.meanwhile = is_watching.then(|| self.meanwhile.take().unwrap_or_default());
+        let Some(meanwhile) = &mut self.meanwhile else { return Vec::new() };
+        meanwhile.set_ordered(is_ordered);
+        if expects_late { Vec::new() } else { meanwhile.take_retries() }
+    }
+
+    /// Whether a late message may give way to anything.
+    pub(crate) fn has_retries(&self) -> bool {
+        self.meanwhile.as_ref().is_some_and(StoredMeanwhile::has_retries)
+    }
+
+    pub(crate) fn inherit_retries(&mut self, retries: &[Retry]) {
         if let Some(meanwhile) = &mut self.meanwhile {
-            meanwhile.set_ordered(is_ordered);
-            if !expects_late {
-                meanwhile.forget_retries();
-            }
+            meanwhile.inherit(retries, self.cleared_at);
         }
     }
 

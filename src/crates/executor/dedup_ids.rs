@@ -36,7 +36,11 @@ impl<H: Host> Executor<'_, H> {
 
     /// The topic that keeps ids of messages up to the wall time `published_at`. It is created if
     /// need be, but not for ids that were cleared since.
-    fn topic_for_ids(self, name: &TopicName, published_at: i64) -> Option<Arc<H::Topic>> {
+    pub(crate) fn topic_for_ids(
+        self,
+        name: &TopicName,
+        published_at: i64,
+    ) -> Option<Arc<H::Topic>> {
         if let Some(topic) = self.host().topic(name) {
             return Some(topic);
         }

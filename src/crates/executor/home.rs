@@ -181,10 +181,11 @@ impl<H: Host> Executor<'_, H> {
     fn apply_role(self, topic: &Arc<H::Topic>) {
         let homes = self.state().homes();
         let is_draining = self.is_draining();
-        self.host().with_topic(topic, |core, now, wakes| {
+        let retries = self.host().with_topic(topic, |core, now, wakes| {
             let change = homes.change(topic.name());
             core.set_gate(homes.gate(change), wakes);
-            core.set_expects_late_messages(change.is_some_and(|it| it.expects_late_messages));
+            let retries =
+                core.set_expects_late_messages(change.is_some_and(|it| it.expects_late_messages));
             topic.flags().set_retains_in_chapters(core.retains_in_chapters());
             let role = change.map_or(HomeRole::NoHome, |change| change.role);
             let has_action = change.is_some_and(|change| change.action != PendingAction::None);
@@ -192,7 +193,11 @@ impl<H: Host> Executor<'_, H> {
                 core.set_exporting(false, now, wakes);
             }
             self.host().home_changed(topic, role);
+            retries
         });
+        if let Some(retries) = retries {
+            self.pass_retries_on(topic.name(), &retries);
+        }
     }
 
     /// Takes the next step of each pending action that is not done.

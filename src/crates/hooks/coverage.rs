@@ -131,6 +131,7 @@ pub const POINTS: &[&str] = &[
     "home_yields",
     "hanging_node_replaced",
     "late_repeat_finished",
+    "retries_inherited",
     "home_lacks_node",
     "home_regains_node",
     // Settings of the cluster.

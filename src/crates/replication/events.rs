@@ -12,7 +12,7 @@ use grapevine_storage::{DamagedSpan, Fingerprint, Position, PriorAttempts, Range
 use crate::chapter::{Chapter, ChapterState};
 use crate::cluster_settings::Subject;
 use crate::home_role::{HomeChange, HomeProgress};
-use crate::replicator::home::DedupIds;
+use crate::replicator::home::{DedupIds, StoredRecord};
 use crate::salvage::{SalvageJob, Salvaged};
 
 /// Periods and limits.
@@ -500,6 +500,15 @@ pub enum Output {
         topic: TopicName,
         /// The ids.
         ids: DedupIds,
+    },
+    /// Remember what the last home has stored while nodes were missing.
+    AddRetries {
+        /// The topic.
+        topic: TopicName,
+        /// The channels that have got the records.
+        channels: Vec<ChannelName>,
+        /// The records.
+        records: Vec<StoredRecord>,
     },
     /// Save the dedup ids that a topic has from other nodes, after a sync of their messages.
     SaveIds(TopicName),

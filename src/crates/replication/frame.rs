@@ -12,6 +12,7 @@ use grapevine_storage::{Position, Span};
 
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::known_nodes::KnownNode;
+use crate::replicator::home::StoredRecord;
 
 /// Most bytes of records in one frame. The rest of gossip's frame size is for envelope and head.
 pub const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX - 512;
@@ -112,6 +113,9 @@ pub(crate) enum Payload<'a> {
     /// Other frames, each of which counts as if it had come alone. Only for nodes that have
     /// announced [`BUNDLE_REVISION`].
     Bundle(Vec<&'a [u8]>),
+    /// What the last home has stored while nodes were missing, and the channels that have got it.
+    /// Only for nodes that have announced [`RETRIES_REVISION`].
+    Retries { channels: Vec<&'a str>, records: Vec<StoredRecord> },
 }
 
 /// How well the sender would do as a home.
@@ -182,7 +186,10 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = BUNDLE_REVISION;
+pub(crate) const REVISION: u32 = RETRIES_REVISION;
+
+/// The first revision in which a home that moves passes on the retries that it has stored.
+pub(crate) const RETRIES_REVISION: u32 = 7;
 
 /// The first revision in which one frame carries those of many topics.
 pub(crate) const BUNDLE_REVISION: u32 = 6;

@@ -232,6 +232,7 @@ impl Driver {
             // These may create a topic, or wait for one that is being created.
             Output::HomeChanged { .. }
             | Output::AddIds { .. }
+            | Output::AddRetries { .. }
             | Output::ReadIds(_)
             | Output::SettingChanged(_) => true,
             other => other.is_file_work(),

@@ -202,6 +202,30 @@ fn a_late_message_whose_retry_the_home_has_stored_is_not_delivered() {
 }
 
 #[test]
+fn a_late_message_gives_way_to_its_retry_after_the_home_has_moved_again() {
+    let mut homed = Homed::with(2, &["-takeover-after=2s"]);
+    assert!(!is_repeat(homed.node(0), "late") && !is_repeat(homed.node(0), "retried"));
+    homed.cluster.nodes[0].kill();
+    let second = home_among(&homed.cluster, &[1, 2]);
+    let third = 3 - second;
+    assert!(!is_repeat(homed.node(second), "retried"));
+    assert_delivers(homed.node(second), &["retried"]);
+    assert!(!is_repeat(homed.node(second), "newer"));
+    assert!(homed.cluster.nodes[second].terminate().success());
+    home_among(&homed.cluster, &[third]);
+
+    let mut consumer = homed.node(third).consumer("t", "c", 1);
+    assert_eq!(consumer.take(), "newer");
+    let seed = homed.node(third).gossip();
+    homed.cluster.nodes[0].set_seeds(vec![seed]);
+    homed.cluster.nodes[0].launch();
+    // What was finished just before the crash may come again.
+    while consumer.take() != "late" {}
+    assert!(!is_repeat(homed.node(third), "last"));
+    assert_eq!(consumer.take(), "last");
+}
+
+#[test]
 fn a_drain_waits_for_a_job_that_takes_longer_than_a_failover() {
     let homed = Homed::with(1, &["-takeover-after=1s"]);
     assert!(!is_repeat(homed.node(1), "long") && !is_repeat(homed.node(1), "next"));

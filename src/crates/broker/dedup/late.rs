@@ -6,12 +6,14 @@
 //! That an id is known does not prove a repeat: the same record may have brought it, from another
 //! replica or from before a compaction. So the home notes what it stores itself while nodes are
 //! missing, and only a strictly older record gives way. Two homes then never drop each other's.
+//! In a planned move, the next home inherits these notes.
 //!
 //! A late message that stays would pass the retries of the earlier ones of its key. So these stay
 //! too, and come twice.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use grapevine_protocol::ChannelName;
 use grapevine_storage::ChapterName;
 use rustc_hash::FxHashMap;
 
@@ -26,10 +28,38 @@ pub struct LateRepeat {
     pub stored: (Option<ChapterName>, u64),
 }
 
+/// What a home has stored while nodes were missing, for the next home.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Retries {
+    /// The channels that have got the records.
+    pub channels: Vec<ChannelName>,
+    /// The records, oldest first.
+    pub records: Vec<Retry>,
+}
+
+/// A record that may be the retry of a late message.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Retry {
+    /// The dedup id.
+    pub id: u128,
+    /// The id of the message.
+    pub message_id: u64,
+    /// When it was published, by the wall clock.
+    pub wall: i64,
+    /// The hash of its key.
+    pub key: Option<u32>,
+    /// The id of the last late message of that key that has no retry.
+    pub last_other: Option<u64>,
+    /// As in [`LateRepeat`]. `None`: it lacked replicas in a move, so nothing gives way to it.
+    pub stored: Option<(Option<ChapterName>, u64)>,
+}
+
 /// What a home has stored while nodes were missing.
 #[derive(Debug, Default)]
 pub(super) struct StoredMeanwhile {
-    by_id: FxHashMap<u128, (Source, RecordId)>,
+    by_id: FxHashMap<u128, Retry>,
+    /// The highest message id among those.
+    highest_id: u64,
     /// Whether a channel has `in_order`.
     is_ordered: bool,
     /// The late messages of each key. Chapters are attached side by side, so they come in any
@@ -56,20 +86,58 @@ impl StoredMeanwhile {
 
     /// Forgets all, because the topic has forgotten its ids.
     pub(super) fn clear(&mut self) {
-        self.by_id.clear();
-        self.found.clear();
+        *self = Self { is_ordered: self.is_ordered, ..Self::default() };
     }
 
-    /// Forgets what this node has stored as a home, so that nothing gives way to it any more.
-    pub(super) fn forget_retries(&mut self) {
-        if !self.by_id.is_empty() {
-            *self = Self { is_ordered: self.is_ordered, ..Self::default() };
+    pub(super) fn has_retries(&self) -> bool {
+        !self.by_id.is_empty()
+    }
+
+    /// Takes what this node has stored as a home, so that nothing gives way to it here any more.
+    pub(super) fn take_retries(&mut self) -> Vec<Retry> {
+        let last_other = |key| self.found.get(&key).and_then(|it| it.last_other);
+        let retries = self.by_id.values().map(|it| Retry { last_other: last_other(it.key), ..*it });
+        let mut retries = Vec::from_iter(retries);
+        retries.sort_unstable_by_key(|retry| (retry.message_id, retry.id));
+        if self.has_retries() {
+            self.clear();
+        }
+        retries
+    }
+
+    /// Adds what the last home has stored, unless its ids were cleared at a later wall time.
+    pub(super) fn inherit(&mut self, retries: &[Retry], cleared_at: Option<i64>) {
+        for retry in retries.iter().filter(|retry| Some(retry.wall) >= cleared_at) {
+            if !self.by_id.contains_key(&retry.id) {
+                self.insert(*retry);
+            }
+            if let Some(message_id) = retry.last_other {
+                self.note_other(retry.key, message_id);
+            }
         }
     }
 
     pub(super) fn note(&mut self, source: Source, record: RecordId) {
+        let RecordId { seq, message_id, wall, id, key } = record;
+        let stored = Some((source, seq));
+        self.insert(Retry { id, message_id, wall, key, last_other: None, stored });
+    }
+
+    fn insert(&mut self, retry: Retry) {
         if self.by_id.len() < IDS_MAX {
-            self.by_id.insert(record.id, (source, record));
+            self.by_id.insert(retry.id, retry);
+            self.highest_id = self.highest_id.max(retry.message_id);
+        }
+    }
+
+    /// Notes a message that has arrived, and is delivered anyway.
+    fn note_other(&mut self, key: Option<u32>, message_id: u64) {
+        // What the last home has stored beyond its notes comes after all retries.
+        let may_pass_a_retry = self.by_id.len() < IDS_MAX || message_id < self.highest_id;
+        let has_room = self.found.len() < IDS_MAX || self.found.contains_key(&key);
+        if self.is_ordered && may_pass_a_retry && has_room {
+            let last = &mut self.found.entry(key).or_default().last_other;
+            *last = (*last).max(Some(message_id));
         }
     }
 
@@ -81,21 +149,15 @@ impl StoredMeanwhile {
         window: i64,
     ) {
         for late in records {
-            let stored = self.by_id.get(&late.id);
-            let age = stored.map(|(_, stored)| stored.wall.saturating_sub(late.wall));
-            if let Some((source, stored)) =
-                stored.filter(|_| age.is_some_and(|it| 0 < it && it < window))
-            {
-                let repeat =
-                    LateRepeat { late: (chapter, late.seq), stored: (*source, stored.seq) };
+            let retry = self.by_id.get(&late.id);
+            let age = retry.map(|retry| retry.wall.saturating_sub(late.wall));
+            let newer = retry.filter(|_| age.is_some_and(|it| 0 < it && it < window));
+            if let Some(stored) = newer.and_then(|retry| retry.stored) {
+                let repeat = LateRepeat { late: (chapter, late.seq), stored };
                 let of_key = self.found.entry(late.key).or_default();
                 of_key.repeats.insert((late.message_id, chapter), repeat);
-            } else if self.is_ordered
-                && age != Some(0)
-                && (self.found.len() < IDS_MAX || self.found.contains_key(&late.key))
-            {
-                let last = &mut self.found.entry(late.key).or_default().last_other;
-                *last = (*last).max(Some(late.message_id));
+            } else if age != Some(0) {
+                self.note_other(late.key, late.message_id);
             }
         }
     }
@@ -158,5 +220,37 @@ mod tests {
         meanwhile.check(CHAPTER, &[record(2, 2)].into(), 100);
         let repeat = LateRepeat { late: (CHAPTER, 0), stored: (None, 0) };
         assert_eq!(meanwhile.take_found(), [[repeat]]);
+    }
+
+    /// The next home of `last`, in an ordered topic.
+    fn successor(mut last: StoredMeanwhile) -> StoredMeanwhile {
+        let mut next = StoredMeanwhile::default();
+        next.set_ordered(true);
+        next.inherit(&last.take_retries(), None);
+        assert!(!last.has_retries());
+        next
+    }
+
+    #[test]
+    fn a_repeat_goes_at_the_next_home_however_much_the_last_one_has_stored() {
+        let mut last = StoredMeanwhile::default();
+        let stored =
+            VecDeque::from_iter((0..IDS_MAX + 9).map(|i| record(i as u128, 50 + i as i64)));
+        stored.iter().for_each(|record| last.note(None, *record));
+        let mut next = successor(last);
+        next.check(ChapterName { writer: 2, ..CHAPTER }, &stored, 100);
+        next.check(CHAPTER, &[record(1, 1)].into(), 100);
+        assert_eq!(next.take_found(), [[LateRepeat { late: (CHAPTER, 0), stored: (None, 0) }]]);
+    }
+
+    #[test]
+    fn a_repeat_stays_before_a_later_message_that_the_last_home_has_got() {
+        let mut last = StoredMeanwhile::default();
+        last.set_ordered(true);
+        last.check(CHAPTER, &[record(2, 2)].into(), 100);
+        last.note(None, record(1, 50));
+        let mut next = successor(last);
+        next.check(CHAPTER, &[record(1, 1)].into(), 100);
+        assert!(next.take_found().is_empty());
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Batch, ChapterName, Disk, IdLine, LogId, Position, Ranges};
 
-use crate::dedup::{Dedup, DedupStats, IdSet, LateRepeat, RecordIds, Source};
+use crate::dedup::{Dedup, DedupStats, IdSet, LateRepeat, RecordIds, Retries, Source};
 use crate::{BatchEnd, Now, Role, Topic};
 
 impl<D: Disk> Topic<D> {
@@ -66,16 +66,34 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Sets whether a node that this home has gone on without may still bring messages. Call this
-    /// after [`set_gate`](Self::set_gate).
-    pub fn set_expects_late_messages(&mut self, expects_late: bool) {
+    /// after [`set_gate`](Self::set_gate). Returns what the next home needs, if this node
+    /// has just ceased to be such a home.
+    pub fn set_expects_late_messages(&mut self, expects_late: bool) -> Option<Retries> {
         let stores = !matches!(self.gate, crate::Gate::Closed);
         let is_ordered = self.may_be_ordered();
-        let Some(dedup) = &mut self.dedup else { return };
-        dedup.set_expects_late(expects_late, stores, is_ordered);
-        let durable =
-            || self.channels.keys().filter(|name| !name.is_ephemeral()).cloned().collect();
+        let records = self.dedup.as_mut()?.set_expects_late(expects_late, stores, is_ordered);
         let known = self.channels_at_failover.take();
-        self.channels_at_failover = expects_late.then(|| known.unwrap_or_else(durable));
+        if expects_late {
+            self.channels_at_failover = Some(known.unwrap_or_else(|| self.durable_names()));
+            return None;
+        }
+        known.filter(|_| !records.is_empty()).map(|channels| Retries { channels, records })
+    }
+
+    /// Lets late messages give way to what the last home has stored, if this one expects any.
+    pub fn inherit_retries(&mut self, retries: &Retries) {
+        let Some(known) = self.channels_at_failover.take() else { return };
+        let has_retries = self.dedup.as_ref().is_some_and(|dedup| dedup.has_retries());
+        let mut channels = if has_retries { known } else { self.durable_names() };
+        channels.retain(|name| retries.channels.contains(name));
+        self.channels_at_failover = Some(channels);
+        if let Some(dedup) = &mut self.dedup {
+            dedup.inherit_retries(&retries.records);
+        }
+    }
+
+    fn durable_names(&self) -> Vec<ChannelName> {
+        self.channels.keys().filter(|name| !name.is_ephemeral()).cloned().collect()
     }
 
     /// The late messages that have arrived since the last call, and whose retries are stored. There

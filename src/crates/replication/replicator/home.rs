@@ -53,6 +53,7 @@
 //! | `follow` | the other nodes' side: handing over, and replacing a home that is gone |
 //! | `relocate` | the planned move of a home that drains or stops |
 //! | `ids` | sending dedup ids to the home, and to its replicas |
+//! | `retries` | telling the next home which late messages have retries |
 
 mod choice;
 mod follow;
@@ -60,6 +61,7 @@ mod ids;
 mod lead;
 mod nodes;
 mod relocate;
+mod retries;
 mod status;
 mod table;
 mod wait;
@@ -75,6 +77,7 @@ use self::follow::Follower;
 pub use self::ids::DedupIds;
 use self::lead::{Leader, Missing};
 pub use self::relocate::{HOME_MOVE_MAX, MOVE_REST_BYTES_MAX};
+pub use self::retries::StoredRecord;
 pub(super) use self::table::Homes;
 pub use self::table::{HomePolicy, HomePurpose, SavedHomes};
 use self::wait::Wait;

@@ -67,6 +67,7 @@ impl Output {
             | Self::NodeReturned { .. }
             | Self::ReadIds(_)
             | Self::AddIds { .. }
+            | Self::AddRetries { .. }
             | Self::SaveIds(_)
             | Self::ForgetIds(_)
             | Self::Rejoined

@@ -21,6 +21,7 @@ impl Output {
         match self {
             Self::HomeChanged { topic, .. }
             | Self::AddIds { topic, .. }
+            | Self::AddRetries { topic, .. }
             | Self::ReadIds(topic)
             | Self::SaveIds(topic)
             | Self::ForgetIds(topic) => Some(topic),

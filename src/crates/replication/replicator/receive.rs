@@ -177,6 +177,7 @@ impl Replicator {
             | Payload::FactorSetting { .. }
             | Payload::Home(_)
             | Payload::DedupIds { .. }
+            | Payload::Retries { .. }
             | Payload::ForgetIds => self.handle_topic_payload(now, from, chapter.topic, payload)?,
 
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
@@ -246,6 +247,9 @@ impl Replicator {
             Payload::Home(status) => self.receive_home_status(now, from, &topic, status)?,
             Payload::DedupIds { oldest, youngest, bytes } => {
                 self.receive_ids(topic, oldest, youngest, bytes)?
+            }
+            Payload::Retries { channels, records } => {
+                self.receive_retries(from, topic, &channels, records)?
             }
             Payload::ForgetIds => self.outputs.push_back(Output::ForgetIds(topic)),
             _ => {}

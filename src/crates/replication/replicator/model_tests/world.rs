@@ -230,6 +230,7 @@ impl World {
             | Output::NodeReturned { .. }
             | Output::ReadIds { .. }
             | Output::AddIds { .. }
+            | Output::AddRetries { .. }
             | Output::SaveIds { .. }
             | Output::Rejoined
             | Output::CheckDisk
