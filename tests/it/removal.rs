@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::replication::{take_all_of_channel, wait_for_replicas};
-use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, set_policy, tool};
+use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, tool};
 
 /// With this rate a repair takes seconds, so a drain that does not wait for it is too early.
 const FLAGS: [&str; 4] =
@@ -92,25 +92,6 @@ fn a_drain_names_a_stopped_node_that_it_waits_for_and_ends_when_that_is_forgotte
     assert_eq!(leaving.get("/drain").json()["drained"], false);
     assert_says(staying, &format!("members forget -yes {name}"), 0, "forgotten by 2 nodes");
     assert_says(staying, &format!("drain -wait {}", leaving.http()), 0, "empty");
-}
-
-#[test]
-fn a_drain_names_the_retained_messages_that_it_leaves_behind() {
-    if is_reference() {
-        return;
-    }
-    let cluster = Cluster::of(2);
-    let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
-    leaving.create_channel("t", "c");
-    // Only messages from before the policy stay behind, if they have no replicas.
-    leaving.post_ok("/mpub?topic=t", b"1\n2\n3");
-    set_policy(leaving, "retention = \"1h\"");
-    take_all_of_channel("t", "c", &[leaving], ["1", "2", "3"].map(str::to_owned).into());
-    eventually("they are retained", || {
-        leaving.get("/drain").json()["retained"][0]["messages"] == 3
-    });
-    let words = format!("drain -wait {}", leaving.http());
-    assert_says(staying, &words, 0, "topic t retains 3 finished messages");
 }
 
 #[test]

@@ -260,6 +260,28 @@ fn a_drain_moves_retained_messages_and_a_replay_delivers_each_once() {
 }
 
 #[test]
+fn a_drain_moves_messages_from_before_the_retention_and_a_replay_delivers_each_once() {
+    if is_reference() {
+        return;
+    }
+    for finished in 0..=ALL.len() {
+        let cluster = Cluster::of(2);
+        let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
+        leaving.create_channel("t", "c");
+        leaving.post_ok("/mpub?topic=t", ALL.join("\n").as_bytes());
+        set_policy(leaving, "retention = \"1h\"");
+        assert_eq!(take(leaving, "c", finished), ALL[..finished]);
+        leaving.post_ok("/drain", b"");
+        assert_says(staying, &format!("drain -wait {}", leaving.http()), 0, "");
+        assert_eq!(leaving.get("/drain").json()["retained"][0], Value::Null);
+        assert_delivers(staying, &ALL[finished..]);
+        assert_eq!(seek_oldest(staying)["waiting"], 3, "{finished}");
+        assert_eq!(seek_oldest(leaving)["waiting"], 0, "{finished}");
+        assert_delivers(staying, &ALL);
+    }
+}
+
+#[test]
 fn the_drain_of_the_only_node_ends_and_names_its_retained_messages() {
     if is_reference() {
         return;

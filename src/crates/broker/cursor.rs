@@ -297,11 +297,16 @@ impl ChannelCursors {
     }
 
     /// Whether a readable chapter has unread records, and its writer wrote it before a chapter that
-    /// `is_meant` selects.
+    /// `is_meant` selects. An export may be written after a chapter with newer messages, which then
+    /// does not count.
     pub(crate) fn has_unread_before(&self, is_meant: impl Fn(LogId) -> bool) -> bool {
         let readable = self.unread.iter().filter(|(_, log_id)| !self.stalled.contains(log_id));
-        readable.map(|(age, _)| age).any(|age| {
-            self.others.iter().any(|(&log_id, later)| age.precedes(&later.age) && is_meant(log_id))
+        let some_id = |cursor: &ChannelCursor| cursor.oldest.map(|head| head.stamp.id);
+        readable.filter_map(|(_, log_id)| self.get(*log_id)).any(|earlier| {
+            self.others.iter().any(|(&log_id, later)| {
+                let is_newer = some_id(earlier).zip(some_id(later)).is_some_and(|(a, b)| a > b);
+                earlier.age.precedes(&later.age) && !is_newer && is_meant(log_id)
+            })
         })
     }
 

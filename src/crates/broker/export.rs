@@ -7,6 +7,9 @@
 //! Each chapter has one kind of messages, and the oldest kind goes first: those that are pending in
 //! a channel, those that a channel has not read, and the topic's backlog. So the names of the
 //! chapters are in the order of their messages, as a failover expects.
+//!
+//! With a retention, finished messages must move too. The own log is then copied file by file, each
+//! record once, so that a replay gets no message twice.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,8 +30,9 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The messages of one new chapter, and how far they have been copied.
 #[derive(Debug)]
 pub struct Export {
-    /// When the topic's deliveries were suspended. The export is void once they have resumed.
-    suspended_at: Moment,
+    /// When the topic's deliveries were suspended. An export of unfinished messages is void once
+    /// they have resumed.
+    suspended_at: Option<Moment>,
     messages: Messages,
 }
 
@@ -40,6 +44,8 @@ pub(crate) enum Messages {
     Unread(RangeCopy),
     /// A range of the own log that is not released to channels.
     Backlog(RangeCopy),
+    /// All records in a range of the own log, because the topic retains them.
+    Retained(RangeCopy),
 }
 
 /// What a channel needs of a new chapter.
@@ -49,12 +55,36 @@ pub(crate) struct Share {
     pub(crate) prior_attempts: PriorAttempts,
 }
 
+impl Share {
+    /// All but `finished`, and also the copies of the messages that wait in a channel, with their
+    /// attempts. `new_seq` finds the copy of a message.
+    fn with_waiting(
+        finished: Ranges,
+        channel: &Channel,
+        new_seq: impl Fn(&PendingMessage) -> Option<u64>,
+    ) -> Self {
+        let mut needed = Vec::new();
+        let mut prior_attempts = PriorAttempts::new();
+        for (slot, pending) in channel.pending().iter().filter(|(slot, _)| !slot.is_in_flight()) {
+            let Some(seq) = new_seq(pending) else { continue };
+            needed.push(seq);
+            if pending.attempts > 0 {
+                let due = channel.pending().due_at(slot).map_or(0, |due| due.wall());
+                prior_attempts.insert(seq, Attempt { attempts: pending.attempts, due });
+            }
+        }
+        needed.sort_unstable();
+        let needed = Ranges::from_iter(needed.into_iter().map(|seq| (seq, seq + 1)));
+        Self { finished: finished.without(&needed), prior_attempts }
+    }
+}
+
 impl Export {
-    pub(crate) const fn new(suspended_at: Moment, messages: Messages) -> Self {
+    pub(crate) const fn new(suspended_at: Option<Moment>, messages: Messages) -> Self {
         Self { suspended_at, messages }
     }
 
-    pub(crate) const fn suspended_at(&self) -> Moment {
+    pub(crate) const fn suspended_at(&self) -> Option<Moment> {
         self.suspended_at
     }
 
@@ -66,7 +96,9 @@ impl Export {
     pub fn is_empty(&self) -> bool {
         match &self.messages {
             Messages::Pending(copy) => copy.count == 0,
-            Messages::Unread(copy) | Messages::Backlog(copy) => copy.copied.is_empty(),
+            Messages::Unread(copy) | Messages::Backlog(copy) | Messages::Retained(copy) => {
+                copy.copied.is_empty()
+            }
         }
     }
 
@@ -74,7 +106,9 @@ impl Export {
     pub fn has_advanced(&self) -> bool {
         match &self.messages {
             Messages::Pending(copy) => !copy.seqs.is_empty(),
-            Messages::Unread(copy) | Messages::Backlog(copy) => !copy.read.is_empty(),
+            Messages::Unread(copy) | Messages::Backlog(copy) | Messages::Retained(copy) => {
+                !copy.read.is_empty()
+            }
         }
     }
 
@@ -86,7 +120,7 @@ impl Export {
     ) -> io::Result<bool> {
         match &mut self.messages {
             Messages::Pending(copy) => copy.read(logs, batch),
-            Messages::Unread(copy) | Messages::Backlog(copy) => {
+            Messages::Unread(copy) | Messages::Backlog(copy) | Messages::Retained(copy) => {
                 copy.read(&mut logs.own.records, batch)
             }
         }
@@ -104,16 +138,16 @@ pub(crate) struct PendingCopy {
 }
 
 impl PendingCopy {
-    /// Plans a copy of the unreplicated messages that are pending in `channels` and not in flight.
+    /// Plans a copy of unreplicated messages that are pending in channels and not in flight.
     /// Returns `None` if there are none.
     ///
     /// A chapter carries a limited number of attempts, so further messages wait for the next one.
     /// With `is_ordered` all go together, or the rest could pass them if the drain ends.
     pub(crate) fn of<'a>(
-        channels: impl Iterator<Item = &'a Channel>,
+        waiting: impl Iterator<Item = &'a PendingMessage>,
         is_ordered: bool,
     ) -> Option<Self> {
-        let mut all = Vec::from_iter(channels.flat_map(Channel::waiting_unreplicated));
+        let mut all = Vec::from_iter(waiting);
         all.sort_unstable_by_key(|pending| (pending.id, pending.location()));
         let mut attempted = all.iter().enumerate().filter(|(_, pending)| pending.attempts > 0);
         if !is_ordered && let Some((first_beyond, _)) = attempted.nth(PRIOR_ATTEMPTS_MAX) {
@@ -140,19 +174,8 @@ impl PendingCopy {
 
     /// The copies that a channel needs, with their attempts.
     pub(crate) fn share_of(&self, channel: &Channel) -> Share {
-        let mut needed = Vec::new();
-        let mut prior_attempts = PriorAttempts::new();
-        for (slot, pending) in channel.pending().iter().filter(|(slot, _)| !slot.is_in_flight()) {
-            let Some(&Some(seq)) = self.seqs.get(&pending.location()) else { continue };
-            needed.push(seq);
-            if pending.attempts > 0 {
-                let due = channel.pending().due_at(slot).map_or(0, |due| due.wall());
-                prior_attempts.insert(seq, Attempt { attempts: pending.attempts, due });
-            }
-        }
-        needed.sort_unstable();
-        let needed = Ranges::from_iter(needed.into_iter().map(|seq| (seq, seq + 1)));
-        Share { finished: Ranges::below(self.count).without(&needed), prior_attempts }
+        let new_seq = |pending: &PendingMessage| *self.seqs.get(&pending.location())?;
+        Share::with_waiting(Ranges::below(self.count), channel, new_seq)
     }
 
     /// Drops the originals from a channel. A damaged one could not have been delivered either.
@@ -262,6 +285,21 @@ impl RangeCopy {
             old_seq = from;
         }
         Share { finished, ..Share::default() }
+    }
+
+    /// The same for a copy of all records, which also has those that the channel has read.
+    pub(crate) fn whole_share_of(&self, channel: &Channel) -> Share {
+        let new_seq = |pending: &PendingMessage| {
+            let seq = pending.position.seq;
+            let is_copied = self.covers(pending) && self.copied.count(seq, seq + 1) > 0;
+            is_copied.then(|| self.copied.count(0, seq))
+        };
+        Share::with_waiting(self.share_of(channel).finished, channel, new_seq)
+    }
+
+    /// Whether the record of a message has been read.
+    pub(crate) fn covers(&self, pending: &PendingMessage) -> bool {
+        pending.log_id == LogId::OWN && self.read.contains(&pending.position)
     }
 
     /// Moves a channel past the originals.

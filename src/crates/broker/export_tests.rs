@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
@@ -17,6 +18,7 @@ use crate::*;
 const BY: ConsumerId = ConsumerId(1);
 const CHANNELS: [&str; 2] = ["a", "b"];
 const KEYS: u64 = 4;
+const READ_AHEAD_MAX: u64 = 300;
 const DELAY: Duration = Duration::from_secs(20);
 
 struct Quiet;
@@ -46,7 +48,7 @@ fn settings() -> Arc<Settings> {
         channel_consumers_max: 0,
         latency_window: None,
         clock_steps: ClockSteps::default(),
-        order: OrderLimits::default(),
+        order: OrderLimits { channel_max: READ_AHEAD_MAX, ..OrderLimits::default() },
     })
 }
 
@@ -55,17 +57,30 @@ fn files(log: MemoryDisk) -> TopicFiles<MemoryDisk> {
 }
 
 /// A topic whose channel `a` may have `in_order`. Each channel has one consumer.
-fn topic(is_ordered: bool, now: Now) -> StoredTopic<MemoryDisk> {
+fn topic(
+    is_ordered: bool,
+    is_retained: bool,
+    settings: Arc<Settings>,
+    now: Now,
+) -> StoredTopic<MemoryDisk> {
     let name = TopicName::new("t").unwrap();
     let files = files(MemoryDisk::default());
-    let topic = StoredTopic::create(name, files, file_options(), settings()).unwrap();
+    let topic = StoredTopic::create(name, files, file_options(), settings).unwrap();
     let mut core = topic.lock();
-    core.set_policies(&Arc::new(Policies::new(vec![Policy {
+    let policy = |channel, rules| Policy {
         topic: Pattern::new("*").unwrap(),
-        channel: Pattern::new("a").into_iter().next(),
-        rules: Rules { in_order: Some(is_ordered), ..Rules::default() },
+        channel,
+        rules,
         fields: Fields::default(),
-    }])));
+    };
+    let retention = is_retained.then_some(Duration::from_hours(24));
+    core.set_policies(&Arc::new(Policies::new(vec![
+        policy(
+            Pattern::new("a").into_iter().next(),
+            Rules { in_order: Some(is_ordered), ..Rules::default() },
+        ),
+        policy(None, Rules { retention, ..Rules::default() }),
+    ])));
     for channel in CHANNELS {
         core.create_channel(&ChannelName::new(channel).unwrap(), now, &mut Wakes::default());
         let consumer = ConsumerSettings {
@@ -103,6 +118,7 @@ struct History {
     rng: SmallRng,
     now: Now,
     is_ordered: bool,
+    is_retained: bool,
     topic: StoredTopic<MemoryDisk>,
     ids: IdSource,
     published: u64,
@@ -112,6 +128,7 @@ struct History {
     in_flight: BTreeMap<(&'static str, u64), u64>,
     /// The messages that the paused topic holds back.
     backlog: BTreeSet<u64>,
+    deferred: BTreeSet<u64>,
     chapters: Vec<Written>,
 }
 
@@ -119,16 +136,19 @@ impl History {
     fn new(seed: u64) -> Self {
         let now = Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 };
         let is_ordered = seed.is_multiple_of(2);
+        let is_retained = seed % 4 >= 2;
         Self {
             rng: SmallRng::seed_from_u64(seed),
             now,
             is_ordered,
-            topic: topic(is_ordered, now),
+            is_retained,
+            topic: topic(is_ordered, is_retained, settings(), now),
             ids: IdSource::new(1, 0),
             published: 0,
             owed: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             backlog: BTreeSet::new(),
+            deferred: BTreeSet::new(),
             chapters: Vec::new(),
         }
     }
@@ -145,6 +165,7 @@ impl History {
         self.published += 1;
         let is_deferred = self.rng.random_ratio(1, 8);
         let not_before = if is_deferred { self.now.wall + DELAY.as_nanos() as i64 } else { 0 };
+        self.deferred.extend(is_deferred.then_some(number));
         let body = number.to_string();
         let key = [b'a' + (number % KEYS) as u8];
         let keys = KeyExtractor::default()
@@ -244,7 +265,9 @@ impl History {
     /// Exports one chapter while consumers go on. Returns whether there was anything to export.
     fn export(&mut self) -> bool {
         self.topic.lock().set_exporting(true, self.now, &mut Wakes::default());
-        let Some(mut export) = self.topic.lock().plan_export(700) else { return false };
+        let Some(mut export) = self.topic.lock().plan_export(700, true, self.now) else {
+            return false;
+        };
         let disk = MemoryDisk::default();
         let (mut log, _) = Log::open(disk.clone(), log_options()).unwrap();
         let mut has_more = true;
@@ -295,7 +318,7 @@ impl History {
 
 /// Runs `history` with each seed, and names the one that fails.
 fn with_seeds(history: fn(&mut History)) {
-    for seed in 0..200 {
+    for seed in 0..240 {
         let run = || history(&mut History::new(seed));
         assert!(std::panic::catch_unwind(run).is_ok(), "seed {seed}");
     }
@@ -310,9 +333,39 @@ fn another_node_goes_on_where_each_channel_was() {
         }
         assert_eq!(history.topic.lock().unexported(), 0);
         let is_paused = history.topic.lock().is_paused();
-        history.topic = topic(history.is_ordered, history.now);
+        history.topic = topic(history.is_ordered, history.is_retained, settings(), history.now);
         history.set_paused(is_paused);
         history.add_chapters();
+        history.finish_all();
+    });
+}
+
+#[test]
+fn a_replay_gets_each_retained_message_once_however_far_the_export_has_got() {
+    with_seeds(|history| {
+        if !history.is_retained {
+            return;
+        }
+        history.live(600);
+        while !history.in_flight.is_empty() {
+            history.answer(true);
+        }
+        let chapters = history.rng.random_range(1..50);
+        while history.chapters.len() < chapters && history.export() {}
+        history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
+        history.add_chapters();
+        history.finish_all();
+
+        // The channel checks for repeats and for the order, except of deferred messages.
+        let mut core = history.topic.lock();
+        let mut seek = Seek::new(Target::Oldest, false);
+        while !core.search(&mut seek, history.now).unwrap() {}
+        core.seek("a", &seek, history.now, &mut Wakes::default()).unwrap();
+        drop(core);
+        for number in 0..history.published {
+            let is_deferred = history.deferred.contains(&number);
+            history.owed.insert(("a", number), Owed { attempts: 0, not_before: 0, is_deferred });
+        }
         history.finish_all();
     });
 }
@@ -348,12 +401,32 @@ fn a_consumer_of_an_ordered_channel_does_not_hold_up_other_channels() {
 }
 
 #[test]
+fn an_ordered_channel_gets_an_export_without_reading_all_newer_messages_first() {
+    let mut history = History::new(0);
+    for count in [20, 500] {
+        for _ in 0..count {
+            history.publish();
+        }
+        while history.export() {}
+    }
+    // The oldest messages were exported last.
+    history.chapters[0].name.number = u32::MAX;
+    let settings = settings();
+    history.topic = topic(true, false, Arc::clone(&settings), history.now);
+    history.add_chapters();
+    while history.pull("a") {}
+    let read_ahead = settings.order.behind.load(Ordering::Relaxed);
+    assert!(read_ahead <= READ_AHEAD_MAX, "{read_ahead}");
+    history.finish_all();
+}
+
+#[test]
 fn an_export_is_void_if_deliveries_have_resumed_meanwhile() {
     let mut history = History::new(1);
     history.publish();
     let mut wakes = Wakes::default();
     history.topic.lock().set_exporting(true, history.now, &mut wakes);
-    let export = history.topic.lock().plan_export(700).unwrap();
+    let export = history.topic.lock().plan_export(700, true, history.now).unwrap();
     history.topic.lock().set_exporting(false, history.now, &mut wakes);
     history.pass(Duration::from_secs(1));
     history.topic.lock().set_exporting(true, history.now, &mut wakes);

@@ -314,7 +314,13 @@ impl<H: Host> Executor<'_, H> {
             drop(core);
             !is_attached && (is_inactive || !self.host().replicator().is_finished(chapter))
         };
-        own.iter().any(is_missing) || self.host().replicator().is_sending_history(name)
+        let awaits_export = self
+            .host()
+            .try_lock(&topic)
+            .is_some_and(|mut core| core.is_closed() && self.retained_to_export(&mut core) > 0);
+        own.iter().any(is_missing)
+            || awaits_export
+            || self.host().replicator().is_sending_history(name)
     }
 
     /// Attaches a finished chapter to its topic, if it is inactive there. The replicator does not

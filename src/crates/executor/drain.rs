@@ -3,6 +3,7 @@
 //! [`Drain::check`] does that both for an operator's drain and for the one before a stop. [`Need`]
 //! lists what it waits for.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_hooks::mutant;
@@ -166,6 +167,8 @@ impl<H: Host> Executor<'_, H> {
         if unexported > 0 {
             needs.push(Need::Export(unexported));
         }
+        let to_export = |topic: &Arc<H::Topic>| self.retained_to_export(&mut topic.stored().lock());
+        let retained_to_export: u64 = host.topics().iter().map(to_export).sum();
         let now = host.now().mono;
         let replicator = host.replicator();
         let awaiting_replicas = replicator.messages_awaiting_replicas(now);
@@ -176,7 +179,7 @@ impl<H: Host> Executor<'_, H> {
                 needs.push(Need::DiskSpace);
             }
         }
-        let retained = replicator.retained_to_hand_over(now);
+        let retained = retained_to_export + replicator.retained_to_hand_over(now);
         if retained > 0 {
             needs.push(Need::Retained(retained));
         }

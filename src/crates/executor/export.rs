@@ -53,6 +53,9 @@ enum Purpose {
     Home,
     /// The topic's replication factor was raised. This node goes on delivering them.
     Replicas,
+    /// They are finished, and were stored before the topic had a retention, or by release 0.2.0.
+    /// Deliveries go on meanwhile.
+    Retention,
 }
 
 /// What has come of one export.
@@ -94,10 +97,11 @@ impl<H: Host> Executor<'_, H> {
             if matches!(purpose, Some(Purpose::Drain | Purpose::Home)) && !was_exporting {
                 info!(topic = %topic.name(), "handing unreplicated messages over");
             }
-            core.set_exporting(purpose.is_some(), now, wakes);
+            core.set_exporting(purpose.is_some_and(|it| it != Purpose::Retention), now, wakes);
             self.note_unexported(topic, core);
             let purpose = purpose?;
-            let export = core.plan_export(self.export_bytes_max(topic, purpose)?);
+            let bytes_max = self.export_bytes_max(topic, purpose)?;
+            let export = core.plan_export(bytes_max, self.has_room_for_exports(), now);
             // With `in_order`, consumers must answer first. They get one period for that, so that a
             // long job does not stop the other keys.
             if export.is_none()
@@ -130,15 +134,26 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Why a topic, whose lock is `core`, must export now.
-    fn purpose_of_export(self, name: &TopicName, core: &Topic<DiskOf<H>>) -> Option<Purpose> {
+    fn purpose_of_export(self, name: &TopicName, core: &mut Topic<DiskOf<H>>) -> Option<Purpose> {
         let action = self.must_export_for_home(name, core);
         if action == Some(true) {
             return Some(Purpose::Home);
         }
-        if core.unexported() == 0 || !self.has_node_for_export() {
+        if !self.has_node_for_export() {
             return None;
         }
         let leaving = self.host().replicator().leaving();
+        let has_handover_begun = core.is_exporting() && core.unexported() > 0;
+        if !has_handover_begun
+            && core.has_finished_file(self.host().now())
+            && self.has_room_for_exports()
+        {
+            let is_due = leaving == Leaving::Drains || self.state().exports().allowance() > 0;
+            return is_due.then_some(Purpose::Retention);
+        }
+        if core.unexported() == 0 {
+            return None;
+        }
         match leaving {
             Leaving::Drains if action.is_none() => Some(Purpose::Drain),
             Leaving::No if matches!(self.home_role(name), HomeRole::NoHome | HomeRole::Serves) => {
@@ -174,7 +189,9 @@ impl<H: Host> Executor<'_, H> {
     /// Fails while the disk is too full for an export.
     fn check_space_for_export(self, purpose: Purpose) -> io::Result<()> {
         match purpose {
-            Purpose::Drain | Purpose::Replicas => self.host().check_disk_space(),
+            Purpose::Drain | Purpose::Replicas | Purpose::Retention => {
+                self.host().check_disk_space()
+            }
             Purpose::Home => Ok(()),
         }
     }
@@ -188,6 +205,15 @@ impl<H: Host> Executor<'_, H> {
         let now = self.host().now().mono;
         let replicator = self.host().replicator();
         !replicator.available_nodes(now).is_empty()
+    }
+
+    /// The number of retained messages that a topic, whose lock is `core`, is going to export.
+    pub(crate) fn retained_to_export(self, core: &mut Topic<DiskOf<H>>) -> u64 {
+        let now = self.host().now();
+        let messages = core.retained_to_export(now);
+        let may_export =
+            || self.has_room_for_exports() && self.host().replicator().may_hand_over(now.mono);
+        if messages > 0 && may_export() { messages } else { 0 }
     }
 
     /// Resumes the deliveries of a topic.
@@ -270,10 +296,12 @@ impl<H: Host> Executor<'_, H> {
             let factor = state.factor;
             let mut replicator = host.replicator();
             replicator.add_exported(now.mono, chapter, state, end, prior_attempts);
-            replicator.set_unreplicated(topic.name(), core.unreplicated(), factor);
             drop(replicator);
+            self.report_unreplicated(topic.name(), core, factor);
             if purpose == Purpose::Replicas {
                 sometimes!("backlog_replicated");
+            }
+            if matches!(purpose, Purpose::Replicas | Purpose::Retention) {
                 self.state().exports().spend(end.offset);
             }
             Ok(Written::Chapter)

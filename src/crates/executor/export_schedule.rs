@@ -2,15 +2,18 @@
 //!
 //! A draining node exports so that it needs no consumers to leave. Any node does so for a topic
 //! whose replication factor was raised from 1, because only chapters get replicas. Consumers that
-//! are about to finish a topic are left to do so.
+//! are about to finish a topic are left to do so. Messages that a retention keeps are
+//! exported once they are finished, so that they can move with the rest of their topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_broker::Topic;
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_replication::HomeRole;
 
+use crate::host::DiskOf;
 use crate::{Executor, Host, HostedTopic as _};
 
 /// Time between two calls of [`Executor::topics_to_export`].
@@ -25,7 +28,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// What the last periods have seen of the topics with unreplicated messages.
 #[derive(Debug, Default)]
 pub(crate) struct ExportSchedule {
-    /// The topics that may have such messages although they should have replicas.
+    /// The topics that may have such messages although they should be in chapters, each with its
+    /// replication factor.
     backlogs: BTreeMap<TopicName, u8>,
     messages: BTreeMap<TopicName, u64>,
     retry_at: BTreeMap<TopicName, Moment>,
@@ -33,6 +37,8 @@ pub(crate) struct ExportSchedule {
     running: BTreeSet<TopicName>,
     /// The bytes that may still be exported for replicas in this period.
     allowance: u64,
+    /// The bytes by which earlier periods have exceeded that. A retained file is copied whole.
+    excess: u64,
 }
 
 impl ExportSchedule {
@@ -68,6 +74,7 @@ impl ExportSchedule {
     }
 
     pub(crate) const fn spend(&mut self, bytes: u64) {
+        self.excess += bytes.saturating_sub(self.allowance);
         self.allowance = self.allowance.saturating_sub(bytes);
     }
 
@@ -92,13 +99,26 @@ impl<H: Host> Executor<'_, H> {
             self.host().replicator().raise_factor(self.host().now().mono, name, factor);
             // A publish may be on its way to the own log, so the next period looks again.
             self.state().exports().backlogs.insert(name.clone(), factor);
-            if let Some(core) = self.host().try_lock(topic) {
-                self.host().replicator().set_unreplicated(name, core.unreplicated(), factor);
+            if let Some(mut core) = self.host().try_lock(topic) {
+                self.report_unreplicated(name, &mut core, factor);
             }
-        } else if self.state().exports().backlogs.contains_key(name) {
+        } else if topic.flags().retains_in_chapters()
+            || self.state().exports().backlogs.contains_key(name)
+        {
             self.state().exports().backlogs.insert(name.clone(), factor);
             self.host().replicator().set_unreplicated(name, 0, factor);
         }
+    }
+
+    /// Tells the replicator how many messages of a topic, whose lock is `core`, are in no chapter.
+    pub(crate) fn report_unreplicated(
+        self,
+        name: &TopicName,
+        core: &mut Topic<DiskOf<H>>,
+        factor: u8,
+    ) {
+        let messages = core.unreplicated() + self.retained_to_export(core);
+        self.host().replicator().set_unreplicated(name, messages, factor);
     }
 
     /// Whether [`topics_to_export`](Self::topics_to_export) may have work, besides a drain.
@@ -122,21 +142,26 @@ impl<H: Host> Executor<'_, H> {
         let mut due = Vec::new();
         for topic in topics {
             let name = topic.name();
-            let core = topic.stored().lock();
+            let mut core = topic.stored().lock();
             let (messages, is_exporting) = (core.unexported(), core.is_exporting());
-            if let Some(factor) = self.state().exports().factor_of_backlog(name) {
-                host.replicator().set_unreplicated(name, core.unreplicated(), factor);
+            let has_finished_file = core.has_finished_file(host.now());
+            let may_retain = has_finished_file || core.retains_in_chapters() && messages > 0;
+            let factor = self.state().exports().factor_of_backlog(name);
+            if let Some(factor) = factor {
+                self.report_unreplicated(name, &mut core, factor);
             }
             drop(core);
             let has_home = self.home_role(name) != HomeRole::NoHome;
             let mut schedule = self.state().exports();
-            let factor = schedule.factor_of_backlog(name);
-            if !is_exporting && (messages == 0 || factor == Some(1)) {
+            if !is_exporting && !may_retain && (messages == 0 || factor == Some(1)) {
                 schedule.backlogs.remove(name);
             }
-            let is_slow = schedule.is_slow(name, messages) && !schedule.is_postponed(name, now);
+            let is_slow = schedule.is_slow(name, messages) && (is_draining || factor > Some(1));
+            let may_begin = !schedule.is_postponed(name, now);
             // The messages of a home move with it.
-            if (is_exporting || is_slow) && !(is_draining && has_home) {
+            let has_unfinished =
+                (is_exporting || is_slow && may_begin) && !(is_draining && has_home);
+            if has_unfinished || has_finished_file && may_begin {
                 due.push(Arc::clone(&topic));
             }
         }
@@ -158,6 +183,8 @@ impl<H: Host> Executor<'_, H> {
         }
         schedule.messages.retain(|name, _| names.contains(name));
         schedule.retry_at.retain(|_, at| now < *at);
-        schedule.allowance = self.state().config().repair_rate.saturating_sub(under_way);
+        let rate = self.state().config().repair_rate;
+        schedule.allowance = rate.saturating_sub(under_way.max(schedule.excess));
+        schedule.excess = schedule.excess.saturating_sub(rate);
     }
 }

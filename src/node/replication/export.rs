@@ -40,7 +40,10 @@ pub(crate) async fn gather(registry: Arc<Registry>) {
 
 fn due(registry: &Registry) -> Vec<Arc<Topic>> {
     // Without replicas, a node has no streams until a drain needs them.
-    let has_messages = |topic: &Arc<Topic>| topic.stored().lock().unexported() > 0;
+    let has_messages = |topic: &Arc<Topic>| {
+        let core = topic.stored().lock();
+        core.unexported() + core.retained_messages() > 0
+    };
     if registry.is_draining()
         && !registry.replication().is_active()
         && registry.all_topics().iter().any(has_messages)

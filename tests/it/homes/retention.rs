@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Homed, RETENTION, assert_delivers, home_among, is_repeat};
+use super::{Homed, RETENTION, RULES, assert_delivers, home_among, is_repeat};
 use crate::support::{
     Cluster, Frame, Nsqd, Trouble, assert_says, eventually, for_a_while, set_policy,
 };
@@ -127,4 +127,26 @@ fn a_home_whose_disk_becomes_full_moves_with_its_retained_messages() {
     eventually("the replay", || {
         homed.node(1).post("/channel/seek?topic=t&channel=c&to=oldest", b"").json()["waiting"] == 3
     });
+}
+
+#[test]
+fn messages_from_before_the_retention_move_with_the_home_and_are_replayed_in_order() {
+    for finished in [1, 2] {
+        let mut homed = Homed::with(1, &[]);
+        assert!(!is_repeat(homed.node(0), "1") && !is_repeat(homed.node(0), "2"));
+        set_policy(homed.node(0), &format!("{RULES}{RETENTION}"));
+        assert!(!is_repeat(homed.node(0), "3"));
+        let all = ["through 0", "through 1", "1", "2", "3"];
+        let mut consumer = homed.node(0).consumer("t", "c", 1);
+        for body in &all[2..2 + finished] {
+            assert_eq!(consumer.take(), *body);
+        }
+        drop(consumer);
+        homed.node(0).post_ok("/drain", b"");
+        eventually("it is drained", || homed.node(0).get("/drain").json()["drained"] == true);
+        assert!(homed.cluster.nodes[0].terminate().success());
+        assert_delivers(homed.node(1), &all[2 + finished..]);
+        homed.node(1).post_ok("/channel/seek?topic=t&channel=c&to=oldest", b"");
+        assert_delivers(homed.node(1), &all);
+    }
 }

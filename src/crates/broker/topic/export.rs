@@ -8,11 +8,16 @@
 //! both that mark and the originals. A start discards a chapter that is still marked.
 
 use std::io;
+use std::ops::Range;
 
-use grapevine_storage::{Batch, ChapterName, Disk, LogId, Position, SavedChapter};
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{
+    Batch, ChapterName, Disk, LogId, Position, RETAINED, Ranges, SavedChapter,
+};
 
 use crate::chapters::Purpose;
 use crate::export::{Export, Messages, PendingCopy, RangeCopy, Share};
+use crate::in_flight::PendingMessage;
 use crate::{Channel, KnownChapter, Now, Topic, Wakes};
 
 impl<D: Disk> Topic<D> {
@@ -64,26 +69,99 @@ impl<D: Disk> Topic<D> {
         ordered.any(|it| it.has_in_flight(LogId::OWN) || it.has_in_flight(LogId::COMPACTED))
     }
 
-    /// Plans the next chapter. One with unread messages ends after `bytes_max`. Returns `None` if
-    /// the deliveries are not suspended, if nothing is left, or if consumers must answer first.
-    pub fn plan_export(&self, bytes_max: u64) -> Option<Export> {
-        let suspended_at = self.suspended_at.filter(|_| !self.is_exiting)?;
-        if self.export_waits_for_answers() {
+    /// Plans the next chapter. One with unread messages ends after `bytes_max`, unless the topic
+    /// retains them and `may_copy_files`. Returns `None` if nothing is left, or if consumers must
+    /// answer first. Unless deliveries are suspended, it has only finished messages.
+    pub fn plan_export(
+        &mut self,
+        bytes_max: u64,
+        may_copy_files: bool,
+        now: Now,
+    ) -> Option<Export> {
+        let file = self.next_retained_file(now).filter(|_| may_copy_files);
+        let messages = if self.is_exiting {
+            return None;
+        } else if !self.is_exporting() {
+            retained(file.filter(|file| file.end <= self.floor(LogId::OWN))?)
+        } else if self.export_waits_for_answers() {
+            return None;
+        } else if let Some(file) = file {
+            self.plan_retained(file)
+        } else {
+            self.plan_unfinished(bytes_max)?
+        };
+        Some(Export::new(self.suspended_at, messages))
+    }
+
+    fn waiting_unreplicated(&self) -> impl Iterator<Item = &PendingMessage> {
+        self.durable_channels().flat_map(Channel::waiting_unreplicated)
+    }
+
+    fn plan_unfinished(&self, bytes_max: u64) -> Option<Messages> {
+        let own = &self.logs.own;
+        if let Some(copy) = PendingCopy::of(self.waiting_unreplicated(), self.is_ordered()) {
+            Some(Messages::Pending(copy))
+        } else if let Some(copy) = RangeCopy::of_unread(self.durable_channels(), bytes_max) {
+            Some(Messages::Unread(copy))
+        } else if own.backlog() > 0 {
+            let backlog = own.high_watermark..own.records.end();
+            Some(Messages::Backlog(RangeCopy::new(backlog, bytes_max, u64::MAX)))
+        } else {
+            None
+        }
+    }
+
+    /// Plans the copy of a file of the own log, unless older messages must go first.
+    fn plan_retained(&self, file: Range<Position>) -> Messages {
+        let is_ordered = self.is_ordered();
+        let is_older = |it: &PendingMessage| it.log_id != LogId::OWN || it.position < file.start;
+        if self.waiting_unreplicated().any(is_older) {
+            let waiting = self.waiting_unreplicated().filter(|it| is_ordered || is_older(it));
+            if let Some(copy) = PendingCopy::of(waiting, is_ordered) {
+                return Messages::Pending(copy);
+            }
+        }
+        // With `in_order` all that wait go together, or the rest could pass them.
+        let has_any = self.floor(LogId::OWN) < file.end;
+        let last = self.waiting_unreplicated().map(|it| it.position).max();
+        let end = last.filter(|_| is_ordered && has_any).map(|last| self.end_of_own_file(last));
+        retained(file.start..end.unwrap_or_default().max(file.end))
+    }
+
+    /// The released records of the own log that a retention keeps, and that no chapter has yet.
+    fn retained_range(&mut self, now: Now) -> Option<Range<Position>> {
+        if !self.retains_in_chapters() || self.durable_channels().next().is_none() {
             return None;
         }
+        let first = self.retained_from(LogId::OWN, self.floor(LogId::OWN), now);
         let own = &self.logs.own;
-        let messages =
-            if let Some(copy) = PendingCopy::of(self.durable_channels(), self.is_ordered()) {
-                Messages::Pending(copy)
-            } else if let Some(copy) = RangeCopy::of_unread(self.durable_channels(), bytes_max) {
-                Messages::Unread(copy)
-            } else if own.backlog() > 0 {
-                let backlog = own.high_watermark..own.records.end();
-                Messages::Backlog(RangeCopy::new(backlog, bytes_max, u64::MAX))
-            } else {
-                return None;
-            };
-        Some(Export::new(suspended_at, messages))
+        let range = first.max(own.replay_start())..own.high_watermark;
+        (own.retention.from.is_some() && !range.is_empty()).then_some(range)
+    }
+
+    /// Those of them that are in the oldest file. Only whole files can be removed, and a restart
+    /// would copy the rest of a file again.
+    fn next_retained_file(&mut self, now: Now) -> Option<Range<Position>> {
+        let first = self.retained_range(now)?.start;
+        Some(first..self.end_of_own_file(first))
+    }
+
+    /// Where the released records end in the file of the own log that has `position`.
+    fn end_of_own_file(&self, position: Position) -> Position {
+        let own = &self.logs.own;
+        let end = own.records.segments().into_iter().map(|file| file.end).find(|it| *it > position);
+        end.unwrap_or(own.high_watermark).min(own.high_watermark)
+    }
+
+    /// The number of finished messages that an export would move, because the topic retains them.
+    pub fn retained_to_export(&mut self, now: Now) -> u64 {
+        let Some(range) = self.retained_range(now) else { return 0 };
+        self.floor(LogId::OWN).min(range.end).seq.saturating_sub(range.start.seq)
+    }
+
+    /// Whether those fill the oldest file, so that deliveries may go on during its export.
+    pub fn has_finished_file(&mut self, now: Now) -> bool {
+        self.next_retained_file(now).is_some_and(|file| file.end <= self.floor(LogId::OWN))
     }
 
     /// Reads the next messages of an export into `batch`. Returns whether there are more.
@@ -114,12 +192,29 @@ impl<D: Disk> Topic<D> {
     /// What the channels need of an export's chapter now. Returns `None` if the topic has changed
     /// so that the export is void. Keep the lock until [`end_export`](Self::end_export).
     pub fn exported_chapter(&self, export: &Export) -> Option<KnownChapter> {
+        // A list without channels would mean that any channel may get the chapter.
+        let has_channels = self.durable_channels().next().is_some();
+        let is_suspended = self.is_exporting() && self.suspended_at == export.suspended_at();
         let is_valid = match export.messages() {
-            // A list without channels would mean that any channel may get the chapter.
-            Messages::Pending(_) | Messages::Unread(_) => self.durable_channels().next().is_some(),
-            Messages::Backlog(copy) => self.logs.own.high_watermark == copy.range().start,
+            Messages::Pending(_) | Messages::Unread(_) => is_suspended && has_channels,
+            Messages::Backlog(copy) => {
+                is_suspended && self.logs.own.high_watermark == copy.range().start
+            }
+            Messages::Retained(copy) => {
+                let Range { start, end } = *copy.range();
+                let floor = self.floor(LogId::OWN);
+                let is_kept = self.logs.own.retention.from.is_some_and(|it| it.min(floor) <= start);
+                let is_behind = |channel: &Channel| {
+                    let cursor = channel.cursors().get(LogId::OWN);
+                    cursor.is_some_and(|it| it.has_unread() && it.next < start)
+                };
+                (is_suspended || end <= floor)
+                    && has_channels
+                    && is_kept
+                    && !self.durable_channels().any(is_behind)
+            }
         };
-        if !is_valid || self.is_exiting || self.suspended_at != Some(export.suspended_at()) {
+        if !is_valid || self.is_exiting {
             return None;
         }
         let began_as_backlog = matches!(export.messages(), Messages::Backlog(_));
@@ -129,11 +224,16 @@ impl<D: Disk> Topic<D> {
                 Messages::Pending(copy) => copy.share_of(channel),
                 Messages::Unread(copy) => copy.share_of(channel),
                 Messages::Backlog(_) => Share::default(),
+                Messages::Retained(copy) => copy.whole_share_of(channel),
             };
             known.channels.insert(name.clone(), finished);
             if !prior_attempts.is_empty() {
                 known.prior_attempts.insert(name.clone(), prior_attempts);
             }
+        }
+        let is_whole = matches!(export.messages(), Messages::Backlog(_) | Messages::Retained(_));
+        if is_whole && has_channels && self.retains_in_chapters() {
+            known.channels.extend(ChannelName::new(RETAINED).map(|name| (name, Ranges::new())));
         }
         Some(known)
     }
@@ -143,15 +243,27 @@ impl<D: Disk> Topic<D> {
     pub fn end_export(&mut self, export: &Export, chapter: Option<ChapterName>) {
         self.take_copy();
         let mut backlog_from = None;
-        if let Messages::Backlog(copy) = export.messages() {
-            self.drop_backlog(LogId::OWN, copy.range().end);
-            backlog_from = Some(Position::default());
+        match export.messages() {
+            Messages::Backlog(copy) => {
+                self.drop_backlog(LogId::OWN, copy.range().end);
+                backlog_from = Some(Position::default());
+                let own = &mut self.logs.own;
+                if own.retention.from.is_some_and(|from| from >= copy.range().start) {
+                    own.end_retention_of_exported(copy.range().end);
+                }
+            }
+            Messages::Retained(copy) => self.logs.own.end_retention_of_exported(copy.range().end),
+            Messages::Pending(_) | Messages::Unread(_) => {}
         }
         for (_, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
             match export.messages() {
                 Messages::Pending(copy) => copy.drop_from(channel),
                 Messages::Unread(copy) => copy.drop_from(channel),
                 Messages::Backlog(_) => {}
+                Messages::Retained(copy) => {
+                    copy.drop_from(channel);
+                    channel.drop_waiting(|pending| copy.covers(pending));
+                }
             }
         }
         if let Some(name) = chapter {
@@ -161,4 +273,8 @@ impl<D: Disk> Topic<D> {
             self.await_chapter(name);
         }
     }
+}
+
+fn retained(range: Range<Position>) -> Messages {
+    Messages::Retained(RangeCopy::new(range, u64::MAX, u64::MAX))
 }

@@ -70,7 +70,10 @@ impl<D: Disk> Topic<D> {
         if self.unexported() == 0 {
             return 0;
         }
-        let bytes = |id| self.end_of(id).offset.saturating_sub(self.floor(id).offset);
+        // Retained messages are older, and so go first.
+        let retained = |id| self.logs.get(id).and_then(|log| log.retention.from);
+        let first = |id| retained(id).map_or(self.floor(id), |from| from.min(self.floor(id)));
+        let bytes = |id| self.end_of(id).offset.saturating_sub(first(id).offset);
         (bytes(LogId::OWN) + bytes(LogId::COMPACTED)).max(1)
     }
 }

@@ -19,6 +19,8 @@ use crate::topic_log::TopicLog;
 pub(crate) struct Retention {
     /// The files before this position were given up to free disk space for new messages.
     given_up: Position,
+    /// Chapters have copies of the records before this position.
+    exported: Position,
     /// The last position whose publish time was read, and that time.
     next: Option<(Position, Stamp)>,
     /// The time of the last publish, or of the first check after a start.
@@ -58,7 +60,7 @@ impl<D: Disk> Topic<D> {
         if now.mono.since(last) >= time {
             kept = end;
         }
-        kept = kept.max(log.retention.given_up);
+        kept = kept.max(log.retention.given_up).max(log.retention.exported);
         log.retention.from = Some(kept);
         kept.min(floor)
     }
@@ -111,7 +113,7 @@ impl<D: Disk> Topic<D> {
         (entries.len() > 1 && log.role() == Some(Role::LocalOnly)).then_some(entries)
     }
 
-    /// Number of finished messages that only retention keeps, and that cannot move to another node.
+    /// Number of finished messages that only retention keeps, and that no replica has.
     pub fn retained_messages(&self) -> u64 {
         let staying = self.logs.iter().filter_map(|(id, log)| {
             let moves_from = log.chapter.as_ref().and_then(ChapterInfo::replicas_retain_from);
@@ -142,10 +144,7 @@ impl<D: Disk> Topic<D> {
         let Some((_, id, oldest)) = self.oldest_history_file() else { return 0 };
         let Some(log) = self.logs.get_mut(id) else { return 0 };
         log.retention.given_up = oldest.end;
-        if oldest.end == log.records.end() {
-            log.records.roll();
-            log.records.give_up_last();
-        }
+        log.allow_removal_up_to(oldest.end);
         oldest.bytes
     }
 
@@ -185,6 +184,26 @@ impl<D: Disk> Topic<D> {
 }
 
 impl<D: Disk> TopicLog<D> {
+    /// Leaves the records before `end` to the chapters that have their copies.
+    pub(crate) fn end_retention_of_exported(&mut self, end: Position) {
+        self.retention.exported = self.retention.exported.max(end);
+        self.retention.from = self.retention.from.map(|from| from.max(end));
+        self.allow_removal_up_to(end);
+    }
+
+    /// The first record that a replay gets from this log.
+    pub(crate) fn replay_start(&self) -> Position {
+        self.records.start().max(self.retention.exported)
+    }
+
+    /// Lets the last file go too, if it ends here.
+    fn allow_removal_up_to(&mut self, end: Position) {
+        if end == self.records.end() {
+            self.records.roll();
+            self.records.give_up_last();
+        }
+    }
+
     /// Where the files end that only retention keeps. All messages before `floor` are finished.
     fn history_end(&self, floor: Position) -> Position {
         let is_retained = self.chapter.as_ref().is_some_and(ChapterInfo::is_retained);

@@ -127,7 +127,7 @@ impl<D: Disk> Topic<D> {
         let search = seek.searches.entry(id).or_insert(begun);
         search.from = match target {
             Target::Newest => high_watermark,
-            _ => search.from.max(log.records.start()).min(high_watermark),
+            _ => search.from.max(log.replay_start()).min(high_watermark),
         };
         // A binary search over the first messages of the files finds the one file to read.
         let mut files = log.records.segments();
@@ -247,7 +247,7 @@ impl<D: Disk> Topic<D> {
                 .get(id)
                 .filter(|log| log.role() != Some(Role::Demoted) && !is_stranded(log))?;
             // Files may have been removed since the search.
-            let to = search.from.max(log.records.start()).min(log.high_watermark);
+            let to = search.from.max(log.replay_start()).min(log.high_watermark);
             let end = log.high_watermark;
             let next = channel.cursors().get(id).map_or(end, |cursor| cursor.next);
             let repeats = log.chapter.as_ref().map(|it| it.repeats().clone()).unwrap_or_default();

@@ -58,6 +58,8 @@ impl Replicator {
         let replica = Replica::exported(now, state, end, prior_attempts);
         self.replicas.insert(chapter.clone(), replica);
         self.active.insert(chapter);
+        // A node that has already answered the topic's home must hand this over too.
+        self.homes.mark(&chapter.topic);
         self.sync_if_finished(chapter);
         self.reconcile(now, chapter);
     }
