@@ -119,6 +119,7 @@ struct History {
     now: Now,
     is_ordered: bool,
     is_retained: bool,
+    file_bytes_max: u64,
     topic: StoredTopic<MemoryDisk>,
     ids: IdSource,
     published: u64,
@@ -142,6 +143,8 @@ impl History {
             now,
             is_ordered,
             is_retained,
+            // Without room for whole files, only an ordered channel tells copies from originals.
+            file_bytes_max: if seed % 8 == 2 { 0 } else { u64::MAX },
             topic: topic(is_ordered, is_retained, settings(), now),
             ids: IdSource::new(1, 0),
             published: 0,
@@ -265,7 +268,8 @@ impl History {
     /// Exports one chapter while consumers go on. Returns whether there was anything to export.
     fn export(&mut self) -> bool {
         self.topic.lock().set_exporting(true, self.now, &mut Wakes::default());
-        let Some(mut export) = self.topic.lock().plan_export(700, true, self.now) else {
+        let Some(mut export) = self.topic.lock().plan_export(700, self.file_bytes_max, self.now)
+        else {
             return false;
         };
         let disk = MemoryDisk::default();
@@ -305,6 +309,10 @@ impl History {
             let owed = self.owed.keys().filter(|(name, _)| **name == *channel.name).count();
             assert_eq!(channel.unfinished() + stats.depth, owed as u64, "in {}", channel.name);
         }
+        self.deliver_all();
+    }
+
+    fn deliver_all(&mut self) {
         self.set_paused(false);
         for _ in 0..=DELAY.as_secs() + 1 {
             while self.pull("a") | self.pull("b") || !self.in_flight.is_empty() {
@@ -366,7 +374,7 @@ fn a_replay_gets_each_retained_message_once_however_far_the_export_has_got() {
             let is_deferred = history.deferred.contains(&number);
             history.owed.insert(("a", number), Owed { attempts: 0, not_before: 0, is_deferred });
         }
-        history.finish_all();
+        history.deliver_all();
     });
 }
 
@@ -421,12 +429,42 @@ fn an_ordered_channel_gets_an_export_without_reading_all_newer_messages_first() 
 }
 
 #[test]
+fn a_file_is_exported_once_although_it_stays_for_a_consumer_over_a_restart() {
+    for is_retained in [true, false] {
+        let mut history = History::new(if is_retained { 3 } else { 1 });
+        for _ in 0..5 {
+            history.publish();
+        }
+        history.pull("a");
+        while history.export() {}
+        if !is_retained {
+            // The originals of the other messages stay in the same file.
+            history.topic.lock().keep_finished();
+            while history.export() || !history.in_flight.is_empty() {
+                history.answer(false);
+            }
+        }
+        assert!(history.topic.save(history.now, &Quiet));
+
+        let disk = history.topic.lock().own_log().disk().snapshot();
+        let name = TopicName::new("t").unwrap();
+        let (topic, _) =
+            StoredTopic::load(name, files(disk), file_options(), settings(), history.now, &Quiet)
+                .unwrap();
+        let mut core = topic.lock();
+        let mut seek = Seek::new(Target::Oldest, false);
+        while !core.search(&mut seek, history.now).unwrap() {}
+        assert_eq!(core.preview("b", &seek).unwrap().again, 0, "{is_retained}");
+    }
+}
+
+#[test]
 fn an_export_is_void_if_deliveries_have_resumed_meanwhile() {
     let mut history = History::new(1);
     history.publish();
     let mut wakes = Wakes::default();
     history.topic.lock().set_exporting(true, history.now, &mut wakes);
-    let export = history.topic.lock().plan_export(700, true, history.now).unwrap();
+    let export = history.topic.lock().plan_export(700, 0, history.now).unwrap();
     history.topic.lock().set_exporting(false, history.now, &mut wakes);
     history.pass(Duration::from_secs(1));
     history.topic.lock().set_exporting(true, history.now, &mut wakes);

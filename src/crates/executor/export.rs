@@ -101,7 +101,7 @@ impl<H: Host> Executor<'_, H> {
             self.note_unexported(topic, core);
             let purpose = purpose?;
             let bytes_max = self.export_bytes_max(topic, purpose)?;
-            let export = core.plan_export(bytes_max, self.has_room_for_exports(), now);
+            let export = core.plan_export(bytes_max, self.file_bytes_max(), now);
             // With `in_order`, consumers must answer first. They get one period for that, so that a
             // long job does not stop the other keys.
             if export.is_none()
@@ -144,11 +144,9 @@ impl<H: Host> Executor<'_, H> {
         }
         let leaving = self.host().replicator().leaving();
         let has_handover_begun = core.is_exporting() && core.unexported() > 0;
-        if !has_handover_begun
-            && core.has_finished_file(self.host().now())
-            && self.has_room_for_exports()
-        {
-            let is_due = leaving == Leaving::Drains || self.state().exports().allowance() > 0;
+        if !has_handover_begun && core.has_finished_file(self.file_bytes_max(), self.host().now()) {
+            let has_moved = leaving == Leaving::Drains || core.is_closed();
+            let is_due = has_moved || self.state().exports().allowance() > 0;
             return is_due.then_some(Purpose::Retention);
         }
         if core.unexported() == 0 {
@@ -171,7 +169,7 @@ impl<H: Host> Executor<'_, H> {
         if purpose == Purpose::Replicas {
             return Some(CHAPTER_BYTES_MAX.min(self.state().config().repair_rate));
         }
-        if purpose == Purpose::Drain || self.has_room_for_exports() {
+        if purpose != Purpose::Home || self.has_room_for_exports() {
             return Some(CHAPTER_BYTES_MAX);
         }
         sometimes!("export_on_full_disk");
@@ -210,10 +208,30 @@ impl<H: Host> Executor<'_, H> {
     /// The number of retained messages that a topic, whose lock is `core`, is going to export.
     pub(crate) fn retained_to_export(self, core: &mut Topic<DiskOf<H>>) -> u64 {
         let now = self.host().now();
-        let messages = core.retained_to_export(now);
-        let may_export =
-            || self.has_room_for_exports() && self.host().replicator().may_hand_over(now.mono);
-        if messages > 0 && may_export() { messages } else { 0 }
+        let is_due = core.retained_to_export(u64::MAX, now) > 0
+            && self.host().replicator().may_hand_over(now.mono);
+        if is_due { core.retained_to_export(self.file_bytes_max(), now) } else { 0 }
+    }
+
+    /// The same for all topics whose home is another node.
+    pub(crate) fn retained_to_export_for_homes(self) -> u64 {
+        let of_topic = |name: TopicName| {
+            let topic = self.host().topic(&name)?;
+            // A topic that is being exported has its lock most of the time.
+            let Some(mut core) = self.host().try_lock(&topic) else { return Some(1) };
+            core.is_closed().then(|| self.retained_to_export(&mut core))
+        };
+        let names = self.state().exports().topics_with_backlogs();
+        names
+            .into_iter()
+            .filter(|it| self.home_role(it) != HomeRole::NoHome)
+            .filter_map(of_topic)
+            .sum()
+    }
+
+    /// The size of the largest file of retained messages that there is room to copy.
+    pub(crate) fn file_bytes_max(self) -> u64 {
+        if self.host().check_disk_space().is_ok() { self.host().free_bytes() / 2 } else { 0 }
     }
 
     /// Resumes the deliveries of a topic.

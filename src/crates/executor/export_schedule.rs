@@ -69,6 +69,10 @@ impl ExportSchedule {
         self.backlogs.get(topic).copied()
     }
 
+    pub(crate) fn topics_with_backlogs(&self) -> Vec<TopicName> {
+        self.backlogs.keys().cloned().collect()
+    }
+
     pub(crate) const fn allowance(&self) -> u64 {
         self.allowance
     }
@@ -139,13 +143,15 @@ impl<H: Host> Executor<'_, H> {
             backlogs.keys().filter_map(|name| host.topic(name)).collect()
         };
         self.begin_period(now, &topics);
+        let file_bytes_max = self.file_bytes_max();
         let mut due = Vec::new();
         for topic in topics {
             let name = topic.name();
             let mut core = topic.stored().lock();
             let (messages, is_exporting) = (core.unexported(), core.is_exporting());
-            let has_finished_file = core.has_finished_file(host.now());
-            let may_retain = has_finished_file || core.retains_in_chapters() && messages > 0;
+            let has_finished_file = core.has_finished_file(file_bytes_max, host.now());
+            let may_retain = core.retains_in_chapters()
+                && messages + core.retained_to_export(u64::MAX, host.now()) > 0;
             let factor = self.state().exports().factor_of_backlog(name);
             if let Some(factor) = factor {
                 self.report_unreplicated(name, &mut core, factor);
@@ -172,7 +178,7 @@ impl<H: Host> Executor<'_, H> {
     fn begin_period(self, now: Moment, topics: &[Arc<H::Topic>]) {
         let under_way: u64 = self.host().replicator().behind_bytes().values().sum();
         let names = BTreeSet::from_iter(topics.iter().map(|it| it.name()));
-        let backlogs = Vec::from_iter(self.state().exports().backlogs.keys().cloned());
+        let backlogs = self.state().exports().topics_with_backlogs();
         let deleted = backlogs
             .into_iter()
             .filter(|it| !names.contains(it) && self.host().topic(it).is_none());

@@ -315,7 +315,12 @@ impl<H: Host> Executor<'_, H> {
 
     /// Whether all homes have moved that can, and all that this node had is at its home.
     pub fn has_left_homes(self) -> bool {
-        self.host().replicator().has_left_homes()
+        self.retained_to_export_for_homes() == 0 && self.host().replicator().has_left_homes()
+    }
+
+    /// A number that changes while this node makes progress with that.
+    pub(crate) fn progress_in_leaving_homes(self) -> u64 {
+        self.retained_to_export_for_homes() + self.host().replicator().progress_in_leaving_homes()
     }
 
     /// Writes the other members and the claims to their file, if they have changed.

@@ -130,7 +130,7 @@ impl Stop {
                 }
                 executor.leave_homes();
                 let until = self.end_of_homes().min(now + HOME_MOVE_MAX);
-                let progress = executor.host().replicator().progress_in_leaving_homes();
+                let progress = executor.progress_in_leaving_homes();
                 self.phase = Phase::MovingHomes { until, progress };
                 StopStep::EndDeliveries
             }
@@ -181,9 +181,8 @@ impl Stop {
         last: u64,
     ) -> Moment {
         let now = executor.host().now().mono;
-        let replicator = executor.host().replicator();
-        let progress = if now < until { last } else { replicator.progress_in_leaving_homes() };
-        if progress == last && !replicator.awaits_consumers_of_homes() {
+        let progress = if now < until { last } else { executor.progress_in_leaving_homes() };
+        if progress == last && !executor.host().replicator().awaits_consumers_of_homes() {
             return until;
         }
         let wanted = now + HOME_MOVE_MAX;

@@ -154,6 +154,7 @@ fn decode_topic(bytes: &[u8]) -> Result<SavedTopic, DecodeError> {
     let is_paused = input.bool()?;
     let high_watermark = input.position()?;
     input.finish().map(|()| SavedTopic {
+        exported_end: None,
         is_paused,
         high_watermark,
         compacted_end: ALL_OF_COMPACTED,

@@ -15,6 +15,20 @@ pub struct SavedTopic {
     pub high_watermark: Position,
     /// The end of the compacted log.
     pub compacted_end: Position,
+    /// Set while the own log has records that were exported: where they end.
+    pub exported_end: Option<Position>,
+}
+
+/// The name that stands for [`SavedTopic::exported_end`] in a frame's list of deleted channels. No
+/// ephemeral channel is saved, so older builds ignore it.
+fn encode_exported_end(end: Position) -> String {
+    format!("exported.{}.{}#ephemeral", end.seq, end.offset)
+}
+
+fn decode_exported_end(name: &str) -> Option<Position> {
+    let position = name.strip_prefix("exported.")?.strip_suffix("#ephemeral")?;
+    let (seq, offset) = position.split_once('.')?;
+    Some(Position { seq: seq.parse().ok()?, offset: offset.parse().ok()? })
 }
 
 /// A chapter, as the node that delivers it knows it.
@@ -245,7 +259,9 @@ impl Frame {
                 chapter.encode(out);
             });
         }
-        for names in [&self.deleted, &self.created] {
+        let mut deleted = self.deleted.clone();
+        deleted.extend(self.topic.exported_end.map(encode_exported_end));
+        for names in [&deleted, &self.created] {
             out.list(names.iter(), |out, name| out.name(name));
         }
         out.list(self.channels.iter(), |out, (name, entry)| {
@@ -268,12 +284,14 @@ impl Frame {
         let chapter =
             |input: &mut Decoder<'_>| Ok((LogId(input.u32()?), SavedChapter::decode(input)?));
         let chapters = if input.bool()? { Some(input.list(CHAPTER_BYTES, chapter)?) } else { None };
-        let deleted = input.list(NAME_BYTES, Decoder::name)?;
+        let mut deleted = input.list(NAME_BYTES, Decoder::name)?;
+        let exported_end = deleted.last().and_then(|name| decode_exported_end(name));
+        deleted.pop_if(|_| exported_end.is_some());
         let created = input.list(NAME_BYTES, Decoder::name)?;
         let channels =
             input.list(CHANNEL_BYTES, |input| Ok((input.name()?, ChannelEntry::decode(input)?)))?;
         input.finish()?;
-        let topic = SavedTopic { is_paused, high_watermark, compacted_end };
+        let topic = SavedTopic { is_paused, high_watermark, compacted_end, exported_end };
         Ok(Self { topic, chapters: chapters.map(BTreeMap::from_iter), deleted, created, channels })
     }
 }

@@ -36,7 +36,7 @@ pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Q
 
 /// Waits until a replay would get all retained messages of this node. After a start or a
 /// handover, that takes a few round trips, unless many are left to copy.
-async fn await_history(node: &Node, topic: &TopicName) -> Result<(), ApiError> {
+pub(super) async fn await_history(node: &Node, topic: &TopicName) -> Result<(), ApiError> {
     let deadline = Instant::now() + HISTORY_WAIT_MAX;
     while node.registry.executor().would_replay_miss_chapters(topic) {
         if Instant::now() >= deadline {

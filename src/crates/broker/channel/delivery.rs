@@ -579,6 +579,11 @@ impl Filling<'_> {
             turn: Turn::Has,
             ..PendingMessage::new(log_id, record)
         };
+        if channel.is_ordered() && record.position < cursor.new_from && channel.has_replayed(record)
+        {
+            self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
+            return channel.pending.updates.finish_one(&pending);
+        }
         if channel.is_ordered() && channel.must_wait(&pending, record, self.key_check) {
             self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
             return channel

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use grapevine_storage::{Disk, LogId, Record};
 
 use super::Channel;
-use crate::clock::Now;
+use crate::clock::{Now, Stamp};
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_check::KeyCheck;
 use crate::key_queues::{KeyQueues, UNKNOWN_KEY, UNREADABLE_KEY};
@@ -28,6 +28,8 @@ pub(super) struct Order {
     is_held_up: bool,
     /// The slots of the messages whose keys have yet to be read.
     unknown: Vec<Slot>,
+    /// The message that a replay has read last.
+    last_replayed: Option<Stamp>,
 }
 
 impl Order {
@@ -59,8 +61,15 @@ impl Channel {
         self.rules = rules;
         self.pending.set_ordered(is_ordered);
         let limits = settings.order.clone();
-        self.order = is_ordered
-            .then(|| Box::new(Order { limits, counted: 0, is_held_up, unknown: Vec::new() }));
+        self.order = is_ordered.then(|| {
+            Box::new(Order {
+                limits,
+                counted: 0,
+                is_held_up,
+                unknown: Vec::new(),
+                last_replayed: None,
+            })
+        });
         self.count_behind();
     }
 
@@ -161,6 +170,23 @@ impl Channel {
         }
         pending.log_id.is_compacted()
             || self.pending.key_queues().is_some_and(|key_queues| key_queues.is_busy(pending.key))
+    }
+
+    /// Whether a replay has just read another copy of a message. Release 0.2.0 retains the originals
+    /// of what it exports, and so does a node that lacks the space to copy their whole file.
+    #[inline(never)]
+    pub(super) fn has_replayed(&mut self, record: &Record<'_>) -> bool {
+        let stamp = Some(Stamp::of(record));
+        self.order
+            .as_mut()
+            .is_some_and(|it| std::mem::replace(&mut it.last_replayed, stamp) == stamp)
+    }
+
+    /// Lets a new replay begin with any message.
+    pub(crate) fn forget_last_replayed(&mut self) {
+        if let Some(order) = &mut self.order {
+            order.last_replayed = None;
+        }
     }
 
     /// Puts a message into its key queue. `is_new` says that it is neither deferred nor replayed.

@@ -122,7 +122,9 @@ impl<D: Disk> Topic<D> {
             .get(LogId::COMPACTED)
             .map(|compacted| compacted.records.end())
             .unwrap_or_default();
-        frame.topic = SavedTopic { is_paused: self.is_paused, high_watermark, compacted_end };
+        let exported_end = self.logs.own.exported_end();
+        frame.topic =
+            SavedTopic { is_paused: self.is_paused, high_watermark, compacted_end, exported_end };
         if is_changed {
             self.unsaved.saved(high_watermark);
         }

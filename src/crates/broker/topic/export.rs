@@ -70,19 +70,14 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Plans the next chapter. One with unread messages ends after `bytes_max`, unless the topic
-    /// retains them and `may_copy_files`. Returns `None` if nothing is left, or if consumers must
+    /// retains them and their file has at most `file_bytes_max`. Returns `None` if nothing is left, or if consumers must
     /// answer first. Unless deliveries are suspended, it has only finished messages.
-    pub fn plan_export(
-        &mut self,
-        bytes_max: u64,
-        may_copy_files: bool,
-        now: Now,
-    ) -> Option<Export> {
-        let file = self.next_retained_file(now).filter(|_| may_copy_files);
+    pub fn plan_export(&mut self, bytes_max: u64, file_bytes_max: u64, now: Now) -> Option<Export> {
+        let file = self.next_retained_file(file_bytes_max, now);
         let messages = if self.is_exiting {
             return None;
         } else if !self.is_exporting() {
-            retained(file.filter(|file| file.end <= self.floor(LogId::OWN))?)
+            retained(file.filter(|file| file.end <= self.durable_floor())?)
         } else if self.export_waits_for_answers() {
             return None;
         } else if let Some(file) = file {
@@ -122,7 +117,7 @@ impl<D: Disk> Topic<D> {
             }
         }
         // With `in_order` all that wait go together, or the rest could pass them.
-        let has_any = self.floor(LogId::OWN) < file.end;
+        let has_any = self.durable_floor() < file.end;
         let last = self.waiting_unreplicated().map(|it| it.position).max();
         let end = last.filter(|_| is_ordered && has_any).map(|last| self.end_of_own_file(last));
         retained(file.start..end.unwrap_or_default().max(file.end))
@@ -133,17 +128,25 @@ impl<D: Disk> Topic<D> {
         if !self.retains_in_chapters() || self.durable_channels().next().is_none() {
             return None;
         }
-        let first = self.retained_from(LogId::OWN, self.floor(LogId::OWN), now);
+        let first = self.retained_from(LogId::OWN, self.durable_floor(), now);
         let own = &self.logs.own;
         let range = first.max(own.replay_start())..own.high_watermark;
         (own.retention.from.is_some() && !range.is_empty()).then_some(range)
     }
 
-    /// Those of them that are in the oldest file. Only whole files can be removed, and a restart
-    /// would copy the rest of a file again.
-    fn next_retained_file(&mut self, now: Now) -> Option<Range<Position>> {
+    /// Those of them that are in the oldest file, unless they have more than `bytes_max`.
+    fn next_retained_file(&mut self, bytes_max: u64, now: Now) -> Option<Range<Position>> {
         let first = self.retained_range(now)?.start;
-        Some(first..self.end_of_own_file(first))
+        let end = self.end_of_own_file(first);
+        (end.offset - first.offset <= bytes_max).then_some(first..end)
+    }
+
+    /// The position in the own log below which the durable channels have finished every message.
+    fn durable_floor(&self) -> Position {
+        self.durable_channels().fold(self.logs.own.high_watermark, |floor, channel| {
+            let next = channel.cursors().get(LogId::OWN).map_or(floor, |it| it.next.min(floor));
+            channel.floor(LogId::OWN, next)
+        })
     }
 
     /// Where the released records end in the file of the own log that has `position`.
@@ -154,14 +157,15 @@ impl<D: Disk> Topic<D> {
     }
 
     /// The number of finished messages that an export would move, because the topic retains them.
-    pub fn retained_to_export(&mut self, now: Now) -> u64 {
-        let Some(range) = self.retained_range(now) else { return 0 };
-        self.floor(LogId::OWN).min(range.end).seq.saturating_sub(range.start.seq)
+    pub fn retained_to_export(&mut self, file_bytes_max: u64, now: Now) -> u64 {
+        let Some(file) = self.next_retained_file(file_bytes_max, now) else { return 0 };
+        self.durable_floor().seq.saturating_sub(file.start.seq)
     }
 
     /// Whether those fill the oldest file, so that deliveries may go on during its export.
-    pub fn has_finished_file(&mut self, now: Now) -> bool {
-        self.next_retained_file(now).is_some_and(|file| file.end <= self.floor(LogId::OWN))
+    pub fn has_finished_file(&mut self, file_bytes_max: u64, now: Now) -> bool {
+        let file = self.next_retained_file(file_bytes_max, now);
+        file.is_some_and(|file| file.end <= self.durable_floor())
     }
 
     /// Reads the next messages of an export into `batch`. Returns whether there are more.
@@ -202,7 +206,7 @@ impl<D: Disk> Topic<D> {
             }
             Messages::Retained(copy) => {
                 let Range { start, end } = *copy.range();
-                let floor = self.floor(LogId::OWN);
+                let floor = self.durable_floor();
                 let is_kept = self.logs.own.retention.from.is_some_and(|it| it.min(floor) <= start);
                 let is_behind = |channel: &Channel| {
                     let cursor = channel.cursors().get(LogId::OWN);
@@ -266,6 +270,15 @@ impl<D: Disk> Topic<D> {
                 }
             }
         }
+        if !self.retains_in_chapters() {
+            // A retention that is set later must not keep the originals besides their copies.
+            let waiting = self.waiting_unreplicated().filter(|it| it.log_id == LogId::OWN);
+            let cursors = self.durable_channels().filter_map(|it| it.cursors().get(LogId::OWN));
+            let left = waiting.map(|it| it.position).chain(cursors.map(|it| it.next));
+            let end = left.fold(self.logs.own.high_watermark, Position::min);
+            self.logs.own.end_retention_of_exported(end);
+        }
+        self.unsaved.chapters_changed();
         if let Some(name) = chapter {
             let id = self.next_log_id(Purpose::Publishes);
             self.chapters

@@ -191,6 +191,11 @@ impl<D: Disk> TopicLog<D> {
         self.allow_removal_up_to(end);
     }
 
+    /// Where those records end, while a file has any of them.
+    pub(crate) fn exported_end(&self) -> Option<Position> {
+        Some(self.retention.exported).filter(|end| *end > self.records.start())
+    }
+
     /// The first record that a replay gets from this log.
     pub(crate) fn replay_start(&self) -> Position {
         self.records.start().max(self.retention.exported)

@@ -218,6 +218,7 @@ impl<D: Disk> Topic<D> {
                 channel.report_finished(id, 0, if seek.drops { step.to.seq } else { 0 });
             }
             channel.keep_pending(|pending| seek.keeps(pending, steps.get(&pending.log_id)), wakes);
+            channel.forget_last_replayed();
             channel.expire(now, wakes);
             self.next_due = self.next_due.min(channel.next_due());
         }

@@ -28,6 +28,7 @@ fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
 
 fn frame(number: u64, channel: &str, entry: ChannelEntry) -> Frame {
     let topic = SavedTopic {
+        exported_end: Some(Position { seq: u64::MAX, offset: u64::MAX }),
         is_paused: false,
         high_watermark: position(99),
         compacted_end: position(number),
