@@ -91,8 +91,9 @@ const LEG_HEARTBEAT: Duration = Duration::from_secs(60);
 /// have larger messages than `-max-msg-size` allows here, and they must not be stranded.
 const ANSWER_BYTES_LIMIT_MIN: u64 = 1 << 30;
 
-/// Bytes on their way in each direction of the leg to the own node.
-const PIPE_BYTES: usize = 64 * 1024;
+/// Bytes on their way in each direction of the leg to the own node. That is room for several pulls,
+/// so that its two tasks seldom have to wake each other.
+const PIPE_BYTES: usize = 256 * 1024;
 
 /// What the clients of a gateway share.
 pub(crate) struct Gateway {

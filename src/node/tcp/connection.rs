@@ -101,7 +101,11 @@ impl Connection {
                 return Err(error);
             }
             if self.session.has_more() || self.has_input {
-                tokio::task::yield_now().await;
+                // A full pipe ends the turn of a gateway's leg. A yield would also wake another
+                // thread, which then takes the leg away from the cache of its client's task.
+                if !matches!(self.transport, Transport::Pipe(_)) {
+                    tokio::task::yield_now().await;
+                }
                 if !self.has_input {
                     self.read_what_is_there().await?;
                 }
