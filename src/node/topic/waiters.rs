@@ -1,7 +1,8 @@
 //! Lets the publishers of one chapter wait for its syncs and for its replicas.
 
 use grapevine_executor::{Acknowledged, Waiters};
-use tokio::sync::watch;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::topic::GroupSync;
@@ -10,7 +11,8 @@ use crate::topic::GroupSync;
 #[derive(Default)]
 pub struct ChapterWaiters {
     group_sync: GroupSync,
-    acknowledged: watch::Sender<Acknowledged>,
+    acknowledged: Mutex<Acknowledged>,
+    changed: Notify,
 }
 
 impl ChapterWaiters {
@@ -22,18 +24,26 @@ impl ChapterWaiters {
     /// Waits until the number of nodes that have all records below `end` is known, or until
     /// `deadline`.
     pub(crate) async fn wait_for_replicas(&self, end: u64, deadline: Instant) {
-        let mut acknowledged = self.acknowledged.subscribe();
-        let known = acknowledged.wait_for(|it| it.replica_count(end).is_some());
+        let known = async {
+            loop {
+                let changed = self.changed.notified();
+                if self.acknowledged(end).is_some() {
+                    return;
+                }
+                changed.await;
+            }
+        };
         drop(timeout_at(deadline, known).await);
     }
 }
 
 impl Waiters for ChapterWaiters {
     fn update(&self, change: impl FnOnce(&mut Acknowledged)) {
-        self.acknowledged.send_modify(change);
+        change(&mut self.acknowledged.lock());
+        self.changed.notify_waiters();
     }
 
     fn acknowledged(&self, end: u64) -> Option<usize> {
-        self.acknowledged.borrow().replica_count(end)
+        self.acknowledged.lock().replica_count(end)
     }
 }

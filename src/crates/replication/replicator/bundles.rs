@@ -81,6 +81,12 @@ impl Replicator {
     pub fn poll(&mut self) -> Option<Output> {
         while let Some(next) = self.outputs.ready_mut().pop_front() {
             match next {
+                // No other frame could join this one.
+                Output::Send { .. }
+                    if self.bundles.is_empty() && self.outputs.ready().is_empty() =>
+                {
+                    return Some(next);
+                }
                 Output::Send { to, frame } if self.has_revision(to, BUNDLE_REVISION) => {
                     if let Some(full) = self.bundles.add(to, frame) {
                         return Some(full);
