@@ -2,8 +2,8 @@
 //!
 //! A draining node exports so that it needs no consumers to leave. Any node does so for a topic
 //! whose replication factor was raised from 1, because only chapters get replicas. Consumers that
-//! are about to finish a topic are left to do so. Messages that a retention keeps are
-//! exported once they are finished, so that they can move with the rest of their topic.
+//! are about to finish a topic are left to do so. Messages that a retention keeps are exported
+//! once they are finished, so that they can move with the rest of their topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

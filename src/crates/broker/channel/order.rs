@@ -172,8 +172,8 @@ impl Channel {
             || self.pending.key_queues().is_some_and(|key_queues| key_queues.is_busy(pending.key))
     }
 
-    /// Whether a replay has just read another copy of a message. Release 0.2.0 retains the originals
-    /// of what it exports, and so does a node that lacks the space to copy their whole file.
+    /// Whether a replay has just read another copy of a message. Release 0.2.0 retains the
+    /// originals of what it exports, and so does a node that lacks the space to copy their file.
     #[inline(never)]
     pub(super) fn has_replayed(&mut self, record: &Record<'_>) -> bool {
         let stamp = Some(Stamp::of(record));

@@ -70,8 +70,9 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Plans the next chapter. One with unread messages ends after `bytes_max`, unless the topic
-    /// retains them and their file has at most `file_bytes_max`. Returns `None` if nothing is left, or if consumers must
-    /// answer first. Unless deliveries are suspended, it has only finished messages.
+    /// retains them and their file has at most `file_bytes_max`. Unless deliveries are suspended,
+    /// it has only finished messages. Returns `None` if nothing is left, or if consumers must
+    /// answer first.
     pub fn plan_export(&mut self, bytes_max: u64, file_bytes_max: u64, now: Now) -> Option<Export> {
         let file = self.next_retained_file(file_bytes_max, now);
         let messages = if self.is_exiting {
