@@ -37,6 +37,10 @@ pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Q
 /// Waits until a replay would get all retained messages of this node. After a start or a
 /// handover, that takes a few round trips, unless many are left to copy.
 pub(super) async fn await_history(node: &Node, topic: &TopicName) -> Result<(), ApiError> {
+    // Other nodes have taken its replicated messages over, and their replay must not wait for it.
+    if node.registry.has_stepped_down() {
+        return Err(ApiError::unavailable("DISK_HANGS"));
+    }
     let deadline = Instant::now() + HISTORY_WAIT_MAX;
     while node.registry.executor().would_replay_miss_chapters(topic) {
         if Instant::now() >= deadline {
