@@ -2,8 +2,8 @@
 //!
 //! Only this module changes a channel. This file handles the answers of consumers and the timeouts.
 //! `delivery` delivers messages, `logs` follows the topic's logs, `saved` writes and reads the
-//! channel's state in the journal, `repair` handles damaged records, and `order` has what
-//! `in_order` adds.
+//! channel's state in the journal, `repair` handles damaged records, `merge` reads several logs by
+//! id, and `order` has what `in_order` adds.
 //!
 //! Messages in flight live here, and not in the connection. A connection's turn takes one lock
 //! either way. But the channel's table makes `/channel/empty`, timeouts and "client does not own
@@ -11,6 +11,7 @@
 
 mod delivery;
 mod logs;
+mod merge;
 mod order;
 mod repair;
 mod saved;
@@ -76,6 +77,8 @@ pub struct Channel {
     inactive: BTreeMap<LogId, InactiveCursor>,
     /// Compacted messages, which a replay may also meet at their old positions.
     compacted_ids: BTreeSet<CompactedId>,
+    /// The message that was read last while the logs were merged.
+    last_merged: Option<Stamp>,
     /// Whether the last pull began with messages that had never been delivered.
     is_turn_of_new: bool,
     rules: Rules,
@@ -105,6 +108,7 @@ impl Channel {
             pending: PendingMessages::default(),
             inactive: BTreeMap::new(),
             compacted_ids: BTreeSet::new(),
+            last_merged: None,
             is_turn_of_new: false,
             rules: Rules::default(),
             order: None,

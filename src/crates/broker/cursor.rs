@@ -319,6 +319,11 @@ impl ChannelCursors {
     pub(crate) fn unread(&self) -> Waiting {
         self.own.unread().and(self.waiting)
     }
+
+    /// Whether a replay has unread messages.
+    pub(crate) fn has_replay(&self) -> bool {
+        self.unread().messages() < self.depth()
+    }
 }
 
 /// The jumps ahead of a channel, ascending, and how many messages they skip.

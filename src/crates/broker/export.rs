@@ -8,8 +8,8 @@
 //! a channel, those that a channel has not read, and the topic's backlog. So the names of the
 //! chapters are in the order of their messages, as a failover expects.
 //!
-//! With a retention, finished messages must move too. The own log is then copied file by file, each
-//! record once, so that a replay gets no message twice.
+//! With a retention, finished messages must move too. The own log is then copied file by file, or in
+//! smaller parts if space is short. Each record is copied once, so a replay gets no message twice.
 
 use std::collections::BTreeMap;
 use std::io;

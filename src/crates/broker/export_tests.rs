@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, ChapterName, Disk as _, Log, LogOptions, MemoryDisk, Mode, TopicFiles,
+    Batch, CacheBudget, ChapterName, Disk as _, Log, LogOptions, MemoryDisk, Mode, Ranges,
+    TopicFiles,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -143,8 +144,7 @@ impl History {
             now,
             is_ordered,
             is_retained,
-            // Without room for whole files, only an ordered channel tells copies from originals.
-            file_bytes_max: if seed % 8 == 2 { 0 } else { u64::MAX },
+            file_bytes_max: [u64::MAX, 300, 0][seed as usize % 3],
             topic: topic(is_ordered, is_retained, settings(), now),
             ids: IdSource::new(1, 0),
             published: 0,
@@ -267,6 +267,10 @@ impl History {
 
     /// Exports one chapter while consumers go on. Returns whether there was anything to export.
     fn export(&mut self) -> bool {
+        self.export_beside(Self::consume)
+    }
+
+    fn export_beside(&mut self, meanwhile: fn(&mut Self)) -> bool {
         self.topic.lock().set_exporting(true, self.now, &mut Wakes::default());
         let Some(mut export) = self.topic.lock().plan_export(700, self.file_bytes_max, self.now)
         else {
@@ -279,7 +283,7 @@ impl History {
             let mut batch = Batch::new();
             has_more = self.topic.lock().read_export(&mut export, &mut batch).unwrap();
             log.append(&mut batch, 0, 0, 0).unwrap();
-            self.consume();
+            meanwhile(self);
         }
         assert!(export.has_advanced());
         let mut core = self.topic.lock();
@@ -308,6 +312,21 @@ impl History {
         for channel in &stats.channels {
             let owed = self.owed.keys().filter(|(name, _)| **name == *channel.name).count();
             assert_eq!(channel.unfinished() + stats.depth, owed as u64, "in {}", channel.name);
+        }
+        self.deliver_all();
+    }
+
+    /// Replays all messages. The channel checks for repeats and for the order, except of deferred
+    /// messages.
+    fn replay(&mut self) {
+        let mut core = self.topic.lock();
+        let mut seek = Seek::new(Target::Oldest, false);
+        while !core.search(&mut seek, self.now).unwrap() {}
+        core.seek("a", &seek, self.now, &mut Wakes::default()).unwrap();
+        drop(core);
+        for number in 0..self.published {
+            let is_deferred = self.deferred.contains(&number);
+            self.owed.insert(("a", number), Owed { attempts: 0, not_before: 0, is_deferred });
         }
         self.deliver_all();
     }
@@ -355,27 +374,54 @@ fn a_replay_gets_each_retained_message_once_however_far_the_export_has_got() {
             return;
         }
         history.live(600);
-        while !history.in_flight.is_empty() {
+        let chapters = history.rng.random_range(1..50);
+        while history.chapters.len() < chapters
+            && (history.export() || !history.in_flight.is_empty())
+        {
             history.answer(true);
         }
-        let chapters = history.rng.random_range(1..50);
-        while history.chapters.len() < chapters && history.export() {}
         history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
         history.add_chapters();
         history.finish_all();
-
-        // The channel checks for repeats and for the order, except of deferred messages.
-        let mut core = history.topic.lock();
-        let mut seek = Seek::new(Target::Oldest, false);
-        while !core.search(&mut seek, history.now).unwrap() {}
-        core.seek("a", &seek, history.now, &mut Wakes::default()).unwrap();
-        drop(core);
-        for number in 0..history.published {
-            let is_deferred = history.deferred.contains(&number);
-            history.owed.insert(("a", number), Owed { attempts: 0, not_before: 0, is_deferred });
-        }
-        history.deliver_all();
+        history.replay();
     });
+}
+
+#[test]
+fn a_node_without_room_for_a_whole_file_leaves_no_original_of_what_it_exports() {
+    for seed in [7, 11, 19, 23] {
+        let mut history = History::new(seed);
+        history.live(600);
+        history.set_paused(false);
+        while !history.in_flight.is_empty() {
+            history.answer(true);
+        }
+        history.publish();
+        while history.export_beside(|_| {}) {}
+        assert_eq!(history.topic.lock().retained_messages(), 0, "seed {seed}");
+        history.topic = topic(false, true, settings(), history.now);
+        history.add_chapters();
+        history.finish_all();
+        history.replay();
+    }
+}
+
+#[test]
+fn a_replay_gets_a_message_once_that_release_0_2_0_has_left_in_two_places() {
+    for seed in [2, 3] {
+        let mut history = History::new(seed);
+        for _ in 0..50 {
+            history.publish();
+        }
+        history.finish_all();
+        let disk = history.topic.lock().own_log().disk().snapshot();
+        let channels = CHANNELS.map(|name| (ChannelName::new(name).unwrap(), Ranges::below(50)));
+        let known = KnownChapter { channels: channels.into(), ..KnownChapter::default() };
+        let name = ChapterName { epoch: 1, writer: 1, number: 1 };
+        history.chapters.push(Written { name, disk, known });
+        history.add_chapters();
+        history.replay();
+    }
 }
 
 #[test]

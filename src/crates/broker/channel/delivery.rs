@@ -50,8 +50,8 @@ struct Filling<'a> {
     /// Whether two messages may have the same id, because they come from two nodes or one is a
     /// compacted copy of the other.
     may_have_duplicate_ids: bool,
-    /// For `in_order`: the id above which another log has an older message than the log being read.
-    until_id: u64,
+    /// While the logs are merged: the id from which on it is the turn of another log.
+    until_id: Option<u64>,
     key_check: &'a KeyCheck,
 }
 
@@ -80,7 +80,7 @@ impl Channel {
             fresh: 0,
             keeps_bodies,
             may_have_duplicate_ids: logs.has_others(),
-            until_id: u64::MAX,
+            until_id: None,
             key_check,
             consumer: &mut taker,
         };
@@ -445,7 +445,7 @@ impl Filling<'_> {
             && !channel.reads_no_further()
             && let Some((log_id, until_id)) = channel.oldest_unread(logs)
         {
-            self.until_id = until_id;
+            self.until_id = Some(until_id);
             if !self.read_log(channel, logs, log_id, 0, deliver)? {
                 break;
             }
@@ -470,7 +470,7 @@ impl Filling<'_> {
         Ok(())
     }
 
-    /// Delivers up to `count` new messages, from one log after the other.
+    /// Delivers up to `count` new messages, from one log after the other. A replay merges them.
     fn fill_new<D: Disk>(
         &mut self,
         channel: &mut Channel,
@@ -481,10 +481,24 @@ impl Filling<'_> {
         let stop_at = self.left.saturating_sub(count);
         while self.wants_more()
             && self.left > stop_at
-            && let Some(id) = channel.cursors.next_to_read()
+            && let Some(id) = self.choose_log(channel, logs)
             && self.read_log(channel, logs, id, stop_at, deliver)?
         {}
         Ok(())
+    }
+
+    fn choose_log<D: Disk>(
+        &mut self,
+        channel: &mut Channel,
+        logs: &mut TopicLogs<D>,
+    ) -> Option<LogId> {
+        self.until_id = None;
+        if !logs.has_others() || !channel.cursors.has_replay() {
+            return channel.cursors.next_to_read();
+        }
+        let (log_id, until_id) = channel.oldest_unread(logs)?;
+        self.until_id = Some(until_id);
+        Some(log_id)
     }
 
     /// As [`read`](Self::read). Returns whether the cursor has moved, or waits for a repair.
@@ -526,8 +540,11 @@ impl Filling<'_> {
         let from = cursor.next;
         let mut has_stopped_early = false;
         let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
-            if channel.is_ordered() && cursor.next > from && !id.is_compacted() {
-                has_stopped_early = record.id > self.until_id || channel.reads_no_further();
+            if let Some(until_id) = self.until_id
+                && cursor.next > from
+                && !id.is_compacted()
+            {
+                has_stopped_early = record.id >= until_id || channel.reads_no_further();
                 if has_stopped_early {
                     mutant!(DropsOnKeyQueueOverflow, cursor.next = record.next);
                     return ControlFlow::Break(());
@@ -562,7 +579,12 @@ impl Filling<'_> {
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
         cursor.next = record.next;
-        if channel.skips(log_id, cursor, record, self.now) {
+        let is_copy = self.until_id.is_some() && channel.has_replayed(cursor, record);
+        if is_copy {
+            cursor.prior_attempts.remove(&record.position.seq);
+            channel.pending.updates.finish(log_id, record.position.seq, record.next.seq);
+        }
+        if is_copy || channel.skips(log_id, cursor, record, self.now) {
             // Its bytes count, so that a pull ends even if it skips many records.
             self.bytes_left = self
                 .bytes_left
@@ -579,11 +601,6 @@ impl Filling<'_> {
             turn: Turn::Has,
             ..PendingMessage::new(log_id, record)
         };
-        if channel.is_ordered() && record.position < cursor.new_from && channel.has_replayed(record)
-        {
-            self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
-            return channel.pending.updates.finish_one(&pending);
-        }
         if channel.is_ordered() && channel.must_wait(&pending, record, self.key_check) {
             self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
             return channel

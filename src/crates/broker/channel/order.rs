@@ -6,13 +6,12 @@ use std::sync::atomic::Ordering;
 use grapevine_storage::{Disk, LogId, Record};
 
 use super::Channel;
-use crate::clock::{Now, Stamp};
+use crate::clock::Now;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_check::KeyCheck;
 use crate::key_queues::{KeyQueues, UNKNOWN_KEY, UNREADABLE_KEY};
 use crate::limits::{Cut, Waiting};
 use crate::pending_messages::Slot;
-use crate::topic::gauge::first_at;
 use crate::topic_log::TopicLogs;
 use crate::{OrderLimits, Rules, Settings, Wakes};
 
@@ -28,8 +27,6 @@ pub(super) struct Order {
     is_held_up: bool,
     /// The slots of the messages whose keys have yet to be read.
     unknown: Vec<Slot>,
-    /// The message that a replay has read last.
-    last_replayed: Option<Stamp>,
 }
 
 impl Order {
@@ -61,15 +58,8 @@ impl Channel {
         self.rules = rules;
         self.pending.set_ordered(is_ordered);
         let limits = settings.order.clone();
-        self.order = is_ordered.then(|| {
-            Box::new(Order {
-                limits,
-                counted: 0,
-                is_held_up,
-                unknown: Vec::new(),
-                last_replayed: None,
-            })
-        });
+        self.order = is_ordered
+            .then(|| Box::new(Order { limits, counted: 0, is_held_up, unknown: Vec::new() }));
         self.count_behind();
     }
 
@@ -172,23 +162,6 @@ impl Channel {
             || self.pending.key_queues().is_some_and(|key_queues| key_queues.is_busy(pending.key))
     }
 
-    /// Whether a replay has just read another copy of a message. Release 0.2.0 retains the
-    /// originals of what it exports, and so does a node that lacks the space to copy their file.
-    #[inline(never)]
-    pub(super) fn has_replayed(&mut self, record: &Record<'_>) -> bool {
-        let stamp = Some(Stamp::of(record));
-        self.order
-            .as_mut()
-            .is_some_and(|it| std::mem::replace(&mut it.last_replayed, stamp) == stamp)
-    }
-
-    /// Lets a new replay begin with any message.
-    pub(crate) fn forget_last_replayed(&mut self) {
-        if let Some(order) = &mut self.order {
-            order.last_replayed = None;
-        }
-    }
-
     /// Puts a message into its key queue. `is_new` says that it is neither deferred nor replayed.
     #[inline(never)]
     pub(super) fn pass(&mut self, pending: PendingMessage, is_new: bool) {
@@ -216,21 +189,6 @@ impl Channel {
         self.cursors.readable().find(|log_id| log_id.is_compacted())
     }
 
-    /// The log with the oldest unread message, and the id above which another log has an older one.
-    pub(super) fn oldest_unread<D: Disk>(
-        &mut self,
-        logs: &mut TopicLogs<D>,
-    ) -> Option<(LogId, u64)> {
-        if self.cursors.readable().nth(1).is_none() {
-            return Some((self.cursors.first_readable()?, u64::MAX));
-        }
-        let readable = Vec::from_iter(self.cursors.readable()).into_iter();
-        let mut firsts =
-            Vec::from_iter(readable.filter_map(|id| Some((self.first_unread_id(logs, id)?, id))));
-        firsts.sort_unstable();
-        Some((firsts.first()?.1, firsts.get(1).map_or(u64::MAX, |(message, _)| *message)))
-    }
-
     /// The id of the oldest unread message, if a queued one could overtake it. After a failover the
     /// channel may have got further in one log than in another that has older messages.
     pub(super) fn oldest_unread_id<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> u64 {
@@ -241,13 +199,6 @@ impl Channel {
         }
         let readable = Vec::from_iter(self.cursors.readable()).into_iter();
         readable.filter_map(|log_id| self.first_unread_id(logs, log_id)).min().unwrap_or(u64::MAX)
-    }
-
-    /// The id of the first unread message of a log; 0 if that cannot be read.
-    fn first_unread_id<D: Disk>(&mut self, logs: &mut TopicLogs<D>, log_id: LogId) -> Option<u64> {
-        let log = &mut logs.get_mut(log_id)?.records;
-        let first = self.cursors.change(log_id, |it| first_at(log, it.next, &mut it.oldest))?;
-        Some(first.map_or(0, |stamp| stamp.id))
     }
 
     /// Reads the keys of some of the messages that were restored from the journal, which stores no

@@ -69,20 +69,22 @@ impl<D: Disk> Topic<D> {
         ordered.any(|it| it.has_in_flight(LogId::OWN) || it.has_in_flight(LogId::COMPACTED))
     }
 
-    /// Plans the next chapter. One with unread messages ends after `bytes_max`, unless the topic
-    /// retains them and their file has at most `file_bytes_max`. Unless deliveries are suspended,
-    /// it has only finished messages. Returns `None` if nothing is left, or if consumers must
-    /// answer first.
+    /// Plans the next chapter. It ends after `bytes_max`, unless the topic retains its messages and
+    /// their file has at most `file_bytes_max`. Unless deliveries are suspended, it is such a file
+    /// with only finished messages. Returns `None` if nothing is left, or if consumers must answer
+    /// first.
     pub fn plan_export(&mut self, bytes_max: u64, file_bytes_max: u64, now: Now) -> Option<Export> {
-        let file = self.next_retained_file(file_bytes_max, now);
         let messages = if self.is_exiting {
             return None;
         } else if !self.is_exporting() {
-            retained(file.filter(|file| file.end <= self.durable_floor())?)
+            let file = self.next_retained_file(file_bytes_max, now);
+            let finished = file.filter(|file| file.end <= self.durable_floor())?;
+            Messages::Retained(RangeCopy::new(finished, u64::MAX, u64::MAX))
         } else if self.export_waits_for_answers() {
             return None;
-        } else if let Some(file) = file {
-            self.plan_retained(file)
+        } else if let Some(file) = self.next_retained_file(u64::MAX, now) {
+            let fits = file.end.offset - file.start.offset <= file_bytes_max;
+            self.plan_retained(file, if fits { file_bytes_max } else { bytes_max })
         } else {
             self.plan_unfinished(bytes_max)?
         };
@@ -107,21 +109,28 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Plans the copy of a file of the own log, unless older messages must go first.
-    fn plan_retained(&self, file: Range<Position>) -> Messages {
+    /// Plans the copy of a file of the own log, or of its first `bytes_max`, unless other messages
+    /// must go first.
+    fn plan_retained(&self, file: Range<Position>, bytes_max: u64) -> Messages {
         let is_ordered = self.is_ordered();
-        let is_older = |it: &PendingMessage| it.log_id != LogId::OWN || it.position < file.start;
-        if self.waiting_unreplicated().any(is_older) {
-            let waiting = self.waiting_unreplicated().filter(|it| is_ordered || is_older(it));
+        let beyond = file.end.offset.min(file.start.offset.saturating_add(bytes_max));
+        // With `in_order` all that wait go together, or the rest could pass them.
+        let has_any = self.durable_floor().offset < beyond;
+        let last = self.waiting_unreplicated().map(|it| it.position).max();
+        let last = last.filter(|_| is_ordered && has_any);
+        let goes_first = |it: &PendingMessage| {
+            it.log_id != LogId::OWN
+                || it.position < file.start
+                || last.is_some() && it.position.offset - file.start.offset >= bytes_max
+        };
+        if self.waiting_unreplicated().any(goes_first) {
+            let waiting = self.waiting_unreplicated().filter(|it| is_ordered || goes_first(it));
             if let Some(copy) = PendingCopy::of(waiting, is_ordered) {
                 return Messages::Pending(copy);
             }
         }
-        // With `in_order` all that wait go together, or the rest could pass them.
-        let has_any = self.durable_floor() < file.end;
-        let last = self.waiting_unreplicated().map(|it| it.position).max();
-        let end = last.filter(|_| is_ordered && has_any).map(|last| self.end_of_own_file(last));
-        retained(file.start..end.unwrap_or_default().max(file.end))
+        let end = last.map(|last| self.end_of_own_file(last)).unwrap_or_default().max(file.end);
+        Messages::Retained(RangeCopy::new(file.start..end, bytes_max, u64::MAX))
     }
 
     /// The released records of the own log that a retention keeps, and that no chapter has yet.
@@ -271,8 +280,8 @@ impl<D: Disk> Topic<D> {
                 }
             }
         }
-        if !self.retains_in_chapters() {
-            // A retention that is set later must not keep the originals besides their copies.
+        if !self.retains_in_chapters() || self.is_disk_full {
+            // A retention that applies later must not keep the originals besides their copies.
             let waiting = self.waiting_unreplicated().filter(|it| it.log_id == LogId::OWN);
             let cursors = self.durable_channels().filter_map(|it| it.cursors().get(LogId::OWN));
             let left = waiting.map(|it| it.position).chain(cursors.map(|it| it.next));
@@ -287,8 +296,4 @@ impl<D: Disk> Topic<D> {
             self.await_chapter(name);
         }
     }
-}
-
-fn retained(range: Range<Position>) -> Messages {
-    Messages::Retained(RangeCopy::new(range, u64::MAX, u64::MAX))
 }
