@@ -4,6 +4,7 @@ mod consumers;
 mod moves;
 mod publishers;
 mod retention;
+mod retries;
 mod sickness;
 
 use std::time::Duration;

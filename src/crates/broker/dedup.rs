@@ -17,6 +17,7 @@
 mod files;
 mod late;
 mod originals;
+mod retries;
 mod transfer;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -24,13 +25,15 @@ use std::io;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use grapevine_protocol::ChannelName;
 use grapevine_storage::{Batch, ChapterName, Disk, Log, Position};
 use rustc_hash::FxHashSet;
 
 use self::files::UnsavedIds;
-use self::late::StoredMeanwhile;
-pub use self::late::{LateRepeat, Retries, Retry};
+use self::late::Arrivals;
+pub use self::late::LateRepeat;
 use self::originals::Index;
+use self::retries::StoredMeanwhile;
 pub use self::transfer::{IdSet, RecordIds};
 
 use crate::{KeyExtractor, Now};
@@ -78,8 +81,9 @@ pub(crate) struct Dedup {
     ends: BTreeMap<Source, u64>,
     /// Only chapters in which a repeat has searched for its original have an index.
     indexes: BTreeMap<ChapterName, Index>,
-    /// Only a home that has gone on without a node has this.
-    meanwhile: Option<StoredMeanwhile>,
+    meanwhile: StoredMeanwhile,
+    /// `None` while no message can come late.
+    arrivals: Option<Arrivals>,
 }
 
 #[derive(Debug)]
@@ -140,42 +144,8 @@ impl Dedup {
     pub(crate) fn forget(&mut self, log_ends: Option<BTreeMap<Source, Position>>) {
         self.files = log_ends.map(UnsavedIds::starting_at);
         self.sets = VecDeque::new();
-        if let Some(meanwhile) = &mut self.meanwhile {
-            meanwhile.clear();
-        }
+        self.meanwhile.clear();
         self.is_cut = false;
-    }
-
-    /// Begins or ends to look for [late repeats](LateRepeat). A node that does not store yet notes
-    /// what arrives too: it may learn only afterwards that it is a home which misses a node.
-    ///
-    /// Returns the retries that a home has stored, when it ceases to be the home.
-    pub(crate) fn set_expects_late(
-        &mut self,
-        expects_late: bool,
-        stores: bool,
-        is_ordered: bool,
-    ) -> Vec<Retry> {
-        let is_watching = expects_late || !stores;
-        self.meanwhile = is_watching.then(|| self.meanwhile.take().unwrap_or_default());
-        let Some(meanwhile) = &mut self.meanwhile else { return Vec::new() };
-        meanwhile.set_ordered(is_ordered);
-        if expects_late { Vec::new() } else { meanwhile.take_retries() }
-    }
-
-    /// Whether a late message may give way to anything.
-    pub(crate) fn has_retries(&self) -> bool {
-        self.meanwhile.as_ref().is_some_and(StoredMeanwhile::has_retries)
-    }
-
-    pub(crate) fn inherit_retries(&mut self, retries: &[Retry]) {
-        if let Some(meanwhile) = &mut self.meanwhile {
-            meanwhile.inherit(retries, self.cleared_at);
-        }
-    }
-
-    pub(crate) fn take_late_repeats(&mut self) -> Vec<Vec<LateRepeat>> {
-        self.meanwhile.as_mut().map(StoredMeanwhile::take_found).unwrap_or_default()
     }
 
     pub(crate) const fn set_cleared_at(&mut self, wall: i64) {
@@ -231,6 +201,7 @@ impl Dedup {
         while self.sets.pop_front_if(is_old).is_some() {
             self.is_cut = false;
         }
+        self.meanwhile.expire(now.wall.saturating_sub(self.window), self.ids_max);
     }
 
     fn remember(&mut self, id: u128, at: i64) {
@@ -277,20 +248,34 @@ impl Dedup {
         }
     }
 
-    /// Remembers the ids of a batch that was just appended to a log, at `first_seq`.
-    pub(crate) fn note_stored(&mut self, source: Source, first_seq: u64, batch: &Batch, now: Now) {
+    /// Remembers the ids of a batch that was just appended to a log, at `first_seq`. `channels`
+    /// returns the durable channels that get it.
+    pub(crate) fn note_stored(
+        &mut self,
+        source: Source,
+        first_seq: u64,
+        batch: &Batch,
+        channels: impl FnOnce() -> Vec<ChannelName>,
+        now: Now,
+    ) {
         self.repeats += batch.repeats().len() as u64;
-        for message in batch.messages() {
-            if let Some(id) = message.keys.id {
-                let seq = first_seq + message.index as u64;
-                self.remember(id, mono(now));
-                let key = message.keys.key;
-                let record = RecordId { seq, message_id: message.id, wall: now.wall, id, key };
-                self.note(source, record);
-                if let Some(meanwhile) = &mut self.meanwhile {
-                    meanwhile.note(source, record);
-                }
-            }
+        let records = || {
+            batch.messages().filter_map(|message| {
+                Some(RecordId {
+                    seq: first_seq + message.index as u64,
+                    message_id: message.id,
+                    wall: now.wall,
+                    id: message.keys.id?,
+                    key: message.keys.key,
+                })
+            })
+        };
+        for record in records() {
+            self.remember(record.id, mono(now));
+            self.note(source, record);
+        }
+        if self.meanwhile.has_room() {
+            self.meanwhile.note(source, channels(), records());
         }
     }
 
@@ -309,8 +294,8 @@ impl Dedup {
 
     /// Remembers ids that are in a log but not in the id files.
     fn recall(&mut self, source: Source, records: VecDeque<RecordId>, now: Now) {
-        if let Some((meanwhile, chapter)) = self.meanwhile.as_mut().zip(source) {
-            meanwhile.check(chapter, &records, self.window);
+        if let Some(chapter) = source {
+            self.note_arrivals(chapter, &records);
         }
         for record in records {
             self.recall_id(record.id, record.wall, now);

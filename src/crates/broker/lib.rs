@@ -84,7 +84,7 @@ pub use channel::Channel;
 pub use chapter::Role;
 pub use clock::{ClockStep, ClockSteps, Now, Stamp};
 pub use consumers::{ConsumerId, ConsumerSettings, Locality, Signal};
-pub use dedup::{DedupStats, IdSet, LateRepeat, RecordIds, Retries, Retry};
+pub use dedup::{DedupStats, IdSet, LateRepeat, RecordIds};
 pub use device::Waited;
 pub use export::Export;
 pub use gate::{Gate, Lease};

@@ -159,8 +159,6 @@ pub struct Topic<D: Disk> {
     gate: Gate,
     /// The messages that this process had stored and delivered when it last became the home.
     work_before_home: u64,
-    /// The durable channels that the topic had when its home went on without a node.
-    channels_at_failover: Option<Vec<ChannelName>>,
     is_paused: bool,
     is_exiting: bool,
     /// Since when the deliveries to durable channels are suspended for an export.
@@ -194,7 +192,6 @@ impl<D: Disk> Topic<D> {
             freed: Vec::new(),
             gate: Gate::default(),
             work_before_home: 0,
-            channels_at_failover: None,
             is_paused: false,
             is_exiting: false,
             suspended_at: None,
@@ -279,7 +276,9 @@ impl<D: Disk> Topic<D> {
             && self.keys.extractor().is_some()
         {
             let source = log.chapter.as_ref().map(|chapter| chapter.name);
-            dedup.note_stored(source, end.seq - batch.len() as u64, batch, now);
+            let durable =
+                || self.channels.keys().filter(|it| !it.is_ephemeral()).cloned().collect();
+            dedup.note_stored(source, end.seq - batch.len() as u64, batch, durable, now);
         }
         self.message_count += count;
         self.message_bytes += bytes;

@@ -57,17 +57,20 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn read_ids(self, name: &TopicName) {
         let now = self.host().now();
         let mut all = Vec::new();
+        let mut retries = Vec::new();
         let mut ends = Vec::new();
         if let Some(topic) = self.host().topic(name) {
             let mut core = topic.stored().lock();
             for IdSet { oldest, youngest, ids } in core.export_ids(now) {
                 all.push(DedupIds { oldest, youngest, ids });
             }
+            retries = core.export_retries(0, usize::MAX);
             for place in core.firsts_of_repeats() {
                 ends.extend(place.name.map(|it| (Chapter::of(name, it), place.end.seq)));
             }
         }
-        self.host().replicator().ids_read(now.mono, name, all, ends);
+        let min = self.min_replicas(name);
+        self.host().replicator().ids_read(now.mono, name, all, ends, &retries, min);
     }
 
     pub(crate) fn add_ids(self, name: &TopicName, DedupIds { oldest, youngest, ids }: DedupIds) {

@@ -70,6 +70,13 @@ impl AppliedHomes {
         self.locked.lock().busy.iter().cloned().collect()
     }
 
+    /// The topics of which this node is the home, and misses a node.
+    fn missing_nodes(&self) -> Vec<TopicName> {
+        let locked = self.locked.lock();
+        let homes = locked.changes.iter().filter(|(_, change)| change.role.is_home());
+        homes.filter(|(_, it)| it.missing_since.is_some()).map(|(name, _)| name.clone()).collect()
+    }
+
     fn gate(&self, change: Option<HomeChange>) -> Gate {
         let lease = Arc::clone(&self.lease);
         let Some(HomeChange { role, stalls, .. }) = change else { return Gate::Open(lease) };
@@ -181,11 +188,10 @@ impl<H: Host> Executor<'_, H> {
     fn apply_role(self, topic: &Arc<H::Topic>) {
         let homes = self.state().homes();
         let is_draining = self.is_draining();
-        let retries = self.host().with_topic(topic, |core, now, wakes| {
+        self.host().with_topic(topic, |core, now, wakes| {
             let change = homes.change(topic.name());
             core.set_gate(homes.gate(change), wakes);
-            let retries =
-                core.set_expects_late_messages(change.is_some_and(|it| it.expects_late_messages));
+            core.set_missing_since(change.and_then(|change| change.missing_since));
             topic.flags().set_retains_in_chapters(core.retains_in_chapters());
             let role = change.map_or(HomeRole::NoHome, |change| change.role);
             let has_action = change.is_some_and(|change| change.action != PendingAction::None);
@@ -193,15 +199,14 @@ impl<H: Host> Executor<'_, H> {
                 core.set_exporting(false, now, wakes);
             }
             self.host().home_changed(topic, role);
-            retries
         });
-        if let Some(retries) = retries {
-            self.pass_retries_on(topic.name(), &retries);
-        }
     }
 
-    /// Takes the next step of each pending action that is not done.
+    /// Takes the next step of each pending action that is not done, and passes new retries on.
     pub fn review_homes(self) {
+        for name in self.state().homes().missing_nodes() {
+            self.replicate_retries(&name);
+        }
         for name in self.state().homes().busy() {
             self.review_action(&name);
         }

@@ -71,9 +71,7 @@ impl<H: Host> Executor<'_, H> {
             }
             Output::ReadIds(topic) => self.read_ids(&topic),
             Output::AddIds { topic, ids } => self.add_ids(&topic, ids),
-            Output::AddRetries { topic, channels, records } => {
-                self.inherit_retries(&topic, &channels, &records);
-            }
+            Output::AddRetries { topic, retries } => self.add_retries(&topic, &retries),
             Output::SaveIds(topic) => self.save_ids(&topic),
             Output::ForgetIds(topic) => self.forget_ids(&topic),
             Output::CheckDisk => self.check_disk(),

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{DamagedSpan, Fingerprint, Position, PriorAttempts, Ranges, Span};
+use grapevine_storage::{DamagedSpan, Fingerprint, Position, PriorAttempts, Ranges, Retries, Span};
 
 use crate::chapter::{Chapter, ChapterState};
 use crate::cluster_settings::Subject;
 use crate::home_role::{HomeChange, HomeProgress};
-use crate::replicator::home::{DedupIds, StoredRecord};
+use crate::replicator::home::DedupIds;
 use crate::salvage::{SalvageJob, Salvaged};
 
 /// Periods and limits.
@@ -501,14 +501,12 @@ pub enum Output {
         /// The ids.
         ids: DedupIds,
     },
-    /// Remember what the last home has stored while nodes were missing.
+    /// Remember what a home has stored while nodes were missing.
     AddRetries {
         /// The topic.
         topic: TopicName,
-        /// The channels that have got the records.
-        channels: Vec<ChannelName>,
         /// The records.
-        records: Vec<StoredRecord>,
+        retries: Retries,
     },
     /// Save the dedup ids that a topic has from other nodes, after a sync of their messages.
     SaveIds(TopicName),

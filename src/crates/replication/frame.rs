@@ -113,7 +113,7 @@ pub(crate) enum Payload<'a> {
     /// Other frames, each of which counts as if it had come alone. Only for nodes that have
     /// announced [`BUNDLE_REVISION`].
     Bundle(Vec<&'a [u8]>),
-    /// What the last home has stored while nodes were missing, and the channels that have got it.
+    /// What a home has stored while nodes were missing, and the channels that have got it.
     /// Only for nodes that have announced [`RETRIES_REVISION`].
     Retries { channels: Vec<&'a str>, records: Vec<StoredRecord> },
 }
@@ -188,7 +188,7 @@ pub(crate) enum HomeStep {
 /// The revision of the frames that this build knows.
 pub(crate) const REVISION: u32 = RETRIES_REVISION;
 
-/// The first revision in which a home that moves passes on the retries that it has stored.
+/// The first revision in which nodes pass on the retries that a home has stored.
 pub(crate) const RETRIES_REVISION: u32 = 7;
 
 /// The first revision in which one frame carries those of many topics.

@@ -81,8 +81,8 @@ pub struct HomeChange {
     pub action: PendingAction,
     /// The role holds only while the process has stood still this often.
     pub stalls: u64,
-    /// Whether a node that the home has gone on without may still bring messages.
-    pub expects_late_messages: bool,
+    /// When the home has last gone on without a node that may still bring messages.
+    pub missing_since: Option<Moment>,
     /// New messages must get ids above this one.
     pub highest_id: u64,
 }
@@ -94,7 +94,7 @@ impl HomeChange {
         role: HomeRole::Unknown,
         action: PendingAction::None,
         stalls: 0,
-        expects_late_messages: false,
+        missing_since: None,
         highest_id: 0,
     };
 }

@@ -93,7 +93,7 @@ mod salvage;
 
 pub use self::replicator::expected::AbsentNode;
 pub use self::replicator::home::{
-    DedupIds, HOME_MOVE_MAX, HomePolicy, HomePurpose, MOVE_REST_BYTES_MAX, SavedHomes, StoredRecord,
+    DedupIds, HOME_MOVE_MAX, HomePolicy, HomePurpose, MOVE_REST_BYTES_MAX, SavedHomes,
 };
 pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
 pub use self::replicator::leave::TooFewNodes;

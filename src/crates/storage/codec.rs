@@ -2,6 +2,7 @@
 
 use grapevine_protocol::is_valid_name;
 
+use crate::log_id::ChapterName;
 use crate::record::Position;
 
 /// Why bytes are not a saved state.
@@ -55,6 +56,18 @@ impl Encoder {
 
     pub(crate) fn u64(&mut self, value: u64) {
         self.0.extend_from_slice(&value.to_le_bytes());
+    }
+
+    pub(crate) fn u128(&mut self, value: u128) {
+        self.0.extend_from_slice(&value.to_le_bytes());
+    }
+
+    pub(crate) fn chapter(&mut self, name: Option<ChapterName>) {
+        self.bool(name.is_some());
+        let ChapterName { epoch, writer, number } = name.unwrap_or_default();
+        self.u64(epoch);
+        self.u64(writer);
+        self.u32(number);
     }
 
     pub(crate) fn position(&mut self, position: Position) {
@@ -126,6 +139,16 @@ impl<'a> Decoder<'a> {
 
     pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
         self.array().map(u64::from_le_bytes)
+    }
+
+    pub(crate) fn u128(&mut self) -> Result<u128, DecodeError> {
+        self.array().map(u128::from_le_bytes)
+    }
+
+    pub(crate) fn chapter(&mut self) -> Result<Option<ChapterName>, DecodeError> {
+        let is_some = self.bool()?;
+        let name = ChapterName { epoch: self.u64()?, writer: self.u64()?, number: self.u32()? };
+        Ok(is_some.then_some(name))
     }
 
     pub(crate) fn position(&mut self) -> Result<Position, DecodeError> {

@@ -3,6 +3,8 @@
 //! ```text
 //! each line   length u32 | crc32c | has chapter | chapter | covered | wall | count u32 | ids
 //! ```
+//! [`Retries`] may follow the ids of a line. Release 0.2.0 does not read that far.
+//!
 //! Files only grow, and go whole. So no write takes longer than its new ids. Builds without the
 //! policy ignore the files.
 //!
@@ -17,6 +19,7 @@ use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::disk::{Disk, SyncHandle as _, of_file};
 use crate::log_id::ChapterName;
 use crate::record::Position;
+use crate::retries::{LIST_BYTES_MIN, Retries};
 
 const PREFIX: &str = "once.";
 
@@ -34,23 +37,20 @@ pub struct IdLine {
     pub wall: i64,
     /// The ids.
     pub ids: Vec<u128>,
+    /// Records that a home has stored while nodes were missing.
+    pub retries: Vec<Retries>,
 }
 
 impl IdLine {
     fn encode(&self, bytes: &mut Vec<u8>) {
         let mut out = Encoder::default();
-        let chapter = self.chapter.unwrap_or_default();
-        out.bool(self.chapter.is_some());
-        out.u64(chapter.epoch);
-        out.u64(chapter.writer);
-        out.u32(chapter.number);
+        out.chapter(self.chapter);
         out.position(self.covered);
         out.u64(self.wall.cast_unsigned());
-        out.list(self.ids.iter(), |out, id| {
-            for it in [*id, id >> 64] {
-                out.u64(it as u64);
-            }
-        });
+        out.list(self.ids.iter(), |out, id| out.u128(*id));
+        if !self.retries.is_empty() {
+            out.list(self.retries.iter(), |out, retries| retries.encode(out));
+        }
         let content = out.into_bytes();
         bytes.extend_from_slice(&(content.len() as u32).to_le_bytes());
         bytes.extend_from_slice(&crc32c::crc32c(&content).to_le_bytes());
@@ -68,14 +68,14 @@ impl IdLine {
     }
 
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
-        let has_chapter = input.bool()?;
-        let chapter =
-            ChapterName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
+        let chapter = input.chapter()?;
         let covered = input.position()?;
         let wall = input.u64()?.cast_signed();
-        let ids = input
-            .list(16, |input| Ok(u128::from(input.u64()?) | u128::from(input.u64()?) << 64))?;
-        Ok(Self { chapter: has_chapter.then_some(chapter), covered, wall, ids })
+        let ids = input.list(size_of::<u128>(), Decoder::u128)?;
+        let has_retries = input.finish().is_err();
+        let retries =
+            if has_retries { input.list(LIST_BYTES_MIN, Retries::decode)? } else { Vec::new() };
+        Ok(Self { chapter, covered, wall, ids, retries })
     }
 }
 
@@ -217,8 +217,10 @@ impl<D: Disk> IdFiles<D> {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_protocol::ChannelName;
+
     use super::*;
-    use crate::MemoryDisk;
+    use crate::{MemoryDisk, Retry};
 
     const SECOND: i64 = 1_000_000_000;
 
@@ -226,6 +228,27 @@ mod tests {
         let mut ids = Vec::new();
         IdFiles::new(disk.clone()).read(&mut |line| ids.extend(line.ids)).unwrap();
         ids
+    }
+
+    #[test]
+    fn retries_are_read_back_from_behind_what_release_0_2_0_reads() {
+        let retry = Retry { id: u128::MAX, message_id: 7, wall: -1, seq: 3, ..Retry::default() };
+        let retries = vec![
+            Retries::default(),
+            Retries {
+                chapter: Some(ChapterName { epoch: 1, writer: 2, number: 3 }),
+                channels: [ChannelName::new("c").unwrap()].into(),
+                records: vec![retry, Retry { key: Some(0), last_other: Some(6), ..retry }],
+            },
+        ];
+        let bare = IdLine { ids: vec![1, 2], ..IdLine::default() };
+        let line = IdLine { retries, ..bare.clone() };
+        let (mut bare_bytes, mut bytes) = (Vec::new(), Vec::new());
+        bare.encode(&mut bare_bytes);
+        line.encode(&mut bytes);
+        assert!(bytes[8..].starts_with(&bare_bytes[8..]));
+        assert_eq!(IdLine::take(&mut &*bytes), Some(line));
+        assert_eq!(IdLine::take(&mut &*bare_bytes), Some(bare));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Homed, RETENTION, RULES, assert_delivers, home_among, is_home, is_repeat};
+use super::{Homed, RULES, assert_delivers, home_among, is_home, is_repeat};
 use crate::support::{
     Cluster, Frame, Nsqd, assert_says, eventually, eventually_ok, set_policy, tool,
 };
@@ -171,58 +171,6 @@ fn late_messages_of_a_home_that_had_just_restarted_come_before_newer_ones() {
     // What was finished just before the crash may come again.
     let mut bodies = std::iter::repeat_with(|| consumer.take());
     assert_eq!(bodies.find(|it| !it.starts_with("through")).as_deref(), Some("first"));
-}
-
-#[test]
-fn a_late_message_whose_retry_the_home_has_stored_is_not_delivered() {
-    let flag = "-takeover-after=2s";
-    let mut homed = Homed::around(RETENTION, |policy| Nsqd::start(&[flag, policy]));
-    homed.join(&[flag]);
-    assert!(!is_repeat(homed.node(1), "late") && !is_repeat(homed.node(1), "retried"));
-    homed.cluster.nodes[0].kill();
-    home_among(&homed.cluster, &[1]);
-    assert!(!is_repeat(homed.node(1), "retried"));
-    let mut consumer = homed.node(1).consumer("t", "c", 1);
-    assert_eq!(consumer.take(), "retried");
-
-    let seed = homed.node(1).gossip();
-    homed.cluster.nodes[0].set_seeds(vec![seed]);
-    homed.cluster.nodes[0].launch();
-    // What was finished just before the crash may come again.
-    while consumer.take() != "late" {}
-    assert!(!is_repeat(homed.node(1), "last"));
-    assert_eq!(consumer.take(), "last");
-
-    // Nor does a replay deliver it, also at the next home.
-    drop(consumer);
-    homed.node(1).post_ok("/drain", b"");
-    eventually("it is drained", || homed.node(1).get("/drain").json()["drained"] == true);
-    assert_says(homed.node(0), "seek t/c oldest", 0, "");
-    assert_delivers(homed.node(0), &["through 0", "through 1", "late", "retried", "last"]);
-}
-
-#[test]
-fn a_late_message_gives_way_to_its_retry_after_the_home_has_moved_again() {
-    let mut homed = Homed::with(2, &["-takeover-after=2s"]);
-    assert!(!is_repeat(homed.node(0), "late") && !is_repeat(homed.node(0), "retried"));
-    homed.cluster.nodes[0].kill();
-    let second = home_among(&homed.cluster, &[1, 2]);
-    let third = 3 - second;
-    assert!(!is_repeat(homed.node(second), "retried"));
-    assert_delivers(homed.node(second), &["retried"]);
-    assert!(!is_repeat(homed.node(second), "newer"));
-    assert!(homed.cluster.nodes[second].terminate().success());
-    home_among(&homed.cluster, &[third]);
-
-    let mut consumer = homed.node(third).consumer("t", "c", 1);
-    assert_eq!(consumer.take(), "newer");
-    let seed = homed.node(third).gossip();
-    homed.cluster.nodes[0].set_seeds(vec![seed]);
-    homed.cluster.nodes[0].launch();
-    // What was finished just before the crash may come again.
-    while consumer.take() != "late" {}
-    assert!(!is_repeat(homed.node(third), "last"));
-    assert_eq!(consumer.take(), "last");
 }
 
 #[test]

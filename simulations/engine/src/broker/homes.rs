@@ -19,6 +19,7 @@ use grapevine_replication::Chapter;
 pub(crate) use self::flights::Flights;
 pub(crate) use self::progress::{HANGING_TOPIC, Progress};
 pub(crate) use self::reach::{HomeViews, Observed, Reach};
+use self::retries::Retry;
 use super::replication::is_own_logs;
 use super::{LocalTopic, Subscription};
 use crate::oracle::Rule;
@@ -155,8 +156,8 @@ pub(crate) struct HomeLedger {
     ids_by_hash: BTreeMap<u128, usize>,
     /// The last compaction that each node has begun: its chapter, and the records in that.
     compactions: BTreeMap<LocalTopic, (Chapter, Vec<u64>)>,
-    /// The records whose retries a home has stored, with that home and the retry.
-    retried: BTreeMap<u64, (LocalTopic, u64)>,
+    /// The records whose retries a home has stored.
+    retried: BTreeMap<u64, Retry>,
     stored_batches: BTreeSet<u32>,
     refused_batches: BTreeSet<u32>,
     pub(crate) views: HomeViews,

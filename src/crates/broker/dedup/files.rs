@@ -5,6 +5,7 @@ use std::io;
 
 use grapevine_storage::{ChapterName, Disk, IdLine, Log, Position};
 
+use super::retries::StoredMeanwhile;
 use super::{Dedup, RecordId, Source, ids_from};
 use crate::Now;
 use crate::topic::gauge::first_at;
@@ -49,7 +50,13 @@ impl UnsavedIds {
     }
 
     /// Takes the ids of one log below `safe`. Returns `None` if the files already cover them.
-    fn take_line(&mut self, source: Source, safe: Position, now: Now) -> Option<IdLine> {
+    fn take_line(
+        &mut self,
+        source: Source,
+        safe: Position,
+        meanwhile: &StoredMeanwhile,
+        now: Now,
+    ) -> Option<IdLine> {
         let covered = self.covered.entry(source).or_default();
         if safe <= *covered && !self.is_new {
             return None;
@@ -63,6 +70,7 @@ impl UnsavedIds {
             covered: if covered.seq == u64::MAX { Position::default() } else { *covered },
             wall: records.iter().map(|record| record.wall).max().unwrap_or(now.wall),
             ids: records.iter().map(|record| record.id).collect(),
+            retries: meanwhile.among(&records),
         })
     }
 }
@@ -94,7 +102,7 @@ impl Dedup {
         let foreign = std::mem::take(&mut files.safe_foreign).into_iter();
         let mut lines = Vec::from_iter(foreign.map(|line| IdLine { covered, ..line }));
         for (source, safe) in safe {
-            lines.extend(files.take_line(source, safe, now));
+            lines.extend(files.take_line(source, safe, &self.meanwhile, now));
         }
         // If such a chapter returns, its log is searched again.
         files.covered.retain(|source, _| !gone.contains(source));
@@ -115,6 +123,9 @@ impl Dedup {
             self.recall_id(*id, line.wall, now);
         }
         self.mark_recalled();
+        for retries in &line.retries {
+            self.meanwhile.add(retries, false);
+        }
         if let Some(files) = &mut self.files {
             // After a power failure the log may be shorter than the files say.
             let covered = log_end.map_or(line.covered, |end| line.covered.min(end));

@@ -3,254 +3,309 @@
 //! A node that dies may have records that it has not replicated. Their publishers got no `OK`, and
 //! retry at the next home. The first records arrive there when the node returns.
 //!
-//! That an id is known does not prove a repeat: the same record may have brought it, from another
-//! replica or from before a compaction. So the home notes what it stores itself while nodes are
-//! missing, and only a strictly older record gives way. Two homes then never drop each other's.
-//! In a planned move, the next home inherits these notes.
-//!
-//! A late message that stays would pass the retries of the earlier ones of its key. So these stay
-//! too, and come twice.
+//! Only a strictly older record gives way to a [retry](super::retries), so two homes never drop
+//! each other's. A late message that stays would pass the retries of the earlier ones of its key.
+//! So these stay too, and come twice.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use grapevine_protocol::ChannelName;
-use grapevine_storage::ChapterName;
-use rustc_hash::FxHashMap;
+use grapevine_protocol::{ChannelName, Moment};
+use grapevine_storage::{ChapterName, Retry};
 
-use super::{RecordId, Source};
+use super::retries::RECORDS_MAX;
+use super::{Dedup, RecordId};
 
 /// A message that came late, and the stored message that has the same id.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub struct LateRepeat {
     /// The chapter of the late message, and its record there.
     pub late: (ChapterName, u64),
-    /// The same for the stored one. Without a chapter, it is in the topic's own log.
-    pub stored: (Option<ChapterName>, u64),
+    /// The same for the stored one, unless its replicas need no check.
+    pub stored: Option<(ChapterName, u64)>,
+    /// The channels that get the stored one.
+    pub channels: Arc<[ChannelName]>,
 }
 
-/// What a home has stored while nodes were missing, for the next home.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Retries {
-    /// The channels that have got the records.
-    pub channels: Vec<ChannelName>,
-    /// The records, oldest first.
-    pub records: Vec<Retry>,
-}
-
-/// A record that may be the retry of a late message.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Retry {
-    /// The dedup id.
-    pub id: u128,
-    /// The id of the message.
-    pub message_id: u64,
-    /// When it was published, by the wall clock.
-    pub wall: i64,
-    /// The hash of its key.
-    pub key: Option<u32>,
-    /// The id of the last late message of that key that has no retry.
-    pub last_other: Option<u64>,
-    /// As in [`LateRepeat`]. `None`: it lacked replicas in a move, so nothing gives way to it.
-    pub stored: Option<(Option<ChapterName>, u64)>,
-}
-
-/// What a home has stored while nodes were missing.
+/// The records that have arrived in chapters, while any of them may be late.
 #[derive(Debug, Default)]
-pub(super) struct StoredMeanwhile {
-    by_id: FxHashMap<u128, Retry>,
-    /// The highest message id among those.
-    highest_id: u64,
+pub(super) struct Arrivals {
     /// Whether a channel has `in_order`.
     is_ordered: bool,
-    /// The late messages of each key. Chapters are attached side by side, so they come in any
-    /// order.
-    found: BTreeMap<Option<u32>, LateOfKey>,
+    /// These wait, because each node sends the retries that it knows after its messages.
+    unchecked: Vec<(ChapterName, RecordId)>,
+    by_key: BTreeMap<Option<u32>, LateOfKey>,
 }
 
 /// The late messages of one key, by their message ids. Those give the order of delivery, whereas
-/// the wall times of two nodes may not.
+/// the wall times of two nodes may not. Chapters are attached side by side, so they come in any
+/// order.
 #[derive(Debug, Default)]
 struct LateOfKey {
-    repeats: BTreeMap<(u64, ChapterName), LateRepeat>,
-    /// The last message that has no retry. Only channels with `in_order` need it.
-    last_other: Option<u64>,
+    /// The seq of each repeat, and its retry.
+    repeats: BTreeMap<(u64, ChapterName), (u64, Retry)>,
+    /// For each writer, the last message that it has stored while nodes were missing. After a
+    /// partition, such a message may follow a repeat of the same writer.
+    last_noted: BTreeMap<u64, u64>,
 }
 
-/// Most ids that are noted. Retries come soon after a failover, so later ones are left out.
-const IDS_MAX: usize = 100_000;
-
-impl StoredMeanwhile {
-    pub(super) const fn set_ordered(&mut self, is_ordered: bool) {
-        self.is_ordered = is_ordered;
-    }
-
-    /// Forgets all, because the topic has forgotten its ids.
-    pub(super) fn clear(&mut self) {
-        *self = Self { is_ordered: self.is_ordered, ..Self::default() };
-    }
-
-    pub(super) fn has_retries(&self) -> bool {
-        !self.by_id.is_empty()
-    }
-
-    /// Takes what this node has stored as a home, so that nothing gives way to it here any more.
-    pub(super) fn take_retries(&mut self) -> Vec<Retry> {
-        let last_other = |key| self.found.get(&key).and_then(|it| it.last_other);
-        let retries = self.by_id.values().map(|it| Retry { last_other: last_other(it.key), ..*it });
-        let mut retries = Vec::from_iter(retries);
-        retries.sort_unstable_by_key(|retry| (retry.message_id, retry.id));
-        if self.has_retries() {
-            self.clear();
-        }
-        retries
-    }
-
-    /// Adds what the last home has stored, unless its ids were cleared at a later wall time.
-    pub(super) fn inherit(&mut self, retries: &[Retry], cleared_at: Option<i64>) {
-        for retry in retries.iter().filter(|retry| Some(retry.wall) >= cleared_at) {
-            if !self.by_id.contains_key(&retry.id) {
-                self.insert(*retry);
-            }
-            if let Some(message_id) = retry.last_other {
-                self.note_other(retry.key, message_id);
-            }
-        }
-    }
-
-    pub(super) fn note(&mut self, source: Source, record: RecordId) {
-        let RecordId { seq, message_id, wall, id, key } = record;
-        let stored = Some((source, seq));
-        self.insert(Retry { id, message_id, wall, key, last_other: None, stored });
-    }
-
-    fn insert(&mut self, retry: Retry) {
-        if self.by_id.len() < IDS_MAX {
-            self.by_id.insert(retry.id, retry);
-            self.highest_id = self.highest_id.max(retry.message_id);
-        }
-    }
-
-    /// Notes a message that has arrived, and is delivered anyway.
-    fn note_other(&mut self, key: Option<u32>, message_id: u64) {
-        // What the last home has stored beyond its notes comes after all retries.
-        let may_pass_a_retry = self.by_id.len() < IDS_MAX || message_id < self.highest_id;
-        let has_room = self.found.len() < IDS_MAX || self.found.contains_key(&key);
-        if self.is_ordered && may_pass_a_retry && has_room {
-            let last = &mut self.found.entry(key).or_default().last_other;
-            *last = (*last).max(Some(message_id));
-        }
-    }
-
-    /// Looks for repeats among records that have arrived in a chapter. `window` is in nanoseconds.
-    pub(super) fn check(
+impl Dedup {
+    /// Begins or ends to look for [late repeats](LateRepeat). A node that does not store yet notes
+    /// what arrives too: it may learn only afterwards that it is a home which misses a node.
+    pub(crate) fn set_missing_since(
         &mut self,
-        chapter: ChapterName,
-        records: &VecDeque<RecordId>,
-        window: i64,
+        since: Option<Moment>,
+        stores: bool,
+        is_ordered: bool,
     ) {
-        for late in records {
-            let retry = self.by_id.get(&late.id);
-            let age = retry.map(|retry| retry.wall.saturating_sub(late.wall));
-            let newer = retry.filter(|_| age.is_some_and(|it| 0 < it && it < window));
-            if let Some(stored) = newer.and_then(|retry| retry.stored) {
-                let repeat = LateRepeat { late: (chapter, late.seq), stored };
-                let of_key = self.found.entry(late.key).or_default();
-                of_key.repeats.insert((late.message_id, chapter), repeat);
-            } else if age != Some(0) {
-                self.note_other(late.key, late.message_id);
-            }
+        self.meanwhile.set_missing_since(since);
+        if since.is_some() || !stores {
+            self.arrivals.get_or_insert_default().is_ordered = is_ordered;
+        } else if self.arrivals.take().is_some() {
+            self.meanwhile.forget_others();
         }
     }
 
-    /// The repeats of each key that no other late message follows, oldest first. The other
-    /// messages are remembered, because the next node that returns may bring earlier ones.
-    pub(super) fn take_found(&mut self) -> Vec<Vec<LateRepeat>> {
-        let last_repeats = self.found.values_mut().map(|LateOfKey { repeats, last_other }| {
-            let repeats = std::mem::take(repeats);
-            let last = repeats.into_iter().filter(|((id, _), _)| Some(*id) > *last_other);
-            Vec::from_iter(last.map(|(_, repeat)| repeat))
+    /// Notes records that have arrived in a chapter.
+    pub(super) fn note_arrivals(&mut self, chapter: ChapterName, records: &VecDeque<RecordId>) {
+        let Some(arrivals) = &mut self.arrivals else { return };
+        arrivals.unchecked.extend(records.iter().map(|record| (chapter, *record)));
+        if arrivals.unchecked.len() > RECORDS_MAX {
+            self.check_arrivals();
+        }
+    }
+
+    /// Looks for repeats among those records.
+    fn check_arrivals(&mut self) {
+        let Some(arrivals) = self.arrivals.as_mut().filter(|it| !it.unchecked.is_empty()) else {
+            return;
+        };
+        let latest = self.meanwhile.latest();
+        let mut others = Vec::new();
+        for (chapter, late) in std::mem::take(&mut arrivals.unchecked) {
+            // After the ids were cleared, the same id names a new message.
+            let retry = latest.get(&late.id).filter(|retry| {
+                (1..self.window).contains(&retry.wall.saturating_sub(late.wall))
+                    && self.cleared_at.is_none_or(|at| late.wall >= at)
+            });
+            if let Some(retry) = retry {
+                let repeats = &mut arrivals.by_key.entry(late.key).or_default().repeats;
+                repeats.insert((late.message_id, chapter), (late.seq, **retry));
+            } else if arrivals.is_ordered && self.meanwhile.get(late.message_id, late.id).is_some()
+            {
+                let of_key = arrivals.by_key.entry(late.key).or_default();
+                let last = of_key.last_noted.entry(chapter.writer).or_default();
+                *last = late.message_id.max(*last);
+            } else if arrivals.is_ordered {
+                others.push((late.key, late.message_id));
+            }
+        }
+        self.meanwhile.note_others(others);
+    }
+
+    /// The repeats of each key that no other late message follows, newest first.
+    pub(crate) fn take_late_repeats(&mut self) -> Vec<Vec<LateRepeat>> {
+        self.check_arrivals();
+        let of_keys = self.arrivals.iter_mut().flat_map(|it| it.by_key.values_mut());
+        let lists = of_keys.map(|LateOfKey { repeats, last_noted }| {
+            let newest_first = std::mem::take(repeats).into_iter().rev();
+            Vec::from_iter(newest_first.map_while(|((message_id, chapter), (seq, retry))| {
+                let noted = self.meanwhile.get(retry.message_id, retry.id)?;
+                let last = noted.retry().last_other.max(last_noted.get(&chapter.writer).copied());
+                (last < Some(message_id)).then(|| LateRepeat {
+                    late: (chapter, seq),
+                    stored: noted.chapter().map(|name| (name, retry.seq)),
+                    channels: Arc::clone(noted.channels()),
+                })
+            }))
         });
-        last_repeats.filter(|repeats| !repeats.is_empty()).collect()
+        lists.filter(|repeats| !repeats.is_empty()).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use grapevine_storage::{Position, Retries};
+
     use super::*;
+    use crate::edge_tests::NOW;
 
-    const CHAPTER: ChapterName = ChapterName { writer: 1, epoch: 1, number: 1 };
+    /// A chapter of the first home, and one of the second.
+    const FIRST: ChapterName = ChapterName { writer: 1, epoch: 1, number: 1 };
+    const SECOND: ChapterName = ChapterName { writer: 2, ..FIRST };
 
-    /// A record of one key, whose message id follows its wall time.
-    const fn record(id: u128, wall: i64) -> RecordId {
-        RecordId { seq: 0, message_id: wall.unsigned_abs(), wall, id, key: Some(5) }
+    /// A record of one key, whose message id and seq follow its wall time.
+    const fn record(id: u128, time: u64) -> RecordId {
+        let wall = NOW.wall - 1_000_000 + time.cast_signed();
+        RecordId { seq: time, message_id: time, wall, id, key: Some(5) }
+    }
+
+    /// The ids of an ordered topic, at a home that misses a node.
+    fn home() -> Dedup {
+        let mut dedup = Dedup::default();
+        dedup.configure(Duration::from_secs(1), 10 * RECORDS_MAX, None);
+        dedup.forget(Some(BTreeMap::new()));
+        dedup.set_missing_since(Some(Moment(1)), true, true);
+        dedup
+    }
+
+    fn store(home: &mut Dedup, records: &[RecordId]) {
+        home.meanwhile.note(None, Vec::new(), records.iter().copied());
+        records.iter().for_each(|record| home.note(None, *record));
+    }
+
+    fn arrive(home: &mut Dedup, chapter: ChapterName, records: &[RecordId]) {
+        home.recall(Some(chapter), records.iter().copied().collect(), NOW);
+    }
+
+    fn retries(home: &Dedup) -> Vec<Retries> {
+        home.export_retries(0, usize::MAX)
+    }
+
+    fn hand_over(last: &Dedup, next: &mut Dedup) {
+        retries(last).iter().for_each(|retries| next.import_retries(retries));
+    }
+
+    /// A home that has read the lines which `last` writes now, with its own log safe up to `seq`.
+    fn restarted(last: &mut Dedup, seq: u64) -> Dedup {
+        let mut next = home();
+        let safe = [(None, Position { seq, offset: 0 })].into();
+        for line in last.take_safe_ids(safe, |_| false, NOW) {
+            next.recall_line(&line, None, NOW);
+        }
+        next
+    }
+
+    /// The seqs of the late messages that give way.
+    fn dropped(home: &mut Dedup) -> Vec<u64> {
+        home.take_late_repeats().concat().iter().map(|repeat| repeat.late.1).collect()
     }
 
     #[test]
     fn a_repeat_stays_before_a_later_message_of_its_key_in_whatever_order_they_arrive() {
         for arrivals in [[1, 2, 3], [2, 1, 3], [3, 2, 1]] {
-            let mut meanwhile = StoredMeanwhile::default();
-            meanwhile.set_ordered(true);
-            meanwhile.note(None, RecordId { seq: 1, ..record(1, 50) });
-            meanwhile.note(None, RecordId { seq: 3, ..record(3, 50) });
+            let mut home = home();
+            store(&mut home, &[record(1, 50), record(3, 51)]);
             for id in arrivals {
-                meanwhile.check(CHAPTER, &[record(id, id as i64)].into(), 100);
+                arrive(&mut home, FIRST, &[record(id.into(), id)]);
             }
-            let third = LateRepeat { late: (CHAPTER, 0), stored: (None, 3) };
-            assert_eq!(meanwhile.take_found(), [[third]], "{arrivals:?}");
+            assert_eq!(dropped(&mut home), [3], "{arrivals:?}");
         }
     }
 
     #[test]
     fn a_repeat_stays_before_a_later_message_that_another_node_has_brought_earlier() {
-        let mut meanwhile = StoredMeanwhile::default();
-        meanwhile.set_ordered(true);
-        meanwhile.check(CHAPTER, &[record(2, 2)].into(), 100);
-        assert!(meanwhile.take_found().is_empty());
-        meanwhile.note(None, record(1, 50));
-        meanwhile.check(CHAPTER, &[record(1, 1)].into(), 100);
-        assert!(meanwhile.take_found().is_empty());
+        let mut last = home();
+        arrive(&mut last, FIRST, &[record(2, 2)]);
+        assert!(dropped(&mut last).is_empty());
+        store(&mut last, &[record(1, 50)]);
+        let mut next = home();
+        hand_over(&last, &mut next);
+        for home in [&mut last, &mut next] {
+            arrive(home, FIRST, &[record(1, 1)]);
+            assert!(dropped(home).is_empty());
+        }
+    }
+
+    #[test]
+    fn a_repeat_stays_before_a_later_message_of_the_other_side_of_a_partition() {
+        let (mut winner, mut loser) = (home(), home());
+        store(&mut loser, &[record(1, 1), record(2, 2)]);
+        store(&mut winner, &[record(1, 50)]);
+        arrive(&mut winner, FIRST, &[record(1, 1), record(2, 2)]);
+        hand_over(&loser, &mut winner);
+        assert!(dropped(&mut winner).is_empty());
     }
 
     #[test]
     fn a_repeat_goes_after_an_earlier_message_from_a_node_whose_clock_is_ahead() {
-        let mut meanwhile = StoredMeanwhile::default();
-        meanwhile.set_ordered(true);
-        meanwhile.check(CHAPTER, &[RecordId { wall: 30, ..record(1, 1) }].into(), 100);
-        meanwhile.note(None, record(2, 50));
-        meanwhile.check(CHAPTER, &[record(2, 2)].into(), 100);
-        let repeat = LateRepeat { late: (CHAPTER, 0), stored: (None, 0) };
-        assert_eq!(meanwhile.take_found(), [[repeat]]);
-    }
-
-    /// The next home of `last`, in an ordered topic.
-    fn successor(mut last: StoredMeanwhile) -> StoredMeanwhile {
-        let mut next = StoredMeanwhile::default();
-        next.set_ordered(true);
-        next.inherit(&last.take_retries(), None);
-        assert!(!last.has_retries());
-        next
+        let mut home = home();
+        arrive(&mut home, FIRST, &[RecordId { message_id: 1, ..record(1, 30) }]);
+        store(&mut home, &[record(2, 50)]);
+        arrive(&mut home, FIRST, &[record(2, 2)]);
+        assert_eq!(dropped(&mut home), [2]);
     }
 
     #[test]
-    fn a_repeat_goes_at_the_next_home_however_much_the_last_one_has_stored() {
-        let mut last = StoredMeanwhile::default();
-        let stored =
-            VecDeque::from_iter((0..IDS_MAX + 9).map(|i| record(i as u128, 50 + i as i64)));
-        stored.iter().for_each(|record| last.note(None, *record));
-        let mut next = successor(last);
-        next.check(ChapterName { writer: 2, ..CHAPTER }, &stored, 100);
-        next.check(CHAPTER, &[record(1, 1)].into(), 100);
-        assert_eq!(next.take_found(), [[LateRepeat { late: (CHAPTER, 0), stored: (None, 0) }]]);
+    fn a_repeat_goes_although_its_own_home_has_noted_it_with_a_higher_message_id() {
+        let (mut first, mut second) = (home(), home());
+        let late = RecordId { message_id: 99, ..record(1, 1) };
+        store(&mut first, &[late]);
+        store(&mut second, &[record(1, 50)]);
+        arrive(&mut second, FIRST, &[late]);
+        hand_over(&first, &mut second);
+        assert_eq!(dropped(&mut second), [1]);
     }
 
     #[test]
-    fn a_repeat_stays_before_a_later_message_that_the_last_home_has_got() {
-        let mut last = StoredMeanwhile::default();
-        last.set_ordered(true);
-        last.check(CHAPTER, &[record(2, 2)].into(), 100);
-        last.note(None, record(1, 50));
-        let mut next = successor(last);
-        next.check(CHAPTER, &[record(1, 1)].into(), 100);
-        assert!(next.take_found().is_empty());
+    fn a_message_from_before_the_ids_were_cleared_is_no_repeat() {
+        let mut home = home();
+        home.set_cleared_at(record(0, 10).wall);
+        store(&mut home, &[record(1, 50)]);
+        arrive(&mut home, FIRST, &[record(1, 1)]);
+        assert!(dropped(&mut home).is_empty());
+    }
+
+    #[test]
+    fn a_repeat_goes_although_its_retry_is_told_after_it() {
+        let (mut last, mut next) = (home(), home());
+        let stored = [record(1, 50), record(2, 51)];
+        store(&mut last, &stored);
+        arrive(&mut next, FIRST, &[record(1, 1), record(2, 2)]);
+        arrive(&mut next, SECOND, &stored);
+        hand_over(&last, &mut next);
+        assert_eq!(dropped(&mut next), [2, 1]);
+    }
+
+    #[test]
+    fn a_repeat_goes_at_the_next_home_however_much_was_stored_since() {
+        let (mut last, mut next) = (home(), home());
+        let stored = Vec::from_iter((1..RECORDS_MAX as u64 + 9).map(|i| record(i.into(), 50 + i)));
+        store(&mut last, &stored);
+        arrive(&mut next, SECOND, &stored);
+        hand_over(&last, &mut next);
+        // The second home is lost too, and its last message is retried at the third.
+        let (id, time) = (u128::MAX, 2 * RECORDS_MAX as u64);
+        store(&mut next, &[record(id, time + 1)]);
+        arrive(&mut next, FIRST, &[record(2, 1)]);
+        assert_eq!(dropped(&mut next), [1]);
+        arrive(&mut next, SECOND, &[record(id, time)]);
+        assert_eq!(dropped(&mut next), [time]);
+    }
+
+    #[test]
+    fn a_retry_is_saved_once_its_message_is_safe() {
+        let mut last = home();
+        store(&mut last, &[record(1, 50), record(2, 51)]);
+        let mut next = restarted(&mut last, 51);
+        arrive(&mut next, FIRST, &[record(1, 1)]);
+        assert_eq!(dropped(&mut next), [1]);
+        arrive(&mut next, FIRST, &[record(2, 2)]);
+        assert!(dropped(&mut next).is_empty());
+    }
+
+    #[test]
+    fn the_retries_of_another_node_are_saved_with_its_ids() {
+        let (mut last, mut next) = (home(), home());
+        store(&mut last, &[record(1, 50)]);
+        hand_over(&last, &mut next);
+        assert!(next.begin_saving_foreign(NOW));
+        assert_eq!(retries(&restarted(&mut next, 0)), []);
+        next.release_foreign();
+        assert_eq!(retries(&restarted(&mut next, 0)), retries(&last));
+    }
+
+    #[test]
+    fn a_retry_outlives_the_window_only_while_a_node_is_missing() {
+        let mut home = home();
+        store(&mut home, &[record(1, 50)]);
+        let later = crate::edge_tests::later(NOW, Duration::from_secs(2));
+        home.expire(later);
+        assert_eq!(retries(&home).len(), 1);
+        home.set_missing_since(None, true, true);
+        home.expire(later);
+        assert_eq!(retries(&home), []);
     }
 }

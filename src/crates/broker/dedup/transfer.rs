@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use grapevine_storage::{Disk, IdLine, Log, Position};
+use grapevine_storage::{Disk, IdLine, Log, Position, Retries};
 use rustc_hash::FxHashSet;
 
 use super::{Dedup, RecordId, SETS_PER_LIMIT, SETS_PER_WINDOW, Set, ids_from, mono};
@@ -107,6 +107,15 @@ impl Dedup {
         self.drop_excess();
     }
 
+    pub(crate) fn export_retries(&self, first: u64, count: usize) -> Vec<Retries> {
+        self.meanwhile.export(first, count)
+    }
+
+    pub(crate) fn import_retries(&mut self, retries: &Retries) {
+        self.meanwhile.add(retries, true);
+        self.meanwhile.expire(i64::MIN, self.ids_max);
+    }
+
     /// Remembers the ids of records that a replica has got.
     pub(crate) fn note_replicated(&mut self, RecordIds(records): RecordIds, now: Now) {
         self.expire(now);
@@ -129,6 +138,10 @@ impl Dedup {
                 let ids = set.ids.iter().copied().collect();
                 files.add_foreign(IdLine { wall, ids, ..IdLine::default() });
             }
+        }
+        let retries = self.meanwhile.take_foreign();
+        if let Some(wall) = retries.iter().flat_map(|it| &it.records).map(|it| it.wall).max() {
+            files.add_foreign(IdLine { wall, retries, ..IdLine::default() });
         }
         files.has_foreign()
     }

@@ -5,10 +5,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_protocol::ChannelName;
-use grapevine_storage::{Batch, ChapterName, Disk, IdLine, LogId, Position, Ranges};
+use grapevine_protocol::Moment;
+use grapevine_storage::{Batch, ChapterName, Disk, IdLine, LogId, Position, Ranges, Retries};
 
-use crate::dedup::{Dedup, DedupStats, IdSet, LateRepeat, RecordIds, Retries, Source};
+use crate::dedup::{Dedup, DedupStats, IdSet, LateRepeat, RecordIds, Source};
 use crate::{BatchEnd, Now, Role, Topic};
 
 impl<D: Disk> Topic<D> {
@@ -65,39 +65,18 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Sets whether a node that this home has gone on without may still bring messages. Call this
-    /// after [`set_gate`](Self::set_gate). Returns what the next home needs, if this node
-    /// has just ceased to be such a home.
-    pub fn set_expects_late_messages(&mut self, expects_late: bool) -> Option<Retries> {
+    /// Sets since when the latest of the nodes is missing that may bring late messages. Call this
+    /// after [`set_gate`](Self::set_gate).
+    pub fn set_missing_since(&mut self, since: Option<Moment>) {
         let stores = !matches!(self.gate, crate::Gate::Closed);
         let is_ordered = self.may_be_ordered();
-        let records = self.dedup.as_mut()?.set_expects_late(expects_late, stores, is_ordered);
-        let known = self.channels_at_failover.take();
-        if expects_late {
-            self.channels_at_failover = Some(known.unwrap_or_else(|| self.durable_names()));
-            return None;
-        }
-        known.filter(|_| !records.is_empty()).map(|channels| Retries { channels, records })
-    }
-
-    /// Lets late messages give way to what the last home has stored, if this one expects any.
-    pub fn inherit_retries(&mut self, retries: &Retries) {
-        let Some(known) = self.channels_at_failover.take() else { return };
-        let has_retries = self.dedup.as_ref().is_some_and(|dedup| dedup.has_retries());
-        let mut channels = if has_retries { known } else { self.durable_names() };
-        channels.retain(|name| retries.channels.contains(name));
-        self.channels_at_failover = Some(channels);
         if let Some(dedup) = &mut self.dedup {
-            dedup.inherit_retries(&retries.records);
+            dedup.set_missing_since(since, stores, is_ordered);
         }
-    }
-
-    fn durable_names(&self) -> Vec<ChannelName> {
-        self.channels.keys().filter(|name| !name.is_ephemeral()).cloned().collect()
     }
 
     /// The late messages that have arrived since the last call, and whose retries are stored. There
-    /// is a list for each key. A message may be finished only if all later ones in its list are.
+    /// is a list for each key, newest first. A message may be finished only if all newer ones are.
     pub fn take_late_repeats(&mut self) -> Vec<Vec<LateRepeat>> {
         self.dedup.as_mut().map(|dedup| dedup.take_late_repeats()).unwrap_or_default()
     }
@@ -108,11 +87,6 @@ impl<D: Disk> Topic<D> {
         if let Some(chapter) = log.and_then(|log| log.chapter.as_mut()) {
             chapter.add_repeats(repeats);
         }
-    }
-
-    /// The channels that have got those retries.
-    pub fn channels_with_retries(&self) -> &[ChannelName] {
-        self.channels_at_failover.as_deref().unwrap_or_default()
     }
 
     /// The logs that publishers have written to.
@@ -143,6 +117,19 @@ impl<D: Disk> Topic<D> {
         }
     }
 
+    /// What homes have stored while nodes were missing, for another node: at most `count` records
+    /// from the message id `first` on.
+    pub fn export_retries(&self, first: u64, count: usize) -> Vec<Retries> {
+        self.dedup.as_ref().map(|dedup| dedup.export_retries(first, count)).unwrap_or_default()
+    }
+
+    /// Remembers such records of another node.
+    pub fn import_retries(&mut self, retries: &Retries) {
+        if let Some(dedup) = &mut self.dedup {
+            dedup.import_retries(retries);
+        }
+    }
+
     /// Remembers the dedup ids of records that a replica at this node has got.
     pub fn note_replicated_ids(&mut self, ids: RecordIds, now: Now) {
         if let Some(dedup) = &mut self.dedup {
@@ -150,7 +137,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Prepares to save the ids that came in those two ways. Returns whether there are any. If so,
+    /// Prepares to save the ids that came in those ways. Returns whether there are any. If so,
     /// sync the topic and its replicas, and then call [`release_ids`](Self::release_ids).
     pub fn begin_saving_ids(&mut self, now: Now) -> bool {
         self.dedup.as_mut().is_some_and(|dedup| dedup.begin_saving_foreign(now))

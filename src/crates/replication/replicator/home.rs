@@ -53,7 +53,7 @@
 //! | `follow` | the other nodes' side: handing over, and replacing a home that is gone |
 //! | `relocate` | the planned move of a home that drains or stops |
 //! | `ids` | sending dedup ids to the home, and to its replicas |
-//! | `retries` | telling the next home which late messages have retries |
+//! | `retries` | what goes with the ids, so that late messages give way to their retries |
 
 mod choice;
 mod follow;
@@ -77,7 +77,7 @@ use self::follow::Follower;
 pub use self::ids::DedupIds;
 use self::lead::{Leader, Missing};
 pub use self::relocate::{HOME_MOVE_MAX, MOVE_REST_BYTES_MAX};
-pub use self::retries::StoredRecord;
+pub(crate) use self::retries::StoredRecord;
 pub(super) use self::table::Homes;
 pub use self::table::{HomePolicy, HomePurpose, SavedHomes};
 use self::wait::Wait;
@@ -362,23 +362,19 @@ impl Replicator {
         };
         home.waits_since = is_waiting.then(|| home.waits_since.unwrap_or(now));
         // The chapters of a node are delivered only some time after its answer.
-        let has_expected = home.announced.is_some_and(|it| it.expects_late_messages);
-        let expects_late_messages = role.is_home()
-            && (!home.missing.is_empty() || has_expected && role != HomeRole::Serves);
+        let is_gathering = role.is_home() && role != HomeRole::Serves;
+        let before = home.announced.filter(|_| is_gathering).and_then(|it| it.missing_since);
+        let missing_since = home.missing.values().map(Missing::since).max().max(before);
         let is_same = |it: HomeChange| {
-            (it.role, it.action, it.stalls, it.expects_late_messages)
-                == (role, action, stalls, expects_late_messages)
+            (it.role, it.action, it.stalls, it.missing_since)
+                == (role, action, stalls, missing_since)
         };
         if home.announced.is_some_and(is_same) {
             return;
         }
         let highest_id = home.highest_id;
-        let change = HomeChange {
-            action,
-            expects_late_messages,
-            highest_id,
-            ..self.homes.next_change(role)
-        };
+        let change =
+            HomeChange { action, missing_since, highest_id, ..self.homes.next_change(role) };
         if let Some(home) = self.homes.get_mut(topic) {
             home.announced = Some(change);
             home.progress = None;

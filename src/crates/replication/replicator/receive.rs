@@ -249,7 +249,7 @@ impl Replicator {
                 self.receive_ids(topic, oldest, youngest, bytes)?
             }
             Payload::Retries { channels, records } => {
-                self.receive_retries(from, topic, &channels, records)?
+                self.receive_retries(topic, &channels, &records)?
             }
             Payload::ForgetIds => self.outputs.push_back(Output::ForgetIds(topic)),
             _ => {}

@@ -71,6 +71,8 @@ pub(crate) struct Replica {
     next: Position,
     /// The greatest end that another node has reported for its replica.
     remote_end: u64,
+    /// The greatest end that a replica had when the stream to its node ended.
+    lost_end: u64,
     /// Whether the log was there before this process knew the chapter.
     was_found_on_disk: bool,
     hole: Option<Hole>,
@@ -129,6 +131,7 @@ impl Replica {
             end,
             next: end,
             remote_end: 0,
+            lost_end: 0,
             was_found_on_disk: false,
             hole: None,
             damage: Damage::default(),

@@ -32,6 +32,13 @@ impl HomeLedger {
                 let id_holders = &mut self.messages[record.id].id_holders;
                 id_holders.entry(to).or_insert(IdHolder { since: now, is_saved: false });
             }
+            let home = LocalTopic { node: record.writer, topic: self.messages[record.id].topic };
+            if *chapter == record.chapter
+                && from == Some(home.node)
+                && self.views.role(home).is_home()
+            {
+                self.retry_replicated(number, to, now);
+            }
         }
     }
 
@@ -61,7 +68,8 @@ impl HomeLedger {
     }
 
     /// Notes that a home has the answers of all nodes in its reach, and so their dedup ids.
-    pub(crate) fn gathered(&mut self, reach: &Reach, topic: u32) {
+    pub(crate) fn gathered(&mut self, reach: &Reach, topic: u32, now: u64) {
+        self.retries_gathered(reach, topic, now);
         for message in self.messages.iter_mut().filter(|it| it.topic == topic) {
             if message.id_holders.iter().any(|(node, it)| reach.covers(*node, it.since)) {
                 message.id_holders.insert(reach.home(), IdHolder { since: 0, is_saved: true });
@@ -70,7 +78,8 @@ impl HomeLedger {
     }
 
     /// Notes that a process has ended.
-    pub(crate) fn ended(&mut self, node: usize) {
+    pub(crate) fn ended(&mut self, node: usize, now: u64) {
+        self.retries_lost(node, Some(now));
         for message in &mut self.messages {
             message.id_holders.retain(|of, it| *of != node || it.is_saved);
         }
@@ -80,6 +89,7 @@ impl HomeLedger {
 
     /// Notes that a fault may have destroyed anything on the disk of a node.
     pub(crate) fn disk_changed(&mut self, node: usize) {
+        self.retries_lost(node, None);
         for record in self.records.values_mut() {
             self.messages[record.id].was_damaged |= record.is_at(node);
             record.holders.retain(|it| it.node != node);

@@ -1,18 +1,39 @@
 //! The rule H9: a message that comes late gives way to its retry.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{HomeLedger, Record, Result};
+use super::{HomeLedger, Reach, Record, Result};
 use crate::broker::replication::is_own_logs;
 use crate::broker::{LocalTopic, Subscription};
 use crate::oracle::Rule;
 
 const RETRY_WINS: Rule = Rule::new("H9", "retry-wins");
 
+/// A home has saved a retry, and sent it to its replicas, this long after it has got it, in ns.
+const SAVE_NS_MAX: u64 = 2_000_000_000;
+
+/// The retry of a record that only missing nodes had.
+#[derive(Debug)]
+pub(super) struct Retry {
+    number: u64,
+    /// The replicas that have yet to hear of it, and since when they could (ns of the run).
+    replicas: BTreeMap<usize, u64>,
+    known_at: BTreeMap<usize, Knower>,
+}
+
+/// A node that must know of a retry.
+#[derive(Clone, Copy, Debug)]
+struct Knower {
+    /// In ns of the run.
+    since: u64,
+    /// A home writes it to its disk, a replica has it only in memory.
+    saves: bool,
+}
+
 impl HomeLedger {
     /// Notes a new record at a home with `once`, if only a missing node has an earlier one of the
     /// same message.
-    pub(crate) fn note_retry(&mut self, home: LocalTopic, number: u64) {
+    pub(crate) fn note_retry(&mut self, home: LocalTopic, number: u64, now: u64) {
         let Some(retry) = self.records.get(&number) else { return };
         let missing = Vec::from_iter(self.views.missing(home));
         for &earlier in self.messages[retry.id].records.iter().filter(|it| **it != number) {
@@ -21,14 +42,58 @@ impl HomeLedger {
             if record.wall < retry.wall
                 && record.holders.iter().all(|holder| missing.contains(&holder.node))
             {
-                self.retried.insert(earlier, (home, number));
+                let known_at = [(home.node, Knower { since: now, saves: true })].into();
+                self.retried.insert(earlier, Retry { number, replicas: BTreeMap::new(), known_at });
             }
         }
     }
 
-    /// Notes that a node is not the home of a topic, or has ended.
-    pub(crate) fn forget_retries(&mut self, at: LocalTopic) {
-        self.retried.retain(|_, (home, _)| *home != at);
+    /// Notes that a node has got a record from the home that has stored it.
+    pub(super) fn retry_replicated(&mut self, number: u64, to: usize, now: u64) {
+        for retry in self.retried.values_mut().filter(|retry| retry.number == number) {
+            retry.replicas.insert(to, now);
+        }
+    }
+
+    /// Lets replicas know the retries of a home that has reached them for long enough. `reaches`
+    /// says whether it serves, misses a node, and reaches a replica now.
+    pub(crate) fn retries_told(
+        &mut self,
+        home: LocalTopic,
+        reaches: impl Fn(usize) -> bool,
+        now: u64,
+    ) {
+        for Retry { number, replicas, known_at } in self.retried.values_mut() {
+            let record = &self.records[number];
+            if (record.writer, self.messages[record.id].topic) != (home.node, home.topic) {
+                continue;
+            }
+            replicas.retain(|node, _| reaches(*node));
+            for (node, _) in replicas.extract_if(.., |_, since| *since + SAVE_NS_MAX <= now) {
+                known_at.entry(node).or_insert(Knower { since: now, saves: false });
+            }
+        }
+    }
+
+    /// Notes that a home has the answers of all nodes in its reach.
+    pub(super) fn retries_gathered(&mut self, reach: &Reach, topic: u32, now: u64) {
+        for Retry { number, known_at, .. } in self.retried.values_mut() {
+            if self.messages[self.records[number].id].topic == topic
+                && known_at.get(&reach.home()).is_none_or(|it| !it.saves)
+                && known_at.iter().any(|(node, it)| reach.covers(*node, it.since))
+            {
+                known_at.insert(reach.home(), Knower { since: now, saves: true });
+            }
+        }
+    }
+
+    /// Notes that a node has lost all retries, except those that it has saved by `now`, if any.
+    pub(super) fn retries_lost(&mut self, node: usize, now: Option<u64>) {
+        let is_saved = |it: &Knower| it.saves && now >= Some(it.since + SAVE_NS_MAX);
+        for retry in self.retried.values_mut() {
+            retry.replicas.remove(&node);
+            retry.known_at.retain(|at, it| *at != node || is_saved(it));
+        }
     }
 
     /// Whether another node than `home` has stored a later record of the same key that is delivered
@@ -54,17 +119,20 @@ impl HomeLedger {
 
     /// Checks a delivery.
     pub(crate) fn is_not_superseded(&self, to: Subscription, number: u64) -> Result {
-        let Some((home, retry)) = self.retried.get(&number) else { return Ok(()) };
+        let Some(Retry { number: retry, known_at, .. }) = self.retried.get(&number) else {
+            return Ok(());
+        };
         let has_both = |it: &u64| self.records[it].channels.contains(&to.channel);
         // Compactions and exports copy messages that were in flight without their ids.
         let late = &self.records[&number];
         let may_lack_id = late.is_compacted || is_own_logs(&late.chapter);
         // After a partition, a third node may pass the record on before its writer has answered.
-        let is_writer_missing = self.views.missing(*home).any(|node| node == late.writer);
-        if *home != to.local_topic()
+        let is_writer_missing =
+            self.views.missing(to.local_topic()).any(|node| node == late.writer);
+        if !known_at.contains_key(&to.node)
             || may_lack_id
             || is_writer_missing
-            || self.has_later_without_retry(number, to.node)
+            || self.has_later_without_retry(number, self.records[retry].writer)
             || ![number, *retry].iter().all(has_both)
         {
             return Ok(());

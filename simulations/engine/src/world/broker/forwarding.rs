@@ -305,7 +305,7 @@ impl World<'_> {
                 }
                 b.home_ledger.stored(&reach, Sent { id: id as usize, number }, stored)?;
                 if has_once {
-                    b.home_ledger.note_retry(at, number);
+                    b.home_ledger.note_retry(at, number, self.now);
                 }
                 numbers.push(number);
             }

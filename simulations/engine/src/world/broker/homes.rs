@@ -93,9 +93,11 @@ impl World<'_> {
             self.note_taken_back(b, at.topic);
         }
         let before = b.home_ledger.views.observe(at, observed, self.now);
-        if !role.is_home() {
-            b.home_ledger.forget_retries(at);
-        }
+        let tells = *role == HomeRole::Serves && !missing.is_empty();
+        let reaches = |other| {
+            tells && b.streams.is_open(at.node, other) && self.network.connects(at.node, other)
+        };
+        b.home_ledger.retries_told(at, reaches, self.now);
         if *role != before {
             self.record(Some(at.node), What::Home { topic: at.topic, role: role_name(*role) });
             self.step_all_at(b, at.node);
@@ -108,7 +110,7 @@ impl World<'_> {
         });
         if before != HomeRole::Serves {
             let reach = self.reach_of(b, at);
-            b.home_ledger.gathered(&reach, at.topic);
+            b.home_ledger.gathered(&reach, at.topic, self.now);
         }
         Ok(())
     }

@@ -161,7 +161,7 @@ impl World<'_> {
     /// not told.
     pub(super) fn end_replication(&mut self, b: &mut Brokers, index: usize) {
         b.replica_ledger.ended(index);
-        b.home_ledger.ended(index);
+        b.home_ledger.ended(index, self.now);
         self.end_publishers(b, index);
         for other in b.streams.of(index) {
             b.streams.close(index, other);

@@ -41,8 +41,6 @@ pub(super) struct Follower {
     is_exported: bool,
     /// Since when the home seems to be gone.
     gone_since: Option<Moment>,
-    /// Whether this node has made the claim, in a planned move.
-    has_chosen_home: bool,
 }
 
 /// How far the dedup ids have got on their way to the home.
@@ -66,16 +64,7 @@ impl Follower {
             is_confirmed: false,
             is_exported: false,
             gone_since: None,
-            has_chosen_home: false,
         }
-    }
-
-    pub(super) const fn note_planned_move(&mut self) {
-        self.has_chosen_home = true;
-    }
-
-    pub(super) const fn has_chosen_home(&self) -> bool {
-        self.has_chosen_home
     }
 
     pub(super) const fn begin_wait(&mut self, since: Moment) {

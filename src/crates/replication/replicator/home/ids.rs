@@ -10,6 +10,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
+use grapevine_storage::Retries;
 
 use super::about;
 use super::follow::IdsSent;
@@ -37,6 +38,8 @@ pub(super) struct IdReplicas {
     /// The nodes that have all ids between them.
     nodes: BTreeSet<NodeId>,
     repair: Repair,
+    /// Those nodes have the [retries](super::retries) below this message id.
+    retries_end: u64,
 }
 
 #[derive(Debug, Default)]
@@ -55,6 +58,22 @@ enum Repair {
 }
 
 impl IdReplicas {
+    pub(super) const fn nodes(&self) -> &BTreeSet<NodeId> {
+        &self.nodes
+    }
+
+    pub(super) const fn retries_end(&mut self) -> &mut u64 {
+        &mut self.retries_end
+    }
+
+    fn add(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        for node in nodes {
+            if self.nodes.insert(node) {
+                self.retries_end = 0;
+            }
+        }
+    }
+
     pub(super) fn lose(&mut self, node: NodeId) {
         if self.nodes.remove(&node) {
             self.repair = Repair::Needed;
@@ -67,7 +86,7 @@ impl Replicator {
     pub(in crate::replicator) fn note_id_replicas(&mut self, topic: &TopicName, nodes: &[NodeId]) {
         if let Some(leader) = self.leader_mut(topic) {
             let replicas = leader.id_replicas();
-            replicas.nodes.extend(nodes);
+            replicas.add(nodes.iter().copied());
             if nodes.is_empty() {
                 replicas.repair = Repair::Needed;
             }
@@ -94,6 +113,8 @@ impl Replicator {
         topic: &TopicName,
         ids: Vec<DedupIds>,
         ends: Vec<(Chapter, u64)>,
+        retries: &[Retries],
+        min_replicas: usize,
     ) {
         self.homes.mark(topic);
         if let Some(leader) = self.leader_mut(topic) {
@@ -110,6 +131,7 @@ impl Replicator {
                 *state = if is_safe { IdsSent::Sent } else { IdsSent::No };
                 if is_safe && !mutant!(KeepsDedupIds) {
                     self.send_ids(claim.primary, topic, &ids, Duration::ZERO);
+                    self.hand_over_retries(claim.primary, topic, retries, min_replicas);
                 }
             }
         }
@@ -164,7 +186,7 @@ impl Replicator {
             self.send_ids(node, topic, ids, delay);
         }
         if let Some(leader) = self.leader_mut(topic) {
-            leader.id_replicas().nodes.extend(nodes);
+            leader.id_replicas().add(nodes);
         }
     }
 

@@ -208,7 +208,6 @@ impl Replicator {
             Some(_) if is_close && has_stopped => {
                 sometimes!("home_moved");
                 self.claim_for(now, topic, planned.to);
-                self.follower_mut(topic)?.note_planned_move();
                 return Some(Review::waiting(HomeRole::Unknown));
             }
             // Publishers are faster than the copy, or the disk fails. Consumers must go on.

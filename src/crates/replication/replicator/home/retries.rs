@@ -1,15 +1,18 @@
-//! Tells the next home what this one has stored while nodes were missing. Any of that may be the
-//! retry of a message that such a node brings late, and which must then give way.
+//! Passes on what a home has stored while nodes were missing. Any of that may be the retry of a
+//! message that such a node brings late, and which must then give way.
 //!
-//! The list goes before the messages, so that the next home does not take these for late ones. It
-//! goes only in a planned move: after a partition, the messages of the other home are late too.
+//! These records go to the nodes that get the [dedup ids](super::ids): the home's replicas, and the
+//! next home. A replica cannot tell them from its log, which does not say which channels were there
+//! when a record was stored.
 
 use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::{Decode, Encode};
 use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_storage::{ChapterName, Retries, Retry};
 
 use super::about;
 use crate::Replicator;
+use crate::chapter::Chapter;
 use crate::events::Output;
 use crate::frame::{FrameError, Payload, RETRIES_REVISION};
 
@@ -18,62 +21,117 @@ use crate::frame::{FrameError, Payload, RETRIES_REVISION};
 const RECORDS_MAX: usize = 500;
 const CHANNELS_MAX: usize = 500;
 
-/// A record that a home has stored while nodes were missing.
+/// A [`Retry`] in a frame.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
-pub struct StoredRecord {
-    /// The dedup id.
-    pub id: u128,
-    /// The id of the message.
-    pub message_id: u64,
-    /// When it was published, by the wall clock.
-    pub wall: i64,
-    /// The hash of its key.
-    pub key: Option<u32>,
-    /// The id of the last late message of that key that has no retry.
-    pub last_other: Option<u64>,
-    /// Whether it has the replicas that an `OK` promises.
-    pub is_safe: bool,
+pub(crate) struct StoredRecord {
+    id: u128,
+    message_id: u64,
+    wall: i64,
+    key: Option<u32>,
+    last_other: Option<u64>,
+    /// Whether it has the replicas that an `OK` promises. Any other record is ignored.
+    is_safe: bool,
 }
 
 impl Replicator {
-    /// Sends such records to the next home, if this node has just moved the home as planned.
-    /// `channels` have got them.
-    pub fn send_retries(
+    /// Whether a record has had the replicas that an `OK` promises, even if one of their nodes is
+    /// away now. The late message that gives way to it may have got an `OK`.
+    pub fn is_retry_safe(
+        &self,
+        topic: &TopicName,
+        stored: Option<(ChapterName, u64)>,
+        min: usize,
+    ) -> bool {
+        let Some((name, seq)) = stored else { return true };
+        let chapter = Chapter::of(topic, name);
+        min <= 2 && self.replicas.get(&chapter).is_some_and(|it| it.was_at_lost_node(seq))
+            || self.is_durable(&chapter, seq..seq + 1, min)
+    }
+
+    /// The message id from which on the replicas of this home lack its retries; `None` without
+    /// replicas.
+    pub fn first_unreplicated_retry(&mut self, topic: &TopicName) -> Option<u64> {
+        let replicas = self.leader_mut(topic)?.id_replicas();
+        (!replicas.nodes().is_empty()).then_some(*replicas.retries_end())
+    }
+
+    /// Sends them the retries from there on, up to the first one that is not safe yet.
+    pub fn replicate_retries(&mut self, topic: &TopicName, lists: &[Retries], min: usize) {
+        // The next home must not rely on a record that is lost with this one.
+        let min = min.max(2);
+        for list in lists {
+            let is_safe = |retry: &&Retry| self.is_listed_safe(topic, list, retry, min);
+            let safe = &list.records[..list.records.iter().take_while(is_safe).count()];
+            let Some(leader) = self.leader_mut(topic) else { return };
+            let replicas = leader.id_replicas();
+            if let Some(last) = safe.last() {
+                *replicas.retries_end() = last.message_id.saturating_add(1);
+            }
+            for node in replicas.nodes().clone() {
+                self.send_retries(node, topic, &list.channels, safe);
+            }
+            if safe.len() < list.records.len() {
+                return;
+            }
+        }
+    }
+
+    /// Sends the safe retries to the home, with the ids.
+    pub(super) fn hand_over_retries(
         &mut self,
+        home: NodeId,
+        topic: &TopicName,
+        lists: &[Retries],
+        min: usize,
+    ) {
+        for list in lists {
+            let safe = list.records.iter().filter(|it| self.is_listed_safe(topic, list, it, min));
+            self.send_retries(home, topic, &list.channels, &Vec::from_iter(safe.copied()));
+        }
+    }
+
+    fn is_listed_safe(&self, topic: &TopicName, list: &Retries, retry: &Retry, min: usize) -> bool {
+        self.is_retry_safe(topic, list.chapter.map(|name| (name, retry.seq)), min)
+    }
+
+    fn send_retries(
+        &mut self,
+        to: NodeId,
         topic: &TopicName,
         channels: &[ChannelName],
-        records: &[StoredRecord],
+        records: &[Retry],
     ) {
-        let is_planned = self.follower_mut(topic).is_some_and(|it| it.has_chosen_home());
-        let home = self.homes.get(topic).and_then(|home| home.claim).map(|claim| claim.primary);
-        let Some(to) = home.filter(|it| is_planned && self.has_revision(*it, RETRIES_REVISION))
-        else {
+        if !self.has_revision(to, RETRIES_REVISION) {
             return;
-        };
+        }
         let channels = Vec::from_iter(channels.iter().take(CHANNELS_MAX).map(|name| &**name));
         for some in records.chunks(RECORDS_MAX) {
-            let payload = Payload::Retries { channels: channels.clone(), records: some.to_vec() };
-            self.send(to, &about(topic), payload);
+            let records = Vec::from_iter(some.iter().map(|retry| {
+                let Retry { id, message_id, wall, key, last_other, .. } = *retry;
+                StoredRecord { id, message_id, wall, key, last_other, is_safe: true }
+            }));
+            self.send(to, &about(topic), Payload::Retries { channels: channels.clone(), records });
         }
     }
 
     /// Handles a frame with such records.
     pub(in crate::replicator) fn receive_retries(
         &mut self,
-        from: NodeId,
         topic: TopicName,
         channels: &[&str],
-        records: Vec<StoredRecord>,
+        records: &[StoredRecord],
     ) -> Result<(), FrameError> {
         if records.len() > RECORDS_MAX || channels.len() > CHANNELS_MAX {
             return Err(FrameError::TooLong);
         }
         let channels = channels.iter().map(|name| ChannelName::new(*name));
         let channels = channels.collect::<Result<_, _>>().map_err(|_| FrameError::Name)?;
-        let is_late = self.homes.get(&topic).is_some_and(|home| home.missing.contains_key(&from));
-        if self.is_home(&topic) && !is_late {
-            self.outputs.push_back(Output::AddRetries { topic, channels, records });
-        }
+        let records = Vec::from_iter(records.iter().filter(|it| it.is_safe).map(|record| {
+            let StoredRecord { id, message_id, wall, key, last_other, .. } = *record;
+            Retry { id, message_id, wall, seq: 0, key, last_other }
+        }));
+        let retries = Retries { chapter: None, channels, records };
+        self.outputs.push_back(Output::AddRetries { topic, retries });
         Ok(())
     }
 }

@@ -183,6 +183,7 @@ impl Replica {
     pub(crate) fn hang_up(&mut self, node: NodeId, now: Moment) {
         self.damage.hang_up(node);
         let Some(peer) = self.peers.remove(&node) else { return };
+        self.lost_end = self.lost_end.max(peer.has.map_or(0, |has| has.seq));
         self.ask_soon(now);
         if let Some(has) = peer.has.filter(|has| peer.is_from_start && has.seq < peer.sent.seq) {
             self.history.keep_for(node, has.seq);
@@ -270,6 +271,11 @@ impl Replica {
     /// The ends that other nodes have reported.
     pub(crate) fn remote_ends(&self) -> impl Iterator<Item = (NodeId, Position)> {
         self.peers.iter().filter_map(|(&node, peer)| Some((node, peer.has?)))
+    }
+
+    /// Whether a node had a record when the stream to it ended.
+    pub(crate) const fn was_at_lost_node(&self, seq: u64) -> bool {
+        seq < self.lost_end
     }
 
     /// Whether `node` has all records that a replica must have.

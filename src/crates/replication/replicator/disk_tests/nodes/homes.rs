@@ -113,7 +113,14 @@ impl Nodes {
                 }
             }
             Output::ReadIds(topic) => {
-                node.core.as_mut().unwrap().ids_read(self.now, &topic, Vec::new(), Vec::new());
+                node.core.as_mut().unwrap().ids_read(
+                    self.now,
+                    &topic,
+                    Vec::new(),
+                    Vec::new(),
+                    &[],
+                    1,
+                );
             }
             Output::NodeMissing { node: missing, .. } => node.homes.warnings.push(missing),
             _ => {}
