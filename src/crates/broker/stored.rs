@@ -427,6 +427,7 @@ impl<D: Disk> StoredTopic<D> {
         self.lock().set_disk_full(is_disk_full);
         self.drop_excess(now, owner);
         self.sweep_key_queues(now);
+        self.sync_new_retries(owner);
         let mut is_written = self.save(now, owner);
         let damaged = self.lock().take_damage();
         owner.tell(Notice::Damaged(&damaged));

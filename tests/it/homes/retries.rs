@@ -107,6 +107,20 @@ fn a_late_message_gives_way_after_all_nodes_have_stopped() {
 }
 
 #[test]
+fn a_late_message_gives_way_to_a_retry_that_comes_after_the_next_home_has_restarted() {
+    let mut homed = without_first_home();
+    let second = home_among(&homed.cluster, &[1, 2]);
+    let third = 3 - second;
+    assert!(homed.cluster.nodes[third].terminate().success());
+    assert!(homed.cluster.nodes[second].terminate().success());
+    homed.cluster.nodes[second].launch();
+    launch_beside(&mut homed, third, second);
+    let home = retry_at_next_home(&homed);
+    assert!(!is_repeat(homed.node(home), "newer"));
+    assert_gives_way(&mut homed, home);
+}
+
+#[test]
 fn a_late_message_gives_way_after_the_next_home_is_lost_too() {
     let mut homed = without_first_home();
     homed.node(1).post_ok("/topic/replicas?topic=t&n=2", b"");

@@ -111,6 +111,12 @@ impl Dedup {
         lines
     }
 
+    /// Whether retries were stored since the last call. The logs do not have all that is known of
+    /// them, so they should not wait for the next regular sync before they go into the files.
+    pub(crate) fn take_has_new_retries(&mut self) -> bool {
+        self.meanwhile.take_has_new()
+    }
+
     /// Prepares to read the id files that the last process wrote.
     pub(crate) fn begin_recall(&mut self) {
         self.files = Some(UnsavedIds::default());

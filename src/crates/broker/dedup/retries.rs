@@ -28,6 +28,8 @@ pub(super) struct StoredMeanwhile {
     missing_since: Option<Moment>,
     /// How many more records are noted for that node.
     room: usize,
+    /// Whether any were noted since [`take_has_new`](Self::take_has_new).
+    has_new: bool,
     /// The highest id that [`note_others`](Self::note_others) has got for each key.
     last_others: FxHashMap<Option<u32>, u64>,
 }
@@ -97,10 +99,15 @@ impl StoredMeanwhile {
             Retry { id, message_id, wall, seq, key, last_other: None }
         }));
         self.room -= records.len();
+        self.has_new |= !records.is_empty();
         let last = self.records.last_key_value().map(|(_, last)| &last.channels);
         let shared = last.filter(|last| ***last == *channels).map(Arc::clone);
         let channels = shared.unwrap_or_else(|| channels.into());
         self.add(&Retries { chapter, channels, records }, false);
+    }
+
+    pub(super) fn take_has_new(&mut self) -> bool {
+        std::mem::take(&mut self.has_new)
     }
 
     /// Adds records from the id files, or (`is_foreign`) from another node.

@@ -5,7 +5,8 @@ use std::io;
 use grapevine_storage::{ChapterName, Disk, DryDisk, IdFiles, Log};
 
 use super::StoredTopic;
-use crate::{Now, Wakes};
+use crate::dedup::Dedup;
+use crate::{Now, TopicOwner, Wakes};
 
 impl<D: Disk> StoredTopic<D> {
     /// Reads the ids of the last process. Call it at a start, after the policies are set.
@@ -54,6 +55,13 @@ impl<D: Disk> StoredTopic<D> {
             dedup.recall_log(Some(name), records, now);
         }
         Ok(())
+    }
+
+    /// Syncs the logs if they have new retries, so that the next checkpoint may save these.
+    pub(super) fn sync_new_retries(&self, owner: &dyn TopicOwner) {
+        if self.lock().dedup_mut().is_some_and(Dedup::take_has_new_retries) {
+            self.sync_now(owner);
+        }
     }
 
     /// Writes new ids to the id files. This must happen before their segments are removed.

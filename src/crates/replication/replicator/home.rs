@@ -354,6 +354,7 @@ impl Replicator {
         let Review { role, action, is_settled, is_overdue } = review;
         self.homes.set_settled(topic, is_settled);
         let stalls = self.homes.stalls();
+        let unheard_since = self.unheard_since(now, topic);
         let Some(home) = self.homes.get_mut(topic) else { return };
         let is_waiting = match role {
             HomeRole::Unknown | HomeRole::Gathers => true,
@@ -364,7 +365,8 @@ impl Replicator {
         // The chapters of a node are delivered only some time after its answer.
         let is_gathering = role.is_home() && role != HomeRole::Serves;
         let before = home.announced.filter(|_| is_gathering).and_then(|it| it.missing_since);
-        let missing_since = home.missing.values().map(Missing::since).max().max(before);
+        let missing_since =
+            home.missing.values().map(Missing::since).max().max(unheard_since).max(before);
         let is_same = |it: HomeChange| {
             (it.role, it.action, it.stalls, it.missing_since)
                 == (role, action, stalls, missing_since)

@@ -129,7 +129,9 @@ impl HomeLedger {
         // After a partition, a third node may pass the record on before its writer has answered.
         let is_writer_missing =
             self.views.missing(to.local_topic()).any(|node| node == late.writer);
+        // If the writer's side wins after a partition, nothing of it comes late.
         if !known_at.contains_key(&to.node)
+            || late.writer == to.node
             || may_lack_id
             || is_writer_missing
             || self.has_later_without_retry(number, self.records[retry].writer)

@@ -106,7 +106,8 @@ impl Replicator {
     }
 
     /// Takes the answer to [`Output::ReadIds`]. `ends`: where the records with these ids end, in
-    /// the chapters that this node delivers.
+    /// the chapters that this node delivers. Those of `retries` that have had `min_replicas` go to
+    /// the home with the ids.
     pub fn ids_read(
         &mut self,
         now: Moment,

@@ -72,6 +72,11 @@ impl Leader {
         self.wait.nodes()
     }
 
+    /// Whether this home has asked a node for its answer.
+    pub(super) fn has_asked(&self, node: NodeId) -> bool {
+        self.wait.knows(node)
+    }
+
     pub(super) const fn wait_mut(&mut self) -> &mut Wait {
         &mut self.wait
     }

@@ -7,10 +7,10 @@
 
 use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::{Decode, Encode};
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{ChapterName, Retries, Retry};
 
-use super::about;
+use super::{Phase, about};
 use crate::Replicator;
 use crate::chapter::Chapter;
 use crate::events::Output;
@@ -34,6 +34,18 @@ pub(crate) struct StoredRecord {
 }
 
 impl Replicator {
+    /// Since when the latest of the expected nodes is away that this home has never asked. An
+    /// earlier process may have gone on without such a node, which may then bring late messages.
+    pub(super) fn unheard_since(&self, now: Moment, topic: &TopicName) -> Option<Moment> {
+        let Phase::Leading(leader) = &self.homes.get(topic)?.phase else { return None };
+        let known = self.nodes.iter().map(|(node, _)| node);
+        let unheard = known.filter(|node| *node != self.me && !leader.has_asked(*node));
+        let awaited = unheard.filter(|&node| {
+            self.expects(node) && !self.is_forgotten(now, node) && !self.has_left(node)
+        });
+        awaited.filter_map(|node| self.gone.get(&node).copied().or(self.members_since)).max()
+    }
+
     /// Whether a record has had the replicas that an `OK` promises, even if one of their nodes is
     /// away now. The late message that gives way to it may have got an `OK`.
     pub fn is_retry_safe(
