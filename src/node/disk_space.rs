@@ -92,8 +92,7 @@ impl DiskSpace {
 
     /// The bytes of retained messages that must go, if messages have `used` bytes.
     pub(crate) fn bytes_to_free(&self, used: u64, disk: Option<Disk>) -> u64 {
-        let lacking =
-            |it: Disk| (it.size / SPARE_SHARE).min(SPARE_BYTES_MAX).saturating_sub(it.free);
+        let lacking = |it: Disk| spare_bytes(it.size).saturating_sub(it.free);
         let of_limit = self.limit_and_used().map_or(0, |(max, _)| {
             lacking(Disk { size: max, free: max.saturating_sub(used) }) + used.saturating_sub(max)
         });
@@ -148,6 +147,11 @@ impl DiskSpace {
             }
         }
     }
+}
+
+/// The bytes of a disk or a limit of this size that retained messages must leave free.
+pub(crate) fn spare_bytes(size: u64) -> u64 {
+    (size / SPARE_SHARE).min(SPARE_BYTES_MAX)
 }
 
 /// The system's error for a full disk.

@@ -236,7 +236,7 @@ fn a_full_disk_is_named() {
 }
 
 /// Launches a node whose data path is a file system of 4 MiB.
-fn start_on_small_disk(node: &mut Nsqd) {
+pub(crate) fn start_on_small_disk(node: &mut Nsqd) {
     std::fs::create_dir_all(node.data_path()).expect("the data path");
     let mut mount = command_of("mount");
     mount.args(["-t", "tmpfs", "-o", "size=4m", "none"]).arg(node.data_path());

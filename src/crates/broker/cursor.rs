@@ -22,6 +22,8 @@ pub(crate) struct ChannelCursor {
     pub(crate) deferred_from: Position,
     /// Messages below this position are a replay, and do not count towards limits.
     pub(crate) new_from: Position,
+    /// The seq at which a replay ends. Unlike `new_from`, this is known after a failover too.
+    pub(crate) replay_end: u64,
     pub(crate) oldest: Option<Head>,
     /// Messages that are finished at other nodes.
     pub(crate) elsewhere: Ranges,
@@ -47,6 +49,11 @@ impl ChannelCursor {
 
     const fn is_stalled(&self) -> bool {
         self.waits_for_repair || self.is_handed_over
+    }
+
+    /// Whether the next record belongs to a replay.
+    pub(crate) const fn is_replaying(&self) -> bool {
+        self.next.seq < self.replay_end && self.has_unread()
     }
 
     /// Whether the log has records that the channel has not passed.
@@ -149,6 +156,8 @@ pub(crate) struct ChannelCursors {
     stalled_depth: u64,
     /// Number of those that wait for a repair.
     awaited_repairs: usize,
+    /// Number of `others` that are in a replay.
+    replays: usize,
 }
 
 impl ChannelCursors {
@@ -169,6 +178,7 @@ impl ChannelCursors {
         let cursor = self.others.remove(&log_id)?;
         self.unread.remove(&(cursor.age, log_id));
         self.depth -= cursor.depth();
+        self.replays -= usize::from(cursor.is_replaying());
         if cursor.is_stalled() {
             self.stalled.remove(&log_id);
             self.stalled_depth -= cursor.depth();
@@ -193,6 +203,7 @@ impl ChannelCursors {
             self.unread.insert((cursor.age, log_id));
         }
         self.depth += cursor.depth();
+        self.replays += usize::from(cursor.is_replaying());
         if cursor.is_stalled() {
             self.stalled.insert(log_id);
             self.stalled_depth += cursor.depth();
@@ -321,8 +332,8 @@ impl ChannelCursors {
     }
 
     /// Whether a replay has unread messages.
-    pub(crate) fn has_replay(&self) -> bool {
-        self.unread().messages() < self.depth()
+    pub(crate) const fn has_replay(&self) -> bool {
+        self.replays > 0 || self.own.is_replaying()
     }
 }
 

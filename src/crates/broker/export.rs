@@ -8,8 +8,8 @@
 //! a channel, those that a channel has not read, and the topic's backlog. So the names of the
 //! chapters are in the order of their messages, as a failover expects.
 //!
-//! With a retention, finished messages must move too. The own log is then copied file by file, or in
-//! smaller parts if space is short. Each record is copied once, so a replay gets no message twice.
+//! With a retention, finished messages must move too. The own log is then copied file by file, each
+//! record once, so that a replay gets no message twice.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,6 +26,19 @@ use crate::topic_log::{Location, TopicLogs};
 
 /// The most bytes that one call reads. This limits how long the topic's lock is held.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// How large the chapter of an export may be.
+#[derive(Clone, Copy, Debug)]
+pub struct ExportSize {
+    /// A chapter of unread messages, or of a part of a file, ends after this many bytes.
+    pub bytes_max: u64,
+    /// A file of retained messages is copied whole, if it has at most this many bytes.
+    pub file_bytes_max: u64,
+    /// Whether a larger file is copied in parts, unless they could divide the pending messages of
+    /// a channel with `in_order`. Otherwise only its unfinished messages are copied. The originals
+    /// must then follow them to the same node, where a replay skips them.
+    pub divides_files: bool,
+}
 
 /// The messages of one new chapter, and how far they have been copied.
 #[derive(Debug)]

@@ -120,7 +120,7 @@ struct History {
     now: Now,
     is_ordered: bool,
     is_retained: bool,
-    file_bytes_max: u64,
+    size: ExportSize,
     topic: StoredTopic<MemoryDisk>,
     ids: IdSource,
     published: u64,
@@ -144,7 +144,11 @@ impl History {
             now,
             is_ordered,
             is_retained,
-            file_bytes_max: [u64::MAX, 300, 0][seed as usize % 3],
+            size: ExportSize {
+                bytes_max: 700,
+                file_bytes_max: [u64::MAX, 300, 0][seed as usize % 3],
+                divides_files: seed % 8 < 4,
+            },
             topic: topic(is_ordered, is_retained, settings(), now),
             ids: IdSource::new(1, 0),
             published: 0,
@@ -267,13 +271,12 @@ impl History {
 
     /// Exports one chapter while consumers go on. Returns whether there was anything to export.
     fn export(&mut self) -> bool {
-        self.export_beside(Self::consume)
+        self.topic.lock().set_exporting(true, self.now, &mut Wakes::default());
+        self.write_chapter(Self::consume)
     }
 
-    fn export_beside(&mut self, meanwhile: fn(&mut Self)) -> bool {
-        self.topic.lock().set_exporting(true, self.now, &mut Wakes::default());
-        let Some(mut export) = self.topic.lock().plan_export(700, self.file_bytes_max, self.now)
-        else {
+    fn write_chapter(&mut self, meanwhile: fn(&mut Self)) -> bool {
+        let Some(mut export) = self.topic.lock().plan_export(self.size, self.now) else {
             return false;
         };
         let disk = MemoryDisk::default();
@@ -324,11 +327,15 @@ impl History {
         while !core.search(&mut seek, self.now).unwrap() {}
         core.seek("a", &seek, self.now, &mut Wakes::default()).unwrap();
         drop(core);
-        for number in 0..self.published {
+        self.expect_again(0);
+        self.deliver_all();
+    }
+
+    fn expect_again(&mut self, first: u64) {
+        for number in first..self.published {
             let is_deferred = self.deferred.contains(&number);
             self.owed.insert(("a", number), Owed { attempts: 0, not_before: 0, is_deferred });
         }
-        self.deliver_all();
     }
 
     fn deliver_all(&mut self) {
@@ -389,7 +396,7 @@ fn a_replay_gets_each_retained_message_once_however_far_the_export_has_got() {
 
 #[test]
 fn a_node_without_room_for_a_whole_file_leaves_no_original_of_what_it_exports() {
-    for seed in [7, 11, 19, 23] {
+    for seed in [11, 19, 35, 43] {
         let mut history = History::new(seed);
         history.live(600);
         history.set_paused(false);
@@ -397,9 +404,31 @@ fn a_node_without_room_for_a_whole_file_leaves_no_original_of_what_it_exports() 
             history.answer(true);
         }
         history.publish();
-        while history.export_beside(|_| {}) {}
+        history.topic.lock().set_exporting(true, history.now, &mut Wakes::default());
+        while history.write_chapter(|_| {}) {}
         assert_eq!(history.topic.lock().retained_messages(), 0, "seed {seed}");
         history.topic = topic(false, true, settings(), history.now);
+        history.add_chapters();
+        history.finish_all();
+        history.replay();
+    }
+}
+
+#[test]
+fn finished_messages_follow_in_parts_and_a_replay_skips_those_that_went_ahead() {
+    for seed in [14, 23] {
+        let mut history = History::new(seed);
+        history.live(600);
+        history.set_paused(false);
+        while history.export() || !history.in_flight.is_empty() {
+            history.answer(true);
+        }
+        history.size.divides_files = true;
+        history.size.bytes_max = 100;
+        history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
+        while history.write_chapter(|_| {}) {}
+        assert_eq!(history.topic.lock().retained_messages(), 0, "seed {seed}");
+        history.topic = topic(history.is_ordered, true, settings(), history.now);
         history.add_chapters();
         history.finish_all();
         history.replay();
@@ -421,6 +450,31 @@ fn a_replay_gets_a_message_once_that_release_0_2_0_has_left_in_two_places() {
         history.chapters.push(Written { name, disk, known });
         history.add_chapters();
         history.replay();
+    }
+}
+
+#[test]
+fn a_replay_that_goes_on_at_another_node_gets_such_a_message_once_too() {
+    for seed in [2, 3] {
+        let mut history = History::new(seed);
+        for _ in 0..50 {
+            history.publish();
+        }
+        history.finish_all();
+        let mut channels = BTreeMap::from(
+            CHANNELS.map(|name| (ChannelName::new(name).unwrap(), Ranges::below(50))),
+        );
+        channels.insert(crate::replay_marks::mark("a", 1), Ranges::below(10));
+        for number in 1..=2 {
+            let name = ChapterName { epoch: 1, writer: 1, number };
+            let disk = history.topic.lock().own_log().disk().snapshot();
+            let known = KnownChapter { channels: channels.clone(), ..KnownChapter::default() };
+            history.chapters.push(Written { name, disk, known });
+        }
+        history.topic = topic(history.is_ordered, true, settings(), history.now);
+        history.add_chapters();
+        history.expect_again(10);
+        history.deliver_all();
     }
 }
 
@@ -510,7 +564,7 @@ fn an_export_is_void_if_deliveries_have_resumed_meanwhile() {
     history.publish();
     let mut wakes = Wakes::default();
     history.topic.lock().set_exporting(true, history.now, &mut wakes);
-    let export = history.topic.lock().plan_export(700, 0, history.now).unwrap();
+    let export = history.topic.lock().plan_export(history.size, history.now).unwrap();
     history.topic.lock().set_exporting(false, history.now, &mut wakes);
     history.pass(Duration::from_secs(1));
     history.topic.lock().set_exporting(true, history.now, &mut wakes);

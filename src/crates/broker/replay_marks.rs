@@ -35,15 +35,23 @@ pub fn replay_marks(entries: &BTreeMap<ChannelName, Ranges>, channel: &str) -> V
     entries.keys().filter(|name| is_mark(name) && name.starts_with(&prefix)).cloned().collect()
 }
 
-/// Takes the records that replays still need out of what their channels have finished.
-pub(crate) fn reopen_replayed(entries: &mut BTreeMap<ChannelName, Ranges>) {
+/// Takes the records that replays still need out of what their channels have finished. Returns the
+/// seq after the last such record of each channel.
+pub(crate) fn reopen_replayed(
+    entries: &mut BTreeMap<ChannelName, Ranges>,
+) -> BTreeMap<ChannelName, u64> {
+    let mut ends = BTreeMap::new();
     for channel in Vec::from_iter(entries.keys().filter(|it| !it.is_ephemeral()).cloned()) {
+        let mut finished = entries[&channel].clone();
         for mark in replay_marks(entries, &channel) {
-            let replayed = Ranges::all().without(&entries[&mark]);
-            let finished = entries[&channel].without(&replayed);
-            entries.insert(channel.clone(), finished);
+            finished = finished.without(&Ranges::all().without(&entries[&mark]));
+        }
+        if let Some((_, end)) = entries[&channel].without(&finished).iter().last() {
+            ends.insert(channel.clone(), end);
+            entries.insert(channel, finished);
         }
     }
+    ends
 }
 
 #[cfg(test)]
@@ -60,7 +68,7 @@ mod tests {
             (mark(&long, 1), Ranges::below(70)),
             (other.clone(), Ranges::below(100)),
         ]);
-        reopen_replayed(&mut entries);
+        assert_eq!(reopen_replayed(&mut entries), [(long.clone(), 90)].into());
         assert_eq!(entries[&long], Ranges::from_iter([(0, 2), (3, 50)]));
         assert_eq!(entries[&other], Ranges::below(100));
     }

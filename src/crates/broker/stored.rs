@@ -527,13 +527,14 @@ impl<D: Disk> StoredTopic<D> {
     ) -> io::Result<Vec<ChannelName>> {
         self.recall_chapter(name, &mut log, now)?;
         let assumed = self.lock().assume_channels(name, &mut known);
-        crate::replay_marks::reopen_replayed(&mut known.channels);
+        let replay_ends = crate::replay_marks::reopen_replayed(&mut known.channels);
         let from = self.lock().search_from(name, &known);
         let mut searched = Searched::new(log, from, &known, now)?;
         let positions = self.lock().saved_positions(name);
         searched.catch_up(&known, &positions)?;
         let mut core = self.lock();
         let created = core.add_chapter(name, searched, known, now, wakes)?;
+        core.resume_replays(name, &replay_ends);
         core.announce_channels(name, assumed);
         core.wake_for_free_keys(wakes);
         self.needs_rewrite.fetch_or(core.needs_rewrite(), Ordering::Relaxed);

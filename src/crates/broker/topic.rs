@@ -204,6 +204,11 @@ impl<D: Disk> Topic<D> {
         }
     }
 
+    /// The name of the topic.
+    pub const fn name(&self) -> &TopicName {
+        &self.name
+    }
+
     /// Appends a batch to the own log, and releases it to the channels.
     ///
     /// Returns the new end of the log. With `--durability=fsync`, the owner waits until the log is

@@ -15,7 +15,7 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{Export, KnownChapter, ReplicaLog, Topic};
+use grapevine_broker::{Export, ExportSize, KnownChapter, ReplicaLog, Topic};
 use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, ChapterState, HomeRole, Leaving};
@@ -100,8 +100,8 @@ impl<H: Host> Executor<'_, H> {
             core.set_exporting(purpose.is_some_and(|it| it != Purpose::Retention), now, wakes);
             self.note_unexported(topic, core);
             let purpose = purpose?;
-            let bytes_max = self.export_bytes_max(topic, purpose)?;
-            let export = core.plan_export(bytes_max, self.file_bytes_max(), now);
+            let size = self.export_size(topic, core, purpose)?;
+            let export = core.plan_export(size, now);
             // With `in_order`, consumers must answer first. They get one period for that, so that a
             // long job does not stop the other keys.
             if export.is_none()
@@ -144,7 +144,8 @@ impl<H: Host> Executor<'_, H> {
         }
         let leaving = self.host().replicator().leaving();
         let has_handover_begun = core.is_exporting() && core.unexported() > 0;
-        if !has_handover_begun && core.has_finished_file(self.file_bytes_max(), self.host().now()) {
+        let file_bytes_max = self.finished_file_bytes_max(core, self.file_bytes_max());
+        if !has_handover_begun && core.has_finished_file(file_bytes_max, self.host().now()) {
             let has_moved = leaving == Leaving::Drains || core.is_closed();
             let is_due = has_moved || self.state().exports().allowance() > 0;
             return is_due.then_some(Purpose::Retention);
@@ -163,20 +164,72 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// The size of the next chapter. No consumer can empty the full disk of a node that is not the
-    /// home, so it exports in small steps, each after the last has gone. `None`: it must wait.
-    fn export_bytes_max(self, topic: &H::Topic, purpose: Purpose) -> Option<u64> {
-        if purpose == Purpose::Replicas {
-            return Some(CHAPTER_BYTES_MAX.min(self.state().config().repair_rate));
-        }
-        if purpose != Purpose::Home || self.has_room_for_exports() {
-            return Some(CHAPTER_BYTES_MAX);
-        }
+    /// The size of the next chapter of a topic, whose lock is `core`. `None`: it must wait.
+    ///
+    /// A node with little space exports in small steps, each after the last has gone. That is
+    /// necessary if it is not the home, because no consumer can empty its disk. So do retained
+    /// messages that leave this node.
+    fn export_size(
+        self,
+        topic: &H::Topic,
+        core: &Topic<DiskOf<H>>,
+        purpose: Purpose,
+    ) -> Option<ExportSize> {
+        // A home must not wait for retained messages, so these follow the unfinished ones.
+        let divides_files = purpose != Purpose::Home && self.may_divide_files(core);
+        let mut size = ExportSize {
+            bytes_max: CHAPTER_BYTES_MAX,
+            file_bytes_max: self.file_bytes_max(),
+            divides_files,
+        };
+        let room = match purpose {
+            Purpose::Replicas => {
+                size.bytes_max = CHAPTER_BYTES_MAX.min(self.state().config().repair_rate);
+                return Some(size);
+            }
+            Purpose::Home if !self.has_room_for_exports() => self.host().free_bytes(),
+            Purpose::Drain | Purpose::Retention
+                if divides_files && self.room_beside_history() < ROOM_BYTES_MIN =>
+            {
+                self.room_beside_history()
+            }
+            Purpose::Home | Purpose::Drain | Purpose::Retention => return Some(size),
+        };
         sometimes!("export_on_full_disk");
-        let bytes_max =
-            (self.host().free_bytes() / 2).clamp(SMALL_CHAPTER_BYTES_MAX, CHAPTER_BYTES_MAX);
+        size.bytes_max = (room / 2).clamp(SMALL_CHAPTER_BYTES_MAX, CHAPTER_BYTES_MAX);
+        size.file_bytes_max = size.file_bytes_max.min(room / 2);
         let is_waiting = self.host().replicator().has_exported_chapter(topic.name());
-        (!is_waiting).then_some(bytes_max)
+        (!is_waiting).then_some(size)
+    }
+
+    /// Whether the chapters that a topic, whose lock is `core`, makes of retained messages leave
+    /// this node one by one. It then needs no space for a whole file.
+    fn may_divide_files(self, core: &Topic<DiskOf<H>>) -> bool {
+        if !core.retains_in_chapters() || self.host().check_disk_space().is_err() {
+            return false;
+        }
+        let drains = self.host().replicator().leaving() == Leaving::Drains;
+        let is_replicated = self.state().exports().factor_of_backlog(core.name()) > Some(1);
+        let home = match self.home_role(core.name()) {
+            // With `in_order` this node keeps its replicas, so that it can take them back.
+            HomeRole::NoHome if drains && !core.may_be_ordered() => None,
+            HomeRole::Follows(home) if drains || !is_replicated => Some(home),
+            _ => return false,
+        };
+        let now = self.host().now().mono;
+        self.host().replicator().has_taker_for_history(now, home)
+    }
+
+    /// The size of the largest file of finished messages that such a topic can export.
+    pub(crate) fn finished_file_bytes_max(self, core: &Topic<DiskOf<H>>, whole_max: u64) -> u64 {
+        if self.may_divide_files(core) { u64::MAX } else { whole_max }
+    }
+
+    /// The free bytes that a copy may take without costing retained messages. If those are being
+    /// deleted anyway, it is all of them.
+    fn room_beside_history(self) -> u64 {
+        let free = self.host().free_bytes();
+        free.checked_sub(self.host().spare_bytes()).unwrap_or(free)
     }
 
     /// Whether the disk can keep exported chapters. The originals go only file by file.
@@ -210,7 +263,10 @@ impl<H: Host> Executor<'_, H> {
         let now = self.host().now();
         let is_due = core.retained_to_export(u64::MAX, now) > 0
             && self.host().replicator().may_hand_over(now.mono);
-        if is_due { core.retained_to_export(self.file_bytes_max(), now) } else { 0 }
+        if !is_due {
+            return 0;
+        }
+        core.retained_to_export(self.finished_file_bytes_max(core, self.file_bytes_max()), now)
     }
 
     /// The same for all topics whose home is another node.

@@ -149,6 +149,7 @@ impl<H: Host> Executor<'_, H> {
             let name = topic.name();
             let mut core = topic.stored().lock();
             let (messages, is_exporting) = (core.unexported(), core.is_exporting());
+            let file_bytes_max = self.finished_file_bytes_max(&core, file_bytes_max);
             let has_finished_file = core.has_finished_file(file_bytes_max, host.now());
             let may_retain = core.retains_in_chapters()
                 && messages + core.retained_to_export(u64::MAX, host.now()) > 0;

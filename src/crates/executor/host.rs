@@ -115,6 +115,9 @@ pub trait Host {
     /// The bytes that are free on it now, whatever `-max-disk-bytes` says.
     fn free_bytes(&self) -> u64;
 
+    /// Retained messages are deleted while fewer bytes than this are free.
+    fn spare_bytes(&self) -> u64;
+
     /// Whether any member has a topic, or remembers its name.
     fn is_known_name(&self, topic: &TopicName) -> bool;
 

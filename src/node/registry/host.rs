@@ -13,7 +13,7 @@ use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions, SmallFiles, 
 use parking_lot::MutexGuard;
 use tracing::warn;
 
-use crate::disk_space::size_and_free;
+use crate::disk_space::{size_and_free, spare_bytes};
 use crate::health::Task;
 use crate::registry::Registry;
 use crate::topic::{Core, Topic};
@@ -83,6 +83,10 @@ impl Host for Registry {
 
     fn free_bytes(&self) -> u64 {
         Wait::Unlikely.run(|| size_and_free(self.data_path())).map_or(u64::MAX, |disk| disk.free)
+    }
+
+    fn spare_bytes(&self) -> u64 {
+        self.disk_space.size_and_free().map_or(0, |disk| spare_bytes(disk.size))
     }
 
     fn is_known_name(&self, topic: &TopicName) -> bool {

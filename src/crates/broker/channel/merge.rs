@@ -1,8 +1,8 @@
 //! Reads the logs of a topic merged by id, for `in_order` and for replays.
 //!
-//! Two logs may have the same message: one that a consumer gave back after its file was exported,
-//! or one that release 0.2.0 has exported under a retention. The two records then follow each
-//! other, and a replay delivers only the first.
+//! Two logs may have the same message, because an export has left a retained original: it lacked
+//! the space to copy the whole file, a consumer gave the message back after that copy, or release
+//! 0.2.0 made it. The two records then follow each other, and a replay delivers only the first.
 
 use grapevine_storage::{Disk, LogId, Record};
 
@@ -22,14 +22,23 @@ impl Channel {
         if self.cursors.readable().nth(1).is_none() {
             return Some((self.cursors.first_readable()?, u64::MAX));
         }
-        let readable = Vec::from_iter(self.cursors.readable()).into_iter();
-        let mut firsts = Vec::from_iter(readable.filter_map(|log_id| {
+        // Only the log that was read last has a head that is not known.
+        let is_unknown =
+            |log_id: &LogId| self.cursors.get(*log_id).is_some_and(|it| head(it).is_none());
+        for log_id in Vec::from_iter(self.cursors.readable().filter(is_unknown)) {
+            self.first_unread_id(logs, log_id);
+        }
+        let mut oldest = None;
+        let mut until_id = u64::MAX;
+        for log_id in self.cursors.readable().filter(|log_id| logs.get(*log_id).is_some()) {
             let cursor = self.cursors.get(log_id)?;
-            let is_replayed = cursor.next < cursor.new_from;
-            Some((self.first_unread_id(logs, log_id)?, is_replayed, log_id))
-        }));
-        firsts.sort_unstable();
-        Some((firsts.first()?.2, firsts.get(1).map_or(u64::MAX, |(message, ..)| *message)))
+            let first = (head(cursor).unwrap_or(0), cursor.is_replaying(), log_id);
+            if let Some(other) = oldest {
+                until_id = until_id.min(first.max(other).0);
+            }
+            oldest = Some(oldest.map_or(first, |other| first.min(other)));
+        }
+        Some((oldest?.2, until_id))
     }
 
     /// The id of the first unread message of a log; 0 if that cannot be read.
@@ -49,11 +58,22 @@ impl Channel {
         let stamp = Stamp::of(record);
         !cursor.elsewhere.contains(record.position.seq)
             && self.last_merged.replace(stamp) == Some(stamp)
-            && record.position < cursor.new_from
+            && record.position.seq < cursor.replay_end
+            && (record.deliver_at == 0 || record.position < cursor.deferred_from)
+    }
+
+    /// Notes that the records of a log before the seq `end` belong to a replay.
+    pub(crate) fn resume_replay(&mut self, log_id: LogId, end: u64) {
+        self.cursors.change(log_id, |cursor| cursor.replay_end = end);
     }
 
     /// Lets a new replay begin with any message.
     pub(crate) const fn forget_last_replayed(&mut self) {
         self.last_merged = None;
     }
+}
+
+/// The id of the next record of a cursor, if that has been read.
+fn head(cursor: &ChannelCursor) -> Option<u64> {
+    cursor.oldest.filter(|head| head.seq == cursor.next.seq).map(|head| head.stamp.id)
 }

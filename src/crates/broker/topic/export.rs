@@ -16,7 +16,7 @@ use grapevine_storage::{
 };
 
 use crate::chapters::Purpose;
-use crate::export::{Export, Messages, PendingCopy, RangeCopy, Share};
+use crate::export::{Export, ExportSize, Messages, PendingCopy, RangeCopy, Share};
 use crate::in_flight::PendingMessage;
 use crate::{Channel, KnownChapter, Now, Topic, Wakes};
 
@@ -69,22 +69,23 @@ impl<D: Disk> Topic<D> {
         ordered.any(|it| it.has_in_flight(LogId::OWN) || it.has_in_flight(LogId::COMPACTED))
     }
 
-    /// Plans the next chapter. It ends after `bytes_max`, unless the topic retains its messages and
-    /// their file has at most `file_bytes_max`. Unless deliveries are suspended, it is such a file
-    /// with only finished messages. Returns `None` if nothing is left, or if consumers must answer
-    /// first.
-    pub fn plan_export(&mut self, bytes_max: u64, file_bytes_max: u64, now: Now) -> Option<Export> {
+    /// Plans the next chapter. Unless deliveries are suspended, it has only finished messages.
+    /// Returns `None` if nothing is left, or if consumers must answer first.
+    pub fn plan_export(&mut self, size: ExportSize, now: Now) -> Option<Export> {
+        let ExportSize { bytes_max, file_bytes_max, divides_files } = size;
+        let whole = self.next_retained_file(file_bytes_max, now);
+        let divides =
+            divides_files && whole.is_none() && !(self.is_exporting() && self.is_ordered());
+        let file = if divides { self.next_retained_file(u64::MAX, now) } else { whole };
+        let part_bytes_max = if divides { bytes_max } else { u64::MAX };
         let messages = if self.is_exiting {
             return None;
         } else if !self.is_exporting() {
-            let file = self.next_retained_file(file_bytes_max, now);
-            let finished = file.filter(|file| file.end <= self.durable_floor())?;
-            Messages::Retained(RangeCopy::new(finished, u64::MAX, u64::MAX))
+            retained(file.filter(|file| file.end <= self.durable_floor())?, part_bytes_max)
         } else if self.export_waits_for_answers() {
             return None;
-        } else if let Some(file) = self.next_retained_file(u64::MAX, now) {
-            let fits = file.end.offset - file.start.offset <= file_bytes_max;
-            self.plan_retained(file, if fits { file_bytes_max } else { bytes_max })
+        } else if let Some(file) = file {
+            self.plan_retained(file, part_bytes_max)
         } else {
             self.plan_unfinished(bytes_max)?
         };
@@ -109,28 +110,22 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Plans the copy of a file of the own log, or of its first `bytes_max`, unless other messages
+    /// Plans the copy of a file of the own log, or of its first `bytes_max`, unless older messages
     /// must go first.
     fn plan_retained(&self, file: Range<Position>, bytes_max: u64) -> Messages {
         let is_ordered = self.is_ordered();
-        let beyond = file.end.offset.min(file.start.offset.saturating_add(bytes_max));
-        // With `in_order` all that wait go together, or the rest could pass them.
-        let has_any = self.durable_floor().offset < beyond;
-        let last = self.waiting_unreplicated().map(|it| it.position).max();
-        let last = last.filter(|_| is_ordered && has_any);
-        let goes_first = |it: &PendingMessage| {
-            it.log_id != LogId::OWN
-                || it.position < file.start
-                || last.is_some() && it.position.offset - file.start.offset >= bytes_max
-        };
-        if self.waiting_unreplicated().any(goes_first) {
-            let waiting = self.waiting_unreplicated().filter(|it| is_ordered || goes_first(it));
+        let is_older = |it: &PendingMessage| it.log_id != LogId::OWN || it.position < file.start;
+        if self.waiting_unreplicated().any(is_older) {
+            let waiting = self.waiting_unreplicated().filter(|it| is_ordered || is_older(it));
             if let Some(copy) = PendingCopy::of(waiting, is_ordered) {
                 return Messages::Pending(copy);
             }
         }
-        let end = last.map(|last| self.end_of_own_file(last)).unwrap_or_default().max(file.end);
-        Messages::Retained(RangeCopy::new(file.start..end, bytes_max, u64::MAX))
+        // With `in_order` all that wait go together, or the rest could pass them.
+        let has_any = self.durable_floor() < file.end;
+        let last = self.waiting_unreplicated().map(|it| it.position).max();
+        let end = last.filter(|_| is_ordered && has_any).map(|last| self.end_of_own_file(last));
+        retained(file.start..end.unwrap_or_default().max(file.end), bytes_max)
     }
 
     /// The released records of the own log that a retention keeps, and that no chapter has yet.
@@ -296,4 +291,8 @@ impl<D: Disk> Topic<D> {
             self.await_chapter(name);
         }
     }
+}
+
+fn retained(range: Range<Position>, bytes_max: u64) -> Messages {
+    Messages::Retained(RangeCopy::new(range, bytes_max, u64::MAX))
 }

@@ -10,7 +10,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Disk, LogId, Position, Ranges, Record};
+use grapevine_storage::{ChapterName, Disk, LogId, Position, Ranges, Record};
 
 use crate::Channel;
 use crate::chapter::{ChapterInfo, Role};
@@ -225,6 +225,17 @@ impl<D: Disk> Topic<D> {
         Some(moved)
     }
 
+    /// Lets channels go on with their replays of a chapter that was just added. `ends` has the seq
+    /// at which each of them ends.
+    pub(crate) fn resume_replays(&mut self, name: ChapterName, ends: &BTreeMap<ChannelName, u64>) {
+        let Some(id) = self.logs.id_of(name) else { return };
+        for (channel, end) in ends {
+            if let Some(channel) = self.channels.get_mut(channel) {
+                channel.resume_replay(id, *end);
+            }
+        }
+    }
+
     /// Tells the replicas of the chapters in which a channel is about to go back.
     fn begin_replay(&mut self, name: &ChannelName, steps: &BTreeMap<LogId, Step>, now: Now) {
         // What the channel has finished so far must not count for the replay.
@@ -272,6 +283,7 @@ impl Seek {
 impl ChannelCursor {
     pub(crate) fn go_to(&mut self, step: &Step) {
         self.new_from = self.new_from.max(self.next);
+        self.replay_end = self.replay_end.max(self.next.seq);
         self.end = step.end;
         self.skip_all();
         self.next = step.to;

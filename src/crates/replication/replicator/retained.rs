@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
@@ -50,6 +51,12 @@ impl Replicator {
             }
         }
         all
+    }
+
+    /// Whether a node that stays has space for retained messages: `home`, or else any.
+    pub fn has_taker_for_history(&self, now: Moment, home: Option<NodeId>) -> bool {
+        let mut takers = self.staying_nodes(now).filter(|node| !self.has_low_disk(*node));
+        takers.any(|node| home.is_none_or(|home| home == node))
     }
 
     /// Number of retained messages that a drain waits for: this node is their primary, or too few

@@ -126,6 +126,10 @@ impl Host for Machine<'_> {
         if self.store.borrow().is_full() { 0 } else { u64::MAX }
     }
 
+    fn spare_bytes(&self) -> u64 {
+        0
+    }
+
     /// No run deletes a topic that has a home.
     fn is_known_name(&self, _: &TopicName) -> bool {
         true
