@@ -147,7 +147,7 @@ fn a_node_that_starts_alone_waits_only_once_for_the_last_home() {
     assert!(homed.cluster.nodes[0].terminate().success());
     homed.cluster.nodes[1].launch();
     let launched = Instant::now();
-    eventually("it is the home", || is_home(homed.node(1)));
+    eventually("it stores", || homed.node(1).post("/pub?topic=t", b"first").status == 200);
     let took = launched.elapsed();
     assert!(took < 2 * time_limit - Duration::from_secs(1), "{took:?}");
 }

@@ -307,6 +307,9 @@ impl Replicator {
                 self.adopt(now, topic, claim);
                 // That home has not replied, so its time to return has already begun.
                 self.follower_mut(topic)?.begin_wait(asked_at);
+                if !self.is_alive(claim.primary, claim.epoch) && !self.is_connected(claim.primary) {
+                    self.homes.absence(claim.primary, asked_at);
+                }
             }
             // The messages of the last process are here.
             None if claim.is_some() => self.claim_for(now, topic, self.me),
