@@ -559,6 +559,32 @@ fn a_file_is_exported_once_although_it_stays_for_a_consumer_over_a_restart() {
 }
 
 #[test]
+fn a_part_of_a_file_is_exported_once_whatever_is_saved_before_a_restart() {
+    let mut history = History::new(11);
+    history.size.bytes_max = 1;
+    history.size.file_bytes_max = 0;
+    for _ in 0..5 {
+        history.publish();
+    }
+    history.finish_all();
+    assert!(history.write_chapter(|_| {}));
+    for is_paused in [true, false] {
+        history.set_paused(is_paused);
+        assert!(history.topic.save(history.now, &Quiet));
+    }
+
+    let disk = history.topic.lock().own_log().disk().snapshot();
+    let name = TopicName::new("t").unwrap();
+    let (topic, _) =
+        StoredTopic::load(name, files(disk), file_options(), settings(), history.now, &Quiet)
+            .unwrap();
+    let mut core = topic.lock();
+    let mut seek = Seek::new(Target::Oldest, false);
+    while !core.search(&mut seek, history.now).unwrap() {}
+    assert_eq!(core.preview("b", &seek).unwrap().again, 4);
+}
+
+#[test]
 fn an_export_is_void_if_deliveries_have_resumed_meanwhile() {
     let mut history = History::new(1);
     history.publish();

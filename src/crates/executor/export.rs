@@ -35,6 +35,9 @@ const SMALL_CHAPTER_BYTES_MAX: u64 = 256 << 10;
 /// Room for a few chapters, and for two segments of the default size.
 const ROOM_BYTES_MIN: u64 = 320 << 20;
 
+/// The most topics that are exported side by side. Each needs disk space for one chapter.
+pub const EXPORTS_AT_ONCE_MAX: usize = 8;
+
 /// The result of [`Executor::export`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ExportStep {
@@ -225,11 +228,12 @@ impl<H: Host> Executor<'_, H> {
         if self.may_divide_files(core) { u64::MAX } else { whole_max }
     }
 
-    /// The free bytes that a copy may take without costing retained messages. If those are being
-    /// deleted anyway, it is all of them.
+    /// The free bytes that the copy of one topic may take without costing retained messages. If
+    /// those are being deleted anyway, all free bytes count.
     fn room_beside_history(self) -> u64 {
         let free = self.host().free_bytes();
-        free.checked_sub(self.host().spare_bytes()).unwrap_or(free)
+        let topics = self.state().exports().backlog_count().clamp(1, EXPORTS_AT_ONCE_MAX);
+        free.checked_sub(self.host().spare_bytes()).unwrap_or(free) / topics as u64
     }
 
     /// Whether the disk can keep exported chapters. The originals go only file by file.
@@ -287,7 +291,7 @@ impl<H: Host> Executor<'_, H> {
 
     /// The size of the largest file of retained messages that there is room to copy.
     pub(crate) fn file_bytes_max(self) -> u64 {
-        if self.host().check_disk_space().is_ok() { self.host().free_bytes() / 2 } else { 0 }
+        if self.host().check_disk_space().is_ok() { self.room_beside_history() / 2 } else { 0 }
     }
 
     /// Resumes the deliveries of a topic.

@@ -69,6 +69,10 @@ impl ExportSchedule {
         self.backlogs.get(topic).copied()
     }
 
+    pub(crate) fn backlog_count(&self) -> usize {
+        self.backlogs.len()
+    }
+
     pub(crate) fn topics_with_backlogs(&self) -> Vec<TopicName> {
         self.backlogs.keys().cloned().collect()
     }

@@ -66,7 +66,7 @@ pub use durability::{
     Durability, DurabilityHost, DurabilityStep, NotDurable, PublishOutcome, Replicated,
 };
 pub use executor::Executor;
-pub use export::ExportStep;
+pub use export::{EXPORTS_AT_ONCE_MAX, ExportStep};
 pub use export_schedule::EXPORT_PERIOD;
 pub use grapevine_replication::HOME_MOVE_MAX;
 pub use host::{Host, HostedTopic, TopicFlags};

@@ -3,16 +3,13 @@
 
 use std::sync::Arc;
 
-use grapevine_executor::{EXPORT_PERIOD, ExportStep, HostedTopic as _};
+use grapevine_executor::{EXPORT_PERIOD, EXPORTS_AT_ONCE_MAX, ExportStep, HostedTopic as _};
 use grapevine_net::task;
 use tracing::warn;
 
 use crate::drain::Drain;
 use crate::registry::Registry;
 use crate::topic::Topic;
-
-/// The most topics that are exported side by side. Each needs disk space for one chapter.
-const TOPICS_AT_ONCE_MAX: usize = 8;
 
 /// Exports for drains and for replicas, for ever.
 pub(crate) async fn run(registry: Arc<Registry>, drain: Arc<Drain>) {
@@ -56,7 +53,7 @@ fn due(registry: &Registry) -> Vec<Arc<Topic>> {
 /// Exports chapter after chapter, until no topic has more that can go now.
 async fn export_all(registry: &Arc<Registry>, mut topics: Vec<Arc<Topic>>) {
     while !topics.is_empty() {
-        let next = topics.split_off(topics.len().saturating_sub(TOPICS_AT_ONCE_MAX));
+        let next = topics.split_off(topics.len().saturating_sub(EXPORTS_AT_ONCE_MAX));
         let running = Vec::from_iter(next.into_iter().map(|topic| {
             let registry = Arc::clone(registry);
             task::blocking(move || (registry.executor().export(&topic), topic))

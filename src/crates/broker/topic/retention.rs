@@ -193,7 +193,9 @@ impl<D: Disk> TopicLog<D> {
 
     /// Where those records end, while a file has any of them.
     pub(crate) fn exported_end(&self) -> Option<Position> {
-        Some(self.retention.exported).filter(|end| *end > self.records.start())
+        // The log may begin within its first file, but a start finds all of that.
+        let end = Some(self.retention.exported).filter(|end| end.seq > 0)?;
+        self.records.segments().first().is_some_and(|file| file.first < end).then_some(end)
     }
 
     /// The first record that a replay gets from this log.
