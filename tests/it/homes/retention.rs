@@ -136,17 +136,22 @@ fn messages_from_before_the_retention_move_with_the_home_and_are_replayed_in_ord
         assert!(!is_repeat(homed.node(0), "1") && !is_repeat(homed.node(0), "2"));
         set_policy(homed.node(0), &format!("{RULES}{RETENTION}"));
         assert!(!is_repeat(homed.node(0), "3"));
-        let all = ["through 0", "through 1", "1", "2", "3"];
+        let all = ["1", "2", "3"];
         let mut consumer = homed.node(0).consumer("t", "c", 1);
-        for body in &all[2..2 + finished] {
+        for body in &all[..finished] {
             assert_eq!(consumer.take(), *body);
         }
         drop(consumer);
         homed.node(0).post_ok("/drain", b"");
         eventually("it is drained", || homed.node(0).get("/drain").json()["drained"] == true);
         assert!(homed.cluster.nodes[0].terminate().success());
-        assert_delivers(homed.node(1), &all[2 + finished..]);
+        assert_delivers(homed.node(1), &all[finished..]);
         homed.node(1).post_ok("/channel/seek?topic=t&channel=c&to=oldest", b"");
-        assert_delivers(homed.node(1), &all);
+        let mut consumer = homed.node(1).consumer("t", "c", 10);
+        // What was finished before the policy is there only if no checkpoint has given it up.
+        let bodies = std::iter::repeat_with(|| consumer.take());
+        let bodies = bodies.skip_while(|body| body.starts_with("through"));
+        assert_eq!(Vec::from_iter(bodies.take(all.len())), all);
+        assert_eq!(consumer.frame_or_silence(Duration::from_millis(200)), Frame::Silence);
     }
 }
