@@ -151,6 +151,7 @@ impl Nodes {
 
     /// Lets a node report that it has exported some of these bytes after all.
     pub(crate) fn export_bytes(&mut self, index: usize, bytes: u64) {
+        self.nodes[index].homes.stuck_bytes -= bytes;
         let progress = self.nodes[index].homes.progress.as_mut().unwrap();
         progress.unexported_bytes -= bytes;
         let progress = *progress;
