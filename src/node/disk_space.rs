@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_admin::health::Disk;
 use grapevine_protocol::Moment;
+use grapevine_replication::Room;
 use grapevine_storage::DataPath;
 use parking_lot::Mutex;
 use rustix::fs::statvfs;
@@ -24,6 +25,10 @@ const SPARE_SHARE: u64 = 5;
 /// Of a large disk, this many bytes are enough: more than arrives between two measurements.
 const SPARE_BYTES_MAX: u64 = 2 << 30;
 
+/// A node takes the retained messages of others while it has those spare bytes, and one part in
+/// `MARGIN_SHARE` of them more. That is for the copies that are under way.
+const MARGIN_SHARE: u64 = 4;
+
 /// The disk space at the last measurement.
 #[derive(Debug, Default)]
 pub(crate) struct DiskSpace {
@@ -37,6 +42,7 @@ pub(crate) struct DiskSpace {
     has_backup: AtomicBool,
     disk: Mutex<Option<Disk>>,
     full_since: Mutex<Option<Moment>>,
+    room: Mutex<Room>,
 }
 
 impl DiskSpace {
@@ -97,6 +103,32 @@ impl DiskSpace {
             lacking(Disk { size: max, free: max.saturating_sub(used) }) + used.saturating_sub(max)
         });
         of_limit.max(disk.map_or(0, lacking))
+    }
+
+    /// The room for the retained messages of other nodes.
+    pub(crate) fn room(&self) -> Room {
+        *self.room.lock()
+    }
+
+    /// Follows a measurement. `freed` bytes of this node's own retained messages have been deleted
+    /// because of it.
+    pub(crate) fn update_room(&self, disk: Option<Disk>, freed: u64) {
+        let is_tight =
+            |it: Disk| it.free < spare_bytes(it.size) + spare_bytes(it.size) / MARGIN_SHARE;
+        // `-max-disk-bytes` does not count replicas, so none of its bytes are used here.
+        let lacking = self.bytes_to_free(0, disk);
+        let limit = self.limit_and_used();
+        *self.room.lock() = if lacking > freed || lacking > 0 && self.is_low() {
+            Room::LowDisk
+        } else if disk.is_some_and(is_tight) {
+            Room::TightDisk
+        } else if limit
+            .is_some_and(|(size, used)| is_tight(Disk { size, free: size.saturating_sub(used) }))
+        {
+            Room::NearLimit
+        } else {
+            Room::Enough
+        };
     }
 
     /// Warns the first time that retained messages are deleted early.
@@ -192,5 +224,24 @@ mod tests {
         }
         disk_space.update(0, Some(Disk { size: 1_000, free: 99 }));
         assert!(disk_space.is_low() && !disk_space.is_over(), "other files fill the disk");
+    }
+
+    #[test]
+    fn a_node_stops_taking_retained_messages_before_it_would_delete_them() {
+        let disk_space = DiskSpace::default();
+        disk_space.set_max(100);
+        for (used, free, freed, room) in [
+            (75, 250, 0, Room::Enough),
+            (76, 250, 0, Room::NearLimit),
+            (0, 249, 0, Room::TightDisk),
+            (0, 150, 50, Room::TightDisk),
+            (0, 150, 49, Room::LowDisk),
+            (0, 99, 500, Room::LowDisk),
+        ] {
+            let disk = Some(Disk { size: 1_000, free });
+            disk_space.update(used, disk);
+            disk_space.update_room(disk, freed);
+            assert_eq!(disk_space.room(), room, "{used} used, {free} free, {freed} freed");
+        }
     }
 }

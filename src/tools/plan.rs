@@ -133,7 +133,8 @@ impl ChangeFlags {
         if let Some(Step { node, .. }) = steps.iter().find(is_moving) {
             return Err(format!(
                 "nothing was changed, because retained messages are moving to or from {node}; \
-                 try again when `grapevine status` reports no failover or missing replicas"
+                 try again when `grapevine status` reports no failover or missing replicas, and \
+                 the topic's home has a fifth of its disk free"
             ));
         }
         let previews =

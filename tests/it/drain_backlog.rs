@@ -2,9 +2,7 @@
 
 use serde_json::Value;
 
-use crate::partition::in_own_network;
-use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, set_policy};
-use crate::troubles::start_on_small_disk;
+use crate::support::{Cluster, Nsqd, eventually, is_reference, set_policy};
 
 fn wait_until_empty(node: &Nsqd) {
     eventually("the node is empty", || node.get("/drain").json()["unfinished"] == 0);
@@ -178,35 +176,4 @@ fn dead_letters_move_with_their_origin() {
     leaves.post_ok("/drain", b"");
     wait_until_empty(leaves);
     eventually("the letter has arrived", || letter(stays) == before);
-}
-
-#[test]
-#[ignore = "needs user, network and mount namespaces, with unshare and ip"]
-fn a_drain_moves_a_retained_file_that_the_disk_has_no_space_to_copy() {
-    in_own_network(a_drain_moves_a_retained_file_that_the_disk_has_no_space_to_copy, || {
-        let staying = Nsqd::start(&[]);
-        let mut leaving = Nsqd::prepare(&[]);
-        leaving.set_seeds(vec![staying.gossip()]);
-        start_on_small_disk(&mut leaving);
-        leaving.create_channel("t", "c");
-        let bodies = Vec::from_iter((0..150).map(|number| format!("{number:>10000}")));
-        for body in &bodies {
-            leaving.post_ok("/pub?topic=t", body.as_bytes());
-        }
-        assert_says(&leaving, "status -wait", 0, "2 nodes");
-        set_policy(&leaving, "retention = '1h'\n");
-        let mut consumer = leaving.consumer("t", "c", 1);
-        for body in &bodies[..100] {
-            assert_eq!(consumer.take(), *body);
-        }
-        drop(consumer);
-
-        leaving.post_ok("/drain", b"");
-        eventually("it is drained", || leaving.get("/drain").json()["drained"] == true);
-        assert!(leaving.terminate().success());
-        staying.post_ok("/channel/seek?topic=t&channel=c&to=oldest", b"");
-        assert_eq!(staying.channel_stats("t", "c")["depth"], bodies.len());
-        let mut consumer = staying.consumer("t", "c", 1);
-        assert!(bodies.iter().all(|body| consumer.take() == *body));
-    });
 }

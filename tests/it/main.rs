@@ -42,6 +42,7 @@ mod replicated_features;
 mod replication;
 mod restart;
 mod retention;
+mod retention_space;
 mod safety;
 mod serving;
 mod simulate;

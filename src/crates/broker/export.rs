@@ -34,10 +34,21 @@ pub struct ExportSize {
     pub bytes_max: u64,
     /// A file of retained messages is copied whole, if it has at most this many bytes.
     pub file_bytes_max: u64,
-    /// Whether a larger file is copied in parts, unless they could divide the pending messages of
-    /// a channel with `in_order`. Otherwise only its unfinished messages are copied. The originals
-    /// must then follow them to the same node, where a replay skips them.
-    pub divides_files: bool,
+    /// What happens to a larger one.
+    pub large_file: LargeFile,
+}
+
+/// How a file of retained messages is exported that is too large to be copied whole.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum LargeFile {
+    /// It is copied in parts. If those could divide the pending messages of a channel with
+    /// `in_order`, it [follows](Self::Follow) them.
+    Divide,
+    /// Its unfinished messages are copied now, and the file later. Both must go to the same node,
+    /// where a replay skips the second copy.
+    Follow,
+    /// Its unfinished messages are copied, and the others are not retained any longer.
+    GiveUp,
 }
 
 /// The messages of one new chapter, and how far they have been copied.
@@ -47,6 +58,8 @@ pub struct Export {
     /// they have resumed.
     suspended_at: Option<Moment>,
     messages: Messages,
+    /// Whether the topic stops retaining the originals, and the messages between them.
+    gives_up_originals: bool,
 }
 
 #[derive(Debug)]
@@ -93,8 +106,16 @@ impl Share {
 }
 
 impl Export {
-    pub(crate) const fn new(suspended_at: Option<Moment>, messages: Messages) -> Self {
-        Self { suspended_at, messages }
+    pub(crate) const fn new(
+        suspended_at: Option<Moment>,
+        messages: Messages,
+        gives_up_originals: bool,
+    ) -> Self {
+        Self { suspended_at, messages, gives_up_originals }
+    }
+
+    pub(crate) const fn gives_up_originals(&self) -> bool {
+        self.gives_up_originals
     }
 
     pub(crate) const fn suspended_at(&self) -> Option<Moment> {

@@ -147,7 +147,7 @@ impl History {
             size: ExportSize {
                 bytes_max: 700,
                 file_bytes_max: [u64::MAX, 300, 0][seed as usize % 3],
-                divides_files: seed % 8 < 4,
+                large_file: if seed % 8 < 4 { LargeFile::Divide } else { LargeFile::Follow },
             },
             topic: topic(is_ordered, is_retained, settings(), now),
             ids: IdSource::new(1, 0),
@@ -415,6 +415,24 @@ fn a_node_without_room_for_a_whole_file_leaves_no_original_of_what_it_exports() 
 }
 
 #[test]
+fn a_file_that_is_given_up_is_not_exported_after_its_unfinished_messages() {
+    for seed in [11, 14, 23] {
+        let mut history = History::new(seed);
+        history.size.large_file = LargeFile::GiveUp;
+        history.live(600);
+        history.set_paused(false);
+        while history.export() || !history.in_flight.is_empty() {
+            history.answer(true);
+        }
+        history.size.file_bytes_max = u64::MAX;
+        history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
+        assert!(!history.write_chapter(|_| {}), "seed {seed}");
+        history.add_chapters();
+        history.finish_all();
+    }
+}
+
+#[test]
 fn finished_messages_follow_in_parts_and_a_replay_skips_those_that_went_ahead() {
     for seed in [14, 23] {
         let mut history = History::new(seed);
@@ -423,7 +441,7 @@ fn finished_messages_follow_in_parts_and_a_replay_skips_those_that_went_ahead() 
         while history.export() || !history.in_flight.is_empty() {
             history.answer(true);
         }
-        history.size.divides_files = true;
+        history.size.large_file = LargeFile::Divide;
         history.size.bytes_max = 100;
         history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
         while history.write_chapter(|_| {}) {}

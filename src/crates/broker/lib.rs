@@ -86,7 +86,7 @@ pub use clock::{ClockStep, ClockSteps, Now, Stamp};
 pub use consumers::{ConsumerId, ConsumerSettings, Locality, Signal};
 pub use dedup::{DedupStats, IdSet, LateRepeat, RecordIds};
 pub use device::Waited;
-pub use export::{Export, ExportSize};
+pub use export::{Export, ExportSize, LargeFile};
 pub use gate::{Gate, Lease};
 pub use ids::{IDS_FILE, IdSource};
 pub use in_flight::Unanswered;

@@ -53,13 +53,13 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Follows the space that is left.
-    pub(crate) fn review_space(self) {
+    pub fn review_space(self) {
         let is_full = self.host().is_disk_full();
-        let is_low = self.host().is_disk_low();
+        let room = self.host().room_for_history();
         let now = self.host().now().mono;
         let mut replicator = self.host().replicator();
         replicator.set_disk_full(now, is_full);
-        replicator.set_disk_low(is_low);
+        replicator.set_room(room);
         drop(replicator);
         self.host().wake_driver();
     }

@@ -15,7 +15,7 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{Export, ExportSize, KnownChapter, ReplicaLog, Topic};
+use grapevine_broker::{Export, ExportSize, KnownChapter, LargeFile, ReplicaLog, Topic};
 use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, ChapterState, HomeRole, Leaving};
@@ -37,6 +37,12 @@ const ROOM_BYTES_MIN: u64 = 320 << 20;
 
 /// The most topics that are exported side by side. Each needs disk space for one chapter.
 pub const EXPORTS_AT_ONCE_MAX: usize = 8;
+
+/// The size of the largest file of retained messages that is copied whole into `room`. The rest is
+/// left for publishes.
+pub(crate) const fn file_bytes_max(room: u64) -> u64 {
+    room / 3 * 2
+}
 
 /// The result of [`Executor::export`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -93,7 +99,7 @@ impl<H: Host> Executor<'_, H> {
         let planned = self.host().with_topic(topic, |core, now, wakes| {
             // Older messages may have been handed over, so a stop does not resume deliveries.
             if self.state().is_stopping() {
-                return None;
+                return Ok(None);
             }
             let was_exporting = core.is_exporting();
             let purpose = self.purpose_of_export(topic.name(), core);
@@ -102,8 +108,8 @@ impl<H: Host> Executor<'_, H> {
             }
             core.set_exporting(purpose.is_some_and(|it| it != Purpose::Retention), now, wakes);
             self.note_unexported(topic, core);
-            let purpose = purpose?;
-            let size = self.export_size(topic, core, purpose)?;
+            let Some(purpose) = purpose else { return Ok(None) };
+            let Some(size) = self.export_size(core, purpose)? else { return Ok(None) };
             let export = core.plan_export(size, now);
             // With `in_order`, consumers must answer first. They get one period for that, so that a
             // long job does not stop the other keys.
@@ -114,8 +120,14 @@ impl<H: Host> Executor<'_, H> {
                 core.set_exporting(false, now, wakes);
                 self.state().exports().postpone(topic.name(), now.mono);
             }
-            Some((export?, purpose))
+            Ok(export.map(|export| (export, purpose)))
         });
+        let planned = planned.inspect_err(|_: &io::Error| {
+            self.state().exports().postpone(topic.name(), self.host().now().mono);
+            if !self.state().is_stopping() {
+                self.end_exports(topic);
+            }
+        })?;
         let Some((export, purpose)) = planned else { return Ok(ExportStep::Idle) };
         let factor = self.host().replica_target(topic.name()).factor;
         let (chapter, state) = self.host().replicator().name_export(topic.name(), factor);
@@ -147,8 +159,8 @@ impl<H: Host> Executor<'_, H> {
         }
         let leaving = self.host().replicator().leaving();
         let has_handover_begun = core.is_exporting() && core.unexported() > 0;
-        let file_bytes_max = self.finished_file_bytes_max(core, self.file_bytes_max());
-        if !has_handover_begun && core.has_finished_file(file_bytes_max, self.host().now()) {
+        let bytes_max = self.finished_file_bytes_max(core, file_bytes_max(self.room_for_exports()));
+        if !has_handover_begun && core.has_finished_file(bytes_max, self.host().now()) {
             let has_moved = leaving == Leaving::Drains || core.is_closed();
             let is_due = has_moved || self.state().exports().allowance() > 0;
             return is_due.then_some(Purpose::Retention);
@@ -172,37 +184,59 @@ impl<H: Host> Executor<'_, H> {
     /// A node with little space exports in small steps, each after the last has gone. That is
     /// necessary if it is not the home, because no consumer can empty its disk. So do retained
     /// messages that leave this node.
+    ///
+    /// # Errors
+    ///
+    /// A file of retained messages must be copied whole, and there is no space for that.
     fn export_size(
         self,
-        topic: &H::Topic,
-        core: &Topic<DiskOf<H>>,
+        core: &mut Topic<DiskOf<H>>,
         purpose: Purpose,
-    ) -> Option<ExportSize> {
-        // A home must not wait for retained messages, so these follow the unfinished ones.
-        let divides_files = purpose != Purpose::Home && self.may_divide_files(core);
+    ) -> io::Result<Option<ExportSize>> {
+        let file_bytes = core.retained_file_bytes(self.host().now());
+        let free = self.room_for_exports();
+        let room = self.state().exports().reserve(core.name(), file_bytes, free);
+        let large_file = self.large_file(core, purpose);
         let mut size = ExportSize {
             bytes_max: CHAPTER_BYTES_MAX,
-            file_bytes_max: self.file_bytes_max(),
-            divides_files,
+            file_bytes_max: file_bytes_max(room),
+            large_file,
         };
-        let room = match purpose {
-            Purpose::Replicas => {
-                size.bytes_max = CHAPTER_BYTES_MAX.min(self.state().config().repair_rate);
-                return Some(size);
-            }
-            Purpose::Home if !self.has_room_for_exports() => self.host().free_bytes(),
-            Purpose::Drain | Purpose::Retention
-                if divides_files && self.room_beside_history() < ROOM_BYTES_MIN =>
-            {
-                self.room_beside_history()
-            }
-            Purpose::Home | Purpose::Drain | Purpose::Retention => return Some(size),
-        };
+        // Only a node that deletes retained messages anyway may do so for an export.
+        let is_short = free.saturating_add(free - room) <= self.host().spare_bytes();
+        let would_give_up = file_bytes > size.file_bytes_max
+            && large_file == LargeFile::GiveUp
+            && purpose != Purpose::Retention;
+        if would_give_up && !is_short {
+            let text = format!("no disk space to copy {file_bytes} bytes of retained messages");
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+        if purpose == Purpose::Replicas {
+            size.bytes_max = CHAPTER_BYTES_MAX.min(self.state().config().repair_rate);
+            return Ok(Some(size));
+        }
+        let is_gradual = purpose == Purpose::Home || large_file == LargeFile::Divide;
+        if !is_gradual || self.has_room_for_exports() {
+            return Ok(Some(size));
+        }
         sometimes!("export_on_full_disk");
+        // A home may use the reserve of a full disk.
+        let room = if purpose == Purpose::Home { self.host().free_bytes() } else { room };
         size.bytes_max = (room / 2).clamp(SMALL_CHAPTER_BYTES_MAX, CHAPTER_BYTES_MAX);
-        size.file_bytes_max = size.file_bytes_max.min(room / 2);
-        let is_waiting = self.host().replicator().has_exported_chapter(topic.name());
-        (!is_waiting).then_some(size)
+        let is_waiting = self.host().replicator().has_exported_chapter(core.name());
+        Ok((!is_waiting).then_some(size))
+    }
+
+    /// What a topic, whose lock is `core`, does with a file that there is no space to copy.
+    fn large_file(self, core: &Topic<DiskOf<H>>, purpose: Purpose) -> LargeFile {
+        // A home must not wait for retained messages, so these follow the unfinished ones.
+        if purpose != Purpose::Home && self.may_divide_files(core) {
+            LargeFile::Divide
+        } else if self.home_role(core.name()) == HomeRole::NoHome {
+            LargeFile::GiveUp
+        } else {
+            LargeFile::Follow
+        }
     }
 
     /// Whether the chapters that a topic, whose lock is `core`, makes of retained messages leave
@@ -228,12 +262,14 @@ impl<H: Host> Executor<'_, H> {
         if self.may_divide_files(core) { u64::MAX } else { whole_max }
     }
 
-    /// The free bytes that the copy of one topic may take without costing retained messages. If
-    /// those are being deleted anyway, all free bytes count.
-    fn room_beside_history(self) -> u64 {
-        let free = self.host().free_bytes();
-        let topics = self.state().exports().backlog_count().clamp(1, EXPORTS_AT_ONCE_MAX);
-        free.checked_sub(self.host().spare_bytes()).unwrap_or(free) / topics as u64
+    /// The free bytes that copies of retained messages may take.
+    pub(crate) fn room_for_exports(self) -> u64 {
+        if self.host().check_disk_space().is_ok() { self.host().free_bytes() } else { 0 }
+    }
+
+    /// The bytes of retained messages that are being copied. Their originals go afterwards.
+    pub fn bytes_being_exported(self) -> u64 {
+        self.state().exports().reserved_bytes()
     }
 
     /// Whether the disk can keep exported chapters. The originals go only file by file.
@@ -270,7 +306,10 @@ impl<H: Host> Executor<'_, H> {
         if !is_due {
             return 0;
         }
-        core.retained_to_export(self.finished_file_bytes_max(core, self.file_bytes_max()), now)
+        core.retained_to_export(
+            self.finished_file_bytes_max(core, file_bytes_max(self.room_for_exports())),
+            now,
+        )
     }
 
     /// The same for all topics whose home is another node.
@@ -287,11 +326,6 @@ impl<H: Host> Executor<'_, H> {
             .filter(|it| self.home_role(it) != HomeRole::NoHome)
             .filter_map(of_topic)
             .sum()
-    }
-
-    /// The size of the largest file of retained messages that there is room to copy.
-    pub(crate) fn file_bytes_max(self) -> u64 {
-        if self.host().check_disk_space().is_ok() { self.room_beside_history() / 2 } else { 0 }
     }
 
     /// Resumes the deliveries of a topic.

@@ -13,6 +13,7 @@ use grapevine_broker::Topic;
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_replication::HomeRole;
 
+use crate::export::file_bytes_max;
 use crate::host::DiskOf;
 use crate::{Executor, Host, HostedTopic as _};
 
@@ -33,8 +34,8 @@ pub(crate) struct ExportSchedule {
     backlogs: BTreeMap<TopicName, u8>,
     messages: BTreeMap<TopicName, u64>,
     retry_at: BTreeMap<TopicName, Moment>,
-    /// The topics for which an export runs.
-    running: BTreeSet<TopicName>,
+    /// The topics for which an export runs, each with the disk space for its retained messages.
+    running: BTreeMap<TopicName, u64>,
     /// The bytes that may still be exported for replicas in this period.
     allowance: u64,
     /// The bytes by which earlier periods have exceeded that. A retained file is copied whole.
@@ -44,11 +45,25 @@ pub(crate) struct ExportSchedule {
 impl ExportSchedule {
     /// Returns `false` if an export of the topic runs already. Two would copy the same messages.
     pub(crate) fn begin(&mut self, topic: &TopicName) -> bool {
-        self.running.insert(topic.clone())
+        let is_new = !self.is_running(topic);
+        self.running.entry(topic.clone()).or_default();
+        is_new
+    }
+
+    /// Reserves disk space for the export of a file of `file_bytes`, or of a part of it. Returns
+    /// the free bytes that other exports leave.
+    pub(crate) fn reserve(&mut self, topic: &TopicName, file_bytes: u64, free: u64) -> u64 {
+        let room = free.saturating_sub(self.reserved_bytes());
+        self.running.insert(topic.clone(), file_bytes.min(file_bytes_max(room)));
+        room
+    }
+
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        self.running.values().sum()
     }
 
     pub(crate) fn is_running(&self, topic: &TopicName) -> bool {
-        self.running.contains(topic)
+        self.running.contains_key(topic)
     }
 
     pub(crate) fn end(&mut self, topic: &TopicName) {
@@ -67,10 +82,6 @@ impl ExportSchedule {
     /// The replication factor of a topic, if its backlog may still lack replicas.
     pub(crate) fn factor_of_backlog(&self, topic: &TopicName) -> Option<u8> {
         self.backlogs.get(topic).copied()
-    }
-
-    pub(crate) fn backlog_count(&self) -> usize {
-        self.backlogs.len()
     }
 
     pub(crate) fn topics_with_backlogs(&self) -> Vec<TopicName> {
@@ -147,7 +158,7 @@ impl<H: Host> Executor<'_, H> {
             backlogs.keys().filter_map(|name| host.topic(name)).collect()
         };
         self.begin_period(now, &topics);
-        let file_bytes_max = self.file_bytes_max();
+        let file_bytes_max = file_bytes_max(self.room_for_exports());
         let mut due = Vec::new();
         for topic in topics {
             let name = topic.name();

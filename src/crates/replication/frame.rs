@@ -10,6 +10,7 @@ use grapevine_gossip::message::FRAME_BYTES_MAX;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Position, Span};
 
+use crate::Room;
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::known_nodes::KnownNode;
 use crate::replicator::home::StoredRecord;
@@ -107,9 +108,9 @@ pub(crate) enum Payload<'a> {
     ConsumersWait,
     /// Only for nodes that have announced [`FITNESS_REVISION`].
     Fitness(Fitness),
-    /// Whether the sender's disk is too full for replicas of retained messages. Only for nodes that
-    /// have announced [`DISK_LOW_REVISION`].
-    DiskLow(bool),
+    /// The sender's room for retained messages. Only for nodes that have announced
+    /// [`DISK_LOW_REVISION`].
+    Room(Room),
     /// Other frames, each of which counts as if it had come alone. Only for nodes that have
     /// announced [`BUNDLE_REVISION`].
     Bundle(Vec<&'a [u8]>),
@@ -186,7 +187,10 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = RETRIES_REVISION;
+pub(crate) const REVISION: u32 = ROOM_REVISION;
+
+/// The first revision that knows all kinds of [`Room`].
+pub(crate) const ROOM_REVISION: u32 = 8;
 
 /// The first revision in which nodes pass on the retries that a home has stored.
 pub(crate) const RETRIES_REVISION: u32 = 7;

@@ -89,6 +89,7 @@ mod held_topics;
 mod home_role;
 mod known_nodes;
 mod replicator;
+mod room;
 mod salvage;
 
 pub use self::replicator::expected::AbsentNode;
@@ -113,4 +114,5 @@ pub use forward::{Arrival, FORWARD_WAIT_MAX, Forward, ForwardAnswer, ForwardStep
 pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapters};
 pub use home_role::{HomeChange, HomeProgress, HomeReport, HomeRole, PendingAction, Route};
 pub use replicator::Replicator;
+pub use room::Room;
 pub use salvage::{SalvageFiles, SalvageJob, SalvageRest, Salvaged};

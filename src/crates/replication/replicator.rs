@@ -46,6 +46,8 @@ pub(crate) mod replicate;
 pub(crate) mod report;
 mod retained;
 #[cfg(test)]
+mod retained_tests;
+#[cfg(test)]
 mod safety_tests;
 pub(crate) mod send;
 pub(crate) mod settings;
@@ -73,6 +75,7 @@ use self::replica_map::ReplicaMap;
 use self::replicate::RateLimiter;
 use self::report::{Metrics, Unreplicated};
 use self::stream::Stream;
+use crate::Room;
 use crate::chapter::{ASSUMED, Chapter, ChapterState};
 use crate::cluster_settings::ClusterSettings;
 use crate::events::{Config, Input, Leaving, Member, Output};
@@ -119,6 +122,8 @@ pub struct Replicator {
     ordered_topics: BTreeSet<TopicName>,
     /// Those of them whose unreplicated messages a drain has yet to export.
     awaiting_export: BTreeSet<TopicName>,
+    /// This node's room for the retained messages of others.
+    room: Room,
     /// The messages that topics had stored before their replication factor was raised from 1.
     unreplicated: BTreeMap<TopicName, Unreplicated>,
     /// Chapters with changes that other nodes may not know yet.
@@ -175,6 +180,7 @@ impl Replicator {
 
             ordered_topics: BTreeSet::new(),
             awaiting_export: BTreeSet::new(),
+            room: Room::Enough,
             unreplicated: BTreeMap::new(),
             unsent_updates: BTreeSet::new(),
             diverged: BTreeMap::new(),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use grapevine_admin::health::Disk;
+use grapevine_executor::{Host as _, HostedTopic as _};
 use grapevine_protocol::TopicName;
 
 use super::Registry;
@@ -54,6 +55,9 @@ impl Registry {
 
     /// Measures how much space is left, and deletes retained messages in time to free some.
     fn measure_disk(&self) {
+        // Bytes that the disk has twice for a moment are no reason to delete any. They are counted
+        // first, because their export may end at any time.
+        let doubled = self.bytes_in_export();
         let limit = self.disk_space.limit_and_used();
         let (topics, idle) = limit.map(|_| self.active.with_idle_usage()).unwrap_or_default();
         let used =
@@ -61,14 +65,32 @@ impl Registry {
         let disk = size_and_free(&self.data_path);
         let is_full = self.has_given_up_reserve() || disk.is_some_and(has_no_space);
         self.disk_space.note_full(is_full, self.clock.moment());
-        let freed = self.give_up_history(self.disk_space.bytes_to_free(used, disk));
+        let lasting = disk.map(|it| Disk { free: it.free.saturating_add(doubled), ..it });
+        let bytes = self.disk_space.bytes_to_free(used.saturating_sub(doubled), lasting);
+        let freed = self.give_up_history(bytes);
         // Retained messages that are about to be deleted are no reason to refuse publishes.
         let history =
             idle.history_bytes + topics.iter().map(|it| it.storage().history_bytes()).sum::<u64>();
         self.disk_space.update(used.saturating_sub(freed.min(history)), disk);
+        let room = self.disk_space.room();
+        self.disk_space.update_room(lasting, freed);
+        // Replication may not be in use yet, but its first stream must know.
+        if self.disk_space.room() != room {
+            self.executor().review_space();
+        }
         if self.disk_space.is_low() || self.health.is_disk_full() {
             self.disk_space.look_for_backup(self.data_path());
         }
+    }
+
+    /// The bytes of retained messages that are being copied, or whose originals are about to go.
+    fn bytes_in_export(&self) -> u64 {
+        let being_copied = self.executor().bytes_being_exported();
+        let mut topics = self.active.list();
+        topics.retain(|topic| topic.flags().retains_in_chapters());
+        // A write that hangs must not hold the round up.
+        let cores = topics.iter().filter_map(|topic| self.try_lock(topic));
+        being_copied + cores.map(|core| core.exported_bytes()).sum::<u64>()
     }
 
     /// Whether a topic keeps its retained messages on a full disk for now. Its home is about to

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use grapevine_broker::{Deleted, FileOptions, IdSource, Now, TopicOwner, Wakes};
 use grapevine_executor::{ExecutorState, Host};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, HomeRole, Queue, ReplicaTarget, Replicator};
+use grapevine_replication::{Chapter, HomeRole, Queue, ReplicaTarget, Replicator, Room};
 use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions, SmallFiles, Wait};
 use parking_lot::MutexGuard;
 use tracing::warn;
@@ -75,10 +75,8 @@ impl Host for Registry {
         self.lacks_space() || !self.health.is_ok() && !self.health.is_hanging()
     }
 
-    fn is_disk_low(&self) -> bool {
-        // `-max-disk-bytes` does not count replicas, so none of its bytes are used here.
-        let space = &self.disk_space;
-        space.is_low() && space.bytes_to_free(0, space.size_and_free()) > 0
+    fn room_for_history(&self) -> Room {
+        self.disk_space.room()
     }
 
     fn free_bytes(&self) -> u64 {

@@ -16,7 +16,7 @@ use grapevine_storage::{
 };
 
 use crate::chapters::Purpose;
-use crate::export::{Export, ExportSize, Messages, PendingCopy, RangeCopy, Share};
+use crate::export::{Export, ExportSize, LargeFile, Messages, PendingCopy, RangeCopy, Share};
 use crate::in_flight::PendingMessage;
 use crate::{Channel, KnownChapter, Now, Topic, Wakes};
 
@@ -72,12 +72,15 @@ impl<D: Disk> Topic<D> {
     /// Plans the next chapter. Unless deliveries are suspended, it has only finished messages.
     /// Returns `None` if nothing is left, or if consumers must answer first.
     pub fn plan_export(&mut self, size: ExportSize, now: Now) -> Option<Export> {
-        let ExportSize { bytes_max, file_bytes_max, divides_files } = size;
+        let ExportSize { bytes_max, file_bytes_max, large_file } = size;
         let whole = self.next_retained_file(file_bytes_max, now);
-        let divides =
-            divides_files && whole.is_none() && !(self.is_exporting() && self.is_ordered());
+        let divides = large_file == LargeFile::Divide
+            && whole.is_none()
+            && !(self.is_exporting() && self.is_ordered());
         let file = if divides { self.next_retained_file(u64::MAX, now) } else { whole };
         let part_bytes_max = if divides { bytes_max } else { u64::MAX };
+        let gives_up_originals =
+            large_file == LargeFile::GiveUp && file.is_none() && self.retained_range(now).is_some();
         let messages = if self.is_exiting {
             return None;
         } else if !self.is_exporting() {
@@ -89,7 +92,7 @@ impl<D: Disk> Topic<D> {
         } else {
             self.plan_unfinished(bytes_max)?
         };
-        Some(Export::new(self.suspended_at, messages))
+        Some(Export::new(self.suspended_at, messages, gives_up_originals))
     }
 
     fn waiting_unreplicated(&self) -> impl Iterator<Item = &PendingMessage> {
@@ -144,6 +147,11 @@ impl<D: Disk> Topic<D> {
         let first = self.retained_range(now)?.start;
         let end = self.end_of_own_file(first);
         (end.offset - first.offset <= bytes_max).then_some(first..end)
+    }
+
+    /// The size of the retained messages that the next export would copy.
+    pub fn retained_file_bytes(&mut self, now: Now) -> u64 {
+        self.next_retained_file(u64::MAX, now).map_or(0, |file| file.end.offset - file.start.offset)
     }
 
     /// The position in the own log below which the durable channels have finished every message.
@@ -275,7 +283,7 @@ impl<D: Disk> Topic<D> {
                 }
             }
         }
-        if !self.retains_in_chapters() || self.is_disk_full {
+        if !self.retains_in_chapters() || self.is_disk_full || export.gives_up_originals() {
             // A retention that applies later must not keep the originals besides their copies.
             let waiting = self.waiting_unreplicated().filter(|it| it.log_id == LogId::OWN);
             let cursors = self.durable_channels().filter_map(|it| it.cursors().get(LogId::OWN));

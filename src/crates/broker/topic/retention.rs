@@ -133,6 +133,13 @@ impl<D: Disk> Topic<D> {
         bytes.sum()
     }
 
+    /// Bytes of exported messages whose file is not removed yet.
+    pub fn exported_bytes(&self) -> u64 {
+        let own = &self.logs.own;
+        let Some(end) = own.exported_end() else { return 0 };
+        own.records.segments().first().map_or(0, |file| end.offset - file.first.offset)
+    }
+
     /// The id of the oldest message that only retention keeps. Ids grow with time in all topics.
     pub fn oldest_history(&mut self) -> Option<u64> {
         self.oldest_history_file().map(|(message, ..)| message)

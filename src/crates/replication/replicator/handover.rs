@@ -298,9 +298,12 @@ impl Replicator {
             Leaving::Stops => {
                 replica.in_sync().iter().copied().filter(|it| replica.is_complete_at(*it)).collect()
             }
-            // Nodes that are short of space take no retained messages, so fewer may have to do.
+            // Nodes that are short of space take no retained messages, so fewer may have to do. The
+            // fastest must not get the chapter, or those of one writer would end up apart.
             Leaving::Drains if replica.is_history() => {
-                replica.in_sync().iter().copied().filter(|it| replica.is_complete_at(*it)).collect()
+                let in_sync = replica.in_sync().iter().copied();
+                let are_complete = in_sync.clone().all(|it| replica.is_complete_at(it));
+                in_sync.filter(|it| are_complete && self.room_of(*it).takes_history()).collect()
             }
             // Earlier chapters that are on their way back must go together with this one.
             Leaving::Drains

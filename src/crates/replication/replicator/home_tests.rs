@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, plant};
-use grapevine_storage::RETAINED;
 
-use super::disk_tests::nodes::{Nodes, channel};
+use super::disk_tests::nodes::Nodes;
 use crate::{Config, HomeRole};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Nodes that all follow node 0.
-fn with_home(count: usize) -> Nodes {
+pub(super) fn with_home(count: usize) -> Nodes {
     let mut nodes = Nodes::new(count, Config::default());
     nodes.set_home_policy(&[0]);
     nodes.set_home_policy(&Vec::from_iter(1..count));
@@ -350,27 +349,6 @@ fn a_home_waits_only_for_a_returning_node_that_has_something_of_its_topic() {
         nodes.reconnect(0, 1);
         nodes.run(Duration::from_millis(100));
         assert_eq!(nodes.role_changes(0) > changes, has_topic);
-    }
-}
-
-#[test]
-fn a_node_that_is_short_of_space_gives_retained_messages_up_and_gets_them_again_later() {
-    for count in [2, 3] {
-        let mut nodes = with_home(count);
-        let (chapter, replica) = nodes.publish(10, 10);
-        nodes.finish(0, &chapter, RETAINED, 0);
-        nodes.finish(0, &chapter, &channel(), 10);
-        let others =
-            |nodes: &Nodes| (1..count).filter(|it| nodes.disk(*it, &chapter).is_some()).count();
-
-        nodes.set_disk_low(replica, true);
-        nodes.run(5 * SECOND);
-        assert!(nodes.disk(replica, &chapter).is_none());
-        assert_eq!(others(&nodes), count - 2, "a node with space takes its place");
-
-        nodes.set_disk_low(replica, false);
-        nodes.run(5 * SECOND);
-        assert_eq!(others(&nodes), 1);
     }
 }
 

@@ -130,7 +130,7 @@ impl Replicator {
         let mut all = self.available_nodes(now);
         all.retain(|node| !replica.is_dropped_at(*node));
         if replica.is_history() {
-            all.retain(|node| !self.has_low_disk(*node));
+            all.retain(|node| self.has_room_for(replica, *node, drains));
         }
         let available = all.clone();
         let mut followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, replica));
@@ -138,7 +138,11 @@ impl Replicator {
         all.sort_by_key(|&node| {
             let place = rank(writer_seed(chapter), node);
             let breaks_colocation = !followed.contains(&node);
+            // A drain makes the first of them the primary, which would delete retained messages.
+            let would_delete =
+                drains && replica.state().is_retained() && !self.room_of(node).takes_history();
             (
+                would_delete,
                 replica.bytes_behind(node),
                 breaks_colocation,
                 !replica_nodes.contains(&node),

@@ -107,6 +107,7 @@ impl Replicator {
         if *chapter.topic == *REVISION_TOPIC {
             stream.revision = chapter.number;
             self.send_all_nodes(from);
+            self.announce_room(from);
             self.node_reached(now, from, &HeldTopics::of_greeting(&payload));
             return Ok(());
         }
@@ -210,7 +211,7 @@ impl Replicator {
             Payload::Nodes(entries) => self.receive_nodes(now, from, entries)?,
             Payload::Fitness(fitness) => self.receive_fitness(from, fitness),
 
-            Payload::DiskLow(is_low) => self.receive_disk_low(from, is_low),
+            Payload::Room(room) => self.receive_room(from, room),
             Payload::HasLeft => self.stream_of_frame(from).has_left = true,
             Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
             _ => unreachable!("the caller handles frames about chapters and topics"),

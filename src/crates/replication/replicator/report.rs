@@ -322,7 +322,7 @@ impl Replicator {
     fn under_replicated(&self, chapter: &Chapter, replica: &Replica) -> u64 {
         let factor = self.factor_of(chapter, replica);
         // Retained messages do without replicas rather than fill a disk.
-        let has_space = !self.streams.keys().any(|node| self.has_low_disk(*node));
+        let has_space = self.streams.values().all(|stream| stream.room.takes_replicas());
         let retained = replica.state().count_retained(end_on(replica, factor), replica.end().seq);
         on_fewer_nodes(replica, factor) + if has_space { retained } else { 0 }
     }

@@ -11,10 +11,57 @@ use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
 use super::replica::Replica;
+use crate::Room;
 use crate::chapter::Chapter;
 use crate::events::Leaving;
+use crate::frame::{DISK_LOW_REVISION, Payload, ROOM_REVISION};
 
 impl Replicator {
+    /// Tells the other nodes how much room this one has for their retained messages.
+    pub fn set_room(&mut self, room: Room) {
+        self.room = room;
+        for node in self.nodes_in_reach() {
+            self.announce_room(node);
+        }
+    }
+
+    /// A new stream needs this at once, because a drain may have opened it.
+    pub(super) fn announce_room(&mut self, node: NodeId) {
+        let Some(stream) = self.streams.get_mut(&node) else { return };
+        let is_known = stream.revision >= ROOM_REVISION
+            || stream.revision >= DISK_LOW_REVISION && self.room == Room::LowDisk;
+        let room = if is_known { self.room } else { Room::Enough };
+        if std::mem::replace(&mut stream.sent_room, room) != room {
+            self.send_about_node(node, Payload::Room(room));
+        }
+    }
+
+    pub(super) fn receive_room(&mut self, from: NodeId, room: Room) {
+        self.streams.get_mut(&from).expect("the frame has come on it").room = room;
+        self.active.insert_all();
+    }
+
+    /// The room that a node has said it has.
+    pub(super) fn room_of(&self, node: NodeId) -> Room {
+        self.streams.get(&node).map_or(Room::Enough, |stream| stream.room)
+    }
+
+    pub(super) fn has_low_disk(&self, node: NodeId) -> bool {
+        self.room_of(node) == Room::LowDisk
+    }
+
+    /// Whether a node has room for a replica of retained messages. A drain looks for a primary.
+    pub(super) fn has_room_for(&self, replica: &Replica, node: NodeId, drains: bool) -> bool {
+        let room = self.room_of(node);
+        let takes_more = if drains { room.takes_history() } else { room.takes_replicas() };
+        takes_more || room != Room::LowDisk && replica.is_complete_at(node)
+    }
+
+    /// Whether retained messages stay away from their home for now, because it would delete them.
+    pub(super) fn is_held_back(&self, replica: &Replica, home: NodeId) -> bool {
+        replica.is_history() && self.has_low_disk(home)
+    }
+
     /// Whether this node wrote a chapter of retained messages, and another one is its primary.
     pub(super) fn wants_history_back(&self, chapter: &Chapter, replica: &Replica) -> bool {
         chapter.writer == self.me
@@ -55,14 +102,16 @@ impl Replicator {
 
     /// Whether a node that stays has space for retained messages: `home`, or else any.
     pub fn has_taker_for_history(&self, now: Moment, home: Option<NodeId>) -> bool {
-        let mut takers = self.staying_nodes(now).filter(|node| !self.has_low_disk(*node));
-        takers.any(|node| home.is_none_or(|home| home == node))
+        self.staying_nodes(now).any(|node| match home {
+            Some(home) => home == node && !self.has_low_disk(home),
+            None => self.room_of(node).takes_history(),
+        })
     }
 
     /// Number of retained messages that a drain waits for: this node is their primary, or too few
     /// of the nodes that stay have them. It waits for no node that is short of space.
     pub fn retained_to_hand_over(&self, now: Moment) -> u64 {
-        let takers = self.staying_nodes(now).filter(|node| !self.has_low_disk(*node)).count();
+        let takers = self.staying_nodes(now).filter(|it| self.room_of(*it).takes_history()).count();
         let left = |(chapter, replica): (&Chapter, &Replica)| {
             if takers == 0 || !replica.is_needed() {
                 0

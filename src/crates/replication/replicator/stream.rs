@@ -8,6 +8,7 @@ use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::Span;
 
 use super::replicate::BYTES_UNDER_WAY_MAX;
+use crate::Room;
 use crate::chapter::Chapter;
 use crate::frame::{Fitness, Updates};
 
@@ -24,9 +25,9 @@ pub(super) struct Stream {
     /// The [revision](crate::frame::REVISION) of frames that the node has announced; 0 until then.
     pub(super) revision: u32,
 
-    /// Whether its disk is too full for retained messages, and what it was told of this one.
-    pub(super) is_disk_low: bool,
-    pub(super) sent_disk_low: bool,
+    /// Its room for retained messages, and what it was told of this node's.
+    pub(super) room: Room,
+    pub(super) sent_room: Room,
     /// Whether the node has said that it drains or is about to stop.
     pub(super) is_leaving: bool,
     /// Whether it has said that it stops, and has nothing left that a home lacks.
@@ -96,8 +97,8 @@ impl Stream {
             epoch,
             revision: 0,
 
-            is_disk_low: false,
-            sent_disk_low: false,
+            room: Room::Enough,
+            sent_room: Room::Enough,
             is_leaving: false,
             has_left: false,
             fitness: Fitness::ASSUMED,

@@ -11,9 +11,9 @@ use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::{MOVE_REST_BYTES_MAX, Phase};
-use crate::Replicator;
-use crate::frame::{DISK_LOW_REVISION, FITNESS_REVISION, Fitness, Payload};
+use crate::frame::{FITNESS_REVISION, Fitness, Payload};
 use crate::replicator::failover::rank_for_topic;
+use crate::{Replicator, Room};
 
 /// A node is out of reach if so many others cannot connect to it. With fewer, publishes go through
 /// a third node.
@@ -25,28 +25,6 @@ impl Replicator {
         self.homes.set_disk_full(is_full);
         self.announce_fitness();
         self.review_homes(now);
-    }
-
-    /// Notes whether this node's disk is too full for replicas of retained messages. Their
-    /// primaries then move them to other nodes, or keep them alone until there is space.
-    pub fn set_disk_low(&mut self, is_low: bool) {
-        for node in self.nodes_in_reach() {
-            let stream = self.streams.get_mut(&node).expect("it is in reach");
-            let is_new = std::mem::replace(&mut stream.sent_disk_low, is_low) != is_low;
-            if is_new && stream.revision >= DISK_LOW_REVISION {
-                self.send_about_node(node, Payload::DiskLow(is_low));
-            }
-        }
-    }
-
-    pub(in crate::replicator) fn receive_disk_low(&mut self, from: NodeId, is_low: bool) {
-        self.streams.get_mut(&from).expect("the frame has come on it").is_disk_low = is_low;
-        self.active.insert_all();
-    }
-
-    /// Whether a node has said that.
-    pub(in crate::replicator) fn has_low_disk(&self, node: NodeId) -> bool {
-        self.streams.get(&node).is_some_and(|stream| stream.is_disk_low)
     }
 
     /// Notes whether this node can open a connection to another one.
@@ -131,13 +109,17 @@ impl Replicator {
         self.next_home(topic, &others).unwrap_or(self.me)
     }
 
-    /// The one of `nodes` to which a home moves: one that lacks little of the topic, and among
-    /// those the one with the fewest homes. It counts as having one more from now on.
+    /// The one of `nodes` to which a home moves: one that lacks little of the topic and is not
+    /// short of space, and among those the one with the fewest homes. It counts as having one more
+    /// from now on.
     pub(super) fn next_home(&mut self, topic: &TopicName, nodes: &[NodeId]) -> Option<NodeId> {
         let best = nodes.iter().copied().min_by_key(|node| {
+            let room = self.room_of(*node);
+            let lacks_room = (room == Room::LowDisk, !room.takes_history());
             let lacking = self.bytes_lacking(topic, *node, true);
             let long_copy = if lacking > MOVE_REST_BYTES_MAX { lacking } else { 0 };
-            (long_copy, self.streams[node].fitness.homes, Reverse(rank_for_topic(topic, *node)))
+            let homes = self.streams[node].fitness.homes;
+            (long_copy, lacks_room, homes, Reverse(rank_for_topic(topic, *node)))
         })?;
         let fitness = &mut self.streams.get_mut(&best)?.fitness;
         fitness.homes = fitness.homes.saturating_add(1);

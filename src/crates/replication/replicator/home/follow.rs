@@ -237,7 +237,10 @@ impl Replicator {
         } else {
             replica.is_stale()
         };
-        !is_written_there && !replica.is_finished() && !is_outdated
+        !is_written_there
+            && !replica.is_finished()
+            && !is_outdated
+            && !self.is_held_back(replica, home)
     }
 
     /// This node's replicas of which the home lacks records, or is not the primary yet.
@@ -272,10 +275,13 @@ impl Replicator {
         self.left_for_home(topic, claim.primary).any(Replica::is_history)
     }
 
-    /// Whether retained messages of a topic are on their way from this node to its home.
+    /// Whether retained messages of a topic are on their way from this node to its home, or wait
+    /// until it has room.
     pub fn is_sending_history(&self, topic: &TopicName) -> bool {
         let claim = self.homes.get(topic).and_then(|home| home.claim);
-        claim.is_some_and(|it| it.primary != self.me && self.has_history_for_home(topic, it))
+        let Some(claim) = claim.filter(|it| it.primary != self.me) else { return false };
+        let waits = |it: &Replica| it.is_primary() && self.is_held_back(it, claim.primary);
+        self.has_history_for_home(topic, claim) || self.chapters_of(topic).any(|(_, it)| waits(it))
     }
 
     /// Asks a home that gossip has lost for any answer, so that a silent stream is closed. Returns

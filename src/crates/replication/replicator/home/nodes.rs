@@ -47,7 +47,7 @@ impl Absence {
 
 impl Replicator {
     /// The nodes to which this one is connected.
-    pub(super) fn nodes_in_reach(&self) -> Vec<NodeId> {
+    pub(in crate::replicator) fn nodes_in_reach(&self) -> Vec<NodeId> {
         self.streams.keys().copied().filter(|node| self.is_connected(*node)).collect()
     }
 

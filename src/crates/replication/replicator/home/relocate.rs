@@ -188,7 +188,8 @@ impl Replicator {
             });
         };
         for chapter in self.chapter_names(topic) {
-            if self.replicas[&chapter].is_needed() {
+            let replica = &self.replicas[&chapter];
+            if replica.is_needed() && !self.is_held_back(replica, planned.to) {
                 self.send_to_target(now, &chapter, Target::NextHome(planned.to));
             }
         }

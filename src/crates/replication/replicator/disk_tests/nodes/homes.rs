@@ -168,8 +168,8 @@ impl Nodes {
         self.work();
     }
 
-    pub(crate) fn set_disk_low(&mut self, index: usize, is_low: bool) {
-        self.nodes[index].core.as_mut().unwrap().set_disk_low(is_low);
+    pub(crate) fn set_room(&mut self, index: usize, room: crate::Room) {
+        self.nodes[index].core.as_mut().unwrap().set_room(room);
         self.work();
     }
 
