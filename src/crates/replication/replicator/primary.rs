@@ -176,6 +176,12 @@ impl Replicator {
         // These come in addition until they have caught up, and then replace the others.
         followed.retain(|node| !all.contains(node));
         all.extend(followed);
+        if self.returns_to_writer(chapter, replica)
+            && available.contains(&chapter.writer)
+            && !all.contains(&chapter.writer)
+        {
+            all.push(chapter.writer);
+        }
         if self.leaving == Leaving::No && self.should_leave_zone(now, chapter, &all) {
             all.extend(self.best_in_other_zone(chapter, &available));
         }

@@ -62,11 +62,26 @@ impl Replicator {
         replica.is_history() && self.has_low_disk(home)
     }
 
-    /// Whether this node wrote a chapter of retained messages, and another one is its primary.
+    /// Whether the writer of a chapter of retained messages should get a replica, so that it can
+    /// take the chapter back.
+    ///
+    /// That also unites the copies that a drain of release 0.2.0 has made with the originals that
+    /// it has left at the writer. Only there can a replay tell that they are the same.
+    pub(super) fn returns_to_writer(&self, chapter: &Chapter, replica: &Replica) -> bool {
+        self.leaving == Leaving::No
+            && replica.is_history()
+            && !self.has_home(&chapter.topic)
+            && self.has_revision(chapter.writer, ROOM_REVISION)
+            && self.room_of(chapter.writer).takes_history()
+    }
+
+    /// Whether this node wrote a chapter of retained messages and has all of it, and another one is
+    /// its primary.
     pub(super) fn wants_history_back(&self, chapter: &Chapter, replica: &Replica) -> bool {
         chapter.writer == self.me
             && self.leaving == Leaving::No
             && replica.is_history()
+            && !replica.has_longer_remote()
             && self.has_other_primary(replica)
             && !self.has_home(&chapter.topic)
     }

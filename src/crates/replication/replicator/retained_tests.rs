@@ -75,6 +75,25 @@ fn a_drain_gives_retained_messages_only_to_a_node_that_keeps_them() {
 }
 
 #[test]
+fn retained_messages_return_to_their_writer_after_its_drain_if_it_has_room() {
+    for factor in [1, 2] {
+        let mut nodes = Nodes::new(3, Config::default());
+        let chapter = write_history(&mut nodes, factor);
+        nodes.drain(0);
+        nodes.run(A_WHILE);
+        nodes.set_room(0, Room::TightDisk);
+        nodes.end_drain(0);
+        nodes.run(A_WHILE);
+        assert!(nodes.disk(0, &chapter).is_none());
+
+        nodes.set_room(0, Room::Enough);
+        nodes.run(A_WHILE);
+        assert_eq!(primary_of(&nodes, &chapter), Some(0));
+        assert_eq!(others_with(&nodes, &chapter).len() + 1, usize::from(factor));
+    }
+}
+
+#[test]
 fn a_home_moves_to_a_node_with_room_for_its_retained_messages() {
     for short in [1, 2] {
         let mut nodes = with_home(3);

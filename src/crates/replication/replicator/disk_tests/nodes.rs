@@ -259,6 +259,12 @@ impl Nodes {
         self.tell_members();
     }
 
+    pub(crate) fn end_drain(&mut self, index: usize) {
+        self.nodes[index].leaving = Leaving::No;
+        self.tell(index, Input::Leaving(Leaving::No));
+        self.tell_members();
+    }
+
     /// Node 0 writes a chapter with two replicas and ends it. Each message has its seq as its id.
     /// Returns the chapter, and the node with the other replica.
     pub(crate) fn publish(&mut self, count: u64, body_bytes: usize) -> (Chapter, usize) {

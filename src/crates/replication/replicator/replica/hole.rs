@@ -91,7 +91,7 @@ impl Replica {
     }
 
     /// Whether another node seems to have needed records that follow the log's end.
-    fn has_longer_remote(&self) -> bool {
+    pub(crate) fn has_longer_remote(&self) -> bool {
         self.remote_ends().any(|(_, end)| self.state.needs_any(self.end.seq, end.seq))
     }
 
