@@ -142,7 +142,9 @@ impl<H: Host> Executor<'_, H> {
         if change.role == HomeRole::StoresOnly {
             self.raise_ids_above_replicas(name);
         }
-        let before = homes.locked.lock().changes.insert(name.clone(), change).map(|it| it.role);
+        let before = homes.locked.lock().changes.insert(name.clone(), change);
+        let has_missed_nodes = before.is_some_and(|it| it.missing_since.is_some());
+        let before = before.map(|it| it.role);
         // A topic that is being created takes its role from the table, and must not miss this one.
         let topic = self.host().topic_after_creation(name);
         match change.role {
@@ -156,8 +158,9 @@ impl<H: Host> Executor<'_, H> {
             _ => {}
         }
         if let Some(topic) = &topic {
-            if change.role.is_home() && !before.is_some_and(HomeRole::is_home) {
-                // Consumers may have subscribed at other nodes only.
+            let is_new_home = !before.is_some_and(HomeRole::is_home);
+            if change.role.is_home() && (is_new_home || has_missed_nodes) {
+                // Consumers may have subscribed at other nodes only, or at another home.
                 self.host().create_known_channels(topic);
             }
             if change.role != HomeRole::NoHome {

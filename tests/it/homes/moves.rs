@@ -214,3 +214,20 @@ fn a_message_that_a_stopping_home_takes_back_costs_no_attempt() {
         assert_eq!((attempts, body.as_str()), (1, "held"), "{replicas}");
     }
 }
+
+#[test]
+fn a_home_gets_the_channel_that_another_home_has_created_while_they_were_apart() {
+    let mut homed = Homed::with(1, &["-takeover-after=1s"]);
+    homed.cluster.nodes[1].kill();
+    homed.node(0).create_channel("t", "new");
+    homed.cluster.nodes[0].kill();
+    homed.cluster.nodes[1].launch();
+    home_among(&homed.cluster, &[1]);
+    assert!(!is_repeat(homed.node(1), "alone"));
+
+    homed.cluster.nodes[0].launch();
+    eventually("the home has the channel", || {
+        let stats = homed.node(1).get("/stats?format=json&topic=t&channel=new").json();
+        stats["topics"][0]["channels"][0]["channel_name"] == "new"
+    });
+}
