@@ -36,6 +36,7 @@ const EPHEMERAL: u8 = 1;
 const NO_MESSAGE: u8 = 2;
 const FUTURE: u8 = 3;
 const FAILED: u8 = 4;
+const MOVING: u8 = 5;
 
 /// The place at which a new channel begins, as the parameters `from` and `drop` give it.
 #[derive(Clone, Copy, Debug)]
@@ -114,6 +115,7 @@ async fn ask(
             [EPHEMERAL] => SeekError::Ephemeral,
             [NO_MESSAGE] => SeekError::NoMessage,
             [FUTURE] => SeekError::Future,
+            [MOVING] => SeekError::Moving,
             _ => SeekError::Disk(io::Error::other("the topic's home cannot create the channel")),
         }));
     }
@@ -130,7 +132,8 @@ pub(super) async fn at_home(registry: &Arc<Registry>, request: Request) -> Reply
         Err(SeekError::Ephemeral) => EPHEMERAL,
         Err(SeekError::NoMessage) => NO_MESSAGE,
         Err(SeekError::Future) => FUTURE,
-        Err(error @ (SeekError::NoChannel | SeekError::Disk(_))) => {
+        Err(SeekError::Moving) => MOVING,
+        Err(error @ (SeekError::NoChannel | SeekError::DiskHangs | SeekError::Disk(_))) => {
             error!(topic = %request.topic, %error, "cannot create a channel for another node");
             FAILED
         }
@@ -148,6 +151,7 @@ async fn create_here(topic: Arc<Topic>, mut body: Bytes) -> Result<(), SeekError
     };
     let target = seek_target(&String::from_utf8_lossy(&body), wall_ns()).ok_or_else(invalid)?;
     let to = SeekRequest { target, drops: drops != 0 };
+    topic.replay().await_history().await?;
     let created = task::blocking(move || topic.replay().create_channel_at(&channel, to)).await;
     created.map_err(io::Error::other)?
 }

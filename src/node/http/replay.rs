@@ -1,7 +1,6 @@
 //! `/channel/seek` moves a channel.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::State;
 use data_encoding::BASE64;
@@ -9,18 +8,12 @@ use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::task;
-use grapevine_protocol::TopicName;
 use http::Method;
-use tokio::time::{Instant, sleep};
 use tracing::error;
 
 use super::topics::{CHANNEL_NOT_FOUND, topic_of_channel};
 use crate::Node;
 use crate::topic::{SeekError, SeekRequest};
-
-/// Longest time that a seek waits for retained messages to reach the node that replays them.
-const HISTORY_WAIT_MAX: Duration = Duration::from_secs(3);
-const HISTORY_CHECK_PERIOD: Duration = Duration::from_millis(20);
 
 /// `POST /channel/seek?topic=T&channel=C&to=...`: moves the channel. `GET` only counts.
 pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Query) -> Outcome {
@@ -28,27 +21,10 @@ pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Q
     let to = query.require("to", "MISSING_ARG_TO")?;
     let target = seek_target(to, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_TO"))?;
     let to = SeekRequest { target, drops: drops(&query)? };
-    await_history(&node, topic.name()).await?;
+    topic.replay().await_history().await.map_err(|error| refusal(&error))?;
     let moved = task::blocking(move || topic.replay().seek(&channel, to, method != Method::POST));
     let moved = moved.await.map_err(|_| ApiError::INTERNAL_ERROR)?;
     moved.map(|moved| json(&moved)).map_err(|error| refusal(&error))
-}
-
-/// Waits until a replay would get all retained messages of this node. After a start or a
-/// handover, that takes a few round trips, unless many are left to copy.
-pub(super) async fn await_history(node: &Node, topic: &TopicName) -> Result<(), ApiError> {
-    // Other nodes have taken its replicated messages over, and their replay must not wait for it.
-    if node.registry.has_stepped_down() {
-        return Err(ApiError::unavailable("DISK_HANGS"));
-    }
-    let deadline = Instant::now() + HISTORY_WAIT_MAX;
-    while node.registry.executor().would_replay_miss_chapters(topic) {
-        if Instant::now() >= deadline {
-            return Err(ApiError::unavailable("RETAINED_MESSAGES_ARE_MOVING"));
-        }
-        sleep(HISTORY_CHECK_PERIOD).await;
-    }
-    Ok(())
 }
 
 /// The parameter `drop`: whether unfinished messages before a place go.
@@ -67,6 +43,8 @@ pub(super) fn refusal(error: &SeekError) -> ApiError {
         SeekError::NoChannel => CHANNEL_NOT_FOUND,
         SeekError::NoMessage => ApiError::not_found("MESSAGE_NOT_FOUND"),
         SeekError::Future => ApiError::bad_request("TIME_IS_IN_THE_FUTURE"),
+        SeekError::Moving => ApiError::unavailable("RETAINED_MESSAGES_ARE_MOVING"),
+        SeekError::DiskHangs => ApiError::unavailable("DISK_HANGS"),
         SeekError::Disk(error) => {
             error!(%error, "cannot read the log to move a channel");
             ApiError::INTERNAL_ERROR

@@ -19,7 +19,7 @@ use tracing::info;
 
 use super::cluster;
 use super::publish::HOME_UNAVAILABLE;
-use super::replay::{await_history, drops, refusal};
+use super::replay::{drops, refusal};
 use crate::cluster_settings::share::{self, SHARE_WAIT};
 use crate::forward::{self, ChannelError, ChannelStart, Created};
 use crate::lookup::api::topic_and_channel;
@@ -92,7 +92,7 @@ pub(super) async fn create_channel(State(node): State<Arc<Node>>, query: Query) 
     };
     let target = seek_target(from, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_FROM"))?;
     let to = SeekRequest { target, drops: drops(&query)? };
-    await_history(&node, topic.name()).await?;
+    topic.replay().await_history().await.map_err(|error| refusal(&error))?;
     let start = ChannelStart { from, drops: to.drops };
     if create_at_home(&node, &topic, &channel, Some(start)).await? == Created::AtHome {
         topic.channels().create_for_client(&channel).await;

@@ -2,14 +2,20 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use grapevine_broker::{MessageState, Moved, PeekLimits, Seek, Seen, Target, Wants};
 use grapevine_protocol::ChannelName;
 use grapevine_protocol::documents::SeekDocument;
+use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use super::Topic;
 use super::dead_letters::letter_id;
+
+/// Longest time that a seek waits for retained messages to reach the node that replays them.
+const HISTORY_WAIT_MAX: Duration = Duration::from_secs(3);
+const HISTORY_CHECK_PERIOD: Duration = Duration::from_millis(20);
 
 /// Why a channel cannot move.
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +32,12 @@ pub(crate) enum SeekError {
     /// No message was published at this time yet.
     #[error("the time is in the future")]
     Future,
+    /// Retained messages are on their way between nodes.
+    #[error("retained messages are moving")]
+    Moving,
+    /// The node has stepped down.
+    #[error("the disk hangs")]
+    DiskHangs,
     /// The log cannot be read.
     #[error(transparent)]
     Disk(#[from] io::Error),
@@ -48,6 +60,24 @@ pub(crate) struct Replay<'a> {
 impl<'a> Replay<'a> {
     pub(super) const fn new(topic: &'a Arc<Topic>) -> Self {
         Self { topic }
+    }
+
+    /// Waits until a replay would get all retained messages of this node. After a start or a
+    /// handover, that takes a few round trips, unless many are left to copy.
+    pub(crate) async fn await_history(self) -> Result<(), SeekError> {
+        let registry = &self.topic.registry;
+        // Other nodes have taken its replicated messages over, and their replay must not wait.
+        if registry.has_stepped_down() {
+            return Err(SeekError::DiskHangs);
+        }
+        let deadline = Instant::now() + HISTORY_WAIT_MAX;
+        while registry.executor().would_replay_miss_chapters(self.topic.name()) {
+            if Instant::now() >= deadline {
+                return Err(SeekError::Moving);
+            }
+            sleep(HISTORY_CHECK_PERIOD).await;
+        }
+        Ok(())
     }
 
     /// Returns messages of a channel in one `state` and changes nothing. `None`: there is no such

@@ -90,9 +90,12 @@ impl Replicator {
     /// to be.
     pub fn chapters_for_replay(&self, topic: &TopicName) -> Vec<Chapter> {
         let covered = self.chapters_of(topic).filter(|(chapter, replica)| {
-            let is_coming = replica.state().is_retained()
-                && !self.has_home(topic)
-                && (self.is_expected(chapter) || self.wants_history_back(chapter, replica));
+            let is_wanted = if self.has_home(topic) {
+                self.is_home(topic) && replica.is_needed()
+            } else {
+                self.is_expected(chapter) || self.wants_history_back(chapter, replica)
+            };
+            let is_coming = replica.state().is_retained() && is_wanted;
             (replica.term().primary == self.me || is_coming) && !replica.is_stale()
         });
         covered.map(|(chapter, _)| chapter.clone()).collect()

@@ -120,3 +120,15 @@ fn retained_messages_wait_until_their_new_home_has_room() {
     nodes.run(A_WHILE);
     assert_eq!(primary_of(&nodes, &chapter), Some(1));
 }
+
+#[test]
+fn a_replay_at_a_new_home_waits_for_retained_messages_that_it_does_not_deliver_yet() {
+    let mut nodes = with_home(2);
+    let chapter = write_history(&mut nodes, 2);
+    assert_eq!(nodes.core(1).chapters_for_replay(&chapter.topic), []);
+    nodes.set_room(1, Room::LowDisk);
+    nodes.drain(0);
+    nodes.run(A_WHILE);
+    assert_eq!((nodes.role(1), primary_of(&nodes, &chapter)), (HomeRole::Serves, Some(0)));
+    assert_eq!(nodes.core(1).chapters_for_replay(&chapter.topic), [chapter]);
+}
