@@ -1,6 +1,6 @@
 //! How much room a node has for the retained messages of other nodes.
 
-use bincode::{Decode, Encode};
+use grapevine_gossip::codec::{Decode, Encode};
 
 /// A node deletes retained messages that it delivers when it is short of space, so it should get
 /// none then. It stops taking them before it gives any up, or they would come and go in turns.

@@ -135,23 +135,7 @@ impl Replicator {
         let available = all.clone();
         let mut followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, replica));
         followed.retain(|node| all.contains(node));
-        all.sort_by_key(|&node| {
-            let place = rank(writer_seed(chapter), node);
-            let breaks_colocation = !followed.contains(&node);
-            // A drain makes the first of them the primary, which would delete retained messages.
-            let would_delete =
-                drains && replica.state().is_retained() && !self.room_of(node).takes_history();
-            (
-                would_delete,
-                replica.bytes_behind(node),
-                breaks_colocation,
-                !replica_nodes.contains(&node),
-                self.is_same_zone(node),
-                // Consumers that know only the writer get their messages back through its replica.
-                node != chapter.writer,
-                place,
-            )
-        });
+        self.sort_by_preference(chapter, &mut all, &followed);
         // A replica that was lost a short time ago may return, so it is not replaced yet.
         // A drain cannot wait for that, and the state also names nodes that have dropped theirs.
         let has_drain = replica_nodes.iter().any(|node| self.is_draining_member(*node));
@@ -186,6 +170,29 @@ impl Replicator {
             all.extend(self.best_in_other_zone(chapter, &available));
         }
         all
+    }
+
+    /// Puts the nodes first that are best suited for a replica. `followed` keep a writer's order.
+    fn sort_by_preference(&self, chapter: &Chapter, nodes: &mut [NodeId], followed: &[NodeId]) {
+        let replica = &self.replicas[chapter];
+        let drains = self.leaving_for(&chapter.topic) == Leaving::Drains;
+        nodes.sort_by_key(|&node| {
+            let place = rank(writer_seed(chapter), node);
+            let breaks_colocation = !followed.contains(&node);
+            // A drain makes the first of them the primary, which would delete retained messages.
+            let would_delete =
+                drains && replica.state().is_retained() && !self.room_of(node).takes_history();
+            (
+                would_delete,
+                replica.bytes_behind(node),
+                breaks_colocation,
+                !replica.state().replica_nodes.contains(&node),
+                self.is_same_zone(node),
+                // Consumers that know only the writer get their messages back through its replica.
+                node != chapter.writer,
+                place,
+            )
+        });
     }
 
     /// One more of the `available` nodes for each of the `chosen` that is silent, so that waiting
