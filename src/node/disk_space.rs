@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_admin::health::Disk;
 use grapevine_protocol::Moment;
-use grapevine_replication::Room;
+use grapevine_replication::{Room, Space};
 use grapevine_storage::DataPath;
 use parking_lot::Mutex;
 use rustix::fs::statvfs;
@@ -25,8 +25,8 @@ const SPARE_SHARE: u64 = 5;
 /// Of a large disk, this many bytes are enough: more than arrives between two measurements.
 const SPARE_BYTES_MAX: u64 = 2 << 30;
 
-/// A node takes the retained messages of others while it has those spare bytes, and one part in
-/// `MARGIN_SHARE` of them more. That is for the copies that are under way.
+/// The retained messages of other nodes must leave those spare bytes free, and one part in
+/// `MARGIN_SHARE` of them more. Otherwise their replicas would come and go in turns.
 const MARGIN_SHARE: u64 = 4;
 
 /// The disk space at the last measurement.
@@ -42,7 +42,7 @@ pub(crate) struct DiskSpace {
     has_backup: AtomicBool,
     disk: Mutex<Option<Disk>>,
     full_since: Mutex<Option<Moment>>,
-    room: Mutex<Room>,
+    room: Mutex<Option<Room>>,
 }
 
 impl DiskSpace {
@@ -107,28 +107,26 @@ impl DiskSpace {
 
     /// The room for the retained messages of other nodes.
     pub(crate) fn room(&self) -> Room {
-        *self.room.lock()
+        self.room.lock().unwrap_or(Room::UNLIMITED)
     }
 
     /// Follows a measurement. `freed` bytes of this node's own retained messages have been deleted
     /// because of it.
     pub(crate) fn update_room(&self, disk: Option<Disk>, freed: u64) {
-        let is_tight =
-            |it: Disk| it.free < spare_bytes(it.size) + spare_bytes(it.size) / MARGIN_SHARE;
+        let room_on = |it: Disk| {
+            it.free.saturating_sub(spare_bytes(it.size) + spare_bytes(it.size) / MARGIN_SHARE)
+        };
+        let limit = self.limit_and_used();
+        let limit = limit.map(|(size, used)| Disk { size, free: size.saturating_sub(used) });
+        let free = Space::new(disk.map_or(u64::MAX, room_on), limit.map_or(u64::MAX, room_on));
         // `-max-disk-bytes` does not count replicas, so none of its bytes are used here.
         let lacking = self.bytes_to_free(0, disk);
-        let limit = self.limit_and_used();
-        *self.room.lock() = if lacking > freed || lacking > 0 && self.is_low() {
-            Room::LowDisk
-        } else if disk.is_some_and(is_tight) {
-            Room::TightDisk
-        } else if limit
-            .is_some_and(|(size, used)| is_tight(Disk { size, free: size.saturating_sub(used) }))
-        {
-            Room::NearLimit
+        let room = if lacking > freed || lacking > 0 && self.is_low() {
+            Room::LOW
         } else {
-            Room::Enough
+            Room::of(free).after_deleting(self.has_deleted_history.load(Ordering::Relaxed))
         };
+        *self.room.lock() = Some(room);
     }
 
     /// Warns the first time that retained messages are deleted early.
@@ -231,12 +229,11 @@ mod tests {
         let disk_space = DiskSpace::default();
         disk_space.set_max(100);
         for (used, free, freed, room) in [
-            (75, 250, 0, Room::Enough),
-            (76, 250, 0, Room::NearLimit),
-            (0, 249, 0, Room::TightDisk),
-            (0, 150, 50, Room::TightDisk),
-            (0, 150, 49, Room::LowDisk),
-            (0, 99, 500, Room::LowDisk),
+            (70, 300, 0, Room::of(Space::new(50, 5))),
+            (76, 249, 0, Room::of(Space::new(0, 0))),
+            (0, 150, 50, Room::of(Space::new(0, 75))),
+            (0, 150, 49, Room::LOW),
+            (0, 99, 500, Room::LOW),
         ] {
             let disk = Some(Disk { size: 1_000, free });
             disk_space.update(used, disk);

@@ -134,7 +134,7 @@ impl ChangeFlags {
             return Err(format!(
                 "nothing was changed, because retained messages are moving to or from {node}; \
                  try again when `grapevine status` reports no failover or missing replicas, and \
-                 the topic's home has a fifth of its disk free"
+                 its home, if it has one, has the disk space for them"
             ));
         }
         let previews =

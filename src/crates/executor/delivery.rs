@@ -320,7 +320,7 @@ impl<H: Host> Executor<'_, H> {
             .is_some_and(|mut core| core.is_closed() && self.retained_to_export(&mut core) > 0);
         own.iter().any(is_missing)
             || awaits_export
-            || self.host().replicator().is_sending_history(name)
+            || self.host().replicator().is_history_on_its_way(name)
     }
 
     /// Attaches a finished chapter to its topic, if it is inactive there. The replicator does not

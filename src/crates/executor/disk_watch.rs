@@ -53,15 +53,21 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Follows the space that is left.
-    pub fn review_space(self) {
+    pub(crate) fn review_space(self) {
         let is_full = self.host().is_disk_full();
-        let room = self.host().room_for_history();
-        let now = self.host().now().mono;
-        let mut replicator = self.host().replicator();
-        replicator.set_disk_full(now, is_full);
-        replicator.set_room(room);
-        drop(replicator);
+        self.host().replicator().set_disk_full(self.host().now().mono, is_full);
+        self.review_room();
         self.host().wake_driver();
+    }
+
+    /// Tells the other nodes how much room this one has. Call this after each measurement, even if
+    /// replication is not in use yet, because its first stream must know.
+    pub fn review_room(self) {
+        let room = self.host().room_for_history();
+        let has_work = self.host().replicator().set_room(self.host().now().mono, room);
+        if has_work {
+            self.host().wake_driver();
+        }
     }
 
     pub(crate) fn check_disk(self) {

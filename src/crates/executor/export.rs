@@ -254,7 +254,7 @@ impl<H: Host> Executor<'_, H> {
             _ => return false,
         };
         let now = self.host().now().mono;
-        self.host().replicator().has_taker_for_history(now, home)
+        self.host().replicator().has_taker_for_history(now, core.name(), home)
     }
 
     /// The size of the largest file of finished messages that such a topic can export.

@@ -108,15 +108,20 @@ pub(crate) enum Payload<'a> {
     ConsumersWait,
     /// Only for nodes that have announced [`FITNESS_REVISION`].
     Fitness(Fitness),
-    /// The sender's room for retained messages. Only for nodes that have announced
-    /// [`DISK_LOW_REVISION`].
-    Room(Room),
+    /// Whether the sender's disk is too full for replicas of retained messages. Only from and for
+    /// nodes that have announced [`DISK_LOW_REVISION`], and not [`ROOM_REVISION`].
+    DiskLow(bool),
     /// Other frames, each of which counts as if it had come alone. Only for nodes that have
     /// announced [`BUNDLE_REVISION`].
     Bundle(Vec<&'a [u8]>),
     /// What a home has stored while nodes were missing, and the channels that have got it.
     /// Only for nodes that have announced [`RETRIES_REVISION`].
     Retries { channels: Vec<&'a str>, records: Vec<StoredRecord> },
+    /// The sender's room for retained messages. Only for nodes that have announced
+    /// [`ROOM_REVISION`], like the next kind.
+    Room(Room),
+    /// Whether the sender has retained messages of the topic that the receiver, its home, lacks.
+    HasHistory(bool),
 }
 
 /// How well the sender would do as a home.
@@ -189,7 +194,7 @@ pub(crate) enum HomeStep {
 /// The revision of the frames that this build knows.
 pub(crate) const REVISION: u32 = ROOM_REVISION;
 
-/// The first revision that knows all kinds of [`Room`].
+/// The first revision in which a node announces its [`Room`].
 pub(crate) const ROOM_REVISION: u32 = 8;
 
 /// The first revision in which nodes pass on the retries that a home has stored.

@@ -47,6 +47,7 @@ pub(crate) mod report;
 mod retained;
 #[cfg(test)]
 mod retained_tests;
+mod rooms;
 #[cfg(test)]
 mod safety_tests;
 pub(crate) mod send;
@@ -75,12 +76,12 @@ use self::replica_map::ReplicaMap;
 use self::replicate::RateLimiter;
 use self::report::{Metrics, Unreplicated};
 use self::stream::Stream;
-use crate::Room;
 use crate::chapter::{ASSUMED, Chapter, ChapterState};
 use crate::cluster_settings::ClusterSettings;
 use crate::events::{Config, Input, Leaving, Member, Output};
 use crate::frame::StatusKind;
 use crate::known_nodes::{KnownNode, KnownNodes};
+use crate::room::RoomAccount;
 
 /// Decides which replicas a node stores and sends, and of which chapters it is the primary.
 #[derive(Debug)]
@@ -123,7 +124,7 @@ pub struct Replicator {
     /// Those of them whose unreplicated messages a drain has yet to export.
     awaiting_export: BTreeSet<TopicName>,
     /// This node's room for the retained messages of others.
-    room: Room,
+    room: RoomAccount,
     /// The messages that topics had stored before their replication factor was raised from 1.
     unreplicated: BTreeMap<TopicName, Unreplicated>,
     /// Chapters with changes that other nodes may not know yet.
@@ -180,7 +181,7 @@ impl Replicator {
 
             ordered_topics: BTreeSet::new(),
             awaiting_export: BTreeSet::new(),
-            room: Room::Enough,
+            room: RoomAccount::new(),
             unreplicated: BTreeMap::new(),
             unsent_updates: BTreeSet::new(),
             diverged: BTreeMap::new(),

@@ -72,12 +72,8 @@ impl Registry {
         let history =
             idle.history_bytes + topics.iter().map(|it| it.storage().history_bytes()).sum::<u64>();
         self.disk_space.update(used.saturating_sub(freed.min(history)), disk);
-        let room = self.disk_space.room();
         self.disk_space.update_room(lasting, freed);
-        // Replication may not be in use yet, but its first stream must know.
-        if self.disk_space.room() != room {
-            self.executor().review_space();
-        }
+        self.executor().review_room();
         if self.disk_space.is_low() || self.health.is_disk_full() {
             self.disk_space.look_for_backup(self.data_path());
         }

@@ -82,9 +82,7 @@ impl Replicator {
             return;
         }
         let has_home = self.has_home(&chapter.topic);
-        if self.wants_history_back(chapter, replica) {
-            self.begin_failback(now, chapter);
-        }
+        self.take_history_back(now, chapter);
         if !has_home && self.request_failback(now, chapter) {
             self.take_over(now, chapter);
             return;

@@ -13,6 +13,7 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 
 use super::Replicator;
 use super::replica::{Replica, Role};
+use super::rooms::As;
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
 use crate::frame::{NODES_REVISION, Payload, StatusKind};
@@ -303,7 +304,7 @@ impl Replicator {
             Leaving::Drains if replica.is_history() => {
                 let in_sync = replica.in_sync().iter().copied();
                 let are_complete = in_sync.clone().all(|it| replica.is_complete_at(it));
-                in_sync.filter(|it| are_complete && self.room_of(*it).takes_history()).collect()
+                in_sync.filter(|_| are_complete).collect()
             }
             // Earlier chapters that are on their way back must go together with this one.
             Leaving::Drains
@@ -316,6 +317,9 @@ impl Replicator {
             Leaving::Drains => Vec::new(),
         };
         nodes.retain(|node| !replica.is_open() && self.streams.contains_key(node));
+        if self.leaving != Leaving::No && replica.is_history() {
+            nodes.retain(|node| self.fits(chapter, *node, As::Primary));
+        }
         // Retained messages may take long to copy. They follow, and hold up no unfinished ones.
         (!nodes.is_empty() || !replica.is_history()).then_some(nodes)
     }

@@ -57,6 +57,7 @@
 
 mod choice;
 mod follow;
+mod history;
 mod ids;
 mod lead;
 mod nodes;
@@ -84,6 +85,7 @@ use self::wait::Wait;
 use super::Replicator;
 use super::failover::rank_for_topic;
 use super::replica::Replica;
+use super::rooms::As;
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
 use crate::frame::{HomeStep, StatusKind};
@@ -478,6 +480,7 @@ impl Replicator {
     fn send_to_target(&mut self, now: Moment, chapter: &Chapter, target: Target) {
         let node = target.node();
         let is_in_reach = self.streams.contains_key(&node);
+        self.reserve(now, chapter, node, As::Primary);
         if self.replicas[chapter].set_target(target, is_in_reach) {
             // The state names the node before it gets records.
             let updates = ChapterState { replica_nodes: [node].into(), ..ChapterState::default() };

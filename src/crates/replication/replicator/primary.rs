@@ -16,6 +16,7 @@ use super::ending::Occasion;
 use super::failover::{rank, writer_seed};
 use super::home::Target;
 use super::replica::Replica;
+use super::rooms::As;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::{Leaving, Output};
 use crate::frame::StatusKind;
@@ -29,6 +30,7 @@ impl Replicator {
         self.hand_over_finished(now, chapter);
         self.start_delivery(now, chapter); // records may have come from another replica
         let in_sync = self.choose_in_sync_replicas(now, chapter);
+        self.reserve_at_replicas(now, chapter, &in_sync);
         let replica_nodes = BTreeSet::from_iter(in_sync.iter().copied());
         let is_leaving = self.leaving_for(&chapter.topic) != Leaving::No;
         self.replicas[chapter].choose_in_sync(in_sync, is_leaving);
@@ -124,13 +126,15 @@ impl Replicator {
         if replica.is_finished() {
             return Vec::new();
         }
-        let drains = self.leaving_for(&chapter.topic) == Leaving::Drains;
+        let drains = self.leaving_for(&chapter.topic) == Leaving::Drains
+            || self.is_held_back_in_drain(chapter);
         let wanted = self.factor_of(chapter, replica).saturating_sub(usize::from(!drains));
         let replica_nodes = &replica.state().replica_nodes;
         let mut all = self.available_nodes(now);
         all.retain(|node| !replica.is_dropped_at(*node));
         if replica.is_history() {
-            all.retain(|node| self.has_room_for(replica, *node, drains));
+            let role = self.role_of_replicas(chapter, replica);
+            all.retain(|node| self.fits(chapter, *node, role));
         }
         let available = all.clone();
         let mut followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, replica));
@@ -172,6 +176,17 @@ impl Replicator {
         all
     }
 
+    /// Reserves space at the in-sync replicas, of which one may be about to become the primary.
+    fn reserve_at_replicas(&mut self, now: Moment, chapter: &Chapter, in_sync: &[NodeId]) {
+        let drains = self.leaving == Leaving::Drains && !self.has_home(&chapter.topic);
+        for (index, &node) in in_sync.iter().enumerate() {
+            let is_next = drains && index == 0 && self.fits(chapter, node, As::Primary)
+                || node == chapter.writer
+                    && self.returns_to_writer(chapter, &self.replicas[chapter]);
+            self.reserve(now, chapter, node, if is_next { As::Primary } else { As::Replica });
+        }
+    }
+
     /// Puts the nodes first that are best suited for a replica. `followed` keep a writer's order.
     fn sort_by_preference(&self, chapter: &Chapter, nodes: &mut [NodeId], followed: &[NodeId]) {
         let replica = &self.replicas[chapter];
@@ -181,7 +196,7 @@ impl Replicator {
             let breaks_colocation = !followed.contains(&node);
             // A drain makes the first of them the primary, which would delete retained messages.
             let would_delete =
-                drains && replica.state().is_retained() && !self.room_of(node).takes_history();
+                drains && replica.state().is_retained() && !self.fits(chapter, node, As::Primary);
             (
                 would_delete,
                 replica.bytes_behind(node),

@@ -20,6 +20,7 @@ use crate::frame::{
     Frame, FrameError, HANGING_TOPIC, Payload, REVISION_TOPIC, StatusKind, Updates, span,
 };
 use crate::held_topics::HeldTopics;
+use crate::room::Room;
 
 /// Most bytes of a record: its header, and the greatest length that fits into it. `-max-msg-size`
 /// is no limit here, because it may be higher at the writer, or have been higher when the record
@@ -179,6 +180,7 @@ impl Replicator {
             | Payload::Home(_)
             | Payload::DedupIds { .. }
             | Payload::Retries { .. }
+            | Payload::HasHistory(_)
             | Payload::ForgetIds => self.handle_topic_payload(now, from, chapter.topic, payload)?,
 
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
@@ -212,6 +214,8 @@ impl Replicator {
             Payload::Fitness(fitness) => self.receive_fitness(from, fitness),
 
             Payload::Room(room) => self.receive_room(from, room),
+            Payload::DiskLow(true) => self.receive_room(from, Room::LOW),
+            Payload::DiskLow(false) => self.receive_room(from, Room::UNLIMITED),
             Payload::HasLeft => self.stream_of_frame(from).has_left = true,
             Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
             _ => unreachable!("the caller handles frames about chapters and topics"),
@@ -252,6 +256,7 @@ impl Replicator {
             Payload::Retries { channels, records } => {
                 self.receive_retries(topic, &channels, &records)?
             }
+            Payload::HasHistory(has_any) => self.receive_has_history(from, topic, has_any),
             Payload::ForgetIds => self.outputs.push_back(Output::ForgetIds(topic)),
             _ => {}
         }

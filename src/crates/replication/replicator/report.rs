@@ -11,6 +11,7 @@ use grapevine_storage::Ranges;
 
 use super::Replicator;
 use super::replica::{Replica, Role};
+use super::rooms::As;
 use crate::chapter::{Chapter, ChapterState, Term};
 
 /// A replica of this node.
@@ -322,9 +323,10 @@ impl Replicator {
     fn under_replicated(&self, chapter: &Chapter, replica: &Replica) -> u64 {
         let factor = self.factor_of(chapter, replica);
         // Retained messages do without replicas rather than fill a disk.
-        let has_space = self.streams.values().all(|stream| stream.room.takes_replicas());
+        let has_space =
+            || self.streams.keys().all(|node| self.may_fit(chapter, *node, As::Replica));
         let retained = replica.state().count_retained(end_on(replica, factor), replica.end().seq);
-        on_fewer_nodes(replica, factor) + if has_space { retained } else { 0 }
+        on_fewer_nodes(replica, factor) + if retained > 0 && has_space() { retained } else { 0 }
     }
 
     /// Number of unfinished messages that no node in reach has, except nodes that leave.

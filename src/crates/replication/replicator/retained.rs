@@ -11,57 +11,13 @@ use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
 use super::replica::Replica;
-use crate::Room;
+use super::rooms::As;
 use crate::chapter::Chapter;
 use crate::events::Leaving;
-use crate::frame::{DISK_LOW_REVISION, Payload, ROOM_REVISION};
+use crate::frame::ROOM_REVISION;
+use crate::room::Space;
 
 impl Replicator {
-    /// Tells the other nodes how much room this one has for their retained messages.
-    pub fn set_room(&mut self, room: Room) {
-        self.room = room;
-        for node in self.nodes_in_reach() {
-            self.announce_room(node);
-        }
-    }
-
-    /// A new stream needs this at once, because a drain may have opened it.
-    pub(super) fn announce_room(&mut self, node: NodeId) {
-        let Some(stream) = self.streams.get_mut(&node) else { return };
-        let is_known = stream.revision >= ROOM_REVISION
-            || stream.revision >= DISK_LOW_REVISION && self.room == Room::LowDisk;
-        let room = if is_known { self.room } else { Room::Enough };
-        if std::mem::replace(&mut stream.sent_room, room) != room {
-            self.send_about_node(node, Payload::Room(room));
-        }
-    }
-
-    pub(super) fn receive_room(&mut self, from: NodeId, room: Room) {
-        self.streams.get_mut(&from).expect("the frame has come on it").room = room;
-        self.active.insert_all();
-    }
-
-    /// The room that a node has said it has.
-    pub(super) fn room_of(&self, node: NodeId) -> Room {
-        self.streams.get(&node).map_or(Room::Enough, |stream| stream.room)
-    }
-
-    pub(super) fn has_low_disk(&self, node: NodeId) -> bool {
-        self.room_of(node) == Room::LowDisk
-    }
-
-    /// Whether a node has room for a replica of retained messages. A drain looks for a primary.
-    pub(super) fn has_room_for(&self, replica: &Replica, node: NodeId, drains: bool) -> bool {
-        let room = self.room_of(node);
-        let takes_more = if drains { room.takes_history() } else { room.takes_replicas() };
-        takes_more || room != Room::LowDisk && replica.is_complete_at(node)
-    }
-
-    /// Whether retained messages stay away from their home for now, because it would delete them.
-    pub(super) fn is_held_back(&self, replica: &Replica, home: NodeId) -> bool {
-        replica.is_history() && self.has_low_disk(home)
-    }
-
     /// Whether the writer of a chapter of retained messages should get a replica, so that it can
     /// take the chapter back.
     ///
@@ -72,30 +28,44 @@ impl Replicator {
             && replica.is_history()
             && !self.has_home(&chapter.topic)
             && self.has_revision(chapter.writer, ROOM_REVISION)
-            && self.room_of(chapter.writer).takes_history()
+            && self.fits(chapter, chapter.writer, As::Primary)
     }
 
-    /// Whether this node wrote a chapter of retained messages and has all of it, and another one is
-    /// its primary.
-    pub(super) fn wants_history_back(&self, chapter: &Chapter, replica: &Replica) -> bool {
+    /// Whether this node wrote a chapter of retained messages, and another one is its primary.
+    fn is_own_history_elsewhere(&self, chapter: &Chapter, replica: &Replica) -> bool {
         chapter.writer == self.me
             && self.leaving == Leaving::No
             && replica.is_history()
-            && !replica.has_longer_remote()
             && self.has_other_primary(replica)
             && !self.has_home(&chapter.topic)
+    }
+
+    /// Whether this node has all of such a chapter, and would not delete it as its primary.
+    fn wants_history_back(&self, chapter: &Chapter, replica: &Replica) -> bool {
+        self.is_own_history_elsewhere(chapter, replica)
+            && knows_end(replica)
+            && !replica.has_longer_remote()
+            && self.room.fits(chapter, Space::new(0, replica.end().offset))
+    }
+
+    /// Asks for a chapter of retained messages that this node wrote, once it can take it back.
+    pub(super) fn take_history_back(&mut self, now: Moment, chapter: &Chapter) {
+        let replica = &self.replicas[chapter];
+        if self.wants_history_back(chapter, replica) {
+            self.room.reserve(now, chapter, Space::new(0, replica.end().offset));
+            self.begin_failback(now, chapter);
+        } else if self.is_own_history_elsewhere(chapter, replica) && !knows_end(replica) {
+            self.replicas[chapter].ask_soon(now);
+        }
     }
 
     /// The chapters that a replay at this node must cover: those whose primary it is, or is about
     /// to be.
     pub fn chapters_for_replay(&self, topic: &TopicName) -> Vec<Chapter> {
         let covered = self.chapters_of(topic).filter(|(chapter, replica)| {
-            let is_wanted = if self.has_home(topic) {
-                self.is_home(topic) && replica.is_needed()
-            } else {
-                self.is_expected(chapter) || self.wants_history_back(chapter, replica)
-            };
-            let is_coming = replica.state().is_retained() && is_wanted;
+            let is_coming = replica.state().is_retained()
+                && !self.has_home(topic)
+                && (self.is_expected(chapter) || self.wants_history_back(chapter, replica));
             (replica.term().primary == self.me || is_coming) && !replica.is_stale()
         });
         covered.map(|(chapter, _)| chapter.clone()).collect()
@@ -118,29 +88,54 @@ impl Replicator {
         all
     }
 
-    /// Whether a node that stays has space for retained messages: `home`, or else any.
-    pub fn has_taker_for_history(&self, now: Moment, home: Option<NodeId>) -> bool {
-        self.staying_nodes(now).any(|node| match home {
-            Some(home) => home == node && !self.has_low_disk(home),
-            None => self.room_of(node).takes_history(),
-        })
+    /// Whether more retained messages of a topic could leave this node: for `home`, or else for any
+    /// node that stays.
+    pub fn has_taker_for_history(
+        &self,
+        now: Moment,
+        topic: &TopicName,
+        home: Option<NodeId>,
+    ) -> bool {
+        let takes = |node: NodeId| {
+            let room = self.room_of(node);
+            home.is_none_or(|home| home == node)
+                && (room.has_any() || home.is_some() && room.is_deleting())
+        };
+        let is_stuck = |chapter: &Chapter| match home {
+            Some(home) => self.is_held_back(chapter, home),
+            None => self.takers(now, chapter, As::Primary) == 0,
+        };
+        let mut history =
+            self.chapters_of(topic).filter(|(_, it)| it.is_primary() && it.is_history());
+        self.staying_nodes(now).any(takes) && !history.any(|(chapter, _)| is_stuck(chapter))
+    }
+
+    /// What the other replicas of a chapter need room for. If it is meant to have none, they exist
+    /// only to take it over.
+    pub(super) fn role_of_replicas(&self, chapter: &Chapter, replica: &Replica) -> As {
+        if self.factor_of(chapter, replica) == 1 { As::Primary } else { As::Replica }
+    }
+
+    /// The number of nodes that stay and may have room for a chapter.
+    fn takers(&self, now: Moment, chapter: &Chapter, role: As) -> usize {
+        self.staying_nodes(now).filter(|node| self.may_fit(chapter, *node, role)).count()
     }
 
     /// Number of retained messages that a drain waits for: this node is their primary, or too few
     /// of the nodes that stay have them. It waits for no node that is short of space.
     pub fn retained_to_hand_over(&self, now: Moment) -> u64 {
-        let takers = self.staying_nodes(now).filter(|it| self.room_of(*it).takes_history()).count();
         let left = |(chapter, replica): (&Chapter, &Replica)| {
-            if takers == 0 || !replica.is_needed() {
-                0
-            } else if replica.is_primary() && !self.has_home(&chapter.topic) {
-                replica.state().count_retained(0, replica.end().seq)
-            } else {
-                self.retained_lacking(
-                    chapter,
-                    replica,
-                    self.factor_of(chapter, replica).min(takers),
-                )
+            let moves = replica.is_primary() && !self.has_home(&chapter.topic);
+            if !replica.is_needed() || !replica.state().is_retained() {
+                return 0;
+            }
+            if moves && self.takers(now, chapter, As::Primary) > 0 {
+                return replica.state().count_retained(0, replica.end().seq);
+            }
+            let role = self.role_of_replicas(chapter, replica);
+            match self.takers(now, chapter, role).min(self.factor_of(chapter, replica)) {
+                0 => 0,
+                wanted => self.retained_lacking(chapter, replica, wanted),
             }
         };
         self.replicas.iter().map(left).sum()
@@ -157,4 +152,9 @@ impl Replicator {
             replica.end_on_others(chapter.writer, wanted.max(1), |node| self.stays_in_reach(node));
         replica.state().count_retained(stored, replica.end().seq)
     }
+}
+
+/// Whether a secondary can tell if it has all records. A new replica gets them without their end.
+fn knows_end(replica: &Replica) -> bool {
+    replica.was_found_on_disk() || replica.end_at(replica.term().primary).is_some()
 }

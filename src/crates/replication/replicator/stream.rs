@@ -8,9 +8,9 @@ use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::Span;
 
 use super::replicate::BYTES_UNDER_WAY_MAX;
-use crate::Room;
 use crate::chapter::Chapter;
 use crate::frame::{Fitness, Updates};
+use crate::room::{Room, RoomAccount};
 
 /// The state of one stream to another node, dropped when the stream ends.
 #[derive(Debug)]
@@ -26,8 +26,12 @@ pub(super) struct Stream {
     pub(super) revision: u32,
 
     /// Its room for retained messages, and what it was told of this node's.
-    pub(super) room: Room,
+    pub(super) room: RoomAccount,
     pub(super) sent_room: Room,
+    /// The topics whose home is this node, and for which it has retained messages. The same the
+    /// other way round, as far as it was told.
+    pub(super) has_history: BTreeSet<TopicName>,
+    pub(super) sent_has_history: BTreeSet<TopicName>,
     /// Whether the node has said that it drains or is about to stop.
     pub(super) is_leaving: bool,
     /// Whether it has said that it stops, and has nothing left that a home lacks.
@@ -97,8 +101,10 @@ impl Stream {
             epoch,
             revision: 0,
 
-            room: Room::Enough,
-            sent_room: Room::Enough,
+            room: RoomAccount::new(),
+            sent_room: Room::UNLIMITED,
+            has_history: BTreeSet::new(),
+            sent_has_history: BTreeSet::new(),
             is_leaving: false,
             has_left: false,
             fitness: Fitness::ASSUMED,

@@ -119,7 +119,7 @@ impl Host for Machine<'_> {
     }
 
     fn room_for_history(&self) -> Room {
-        if self.store.borrow().is_full() { Room::LowDisk } else { Room::Enough }
+        if self.store.borrow().is_full() { Room::LOW } else { Room::UNLIMITED }
     }
 
     fn free_bytes(&self) -> u64 {

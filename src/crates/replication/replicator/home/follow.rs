@@ -158,6 +158,7 @@ impl Replicator {
         for chapter in self.chapter_names(topic) {
             self.hand_to_home(now, &chapter, Target::Home { node: home, since }, progress);
         }
+        self.announce_has_history(topic, home);
         let bytes_left = self.bytes_for_home(topic, claim);
         let is_exported = progress.is_some_and(|progress| progress.unexported_bytes == 0);
         self.follower_mut(topic)?.is_exported = is_exported;
@@ -207,6 +208,9 @@ impl Replicator {
         progress: Option<HomeProgress>,
     ) {
         let home = target.node();
+        if !self.may_go_to_home(chapter, home) {
+            return self.replicas[chapter].clear_target();
+        }
         if !self.concerns_home(chapter, &self.replicas[chapter], home) {
             return;
         }
@@ -240,7 +244,7 @@ impl Replicator {
         !is_written_there
             && !replica.is_finished()
             && !is_outdated
-            && !self.is_held_back(replica, home)
+            && !self.is_held_back(chapter, home)
     }
 
     /// This node's replicas of which the home lacks records, or is not the primary yet.
@@ -273,15 +277,6 @@ impl Replicator {
     /// Whether this node has retained messages that the home cannot replay yet.
     pub(super) fn has_history_for_home(&self, topic: &TopicName, claim: Term) -> bool {
         self.left_for_home(topic, claim.primary).any(Replica::is_history)
-    }
-
-    /// Whether retained messages of a topic are on their way from this node to its home, or wait
-    /// until it has room.
-    pub fn is_sending_history(&self, topic: &TopicName) -> bool {
-        let claim = self.homes.get(topic).and_then(|home| home.claim);
-        let Some(claim) = claim.filter(|it| it.primary != self.me) else { return false };
-        let waits = |it: &Replica| it.is_primary() && self.is_held_back(it, claim.primary);
-        self.has_history_for_home(topic, claim) || self.chapters_of(topic).any(|(_, it)| waits(it))
     }
 
     /// Asks a home that gossip has lost for any answer, so that a silent stream is closed. Returns

@@ -169,7 +169,7 @@ impl Nodes {
     }
 
     pub(crate) fn set_room(&mut self, index: usize, room: crate::Room) {
-        self.nodes[index].core.as_mut().unwrap().set_room(room);
+        self.nodes[index].core.as_mut().unwrap().set_room(self.now, room);
         self.work();
     }
 
