@@ -121,10 +121,12 @@ impl DiskSpace {
         let free = Space::new(disk.map_or(u64::MAX, room_on), limit.map_or(u64::MAX, room_on));
         // `-max-disk-bytes` does not count replicas, so none of its bytes are used here.
         let lacking = self.bytes_to_free(0, disk);
-        let room = if lacking > freed || lacking > 0 && self.is_low() {
+        let room = if lacking > 0 && self.is_low() {
             Room::LOW
+        } else if lacking > freed {
+            Room::SHORT
         } else {
-            Room::of(free).after_deleting(self.has_deleted_history.load(Ordering::Relaxed))
+            Room::of(free)
         };
         *self.room.lock() = Some(room);
     }
@@ -232,7 +234,7 @@ mod tests {
             (70, 300, 0, Room::of(Space::new(50, 5))),
             (76, 249, 0, Room::of(Space::new(0, 0))),
             (0, 150, 50, Room::of(Space::new(0, 75))),
-            (0, 150, 49, Room::LOW),
+            (0, 150, 49, Room::SHORT),
             (0, 99, 500, Room::LOW),
         ] {
             let disk = Some(Disk { size: 1_000, free });

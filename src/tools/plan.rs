@@ -134,7 +134,7 @@ impl ChangeFlags {
             return Err(format!(
                 "nothing was changed, because retained messages are moving to or from {node}; \
                  try again when `grapevine status` reports no failover or missing replicas, and \
-                 its home, if it has one, has the disk space for them"
+                 the nodes that must take them have disk space"
             ));
         }
         let previews =

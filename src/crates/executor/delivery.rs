@@ -302,7 +302,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Whether chapters are on their way to this node or to the topic's home, or back into the
-    /// topic after a start.
+    /// topic after a start, or wait for another node to have room.
     pub fn would_replay_miss_chapters(self, name: &TopicName) -> bool {
         let Some(topic) = self.host().topic(name) else { return false };
         let own = self.host().replicator().chapters_for_replay(name);
@@ -318,9 +318,12 @@ impl<H: Host> Executor<'_, H> {
             .host()
             .try_lock(&topic)
             .is_some_and(|mut core| core.is_closed() && self.retained_to_export(&mut core) > 0);
-        own.iter().any(is_missing)
-            || awaits_export
-            || self.host().replicator().is_history_on_its_way(name)
+        let now = self.host().now().mono;
+        if own.iter().any(is_missing) || awaits_export {
+            return true;
+        }
+        let replicator = self.host().replicator();
+        replicator.is_history_on_its_way(name) || replicator.has_history_without_taker(now, name)
     }
 
     /// Attaches a finished chapter to its topic, if it is inactive there. The replicator does not

@@ -47,37 +47,33 @@ impl Space {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
 pub struct Room {
     free: Space,
-    /// Whether its disk is so full that its replicas of them should go.
+    /// Whether it would delete them at once, because its disk has less than their spare bytes.
+    is_short: bool,
+    /// Whether its disk is so full that even its replicas of them should go.
     is_low: bool,
-    /// Whether it is at the point of deleting, and has done so before. Space and not time is then
-    /// what bounds its retention.
-    is_deleting: bool,
 }
 
 impl Room {
     /// Room for anything. That is also assumed of a node that has not announced its own.
     pub const UNLIMITED: Self = Self::of(Space::new(u64::MAX, u64::MAX));
 
-    /// The room of a node whose disk is too full for replicas of retained messages.
-    pub const LOW: Self = Self { is_low: true, ..Self::of(Space::new(0, 0)) };
+    /// The room of a node that keeps its replicas of retained messages, and nothing as a primary.
+    pub const SHORT: Self = Self { is_short: true, ..Self::of(Space::new(0, 0)) };
+
+    /// The room of a node whose disk is too full for those replicas too.
+    pub const LOW: Self = Self { is_low: true, ..Self::SHORT };
 
     /// Room for so many bytes.
     pub const fn of(free: Space) -> Self {
-        Self { free, is_low: false, is_deleting: false }
+        Self { free, is_short: false, is_low: false }
     }
 
-    /// The same at a node that may have deleted retained messages for lack of space.
-    #[must_use]
-    pub const fn after_deleting(self, has_deleted: bool) -> Self {
-        Self { is_deleting: has_deleted && !self.has_any(), ..self }
+    pub(crate) const fn is_short(self) -> bool {
+        self.is_short
     }
 
     pub(crate) const fn is_low(self) -> bool {
         self.is_low
-    }
-
-    pub(crate) const fn is_deleting(self) -> bool {
-        self.is_deleting && !self.is_low
     }
 
     pub(crate) const fn has_any(self) -> bool {
@@ -93,7 +89,7 @@ impl Room {
         self.free.disk.abs_diff(sent.free.disk) > sent.free.disk / CHANGE_SHARE
             || self.free.limit.abs_diff(sent.free.limit) > sent.free.limit / CHANGE_SHARE
             || self.is_low != sent.is_low
-            || self.is_deleting != sent.is_deleting
+            || self.is_short != sent.is_short
     }
 }
 
@@ -122,7 +118,7 @@ impl RoomAccount {
         }
         self.room = room;
         let has_only_shrunk = before.free.covers(room.free) && before != Room::UNLIMITED;
-        !has_only_shrunk || (before.is_low, before.is_deleting) != (room.is_low, room.is_deleting)
+        !has_only_shrunk || (before.is_low, before.is_short) != (room.is_low, room.is_short)
     }
 
     /// Whether a chapter that needs so much space may go to the node now.

@@ -11,7 +11,7 @@ use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
 use super::replica::Replica;
-use super::rooms::As;
+use super::rooms::{As, stored_bytes};
 use crate::chapter::Chapter;
 use crate::events::Leaving;
 use crate::frame::ROOM_REVISION;
@@ -45,14 +45,14 @@ impl Replicator {
         self.is_own_history_elsewhere(chapter, replica)
             && knows_end(replica)
             && !replica.has_longer_remote()
-            && self.room.fits(chapter, Space::new(0, replica.end().offset))
+            && self.room.fits(chapter, Space::new(0, stored_bytes(replica)))
     }
 
     /// Asks for a chapter of retained messages that this node wrote, once it can take it back.
     pub(super) fn take_history_back(&mut self, now: Moment, chapter: &Chapter) {
         let replica = &self.replicas[chapter];
         if self.wants_history_back(chapter, replica) {
-            self.room.reserve(now, chapter, Space::new(0, replica.end().offset));
+            self.room.reserve(now, chapter, Space::new(0, stored_bytes(replica)));
             self.begin_failback(now, chapter);
         } else if self.is_own_history_elsewhere(chapter, replica) && !knows_end(replica) {
             self.replicas[chapter].ask_soon(now);
@@ -96,18 +96,24 @@ impl Replicator {
         topic: &TopicName,
         home: Option<NodeId>,
     ) -> bool {
-        let takes = |node: NodeId| {
-            let room = self.room_of(node);
-            home.is_none_or(|home| home == node)
-                && (room.has_any() || home.is_some() && room.is_deleting())
+        let takes = |node: NodeId| match home {
+            Some(home) => home == node && !self.room_of(node).is_short(),
+            None => self.room_of(node).has_any(),
         };
-        let is_stuck = |chapter: &Chapter| match home {
-            Some(home) => self.is_held_back(chapter, home),
-            None => self.takers(now, chapter, As::Primary) == 0,
+        self.staying_nodes(now).any(takes) && !self.has_history_without_taker(now, topic)
+    }
+
+    /// Whether this node drains, and keeps retained messages of a topic without a home because the
+    /// nodes that stay have no room. A replay would send them there all the same.
+    pub fn has_history_without_taker(&self, now: Moment, topic: &TopicName) -> bool {
+        let is_stuck = |(chapter, replica): (&Chapter, &Replica)| {
+            replica.is_primary()
+                && replica.is_history()
+                && self.takers(now, chapter, As::Primary) == 0
         };
-        let mut history =
-            self.chapters_of(topic).filter(|(_, it)| it.is_primary() && it.is_history());
-        self.staying_nodes(now).any(takes) && !history.any(|(chapter, _)| is_stuck(chapter))
+        self.leaving_for(topic) == Leaving::Drains
+            && self.staying_nodes(now).next().is_some()
+            && self.chapters_of(topic).any(is_stuck)
     }
 
     /// What the other replicas of a chapter need room for. If it is meant to have none, they exist

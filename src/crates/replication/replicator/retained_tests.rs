@@ -74,6 +74,7 @@ fn a_drain_gives_retained_messages_only_to_a_node_that_keeps_them() {
             nodes.run(A_WHILE);
             assert_eq!(primary_of(&nodes, &chapter), Some(0));
             assert_eq!(nodes.core(0).retained_to_hand_over(nodes.now()), 0, "it does not wait");
+            assert!(nodes.core(0).has_history_without_taker(nodes.now(), &chapter.topic));
 
             nodes.set_room(3 - short, AMPLE);
             nodes.run(A_WHILE);
@@ -115,7 +116,7 @@ fn a_home_moves_to_a_node_with_room_for_its_retained_messages() {
 
 #[test]
 fn retained_messages_wait_until_their_new_home_has_room() {
-    for room in [Room::LOW, TIGHT_DISK, NEAR_LIMIT] {
+    for room in [Room::LOW, Room::SHORT] {
         let mut nodes = with_home(2);
         let chapter = write_history(&mut nodes, 1);
         nodes.set_room(1, room);
@@ -158,10 +159,23 @@ fn a_drain_gives_other_nodes_the_retained_messages_for_which_the_home_has_no_roo
 }
 
 #[test]
-fn a_home_whose_space_bounds_its_retention_takes_retained_messages_all_the_same() {
-    let mut nodes = with_home(2);
+fn a_home_takes_retained_messages_if_it_can_keep_some_of_them() {
+    for (room, factor) in [(TIGHT_DISK, 1), (NEAR_LIMIT, 1), (Room::SHORT, 2)] {
+        let mut nodes = with_home(2);
+        let chapter = write_history(&mut nodes, factor);
+        nodes.set_room(1, room);
+        nodes.drain(0);
+        nodes.run(A_WHILE);
+        assert_eq!(primary_of(&nodes, &chapter), Some(1));
+    }
+}
+
+#[test]
+fn the_part_of_a_chapter_whose_retention_has_ended_needs_no_room() {
+    let mut nodes = Nodes::new(2, Config::default());
     let chapter = write_history(&mut nodes, 1);
-    nodes.set_room(1, Room::of(Space::new(0, 0)).after_deleting(true));
+    nodes.finish(0, &chapter, RETAINED, 5);
+    nodes.set_room(1, Room::of(Space::new(300, 300)));
     nodes.drain(0);
     nodes.run(A_WHILE);
     assert_eq!(primary_of(&nodes, &chapter), Some(1));

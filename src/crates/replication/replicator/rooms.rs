@@ -18,8 +18,15 @@ pub(super) enum As {
 
 /// The space that a chapter is going to take at `node`, beyond what it has there.
 pub(super) fn need_at(replica: &Replica, node: NodeId, role: As) -> Space {
-    let counted = if role == As::Primary { replica.end().offset } else { 0 };
-    Space::new(replica.bytes_lacking_at(node), counted)
+    let size = stored_bytes(replica);
+    Space::new(replica.bytes_lacking_at(node).min(size), if role == As::Primary { size } else { 0 })
+}
+
+/// About how many bytes a chapter has without its deleted files. Its state counts only records.
+pub(super) fn stored_bytes(replica: &Replica) -> u64 {
+    let end = replica.end();
+    let records = end.seq - replica.state().first_retained(0, end.seq);
+    end.offset.div_ceil(end.seq.max(1)).saturating_mul(records)
 }
 
 impl Replicator {

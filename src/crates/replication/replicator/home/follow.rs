@@ -208,7 +208,11 @@ impl Replicator {
         progress: Option<HomeProgress>,
     ) {
         let home = target.node();
-        if !self.may_go_to_home(chapter, home) {
+        if self.is_held_back(chapter, home) {
+            // Only a chapter that has ended gets other replicas.
+            if progress.is_some() {
+                self.end_if_due(now, chapter, Occasion::HomeElsewhere);
+            }
             return self.replicas[chapter].clear_target();
         }
         if !self.concerns_home(chapter, &self.replicas[chapter], home) {

@@ -1,5 +1,8 @@
-//! Holds retained messages back from a home that lacks the space for them, and lets no replay begin
-//! before the home has them all.
+//! Holds retained messages back from a home that would delete them all, and lets no replay begin
+//! before the home has them.
+//!
+//! A home with only a part of the room that they need gets them, and deletes its oldest ones. Where
+//! space bounds the retention, no node ever has more, and replays would be refused for good.
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
@@ -9,18 +12,14 @@ use crate::Replicator;
 use crate::chapter::Chapter;
 use crate::events::Leaving;
 use crate::frame::{Payload, ROOM_REVISION};
-use crate::replicator::rooms::As;
 
 impl Replicator {
-    /// Whether a chapter may go to `home` now.
-    pub(super) fn may_go_to_home(&self, chapter: &Chapter, home: NodeId) -> bool {
-        self.goes_regardless_of_room(chapter, home) || self.fits(chapter, home, As::Primary)
-    }
-
-    /// Whether it stays away from `home` until that has more room. Nothing waits for it then,
-    /// except replays.
-    pub(in crate::replicator) fn is_held_back(&self, chapter: &Chapter, home: NodeId) -> bool {
-        !self.goes_regardless_of_room(chapter, home) && !self.may_fit(chapter, home, As::Primary)
+    /// Whether a chapter stays away from `home` until that has room. Only replays wait for it.
+    pub(super) fn is_held_back(&self, chapter: &Chapter, home: NodeId) -> bool {
+        let (replica, room) = (&self.replicas[chapter], self.room_of(home));
+        (room.is_low() || room.is_short() && !replica.is_complete_at(home))
+            && replica.is_history()
+            && replica.term().primary != home
     }
 
     /// Whether that is so while this node drains. Other nodes must then keep it for the home.
@@ -29,13 +28,6 @@ impl Replicator {
         self.leaving == Leaving::Drains
             && claim
                 .is_some_and(|it| it.primary != self.me && self.is_held_back(chapter, it.primary))
-    }
-
-    /// Unfinished messages must go. And a home whose space bounds its retention anyway would never
-    /// have room.
-    fn goes_regardless_of_room(&self, chapter: &Chapter, home: NodeId) -> bool {
-        let replica = &self.replicas[chapter];
-        !replica.is_history() || replica.term().primary == home || self.room_of(home).is_deleting()
     }
 
     /// Whether this node has retained messages that the topic's home lacks, or the other way round.
@@ -48,7 +40,9 @@ impl Replicator {
     fn home_that_lacks_history(&self, topic: &TopicName) -> Option<NodeId> {
         let claim = self.homes.get(topic)?.claim.filter(|claim| claim.primary != self.me)?;
         let has_any = self.has_history_for_home(topic, claim)
-            || self.chapters_of(topic).any(|(_, it)| it.is_primary() && it.is_history());
+            || self
+                .chapters_of(topic)
+                .any(|(chapter, _)| self.is_held_back(chapter, claim.primary));
         has_any.then_some(claim.primary)
     }
 

@@ -188,7 +188,7 @@ impl Replicator {
             });
         };
         for chapter in self.chapter_names(topic) {
-            if self.replicas[&chapter].is_needed() && self.may_go_to_home(&chapter, planned.to) {
+            if self.replicas[&chapter].is_needed() && !self.is_held_back(&chapter, planned.to) {
                 self.send_to_target(now, &chapter, Target::NextHome(planned.to));
             }
         }
