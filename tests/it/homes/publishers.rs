@@ -239,8 +239,9 @@ fn nothing_passes_the_publish_that_a_full_queue_at_the_home_refuses() {
 #[test]
 fn only_the_disk_of_the_home_counts_and_no_gateway_looks_for_another() {
     let ports = GatewayPorts::new();
+    // With a small backlog the home could move before it hears that the follower is full.
     let start = |policy: &str| {
-        Nsqd::start(&[&[policy, "-max-disk-bytes=300000"][..], &ports.flags()].concat())
+        Nsqd::start(&[&[policy, "-max-disk-bytes=6000000"][..], &ports.flags()].concat())
     };
     let mut homed = Homed::around("", start);
     homed.join(&["-max-disk-bytes=100000"]);
@@ -252,7 +253,7 @@ fn only_the_disk_of_the_home_counts_and_no_gateway_looks_for_another() {
     let mut number = 0;
     eventually("the home is full", || {
         number += 1;
-        follower.post(&format!("/pub?topic=t&id={number}"), &[b'x'; 50_000]).status == 503
+        follower.post(&format!("/pub?topic=t&id={number}"), &[b'x'; 500_000]).status == 503
     });
     let answer = follower.post("/pub?topic=t", b"new");
     assert_eq!(answer.json()["message"], "QUEUE_FULL");
