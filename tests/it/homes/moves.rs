@@ -226,8 +226,10 @@ fn a_home_gets_the_channel_that_another_home_has_created_while_they_were_apart()
     assert!(!is_repeat(homed.node(1), "alone"));
 
     homed.cluster.nodes[0].launch();
+    homed.cluster.wait_until_known(&[0, 1]);
     eventually("the home has the channel", || {
-        let stats = homed.node(1).get("/stats?format=json&topic=t&channel=new").json();
+        let home = homed.node(home_among(&homed.cluster, &[0, 1]));
+        let stats = home.get("/stats?format=json&topic=t&channel=new").json();
         stats["topics"][0]["channels"][0]["channel_name"] == "new"
     });
 }
