@@ -86,8 +86,9 @@ enum PeerKind {
 impl Drop for Peer {
     fn drop(&mut self) {
         if let PeerKind::Producer(producer, _) = self.kind {
-            info!(producer = %self.remote, "producer disconnected");
+            // The log may be slow, and lookups must not list the producer meanwhile.
             self.handle.write(|own| own.producer_gone(producer));
+            info!(producer = %self.remote, "producer disconnected");
         }
     }
 }
