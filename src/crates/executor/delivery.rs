@@ -302,7 +302,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Whether chapters are on their way to this node or to the topic's home, or back into the
-    /// topic after a start, or wait for another node to have room.
+    /// topic after a start, or wait for another node to have disk space.
     pub fn would_replay_miss_chapters(self, name: &TopicName) -> bool {
         let Some(topic) = self.host().topic(name) else { return false };
         let own = self.host().replicator().chapters_for_replay(name);

@@ -65,14 +65,14 @@ impl Registry {
         let disk = size_and_free(&self.data_path);
         let is_full = self.has_given_up_reserve() || disk.is_some_and(has_no_space);
         self.disk_space.note_full(is_full, self.clock.moment());
-        let lasting = disk.map(|it| Disk { free: it.free.saturating_add(doubled), ..it });
-        let bytes = self.disk_space.bytes_to_free(used.saturating_sub(doubled), lasting);
+        let after_exports = disk.map(|it| Disk { free: it.free.saturating_add(doubled), ..it });
+        let bytes = self.disk_space.bytes_to_free(used.saturating_sub(doubled), after_exports);
         let freed = self.give_up_history(bytes);
         // Retained messages that are about to be deleted are no reason to refuse publishes.
         let history =
             idle.history_bytes + topics.iter().map(|it| it.storage().history_bytes()).sum::<u64>();
         self.disk_space.update(used.saturating_sub(freed.min(history)), disk);
-        self.disk_space.update_room(lasting, freed);
+        self.disk_space.update_room(after_exports, freed);
         self.executor().review_room();
         if self.disk_space.is_low() || self.health.is_disk_full() {
             self.disk_space.look_for_backup(self.data_path());

@@ -104,7 +104,7 @@ impl Replicator {
     }
 
     /// Whether this node drains, and keeps retained messages of a topic without a home because the
-    /// nodes that stay have no room. A replay would send them there all the same.
+    /// nodes that stay have no space. A replay would send them there all the same.
     pub fn has_history_without_taker(&self, now: Moment, topic: &TopicName) -> bool {
         let is_stuck = |(chapter, replica): (&Chapter, &Replica)| {
             replica.is_primary()
@@ -122,7 +122,7 @@ impl Replicator {
         if self.factor_of(chapter, replica) == 1 { As::Primary } else { As::Replica }
     }
 
-    /// The number of nodes that stay and may have room for a chapter.
+    /// The number of nodes that stay and may have space for a chapter.
     fn takers(&self, now: Moment, chapter: &Chapter, role: As) -> usize {
         self.staying_nodes(now).filter(|node| self.may_fit(chapter, *node, role)).count()
     }

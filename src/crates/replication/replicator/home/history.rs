@@ -14,7 +14,7 @@ use crate::events::Leaving;
 use crate::frame::{Payload, ROOM_REVISION};
 
 impl Replicator {
-    /// Whether a chapter stays away from `home` until that has room. Only replays wait for it.
+    /// Whether a chapter stays away from `home` until that has space. Only replays wait for it.
     pub(super) fn is_held_back(&self, chapter: &Chapter, home: NodeId) -> bool {
         let (replica, room) = (&self.replicas[chapter], self.room_of(home));
         (room.is_low() || room.is_short() && !replica.is_complete_at(home))
