@@ -281,6 +281,55 @@ fn a_drain_moves_messages_from_before_the_retention_and_a_replay_delivers_each_o
     }
 }
 
+/// Lets only an ephemeral channel read [`ALL`], as `nsq_tail` would. It is there while `then` runs.
+fn tail(node: &Nsqd, then: impl FnOnce()) {
+    let mut consumer = node.consumer("t", "tail#ephemeral", 1);
+    node.post_ok("/mpub?topic=t", ALL.join("\n").as_bytes());
+    then();
+    assert_eq!(ALL.map(|_| consumer.take()), ALL);
+}
+
+/// Creates channel `c` for all that a node retains, once it has the topic.
+fn create_from_oldest(node: &Nsqd) {
+    let create = || node.post("/channel/create?topic=t&channel=c&from=oldest", b"").status;
+    eventually("the retained messages are there", || create() == 200);
+}
+
+#[test]
+fn a_drain_moves_the_retained_messages_of_a_topic_without_a_durable_channel() {
+    if is_reference() {
+        return;
+    }
+    for is_retained_at_first in [true, false] {
+        let cluster = Cluster::of(2);
+        let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
+        let retain = || set_policy(leaving, "retention = \"1h\"");
+        if is_retained_at_first {
+            retain();
+        }
+        tail(leaving, retain);
+        assert_eq!(drain(leaving)["retained"][0], Value::Null);
+        create_from_oldest(staying);
+        assert_delivers(staying, &ALL);
+    }
+}
+
+#[test]
+fn retained_messages_of_a_topic_without_a_durable_channel_survive_their_node() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s"]);
+    let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    set_policy(first, "retention = \"1h\"");
+    wait_for_replicas(first, "first");
+    tail(first, || {});
+    wait_for_replica(heir, 0);
+    first.kill();
+    create_from_oldest(heir);
+    assert_delivers(heir, &ALL);
+}
+
 #[test]
 fn the_drain_of_the_only_node_ends_and_names_its_retained_messages() {
     if is_reference() {

@@ -165,10 +165,12 @@ impl ChapterInfo {
         self.retained_from.filter(|_| self.role != Role::LocalOnly)
     }
 
-    /// Lets the replicas retain the records from `first` on. A chapter without a channel is left as
-    /// it is, because there the empty list keeps all records.
-    pub(crate) fn retain_from(&mut self, first: u64) {
-        if self.role == Role::Primary && self.has_listed() && self.retained_from < Some(first) {
+    /// Lets the replicas retain the records from `first` on. The chapter is released up to
+    /// `high_watermark`. A backlog that no channel has got yet is left as it is, because there the
+    /// empty list keeps all records.
+    pub(crate) fn retain_from(&mut self, first: u64, high_watermark: u64) {
+        let has_entries = self.has_listed() || high_watermark > 0;
+        if self.role == Role::Primary && has_entries && self.retained_from < Some(first) {
             self.retained_from = Some(first);
             let name = ChannelName::new(RETAINED).expect("the name is valid");
             self.newly_listed.push((name, Ranges::below(first)));

@@ -133,7 +133,7 @@ impl<D: Disk> Topic<D> {
 
     /// The released records of the own log that a retention keeps, and that no chapter has yet.
     fn retained_range(&mut self, now: Now) -> Option<Range<Position>> {
-        if !self.retains_in_chapters() || self.durable_channels().next().is_none() {
+        if !self.retains_in_chapters() {
             return None;
         }
         let first = self.retained_from(LogId::OWN, self.durable_floor(), now);
@@ -142,7 +142,12 @@ impl<D: Disk> Topic<D> {
         (own.retention.from.is_some() && !range.is_empty()).then_some(range)
     }
 
-    /// Those of them that are in the oldest file, unless they have more than `bytes_max`.
+    /// Whether the topic has a retention, and any of its messages have yet to be exported.
+    pub fn has_unexported_history(&mut self, now: Now) -> bool {
+        self.retains_in_chapters() && self.unexported() > 0 || self.retained_range(now).is_some()
+    }
+
+    /// The retained records in the oldest file, unless they have more than `bytes_max`.
     fn next_retained_file(&mut self, bytes_max: u64, now: Now) -> Option<Range<Position>> {
         let first = self.retained_range(now)?.start;
         let end = self.end_of_own_file(first);
@@ -226,7 +231,7 @@ impl<D: Disk> Topic<D> {
                     cursor.is_some_and(|it| it.has_unread() && it.next < start)
                 };
                 (is_suspended || end <= floor)
-                    && has_channels
+                    && (has_channels || self.retains_in_chapters())
                     && is_kept
                     && !self.durable_channels().any(is_behind)
             }
@@ -248,8 +253,12 @@ impl<D: Disk> Topic<D> {
                 known.prior_attempts.insert(name.clone(), prior_attempts);
             }
         }
-        let is_whole = matches!(export.messages(), Messages::Backlog(_) | Messages::Retained(_));
-        if is_whole && has_channels && self.retains_in_chapters() {
+        let is_retained = match export.messages() {
+            Messages::Pending(_) | Messages::Unread(_) => false,
+            Messages::Backlog(_) => has_channels,
+            Messages::Retained(_) => true,
+        };
+        if is_retained && self.retains_in_chapters() {
             known.channels.extend(ChannelName::new(RETAINED).map(|name| (name, Ranges::new())));
         }
         Some(known)

@@ -413,7 +413,7 @@ fn chapter_info(
     let mut chapter = ChapterInfo::found(name, listed.collect(), high_watermark.is_some());
     chapter.adopt_history(&channels);
     let saved = saved.unwrap_or_default();
-    if saved.is_local_only && !chapter.has_listed() {
+    if saved.is_local_only && !chapter.has_listed() && !chapter.is_retained() {
         chapter.role = Role::LocalOnly;
     }
     for (channel, records) in saved.deleted {

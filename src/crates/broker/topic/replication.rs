@@ -508,7 +508,7 @@ impl<D: Disk> Topic<D> {
         let updates = self.logs.iter_mut().filter_map(|(id, log)| {
             let chapter = log.chapter.as_mut()?;
             if retains && !id.is_compacted() {
-                chapter.retain_from(log.records.start().seq);
+                chapter.retain_from(log.records.start().seq, log.high_watermark.seq);
             }
             let mut updates = chapter.take_updates(log.high_watermark);
             updates.damage = log.records.take_unrepaired();

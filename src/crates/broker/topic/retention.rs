@@ -79,16 +79,18 @@ impl<D: Disk> Topic<D> {
             let floor = self.floor(id);
             let first =
                 if self.retains_in_chapters() { self.retained_from(id, floor, now) } else { floor };
-            if let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) {
-                chapter.retain_from(first.seq);
+            if let Some(TopicLog { chapter: Some(chapter), high_watermark, .. }) =
+                self.logs.get_mut(id)
+            {
+                chapter.retain_from(first.seq, high_watermark.seq);
             }
         }
     }
 
     /// The chapters that other nodes have forgotten, but should retain. They were finished before
-    /// the topic had a durable channel, or under release 0.2.0.
+    /// the topic had a retention, or under release 0.2.0.
     pub fn history_to_replicate(&mut self, now: Now) -> Vec<ChapterName> {
-        if !self.retains_in_chapters() || self.durable_channels().next().is_none() {
+        if !self.retains_in_chapters() {
             return Vec::new();
         }
         let mut names = Vec::new();
@@ -110,7 +112,7 @@ impl<D: Disk> Topic<D> {
         let mut entries = BTreeMap::from_iter(durable.map(|it| (it.clone(), finished.clone())));
         let retained = ChannelName::new(RETAINED).expect("the name is valid");
         entries.insert(retained, Ranges::below(log.records.start().seq));
-        (entries.len() > 1 && log.role() == Some(Role::LocalOnly)).then_some(entries)
+        (log.role() == Some(Role::LocalOnly)).then_some(entries)
     }
 
     /// Number of finished messages that only retention keeps, and that no replica has.
@@ -169,7 +171,7 @@ impl<D: Disk> Topic<D> {
             let Some(log) = self.logs.get_mut(id) else { continue };
             log.retention.given_up = log.retention.given_up.max(end);
             if let Some(chapter) = &mut log.chapter {
-                chapter.retain_from(end.seq);
+                chapter.retain_from(end.seq, log.high_watermark.seq);
             }
         }
         Ok(())
