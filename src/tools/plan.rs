@@ -133,8 +133,8 @@ impl ChangeFlags {
         if let Some(Step { node, .. }) = steps.iter().find(is_moving) {
             return Err(format!(
                 "nothing was changed, because retained messages are moving to or from {node}; \
-                 try again when `grapevine status` reports no failover or missing replicas, and \
-                 the nodes that must take them have disk space"
+                 try again when drains are complete, `grapevine status` reports no failover or \
+                 missing replicas, and the nodes that must take them have disk space"
             ));
         }
         let previews =

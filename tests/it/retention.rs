@@ -331,6 +331,26 @@ fn retained_messages_of_a_topic_without_a_durable_channel_survive_their_node() {
 }
 
 #[test]
+fn no_node_begins_a_replay_until_a_drain_has_moved_the_retained_messages() {
+    if is_reference() {
+        return;
+    }
+    let cluster = retaining(2, &[]);
+    let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
+    staying.create_channel("t", "c");
+    let mut consumer = leaving.consumer("t", "c", 1);
+    let (id, ..) = consumer.message();
+    leaving.post_ok("/drain", b"");
+    for node in [leaving, staying] {
+        let preview = || node.get("/channel/seek?topic=t&channel=c&to=oldest").json();
+        eventually("it refuses", || preview()["message"] == "RETAINED_MESSAGES_ARE_MOVING");
+    }
+    consumer.command("RDY 0", None);
+    consumer.command(&format!("FIN {id}"), None);
+    assert_eq!(seek_oldest(staying)["waiting"], ALL.len());
+}
+
+#[test]
 fn the_drain_of_the_only_node_ends_and_names_its_retained_messages() {
     if is_reference() {
         return;

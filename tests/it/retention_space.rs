@@ -76,6 +76,23 @@ fn a_drain_moves_a_retained_file_that_the_disk_has_no_space_to_copy() {
 
 #[test]
 #[ignore = "needs user, network and mount namespaces, with unshare and ip"]
+fn a_new_channel_at_the_next_home_gets_the_file_that_moves_there_in_parts() {
+    in_own_network(a_new_channel_at_the_next_home_gets_the_file_that_moves_there_in_parts, || {
+        let (small, large) = small_and_large();
+        set_policy(&small, "once = '1m'\n");
+        let bodies = publish(&small, 220);
+        set_policy(&small, &format!("{RETENTION}once = '1m'\n"));
+        consume(&small, &bodies);
+        small.post_ok("/drain", b"");
+        eventually("it has moved", || large.get("/health/report").json()["home_of"][0] == "t");
+        let create = || large.post("/channel/create?topic=t&channel=new&from=oldest", b"").status;
+        eventually("the channel is created", || create() == 200);
+        assert_eq!(large.channel_stats("t", "new")["depth"], bodies.len());
+    });
+}
+
+#[test]
+#[ignore = "needs user, network and mount namespaces, with unshare and ip"]
 fn older_messages_that_get_replicas_on_a_small_disk_are_copied_once() {
     in_own_network(older_messages_that_get_replicas_on_a_small_disk_are_copied_once, || {
         let (mut small, large) = small_and_large();

@@ -301,8 +301,8 @@ impl<H: Host> Executor<'_, H> {
         Ok(())
     }
 
-    /// Whether chapters are on their way to this node or to the topic's home, or back into the
-    /// topic after a start, or wait for another node to have disk space.
+    /// Whether chapters are on their way to this node or away from it, or back into the topic after
+    /// a start.
     pub fn would_replay_miss_chapters(self, name: &TopicName) -> bool {
         let Some(topic) = self.host().topic(name) else { return false };
         let own = self.host().replicator().chapters_for_replay(name);
@@ -314,16 +314,12 @@ impl<H: Host> Executor<'_, H> {
             drop(core);
             !is_attached && (is_inactive || !self.host().replicator().is_finished(chapter))
         };
-        let awaits_export = self
-            .host()
-            .try_lock(&topic)
-            .is_some_and(|mut core| core.is_closed() && self.retained_to_export(&mut core) > 0);
-        let now = self.host().now().mono;
-        if own.iter().any(is_missing) || awaits_export {
-            return true;
-        }
-        let replicator = self.host().replicator();
-        replicator.is_history_on_its_way(name) || replicator.has_history_without_taker(now, name)
+        // Only its answer tells a home whether a node has retained messages.
+        let may_get_more =
+            topic.flags().retains_in_chapters() && self.state().homes().awaits_answers(name);
+        may_get_more
+            || own.iter().any(is_missing)
+            || self.host().replicator().is_history_on_its_way(name)
     }
 
     /// Attaches a finished chapter to its topic, if it is inactive there. The replicator does not

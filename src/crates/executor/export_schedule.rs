@@ -114,18 +114,17 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn follow_factor(self, topic: &H::Topic) {
         let name = topic.name();
         let factor = self.host().replica_target(name).factor;
+        let retains = topic.flags().retains_in_chapters();
         if factor > 1 {
             self.host().replicator().raise_factor(self.host().now().mono, name, factor);
-            // A publish may be on its way to the own log, so the next period looks again.
-            self.state().exports().backlogs.insert(name.clone(), factor);
-            if let Some(mut core) = self.host().try_lock(topic) {
-                self.report_unreplicated(name, &mut core, factor);
-            }
-        } else if topic.flags().retains_in_chapters()
-            || self.state().exports().backlogs.contains_key(name)
-        {
-            self.state().exports().backlogs.insert(name.clone(), factor);
-            self.host().replicator().set_unreplicated(name, 0, factor);
+        } else if !retains && self.state().exports().factor_of_backlog(name).is_none() {
+            return;
+        }
+        // A publish may be on its way to the own log, so the next period looks again.
+        self.state().exports().backlogs.insert(name.clone(), factor);
+        match self.host().try_lock(topic) {
+            Some(mut core) => self.report_unreplicated(name, &mut core, factor),
+            None => self.host().replicator().set_has_unexported_history(name, retains),
         }
     }
 
@@ -137,7 +136,10 @@ impl<H: Host> Executor<'_, H> {
         factor: u8,
     ) {
         let messages = core.unreplicated() + self.retained_to_export(core);
-        self.host().replicator().set_unreplicated(name, messages, factor);
+        let has_history = core.has_unexported_history(self.host().now());
+        let mut replicator = self.host().replicator();
+        replicator.set_unreplicated(name, messages, factor);
+        replicator.set_has_unexported_history(name, has_history);
     }
 
     /// Whether [`topics_to_export`](Self::topics_to_export) may have work, besides a drain.
@@ -166,8 +168,7 @@ impl<H: Host> Executor<'_, H> {
             let (messages, is_exporting) = (core.unexported(), core.is_exporting());
             let file_bytes_max = self.finished_file_bytes_max(&core, file_bytes_max);
             let has_finished_file = core.has_finished_file(file_bytes_max, host.now());
-            let may_retain = core.retains_in_chapters()
-                && messages + core.retained_to_export(u64::MAX, host.now()) > 0;
+            let may_retain = core.has_unexported_history(host.now());
             let factor = self.state().exports().factor_of_backlog(name);
             if let Some(factor) = factor {
                 self.report_unreplicated(name, &mut core, factor);
@@ -199,6 +200,9 @@ impl<H: Host> Executor<'_, H> {
             .into_iter()
             .filter(|it| !names.contains(it) && self.host().topic(it).is_none());
         let deleted = Vec::from_iter(deleted);
+        for name in &deleted {
+            self.host().replicator().set_has_unexported_history(name, false);
+        }
         let schedule = &mut *self.state().exports();
         for name in &deleted {
             schedule.backlogs.remove(name);

@@ -53,6 +53,11 @@ impl AppliedHomes {
         Some(locked.changes.get(topic).copied().unwrap_or(HomeChange::FIRST))
     }
 
+    /// Whether a topic waits for a home that has heard from all nodes.
+    pub(crate) fn awaits_answers(&self, topic: &TopicName) -> bool {
+        self.change(topic).is_some_and(|change| change.role.awaits_answers(change.action))
+    }
+
     pub(crate) fn lease(&self) -> &Lease {
         &self.lease
     }

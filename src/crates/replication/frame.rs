@@ -120,7 +120,7 @@ pub(crate) enum Payload<'a> {
     /// The sender's room for retained messages. Only for nodes that have announced
     /// [`ROOM_REVISION`], like the next kind.
     Room(Room),
-    /// Whether the sender has retained messages of the topic that the receiver, its home, lacks.
+    /// Whether the sender has retained messages of the topic that the receiver has yet to get.
     HasHistory(bool),
 }
 

@@ -47,6 +47,15 @@ impl HomeRole {
     pub const fn is_home(self) -> bool {
         matches!(self, Self::Gathers | Self::StoresOnly | Self::Serves)
     }
+
+    /// Whether the topic waits for a home that has heard from all nodes. `action` is pending.
+    pub const fn awaits_answers(self, action: PendingAction) -> bool {
+        match self {
+            Self::Unknown | Self::Gathers => true,
+            Self::StoresOnly => matches!(action, PendingAction::None),
+            Self::NoHome | Self::Serves | Self::Follows(_) => false,
+        }
+    }
 }
 
 /// What the caller must do with a topic besides its role, and report with [`HomeProgress`].

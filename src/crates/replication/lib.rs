@@ -20,6 +20,7 @@
 //!
 //! | file | holds |
 //! |---|---|
+//! | `room` | the space that a node has for retained messages |
 //! | `chapter` | [`Chapter`], [`Term`], [`ChapterState`] and how states are joined |
 //! | `cluster_settings` | [`ClusterSettings`]: what operators have requested of all nodes |
 //! | `events` | the inputs, outputs and configuration of the replicator |
@@ -49,6 +50,9 @@
 //! | `hanging` | which nodes count as down because their disk hangs |
 //! | `leave` | what a node that leaves must still hand over |
 //! | `export` | the chapters that a draining node makes of its unreplicated messages |
+//! | `retained` | where retained messages go |
+//! | `rooms` | which nodes have space for them |
+//! | `moving_history` | which nodes have yet to get them, so that replays wait |
 //! | `colocate` | keeping the chapters of an ordered topic on the same nodes |
 //! | `repair` | a lost list of channels, and when a salvage job runs |
 //! | `damage` | fetching damaged records from other replicas |

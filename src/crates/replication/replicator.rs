@@ -33,7 +33,8 @@ pub(crate) mod io_batch;
 pub(crate) mod leave;
 #[cfg(test)]
 mod model_tests;
-pub(crate) mod output_queue;
+pub(crate) mod moving_history;
+mod output_queue;
 pub(crate) mod primary;
 pub(crate) mod publish;
 pub(crate) mod receive;
@@ -127,6 +128,8 @@ pub struct Replicator {
     room: RoomAccount,
     /// The messages that topics had stored before their replication factor was raised from 1.
     unreplicated: BTreeMap<TopicName, Unreplicated>,
+    /// The topics with a retention that have messages in no chapter.
+    unexported_history: BTreeSet<TopicName>,
     /// Chapters with changes that other nodes may not know yet.
     unsent_updates: BTreeSet<Chapter>,
     /// Replicas that are being given another name. They take part in nothing else.
@@ -183,6 +186,7 @@ impl Replicator {
             awaiting_export: BTreeSet::new(),
             room: RoomAccount::new(),
             unreplicated: BTreeMap::new(),
+            unexported_history: BTreeSet::new(),
             unsent_updates: BTreeSet::new(),
             diverged: BTreeMap::new(),
             homes: Homes::default(),
@@ -280,6 +284,9 @@ impl Replicator {
         // A stop with `-drain-on-stop` may follow a drain that is complete.
         self.set_drained(now, self.is_drained);
         self.announce_leaving();
+        for node in self.nodes_in_reach() {
+            self.announce_all_history(node);
+        }
     }
 
     fn retry_delivery(&mut self, now: Moment, chapter: &Chapter) {

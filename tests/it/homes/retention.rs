@@ -155,3 +155,25 @@ fn messages_from_before_the_retention_move_with_the_home_and_are_replayed_in_ord
         assert_eq!(consumer.frame_or_silence(Duration::from_millis(200)), Frame::Silence);
     }
 }
+
+#[test]
+fn no_replay_begins_while_a_new_home_gathers_the_messages_of_other_nodes() {
+    let cluster = Cluster::with(2, &["-takeover-after=1h"]);
+    set_policy(&cluster.nodes[0], "retention = '1h'");
+    // The home must wait for the node whose consumer does not answer.
+    let consumers = Vec::from_iter(cluster.nodes.iter().enumerate().map(|(index, node)| {
+        node.create_channel("t", "c");
+        assert!(!is_repeat(node, &index.to_string()));
+        let mut consumer = node.consumer("t", "c", 1);
+        consumer.message();
+        consumer
+    }));
+    set_policy(&cluster.nodes[0], "retention = '1h'\nonce = '1m'");
+    let refuses = |node: &Nsqd| node.get("/channel/seek?topic=t&channel=c&to=oldest").status == 503;
+    eventually("the home refuses", || cluster.nodes.iter().any(refuses));
+    drop(consumers);
+    let home = &cluster.nodes[home_among(&cluster, &[0, 1])];
+    let create = || home.post("/channel/create?topic=t&channel=new&from=oldest", b"").status;
+    eventually("the channel is created", || create() == 200);
+    assert_eq!(home.channel_stats("t", "new")["depth"], 2);
+}

@@ -361,11 +361,7 @@ impl Replicator {
         let stalls = self.homes.stalls();
         let unheard_since = self.unheard_since(now, topic);
         let Some(home) = self.homes.get_mut(topic) else { return };
-        let is_waiting = match role {
-            HomeRole::Unknown | HomeRole::Gathers => true,
-            HomeRole::StoresOnly => action == PendingAction::None || is_overdue,
-            HomeRole::NoHome | HomeRole::Serves | HomeRole::Follows(_) => false,
-        };
+        let is_waiting = role.awaits_answers(action) || role == HomeRole::StoresOnly && is_overdue;
         home.waits_since = is_waiting.then(|| home.waits_since.unwrap_or(now));
         // The chapters of a node are delivered only some time after its answer.
         let is_gathering = role.is_home() && role != HomeRole::Serves;
@@ -502,6 +498,6 @@ impl Replicator {
 }
 
 /// The chapter that a frame about a whole topic names. It sorts before the topic's real ones.
-fn about(topic: &TopicName) -> Chapter {
+pub(super) fn about(topic: &TopicName) -> Chapter {
     Chapter { topic: topic.clone(), writer: NodeId(0), epoch: 0, number: 0 }
 }

@@ -109,6 +109,7 @@ impl Replicator {
             stream.revision = chapter.number;
             self.send_all_nodes(from);
             self.announce_room(from);
+            self.announce_all_history(from);
             self.node_reached(now, from, &HeldTopics::of_greeting(&payload));
             return Ok(());
         }

@@ -104,8 +104,8 @@ impl Replicator {
     }
 
     /// Whether this node drains, and keeps retained messages of a topic without a home because the
-    /// nodes that stay have no space. A replay would send them there all the same.
-    pub fn has_history_without_taker(&self, now: Moment, topic: &TopicName) -> bool {
+    /// nodes that stay have no space.
+    fn has_history_without_taker(&self, now: Moment, topic: &TopicName) -> bool {
         let is_stuck = |(chapter, replica): (&Chapter, &Replica)| {
             replica.is_primary()
                 && replica.is_history()

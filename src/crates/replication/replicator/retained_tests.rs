@@ -74,11 +74,13 @@ fn a_drain_gives_retained_messages_only_to_a_node_that_keeps_them() {
             nodes.run(A_WHILE);
             assert_eq!(primary_of(&nodes, &chapter), Some(0));
             assert_eq!(nodes.core(0).retained_to_hand_over(nodes.now()), 0, "it does not wait");
-            assert!(nodes.core(0).has_history_without_taker(nodes.now(), &chapter.topic));
+            assert!((0..3).all(|it| nodes.core(it).is_history_on_its_way(&chapter.topic)));
 
             nodes.set_room(3 - short, AMPLE);
             nodes.run(A_WHILE);
             assert_eq!(primary_of(&nodes, &chapter), Some(3 - short), "{room:?}, {factor}");
+            nodes.set_room(0, AMPLE);
+            assert!((0..3).all(|it| !nodes.core(it).is_history_on_its_way(&chapter.topic)));
         }
     }
 }

@@ -28,8 +28,8 @@ pub(super) struct Stream {
     /// Its room for retained messages, and what it was told of this node's.
     pub(super) room: RoomAccount,
     pub(super) sent_room: Room,
-    /// The topics whose home is this node, and for which it has retained messages. The same the
-    /// other way round, as far as it was told.
+    /// The topics of which it has retained messages for this node. The same the other way round, as
+    /// far as it was told.
     pub(super) has_history: BTreeSet<TopicName>,
     pub(super) sent_has_history: BTreeSet<TopicName>,
     /// Whether the node has said that it drains or is about to stop.
