@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_admin::health::Disk;
 use grapevine_protocol::Moment;
-use grapevine_replication::{Room, Space};
+use grapevine_replication::{Capacity, Space};
 use grapevine_storage::DataPath;
 use parking_lot::Mutex;
 use rustix::fs::statvfs;
@@ -42,7 +42,7 @@ pub(crate) struct DiskSpace {
     has_backup: AtomicBool,
     disk: Mutex<Option<Disk>>,
     full_since: Mutex<Option<Moment>>,
-    room: Mutex<Option<Room>>,
+    capacity: Mutex<Option<Capacity>>,
 }
 
 impl DiskSpace {
@@ -105,30 +105,31 @@ impl DiskSpace {
         of_limit.max(disk.map_or(0, lacking))
     }
 
-    /// The room for the retained messages of other nodes.
-    pub(crate) fn room(&self) -> Room {
-        self.room.lock().unwrap_or(Room::UNLIMITED)
+    /// The capacity for the retained messages of other nodes.
+    pub(crate) fn capacity(&self) -> Capacity {
+        self.capacity.lock().unwrap_or(Capacity::UNLIMITED)
     }
 
     /// Follows a measurement. `freed` bytes of this node's own retained messages have been deleted
     /// because of it.
-    pub(crate) fn update_room(&self, disk: Option<Disk>, freed: u64) {
-        let room_on = |it: Disk| {
+    pub(crate) fn update_capacity(&self, disk: Option<Disk>, freed: u64) {
+        let capacity_on = |it: Disk| {
             it.free.saturating_sub(spare_bytes(it.size) + spare_bytes(it.size) / MARGIN_SHARE)
         };
         let limit = self.limit_and_used();
         let limit = limit.map(|(size, used)| Disk { size, free: size.saturating_sub(used) });
-        let free = Space::new(disk.map_or(u64::MAX, room_on), limit.map_or(u64::MAX, room_on));
+        let free =
+            Space::new(disk.map_or(u64::MAX, capacity_on), limit.map_or(u64::MAX, capacity_on));
         // `-max-disk-bytes` does not count replicas, so none of its bytes are used here.
         let lacking = self.bytes_to_free(0, disk);
-        let room = if lacking > 0 && self.is_low() {
-            Room::LOW
+        let capacity = if lacking > 0 && self.is_low() {
+            Capacity::LOW
         } else if lacking > freed {
-            Room::SHORT
+            Capacity::SHORT
         } else {
-            Room::of(free)
+            Capacity::of(free)
         };
-        *self.room.lock() = Some(room);
+        *self.capacity.lock() = Some(capacity);
     }
 
     /// Warns the first time that retained messages are deleted early.
@@ -230,17 +231,17 @@ mod tests {
     fn a_node_stops_taking_retained_messages_before_it_would_delete_them() {
         let disk_space = DiskSpace::default();
         disk_space.set_max(100);
-        for (used, free, freed, room) in [
-            (70, 300, 0, Room::of(Space::new(50, 5))),
-            (76, 249, 0, Room::of(Space::new(0, 0))),
-            (0, 150, 50, Room::of(Space::new(0, 75))),
-            (0, 150, 49, Room::SHORT),
-            (0, 99, 500, Room::LOW),
+        for (used, free, freed, capacity) in [
+            (70, 300, 0, Capacity::of(Space::new(50, 5))),
+            (76, 249, 0, Capacity::of(Space::new(0, 0))),
+            (0, 150, 50, Capacity::of(Space::new(0, 75))),
+            (0, 150, 49, Capacity::SHORT),
+            (0, 99, 500, Capacity::LOW),
         ] {
             let disk = Some(Disk { size: 1_000, free });
             disk_space.update(used, disk);
-            disk_space.update_room(disk, freed);
-            assert_eq!(disk_space.room(), room, "{used} used, {free} free, {freed} freed");
+            disk_space.update_capacity(disk, freed);
+            assert_eq!(disk_space.capacity(), capacity, "{used} used, {free} free, {freed} freed");
         }
     }
 }

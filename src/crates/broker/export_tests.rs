@@ -395,7 +395,7 @@ fn a_replay_gets_each_retained_message_once_however_far_the_export_has_got() {
 }
 
 #[test]
-fn a_node_without_room_for_a_whole_file_leaves_no_original_of_what_it_exports() {
+fn a_node_without_space_for_a_whole_file_leaves_no_original_of_what_it_exports() {
     for seed in [11, 19, 35, 43] {
         let mut history = History::new(seed);
         history.live(600);

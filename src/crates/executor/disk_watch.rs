@@ -56,15 +56,15 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn review_space(self) {
         let is_full = self.host().is_disk_full();
         self.host().replicator().set_disk_full(self.host().now().mono, is_full);
-        self.review_room();
+        self.review_capacity();
         self.host().wake_driver();
     }
 
-    /// Tells the other nodes how much room this one has. Call this after each measurement, even if
-    /// replication is not in use yet, because its first stream must know.
-    pub fn review_room(self) {
-        let room = self.host().room_for_history();
-        let has_work = self.host().replicator().set_room(self.host().now().mono, room);
+    /// Tells the other nodes how much capacity this one has. Call this after each measurement, even
+    /// if replication is not in use yet, because its first stream must know.
+    pub fn review_capacity(self) {
+        let capacity = self.host().capacity_for_history();
+        let has_work = self.host().replicator().set_capacity(self.host().now().mono, capacity);
         if has_work {
             self.host().wake_driver();
         }

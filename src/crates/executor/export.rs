@@ -32,16 +32,16 @@ const CHAPTER_BYTES_MAX: u64 = 32 << 20;
 /// The same on a full disk, where only the reserve for checkpoints is left.
 const SMALL_CHAPTER_BYTES_MAX: u64 = 256 << 10;
 
-/// Room for a few chapters, and for two segments of the default size.
-const ROOM_BYTES_MIN: u64 = 320 << 20;
+/// Space for a few chapters, and for two segments of the default size.
+const AMPLE_BYTES_MIN: u64 = 320 << 20;
 
 /// The most topics that are exported side by side. Each needs disk space for one chapter.
 pub const EXPORTS_AT_ONCE_MAX: usize = 8;
 
-/// The size of the largest file of retained messages that is copied whole into `room`. The rest is
-/// left for publishes.
-pub(crate) const fn file_bytes_max(room: u64) -> u64 {
-    room / 3 * 2
+/// The size of the largest file of retained messages that is copied whole into `space`. The rest
+/// is left for publishes.
+pub(crate) const fn file_bytes_max(space: u64) -> u64 {
+    space / 3 * 2
 }
 
 /// The result of [`Executor::export`].
@@ -159,7 +159,8 @@ impl<H: Host> Executor<'_, H> {
         }
         let leaving = self.host().replicator().leaving();
         let has_handover_begun = core.is_exporting() && core.unexported() > 0;
-        let bytes_max = self.finished_file_bytes_max(core, file_bytes_max(self.room_for_exports()));
+        let bytes_max =
+            self.finished_file_bytes_max(core, file_bytes_max(self.space_for_exports()));
         if !has_handover_begun && core.has_finished_file(bytes_max, self.host().now()) {
             let has_moved = leaving == Leaving::Drains || core.is_closed();
             let is_due = has_moved || self.state().exports().allowance() > 0;
@@ -194,16 +195,16 @@ impl<H: Host> Executor<'_, H> {
         purpose: Purpose,
     ) -> io::Result<Option<ExportSize>> {
         let file_bytes = core.retained_file_bytes(self.host().now());
-        let free = self.room_for_exports();
-        let room = self.state().exports().reserve(core.name(), file_bytes, free);
+        let free = self.space_for_exports();
+        let space = self.state().exports().reserve(core.name(), file_bytes, free);
         let large_file = self.large_file(core, purpose);
         let mut size = ExportSize {
             bytes_max: CHAPTER_BYTES_MAX,
-            file_bytes_max: file_bytes_max(room),
+            file_bytes_max: file_bytes_max(space),
             large_file,
         };
         // Only a node that deletes retained messages anyway may do so for an export.
-        let is_short = free.saturating_add(free - room) <= self.host().spare_bytes();
+        let is_short = free.saturating_add(free - space) <= self.host().spare_bytes();
         let would_give_up = file_bytes > size.file_bytes_max
             && large_file == LargeFile::GiveUp
             && purpose != Purpose::Retention;
@@ -216,13 +217,13 @@ impl<H: Host> Executor<'_, H> {
             return Ok(Some(size));
         }
         let is_gradual = purpose == Purpose::Home || large_file == LargeFile::Divide;
-        if !is_gradual || self.has_room_for_exports() {
+        if !is_gradual || self.has_ample_space() {
             return Ok(Some(size));
         }
         sometimes!("export_on_full_disk");
         // A home may use the reserve of a full disk.
-        let room = if purpose == Purpose::Home { self.host().free_bytes() } else { room };
-        size.bytes_max = (room / 2).clamp(SMALL_CHAPTER_BYTES_MAX, CHAPTER_BYTES_MAX);
+        let space = if purpose == Purpose::Home { self.host().free_bytes() } else { space };
+        size.bytes_max = (space / 2).clamp(SMALL_CHAPTER_BYTES_MAX, CHAPTER_BYTES_MAX);
         let is_waiting = self.host().replicator().has_exported_chapter(core.name());
         Ok((!is_waiting).then_some(size))
     }
@@ -263,7 +264,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// The free bytes that copies of retained messages may take.
-    pub(crate) fn room_for_exports(self) -> u64 {
+    pub(crate) fn space_for_exports(self) -> u64 {
         if self.host().check_disk_space().is_ok() { self.host().free_bytes() } else { 0 }
     }
 
@@ -273,8 +274,8 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Whether the disk can keep exported chapters. The originals go only file by file.
-    pub(crate) fn has_room_for_exports(self) -> bool {
-        self.host().check_disk_space().is_ok() && self.host().free_bytes() >= ROOM_BYTES_MIN
+    pub(crate) fn has_ample_space(self) -> bool {
+        self.host().check_disk_space().is_ok() && self.host().free_bytes() >= AMPLE_BYTES_MIN
     }
 
     /// Fails while the disk is too full for an export.
@@ -307,7 +308,7 @@ impl<H: Host> Executor<'_, H> {
             return 0;
         }
         core.retained_to_export(
-            self.finished_file_bytes_max(core, file_bytes_max(self.room_for_exports())),
+            self.finished_file_bytes_max(core, file_bytes_max(self.space_for_exports())),
             now,
         )
     }

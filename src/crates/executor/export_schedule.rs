@@ -53,9 +53,9 @@ impl ExportSchedule {
     /// Reserves disk space for the export of a file of `file_bytes`, or of a part of it. Returns
     /// the free bytes that other exports leave.
     pub(crate) fn reserve(&mut self, topic: &TopicName, file_bytes: u64, free: u64) -> u64 {
-        let room = free.saturating_sub(self.reserved_bytes());
-        self.running.insert(topic.clone(), file_bytes.min(file_bytes_max(room)));
-        room
+        let space = free.saturating_sub(self.reserved_bytes());
+        self.running.insert(topic.clone(), file_bytes.min(file_bytes_max(space)));
+        space
     }
 
     pub(crate) fn reserved_bytes(&self) -> u64 {
@@ -160,7 +160,7 @@ impl<H: Host> Executor<'_, H> {
             backlogs.keys().filter_map(|name| host.topic(name)).collect()
         };
         self.begin_period(now, &topics);
-        let file_bytes_max = file_bytes_max(self.room_for_exports());
+        let file_bytes_max = file_bytes_max(self.space_for_exports());
         let mut due = Vec::new();
         for topic in topics {
             let name = topic.name();

@@ -263,7 +263,7 @@ impl<H: Host> Executor<'_, H> {
                 progress.has_in_flight = core.has_in_flight();
                 progress.unexported_bytes = core.unexported_bytes();
                 progress.can_export =
-                    progress.unexported_bytes <= MOVE_REST_BYTES_MAX || self.has_room_for_exports();
+                    progress.unexported_bytes <= MOVE_REST_BYTES_MAX || self.has_ample_space();
                 must_export =
                     core.is_exporting() || self.must_export_for_home(name, core) == Some(true);
             });
@@ -288,9 +288,7 @@ impl<H: Host> Executor<'_, H> {
         Some(match change.action {
             PendingAction::None => false,
             PendingAction::Copy { exports, .. } => {
-                exports
-                    && core.unexported_bytes() > MOVE_REST_BYTES_MAX
-                    && self.has_room_for_exports()
+                exports && core.unexported_bytes() > MOVE_REST_BYTES_MAX && self.has_ample_space()
             }
             PendingAction::HandOver { .. } => core.unexported() > 0,
         })

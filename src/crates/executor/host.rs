@@ -10,7 +10,7 @@ use grapevine_broker::{
     Deleted, FileOptions, IdSource, Now, StoredTopic, Topic, TopicOwner, Wakes,
 };
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, HomeRole, Queue, ReplicaTarget, Replicator, Room};
+use grapevine_replication::{Capacity, Chapter, HomeRole, Queue, ReplicaTarget, Replicator};
 use grapevine_storage::{Disk, LockGuard, LogOptions, SmallFiles};
 
 use crate::{ExecutorState, Waiters};
@@ -109,8 +109,8 @@ pub trait Host {
     /// Whether publishes are refused, because the disk is full or fails.
     fn is_disk_full(&self) -> bool;
 
-    /// The room that the disk and its limit leave for the retained messages of other nodes.
-    fn room_for_history(&self) -> Room;
+    /// The capacity that the disk and its limit leave for the retained messages of other nodes.
+    fn capacity_for_history(&self) -> Capacity;
 
     /// The bytes that are free on it now, whatever `-max-disk-bytes` says.
     fn free_bytes(&self) -> u64;

@@ -10,7 +10,7 @@ use grapevine_gossip::message::FRAME_BYTES_MAX;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Position, Span};
 
-use crate::Room;
+use crate::Capacity;
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::known_nodes::KnownNode;
 use crate::replicator::home::StoredRecord;
@@ -109,7 +109,7 @@ pub(crate) enum Payload<'a> {
     /// Only for nodes that have announced [`FITNESS_REVISION`].
     Fitness(Fitness),
     /// Whether the sender's disk is too full for replicas of retained messages. Only from and for
-    /// nodes that have announced [`DISK_LOW_REVISION`], and not [`ROOM_REVISION`].
+    /// nodes that have announced [`DISK_LOW_REVISION`], and not [`CAPACITY_REVISION`].
     DiskLow(bool),
     /// Other frames, each of which counts as if it had come alone. Only for nodes that have
     /// announced [`BUNDLE_REVISION`].
@@ -117,9 +117,9 @@ pub(crate) enum Payload<'a> {
     /// What a home has stored while nodes were missing, and the channels that have got it.
     /// Only for nodes that have announced [`RETRIES_REVISION`].
     Retries { channels: Vec<&'a str>, records: Vec<StoredRecord> },
-    /// The sender's room for retained messages. Only for nodes that have announced
-    /// [`ROOM_REVISION`], like the next kind.
-    Room(Room),
+    /// The sender's capacity for retained messages. Only for nodes that have announced
+    /// [`CAPACITY_REVISION`], like the next kind.
+    Capacity(Capacity),
     /// Whether the sender has retained messages of the topic that the receiver has yet to get.
     HasHistory(bool),
 }
@@ -192,10 +192,10 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = ROOM_REVISION;
+pub(crate) const REVISION: u32 = CAPACITY_REVISION;
 
-/// The first revision in which a node announces its [`Room`].
-pub(crate) const ROOM_REVISION: u32 = 8;
+/// The first revision in which a node announces its [`Capacity`].
+pub(crate) const CAPACITY_REVISION: u32 = 8;
 
 /// The first revision in which nodes pass on the retries that a home has stored.
 pub(crate) const RETRIES_REVISION: u32 = 7;

@@ -20,7 +20,7 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `room` | the space that a node has for retained messages |
+//! | `capacity` | the space that a node has for retained messages |
 //! | `chapter` | [`Chapter`], [`Term`], [`ChapterState`] and how states are joined |
 //! | `cluster_settings` | [`ClusterSettings`]: what operators have requested of all nodes |
 //! | `events` | the inputs, outputs and configuration of the replicator |
@@ -51,7 +51,7 @@
 //! | `leave` | what a node that leaves must still hand over |
 //! | `export` | the chapters that a draining node makes of its unreplicated messages |
 //! | `retained` | where retained messages go |
-//! | `rooms` | which nodes have space for them |
+//! | `capacities` | which nodes have space for them |
 //! | `moving_history` | which nodes have yet to get them, so that replays wait |
 //! | `colocate` | keeping the chapters of an ordered topic on the same nodes |
 //! | `repair` | a lost list of channels, and when a salvage job runs |
@@ -84,6 +84,7 @@
 //!   `tests/chaos/one-queue`.
 //! - A publish does not pay for idle topics: `replicator/idle_tests.rs`.
 
+mod capacity;
 mod chapter;
 mod cluster_settings;
 mod events;
@@ -93,7 +94,6 @@ mod held_topics;
 mod home_role;
 mod known_nodes;
 mod replicator;
-mod room;
 mod salvage;
 
 pub use self::replicator::expected::AbsentNode;
@@ -108,6 +108,7 @@ pub use self::replicator::replicate::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
 pub use self::replicator::report::{
     DamageSummary, Metrics, RemoteReplica, Report, Shortage, Summary,
 };
+pub use capacity::{Capacity, Space};
 pub use chapter::{Chapter, ChapterState, Term};
 pub use cluster_settings::{
     Aspect, ClusterSettings, Entry, PauseScope, PolicyText, Queue, REPLICAS_MAX, SECTION_BYTES_MAX,
@@ -118,5 +119,4 @@ pub use forward::{Arrival, FORWARD_WAIT_MAX, Forward, ForwardAnswer, ForwardStep
 pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapters};
 pub use home_role::{HomeChange, HomeProgress, HomeReport, HomeRole, PendingAction, Route};
 pub use replicator::Replicator;
-pub use room::{Room, Space};
 pub use salvage::{SalvageFiles, SalvageJob, SalvageRest, Salvaged};

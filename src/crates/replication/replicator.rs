@@ -8,6 +8,7 @@ pub(crate) mod blocked;
 #[cfg(test)]
 mod blocked_tests;
 pub(crate) mod bundles;
+mod capacities;
 #[cfg(test)]
 mod case_tests;
 pub(crate) mod cluster_size;
@@ -48,7 +49,6 @@ pub(crate) mod report;
 mod retained;
 #[cfg(test)]
 mod retained_tests;
-mod rooms;
 #[cfg(test)]
 mod safety_tests;
 pub(crate) mod send;
@@ -77,12 +77,12 @@ use self::replica_map::ReplicaMap;
 use self::replicate::RateLimiter;
 use self::report::{Metrics, Unreplicated};
 use self::stream::Stream;
+use crate::capacity::CapacityAccount;
 use crate::chapter::{ASSUMED, Chapter, ChapterState};
 use crate::cluster_settings::ClusterSettings;
 use crate::events::{Config, Input, Leaving, Member, Output};
 use crate::frame::StatusKind;
 use crate::known_nodes::{KnownNode, KnownNodes};
-use crate::room::RoomAccount;
 
 /// Decides which replicas a node stores and sends, and of which chapters it is the primary.
 #[derive(Debug)]
@@ -124,8 +124,8 @@ pub struct Replicator {
     ordered_topics: BTreeSet<TopicName>,
     /// Those of them whose unreplicated messages a drain has yet to export.
     awaiting_export: BTreeSet<TopicName>,
-    /// This node's room for the retained messages of others.
-    room: RoomAccount,
+    /// This node's capacity for the retained messages of others.
+    capacity: CapacityAccount,
     /// The messages that topics had stored before their replication factor was raised from 1.
     unreplicated: BTreeMap<TopicName, Unreplicated>,
     /// The topics with a retention that have messages in no chapter.
@@ -184,7 +184,7 @@ impl Replicator {
 
             ordered_topics: BTreeSet::new(),
             awaiting_export: BTreeSet::new(),
-            room: RoomAccount::new(),
+            capacity: CapacityAccount::new(),
             unreplicated: BTreeMap::new(),
             unexported_history: BTreeSet::new(),
             unsent_updates: BTreeSet::new(),

@@ -72,8 +72,8 @@ impl Registry {
         let history =
             idle.history_bytes + topics.iter().map(|it| it.storage().history_bytes()).sum::<u64>();
         self.disk_space.update(used.saturating_sub(freed.min(history)), disk);
-        self.disk_space.update_room(after_exports, freed);
-        self.executor().review_room();
+        self.disk_space.update_capacity(after_exports, freed);
+        self.executor().review_capacity();
         if self.disk_space.is_low() || self.health.is_disk_full() {
             self.disk_space.look_for_backup(self.data_path());
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use grapevine_broker::{Deleted, FileOptions, IdSource, Now, TopicOwner, Wakes};
 use grapevine_executor::{ExecutorState, Host};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, HomeRole, Queue, ReplicaTarget, Replicator, Room};
+use grapevine_replication::{Capacity, Chapter, HomeRole, Queue, ReplicaTarget, Replicator};
 use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions, SmallFiles, Wait};
 use parking_lot::MutexGuard;
 use tracing::warn;
@@ -75,8 +75,8 @@ impl Host for Registry {
         self.lacks_space() || !self.health.is_ok() && !self.health.is_hanging()
     }
 
-    fn room_for_history(&self) -> Room {
-        self.disk_space.room()
+    fn capacity_for_history(&self) -> Capacity {
+        self.disk_space.capacity()
     }
 
     fn free_bytes(&self) -> u64 {

@@ -12,8 +12,8 @@ use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 
 use super::Replicator;
+use super::capacities::As;
 use super::replica::{Replica, Role};
-use super::rooms::As;
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
 use crate::frame::{NODES_REVISION, Payload, StatusKind};

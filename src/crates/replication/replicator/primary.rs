@@ -12,11 +12,11 @@ use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::Moment;
 
 use super::Replicator;
+use super::capacities::As;
 use super::ending::Occasion;
 use super::failover::{rank, writer_seed};
 use super::home::Target;
 use super::replica::Replica;
-use super::rooms::As;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::{Leaving, Output};
 use crate::frame::StatusKind;

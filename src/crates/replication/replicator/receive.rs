@@ -13,6 +13,7 @@ use super::Replicator;
 use super::replica::{Admission, Replica, Role};
 use super::replicate::SPAN_BYTES_MAX;
 use super::stream::{Run, Stream};
+use crate::capacity::Capacity;
 use crate::chapter::{Chapter, ChapterState};
 use crate::cluster_settings::{Aspect, Entry, Queue, REPLICAS_MAX, Value, node_request_of};
 use crate::events::Output;
@@ -20,7 +21,6 @@ use crate::frame::{
     Frame, FrameError, HANGING_TOPIC, Payload, REVISION_TOPIC, StatusKind, Updates, span,
 };
 use crate::held_topics::HeldTopics;
-use crate::room::Room;
 
 /// Most bytes of a record: its header, and the greatest length that fits into it. `-max-msg-size`
 /// is no limit here, because it may be higher at the writer, or have been higher when the record
@@ -108,7 +108,7 @@ impl Replicator {
         if *chapter.topic == *REVISION_TOPIC {
             stream.revision = chapter.number;
             self.send_all_nodes(from);
-            self.announce_room(from);
+            self.announce_capacity(from);
             self.announce_all_history(from);
             self.node_reached(now, from, &HeldTopics::of_greeting(&payload));
             return Ok(());
@@ -214,9 +214,9 @@ impl Replicator {
             Payload::Nodes(entries) => self.receive_nodes(now, from, entries)?,
             Payload::Fitness(fitness) => self.receive_fitness(from, fitness),
 
-            Payload::Room(room) => self.receive_room(from, room),
-            Payload::DiskLow(true) => self.receive_room(from, Room::LOW),
-            Payload::DiskLow(false) => self.receive_room(from, Room::UNLIMITED),
+            Payload::Capacity(capacity) => self.receive_capacity(from, capacity),
+            Payload::DiskLow(true) => self.receive_capacity(from, Capacity::LOW),
+            Payload::DiskLow(false) => self.receive_capacity(from, Capacity::UNLIMITED),
             Payload::HasLeft => self.stream_of_frame(from).has_left = true,
             Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
             _ => unreachable!("the caller handles frames about chapters and topics"),

@@ -10,8 +10,8 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::Ranges;
 
 use super::Replicator;
+use super::capacities::As;
 use super::replica::{Replica, Role};
-use super::rooms::As;
 use crate::chapter::{Chapter, ChapterState, Term};
 
 /// A replica of this node.

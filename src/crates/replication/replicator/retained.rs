@@ -10,12 +10,12 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
+use super::capacities::{As, stored_bytes};
 use super::replica::Replica;
-use super::rooms::{As, stored_bytes};
+use crate::capacity::Space;
 use crate::chapter::Chapter;
 use crate::events::Leaving;
-use crate::frame::ROOM_REVISION;
-use crate::room::Space;
+use crate::frame::CAPACITY_REVISION;
 
 impl Replicator {
     /// Whether the writer of a chapter of retained messages should get a replica, so that it can
@@ -27,7 +27,7 @@ impl Replicator {
         self.leaving == Leaving::No
             && replica.is_history()
             && !self.has_home(&chapter.topic)
-            && self.has_revision(chapter.writer, ROOM_REVISION)
+            && self.has_revision(chapter.writer, CAPACITY_REVISION)
             && self.fits(chapter, chapter.writer, As::Primary)
     }
 
@@ -45,14 +45,14 @@ impl Replicator {
         self.is_own_history_elsewhere(chapter, replica)
             && knows_end(replica)
             && !replica.has_longer_remote()
-            && self.room.fits(chapter, Space::new(0, stored_bytes(replica)))
+            && self.capacity.fits(chapter, Space::new(0, stored_bytes(replica)))
     }
 
     /// Asks for a chapter of retained messages that this node wrote, once it can take it back.
     pub(super) fn take_history_back(&mut self, now: Moment, chapter: &Chapter) {
         let replica = &self.replicas[chapter];
         if self.wants_history_back(chapter, replica) {
-            self.room.reserve(now, chapter, Space::new(0, stored_bytes(replica)));
+            self.capacity.reserve(now, chapter, Space::new(0, stored_bytes(replica)));
             self.begin_failback(now, chapter);
         } else if self.is_own_history_elsewhere(chapter, replica) && !knows_end(replica) {
             self.replicas[chapter].ask_soon(now);
@@ -97,8 +97,8 @@ impl Replicator {
         home: Option<NodeId>,
     ) -> bool {
         let takes = |node: NodeId| match home {
-            Some(home) => home == node && !self.room_of(node).is_short(),
-            None => self.room_of(node).has_any(),
+            Some(home) => home == node && !self.capacity_of(node).is_short(),
+            None => self.capacity_of(node).has_any(),
         };
         self.staying_nodes(now).any(takes) && !self.has_history_without_taker(now, topic)
     }
@@ -116,8 +116,8 @@ impl Replicator {
             && self.chapters_of(topic).any(is_stuck)
     }
 
-    /// What the other replicas of a chapter need room for. If it is meant to have none, they exist
-    /// only to take it over.
+    /// What the other replicas of a chapter need capacity for. If it is meant to have none, they
+    /// exist only to take it over.
     pub(super) fn role_of_replicas(&self, chapter: &Chapter, replica: &Replica) -> As {
         if self.factor_of(chapter, replica) == 1 { As::Primary } else { As::Replica }
     }

@@ -6,14 +6,14 @@ use grapevine_storage::RETAINED;
 
 use super::disk_tests::nodes::{Nodes, channel};
 use super::home_tests::with_home;
-use crate::{Chapter, Config, HomeRole, Role, Room, Space};
+use crate::{Capacity, Chapter, Config, HomeRole, Role, Space};
 
 const A_WHILE: Duration = Duration::from_secs(5);
 
 /// A chapter of these tests has 500 bytes.
-const AMPLE: Room = Room::of(Space::new(10_000, 10_000));
-const TIGHT_DISK: Room = Room::of(Space::new(400, 10_000));
-const NEAR_LIMIT: Room = Room::of(Space::new(10_000, 400));
+const AMPLE: Capacity = Capacity::of(Space::new(10_000, 10_000));
+const TIGHT_DISK: Capacity = Capacity::of(Space::new(400, 10_000));
+const NEAR_LIMIT: Capacity = Capacity::of(Space::new(10_000, 400));
 
 /// Node 0 writes a chapter that only the retention needs.
 fn write_history(nodes: &mut Nodes, factor: u8) -> Chapter {
@@ -42,18 +42,18 @@ fn a_node_that_is_short_of_space_gives_retained_messages_up_and_gets_them_again_
         let chapter = write_history(&mut nodes, 2);
         let replica = others_with(&nodes, &chapter)[0];
 
-        nodes.set_room(replica, TIGHT_DISK);
+        nodes.set_capacity(replica, TIGHT_DISK);
         nodes.run(A_WHILE);
         assert_eq!(others_with(&nodes, &chapter), [replica]);
 
-        for room in [Room::LOW, TIGHT_DISK] {
-            nodes.set_room(replica, room);
+        for capacity in [Capacity::LOW, TIGHT_DISK] {
+            nodes.set_capacity(replica, capacity);
             nodes.run(A_WHILE);
             assert!(nodes.disk(replica, &chapter).is_none());
             assert_eq!(others_with(&nodes, &chapter).len(), count - 2, "another takes its place");
         }
 
-        nodes.set_room(replica, NEAR_LIMIT);
+        nodes.set_capacity(replica, NEAR_LIMIT);
         nodes.run(A_WHILE);
         assert_eq!(others_with(&nodes, &chapter).len(), 1);
     }
@@ -61,43 +61,43 @@ fn a_node_that_is_short_of_space_gives_retained_messages_up_and_gets_them_again_
 
 #[test]
 fn a_drain_gives_retained_messages_only_to_a_node_that_keeps_them() {
-    for room in [Room::LOW, TIGHT_DISK, NEAR_LIMIT] {
+    for capacity in [Capacity::LOW, TIGHT_DISK, NEAR_LIMIT] {
         for (factor, short) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
-            if room == TIGHT_DISK && factor == 2 {
+            if capacity == TIGHT_DISK && factor == 2 {
                 continue; // a node that has a replica needs no more disk space
             }
             let mut nodes = Nodes::new(3, Config::default());
             let chapter = write_history(&mut nodes, factor);
-            nodes.set_room(1, room);
-            nodes.set_room(2, room);
+            nodes.set_capacity(1, capacity);
+            nodes.set_capacity(2, capacity);
             nodes.drain(0);
             nodes.run(A_WHILE);
             assert_eq!(primary_of(&nodes, &chapter), Some(0));
             assert_eq!(nodes.core(0).retained_to_hand_over(nodes.now()), 0, "it does not wait");
             assert!((0..3).all(|it| nodes.core(it).is_history_on_its_way(&chapter.topic)));
 
-            nodes.set_room(3 - short, AMPLE);
+            nodes.set_capacity(3 - short, AMPLE);
             nodes.run(A_WHILE);
-            assert_eq!(primary_of(&nodes, &chapter), Some(3 - short), "{room:?}, {factor}");
-            nodes.set_room(0, AMPLE);
+            assert_eq!(primary_of(&nodes, &chapter), Some(3 - short), "{capacity:?}, {factor}");
+            nodes.set_capacity(0, AMPLE);
             assert!((0..3).all(|it| !nodes.core(it).is_history_on_its_way(&chapter.topic)));
         }
     }
 }
 
 #[test]
-fn retained_messages_return_to_their_writer_after_its_drain_if_it_has_room() {
+fn retained_messages_return_to_their_writer_after_its_drain_if_it_has_capacity() {
     for factor in [1, 2] {
         let mut nodes = Nodes::new(3, Config::default());
         let chapter = write_history(&mut nodes, factor);
         nodes.drain(0);
         nodes.run(A_WHILE);
-        nodes.set_room(0, TIGHT_DISK);
+        nodes.set_capacity(0, TIGHT_DISK);
         nodes.end_drain(0);
         nodes.run(A_WHILE);
         assert!(nodes.disk(0, &chapter).is_none());
 
-        nodes.set_room(0, AMPLE);
+        nodes.set_capacity(0, AMPLE);
         nodes.run(A_WHILE);
         assert_eq!(primary_of(&nodes, &chapter), Some(0));
         assert_eq!(others_with(&nodes, &chapter).len() + 1, usize::from(factor));
@@ -105,11 +105,11 @@ fn retained_messages_return_to_their_writer_after_its_drain_if_it_has_room() {
 }
 
 #[test]
-fn a_home_moves_to_a_node_with_room_for_its_retained_messages() {
+fn a_home_moves_to_a_node_with_capacity_for_its_retained_messages() {
     for short in [1, 2] {
         let mut nodes = with_home(3);
         let chapter = write_history(&mut nodes, 1);
-        nodes.set_room(short, TIGHT_DISK);
+        nodes.set_capacity(short, TIGHT_DISK);
         nodes.stop(0);
         assert_eq!(nodes.role(3 - short), HomeRole::Serves);
         assert_eq!(primary_of(&nodes, &chapter), Some(3 - short));
@@ -117,11 +117,11 @@ fn a_home_moves_to_a_node_with_room_for_its_retained_messages() {
 }
 
 #[test]
-fn retained_messages_wait_until_their_new_home_has_room() {
-    for room in [Room::LOW, Room::SHORT] {
+fn retained_messages_wait_until_their_new_home_has_capacity() {
+    for capacity in [Capacity::LOW, Capacity::SHORT] {
         let mut nodes = with_home(2);
         let chapter = write_history(&mut nodes, 1);
-        nodes.set_room(1, room);
+        nodes.set_capacity(1, capacity);
         nodes.drain(0);
         nodes.run(A_WHILE);
         assert_eq!((nodes.role(1), primary_of(&nodes, &chapter)), (HomeRole::Serves, Some(0)));
@@ -131,7 +131,7 @@ fn retained_messages_wait_until_their_new_home_has_room() {
             |nodes: &Nodes| [0, 1].map(|it| nodes.core(it).is_history_on_its_way(&chapter.topic));
         assert_eq!(holds_replays(&nodes), [true, true]);
 
-        nodes.set_room(1, AMPLE);
+        nodes.set_capacity(1, AMPLE);
         nodes.run(A_WHILE);
         assert_eq!(primary_of(&nodes, &chapter), Some(1));
         assert_eq!(holds_replays(&nodes), [false, false]);
@@ -139,19 +139,19 @@ fn retained_messages_wait_until_their_new_home_has_room() {
 }
 
 #[test]
-fn a_drain_gives_other_nodes_the_retained_messages_for_which_the_home_has_no_room() {
+fn a_drain_gives_other_nodes_the_retained_messages_for_which_the_home_has_no_capacity() {
     for factor in [1, 2] {
         let mut nodes = with_home(4);
         let chapter = write_history(&mut nodes, factor);
         for index in 1..4 {
-            nodes.set_room(index, Room::LOW);
+            nodes.set_capacity(index, Capacity::LOW);
         }
         nodes.run(A_WHILE);
         nodes.drain(0);
         nodes.run(A_WHILE);
         for index in 1..4 {
             if !nodes.role(index).is_home() {
-                nodes.set_room(index, AMPLE);
+                nodes.set_capacity(index, AMPLE);
             }
         }
         nodes.run(A_WHILE);
@@ -162,10 +162,10 @@ fn a_drain_gives_other_nodes_the_retained_messages_for_which_the_home_has_no_roo
 
 #[test]
 fn a_home_takes_retained_messages_if_it_can_keep_some_of_them() {
-    for (room, factor) in [(TIGHT_DISK, 1), (NEAR_LIMIT, 1), (Room::SHORT, 2)] {
+    for (capacity, factor) in [(TIGHT_DISK, 1), (NEAR_LIMIT, 1), (Capacity::SHORT, 2)] {
         let mut nodes = with_home(2);
         let chapter = write_history(&mut nodes, factor);
-        nodes.set_room(1, room);
+        nodes.set_capacity(1, capacity);
         nodes.drain(0);
         nodes.run(A_WHILE);
         assert_eq!(primary_of(&nodes, &chapter), Some(1));
@@ -173,22 +173,22 @@ fn a_home_takes_retained_messages_if_it_can_keep_some_of_them() {
 }
 
 #[test]
-fn the_part_of_a_chapter_whose_retention_has_ended_needs_no_room() {
+fn the_part_of_a_chapter_whose_retention_has_ended_needs_no_capacity() {
     let mut nodes = Nodes::new(2, Config::default());
     let chapter = write_history(&mut nodes, 1);
     nodes.finish(0, &chapter, RETAINED, 5);
-    nodes.set_room(1, Room::of(Space::new(300, 300)));
+    nodes.set_capacity(1, Capacity::of(Space::new(300, 300)));
     nodes.drain(0);
     nodes.run(A_WHILE);
     assert_eq!(primary_of(&nodes, &chapter), Some(1));
 }
 
 #[test]
-fn a_drain_gives_a_node_only_as_many_chapters_as_it_has_room_for() {
-    for room in [Space::new(1_200, 10_000), Space::new(10_000, 1_200)] {
+fn a_drain_gives_a_node_only_as_many_chapters_as_it_has_capacity_for() {
+    for capacity in [Space::new(1_200, 10_000), Space::new(10_000, 1_200)] {
         let mut nodes = Nodes::new(2, Config::default());
         let chapters = [(); 3].map(|()| write_history(&mut nodes, 1));
-        nodes.set_room(1, Room::of(room));
+        nodes.set_capacity(1, Capacity::of(capacity));
         nodes.drain(0);
         nodes.run(A_WHILE);
         assert_eq!(chapters.map(|it| others_with(&nodes, &it).len()), [1, 1, 0]);
@@ -201,7 +201,7 @@ fn a_writer_does_not_take_back_retained_messages_that_it_would_delete() {
     let chapter = write_history(&mut nodes, 2);
     nodes.drain(0);
     nodes.run(A_WHILE);
-    nodes.set_room(0, NEAR_LIMIT);
+    nodes.set_capacity(0, NEAR_LIMIT);
     nodes.end_drain(0);
     nodes.run(A_WHILE);
     assert_eq!(primary_of(&nodes, &chapter), Some(1));

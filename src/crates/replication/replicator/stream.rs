@@ -8,9 +8,9 @@ use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::Span;
 
 use super::replicate::BYTES_UNDER_WAY_MAX;
+use crate::capacity::{Capacity, CapacityAccount};
 use crate::chapter::Chapter;
 use crate::frame::{Fitness, Updates};
-use crate::room::{Room, RoomAccount};
 
 /// The state of one stream to another node, dropped when the stream ends.
 #[derive(Debug)]
@@ -25,9 +25,9 @@ pub(super) struct Stream {
     /// The [revision](crate::frame::REVISION) of frames that the node has announced; 0 until then.
     pub(super) revision: u32,
 
-    /// Its room for retained messages, and what it was told of this node's.
-    pub(super) room: RoomAccount,
-    pub(super) sent_room: Room,
+    /// Its capacity for retained messages, and what it was told of this node's.
+    pub(super) capacity: CapacityAccount,
+    pub(super) sent_capacity: Capacity,
     /// The topics of which it has retained messages for this node. The same the other way round, as
     /// far as it was told.
     pub(super) has_history: BTreeSet<TopicName>,
@@ -101,8 +101,8 @@ impl Stream {
             epoch,
             revision: 0,
 
-            room: RoomAccount::new(),
-            sent_room: Room::UNLIMITED,
+            capacity: CapacityAccount::new(),
+            sent_capacity: Capacity::UNLIMITED,
             has_history: BTreeSet::new(),
             sent_has_history: BTreeSet::new(),
             is_leaving: false,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use grapevine_broker::{Deleted, FileOptions, IdSource, Now, Topic, TopicOwner, Wakes};
 use grapevine_executor::{Executor, ExecutorState, Host, HostedTopic as _};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, PauseScope, Queue, ReplicaTarget, Replicator, Room};
+use grapevine_replication::{Capacity, Chapter, PauseScope, Queue, ReplicaTarget, Replicator};
 use grapevine_storage::{
     CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, MemoryDisk, SmallFiles,
 };
@@ -118,8 +118,8 @@ impl Host for Machine<'_> {
         self.store.borrow().is_full()
     }
 
-    fn room_for_history(&self) -> Room {
-        if self.store.borrow().is_full() { Room::LOW } else { Room::UNLIMITED }
+    fn capacity_for_history(&self) -> Capacity {
+        if self.store.borrow().is_full() { Capacity::LOW } else { Capacity::UNLIMITED }
     }
 
     fn free_bytes(&self) -> u64 {

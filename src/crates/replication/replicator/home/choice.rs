@@ -12,10 +12,10 @@ use grapevine_protocol::{Moment, TopicName};
 
 use super::{MOVE_REST_BYTES_MAX, Phase};
 use crate::Replicator;
+use crate::capacity::Space;
 use crate::frame::{FITNESS_REVISION, Fitness, Payload};
+use crate::replicator::capacities::{As, need_at};
 use crate::replicator::failover::rank_for_topic;
-use crate::replicator::rooms::{As, need_at};
-use crate::room::Space;
 
 /// A node is out of reach if so many others cannot connect to it. With fewer, publishes go through
 /// a third node.
@@ -116,15 +116,15 @@ impl Replicator {
     /// from now on.
     pub(super) fn next_home(&mut self, topic: &TopicName, nodes: &[NodeId]) -> Option<NodeId> {
         let best = nodes.iter().copied().min_by_key(|node| {
-            let room = self.room_of(*node);
+            let capacity = self.capacity_of(*node);
             let retained = self.chapters_of(topic).filter(|(_, it)| it.state().is_retained());
             let needs = retained.map(|(_, replica)| need_at(replica, *node, As::Primary));
-            let lacks_room =
-                (room.is_low(), !room.covers(needs.fold(Space::new(1, 1), Space::plus)));
+            let lacks_capacity =
+                (capacity.is_low(), !capacity.covers(needs.fold(Space::new(1, 1), Space::plus)));
             let lacking = self.bytes_lacking(topic, *node, true);
             let long_copy = if lacking > MOVE_REST_BYTES_MAX { lacking } else { 0 };
             let homes = self.streams[node].fitness.homes;
-            (long_copy, lacks_room, homes, Reverse(rank_for_topic(topic, *node)))
+            (long_copy, lacks_capacity, homes, Reverse(rank_for_topic(topic, *node)))
         })?;
         let fitness = &mut self.streams.get_mut(&best)?.fitness;
         fitness.homes = fitness.homes.saturating_add(1);

@@ -1,7 +1,7 @@
 //! Holds retained messages back from a home that would delete them all.
 //!
-//! A home with only a part of the room that they need gets them, and deletes its oldest ones. Where
-//! space bounds the retention, no node ever has more, and replays would be refused for good.
+//! A home with only a part of the capacity that they need gets them, and deletes its oldest ones.
+//! Where space bounds the retention, no node ever has more, and replays would be refused for good.
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
@@ -13,8 +13,8 @@ use crate::events::Leaving;
 impl Replicator {
     /// Whether a chapter stays away from `home` until that has space. Only replays wait for it.
     pub(super) fn is_held_back(&self, chapter: &Chapter, home: NodeId) -> bool {
-        let (replica, room) = (&self.replicas[chapter], self.room_of(home));
-        (room.is_low() || room.is_short() && !replica.is_complete_at(home))
+        let (replica, capacity) = (&self.replicas[chapter], self.capacity_of(home));
+        (capacity.is_low() || capacity.is_short() && !replica.is_complete_at(home))
             && replica.is_history()
             && replica.term().primary != home
     }

@@ -168,8 +168,8 @@ impl Nodes {
         self.work();
     }
 
-    pub(crate) fn set_room(&mut self, index: usize, room: crate::Room) {
-        self.nodes[index].core.as_mut().unwrap().set_room(self.now, room);
+    pub(crate) fn set_capacity(&mut self, index: usize, capacity: crate::Capacity) {
+        self.nodes[index].core.as_mut().unwrap().set_capacity(self.now, capacity);
         self.work();
     }
 

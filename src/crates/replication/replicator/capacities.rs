@@ -1,13 +1,13 @@
-//! Exchanges the [`Room`] of each node, and decides whether a chapter fits there.
+//! Exchanges the [`Capacity`] of each node, and decides whether a chapter fits there.
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::Moment;
 
 use super::Replicator;
 use super::replica::Replica;
+use crate::capacity::{Capacity, Space};
 use crate::chapter::Chapter;
-use crate::frame::{DISK_LOW_REVISION, Payload, ROOM_REVISION};
-use crate::room::{Room, Space};
+use crate::frame::{CAPACITY_REVISION, DISK_LOW_REVISION, Payload};
 
 /// What another node is to become for a chapter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -30,16 +30,16 @@ pub(super) fn stored_bytes(replica: &Replica) -> u64 {
 }
 
 impl Replicator {
-    /// Notes how much room this node has for the retained messages of others. Call this after each
-    /// measurement. Returns whether there is anything to do about it.
-    pub fn set_room(&mut self, now: Moment, room: Room) -> bool {
-        let before = self.room.room();
-        let has_grown = self.room.set_room(room) && room.differs_from(before);
-        let mut has_more = self.room.expire(now) || has_grown;
+    /// Notes how much capacity this node has for the retained messages of others. Call this after
+    /// each measurement. Returns whether there is anything to do about it.
+    pub fn set_capacity(&mut self, now: Moment, capacity: Capacity) -> bool {
+        let before = self.capacity.capacity();
+        let has_grown = self.capacity.set_capacity(capacity) && capacity.differs_from(before);
+        let mut has_more = self.capacity.expire(now) || has_grown;
         let mut has_sent = false;
         for node in self.nodes_in_reach() {
-            has_more |= self.streams.get_mut(&node).is_some_and(|it| it.room.expire(now));
-            has_sent |= self.announce_room(node);
+            has_more |= self.streams.get_mut(&node).is_some_and(|it| it.capacity.expire(now));
+            has_sent |= self.announce_capacity(node);
             self.announce_all_history(node);
         }
         if has_more {
@@ -48,48 +48,57 @@ impl Replicator {
         has_more || has_sent
     }
 
-    /// Tells a node of this one's room, if that is news. Returns whether it was.
-    pub(super) fn announce_room(&mut self, node: NodeId) -> bool {
-        let room = self.room.room();
+    /// Tells a node of this one's capacity, if that is news. Returns whether it was.
+    pub(super) fn announce_capacity(&mut self, node: NodeId) -> bool {
+        let capacity = self.capacity.capacity();
         let Some(stream) = self.streams.get_mut(&node) else { return false };
-        let payload = if stream.revision >= ROOM_REVISION && room.differs_from(stream.sent_room) {
-            Payload::Room(room)
-        } else if stream.revision >= DISK_LOW_REVISION && room.is_low() != stream.sent_room.is_low()
+        let payload = if stream.revision >= CAPACITY_REVISION
+            && capacity.differs_from(stream.sent_capacity)
         {
-            Payload::DiskLow(room.is_low())
+            Payload::Capacity(capacity)
+        } else if stream.revision >= DISK_LOW_REVISION
+            && capacity.is_low() != stream.sent_capacity.is_low()
+        {
+            Payload::DiskLow(capacity.is_low())
         } else {
             return false;
         };
-        stream.sent_room = room;
+        stream.sent_capacity = capacity;
         self.send_about_node(node, payload);
         true
     }
 
-    pub(super) fn receive_room(&mut self, from: NodeId, room: Room) {
-        if self.streams.get_mut(&from).expect("the frame has come on it").room.set_room(room) {
+    pub(super) fn receive_capacity(&mut self, from: NodeId, capacity: Capacity) {
+        if self
+            .streams
+            .get_mut(&from)
+            .expect("the frame has come on it")
+            .capacity
+            .set_capacity(capacity)
+        {
             self.active.insert_all();
         }
     }
 
-    /// The room that a node has said it has.
-    pub(super) fn room_of(&self, node: NodeId) -> Room {
-        self.streams.get(&node).map_or(Room::UNLIMITED, |stream| stream.room.room())
+    /// The capacity that a node has said it has.
+    pub(super) fn capacity_of(&self, node: NodeId) -> Capacity {
+        self.streams.get(&node).map_or(Capacity::UNLIMITED, |stream| stream.capacity.capacity())
     }
 
     pub(super) fn has_low_disk(&self, node: NodeId) -> bool {
-        self.room_of(node).is_low()
+        self.capacity_of(node).is_low()
     }
 
     /// Whether a chapter can go to `node` now, without costing retained messages there.
     pub(super) fn fits(&self, chapter: &Chapter, node: NodeId, role: As) -> bool {
         let need = need_at(&self.replicas[chapter], node, role);
-        self.streams.get(&node).is_none_or(|stream| stream.room.fits(chapter, need))
+        self.streams.get(&node).is_none_or(|stream| stream.capacity.fits(chapter, need))
     }
 
     /// Whether it can, or may once the chapters have arrived that are on their way there.
     pub(super) fn may_fit(&self, chapter: &Chapter, node: NodeId, role: As) -> bool {
         let need = need_at(&self.replicas[chapter], node, role);
-        self.streams.get(&node).is_none_or(|stream| stream.room.may_fit(chapter, need))
+        self.streams.get(&node).is_none_or(|stream| stream.capacity.may_fit(chapter, need))
     }
 
     /// Keeps other chapters from taking the space that a retained one needs at `node`. Call this in
@@ -100,7 +109,7 @@ impl Replicator {
             && !replica.is_open()
             && let Some(stream) = self.streams.get_mut(&node)
         {
-            stream.room.reserve(now, chapter, need_at(replica, node, role));
+            stream.capacity.reserve(now, chapter, need_at(replica, node, role));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! How much room a node has for the retained messages of other nodes.
+//! How much capacity a node has for the retained messages of other nodes.
 //!
 //! A primary that is short of space deletes retained messages, and its replicas follow. So they
 //! move only to a node that can keep them.
@@ -11,10 +11,10 @@ use grapevine_protocol::Moment;
 
 use crate::chapter::Chapter;
 
-/// A node announces its room again when that has changed by one part in `CHANGE_SHARE`.
+/// A node announces its capacity again when that has changed by one part in `CHANGE_SHARE`.
 const CHANGE_SHARE: u64 = 64;
 
-/// How long a reservation outlasts its use. By then the node has measured and announced its room.
+/// How long a reservation outlasts its use. By then the node has announced its new capacity.
 const RESERVATION_LIFETIME: Duration = Duration::from_secs(4);
 
 /// Bytes on a node's disk, and bytes under its `-max-disk-bytes`, which counts no replicas.
@@ -45,7 +45,7 @@ impl Space {
 
 /// What a node can take without deleting retained messages.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
-pub struct Room {
+pub struct Capacity {
     free: Space,
     /// Whether it would delete them at once, because its disk has less than their spare bytes.
     is_short: bool,
@@ -53,17 +53,17 @@ pub struct Room {
     is_low: bool,
 }
 
-impl Room {
-    /// Room for anything. That is also assumed of a node that has not announced its own.
+impl Capacity {
+    /// Capacity for anything. That is also assumed of a node that has not announced its own.
     pub const UNLIMITED: Self = Self::of(Space::new(u64::MAX, u64::MAX));
 
-    /// The room of a node that keeps its replicas of retained messages, and nothing as a primary.
+    /// That of a node which keeps its replicas of retained messages, and nothing as a primary.
     pub const SHORT: Self = Self { is_short: true, ..Self::of(Space::new(0, 0)) };
 
-    /// The room of a node whose disk is too full for those replicas too.
+    /// The capacity of a node whose disk is too full for those replicas too.
     pub const LOW: Self = Self { is_low: true, ..Self::SHORT };
 
-    /// Room for so many bytes.
+    /// Capacity for so many bytes.
     pub const fn of(free: Space) -> Self {
         Self { free, is_short: false, is_low: false }
     }
@@ -84,7 +84,7 @@ impl Room {
         !self.is_low && self.free.covers(need)
     }
 
-    /// Whether a node that was told `sent` should hear of this room.
+    /// Whether a node that was told `sent` should hear of this capacity.
     pub(crate) const fn differs_from(self, sent: Self) -> bool {
         self.free.disk.abs_diff(sent.free.disk) > sent.free.disk / CHANGE_SHARE
             || self.free.limit.abs_diff(sent.free.limit) > sent.free.limit / CHANGE_SHARE
@@ -93,49 +93,56 @@ impl Room {
     }
 }
 
-/// The room of one node, and the parts of it that chapters on their way there are going to take.
+/// The capacity of one node, and the parts of it that are reserved for chapters on their way.
 #[derive(Debug)]
-pub(crate) struct RoomAccount {
-    room: Room,
+pub(crate) struct CapacityAccount {
+    capacity: Capacity,
     reservations: BTreeMap<Chapter, (Space, Moment)>,
     reserved: Space,
 }
 
-impl RoomAccount {
+impl CapacityAccount {
     pub(crate) const fn new() -> Self {
-        Self { room: Room::UNLIMITED, reservations: BTreeMap::new(), reserved: Space::new(0, 0) }
+        Self {
+            capacity: Capacity::UNLIMITED,
+            reservations: BTreeMap::new(),
+            reserved: Space::new(0, 0),
+        }
     }
 
-    pub(crate) const fn room(&self) -> Room {
-        self.room
+    pub(crate) const fn capacity(&self) -> Capacity {
+        self.capacity
     }
 
     /// Takes a new announcement. Returns whether a waiting chapter may have to act on it.
-    pub(crate) fn set_room(&mut self, room: Room) -> bool {
-        let before = self.room;
-        if before == Room::UNLIMITED {
+    pub(crate) fn set_capacity(&mut self, capacity: Capacity) -> bool {
+        let before = self.capacity;
+        if before == Capacity::UNLIMITED {
             *self = Self::new(); // those reservations rest on an assumption
         }
-        self.room = room;
-        let has_only_shrunk = before.free.covers(room.free) && before != Room::UNLIMITED;
-        !has_only_shrunk || (before.is_low, before.is_short) != (room.is_low, room.is_short)
+        self.capacity = capacity;
+        let has_only_shrunk = before.free.covers(capacity.free) && before != Capacity::UNLIMITED;
+        !has_only_shrunk || (before.is_low, before.is_short) != (capacity.is_low, capacity.is_short)
     }
 
     /// Whether a chapter that needs so much space may go to the node now.
     pub(crate) fn fits(&self, chapter: &Chapter, need: Space) -> bool {
         let own = self.reservation(chapter);
-        let left = self.room.free.minus(self.reserved.minus(own));
-        !self.room.is_low && (own.covers(need) || left.covers(need))
+        let left = self.capacity.free.minus(self.reserved.minus(own));
+        !self.capacity.is_low && (own.covers(need) || left.covers(need))
     }
 
     /// The same once the other chapters have arrived, or have gone elsewhere.
     pub(crate) fn may_fit(&self, chapter: &Chapter, need: Space) -> bool {
-        self.fits(chapter, need) || self.room.covers(need)
+        self.fits(chapter, need) || self.capacity.covers(need)
     }
 
     /// Reserves space for a chapter if it fits, or renews that reservation.
     pub(crate) fn reserve(&mut self, now: Moment, chapter: &Chapter, need: Space) {
-        if need == Space::default() || self.room == Room::UNLIMITED || !self.fits(chapter, need) {
+        if need == Space::default()
+            || self.capacity == Capacity::UNLIMITED
+            || !self.fits(chapter, need)
+        {
             return;
         }
         let own = self.reservation(chapter);
@@ -171,15 +178,15 @@ mod tests {
     #[test]
     fn a_chapter_keeps_its_space_while_it_arrives_and_no_other_gets_it() {
         let (need, start) = (Space::new(60, 0), Moment(0));
-        let mut account = RoomAccount::new();
-        account.set_room(Room::of(Space::new(100, 0)));
+        let mut account = CapacityAccount::new();
+        account.set_capacity(Capacity::of(Space::new(100, 0)));
         account.reserve(start, &chapter(1), need);
         assert!(!account.fits(&chapter(2), need) && account.may_fit(&chapter(2), need));
 
-        account.set_room(Room::of(Space::new(0, 0)));
+        account.set_capacity(Capacity::of(Space::new(0, 0)));
         assert!(account.fits(&chapter(1), need) && !account.may_fit(&chapter(2), need));
 
-        account.set_room(Room::of(Space::new(100, 0)));
+        account.set_capacity(Capacity::of(Space::new(100, 0)));
         assert!(account.expire(start + RESERVATION_LIFETIME));
         assert!(account.fits(&chapter(2), need));
     }
