@@ -8,7 +8,7 @@ use grapevine_config::did_you_mean;
 use grapevine_protocol::documents::{LookupDocument, MembersDocument, TopicsDocument};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_remote::change::{Operation, QueueRequest};
-use grapevine_remote::down::{LEFT_OUT, down_nodes};
+use grapevine_remote::down::{MESSAGES_LEFT_OUT, down_nodes};
 use grapevine_remote::servers::{escaped, joined, query_of};
 
 use super::any_node::{AnyNode, name_those_that_left};
@@ -87,7 +87,7 @@ impl Queue {
                 errors.push(self.explained(why, node).await);
             }
             name_those_that_left(&view);
-            let down = down_nodes(&view.members, LEFT_OUT);
+            let down = down_nodes(&view.members, MESSAGES_LEFT_OUT);
             if !down.is_empty() {
                 errors.push(joined(&down));
             }

@@ -115,6 +115,9 @@ fn retained_messages_survive_their_node() {
     wait_for_replica(heir, 0);
     first.kill();
     wait_for_replay(heir);
+    eventually("the command does not advise a second replay", || {
+        tool(heir, "seek -dry-run t/c oldest").1.contains("unless the topic has replicas")
+    });
     assert_eq!(seek_oldest(heir)["again"], 3);
     assert_delivers(heir, &ALL);
 }

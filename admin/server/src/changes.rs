@@ -8,7 +8,7 @@ use grapevine_http::{ApiError, LookupSource, Query};
 use grapevine_protocol::documents::{Member, SeekDocument};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_remote::change::{Operation, QueueRequest, Targets};
-use grapevine_remote::down::{LEFT_OUT, down_nodes};
+use grapevine_remote::down::{MESSAGES_LEFT_OUT, down_nodes};
 use grapevine_remote::fan_out::{Replies, Timeout};
 use grapevine_remote::replay;
 use grapevine_remote::servers::{Unanswered, escaped, query_of};
@@ -416,7 +416,7 @@ async fn without_down_nodes(
     upstreams: &Upstreams,
     change: impl Future<Output = Result<Report, Failure>>,
 ) -> Result<Report, Failure> {
-    let down = down_nodes(&upstreams.members(Timeout::Page).await, LEFT_OUT);
+    let down = down_nodes(&upstreams.members(Timeout::Page).await, MESSAGES_LEFT_OUT);
     match change.await {
         Ok(report) => Ok(Report { failed: [report.failed, down].concat(), ..report }),
         // A node that is down may have what the running ones lack.
