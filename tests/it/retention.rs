@@ -334,6 +334,20 @@ fn retained_messages_of_a_topic_without_a_durable_channel_survive_their_node() {
 }
 
 #[test]
+fn retained_messages_of_a_topic_without_a_durable_channel_expire() {
+    if is_reference() {
+        return;
+    }
+    let node = Nsqd::start(&[]);
+    set_policy(&node, "retention = \"1h\"");
+    tail(&node, || {});
+    let chapters = || node.get("/replicas?topic=t").json()["chapters"].as_array().map(Vec::len);
+    assert_eq!(chapters(), Some(1));
+    set_policy(&node, "retention = \"1s\"");
+    eventually("the chapter is gone", || chapters() == Some(0));
+}
+
+#[test]
 fn no_node_begins_a_replay_until_a_drain_has_moved_the_retained_messages() {
     if is_reference() {
         return;
@@ -351,6 +365,22 @@ fn no_node_begins_a_replay_until_a_drain_has_moved_the_retained_messages() {
     consumer.command("RDY 0", None);
     consumer.command(&format!("FIN {id}"), None);
     assert_eq!(seek_oldest(staying)["waiting"], ALL.len());
+}
+
+#[test]
+fn a_drain_names_no_messages_that_were_gone_before_the_retention() {
+    if is_reference() {
+        return;
+    }
+    let cluster = Cluster::of(2);
+    let node = &cluster.nodes[0];
+    node.create_channel("t", "c");
+    node.post_ok("/mpub?topic=t", ALL.join("\n").as_bytes());
+    assert_delivers(node, &ALL);
+    let preview = || node.get("/channel/seek?topic=t&channel=c&to=oldest").json();
+    eventually("no replay gets them", || preview()["waiting"] == 0);
+    set_policy(node, "retention = \"1h\"");
+    assert_eq!(drain(node)["retained"][0], Value::Null);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use grapevine_storage::{
 use crate::Topic;
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::{Now, Stamp};
+use crate::topic::ending::EndReason;
 use crate::topic_log::TopicLog;
 
 /// The retention state of one log.
@@ -83,6 +84,9 @@ impl<D: Disk> Topic<D> {
                 self.logs.get_mut(id)
             {
                 chapter.retain_from(first.seq, high_watermark.seq);
+                if chapter.began_as_backlog && first.seq > 0 {
+                    self.end_chapters(EndReason::Expired(id));
+                }
             }
         }
     }
@@ -120,7 +124,7 @@ impl<D: Disk> Topic<D> {
         let staying = self.logs.iter().filter_map(|(id, log)| {
             let moves_from = log.chapter.as_ref().and_then(ChapterInfo::replicas_retain_from);
             let end = self.floor(id).seq.min(moves_from.unwrap_or(u64::MAX));
-            Some(end.saturating_sub(log.retention.from?.seq))
+            Some(end.saturating_sub(log.retention.from?.max(log.replay_start()).seq))
         });
         staying.sum()
     }
