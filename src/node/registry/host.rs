@@ -84,7 +84,9 @@ impl Host for Registry {
     }
 
     fn spare_bytes(&self) -> u64 {
-        self.disk_space.size_and_free().map_or(0, |disk| spare_bytes(disk.size))
+        // It is compared with the free bytes, so it must not be of an older measurement.
+        let disk = Wait::Unlikely.run(|| size_and_free(self.data_path()));
+        disk.map_or(0, |disk| spare_bytes(disk.size))
     }
 
     fn is_known_name(&self, topic: &TopicName) -> bool {
