@@ -65,10 +65,20 @@ impl Replicator {
         let covered = self.chapters_of(topic).filter(|(chapter, replica)| {
             let is_coming = replica.state().is_retained()
                 && !self.has_home(topic)
-                && (self.is_expected(chapter) || self.wants_history_back(chapter, replica));
+                && (self.is_expected(chapter)
+                    || self.may_lose_primary(replica)
+                    || self.wants_history_back(chapter, replica));
             (replica.term().primary == self.me || is_coming) && !replica.is_stale()
         });
         covered.map(|(chapter, _)| chapter.clone()).collect()
+    }
+
+    /// Whether a replica may be about to fail over, although gossip has not decided that yet.
+    fn may_lose_primary(&self, replica: &Replica) -> bool {
+        let primary = replica.term().primary;
+        let member = self.members.as_ref().and_then(|members| members.get(&primary));
+        replica.is_needed()
+            && member.is_some_and(|member| member.is_suspect || !self.is_connected(primary))
     }
 
     /// Whether another primary may have begun a replay of a chapter since this process started.

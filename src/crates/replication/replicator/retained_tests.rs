@@ -207,3 +207,13 @@ fn a_writer_does_not_take_back_retained_messages_that_it_would_delete() {
     assert_eq!(primary_of(&nodes, &chapter), Some(1));
     assert_eq!(nodes.core(0).chapters_for_replay(&chapter.topic), []);
 }
+
+#[test]
+fn a_replay_waits_for_the_replica_of_a_primary_that_may_have_failed() {
+    let mut nodes = Nodes::new(2, Config::default());
+    let chapter = write_history(&mut nodes, 2);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.core(1).chapters_for_replay(&chapter.topic), []);
+    nodes.cut(0, 1);
+    assert_eq!(nodes.core(1).chapters_for_replay(&chapter.topic), [chapter]);
+}
