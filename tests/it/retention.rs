@@ -348,6 +348,25 @@ fn retained_messages_of_a_topic_without_a_durable_channel_expire() {
 }
 
 #[test]
+fn a_refused_start_holds_for_a_channel_that_the_node_has_got_before_the_next_request() {
+    if is_reference() {
+        return;
+    }
+    let cluster = retaining(2, &[]);
+    let node = &cluster.nodes[0];
+    let mut consumer = node.consumer("t", "c", 1);
+    consumer.message();
+    node.post_ok("/drain", b"");
+    let create = |name| node.post(&format!("/channel/create?topic=t&channel={name}&from=1h"), b"");
+    assert_eq!(create("c").status, 200, "it exists, so it needs no replay");
+    assert_eq!(create("new").status, 503);
+    node.create_channel("t", "new");
+    node.post_ok("/undrain", b"");
+    eventually("the request succeeds", || create("new").status == 200);
+    assert_eq!(node.channel_stats("t", "new")["depth"], ALL.len());
+}
+
+#[test]
 fn no_node_begins_a_replay_until_a_drain_has_moved_the_retained_messages() {
     if is_reference() {
         return;

@@ -13,7 +13,6 @@ use std::time::Duration;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
-use grapevine_net::task;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::Route;
 use tokio::time::timeout;
@@ -151,7 +150,5 @@ async fn create_here(topic: Arc<Topic>, mut body: Bytes) -> Result<(), SeekError
     };
     let target = seek_target(&String::from_utf8_lossy(&body), wall_ns()).ok_or_else(invalid)?;
     let to = SeekRequest { target, drops: drops != 0 };
-    topic.replay().await_history().await?;
-    let created = task::blocking(move || topic.replay().create_channel_at(&channel, to)).await;
-    created.map_err(io::Error::other)?
+    topic.replay().create_channel_at(channel, to).await
 }

@@ -10,7 +10,6 @@ use axum::response::Response;
 use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
 use grapevine_http::{ApiError, Outcome, Query, empty};
-use grapevine_net::task;
 use grapevine_protocol::documents::DROPPED_HEADER;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::Queue;
@@ -92,14 +91,12 @@ pub(super) async fn create_channel(State(node): State<Arc<Node>>, query: Query) 
     };
     let target = seek_target(from, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_FROM"))?;
     let to = SeekRequest { target, drops: drops(&query)? };
-    topic.replay().await_history().await.map_err(|error| refusal(&error))?;
     let start = ChannelStart { from, drops: to.drops };
     if create_at_home(&node, &topic, &channel, Some(start)).await? == Created::AtHome {
         topic.channels().create_for_client(&channel).await;
         return Ok(empty());
     }
-    let created = task::blocking(move || topic.replay().create_channel_at(&channel, to)).await;
-    created.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(|error| refusal(&error))?;
+    topic.replay().create_channel_at(channel, to).await.map_err(|error| refusal(&error))?;
     Ok(empty())
 }
 

@@ -1,12 +1,16 @@
 //! Extensions of NSQ: peeking into channels, and moving them.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::{MessageState, Moved, PeekLimits, Seek, Seen, Target, Wants};
+use grapevine_net::task;
 use grapevine_protocol::ChannelName;
 use grapevine_protocol::documents::SeekDocument;
+use grapevine_replication::HomeRole;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
@@ -16,6 +20,31 @@ use super::dead_letters::letter_id;
 /// Longest time that a seek waits for retained messages to reach the node that replays them.
 const HISTORY_WAIT_MAX: Duration = Duration::from_secs(3);
 const HISTORY_CHECK_PERIOD: Duration = Duration::from_millis(20);
+
+/// The most refused requests for new channels that a topic remembers.
+const UNPLACED_CHANNELS_MAX: usize = 1_000;
+
+/// The new channels for which a client has requested a place, and has not got it yet. Such a
+/// channel may exist by the next request, because other nodes have it and pass its name on.
+#[derive(Debug, Default)]
+pub(super) struct UnplacedChannels(Mutex<BTreeSet<ChannelName>>);
+
+impl UnplacedChannels {
+    fn contains(&self, channel: &ChannelName) -> bool {
+        self.0.lock().contains(channel)
+    }
+
+    fn insert(&self, channel: &ChannelName) {
+        let mut channels = self.0.lock();
+        if channels.len() < UNPLACED_CHANNELS_MAX {
+            channels.insert(channel.clone());
+        }
+    }
+
+    fn remove(&self, channel: &ChannelName) {
+        self.0.lock().remove(channel);
+    }
+}
 
 /// Why a channel cannot move.
 #[derive(Debug, thiserror::Error)]
@@ -65,11 +94,8 @@ impl<'a> Replay<'a> {
     /// Waits until a replay would get all retained messages of this node. After a start or a
     /// handover, that takes a few round trips, unless many are left to copy.
     pub(crate) async fn await_history(self) -> Result<(), SeekError> {
+        self.check_disk()?;
         let registry = &self.topic.registry;
-        // Other nodes have taken its replicated messages over, and their replay must not wait.
-        if registry.has_stepped_down() {
-            return Err(SeekError::DiskHangs);
-        }
         let deadline = Instant::now() + HISTORY_WAIT_MAX;
         while registry.executor().would_replay_miss_chapters(self.topic.name()) {
             if Instant::now() >= deadline {
@@ -78,6 +104,12 @@ impl<'a> Replay<'a> {
             sleep(HISTORY_CHECK_PERIOD).await;
         }
         Ok(())
+    }
+
+    /// Fails if this node has stepped down. Other nodes have then taken its replicated messages
+    /// over, and their replay must not wait.
+    fn check_disk(self) -> Result<(), SeekError> {
+        if self.topic.registry.has_stepped_down() { Err(SeekError::DiskHangs) } else { Ok(()) }
     }
 
     /// Returns messages of a channel in one `state` and changes nothing. `None`: there is no such
@@ -164,19 +196,35 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Creates a channel that begins at a place. One that exists stays where it is.
+    /// Creates a channel that begins at a place. One that exists stays where it is, unless this
+    /// node has refused to create it there.
     ///
     /// # Errors
     ///
     /// [`SeekError`]; there is no channel then, or it begins with the next message.
-    pub(crate) fn create_channel_at(
+    pub(crate) async fn create_channel_at(
         self,
-        channel: &ChannelName,
+        channel: ChannelName,
         to: SeekRequest,
     ) -> Result<(), SeekError> {
-        if self.topic.channels().contains(channel) {
+        self.check_disk()?;
+        self.topic.unlocked().await;
+        let unplaced = &self.topic.unplaced_channels;
+        if self.topic.channels().contains(&channel) && !unplaced.contains(&channel) {
             return Ok(());
         }
+        // A home creates the channel for all nodes, or none has it.
+        if self.topic.home_role() == HomeRole::NoHome {
+            unplaced.insert(&channel);
+        }
+        self.await_history().await?;
+        unplaced.remove(&channel);
+        let topic = Arc::clone(self.topic);
+        let placed = task::blocking(move || topic.replay().place_channel(&channel, to)).await;
+        placed.map_err(io::Error::other)?
+    }
+
+    fn place_channel(self, channel: &ChannelName, to: SeekRequest) -> Result<(), SeekError> {
         match self.search(channel, to) {
             // The message may still wait in the topic, for its first channel.
             Err(SeekError::NoMessage) if self.topic.channels().consuming().is_empty() => {}
