@@ -73,12 +73,12 @@ impl Replicator {
         covered.map(|(chapter, _)| chapter.clone()).collect()
     }
 
-    /// Whether a replica may be about to fail over, although gossip has not decided that yet.
+    /// Whether a replica may soon fail over, because its primary is suspect or out of reach.
     fn may_lose_primary(&self, replica: &Replica) -> bool {
         let primary = replica.term().primary;
-        let member = self.members.as_ref().and_then(|members| members.get(&primary));
-        replica.is_needed()
-            && member.is_some_and(|member| member.is_suspect || !self.is_connected(primary))
+        let Some(members) = &self.members else { return false };
+        let is_up = members.get(&primary).is_some_and(|member| !member.is_suspect);
+        replica.is_needed() && !(is_up && self.is_connected(primary))
     }
 
     /// Whether another primary may have begun a replay of a chapter since this process started.

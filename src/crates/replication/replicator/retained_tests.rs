@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use grapevine_gossip::NodeId;
 use grapevine_storage::RETAINED;
 
 use super::disk_tests::nodes::{Nodes, channel};
 use super::home_tests::with_home;
-use crate::{Capacity, Chapter, Config, HomeRole, Role, Space};
+use crate::{Capacity, Chapter, Config, HomeRole, Input, Role, Space};
 
 const A_WHILE: Duration = Duration::from_secs(5);
 
@@ -210,10 +211,13 @@ fn a_writer_does_not_take_back_retained_messages_that_it_would_delete() {
 
 #[test]
 fn a_replay_waits_for_the_replica_of_a_primary_that_may_have_failed() {
-    let mut nodes = Nodes::new(2, Config::default());
-    let chapter = write_history(&mut nodes, 2);
-    nodes.run(A_WHILE);
-    assert_eq!(nodes.core(1).chapters_for_replay(&chapter.topic), []);
-    nodes.cut(0, 1);
-    assert_eq!(nodes.core(1).chapters_for_replay(&chapter.topic), [chapter]);
+    // The stream to a killed process ends before gossip knows, and that to a silent machine later.
+    for notice in [Input::StreamLost(NodeId(0)), Input::Members(Vec::new())] {
+        let mut nodes = Nodes::new(2, Config::default());
+        let chapter = write_history(&mut nodes, 2);
+        nodes.run(A_WHILE);
+        assert_eq!(nodes.core(1).chapters_for_replay(&chapter.topic), []);
+        nodes.tell(1, notice);
+        assert_eq!(nodes.core(1).chapters_for_replay(&chapter.topic), [chapter]);
+    }
 }

@@ -172,7 +172,7 @@ impl Nodes {
         self.nodes[index].files.disks.get(chapter)
     }
 
-    fn tell(&mut self, index: usize, input: Input<'_>) {
+    pub(crate) fn tell(&mut self, index: usize, input: Input<'_>) {
         if let Some(core) = &mut self.nodes[index].core {
             core.handle(self.now, input);
         }
