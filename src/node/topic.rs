@@ -108,7 +108,6 @@ pub struct Topic {
     gauges: Gauges,
     /// Held while a client's new channel is saved, so that other clients wait as tasks.
     new_channel: tokio::sync::Mutex<()>,
-    unplaced_channels: replay::UnplacedChannels,
     /// Held while dead letters are taken out of this topic.
     taking_dead_letters: tokio::sync::Mutex<()>,
     registry: Arc<Registry>,
@@ -144,7 +143,6 @@ impl Topic {
             metrics,
             gauges: Gauges::default(),
             new_channel: Default::default(),
-            unplaced_channels: Default::default(),
             taking_dead_letters: Default::default(),
             registry,
         });

@@ -153,7 +153,7 @@ fn messages_finished_well_before_a_kill_do_not_come_again() {
     assert_eq!(node.channel_stats("t", "c")["depth"], 0);
 }
 
-fn files_with_extension(dir: &Path, extension: &str) -> Vec<PathBuf> {
+pub(crate) fn files_with_extension(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).expect("a folder") {
         let path = entry.expect("an entry").path();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::replication::wait_for_replicas;
+use crate::restart::files_with_extension;
 use crate::support::{
     Cluster, Frame, Nsqd, assert_says, eventually, is_reference, set_policy, tool,
 };
@@ -334,36 +335,23 @@ fn retained_messages_of_a_topic_without_a_durable_channel_survive_their_node() {
 }
 
 #[test]
-fn retained_messages_of_a_topic_without_a_durable_channel_expire() {
+fn retained_messages_of_a_topic_without_a_durable_channel_expire_while_a_replica_is_away() {
     if is_reference() {
         return;
     }
-    let node = Nsqd::start(&[]);
-    set_policy(&node, "retention = \"1h\"");
-    tail(&node, || {});
-    let chapters = || node.get("/replicas?topic=t").json()["chapters"].as_array().map(Vec::len);
-    assert_eq!(chapters(), Some(1));
-    set_policy(&node, "retention = \"1s\"");
-    eventually("the chapter is gone", || chapters() == Some(0));
-}
-
-#[test]
-fn a_refused_start_holds_for_a_channel_that_the_node_has_got_before_the_next_request() {
-    if is_reference() {
-        return;
+    let mut cluster = Cluster::with(2, &["-replicas=2", "-max-bytes-per-file=1024"]);
+    let [node, away] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    set_policy(node, "retention = \"1h\"");
+    wait_for_replicas(node, "first");
+    let mut consumer = node.consumer("t", "tail#ephemeral", 1);
+    for _ in 0..4 {
+        node.post_ok("/pub?topic=t", &[b'x'; 1000]);
+        consumer.take();
     }
-    let cluster = retaining(2, &[]);
-    let node = &cluster.nodes[0];
-    let mut consumer = node.consumer("t", "c", 1);
-    consumer.message();
-    node.post_ok("/drain", b"");
-    let create = |name| node.post(&format!("/channel/create?topic=t&channel={name}&from=1h"), b"");
-    assert_eq!(create("c").status, 200, "it exists, so it needs no replay");
-    assert_eq!(create("new").status, 503);
-    node.create_channel("t", "new");
-    node.post_ok("/undrain", b"");
-    eventually("the request succeeds", || create("new").status == 200);
-    assert_eq!(node.channel_stats("t", "new")["depth"], ALL.len());
+    away.kill();
+    let files = files_with_extension(&node.data_path().join("chapters/t.topic"), "seg");
+    set_policy(node, "retention = \"1s\"");
+    eventually("the oldest file is removed", || !files[0].exists());
 }
 
 #[test]
@@ -381,6 +369,8 @@ fn no_node_begins_a_replay_until_a_drain_has_moved_the_retained_messages() {
         let preview = || node.get("/channel/seek?topic=t&channel=c&to=oldest").json();
         eventually("it refuses", || preview()["message"] == "RETAINED_MESSAGES_ARE_MOVING");
     }
+    // A channel that exists needs no replay.
+    staying.post_ok("/channel/create?topic=t&channel=c&from=oldest", b"");
     consumer.command("RDY 0", None);
     consumer.command(&format!("FIN {id}"), None);
     assert_eq!(seek_oldest(staying)["waiting"], ALL.len());

@@ -97,7 +97,8 @@ pub struct ChapterState {
     /// replays may be among them.
     pub channels: BTreeMap<ChannelName, Ranges>,
     /// Whether the topic was paused or had no channel at first. Finished records then stay until
-    /// the chapter is forgotten: the sides of a partition may release them to different channels.
+    /// the chapter is forgotten or their retention ends: the sides of a partition may release them
+    /// to different channels.
     pub began_as_backlog: bool,
     /// Nodes that may have a replica.
     pub replica_nodes: BTreeSet<NodeId>,
@@ -221,7 +222,7 @@ impl ChapterState {
 
     /// The first record from `from` on that a replica must have, or `end`.
     pub fn first_retained(&self, from: u64, end: u64) -> u64 {
-        if self.began_as_backlog && !self.is_deleted {
+        if self.began_as_backlog && !self.is_deleted && !self.is_retained() {
             return from.min(end);
         }
         self.first_needed(from, end)

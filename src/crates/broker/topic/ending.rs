@@ -12,8 +12,6 @@ use crate::topic_log::TopicLog;
 pub enum EndReason<'a> {
     /// This chapter has its greatest size.
     Full(LogId),
-    /// The retention of the first records of this chapter has ended, and it began as a backlog.
-    Expired(LogId),
     /// A durable channel was created.
     ChannelCreated(&'a ChannelName),
     /// Replication cannot list a new channel in this chapter.
@@ -46,8 +44,6 @@ impl<D: Disk> Topic<D> {
             let ends = match reason {
                 // A failover must not have to read too much.
                 EndReason::Full(of) => of == id,
-                // The files of such a chapter are removed only together, after it has ended.
-                EndReason::Expired(of) => of == id,
                 // Publishes go on in the same chapter if the channel can join its list.
                 EndReason::ChannelCreated(channel) => {
                     purpose == Purpose::Compaction || !chapter.join(channel)

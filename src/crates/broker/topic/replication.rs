@@ -109,10 +109,7 @@ impl<D: Disk> Topic<D> {
                 unreachable!("a chapter ends before it is removed");
             };
             let end = records.end();
-            // Without a durable channel, the files of a chapter can only be removed together.
-            let is_only_retained = chapter.is_retained() && !chapter.has_listed();
-            let segments_max = if is_only_retained { 1 } else { CHAPTER_SEGMENTS_MAX };
-            if end.offset / segments_max >= records.options().segment_bytes_max {
+            if end.offset / CHAPTER_SEGMENTS_MAX >= records.options().segment_bytes_max {
                 self.end_chapters(EndReason::Full(id));
             } else if !chapter.list_joining(end.seq, replication) {
                 self.end_chapters(EndReason::ChannelRefused(id));

@@ -12,7 +12,6 @@ use grapevine_storage::{
 use crate::Topic;
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::{Now, Stamp};
-use crate::topic::ending::EndReason;
 use crate::topic_log::TopicLog;
 
 /// The retention state of one log.
@@ -84,9 +83,6 @@ impl<D: Disk> Topic<D> {
                 self.logs.get_mut(id)
             {
                 chapter.retain_from(first.seq, high_watermark.seq);
-                if chapter.began_as_backlog && first.seq > 0 {
-                    self.end_chapters(EndReason::Expired(id));
-                }
             }
         }
     }
