@@ -305,7 +305,7 @@ impl<H: Host> Executor<'_, H> {
     /// a start.
     pub fn would_replay_miss_chapters(self, name: &TopicName) -> bool {
         let Some(topic) = self.host().topic(name) else { return false };
-        let own = self.host().replicator().chapters_for_replay(name);
+        let own = self.host().replicator().chapters_for_replay(self.host().now().mono, name);
         // A chapter has its place at the topic a moment before the channels have it.
         let is_missing = |chapter: &Chapter| {
             let Some(core) = self.host().try_lock(&topic) else { return true };

@@ -5,6 +5,7 @@
 //! chapters of its topic instead.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
@@ -16,6 +17,10 @@ use crate::capacity::Space;
 use crate::chapter::Chapter;
 use crate::events::Leaving;
 use crate::frame::CAPACITY_REVISION;
+
+/// How long gossip may need to suspect a node whose stream has ended. If it does not, only the link
+/// is cut, and the node goes on as a primary.
+const SUSPICION_WAIT: Duration = Duration::from_secs(5);
 
 impl Replicator {
     /// Whether the writer of a chapter of retained messages should get a replica, so that it can
@@ -61,24 +66,25 @@ impl Replicator {
 
     /// The chapters that a replay at this node must cover: those whose primary it is, or is about
     /// to be.
-    pub fn chapters_for_replay(&self, topic: &TopicName) -> Vec<Chapter> {
+    pub fn chapters_for_replay(&self, now: Moment, topic: &TopicName) -> Vec<Chapter> {
         let covered = self.chapters_of(topic).filter(|(chapter, replica)| {
             let is_coming = replica.state().is_retained()
                 && !self.has_home(topic)
                 && (self.is_expected(chapter)
-                    || self.may_lose_primary(replica)
+                    || self.may_lose_primary(now, replica)
                     || self.wants_history_back(chapter, replica));
             (replica.term().primary == self.me || is_coming) && !replica.is_stale()
         });
         covered.map(|(chapter, _)| chapter.clone()).collect()
     }
 
-    /// Whether a replica may soon fail over, because its primary is suspect or out of reach.
-    fn may_lose_primary(&self, replica: &Replica) -> bool {
+    /// Whether a replica may soon fail over, because its primary is suspect or has just hung up.
+    fn may_lose_primary(&self, now: Moment, replica: &Replica) -> bool {
         let primary = replica.term().primary;
         let Some(members) = &self.members else { return false };
         let is_up = members.get(&primary).is_some_and(|member| !member.is_suspect);
-        replica.is_needed() && !(is_up && self.is_connected(primary))
+        let has_hung_up = self.gone.get(&primary).is_some_and(|at| now.since(*at) < SUSPICION_WAIT);
+        replica.is_needed() && (!is_up || has_hung_up)
     }
 
     /// Whether another primary may have begun a replay of a chapter since this process started.

@@ -206,7 +206,7 @@ fn a_writer_does_not_take_back_retained_messages_that_it_would_delete() {
     nodes.end_drain(0);
     nodes.run(A_WHILE);
     assert_eq!(primary_of(&nodes, &chapter), Some(1));
-    assert_eq!(nodes.core(0).chapters_for_replay(&chapter.topic), []);
+    assert_eq!(nodes.core(0).chapters_for_replay(nodes.now(), &chapter.topic), []);
 }
 
 #[test]
@@ -216,8 +216,17 @@ fn a_replay_waits_for_the_replica_of_a_primary_that_may_have_failed() {
         let mut nodes = Nodes::new(2, Config::default());
         let chapter = write_history(&mut nodes, 2);
         nodes.run(A_WHILE);
-        assert_eq!(nodes.core(1).chapters_for_replay(&chapter.topic), []);
+        assert_eq!(nodes.core(1).chapters_for_replay(nodes.now(), &chapter.topic), []);
         nodes.tell(1, notice);
-        assert_eq!(nodes.core(1).chapters_for_replay(&chapter.topic), [chapter]);
+        assert_eq!(nodes.core(1).chapters_for_replay(nodes.now(), &chapter.topic), [chapter]);
     }
+}
+
+#[test]
+fn a_link_that_stays_cut_holds_no_replay_back() {
+    let mut nodes = Nodes::new(2, Config::default());
+    let chapter = write_history(&mut nodes, 2);
+    nodes.run(A_WHILE);
+    nodes.cut(0, 1);
+    assert_eq!(nodes.core(1).chapters_for_replay(nodes.now() + 2 * A_WHILE, &chapter.topic), []);
 }
