@@ -1,6 +1,5 @@
 //! Extensions of NSQ: peeking into channels, and moving them.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +8,6 @@ use grapevine_broker::{MessageState, Moved, PeekLimits, Seek, Seen, Target, Want
 use grapevine_net::task;
 use grapevine_protocol::ChannelName;
 use grapevine_protocol::documents::SeekDocument;
-use grapevine_replication::HomeRole;
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
@@ -20,31 +17,6 @@ use super::dead_letters::letter_id;
 /// Longest time that a seek waits for retained messages to reach the node that replays them.
 const HISTORY_WAIT_MAX: Duration = Duration::from_secs(3);
 const HISTORY_CHECK_PERIOD: Duration = Duration::from_millis(20);
-
-/// The most refused requests for new channels that a topic remembers.
-const UNPLACED_CHANNELS_MAX: usize = 1_000;
-
-/// The new channels for which a client has requested a place, and has not got it yet. Such a
-/// channel may exist by the next request, because other nodes have it and pass its name on.
-#[derive(Debug, Default)]
-pub(super) struct UnplacedChannels(Mutex<BTreeSet<ChannelName>>);
-
-impl UnplacedChannels {
-    fn contains(&self, channel: &ChannelName) -> bool {
-        self.0.lock().contains(channel)
-    }
-
-    fn insert(&self, channel: &ChannelName) {
-        let mut channels = self.0.lock();
-        if channels.len() < UNPLACED_CHANNELS_MAX {
-            channels.insert(channel.clone());
-        }
-    }
-
-    fn remove(&self, channel: &ChannelName) {
-        self.0.lock().remove(channel);
-    }
-}
 
 /// Why a channel cannot move.
 #[derive(Debug, thiserror::Error)]
@@ -196,8 +168,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Creates a channel that begins at a place. One that exists stays where it is, unless this
-    /// node has refused to create it there.
+    /// Creates a channel that begins at a place. One that exists stays where it is.
     ///
     /// # Errors
     ///
@@ -209,16 +180,11 @@ impl<'a> Replay<'a> {
     ) -> Result<(), SeekError> {
         self.check_disk()?;
         self.topic.unlocked().await;
-        let unplaced = &self.topic.unplaced_channels;
-        if self.topic.channels().contains(&channel) && !unplaced.contains(&channel) {
+        if self.topic.channels().contains(&channel) {
             return Ok(());
         }
-        // A home creates the channel for all nodes, or none has it.
-        if self.topic.home_role() == HomeRole::NoHome {
-            unplaced.insert(&channel);
-        }
+        // The chapters that arrive meanwhile may create the channel, which still needs its place.
         self.await_history().await?;
-        unplaced.remove(&channel);
         let topic = Arc::clone(self.topic);
         let placed = task::blocking(move || topic.replay().place_channel(&channel, to)).await;
         placed.map_err(io::Error::other)?
