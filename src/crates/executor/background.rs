@@ -92,7 +92,11 @@ impl<H: Host> Executor<'_, H> {
             let is_expected = replicator.is_expected(&chapter);
             let is_finished = replicator.is_finished(&chapter);
             drop(replicator);
-            if !is_expected {
+            // A writer that has lost its term before it could deliver must still get the chapter
+            // back. Newer messages would pass it if the wait ended even for a moment.
+            let is_wanted =
+                || !mutant!(ReclaimsOnlyOnStart) && self.request_failback(&chapter, topic);
+            if !is_expected && !is_wanted() {
                 self.host().with_topic(topic, |core, _, _| core.drop_inactive(name));
             } else if is_primary && is_finished {
                 jobs.push(BackgroundJob(Work::Restore(chapter)));
