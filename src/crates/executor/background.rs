@@ -47,7 +47,7 @@ impl<H: Host> Executor<'_, H> {
         }
         for topic in topics {
             if !mutant!(ReclaimsOnlyOnStart) {
-                self.fail_back(topic);
+                self.fail_back_unless_busy(topic);
             }
             let is_concerned =
                 self.home_role(topic.name()) != HomeRole::NoHome || topic.flags().is_replicated();

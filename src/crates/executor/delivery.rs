@@ -201,12 +201,20 @@ impl<H: Host> Executor<'_, H> {
             return;
         }
         self.state().note_expecting(topic);
-        // A topic whose disk hangs must not hold the driver up. The next round looks again.
-        if !self.host().try_lock(topic).is_some_and(|core| core.may_be_ordered()) {
+        if !topic.stored().lock().may_be_ordered() {
             return;
         }
         chapters.retain(|chapter| self.request_failback(chapter, topic));
         self.await_chapters(topic, &chapters);
+    }
+
+    /// The same in a regular round. A topic whose disk hangs must not hold the driver up, and the
+    /// next round looks again.
+    pub(crate) fn fail_back_unless_busy(self, topic: &Arc<H::Topic>) {
+        let has_any = !self.host().replicator().own_chapters_for_failback(topic.name()).is_empty();
+        if has_any && self.host().try_lock(topic).is_some() {
+            self.fail_back(topic);
+        }
     }
 
     /// Asks for the chapters that this node has written, if consumers wait for them here. A

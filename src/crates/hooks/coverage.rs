@@ -156,6 +156,7 @@ pub const SITES: &[&str] = &[
     "wish_late",
     "deletions_forgotten_early",
     "detached_forgotten_early",
+    "topic_busy",
 ];
 
 /// Each point has one bit in a `u128`.

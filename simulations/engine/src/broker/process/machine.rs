@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use grapevine_broker::{Deleted, FileOptions, IdSource, Now, Topic, TopicOwner, Wakes};
 use grapevine_executor::{Executor, ExecutorState, Host, HostedTopic as _};
+use grapevine_hooks::buggify;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Capacity, Chapter, PauseScope, Queue, ReplicaTarget, Replicator};
 use grapevine_storage::{
@@ -264,7 +265,9 @@ impl Host for Machine<'_> {
     }
 
     fn try_lock<'t>(&self, topic: &'t SimulatedTopic) -> Option<LockGuard<'t, Topic<MemoryDisk>>> {
-        Some(topic.lock())
+        // At a real node, another thread may hold the lock for longer than the driver waits.
+        let is_busy = buggify!("topic_busy", self.now.mono.0, u64::from(topic.number()));
+        (!is_busy).then(|| topic.lock())
     }
 
     fn owner<'t>(&'t self, _: &'t SimulatedTopic) -> impl TopicOwner {
