@@ -355,25 +355,19 @@ fn retained_messages_of_a_topic_without_a_durable_channel_expire_while_a_replica
 }
 
 #[test]
-fn no_node_begins_a_replay_until_a_drain_has_moved_the_retained_messages() {
+fn a_replay_can_begin_while_a_drain_waits_for_a_consumer() {
     if is_reference() {
         return;
     }
-    let cluster = retaining(2, &[]);
+    let cluster = retaining(2, &["-msg-timeout=15m"]);
     let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
     staying.create_channel("t", "c");
     let mut consumer = leaving.consumer("t", "c", 1);
-    let (id, ..) = consumer.message();
+    consumer.message();
     leaving.post_ok("/drain", b"");
-    for node in [leaving, staying] {
-        let preview = || node.get("/channel/seek?topic=t&channel=c&to=oldest").json();
-        eventually("it refuses", || preview()["message"] == "RETAINED_MESSAGES_ARE_MOVING");
-    }
-    // A channel that exists needs no replay.
-    staying.post_ok("/channel/create?topic=t&channel=c&from=oldest", b"");
-    consumer.command("RDY 0", None);
-    consumer.command(&format!("FIN {id}"), None);
-    assert_eq!(seek_oldest(staying)["waiting"], ALL.len());
+    wait_for_replica(staying, 3);
+    assert_eq!(seek_oldest(staying)["waiting"], 0);
+    assert_eq!(seek_oldest(leaving)["waiting"], ALL.len());
 }
 
 #[test]

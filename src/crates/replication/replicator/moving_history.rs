@@ -42,7 +42,7 @@ impl Replicator {
         self.leaving_for(topic) == Leaving::Drains
             && self.stays_in_reach(node)
             && (self.unexported_history.contains(topic)
-                || self.chapters_of(topic).any(|(_, replica)| delivers_history(replica)))
+                || self.chapters_of(topic).any(|(_, replica)| is_about_to_move(replica)))
     }
 
     /// Tells a node whether it has yet to get retained messages of a topic, if that is news.
@@ -70,7 +70,7 @@ impl Replicator {
     }
 
     fn topics_with_history(&self) -> BTreeSet<TopicName> {
-        let chapters = self.replicas.iter().filter(|(_, replica)| delivers_history(replica));
+        let chapters = self.replicas.iter().filter(|(_, replica)| is_about_to_move(replica));
         let topics = chapters.map(|(chapter, _)| &chapter.topic);
         topics.chain(&self.unexported_history).cloned().collect()
     }
@@ -86,7 +86,11 @@ impl Replicator {
     }
 }
 
-/// Whether a replay at this node would get messages of a replica.
-fn delivers_history(replica: &Replica) -> bool {
-    replica.is_primary() && replica.is_needed() && replica.state().is_retained()
+/// Whether a drain may hand retained messages over at any moment. It cannot while a consumer holds
+/// a message, and that may last for as long as its job.
+fn is_about_to_move(replica: &Replica) -> bool {
+    replica.is_primary()
+        && replica.is_needed()
+        && replica.state().is_retained()
+        && !replica.handover().awaits_consumers()
 }
