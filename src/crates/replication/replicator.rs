@@ -35,7 +35,7 @@ pub(crate) mod leave;
 #[cfg(test)]
 mod model_tests;
 pub(crate) mod moving_history;
-mod output_queue;
+pub(crate) mod output_queue;
 pub(crate) mod primary;
 pub(crate) mod publish;
 pub(crate) mod receive;
