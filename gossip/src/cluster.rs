@@ -45,7 +45,7 @@ mod sync_schedule;
 mod troubles;
 mod versions;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -245,6 +245,8 @@ pub struct Cluster {
     inheritance: Inheritance,
     envelopes: Envelopes,
     refusals: RefusalLog,
+    /// The processes that were declared down because their port refused connections.
+    crashed: BTreeSet<Identity>,
 
     rng: Xoshiro256PlusPlus,
     outputs: VecDeque<Output>,
@@ -291,6 +293,7 @@ impl Cluster {
             boot,
             envelopes,
             refusals: RefusalLog::default(),
+            crashed: BTreeSet::new(),
 
             rng,
             outputs: VecDeque::new(),

@@ -239,6 +239,16 @@ impl Handle {
         self.shared.cluster.lock().older_nodes().collect()
     }
 
+    /// See [`Cluster::check_member`].
+    pub fn check_member(&self, node: NodeId) {
+        self.change(|cluster, now| cluster.check_member(now.at, node));
+    }
+
+    /// See [`Cluster::crashed_members`].
+    pub fn crashed_members(&self) -> Vec<NodeId> {
+        self.shared.cluster.lock().crashed_members()
+    }
+
     /// Makes all nodes forget a member that is down. Returns `false` if `node` is not down.
     pub fn forget(&self, node: NodeId) -> bool {
         self.change(|cluster, now| cluster.forget(now.at, node))

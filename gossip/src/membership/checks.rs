@@ -30,6 +30,8 @@ pub(super) enum Cause {
     Report,
     /// Another member has failed, and members often fail together.
     Sample,
+    /// The rest of this node has lost its connection to the member.
+    Request,
 }
 
 /// What a check does in one round.
@@ -78,7 +80,7 @@ impl Check {
             Cause::Probe => (SUSPECT_ROUND + 1, suspicion),
             Cause::Broadcast => (0, suspicion.saturating_sub(probe_rtt)),
             Cause::Report => (CALL_ROUND, probe_period + suspicion),
-            Cause::Sample => (0, probe_rtt + probe_period + suspicion),
+            Cause::Sample | Cause::Request => (0, probe_rtt + probe_period + suspicion),
         };
         Self {
             identity: *member.id(),

@@ -198,6 +198,15 @@ impl Membership {
         self.stream_only.take()
     }
 
+    /// Checks a member without waiting for its turn, unless a check is running.
+    pub(crate) fn check_member(&mut self, now: Moment, node: NodeId) {
+        self.effects.advance(now);
+        let identity = self.active.get(&node).filter(|identity| !self.is_checking(identity));
+        if let Some(member) = identity.and_then(|identity| self.active_member(identity)) {
+            self.begin_check(&member, Cause::Request);
+        }
+    }
+
     /// Checks a few more members at once, after one has failed.
     pub(crate) fn sample(&mut self) {
         let now = self.effects.now;

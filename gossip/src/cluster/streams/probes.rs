@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use grapevine_protocol::Moment;
 
 use super::{Conn, Role};
+use crate::NodeId;
 use crate::cluster::Cluster;
 use crate::identity::Identity;
 use crate::message::{Liveness, MemberState};
@@ -22,6 +23,22 @@ pub(in crate::cluster) enum ProbeAttempt {
 }
 
 impl Cluster {
+    /// Checks a member at once, because another connection to it has ended. If its process is gone,
+    /// that is known after a ping and two refused connections.
+    pub fn check_member(&mut self, now: Moment, node: NodeId) {
+        self.membership.check_member(now, node);
+        self.after_input(now);
+    }
+
+    /// The members that are down because their port has refused connections.
+    pub fn crashed_members(&self) -> Vec<NodeId> {
+        if self.crashed.is_empty() {
+            return Vec::new();
+        }
+        let down = self.membership.down().into_iter();
+        down.filter(|identity| self.crashed.contains(identity)).map(|it| it.node).collect()
+    }
+
     /// Calls a member that did not answer a ping. A hello means that it is alive, and a refused
     /// connection that its process is gone.
     pub(in crate::cluster) fn probe_by_stream(
@@ -92,6 +109,9 @@ impl Cluster {
         self.count("members_refused");
         sometimes!("refusal_confirmed");
         self.membership.declare_down(now, identity);
+        self.crashed.insert(identity);
+        let down = self.membership.down();
+        self.crashed.retain(|crashed| down.contains(crashed));
         if !is_reported {
             self.membership.sample();
         }
