@@ -100,11 +100,12 @@ impl LookupView {
         self.row(topic).map(|row| row.channels_for_new_topic()).unwrap_or_default()
     }
 
-    /// Whether producers have a channel, and all of them are of this version.
-    pub fn is_only_at_version(&self, topic: &str, channel: &str, version: &str) -> bool {
+    /// Whether producers have a channel, and the versions of all of them are among these.
+    pub fn is_only_at_versions(&self, topic: &str, channel: &str, versions: &[&str]) -> bool {
         let Some(row) = self.row(topic) else { return false };
         row.channels.get(channel).is_some_and(|ChannelProducers { records, .. }| {
-            !records.is_empty() && records.iter().all(|it| it.producer.version == version)
+            !records.is_empty()
+                && records.iter().all(|it| versions.contains(&it.producer.version.as_str()))
         })
     }
 

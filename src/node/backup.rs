@@ -37,6 +37,8 @@ pub(crate) struct Manifest {
 /// Makes a backup, which replaces the last one. It waits for the disk.
 pub(crate) fn make(registry: &Registry) -> Result<Manifest, BackupError> {
     let backup = registry.data_path().begin_backup()?;
+    // The files are copied one by one, so a fold in between could hide the recent settings.
+    registry.executor().fold_settings();
     registry.hold_compaction(COMPACTION_HOLD);
     // Until the moment is fixed, nothing new may stay in memory: it could be a dead letter,
     // which its channel then forgets.

@@ -47,6 +47,8 @@ pub(crate) struct Replication {
     topics_with_updates: Mutex<Vec<Arc<Topic>>>,
     /// Wakes the driver.
     has_work: Notify,
+    /// Wakes the task that has bookkeeping done.
+    has_bookkeeping: Notify,
     /// Whether there is anything to do: replicas are wanted, or are here, or another node may send
     /// some.
     is_active: AtomicBool,
@@ -82,6 +84,7 @@ impl Replication {
             }),
             topics_with_updates: Mutex::default(),
             has_work: Notify::new(),
+            has_bookkeeping: Notify::new(),
             is_active: AtomicBool::new(is_on),
             outcomes: OutcomeCounters::default(),
             needs_lease: Notify::new(),
@@ -115,6 +118,16 @@ impl Replication {
         self.has_work.notified().await;
     }
 
+    /// Notes that the executor has queued bookkeeping.
+    pub(crate) fn want_bookkeeping(&self) {
+        self.has_bookkeeping.notify_one();
+    }
+
+    /// Returns when it may have queued some.
+    pub(crate) async fn bookkeeping_wanted(&self) {
+        self.has_bookkeeping.notified().await;
+    }
+
     /// Starts the renewals of the lease.
     pub(crate) fn need_lease(&self) {
         self.needs_lease.notify_one();
@@ -123,6 +136,11 @@ impl Replication {
     /// Returns once a policy needs the lease.
     pub(crate) async fn lease_needed(&self) {
         self.needs_lease.notified().await;
+    }
+
+    /// `-forget-after`.
+    pub(crate) const fn forget_after(&self) -> Duration {
+        self.options.config.forget_after
     }
 
     /// The publishes of all topics, by how well they were replicated.

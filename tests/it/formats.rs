@@ -4,6 +4,7 @@
 //! - `changes`: builds that write changes beside a large checkpoint, ended by `kill -9`.
 //! - `side-log`: 0f9d746, ended by `kill -9`, with a message that was moved.
 //! - `copies`: a pair of 0f9d746 with `-replicas=2`, ended by `kill -9`.
+//! - `settings`: the cluster's settings of be36da0, with a factor that has outlived its topic.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -170,8 +171,26 @@ fn a_later_format_is_refused_by_its_number() {
         return;
     }
     let node = prepare("side-log", &[]);
-    std::fs::write(node.data_path().join("format"), "4\n").expect("a file");
+    std::fs::write(node.data_path().join("format"), "5\n").expect("a file");
     let outcome = run_to_exit(node.command());
-    assert!(outcome.stderr.contains("the data path has format 4"), "{}", outcome.stderr);
+    assert!(outcome.stderr.contains("the data path has format 5"), "{}", outcome.stderr);
     assert!(outcome.code == Some(1) && !node.data_path().join("topics/t.topic/journal").exists());
+}
+
+#[test]
+fn the_settings_of_be36da0_stay_in_force_and_what_has_ended_is_dropped() {
+    if is_reference() {
+        return;
+    }
+    let mut node = prepare("settings", &["-forget-after=1s"]);
+    node.launch();
+    let path = node.data_path();
+    let read = |name| std::fs::read_to_string(path.join(name)).expect("the file");
+    eventually("the deleted topic is forgotten", || {
+        !(read("cluster-changes") + &read("replicas-of-topics")).contains("gone")
+    });
+    node.restart();
+    node.create_channel("kept", "c");
+    assert_eq!(node.channel_stats("kept", "c")["paused"], true);
+    assert!(read("replicas-of-topics").starts_with("kept ") && read("format") == "2\n");
 }

@@ -43,11 +43,12 @@ pub(crate) mod replication;
 pub(crate) mod requests;
 pub(crate) mod store;
 pub(crate) mod streams;
+pub(crate) mod syncs;
 
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -142,6 +143,11 @@ pub(crate) struct Host {
     pub(crate) io_batch: Vec<Vec<grapevine_replication::Output>>,
     /// Such work that hangs. Only the outputs of its topic wait behind it.
     pub(crate) hanging_jobs: Vec<Vec<grapevine_replication::Output>>,
+    /// Batches of saves that other topics pass, oldest first.
+    pub(crate) passed_saves: VecDeque<Vec<Vec<grapevine_replication::Output>>>,
+    /// Whether an event will do the bookkeeping that waits.
+    pub(crate) is_bookkeeping_due: bool,
+    pub(crate) syncs: syncs::SyncLedger,
     /// The finished messages in answers that wait behind other outputs.
     pub(crate) answers: BTreeMap<Chapter, streams::FinishedRanges>,
     /// Answers that have come while outputs waited. They reach the topics behind those outputs.
@@ -187,6 +193,8 @@ pub(crate) struct Brokers {
     pub(crate) rng: Domain,
     /// Changes of names that the nodes still have to gossip: node, topic, channel.
     pub(crate) name_changes: Vec<(usize, u32, Option<u32>, NameChange)>,
+    /// The members that gossip still has to check: the node that asks for it, and the member.
+    pub(crate) member_checks: Vec<(usize, NodeId)>,
     /// Whether nothing has happened so far but what operators have planned.
     pub(crate) is_planned: bool,
     /// Whether anything has happened so far after which a home may go on without a node.
@@ -238,6 +246,7 @@ impl Brokers {
             counters: Counters::default(),
             rng,
             name_changes: Vec::new(),
+            member_checks: Vec::new(),
             is_planned: !broker.procedures,
             may_be_out_of_reach: broker.procedures
                 || plan.link.loss > 0.0
@@ -315,6 +324,7 @@ impl Brokers {
                     config: Config {
                         replication_timeout: deployment.replication_timeout,
                         min_replicas: min,
+                        is_fsync: settings.durability == Durability::Fsync,
                         ..config
                     },
                 }
@@ -348,6 +358,7 @@ impl Brokers {
                 config: Config {
                     takeover_after: self.plan.takeover_after,
                     repair_after: self.plan.repair_after,
+                    is_fsync: self.is_fsync(),
                     min_replicas: u8::try_from(self.plan.min_replicas).unwrap_or(u8::MAX),
                     ..Config::default()
                 },

@@ -300,6 +300,9 @@ pub struct BrokerPlan {
     /// Time that the disk takes for each batch of work on replicas.
     #[serde(default, skip_serializing_if = "Duration::is_zero")]
     pub disk_delay: Duration,
+    /// Time that each sync in that work takes, in addition.
+    #[serde(default, skip_serializing_if = "Duration::is_zero")]
+    pub sync_time: Duration,
     /// `--repair-after`.
     #[serde(default = "first_repair_after", skip_serializing_if = "is_first_repair_after")]
     pub repair_after: Duration,

@@ -333,6 +333,8 @@ pub enum SetName {
     Homes,
     /// Bugs around nodes that cannot work, for the scenario sick
     Sick,
+    /// Bugs that make publishers wait for syncs, for the scenario ordinary-day
+    Disks,
     /// All bugs that need no brokers
     All,
 }

@@ -77,6 +77,7 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
             SetName::Settings => &[Set::Settings],
             SetName::Homes => &[Set::Homes],
             SetName::Sick => &[Set::Sick],
+            SetName::Disks => &[Set::Disks],
             SetName::All => &[Set::First, Set::Second, Set::Rules, Set::Canary],
         };
         return Ok(sets.iter().flat_map(|&set| Mutant::on(set)).collect());

@@ -47,6 +47,7 @@ builtins! {
     "homes"
     "settings"
     "sick"
+    "ordinary-day"
 }
 
 /// All built-in scenarios, in display order.

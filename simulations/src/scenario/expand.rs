@@ -339,6 +339,7 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         takeover_after: table.or("takeover_after", takeover_after),
         drain_on_stop: table.or("drain_on_stop", seconds(0)),
         disk_delay: table.or("disk_delay", seconds(0)),
+        sync_time: table.or("sync_time", seconds(0)),
         repair_after: table.or("repair_after", repair_after),
         zones: table.count("zones", 0),
         operations: table.or("operations", 0.0),

@@ -155,23 +155,32 @@ impl<D: Disk> ReplicaLog<D> {
     }
 
     /// Removes the files that contain only records before `seq`. If there are any, it calls
-    /// `before` first.
+    /// `before` first. A small last file goes only with `includes_last`. Records may be written
+    /// meanwhile.
     ///
     /// # Errors
     ///
     /// `before` fails, or a file cannot be removed.
-    pub fn free(&self, seq: u64, before: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        self.with_log(|log| {
-            let names = log.release_before(seq);
-            if names.is_empty() {
-                return Ok(());
+    pub fn free(
+        &self,
+        seq: u64,
+        includes_last: bool,
+        before: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let (disk, names) = self.with_log(|log| {
+            if includes_last && seq >= log.end().seq {
+                log.give_up_last();
             }
-            before()?;
-            for name in &names {
-                log.disk().remove(name)?;
-            }
-            Ok(())
-        })
+            Ok((log.disk().clone(), log.release_before(seq)))
+        })?;
+        if names.is_empty() {
+            return Ok(());
+        }
+        before()?;
+        for name in &names {
+            disk.remove(name)?;
+        }
+        Ok(())
     }
 }
 

@@ -262,8 +262,8 @@ pub struct Options {
     /// how long a publish waits for a replica to acknowledge
     #[arg(long, value_name = "duration", default_value = "1s", value_parser = duration)]
     pub replication_timeout: Duration,
-    /// failover delay: how long a node may be down before a replica delivers its messages; set it
-    /// longer than a restart takes
+    /// failover delay: how long a node may be silent before a replica delivers its messages; a
+    /// crashed process is not waited for
     #[arg(long, value_name = "duration", default_value = "10s", value_parser = duration)]
     pub takeover_after: Duration,
     /// how long a node may be down before its replicas are rebuilt on other nodes; set it longer

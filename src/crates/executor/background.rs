@@ -108,8 +108,9 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Runs a background job.
-    pub fn run_background_job(self, BackgroundJob(work): BackgroundJob) {
-        match work {
+    pub fn run_background_job(self, job: BackgroundJob) {
+        self.finish_bookkeeping(job.chapter());
+        match job.0 {
             Work::Restore(chapter) => self.restore_finished(&chapter),
             Work::Remove(chapter) => self.remove(&chapter),
             Work::Replicate(chapter) => {

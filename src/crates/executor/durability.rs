@@ -239,6 +239,17 @@ impl<W: Waiters> Durability<W> {
             || self.repeats.as_deref().is_some_and(is_in_chapter)
     }
 
+    /// The sync that a step is going to ask for, so that the caller can begin it early.
+    pub fn coming_sync(&self, host: &impl DurabilityHost) -> Option<(LogId, Position)> {
+        let is_coming = matches!(self.phase, Phase::Appended) && host.is_fsync();
+        is_coming.then_some((self.log_id, self.end))
+    }
+
+    /// Whether the batch still waits for the originals of repeats.
+    pub const fn awaits_originals(&self) -> bool {
+        self.repeats.is_some()
+    }
+
     /// Decides what to do now.
     pub fn step(&mut self, host: &impl DurabilityHost<Waiters = W>) -> DurabilityStep<W> {
         if let Some(repeats) = &mut self.repeats {

@@ -17,6 +17,7 @@
 //! | `executor`, `state`, `places` | [`Executor`], and what it remembers |
 //! | `load` | opening the chapters at a start |
 //! | `outputs` | reading, writing, saving and removing replicas |
+//! | `bookkeeping` | the saves and removals that are done in the background |
 //! | `delivery`, `topics` | attaching chapters to their topics, and detaching them |
 //! | `background` | regular work that no output asks for |
 //! | `publish` | publishing into chapters |
@@ -33,6 +34,7 @@
 
 mod acknowledged;
 mod background;
+mod bookkeeping;
 mod dedup_ids;
 mod delivery;
 mod disk_watch;

@@ -27,14 +27,22 @@ impl<H: Host> Executor<'_, H> {
 
     /// Carries out an output. Those for streams are left to the host.
     pub fn carry_out(self, output: Output) {
+        if let Some(chapter) = output.chapter().filter(|_| output.follows_bookkeeping()) {
+            self.finish_bookkeeping(chapter);
+        }
+        self.dispatch(output);
+    }
+
+    pub(crate) fn dispatch(self, output: Output) {
         match output {
+            Output::Bookkeeping(work) => self.queue_bookkeeping(*work),
             Output::Send { .. } | Output::Close { .. } | Output::HangUp(_) => {}
             Output::Read { chapter, to, from } => self.read(&chapter, to, from),
             Output::Save { chapter, state, version, is_durable } => {
                 self.save(&chapter, &state, version, is_durable);
             }
             Output::Write { .. } => self.write_all(&[output]),
-            Output::Free { chapter, below } => self.free(&chapter, below),
+            Output::Free { chapter, below, is_final } => self.free(&chapter, below, is_final),
             Output::Fetch { chapter, to, range } => self.fetch(&chapter, to, range),
             Output::Repair { chapter, span, bytes } => self.repair(&chapter, span, &bytes),
             Output::Skip { chapter, span, needed } => self.skip(&chapter, span, needed),
@@ -111,21 +119,25 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Syncs the replicas that belong to no topic here. Topics sync their own chapters.
-    pub fn sync_replicas(self) {
-        for chapter in self.places().take_unsynced() {
-            let Some(Place::Replica(replica)) = self.places().get(&chapter) else { continue };
-            if !replica.must_sync() {
-                continue;
-            }
-            match replica.sync() {
-                Ok(()) => self.host().report_write(&chapter.topic, None),
-                // The replica was removed during its sync.
-                Err(_) if self.places().get(&chapter).is_none() => {}
-                Err(error) => {
-                    self.host().report_write(&chapter.topic, Some(&error));
-                    self.places().note_unsynced(&chapter);
-                }
+    /// Takes the replicas that belong to no topic here, and that may need a sync. Topics sync their
+    /// own chapters.
+    pub fn take_unsynced_replicas(self) -> Vec<Chapter> {
+        self.places().take_unsynced().into_iter().collect()
+    }
+
+    /// Syncs one of those.
+    pub fn sync_replica(self, chapter: &Chapter) {
+        let Some(Place::Replica(replica)) = self.places().get(chapter) else { return };
+        if !replica.must_sync() {
+            return;
+        }
+        match replica.sync() {
+            Ok(()) => self.host().report_write(&chapter.topic, None),
+            // The replica was removed during its sync.
+            Err(_) if self.places().get(chapter).is_none() => {}
+            Err(error) => {
+                self.host().report_write(&chapter.topic, Some(&error));
+                self.places().note_unsynced(chapter);
             }
         }
     }
@@ -221,17 +233,23 @@ impl<H: Host> Executor<'_, H> {
         self.answer(Input::Saved { chapter, version, is_saved: saved.is_ok() });
     }
 
-    fn free(self, chapter: &Chapter, below: u64) {
-        let freed = self.place(chapter).and_then(|place| match place {
-            Place::Replica(replica) => replica.free(below, || {
-                self.host().chapter_disk(chapter)?.sync_replaced(&[CHAPTER_STATE_FILE])
-            }),
+    fn free(self, chapter: &Chapter, below: u64, is_final: bool) {
+        // A chapter without a place has no records. Opening its log could race with a write.
+        let Some(place) = self.places().get(chapter) else { return };
+        let sync_state = || match is_final {
+            true => Ok(()),
+            false => self.host().chapter_disk(chapter)?.sync_replaced(&[CHAPTER_STATE_FILE]),
+        };
+        let freed = match place {
+            Place::Replica(replica) => {
+                replica.free(below, is_final || self.host().is_disk_full(), sync_state)
+            }
             Place::Topic(topic) | Place::Forgotten(topic) => {
                 topic.stored().lock().free_chapter(chapter.name(), below);
                 topic.stored().touch();
                 Ok(())
             }
-        });
+        };
         if let Err(error) = freed {
             warn!(%chapter, %error, "cannot free the disk space of finished messages in a replica");
         }

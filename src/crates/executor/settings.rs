@@ -12,8 +12,8 @@ mod drops;
 mod files;
 mod pauses;
 mod replicas;
+mod table_files;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,13 +21,15 @@ use std::time::Duration;
 use grapevine_hooks::mutant;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{
-    Aspect, Entry, PolicyText, Queue, SETTINGS_MAX, Section, Subject, Value,
+    Aspect, Comparison, Entry, PolicyText, Queue, RemoteSettings, SETTINGS_MAX, Section, Subject,
+    Value,
 };
 use grapevine_storage::Lock;
 use parking_lot::Mutex;
 
 use self::cutoff::Cutoff;
 use self::dropped::DroppedRecords;
+use self::table_files::Unsaved;
 use crate::{Executor, Host, HostedTopic as _};
 
 /// A node that learns of an emptying or a deletion within this time drops all that it has. A later
@@ -83,8 +85,8 @@ impl fmt::Display for Refusal {
 pub(crate) struct SettingsState {
     /// Held while entries are applied and saved, so that an older one never comes last.
     changing: Lock<()>,
-    /// The sections whose files lack a change.
-    unsaved: Mutex<BTreeSet<Section>>,
+    /// What the files lack. No lock is taken under this.
+    unsaved: Mutex<Unsaved>,
     /// When this node first had the settings of another one, in Unix milliseconds. Earlier requests
     /// were not about its queues, which may have been imported, or restored from a backup.
     member_since: Mutex<Option<u64>>,
@@ -143,11 +145,12 @@ impl<H: Host> Executor<'_, H> {
         if self.state().is_stopping() {
             return Err(Refusal::Stopping);
         }
-        if !self.host().replicator().settings().has_room_for(subject) {
-            return Err(Refusal::TableIsFull);
-        }
+        // This comes first, because it may make room.
         if let Subject::Queue(queue, Aspect::Deletion) = subject {
             self.record_releases(queue);
+        }
+        if !self.host().replicator().settings().has_room_for(subject) {
+            return Err(Refusal::TableIsFull);
         }
         let entry = self.record(subject, value);
         self.follow(subject, Cutoff::of(&entry).map(Cutoff::everything));
@@ -155,7 +158,8 @@ impl<H: Host> Executor<'_, H> {
         Ok(())
     }
 
-    /// Ends the cluster's pauses and creations of a queue whose name is gone, and of its channels.
+    /// Ends the cluster's pauses and creations of a queue whose name is gone and of its channels,
+    /// and the replication factor of a topic.
     pub fn release(self, queue: &Queue) {
         self.record_releases(queue);
         self.save_cluster_settings();
@@ -163,30 +167,57 @@ impl<H: Host> Executor<'_, H> {
 
     fn record_releases(self, queue: &Queue) {
         let releases = self.host().replicator().settings().releases(queue);
+        self.insert_releases(releases);
+    }
+
+    fn insert_releases(self, releases: Vec<(Subject, Entry)>) {
         for (subject, entry) in releases {
-            self.insert(&subject, &entry);
+            if self.insert(&subject, &entry)
+                && let Subject::Queue(queue, Aspect::Factor) = &subject
+            {
+                // The topic may outlive its name at this node.
+                self.host().factor_changed(queue.topic());
+            }
         }
     }
 
-    /// All sections of the table, for another node. It waits for entries that are being applied, so
-    /// a node whose table is equal knows that this one follows it.
+    /// Ends the replication factors of topics that are deleted. Returns the horizon that would drop
+    /// the entries which are older than `age`, if there are any.
+    pub fn review_settings(self, age: Duration) -> Option<u64> {
+        let orphaned = self.host().replicator().settings().ends_of_orphaned_factors();
+        self.insert_releases(orphaned);
+        let time =
+            self.wall_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+        self.host().replicator().settings().horizon_for(time)
+    }
+
+    /// This node's message for a step of a comparison. It waits for entries that are being applied,
+    /// so a node whose table is equal knows that this one follows it.
+    pub fn settings_message(self, comparison: &Comparison) -> Vec<u8> {
+        let _changing = self.state().settings().changing.lock();
+        comparison.message(self.host().replicator().settings())
+    }
+
+    /// All sections of the table, for a node of version 0.3.0. This waits in the same way.
     pub fn encode_settings(self) -> [Vec<u8>; Section::ALL.len()] {
         let _changing = self.state().settings().changing.lock();
         let replicator = self.host().replicator();
         Section::ALL.map(|section| section.encode(replicator.settings()))
     }
 
-    /// Takes the entries of another node that are newer, applies them and saves them. The caller
-    /// has checked the text of policies. Returns whether there were any.
+    /// Takes the entries of another node that are newer, applies them and saves them. Then it takes
+    /// that node's horizon. The caller has checked the text of policies. Returns whether there were
+    /// any such entries.
     ///
     /// # Errors
     ///
     /// [`Refusal::Stopping`]. The node learns of the entries after its next start.
-    pub fn merge_settings(self, entries: Vec<(Subject, Entry)>) -> Result<bool, Refusal> {
+    pub fn merge_settings(self, theirs: RemoteSettings) -> Result<bool, Refusal> {
         let _changing = self.state().settings().changing.lock();
         if self.state().is_stopping() {
             return Err(Refusal::Stopping);
         }
+        let entries = self.host().replicator().settings().without_dropped(theirs.entries);
         // All are in the table first, because a deletion depends on what has followed it.
         let mut learned = Vec::new();
         for (subject, entry) in entries {
@@ -205,6 +236,10 @@ impl<H: Host> Executor<'_, H> {
             let cutoff = Cutoff::of(entry).map(|cutoff| cutoff.learned_at(self.wall_ms()));
             mutant!(IgnoresMissedDrops && cutoff.is_some_and(|it| !it.covers_all()), continue);
             self.follow(subject, cutoff);
+        }
+        if self.host().replicator().raise_horizon(theirs.horizon) {
+            self.state().settings().unsaved.lock().note_horizon();
+            self.host().settings_changed();
         }
         self.write_settings();
         Ok(!learned.is_empty())
@@ -307,7 +342,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     fn note_unsaved(self, subject: &Subject) {
-        self.state().settings().unsaved.lock().insert(Section::of(subject));
+        self.state().settings().unsaved.lock().note_change(subject);
         self.host().wake_driver();
         self.host().settings_changed();
     }

@@ -10,6 +10,7 @@ use grapevine_protocol::{Moment, TopicName};
 use grapevine_replication::{Chapter, Config};
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::bookkeeping::Bookkeeping;
 use crate::delivery::Deleted;
 use crate::export_schedule::ExportSchedule;
 use crate::home::AppliedHomes;
@@ -26,6 +27,7 @@ pub struct ExecutorState<T: HostedTopic> {
     me: NodeId,
     config: Config,
     places: Places<T>,
+    bookkeeping: Bookkeeping,
     /// Chapters that are not delivered, because their topic was deleted after their last message.
     deleted: Mutex<BTreeMap<Chapter, Deleted>>,
     /// Topics that wait for chapters which they do not deliver yet.
@@ -47,6 +49,7 @@ impl<T: HostedTopic> ExecutorState<T> {
             me,
             config,
             places: Places::default(),
+            bookkeeping: Bookkeeping::default(),
             deleted: Mutex::default(),
             expecting: Mutex::default(),
             settings: SettingsState::default(),
@@ -68,6 +71,10 @@ impl<T: HostedTopic> ExecutorState<T> {
 
     pub(crate) const fn places(&self) -> &Places<T> {
         &self.places
+    }
+
+    pub(crate) const fn bookkeeping(&self) -> &Bookkeeping {
+        &self.bookkeeping
     }
 
     pub(crate) const fn deleted(&self) -> &Mutex<BTreeMap<Chapter, Deleted>> {

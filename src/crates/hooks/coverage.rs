@@ -108,6 +108,7 @@ pub const POINTS: &[&str] = &[
     "leave_told",
     // Replication: failovers, handovers and repairs.
     "failover_without_all_answers",
+    "failover_after_crash",
     "failover_in_crash_loop",
     "primary_deposed",
     "chapter_handed_over",

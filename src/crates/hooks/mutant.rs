@@ -72,6 +72,8 @@ pub enum Set {
     Homes,
     /// Bugs around nodes that cannot work, found by the scenario `sick`.
     Sick,
+    /// Bugs that make publishers wait for syncs, found by the scenario `ordinary-day`.
+    Disks,
     /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,
     /// Every run must find this bug, or the search itself is broken.
@@ -358,6 +360,13 @@ mutants! {
         "a home that drains takes messages away from consumers that are still in time",
     S05 StreamWaitsForBlockedTopic Sick
         "a write that hangs at a replica stops the records of all topics",
+
+    D01 KeepsBooksInLine Disks
+        "records and acknowledgements wait behind the saves of progress",
+    D02 TakesCaughtUpForEnded Disks
+        "a replica syncs its final state whenever its consumers have caught up",
+    D03 BeginsChapterWithSyncs Disks
+        "the first publish of a chapter waits for the syncs of its state",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

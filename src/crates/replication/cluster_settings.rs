@@ -9,9 +9,15 @@
 //! after those of all entries that its node knows for the topic, whatever the clocks say. An
 //! amendment, such as the release of a pause, keeps time and node and has a greater value. So it
 //! wins against the request that it amends, and against no later one.
+//!
+//! Nodes send each other only what differs (`comparison`), and drop old entries together
+//! (`horizon`).
 
+mod comparison;
+mod digest;
 mod encoding;
 mod entry;
+mod horizon;
 mod queue;
 #[cfg(test)]
 mod tests;
@@ -21,7 +27,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 
-pub use self::encoding::{SECTION_BYTES_MAX, Section};
+pub use self::comparison::{
+    COMPARISON_BYTES_MAX, Compared, Comparison, ComparisonError, RemoteSettings,
+};
+use self::digest::Digest;
+pub use self::encoding::{SECTION_BYTES_MAX, Section, decode_changes, encode_changes};
 pub(crate) use self::encoding::{encode_node_request, node_request_of};
 pub use self::entry::{Aspect, Entry, PolicyText, Subject, Value};
 pub use self::queue::Queue;
@@ -51,6 +61,8 @@ pub struct ClusterSettings {
     entries: BTreeMap<Subject, Entry>,
     /// The same entries, in the order in which they are forgotten.
     by_rank: BTreeSet<Rank>,
+    digest: Digest,
+    horizon: u64,
 }
 
 /// Whether an entry is in force, its time, and its subject.
@@ -63,7 +75,12 @@ fn rank(subject: &Subject, entry: &Entry) -> Rank {
 impl ClusterSettings {
     /// Whether nothing was ever requested.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.is_empty() && self.horizon == 0
+    }
+
+    /// Number of entries.
+    pub fn len(&self) -> usize {
+        self.entries.len()
     }
 
     /// The latest entry for a subject.
@@ -94,7 +111,8 @@ impl ClusterSettings {
                 (self.within(&queue.whole_topic()).map(|(_, _, entry)| entry.at()).max(), node)
             }
         };
-        Entry::new(now.max(latest.map_or(1, |at| at.saturating_add(1))), node, value)
+        let after_latest = latest.map_or(1, |at| at.saturating_add(1));
+        Entry::new(now.max(after_latest).max(self.horizon), node, value)
     }
 
     /// Whether an entry for a subject would displace none that is in force.
@@ -104,24 +122,31 @@ impl ClusterSettings {
             || self.by_rank.first().is_some_and(|(is_in_force, _, _)| !is_in_force)
     }
 
-    /// Takes an entry. Returns `false` if a greater one is known, or if the table is full and the
-    /// entry is the first to be forgotten. All nodes forget the same entries, so their tables
-    /// become equal even then.
+    /// Takes an entry. Returns `false` if a greater one is known, if it is behind the horizon, or
+    /// if the table is full and the entry is the first to be forgotten. All nodes forget the same
+    /// entries, so their tables become equal even then.
     pub(crate) fn merge(&mut self, subject: &Subject, entry: &Entry) -> bool {
-        match self.get(subject) {
-            Some(known) if known >= entry => return false,
-            Some(known) => drop(self.by_rank.remove(&rank(subject, known))),
-            None => {}
+        if self.get(subject) >= Some(entry) || self.is_behind_horizon(subject, entry) {
+            return false;
         }
+        self.remove(subject);
         self.by_rank.insert(rank(subject, entry));
+        self.digest.insert(subject, entry);
         self.entries.insert(subject.clone(), entry.clone());
         if self.entries.len() > SETTINGS_MAX
-            && let Some((_, _, forgotten)) = self.by_rank.pop_first()
+            && let Some((_, _, forgotten)) = self.by_rank.first().cloned()
         {
-            self.entries.remove(&forgotten);
+            self.remove(&forgotten);
         }
         debug_assert_eq!(self.entries.len(), self.by_rank.len(), "each entry has one rank");
         self.entries.contains_key(subject)
+    }
+
+    fn remove(&mut self, subject: &Subject) {
+        if let Some(entry) = self.entries.remove(subject) {
+            self.by_rank.remove(&rank(subject, &entry));
+            self.digest.remove(subject, &entry);
+        }
     }
 
     /// Decides whether a queue is paused. Returns `None` if no request says so, and the queue keeps
@@ -171,8 +196,8 @@ impl ClusterSettings {
         at(queue).max(at(&queue.whole_topic()))
     }
 
-    /// The amendments that end the cluster's pauses and creations of a queue whose name is gone,
-    /// and of its channels.
+    /// The entries that end the cluster's pauses and creations of a queue whose name is gone, and
+    /// of its channels. The replication factor of a topic ends too.
     pub fn releases(&self, queue: &Queue) -> Vec<(Subject, Entry)> {
         let active = self.within(queue).filter(|(_, aspect, entry)| {
             matches!(
@@ -180,9 +205,31 @@ impl ClusterSettings {
                 (Aspect::Pause, Value::Paused) | (Aspect::Creation, Value::Created)
             )
         });
-        active
-            .map(|(of, aspect, entry)| (of.subject(aspect), entry.amended(Value::Released)))
-            .collect()
+        let amendments =
+            active.map(|(of, aspect, entry)| (of.subject(aspect), entry.amended(Value::Released)));
+        amendments.chain(self.end_of_factor(queue)).collect()
+    }
+
+    /// The entry that ends the factor of a topic, if it has one. As an amendment does, it loses
+    /// against a later request.
+    fn end_of_factor(&self, queue: &Queue) -> Option<(Subject, Entry)> {
+        let subject = queue.subject(Aspect::Factor);
+        let set = self.get(&subject).filter(|entry| *entry.value() != Value::Factor(0))?;
+        // 0 is the lowest value, so the entry needs a later time.
+        let at = set.at().saturating_add(1).max(self.horizon);
+        Some((subject, Entry::new(at, set.node(), Value::Factor(0))))
+    }
+
+    /// The same for the factors that have outlived the deletion of their topic, as they do at a
+    /// node of version 0.3.0, or if they were set in a network partition.
+    pub fn ends_of_orphaned_factors(&self) -> Vec<(Subject, Entry)> {
+        let factors = self.iter().filter_map(|(subject, entry)| match subject {
+            Subject::Queue(queue, Aspect::Factor) => Some((queue, entry)),
+            Subject::Queue(..) | Subject::Policies => None,
+        });
+        let orphaned = factors
+            .filter(|(queue, entry)| entry.at() < self.deleted_at(queue) && self.is_deleted(queue));
+        orphaned.filter_map(|(queue, _)| self.end_of_factor(queue)).collect()
     }
 
     /// When a topic was last emptied or deleted in the cluster, in Unix milliseconds by the clock

@@ -42,6 +42,10 @@ pub struct Config {
     pub scrub_rate: u64,
     /// `-scrub-interval`: shortest time between the starts of two passes of the scrub.
     pub scrub_interval: Duration,
+    /// Whether the durability is `fsync`, so that a publish waits for the syncs of its chapter.
+    pub is_fsync: bool,
+    /// `-sync-timeout`: the progress of a chapter is saved once in this time.
+    pub sync_timeout: Duration,
 }
 
 impl Default for Config {
@@ -58,6 +62,8 @@ impl Default for Config {
             silence_max: Duration::from_secs(3),
             scrub_rate: 4 * 1024 * 1024,
             scrub_interval: Duration::from_secs(10),
+            is_fsync: false,
+            sync_timeout: Duration::from_secs(2),
         }
     }
 }
@@ -103,6 +109,8 @@ pub enum Input<'a> {
     },
     /// The stream to a node has ended.
     StreamLost(NodeId),
+    /// Gossip reports a node as down because its port refuses connections, so its process is gone.
+    Crashed(NodeId),
     /// A frame has arrived.
     Frame {
         /// The sender.
@@ -229,7 +237,7 @@ pub enum Input<'a> {
     Saved {
         /// The chapter.
         chapter: &'a Chapter,
-        /// The version that is on the disk.
+        /// The version of that save.
         version: u64,
         /// Whether it is there. If not, the disk is full or fails.
         is_saved: bool,
@@ -353,9 +361,9 @@ pub enum Output {
         chapter: Chapter,
         /// The bytes of the file.
         state: Vec<u8>,
-        /// The version of the state.
+        /// Names this save in the answer. A later save has a greater version.
         version: u64,
-        /// Whether the file must be durable before any later output is carried out.
+        /// Whether the file and its folder must be durable before the answer.
         is_durable: bool,
     },
     /// Append records from another node to a replica. Records that are missing before the first one
@@ -428,7 +436,14 @@ pub enum Output {
         chapter: Chapter,
         /// The first record to keep.
         below: u64,
+        /// Whether that state is synced already, and no more records are expected. Only then does
+        /// a small last file go too, because the next record would need a new one.
+        is_final: bool,
     },
+    /// Carry out this [`Save`](Self::Save), [`Free`](Self::Free), [`Remove`](Self::Remove) or
+    /// [`Forget`](Self::Forget) in the background. Later outputs go on meanwhile, except for those
+    /// of the same chapter that [follow bookkeeping](Self::follows_bookkeeping).
+    Bookkeeping(Box<Self>),
     /// Run this job for the records that were set aside. Answer with [`Input::Salvaged`].
     Salvage(SalvageJob),
     /// Remove a replica with all its files.
@@ -527,4 +542,35 @@ pub enum Output {
         /// Number of nodes that have the records before it.
         replicas: usize,
     },
+}
+
+impl Output {
+    /// Whether the earlier [bookkeeping](Self::Bookkeeping) of its chapter must be done first. That
+    /// holds for all outputs except those on the path of a message.
+    pub const fn follows_bookkeeping(&self) -> bool {
+        !matches!(
+            self,
+            Self::Read { .. }
+                | Self::Write { .. }
+                | Self::Acknowledge { .. }
+                | Self::Updated { .. }
+                | Self::End(_)
+                | Self::Verify(_)
+                | Self::Bookkeeping(_)
+        )
+    }
+
+    /// The work itself, whether or not it is done in the background.
+    pub fn work(&self) -> &Self {
+        match self {
+            Self::Bookkeeping(work) => work,
+            other => other,
+        }
+    }
+
+    /// The same, for a test that does all work at once.
+    #[cfg(test)]
+    pub(crate) fn into_work(self) -> Self {
+        self.work().clone()
+    }
 }

@@ -38,6 +38,7 @@
 //! | `stream` | the state of the stream to one node |
 //! | `publish` | beginning chapters, and acknowledging publishes |
 //! | `ending` | when the state of other nodes ends a chapter |
+//! | `saves` | when states are saved, and what is done in the background |
 //! | `receive`, `send` | handling and sending frames |
 //! | `replicate` | sending records to other nodes |
 //! | `attempts` | sending the attempts and delays of unfinished messages |
@@ -46,7 +47,7 @@
 //! | `handover` | making another node the primary, once consumers have answered |
 //! | `home` | the one node that stores and delivers a topic with `in_order` or `once` |
 //! | `expected` | which absent nodes are expected back |
-//! | `crash_loops` | which nodes crash again and again |
+//! | `crashes` | which nodes have crashed, and which do so again and again |
 //! | `hanging` | which nodes count as down because their disk hangs |
 //! | `leave` | what a node that leaves must still hand over |
 //! | `export` | the chapters that a draining node makes of its unreplicated messages |
@@ -111,8 +112,9 @@ pub use self::replicator::report::{
 pub use capacity::{Capacity, Space};
 pub use chapter::{Chapter, ChapterState, Term};
 pub use cluster_settings::{
-    Aspect, ClusterSettings, Entry, PauseScope, PolicyText, Queue, REPLICAS_MAX, SECTION_BYTES_MAX,
-    SETTINGS_MAX, Section, Subject, Value,
+    Aspect, COMPARISON_BYTES_MAX, ClusterSettings, Compared, Comparison, ComparisonError, Entry,
+    PauseScope, PolicyText, Queue, REPLICAS_MAX, RemoteSettings, SECTION_BYTES_MAX, SETTINGS_MAX,
+    Section, Subject, Value, decode_changes, encode_changes,
 };
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use forward::{Arrival, FORWARD_WAIT_MAX, Forward, ForwardAnswer, ForwardStep, Peers};

@@ -1,5 +1,5 @@
-//! The state machine of replication. This file has its fields, dispatches its inputs, saves the
-//! states of chapters, and runs a round over the active replicas once a second.
+//! The state machine of replication. This file has its fields, dispatches its inputs, and runs a
+//! round over the active replicas once a second.
 //!
 //! The submodules add the rest; the table in the package's documentation lists them.
 
@@ -13,7 +13,7 @@ mod capacities;
 mod case_tests;
 pub(crate) mod cluster_size;
 pub(crate) mod colocate;
-pub(crate) mod crash_loops;
+pub(crate) mod crashes;
 pub(crate) mod damage;
 #[cfg(test)]
 mod disk_tests;
@@ -51,11 +51,12 @@ mod retained;
 mod retained_tests;
 #[cfg(test)]
 mod safety_tests;
+mod saves;
 pub(crate) mod send;
 pub(crate) mod settings;
 pub(crate) mod stream;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
@@ -65,12 +66,11 @@ use grapevine_storage::{BACKLOG, Position, Ranges};
 
 use self::blocked::Unwritten;
 use self::bundles::Bundles;
-use self::crash_loops::CrashLoops;
+use self::crashes::Crashes;
 use self::diverge::Diverged;
 use self::hanging::Hanging;
 use self::home::Homes;
 use self::idle::ActiveSet;
-use self::io_batch::IO_BATCH_JOBS_MAX;
 use self::output_queue::OutputQueue;
 use self::replica::{Joined, Replica, Role};
 use self::replica_map::ReplicaMap;
@@ -107,7 +107,7 @@ pub struct Replicator {
     met_while_new: BTreeSet<NodeId>,
     /// The last entry of this node that another one has sent back.
     confirmed_entry: Option<KnownNode>,
-    crash_loops: CrashLoops,
+    crashes: Crashes,
     hanging: Hanging,
     repair_limiter: RateLimiter,
     streams: BTreeMap<NodeId, Stream>,
@@ -141,6 +141,8 @@ pub struct Replicator {
     /// Whether this node drains, and other nodes have all that it had.
     is_drained: bool,
     chapters_begun: u32,
+    /// The version of the last [`Output::Save`].
+    last_save: u64,
     outputs: OutputQueue,
     bundles: Bundles,
     metrics: Metrics,
@@ -171,7 +173,7 @@ impl Replicator {
             new_until: None,
             met_while_new: BTreeSet::new(),
             confirmed_entry: None,
-            crash_loops: CrashLoops::default(),
+            crashes: Crashes::default(),
             hanging: Hanging::default(),
             repair_limiter: RateLimiter::new(config.repair_rate),
             streams: BTreeMap::new(),
@@ -194,6 +196,7 @@ impl Replicator {
             leaving_since: Moment::default(),
             is_drained: false,
             chapters_begun: 0,
+            last_save: 0,
             outputs: OutputQueue::default(),
             bundles: Bundles::default(),
             metrics: Metrics::default(),
@@ -221,6 +224,7 @@ impl Replicator {
                 self.hanging.forget(node);
                 self.stream_lost(now, node);
             }
+            Input::Crashed(node) => self.crashed(now, node),
             Input::Frame { from, bytes } => self.receive(now, from, bytes),
             Input::Found { chapter, state, end, is_stale } => {
                 self.found(now, chapter.clone(), state, end);
@@ -345,7 +349,7 @@ impl Replicator {
         self.gone.retain(|node, since| !is_back(node) && is_recent(*since));
         self.silent_since.retain(|_, since| is_recent(*since));
         self.unwritten.forget_idle_nodes();
-        self.crash_loops.retain(|node| streams.contains_key(node) || self.gone.contains_key(node));
+        self.crashes.retain(|node| streams.contains_key(node) || self.gone.contains_key(node));
         self.note_joins(&members);
         self.note_members(now, &members);
         if self.members.as_ref() != Some(&members) {
@@ -366,7 +370,7 @@ impl Replicator {
         self.silent_since.remove(&node);
         self.streams.insert(node, Stream::new(epoch));
         self.note_running(node, epoch);
-        self.crash_loops.note_running(now, node, epoch);
+        self.crashes.note_running(now, node, epoch);
         self.announce_revision(node);
         self.send_all_settings(node);
         let is_concerned = |replica: &Replica| {
@@ -391,9 +395,10 @@ impl Replicator {
         self.gone.entry(node).or_insert(now);
         self.silent_since.insert(node, stream.asked_since.unwrap_or(now));
         if stream.is_leaving {
-            self.crash_loops.note_clean_stop(node);
+            self.crashes.note_clean_stop(node);
         }
-        if self.crash_loops.has(now, node) {
+        self.crashes.note_stream_lost(now, node);
+        if self.crashes.is_in_loop(now, node) {
             self.next_round = now;
         }
         for replica in self.replicas.values_mut() {
@@ -502,7 +507,7 @@ impl Replicator {
 
     /// Whether the caller has got all outputs, also those of blocked topics.
     pub fn has_no_outputs(&self) -> bool {
-        !self.has_work() && !self.outputs.has_blocked_topics()
+        !self.has_work() && self.outputs.blocked_topics() == 0
     }
 
     /// Joins `updates` into a chapter's state. Changes are sent to other nodes later.
@@ -525,98 +530,7 @@ impl Replicator {
         if is_for_consumers {
             self.outputs.push_back(Output::Updated { chapter: chapter.clone(), channels });
         }
-        self.sync_if_finished(chapter);
-    }
-
-    /// Syncs the state once all records are finished, so that the replica can be forgotten.
-    fn sync_if_finished(&mut self, chapter: &Chapter) {
-        if self.replicas[chapter].begins_final_save() {
-            self.save(chapter, true);
-        }
-    }
-
-    /// Saves the states that have changed and waited longest. Each costs a sync, and frames wait
-    /// behind them, so a round saves only as many as one batch takes. Files of finished records go
-    /// only after this.
-    fn save_progress(&mut self, now: Moment) {
-        let due = self
-            .active_replicas()
-            .filter_map(|(chapter, replica)| Some((replica.unsaved_since()?, chapter)));
-        let mut due = Vec::from_iter(due);
-        due.sort_unstable();
-        let first = due.into_iter().take(IO_BATCH_JOBS_MAX);
-        for chapter in Vec::from_iter(first.map(|(_, chapter)| chapter.clone())) {
-            self.replicas[&chapter].note_saved_by_round(now);
-            self.save(&chapter, false);
-        }
-    }
-
-    fn save(&mut self, chapter: &Chapter, mut is_durable: bool) {
-        // Channels that get a chapter together must reach its file together.
-        let is_replaced = |output: &mut Output| {
-            matches!(output, Output::Save { .. }) && output.chapter() == Some(chapter)
-        };
-        if let Some(Output::Save { is_durable: was_durable, .. }) =
-            self.outputs.of_topic(&chapter.topic).pop_back_if(is_replaced)
-        {
-            is_durable |= was_durable;
-        }
-        let replica = &mut self.replicas[chapter];
-        let version = replica.begin_save();
-        let mut state = replica.state().encode();
-        if mutant!(SavesNewReplicaLate) && replica.is_primary() && !replica.is_finished() {
-            let replica_nodes = std::iter::once(self.me).collect();
-            state = ChapterState { replica_nodes, ..replica.state().clone() }.encode();
-        }
-        self.outputs.push_back(Output::Save {
-            chapter: chapter.clone(),
-            state,
-            version,
-            is_durable,
-        });
-    }
-
-    /// The disk refuses the state of a chapter. Records that rely on the state are not written, and
-    /// none are sent.
-    fn not_saved(&mut self, now: Moment, chapter: &Chapter) {
-        self.replicas[chapter].state_file_mut().refused();
-        let relies_on_it = |output: &Output| match output {
-            Output::Read { chapter: of, .. } | Output::Write { chapter: of, .. } => of == chapter,
-            _ => false,
-        };
-        let queue = self.outputs.of_topic(&chapter.topic);
-        let (refused, others): (VecDeque<_>, _) = queue.drain(..).partition(relies_on_it);
-        *queue = others;
-        for output in refused {
-            match output {
-                Output::Read { to, from, .. } => self.read(now, chapter, to, from, None),
-                Output::Write { from, .. } => {
-                    self.written(now, chapter, from, Position::default(), false);
-                }
-                _ => {}
-            }
-        }
-        self.acknowledge(now, chapter);
-    }
-
-    fn saved(&mut self, now: Moment, chapter: &Chapter, version: u64) {
-        if self.replicas[chapter].state_file_mut().set_on_disk(true) {
-            self.acknowledge(now, chapter);
-        }
-        let (is_finished, below) = self.replicas[chapter].state_file_mut().done(version);
-        if let Some(below) = below {
-            self.outputs.push_back(Output::Free { chapter: chapter.clone(), below });
-        }
-        self.sync_if_finished(chapter); // the log may have grown meanwhile
-        if !is_finished {
-            return;
-        }
-        let replica = &self.replicas[chapter];
-        if replica.is_primary() {
-            self.reconcile(now, chapter);
-        } else {
-            self.send_status(now, replica.term().primary, chapter, StatusKind::Update);
-        }
+        self.sync_if_finished(now, chapter);
     }
 
     fn wake(&mut self, now: Moment) {

@@ -34,6 +34,44 @@ struct Block {
 }
 
 impl Block {
+    /// Reads about `wanted` bytes of the records at `from`, but at least one record. The buffer
+    /// grows for a long one.
+    fn fill<D: Disk>(
+        &mut self,
+        disk: &D,
+        segment: &Segment,
+        from: Position,
+        mut wanted: usize,
+    ) -> io::Result<Loaded> {
+        let name = segment.name();
+        let left = segment.end.offset - from.offset;
+        loop {
+            wanted = wanted.min(as_length(left));
+            if self.run.buffer.len() < wanted {
+                self.run.buffer.resize(wanted, 0);
+            }
+            let buffer = &mut self.run.buffer[..wanted];
+            let there = disk.read_at(&name, segment.file_offset(from.offset), buffer)?;
+            let end_offset =
+                if there < wanted { from.offset + there as u64 } else { segment.end.offset };
+            let found = walk(&buffer[..there], from, segment.index_base, end_offset);
+            if found.records > 0 {
+                if let Stop::Partial(bytes) = found.stop {
+                    self.next_record_bytes = Some(bytes);
+                }
+                self.run.index_base = segment.index_base;
+                self.run.first = from;
+                self.run.end = found.end;
+                return Ok(Loaded::Good(found));
+            }
+            match found.stop {
+                Stop::Partial(needed) => wanted = with_next_header(needed),
+                Stop::Damaged(reason) => return Ok(Loaded::Damaged(reason)),
+                Stop::End => return Ok(Loaded::Damaged("truncated before a header")),
+            }
+        }
+    }
+
     /// Bytes of the next read for single records. They follow the use of this block, so records in
     /// a row come in large reads, and scattered ones in small reads.
     fn next_single_bytes(&self) -> usize {
@@ -59,6 +97,29 @@ pub(crate) enum Loaded {
     Good(Walk),
     /// No record.
     Damaged(&'static str),
+}
+
+/// A read of one block, which needs no lock.
+#[derive(Debug)]
+pub struct BlockRead<D> {
+    disk: D,
+    segment: Segment,
+    from: Position,
+    wanted: usize,
+    block: Block,
+}
+
+/// The checked records of a [`BlockRead`], for [`Log::end_read`](crate::Log::end_read).
+#[derive(Debug)]
+pub struct ReadBlock(Block);
+
+impl<D: Disk> BlockRead<D> {
+    /// Waits for the device. Returns `None` for damage and errors, which only the log can deal
+    /// with when it reads the same place.
+    pub fn run(mut self) -> Option<ReadBlock> {
+        let loaded = self.block.fill(&self.disk, &self.segment, self.from, self.wanted);
+        matches!(loaded, Ok(Loaded::Good(_))).then_some(ReadBlock(self.block))
+    }
 }
 
 impl Blocks {
@@ -90,6 +151,57 @@ impl Blocks {
         extent: Extent,
         floor_offset: u64,
     ) -> io::Result<Loaded> {
+        let (i, wanted) = self.empty_block_for(from, extent, floor_offset);
+        let block = &mut self.blocks[i];
+        let before = block.run.buffer.len();
+        let loaded = block.fill(disk, segment, from, wanted);
+        if matches!(loaded, Ok(Loaded::Good(_))) {
+            block.last_use = self.uses;
+        }
+        let grown = block.run.buffer.len() - before;
+        self.count(grown);
+        loaded
+    }
+
+    /// Takes a block out, so that the records at `from` can be read into it without the log's lock.
+    pub(crate) fn begin_read<D: Disk>(
+        &mut self,
+        disk: D,
+        segment: Segment,
+        from: Position,
+        floor_offset: u64,
+    ) -> BlockRead<D> {
+        let (i, wanted) = self.empty_block_for(from, Extent::Onwards, floor_offset);
+        let block = self.blocks.swap_remove(i);
+        self.uncount(block.run.buffer.len());
+        BlockRead { disk, segment, from, wanted, block }
+    }
+
+    /// Takes such a block back.
+    pub(crate) fn end_read(&mut self, ReadBlock(mut block): ReadBlock) {
+        let oldest = self.blocks.iter().enumerate().min_by_key(|(_, block)| block.last_use);
+        // Other readers may have filled the place of the block meanwhile.
+        if let Some((i, _)) = oldest.filter(|_| self.blocks.len() >= BLOCKS_MAX) {
+            let evicted = self.blocks.swap_remove(i);
+            self.uncount(evicted.run.buffer.len());
+        }
+        block.last_use = self.uses;
+        self.count(block.run.buffer.len());
+        self.blocks.push(block);
+    }
+
+    /// Where the records of the block that holds `offset` end.
+    pub(crate) fn end_of_block(&self, offset: u64) -> Option<Position> {
+        self.blocks.iter().find(|block| block.run.holds(offset)).map(|block| block.run.end)
+    }
+
+    /// Empties a block for the records at `from`. Returns its index, and the bytes to read.
+    fn empty_block_for(
+        &mut self,
+        from: Position,
+        extent: Extent,
+        floor_offset: u64,
+    ) -> (usize, usize) {
         let long_record = self.long_record_at(from);
         let for_singles = self.blocks.iter().position(|block| block.single_uses.is_some());
         let (i, bytes) = match (extent, for_singles) {
@@ -103,35 +215,7 @@ impl Blocks {
         block.single_uses = (extent == Extent::One).then_some(0);
         block.run.end = block.run.first;
         block.last_use = 0;
-        let name = segment.name();
-        let left = segment.end.offset - from.offset;
-        let mut wanted = long_record.unwrap_or(bytes.min(block.run.buffer.len()));
-        loop {
-            wanted = wanted.min(as_length(left));
-            self.grow(i, wanted);
-            let block = &mut self.blocks[i];
-            let buffer = &mut block.run.buffer[..wanted];
-            let there = disk.read_at(&name, segment.file_offset(from.offset), buffer)?;
-            let end_offset =
-                if there < wanted { from.offset + there as u64 } else { segment.end.offset };
-            let found = walk(&buffer[..there], from, segment.index_base, end_offset);
-            if found.records > 0 {
-                block.last_use = self.uses;
-                if let Stop::Partial(bytes) = found.stop {
-                    block.next_record_bytes = Some(bytes);
-                }
-                let run = &mut block.run;
-                run.index_base = segment.index_base;
-                run.first = from;
-                run.end = found.end;
-                return Ok(Loaded::Good(found));
-            }
-            match found.stop {
-                Stop::Partial(needed) => wanted = with_next_header(needed),
-                Stop::Damaged(reason) => return Ok(Loaded::Damaged(reason)),
-                Stop::End => return Ok(Loaded::Damaged("truncated before a header")),
-            }
-        }
+        (i, long_record.unwrap_or(bytes.min(block.run.buffer.len())))
     }
 
     /// The bytes to read for the record at `from`, if it is known to be long. A read of the usual
@@ -177,13 +261,15 @@ impl Blocks {
         self.blocks.len() - 1
     }
 
-    /// Grows a block for one long record. The budget counts it but cannot refuse it.
-    fn grow(&mut self, i: usize, bytes: usize) {
-        let buffer = &mut self.blocks[i].run.buffer;
-        let more = bytes.saturating_sub(buffer.len());
-        buffer.resize(buffer.len() + more, 0);
-        self.taken += more as u64;
-        self.budget.take(more as u64);
+    /// Counts bytes that a block has got, as for one long record. The budget cannot refuse them.
+    fn count(&mut self, bytes: usize) {
+        self.taken += bytes as u64;
+        self.budget.take(bytes as u64);
+    }
+
+    fn uncount(&mut self, bytes: usize) {
+        self.taken -= bytes as u64;
+        self.budget.give_back(bytes as u64);
     }
 
     /// Frees what a long record needed, except for `kept` bytes. Lets a small block grow if there
@@ -195,8 +281,7 @@ impl Blocks {
         if excess > 0 {
             buffer.truncate(buffer.len() - excess);
             buffer.shrink_to_fit();
-            self.taken -= excess as u64;
-            self.budget.give_back(excess as u64);
+            self.uncount(excess);
         } else if missing > 0 && self.budget.try_take(missing as u64) {
             buffer.resize(READ_BLOCK_BYTES, 0);
             self.taken += missing as u64;

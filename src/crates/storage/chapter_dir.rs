@@ -7,10 +7,14 @@
 //! Chapters are not in the topics' own folders, because most nodes with a replica do not have the
 //! topic. A deleted topic is remembered here until all nodes with replicas know of the deletion.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
 
 use crate::data_path::{DataPath, of_path, remove_dir};
 use crate::disk::{Disk, of_file};
@@ -27,6 +31,16 @@ pub struct ChapterDir {
     dir: Arc<Path>,
     open_files: Arc<OpenFiles>,
     snapshots: Arc<Snapshots>,
+    names: Arc<ChapterNames>,
+}
+
+/// What a process knows about the durability of the folders above its chapters.
+#[derive(Debug, Default)]
+pub(crate) struct ChapterNames {
+    /// The chapters that were created without a sync.
+    unsynced: Mutex<BTreeSet<Arc<Path>>>,
+    /// Whether the name of the folder of all chapters is synced. That folder is never removed.
+    is_root_synced: AtomicBool,
 }
 
 impl ChapterDir {
@@ -48,19 +62,24 @@ impl ChapterDir {
     /// Creates the directory, and syncs all names above it.
     pub fn create(&self) -> io::Result<()> {
         create_dir(&self.dir)?;
-        for ancestor in self.dir.ancestors().skip(1).take(ANCESTORS) {
+        let is_root_synced = self.names.is_root_synced.load(Ordering::Acquire);
+        for ancestor in self.dir.ancestors().skip(1).take(ANCESTORS - usize::from(is_root_synced)) {
             sync_dir(ancestor)?;
         }
+        self.names.is_root_synced.store(true, Ordering::Release);
+        self.names.unsynced.lock().remove(&self.dir);
         Ok(())
     }
 
     /// Replaces the state file atomically. Creates the directory if it is missing. `durable`: the
     /// file and all names above it are synced before this returns.
     pub fn write_state(&self, bytes: &[u8], durable: bool) -> io::Result<()> {
-        let is_new = !self.dir.join(CHAPTER_STATE_FILE).try_exists()?;
-        create_dir(&self.dir)?;
+        if !self.dir.join(CHAPTER_STATE_FILE).try_exists()? {
+            self.names.unsynced.lock().insert(Arc::clone(&self.dir));
+            create_dir(&self.dir)?;
+        }
         self.disk().replace(CHAPTER_STATE_FILE, bytes, durable)?;
-        if is_new && durable {
+        if durable && self.names.unsynced.lock().contains(&self.dir) {
             self.create()?;
         }
         Ok(())
@@ -76,6 +95,7 @@ impl ChapterDir {
         }
         let _change = self.snapshots.before_change(&self.dir);
         remove_dir(&self.dir)?;
+        self.names.unsynced.lock().remove(&self.dir);
         if let Some(topic) = self.dir.parent() {
             drop(Wait::Likely.run(|| fs::remove_dir(topic))); // only if it was the last chapter
         }
@@ -118,6 +138,7 @@ impl DataPath {
             dir: dir.into(),
             open_files: Arc::clone(self.open_files()),
             snapshots: Arc::clone(self.snapshots()),
+            names: Arc::clone(self.chapter_names()),
         }
     }
 }

@@ -16,17 +16,19 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use rustix::fs::{FlockOperation, flock};
 use tracing::warn;
 
+use crate::chapter_dir::ChapterNames;
 use crate::disk::{Disk as _, of_file};
 use crate::files::{
     DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, remove_file, replace_file, sync_dir,
 };
 use crate::journal::{JOURNAL_FILE, Journal, TopicFiles};
 use crate::open_files::OpenFiles;
-use crate::small_files::SmallFiles;
+use crate::small_files::{SmallFile, SmallFiles};
 use crate::snapshot::Snapshots;
 use crate::topic_folders::{Case, TOPIC_SUFFIX, TopicFolders, topic_of_folder};
 use crate::waiting::Wait;
@@ -42,6 +44,8 @@ pub struct DataPath {
     open_files: Arc<OpenFiles>,
     folders: Arc<TopicFolders>,
     snapshots: Arc<Snapshots>,
+    chapter_names: Arc<ChapterNames>,
+    has_recent_settings: Arc<AtomicBool>,
     small_files: SmallFiles<DirDisk>,
 }
 
@@ -115,6 +119,10 @@ impl DataPath {
             open_files,
             folders,
             snapshots: Arc::default(),
+            chapter_names: Arc::default(),
+            has_recent_settings: Arc::new(
+                small_files.path(SmallFile::RecentSettings).exists().into(),
+            ),
             small_files,
         })
     }
@@ -125,6 +133,14 @@ impl DataPath {
 
     pub(crate) const fn snapshots(&self) -> &Arc<Snapshots> {
         &self.snapshots
+    }
+
+    pub(crate) fn has_recent_settings(&self) -> &AtomicBool {
+        &self.has_recent_settings
+    }
+
+    pub(crate) const fn chapter_names(&self) -> &Arc<ChapterNames> {
+        &self.chapter_names
     }
 
     /// Writes and removes a file of `bytes` bytes, to test whether the directory is writable.

@@ -34,9 +34,11 @@ struct Shared {
     folder: Option<(Arc<Path>, Arc<Snapshots>)>,
     appending: Arc<Slot>,
     cursor: Arc<Slot>,
-    /// Whether names in the directory have changed since its last sync. Locked during a sync, so
-    /// that `false` means that the sync is over.
-    is_unsynced: Lock<bool>,
+    /// Whether names in the directory have changed since its last sync began.
+    is_unsynced: AtomicBool,
+    /// Held during a sync of the directory, so that a second one waits for its end. A change of
+    /// names does not take it, because a publish may create a file.
+    syncing: Lock<()>,
     /// Files known to be on the device up to some length. They are not synced again, since even
     /// that may flush the whole device.
     synced: Mutex<SyncedFiles>,
@@ -103,7 +105,8 @@ impl DirDisk {
             folder,
             appending: Arc::default(),
             cursor: Arc::default(),
-            is_unsynced: Lock::default(),
+            is_unsynced: AtomicBool::new(false),
+            syncing: Lock::default(),
             synced: Mutex::default(),
             has_preallocated: AtomicBool::new(false),
         };
@@ -155,7 +158,7 @@ impl DirDisk {
         };
         self.shared.open_files.with_handles(copy).inspect_err(|_| drop(remove_file(&temporary)))?;
         self.forget(name);
-        *self.shared.is_unsynced.lock() = true;
+        self.shared.is_unsynced.store(true, Ordering::SeqCst);
         Ok(())
     }
 
@@ -178,7 +181,7 @@ impl DirDisk {
         let file = self.shared.open_files.open(&self.shared.appending, name, open)?;
         if empty {
             Wait::Likely.run(|| inherit_owner(&path));
-            *self.shared.is_unsynced.lock() = true;
+            self.shared.is_unsynced.store(true, Ordering::SeqCst);
         }
         Ok(file)
     }
@@ -276,7 +279,7 @@ impl Disk for DirDisk {
         let write = || Wait::Likely.run(|| options.open(self.path(name))?.write_all_at(bytes, at));
         self.shared.open_files.with_handles(write)?;
         self.forget_synced(name);
-        *self.shared.is_unsynced.lock() = true;
+        self.shared.is_unsynced.store(true, Ordering::SeqCst);
         Ok(())
     }
 
@@ -324,7 +327,7 @@ impl Disk for DirDisk {
         self.forget(from);
         self.forget(to);
         Wait::Likely.run(|| fs::rename(self.path(from), self.path(to)))?;
-        *self.shared.is_unsynced.lock() = true;
+        self.shared.is_unsynced.store(true, Ordering::SeqCst);
         // Last, since a reader may have opened the old file meanwhile.
         self.forget(to);
         Ok(())
@@ -372,12 +375,12 @@ impl SyncHandle for DirHandle {
             Wait::Likely.run(|| self.disk.sync_file(name))?;
         }
         let shared = &self.disk.shared;
-        let mut is_unsynced = shared.is_unsynced.lock();
-        if *is_unsynced {
-            shared.open_files.with_handles(|| sync_dir(&shared.dir))?;
-            *is_unsynced = false;
+        let _one_at_a_time = shared.syncing.lock();
+        if !shared.is_unsynced.swap(false, Ordering::SeqCst) {
+            return Ok(());
         }
-        Ok(())
+        let synced = shared.open_files.with_handles(|| sync_dir(&shared.dir));
+        synced.inspect_err(|_| shared.is_unsynced.store(true, Ordering::SeqCst))
     }
 }
 

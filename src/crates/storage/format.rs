@@ -5,6 +5,7 @@
 //! cannot read, and show its text. So a data path has such a note too.
 
 use std::io;
+use std::sync::atomic::Ordering;
 
 use crate::data_path::{DataPath, of_path};
 use crate::disk::Disk as _;
@@ -17,6 +18,10 @@ pub const FORMAT: u32 = 2;
 /// The same, with folders of topics that have a suffix for capitals. Builds of format 2 would not
 /// find these topics.
 const FORMAT_WITH_SUFFIXES: u32 = 3;
+
+/// Either of them, while some settings of the cluster are only in the file `recent-settings`.
+/// Builds of format 3 would start without these. A clean stop writes them to the other files.
+const FORMAT_WITH_RECENT_SETTINGS: u32 = 4;
 
 const FILE: &str = "format";
 
@@ -47,10 +52,10 @@ impl DataPath {
     pub fn check_format(&self) -> io::Result<()> {
         let text = self.read_format()?.unwrap_or_default();
         match String::from_utf8_lossy(&text).trim_matches(|c: char| !c.is_ascii_digit()).parse() {
-            Ok::<u64, _>(format) if format > FORMAT_WITH_SUFFIXES.into() => {
+            Ok::<u64, _>(format) if format > FORMAT_WITH_RECENT_SETTINGS.into() => {
                 Err(io::Error::other(format!(
                     "the data path has format {format}, and this build reads formats up to \
-                     {FORMAT_WITH_SUFFIXES}; start the newer Grapevine that wrote it"
+                     {FORMAT_WITH_RECENT_SETTINGS}; start the newer Grapevine that wrote it"
                 )))
             }
             Ok(_) | Err(_) => Ok(()),
@@ -64,7 +69,19 @@ impl DataPath {
     /// The format that [`mark_format`](Self::mark_format) would write now. It grows when the first
     /// topic needs that. No I/O.
     pub fn format(&self) -> u32 {
-        if self.folders().has_suffix() { FORMAT_WITH_SUFFIXES } else { FORMAT }
+        if self.has_recent_settings().load(Ordering::SeqCst) {
+            FORMAT_WITH_RECENT_SETTINGS
+        } else if self.folders().has_suffix() {
+            FORMAT_WITH_SUFFIXES
+        } else {
+            FORMAT
+        }
+    }
+
+    /// Notes whether the file `recent-settings` is about to be written, or is gone again. Call
+    /// [`mark_format`](Self::mark_format) afterwards. No I/O.
+    pub fn set_recent_settings(&self, has_any: bool) {
+        self.has_recent_settings().store(has_any, Ordering::SeqCst);
     }
 
     /// Marks the data path as one of this format, unless it is. Call it before a journal is
@@ -127,9 +144,22 @@ mod tests {
 
         data_path.mark_format_1().unwrap();
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
-        data_path.disk().replace(FILE, b"4\r\n", false).unwrap();
+        data_path.disk().replace(FILE, b"5\r\n", false).unwrap();
         let error = data_path.check_format().unwrap_err().to_string();
-        assert!(error.contains("has format 4"), "{error}");
+        assert!(error.contains("has format 5"), "{error}");
+    }
+
+    #[test]
+    fn builds_of_format_3_are_kept_out_while_there_are_recent_settings() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("recent-settings"), "").unwrap();
+        let data_path = DataPath::open(folder.path()).unwrap();
+        data_path.mark_format().unwrap();
+        data_path.check_format().unwrap();
+        assert_eq!(data_path.read_format().unwrap().unwrap(), b"4\n");
+        data_path.set_recent_settings(false);
+        data_path.mark_format().unwrap();
+        assert_eq!(data_path.read_format().unwrap().unwrap(), b"2\n");
     }
 
     #[test]

@@ -108,6 +108,7 @@ pub use self::saved::{Attempt, PRIOR_ATTEMPTS_MAX, PriorAttempts};
 pub use backlog_mark::{read_backlog_mark, write_backlog_mark};
 pub use backup::{BackupError, NewBackup};
 pub use batch::{Batch, BatchedMessage};
+pub use blocks::{BlockRead, ReadBlock};
 pub use budget::CacheBudget;
 pub use chapter_dir::{CHAPTER_STATE_FILE, ChapterDir, read_chapter_state};
 pub use checked_files::{EPOCH_MARK, Fault, is_lost};

@@ -19,6 +19,7 @@ use crate::segment::{Segment, SegmentInfo};
 use crate::segment_files::SegmentFiles;
 use crate::tail::Tail;
 
+mod read_ahead;
 mod repair;
 mod scrub;
 mod spans;

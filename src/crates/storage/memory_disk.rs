@@ -31,6 +31,7 @@ struct DiskContent {
     has_bad_syncs: bool,
     /// Whether the last sync failed.
     is_second: bool,
+    syncs: u64,
     reads: u64,
     bytes_read: u64,
 }
@@ -104,6 +105,11 @@ impl MemoryDisk {
         self.state.lock().files.values().map(|file| file.bytes.len() as u64).sum()
     }
 
+    /// How often a real disk would have waited for its device: for each file, and for the folder.
+    pub fn syncs(&self) -> u64 {
+        self.state.lock().syncs
+    }
+
     /// How often [`Disk::read_at`] was called.
     pub fn reads(&self) -> u64 {
         self.state.lock().reads
@@ -145,6 +151,7 @@ impl DiskContent {
 
     /// The result of a sync that begins now.
     fn sync(&mut self) -> io::Result<()> {
+        self.syncs += 1;
         if let Some(kind) = self.failure {
             return Err(kind.into());
         }
@@ -316,6 +323,7 @@ impl Disk for MemoryDisk {
         if is_synced {
             state.sync()?;
         }
+        state.syncs += u64::from(durable); // the folder
         let is_stored = is_synced && !state.lies;
         let file = state.files.entry(name.to_owned()).or_default();
         let synced_before = file.on_device();
@@ -389,6 +397,10 @@ impl SyncHandle for MemoryHandle {
             }
             return Err(error);
         }
+        let has_new_name = |(name, _): &(String, usize)| {
+            state.files.get(name).is_some_and(|file| !file.is_named || file.before.is_some())
+        };
+        state.syncs += u64::from(self.names.iter().any(has_new_name)); // the folder
         if state.lies {
             return Ok(());
         }

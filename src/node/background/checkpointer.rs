@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use grapevine_broker::EXPIRY_ROUNDS;
 use grapevine_net::task;
+use tokio::time::Instant;
 use tracing::error;
 
 use crate::health::Task;
@@ -67,13 +68,18 @@ fn save_ids(registry: &Registry, saved: u64) -> u64 {
 /// Syncs published messages, at the latest after `--sync-timeout` or `--sync-every` messages of a
 /// topic.
 pub(crate) async fn run_syncs(registry: Arc<Registry>, sync_timeout: Duration) {
+    let mut sync_all_at = Instant::now() + sync_timeout;
     loop {
-        tokio::select! {
-            () = tokio::time::sleep(sync_timeout) => {}
-            () = registry.sync_wanted() => {}
+        let _ = tokio::time::timeout_at(sync_all_at, registry.sync_wanted()).await;
+        let is_for_all = Instant::now() >= sync_all_at;
+        if is_for_all {
+            sync_all_at = Instant::now() + sync_timeout;
         }
         let syncing = Arc::clone(&registry);
-        let synced = task::blocking(move || syncing.sync_logs());
+        let synced = task::blocking(move || match is_for_all {
+            true => syncing.sync_logs(),
+            false => syncing.sync_busy_topics(),
+        });
         if let Err(error) = synced.await {
             error!(%error, "background sync failed");
         }

@@ -11,7 +11,8 @@ use grapevine_replication::{ClusterSettings, Entry, Section, Subject};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
-use super::share::{NOTIFIED_MAX, some_members, swap_sections};
+use super::sections;
+use super::share::{NOTIFIED_MAX, is_readable, some_members};
 use crate::exchange::Exchange;
 use crate::registry::Registry;
 
@@ -57,6 +58,8 @@ pub(super) async fn newest(registry: &Arc<Registry>) -> Option<Entry> {
 async fn ask(registry: &Registry, address: SocketAddr) -> io::Result<Option<Entry>> {
     let nothing = Section::ALL.map(|section| section.encode(&ClusterSettings::default()));
     let mut stream = Exchange::open(registry.cluster().handle(), POLICIES, address).await?;
-    let mut entries = swap_sections(&mut stream, &nothing).await?.into_iter().flatten();
+    stream.swap(&[]).await?;
+    let entries = sections::swap(&mut stream, &nothing).await?;
+    let mut entries = entries.into_iter().flatten().filter(is_readable);
     Ok(entries.find(|(subject, _)| *subject == Subject::Policies).map(|(_, entry)| entry))
 }

@@ -4,6 +4,8 @@
 //! [`ClusterSettings`]: grapevine_replication::ClusterSettings
 
 mod fetch;
+mod horizon;
 pub(crate) mod policies;
 pub(crate) mod policy_file;
+mod sections;
 pub(crate) mod share;

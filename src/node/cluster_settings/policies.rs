@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use grapevine_broker::Policies;
 use grapevine_config::parse_policies;
-use grapevine_replication::{Entry, Section, Subject};
+use grapevine_replication::{Entry, RemoteSettings, Section};
 use grapevine_storage::{DataPath, SmallFile};
 use tracing::{info, warn};
 
@@ -43,7 +43,7 @@ async fn fetch_again(registry: &Arc<Registry>, why: &str) -> Result<(), String> 
         ));
     };
     info!(version = entry.at(), "policies fetched");
-    let merged = registry.executor().merge_settings(vec![(Subject::Policies, entry)]);
+    let merged = registry.executor().merge_settings(RemoteSettings::of_policies(entry));
     merged.map(drop).map_err(|refusal| refusal.to_string())
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use grapevine_clock::wall_ns;
 use grapevine_config::{FileStamp, POLICY_BYTES_MAX, Safety, check_new_policies, read_text};
 use grapevine_gossip::NodeId;
-use grapevine_replication::{Entry, PolicyText, Subject, Value};
+use grapevine_replication::{Entry, PolicyText, RemoteSettings, Value};
 use grapevine_storage::{DataPath, SmallFile, is_lost};
 use tracing::{error, warn};
 
@@ -73,7 +73,7 @@ impl PolicyFile {
             } else {
                 let first =
                     Entry::new(first_seen(), NodeId(0), Value::Policies(Arc::new(policies)));
-                registry.executor().merge_settings(vec![(Subject::Policies, first)]).map(drop)
+                registry.executor().merge_settings(RemoteSettings::of_policies(first)).map(drop)
             };
             taken.map_err(|refusal| refusal.to_string())?;
         }

@@ -5,13 +5,13 @@
 //! comes within reach. A node that starts asks before it serves clients.
 //!
 //! ```text
-//! both nodes   empty frame | a hash of each section | the sections that differ | done
+//! both nodes   revision | the steps of a `Comparison` | done
 //! ```
-//! Version 0.2.0 has only the first three sections, and exchanges all of them if any hash differs.
-//! It ignores a first frame that is empty.
+//! While two nodes agree, an exchange costs only the hashes of the first step. Version 0.3.0 sends
+//! an empty frame in the place of the revision, and gets [whole sections](super::sections).
 //!
-//! While two nodes agree, an exchange costs only the hashes. A node waits for its first exchange
-//! before it creates a topic, or serves a publish or a subscription.
+//! A node waits for its first exchange before it creates a topic, or serves a publish or a
+//! subscription.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -25,14 +25,16 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::peer_stream::POLICIES;
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::documents::MemberState;
-use grapevine_protocol::stable_hash;
-use grapevine_replication::{Entry, Queue, SECTION_BYTES_MAX, Section, Subject};
+use grapevine_replication::{
+    COMPARISON_BYTES_MAX, Compared, Comparison, Entry, Queue, RemoteSettings, Subject,
+};
 use rand::seq::IteratorRandom as _;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, timeout};
 use tracing::{debug, warn};
 
+use super::{horizon, sections};
 use crate::exchange::{Exchange, TIME_MAX};
 use crate::registry::Registry;
 
@@ -48,11 +50,18 @@ pub(crate) const SHARE_WAIT: Duration = Duration::from_secs(1);
 /// Time between two searches for members that have come back, in a cluster that has settings.
 const ARRIVALS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The sections that version 0.2.0 exchanges.
-const OLDER_SECTIONS: [Section; 3] = [Section::Pauses, Section::Factors, Section::Policies];
+/// The first frame of a node that knows comparisons. Earlier versions ignore it.
+const REVISION: [u8; 1] = [1];
 
-/// The encoding of each section.
-pub(super) type Sections = [Vec<u8>; Section::ALL.len()];
+/// How an exchange has ended.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Exchanged {
+    Failed,
+    /// Both nodes have applied the settings of the other, which runs an earlier version.
+    WithOlderNode,
+    /// Both have applied the settings of the other.
+    Completely,
+}
 
 /// Exchanges the settings with the other nodes, and waits up to `wait` for both sides to apply
 /// them. So the next request finds a change at any node. Returns whether all members have it.
@@ -103,7 +112,7 @@ pub(crate) async fn run(registry: Arc<Registry>) {
         while calls.join_next().await.is_some() {}
         registry.end_first_exchange();
     };
-    tokio::join!(ask, first_exchange, exchange_regularly(&registry));
+    tokio::join!(ask, first_exchange, exchange_regularly(&registry), horizon::run(&registry));
 }
 
 async fn exchange_regularly(registry: &Arc<Registry>) {
@@ -181,7 +190,11 @@ pub(super) fn some_members(registry: &Registry, count: usize) -> Vec<SocketAddr>
 
 /// Returns whether both nodes have applied the settings of the other.
 async fn call(registry: Arc<Registry>, address: SocketAddr) -> bool {
-    exchange(&registry, Exchange::open(registry.cluster().handle(), POLICIES, address)).await
+    exchange_with(&registry, address).await != Exchanged::Failed
+}
+
+pub(super) async fn exchange_with(registry: &Arc<Registry>, address: SocketAddr) -> Exchanged {
+    exchange(registry, Exchange::open(registry.cluster().handle(), POLICIES, address)).await
 }
 
 async fn answer(registry: Arc<Registry>, stream: TcpStream) {
@@ -191,57 +204,66 @@ async fn answer(registry: Arc<Registry>, stream: TcpStream) {
 async fn exchange(
     registry: &Arc<Registry>,
     opening: impl Future<Output = io::Result<Exchange>>,
-) -> bool {
+) -> Exchanged {
     let exchanged = timeout(TIME_MAX, async {
         let mut stream = opening.await?;
-        let own = registry.with_settings(|executor| {
-            executor.note_membership();
-            executor.encode_settings()
-        });
-        let own = own.await.ok_or(io::ErrorKind::Interrupted)?;
-        let Some(entries) = swap_sections(&mut stream, &own).await? else { return Ok(()) };
-        let merged = registry.with_settings(|executor| executor.merge_settings(entries)).await;
-        merged.and_then(Result::ok).ok_or(io::ErrorKind::Interrupted)?;
-        // The other node may be waiting for this one to apply a request.
-        stream.swap(&[]).await.map(drop)
-    });
-    let exchanged: io::Result<()> = exchanged.await.unwrap_or_else(|late| Err(late.into()));
-    exchanged.inspect_err(|error| debug!(%error, "cannot exchange the settings")).is_ok()
-}
-
-/// Sends the sections in which the two nodes differ, and returns the other node's entries of them.
-/// Returns `None` if their tables are equal.
-pub(super) async fn swap_sections(
-    stream: &mut Exchange,
-    own: &Sections,
-) -> io::Result<Option<Vec<(Subject, Entry)>>> {
-    stream.swap(&[]).await?;
-    let hashes = own.each_ref().map(|section| stable_hash(section).to_be_bytes());
-    let theirs = stream.swap(hashes.as_flattened()).await?;
-    if theirs == hashes.as_flattened() {
-        return Ok(None);
-    }
-    let (theirs, _) = theirs.as_chunks();
-    let mut entries = Vec::new();
-    for (index, section) in Section::ALL.into_iter().enumerate() {
-        let is_wanted = if theirs.len() == hashes.len() {
-            theirs[index] != hashes[index]
-        } else {
-            OLDER_SECTIONS.contains(&section)
+        let is_older = stream.swap(&REVISION).await?.is_empty();
+        let theirs = match is_older {
+            true => swap_whole_sections(registry, &mut stream).await?,
+            false => compare(registry, &mut stream).await?,
         };
-        if !is_wanted {
-            continue;
+        if let Some(mut theirs) = theirs {
+            theirs.entries.retain(is_readable);
+            let merged = registry.with_settings(|executor| executor.merge_settings(theirs)).await;
+            merged.and_then(Result::ok).ok_or(io::ErrorKind::Interrupted)?;
+            // The other node may be waiting for this one to apply a request.
+            stream.swap(&[]).await?;
         }
-        let bytes = match section {
-            Section::Policies => stream.swap(&own[index]).await?,
-            _ => stream.swap_long(&own[index], SECTION_BYTES_MAX).await?,
-        };
-        entries.extend(section.decode(&bytes).into_iter().flatten().filter(is_readable));
-    }
-    Ok(Some(entries))
+        Ok(if is_older { Exchanged::WithOlderNode } else { Exchanged::Completely })
+    });
+    let exchanged: io::Result<_> = exchanged.await.unwrap_or_else(|late| Err(late.into()));
+    exchanged
+        .inspect_err(|error| debug!(%error, "cannot exchange the settings"))
+        .unwrap_or(Exchanged::Failed)
 }
 
-fn is_readable((_, entry): &(Subject, Entry)) -> bool {
+/// Returns the other node's entries where the two tables differ; `None` if they are equal.
+async fn compare(
+    registry: &Arc<Registry>,
+    stream: &mut Exchange,
+) -> io::Result<Option<RemoteSettings>> {
+    let mut comparison = Comparison::default();
+    loop {
+        let step = registry.with_settings(|executor| {
+            executor.note_membership();
+            let own = executor.settings_message(&comparison);
+            (comparison, own)
+        });
+        let (step, own) = step.await.ok_or(io::ErrorKind::Interrupted)?;
+        let theirs = stream.swap_long(&own, COMPARISON_BYTES_MAX).await?;
+        match step.receive(&own, &theirs).map_err(io::Error::other)? {
+            Compared::Equal => return Ok(None),
+            Compared::Next(next) => comparison = next,
+            Compared::Differs(theirs) => return Ok(Some(theirs)),
+        }
+    }
+}
+
+/// The same with a node of an earlier version.
+async fn swap_whole_sections(
+    registry: &Arc<Registry>,
+    stream: &mut Exchange,
+) -> io::Result<Option<RemoteSettings>> {
+    let own = registry.with_settings(|executor| {
+        executor.note_membership();
+        executor.encode_settings()
+    });
+    let own = own.await.ok_or(io::ErrorKind::Interrupted)?;
+    let entries = sections::swap(stream, &own).await?;
+    Ok(entries.map(|entries| RemoteSettings { entries, horizon: 0 }))
+}
+
+pub(super) fn is_readable((_, entry): &(Subject, Entry)) -> bool {
     let Some(Err(error)) = entry.policies().map(|it| parse_policies(it.text())) else {
         return true;
     };

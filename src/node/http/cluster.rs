@@ -135,7 +135,7 @@ fn is_named(registry: &Registry, queue: &Queue) -> bool {
 
 /// Ends the cluster's pauses and creations of a queue and its channels, because nsqd's route
 /// deletes their names. So a new queue begins unpaused, and a node that returns does not create the
-/// old one.
+/// old one. The replication factor of a topic ends too.
 pub(super) async fn release(registry: &Arc<Registry>, queue: Queue) {
     if !registry.read_settings(|settings| settings.releases(&queue).is_empty()) {
         registry.with_settings(move |executor| executor.release(&queue)).await;

@@ -39,6 +39,10 @@ impl Host for Registry {
         self.replication.wake_driver();
     }
 
+    fn bookkeeping_wanted(&self) {
+        self.replication.want_bookkeeping();
+    }
+
     fn now(&self) -> Now {
         self.clock.now()
     }
@@ -99,6 +103,11 @@ impl Host for Registry {
 
     fn settings_changed(&self) {
         self.note_change_of_settings();
+    }
+
+    fn mark_recent_settings(&self, has_any: bool) -> io::Result<()> {
+        self.data_path().set_recent_settings(has_any);
+        self.mark_format()
     }
 
     fn chapters(&self) -> io::Result<Vec<Chapter>> {

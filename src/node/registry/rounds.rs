@@ -100,12 +100,23 @@ impl Registry {
 
     /// Syncs the messages that were published or replicated since the last call.
     pub(crate) fn sync_logs(&self) {
+        self.sync_topics(1);
+        let executor = self.executor();
+        in_parallel(&executor.take_unsynced_replicas(), |chapter| executor.sync_replica(chapter));
+    }
+
+    /// Syncs only the topics that have reached `-sync-every`. The quiet ones can wait for
+    /// `-sync-timeout`, however busy their neighbours are.
+    pub(crate) fn sync_busy_topics(&self) {
+        self.sync_topics(self.options.sync_every.max(1));
+    }
+
+    fn sync_topics(&self, messages_min: u64) {
         let mut topics = self.active.list();
-        topics.retain(|topic| topic.storage().unsynced_messages() > 0);
+        topics.retain(|topic| topic.storage().unsynced_messages() >= messages_min);
         in_parallel(&topics, |topic| {
             topic.storage().sync_now();
         });
-        self.executor().sync_replicas();
     }
 
     /// Writes all messages that are only in memory.
@@ -117,11 +128,14 @@ impl Registry {
     pub(crate) fn save_all(&self) {
         self.write_logs();
         self.follow_clock();
+        let executor = self.executor();
+        in_parallel(&executor.chapters_with_bookkeeping(), |it| executor.finish_bookkeeping(it));
         let mut topics = self.all_topics();
         in_parallel(&topics, |topic| topic.storage().save_last());
         if let Err(error) = self.save_ids() {
             error!(%error, "cannot store the message id mark");
         }
+        executor.fold_settings();
         self.data_path.small_files().retry();
         topics.retain(|topic| topic.storage().is_unsynced());
         info!(topics = topics.len(), "everything is written; syncing what changed");

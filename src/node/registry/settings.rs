@@ -67,6 +67,9 @@ impl FactorSource {
     }
 }
 
+/// The versions that record in the cluster's settings when they create a deleted channel again.
+const RECORDING_VERSIONS: [&str; 2] = ["1.3.0+grapevine.0.3.0", VERSION];
+
 impl Registry {
     /// Reads the settings of the cluster, under the replicator's lock.
     pub(crate) fn read_settings<R>(&self, read: impl FnOnce(&ClusterSettings) -> R) -> R {
@@ -93,8 +96,9 @@ impl Registry {
         let known = self.cluster.channels_for_new_topic(topic);
         let known = known.iter().flat_map(ChannelName::new).collect();
         let view = self.cluster.view();
-        self.executor()
-            .without_deleted(topic, known, |it| view.is_only_at_version(topic, it, VERSION))
+        self.executor().without_deleted(topic, known, |it| {
+            view.is_only_at_versions(topic, it, &RECORDING_VERSIONS)
+        })
     }
 
     /// Returns when the settings have changed since the last call.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grapevine_executor::{ALIVE_PERIOD, MEMBERS_PERIOD, UPDATES_PERIOD};
 use grapevine_gossip::NodeId;
-
+use grapevine_net::task;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Output};
 
@@ -83,8 +83,9 @@ enum Step {
     Answer(Output),
     /// Carry out an output on its own thread, because that seldom waits.
     InPlace(Output),
-    /// Carry out jobs that wait for the device.
-    Batch(Vec<Vec<Output>>),
+    /// Carry out jobs that wait for the device. The topics of `slow_saves` are blocked, so the
+    /// driver only begins these.
+    Batch { jobs: Vec<Vec<Output>>, slow_saves: Vec<Vec<Output>> },
     /// Wait for more work.
     Sleep,
     /// Leave the work to the driver that has replaced it.
@@ -120,6 +121,9 @@ impl Driver {
                 topic.send_updates();
             }
             self.registry.executor().review_homes();
+            if self.is_in_cluster && members::check_lost(&self.registry) {
+                members::poll(&self.registry);
+            }
         }
 
         if self.poll_members_at <= now {
@@ -173,7 +177,12 @@ impl Driver {
                     let topic = output.topic().cloned();
                     jobs::run(&self.registry, topic, |it| it.carry_out(output));
                 }
-                Step::Batch(jobs) => self.carry_out_io_batch(jobs).await,
+                Step::Batch { jobs, slow_saves } => {
+                    if !slow_saves.is_empty() {
+                        task::spawn(run_in_parallel(self.detach(slow_saves)));
+                    }
+                    self.carry_out_io_batch(jobs).await;
+                }
                 Step::Sleep => return true,
                 Step::End => return false,
             }
@@ -210,9 +219,11 @@ impl Driver {
                     return Step::Yield;
                 }
                 output if self.waits_for(&output) => {
-                    let jobs = state.core.io_batch(output, IO_BATCH_JOBS_MAX);
+                    let mut jobs = state.core.io_batch(output, IO_BATCH_JOBS_MAX);
                     jobs.iter().for_each(|job| state.driver.begin_job(topic_of(job)));
-                    return Step::Batch(jobs);
+                    let now = self.registry.clock().moment();
+                    let slow_saves = state.core.take_slow_saves(now, &mut jobs);
+                    return Step::Batch { jobs, slow_saves };
                 }
                 output => {
                     *has_woken_task = !matches!(output, Output::Read { .. } | Output::Write { .. });
@@ -243,16 +254,21 @@ impl Driver {
     /// little more than the time of one.
     async fn carry_out_io_batch(&self, jobs: Vec<Vec<Output>>) {
         let is_one_write = jobs.len() == 1 && matches!(jobs[0][..], [Output::Write { .. }, ..]);
-        let jobs = jobs.into_iter().map(|job| {
-            jobs::detached(&self.registry, topic_of(&job).cloned(), |it| it.do_job(job))
-        });
-        let mut jobs = Vec::from_iter(jobs);
+        let mut jobs = self.detach(jobs);
         if let Some(job) = jobs.pop_if(|_| is_one_write)
             && let Err(error) = self.registry.syncs().run(job).await
         {
             error!(%error, "disk operation on a replica failed");
         }
         run_in_parallel(jobs).await;
+    }
+
+    /// Prepares jobs for other threads.
+    fn detach(&self, jobs: Vec<Vec<Output>>) -> Vec<impl FnOnce() + Send + use<>> {
+        let detached = jobs.into_iter().map(|job| {
+            jobs::detached(&self.registry, topic_of(&job).cloned(), |it| it.do_job(job))
+        });
+        detached.collect()
     }
 
     /// Ends the stream to a node. It may be a newer one than the core has given up, so the core is

@@ -16,6 +16,15 @@ use crate::replicas::Ends;
 /// before it relies on it.
 pub(super) const DRAIN_PERIOD: Duration = Duration::from_millis(200);
 
+/// Lets gossip check the nodes that may have crashed a moment ago. Returns whether there are any.
+pub(super) fn check_lost(registry: &Registry) -> bool {
+    let nodes = registry.replication().lock().core.nodes_to_check(registry.clock().moment());
+    for &node in &nodes {
+        registry.cluster().handle().check_member(node);
+    }
+    !nodes.is_empty()
+}
+
 /// Tells the core which members are alive, and opens missing streams.
 pub(super) fn poll(registry: &Arc<Registry>) {
     let replication = registry.replication();
@@ -49,6 +58,9 @@ pub(super) fn poll(registry: &Arc<Registry>) {
     });
     let members = members.collect();
     replication.submit(registry.clock().moment(), Input::Members(members));
+    for node in registry.cluster().handle().crashed_members() {
+        replication.submit(registry.clock().moment(), Input::Crashed(node));
+    }
     if has_found_cluster {
         replication.lock().core.note_cluster_found();
     }

@@ -4,6 +4,7 @@
 //! outputs, in order. In a cluster whose nodes all have `-replicas=1`, there is no stream, no timer
 //! and no file for replication.
 
+mod bookkeeping;
 mod driver;
 pub(crate) mod export;
 mod homes;

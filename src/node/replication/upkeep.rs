@@ -9,9 +9,11 @@ use tracing::error;
 
 use crate::registry::Registry;
 
-/// Scrubs the replicas, saves the cluster's settings, and notes that this node runs, for ever.
+/// Does the bookkeeping of chapters, scrubs the replicas, saves the cluster's settings, and notes
+/// that this node runs, for ever.
 pub(crate) async fn run(registry: Arc<Registry>) {
     tokio::join!(
+        super::bookkeeping::run(&registry),
         repeat(&registry, SCRUB_PERIOD, |executor| executor.scrub()),
         repeat(&registry, MEMBERS_PERIOD, |executor| executor.save_settings()),
         repeat(&registry, ALIVE_PERIOD, |executor| executor.note_alive()),

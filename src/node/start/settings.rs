@@ -1,7 +1,7 @@
 //! The settings of a node's components, from its options.
 
 use grapevine_broker::{OrderLimits, Settings};
-use grapevine_config::{Options, Safety};
+use grapevine_config::{Durability, Options, Safety};
 use grapevine_replication::Config;
 
 use crate::import::ImportLimits;
@@ -42,6 +42,8 @@ pub(super) fn registry_options(options: &Options) -> RegistryOptions {
                 scrub_rate: options.scrub_rate,
                 scrub_interval: options.scrub_interval,
                 forget_after: options.forget_after,
+                is_fsync: options.durability == Durability::Fsync,
+                sync_timeout: options.sync_timeout,
                 ..Config::default()
             },
         },

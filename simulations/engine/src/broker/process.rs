@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use grapevine_broker::{
-    ConsumerId, ConsumerSettings, DeadLetter, IdSource, Locality, Now, OrderLimits, PublishError,
-    PullLimits, Pulled, Settings, Signal, StoredTopic, Topic, Unanswered, Waited, Wakes,
+    ConsumerId, ConsumerSettings, DeadLetter, DiskReads, IdSource, Locality, Now, OrderLimits,
+    PublishError, Pull, PullLimits, Pulled, Settings, Signal, StoredTopic, Topic, Unanswered,
+    Waited, Wakes,
 };
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment};
@@ -350,13 +351,23 @@ impl Process {
     ) -> io::Result<(Vec<Delivered>, Pulled)> {
         let name = names::channel(channel);
         let mut got = Vec::new();
-        let pulled = self.with(topic, |core, wakes| {
-            core.pull(&name, ConsumerId(conn), PULL, now, wakes, &mut |message| {
-                let number = super::policies::number(message.body).unwrap_or(u64::MAX);
-                got.push(Delivered { id: message.id, attempts: message.attempts, number });
-            })
-        });
-        Ok((got, pulled.transpose()?.unwrap_or_default()))
+        let mut reads = DiskReads::default();
+        loop {
+            let pulled = self.with(topic, |core, wakes| {
+                let consumer = ConsumerId(conn);
+                let pull = Pull { channel: &name, consumer, limits: PULL, reads: &mut reads };
+                core.pull_with(pull, now, wakes, &mut |message| {
+                    let number = super::policies::number(message.body).unwrap_or(u64::MAX);
+                    got.push(Delivered { id: message.id, attempts: message.attempts, number });
+                })
+            });
+            let pulled = pulled.transpose()?.unwrap_or_default();
+            // A connection reads the block in its next turn. Here that takes no time.
+            match self.topic(topic).filter(|_| got.is_empty() && reads.wants_block()) {
+                Some(stored) => stored.read_block(&mut reads),
+                None => return Ok((got, pulled)),
+            }
+        }
     }
 
     /// Lets the next message wake the consumer. Returns false if a message is ready.

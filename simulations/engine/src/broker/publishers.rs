@@ -28,6 +28,8 @@ pub(crate) struct Publish {
     pub(crate) waits: Vec<Durability<Polled>>,
     /// Whether a step has made it wait.
     pub(crate) has_waited: bool,
+    /// Since when it has waited (ns of the run); `None` until its first step.
+    pub(crate) waits_since: Option<u64>,
     /// With homes: the attempt that gets the answer.
     pub(crate) attempt: Option<u32>,
 }
@@ -42,6 +44,7 @@ impl Publish {
             repeats: Vec::new(),
             waits: Vec::new(),
             has_waited: false,
+            waits_since: None,
             attempt,
         }
     }

@@ -60,6 +60,8 @@ pub(crate) struct RequestLedger {
     /// The deletions of channels that each node has not learned yet: node, topic, channel.
     unlearned: BTreeSet<(usize, u32, u32)>,
     factors: BTreeMap<u32, u8>,
+    /// The topics that were deleted after their last factor was set.
+    deleted_since_factor: BTreeSet<u32>,
     policies: Option<String>,
     /// Whether the nodes have been compared with the requests. All consumers work from then on.
     is_checked: bool,
@@ -75,6 +77,9 @@ impl RequestLedger {
         nodes: usize,
     ) {
         self.made.push(Made { at, node, topic, channel, request });
+        if request == Request::Delete && channel.is_none() {
+            self.deleted_since_factor.insert(topic);
+        }
         if let (Request::Delete, Some(channel)) = (request, channel) {
             self.unlearned.extend((0..nodes).map(|node| (node, topic, channel)));
         }
@@ -99,6 +104,7 @@ impl RequestLedger {
 
     pub(crate) fn factor_set(&mut self, topic: u32, factor: u8) {
         self.factors.insert(topic, factor);
+        self.deleted_since_factor.remove(&topic);
     }
 
     pub(crate) fn policies_set(&mut self, text: String) {
@@ -168,8 +174,10 @@ impl RequestLedger {
         }
     }
 
-    pub(crate) fn factor(&self, topic: u32) -> Option<u8> {
-        self.factors.get(&topic).copied()
+    /// Whether a topic may have this factor. A deletion ends the last one, if its node knew of it.
+    pub(crate) fn allows_factor(&self, topic: u32, factor: Option<u8>) -> bool {
+        factor == self.factors.get(&topic).copied()
+            || factor.is_none() && self.deleted_since_factor.contains(&topic)
     }
 
     pub(crate) fn policies(&self) -> Option<&str> {

@@ -6,6 +6,7 @@ use std::io;
 use grapevine_replication::Chapter;
 use grapevine_storage::{Disk as _, MemoryDisk, TopicFiles};
 
+use super::names;
 use crate::plan::DiskTrouble;
 use crate::rng::Draw;
 
@@ -39,6 +40,10 @@ impl TopicDir {
 
     fn disks(&self) -> [&MemoryDisk; 2] {
         [&self.main, &self.compacted]
+    }
+
+    fn syncs(&self) -> u64 {
+        self.main.syncs() + self.compacted.syncs()
     }
 
     fn snapshot(&self) -> Self {
@@ -76,6 +81,8 @@ pub(crate) struct Store {
     history: Option<Vec<(u64, Content)>>,
     /// The content at which a process is killed. What it writes afterwards does not count.
     at_kill: Option<Content>,
+    /// The syncs of the folders that were removed.
+    removed_syncs: u64,
     is_full: bool,
     lies: bool,
     has_bad_syncs: bool,
@@ -186,7 +193,22 @@ impl Store {
 
     /// Removes a chapter with all its files.
     pub(crate) fn remove_chapter(&mut self, chapter: &Chapter) {
-        self.content.chapters.remove(chapter);
+        let removed = self.content.chapters.remove(chapter);
+        self.removed_syncs += removed.map_or(0, |dir| dir.syncs());
+    }
+
+    /// Number of syncs so far, of all files.
+    pub(crate) fn syncs(&self) -> u64 {
+        self.removed_syncs + self.content.disks().map(MemoryDisk::syncs).sum::<u64>()
+    }
+
+    /// The same for the folder of each topic and each chapter.
+    pub(crate) fn syncs_by_folder(&self) -> BTreeMap<String, u64> {
+        let Content { topics, chapters, .. } = &self.content;
+        let topics =
+            topics.iter().map(|(&topic, dir)| (names::topic(topic).to_string(), dir.syncs()));
+        let chapters = chapters.iter().map(|(chapter, dir)| (chapter.to_string(), dir.syncs()));
+        topics.chain(chapters).collect()
     }
 
     /// The files of the node itself.

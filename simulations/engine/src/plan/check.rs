@@ -198,7 +198,7 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
     all
 }
 
-fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 17] {
+fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 18] {
     use Amount::{Count, Rate, Share, Span};
     let BrokerPlan { publish, deferred, requeue, timeout, .. } = *broker;
     // Named topics have replication factors of their own.
@@ -217,6 +217,7 @@ fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 17] {
         ("broker.min_replicas", Count(broker.min_replicas, min_replicas_max)),
         ("broker.takeover_after", Span(broker.takeover_after, DEFERRALS)),
         ("broker.repair_after", Span(broker.repair_after, DEFERRALS)),
+        ("broker.sync_time", Span(broker.sync_time, DEFERRALS)),
         ("broker.zones", Count(broker.zones, CLIENTS_MAX)),
         ("broker.operations", Rate(broker.operations)),
         ("broker.cluster_requests", Rate(broker.cluster_requests)),

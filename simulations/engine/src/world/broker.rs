@@ -43,6 +43,7 @@ mod settings;
 mod sickness;
 mod stops;
 mod streams;
+mod syncs;
 
 /// Moves a broker's clock into the years in which message ids follow it, as they do at real nodes.
 /// After lost power nothing else keeps new ids apart from those in chapters that the topic still
@@ -97,8 +98,12 @@ impl World<'_> {
         let Some(mut brokers) = self.brokers.take() else { return Ok(()) };
         let result = work(self, &mut brokers);
         let changes = std::mem::take(&mut brokers.name_changes);
+        let checks = std::mem::take(&mut brokers.member_checks);
         self.brokers = Some(brokers);
         result?;
+        for (node, member) in checks {
+            self.check_member(node, member)?;
+        }
         for (node, topic, channel, change) in changes {
             let topic = names::topic(topic);
             let channel = channel.map(names::channel);
@@ -141,7 +146,7 @@ impl World<'_> {
             BrokerEvent::Pull { conn } => self.consumer_pulls(b, index, u64::from(conn))?,
             BrokerEvent::Answer { reply } => self.consumer_answers(b, reply)?,
             BrokerEvent::Round => self.broker_round(b, index)?,
-            BrokerEvent::Sync => self.broker_sync(b, index),
+            BrokerEvent::Sync => self.broker_sync(b, index)?,
             BrokerEvent::Synced { topic } => self.sync_ended(b, index, topic)?,
             BrokerEvent::Due => {
                 if let Some(process) = &mut b.hosts[index].process {
@@ -164,6 +169,8 @@ impl World<'_> {
             BrokerEvent::CompareSettings => self.compare_settings(b)?,
             BrokerEvent::EndDrain => self.end_drain(b, index)?,
             BrokerEvent::IoBatchEnded => self.io_batch_ended(b, index)?,
+            BrokerEvent::PassedSavesEnded => self.passed_saves_ended(b, index)?,
+            BrokerEvent::Bookkeeping => self.do_bookkeeping(b, index)?,
             BrokerEvent::Step { batch } => self.step(b, index, batch)?,
             BrokerEvent::Forwarded { attempt, from } => {
                 self.forwarded(b, index, attempt, from as usize)?
@@ -346,6 +353,9 @@ impl World<'_> {
         // Creating a channel saves the whole topic, unless the save fails.
         if process.is_saved(topic) {
             b.ledger.saved(index, topic, now);
+        }
+        if !process.primary_chapters(topic).is_empty() {
+            b.hosts[index].syncs.channel_created(topic);
         }
     }
 

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use grapevine_gossip::ProducerId;
 use grapevine_gossip::registrar::Registrar;
+use grapevine_gossip::{NodeId, ProducerId};
 use grapevine_protocol::Moment;
 
 use super::node::Name;
@@ -299,6 +299,15 @@ impl World<'_> {
         let done = self.after_local(index);
         self.note_progress(outside);
         done
+    }
+
+    /// Lets the gossip of a node check a member at once.
+    pub(super) fn check_member(&mut self, index: usize, member: NodeId) -> Result<(), Violation> {
+        let now = self.nodes[index].clock.read(self.now).at;
+        if let Some(cluster) = self.nodes[index].cluster.as_mut() {
+            cluster.check_member(now, member);
+        }
+        self.local(index, |_| ())
     }
 
     fn after_local(&mut self, index: usize) -> Result<(), Violation> {

@@ -12,6 +12,7 @@ use super::{Channel, CompactedId};
 use crate::clock::{ClockSteps, Now, Stamp};
 use crate::consumers::Consumer;
 use crate::cursor::ChannelCursor;
+use crate::disk_reads::DiskReads;
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
 use crate::key_check::KeyCheck;
 use crate::key_queues::KeyQueues;
@@ -36,6 +37,7 @@ pub(crate) struct PullSource<'a, D: Disk> {
     pub(crate) keeps_bodies: bool,
     pub(crate) steps: &'a ClockSteps,
     pub(crate) key_check: &'a KeyCheck,
+    pub(crate) reads: &'a mut DiskReads,
 }
 
 /// A consumer being filled: what a delivery needs besides the record itself.
@@ -53,6 +55,7 @@ struct Filling<'a> {
     /// While the logs are merged: the id from which on it is the turn of another log.
     until_id: Option<u64>,
     key_check: &'a KeyCheck,
+    reads: &'a mut DiskReads,
 }
 
 impl Channel {
@@ -66,7 +69,7 @@ impl Channel {
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<Pulled> {
-        let PullSource { logs, keeps_bodies, steps, key_check } = source;
+        let PullSource { logs, keeps_bodies, steps, key_check, reads } = source;
         self.expire(now, wakes);
         let Some((mut taker, share)) = self.consumers.begin_pull(consumer, self.waiting()) else {
             return Ok(Pulled::default());
@@ -82,6 +85,7 @@ impl Channel {
             may_have_duplicate_ids: logs.has_others(),
             until_id: None,
             key_check,
+            reads,
             consumer: &mut taker,
         };
         let result = if self.is_ordered() {
@@ -538,6 +542,10 @@ impl Filling<'_> {
     ) -> io::Result<()> {
         let until = cursor.take_jumps();
         let from = cursor.next;
+        let Some(until) = self.reads.limit(id, log, from, until) else {
+            self.bytes_left = 0; // the pull ends here, as if it were full
+            return Ok(());
+        };
         let mut has_stopped_early = false;
         let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
             if let Some(until_id) = self.until_id

@@ -5,7 +5,7 @@ use std::io;
 use grapevine_storage::Disk;
 
 use crate::channel::PullSource;
-use crate::{ConsumerId, Now, Topic, Wakes};
+use crate::{ConsumerId, DiskReads, Now, Topic, Wakes};
 
 /// A message on its way to a consumer.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +27,19 @@ pub struct PullLimits {
     pub messages_max: u64,
     /// Body bytes after which the pull ends; the message that crosses it is still delivered.
     pub bytes_max: usize,
+}
+
+/// Who pulls, and how much.
+#[derive(Debug)]
+pub struct Pull<'a> {
+    /// The channel.
+    pub channel: &'a str,
+    /// Its consumer.
+    pub consumer: ConsumerId,
+    /// The limits.
+    pub limits: PullLimits,
+    /// What the consumer's last pull has left to be read from the disk.
+    pub reads: &'a mut DiskReads,
 }
 
 /// Result of a pull.
@@ -61,6 +74,22 @@ impl<D: Disk> Topic<D> {
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<Pulled> {
+        let reads = &mut { DiskReads::ALLOWED };
+        self.pull_with(Pull { channel, consumer, limits, reads }, now, wakes, deliver)
+    }
+
+    /// The same, but new messages come only from memory. See [`DiskReads`].
+    ///
+    /// # Errors
+    ///
+    /// As [`pull`](Self::pull).
+    pub fn pull_with(
+        &mut self,
+        Pull { channel, consumer, limits, reads }: Pull<'_>,
+        now: Now,
+        wakes: &mut Wakes,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<Pulled> {
         if !self.delivers(now) {
             // The gate wakes all consumers when it opens.
             return Ok(Pulled::default());
@@ -81,6 +110,7 @@ impl<D: Disk> Topic<D> {
             keeps_bodies,
             steps: &self.settings.clock_steps,
             key_check: self.keys.check(),
+            reads,
         };
         let pulled = channel.pull(source, consumer, limits, now, wakes, deliver);
         self.next_due = self.next_due.min(channel.next_due());

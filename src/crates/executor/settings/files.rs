@@ -1,25 +1,14 @@
-//! Saves the cluster's settings in the node's small files, and reads them at a start. The claims of
-//! homes and the expected nodes are saved and read with them.
+//! Saves all that the executor keeps in the node's small files, and reads it at a start: the
+//! cluster's settings, the claims of homes and the expected nodes.
 
 use std::io;
 use std::time::Duration;
 
-use grapevine_replication::{Entry, Section, Subject};
+use grapevine_replication::{Entry, Subject};
 use grapevine_storage::{SharedText, SmallFile};
-use tracing::warn;
 
 use super::dropped::DroppedRecords;
 use crate::{Executor, Host};
-
-const fn file_of(section: Section) -> SmallFile {
-    match section {
-        Section::Pauses => SmallFile::ClusterPauses,
-        Section::Factors => SmallFile::ReplicationFactors,
-        Section::Policies => SmallFile::Policies,
-        Section::NodeRequests => SmallFile::PausesAndDeletions,
-        Section::Changes => SmallFile::ClusterChanges,
-    }
-}
 
 impl<H: Host> Executor<'_, H> {
     /// Writes the files that lack new settings, claims or expected nodes. Settings that another
@@ -34,7 +23,7 @@ impl<H: Host> Executor<'_, H> {
 
     /// Writes the files that lack new settings, and waits for that.
     pub fn save_cluster_settings(self) {
-        if !self.state().settings().unsaved.lock().is_empty() {
+        if self.state().settings().unsaved.lock().has_changes() {
             let _changing = self.state().settings().changing.lock();
             self.write_settings();
         }
@@ -44,15 +33,6 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn close_settings(self) {
         drop(self.state().settings().changing.lock());
         self.save_settings();
-    }
-
-    /// Call this under the lock `changing`.
-    pub(super) fn write_settings(self) {
-        let unsaved = std::mem::take(&mut *self.state().settings().unsaved.lock());
-        for section in unsaved {
-            let content = section.encode(self.host().replicator().settings());
-            self.host().small_files().save(file_of(section), content, true);
-        }
     }
 
     fn save_nodes(self) {
@@ -91,36 +71,13 @@ impl<H: Host> Executor<'_, H> {
         let since = self.host().small_files().read(SmallFile::MemberSince)?;
         let since = since.and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok());
         *self.state().settings().member_since.lock() = since;
-        for section in Section::ALL.into_iter().filter(|section| *section != Section::Policies) {
-            self.load_section(section)?;
-        }
+        self.load_table()?;
         let dropped = match self.host().small_files().read_shared(SmallFile::DroppedRecords)? {
             SharedText::Intact(text) => DroppedRecords::parse(&text),
             SharedText::Lost => DroppedRecords::lost(),
         };
         *self.state().settings().dropped.lock() = dropped;
         Ok(are_nodes_lost || are_homes_lost)
-    }
-
-    fn load_section(self, section: Section) -> io::Result<()> {
-        let files = self.host().small_files();
-        let file = file_of(section);
-        let SharedText::Intact(text) = files.read_shared(file)? else {
-            self.state().settings().unsaved.lock().insert(section);
-            if section == Section::Changes {
-                // The node cannot tell any more which of them it has made.
-                *self.state().settings().member_since.lock() = None;
-                files.remove(SmallFile::MemberSince);
-            }
-            return Ok(());
-        };
-        for (line, decoded) in text.lines().zip(section.decode(text.as_bytes())) {
-            match decoded {
-                Some((subject, entry)) => self.restore_setting(&subject, &entry),
-                None => warn!(file = file.name(), line, "not a setting; line skipped"),
-            }
-        }
-        Ok(())
     }
 
     /// Takes an entry from this node's own files, which it has applied before this start.

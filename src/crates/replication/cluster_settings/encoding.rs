@@ -67,18 +67,39 @@ impl Section {
         }
     }
 
+    /// Its name in a list of [changes](encode_changes).
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Pauses => "pauses",
+            Self::Factors => "factors",
+            Self::Policies => "policies",
+            Self::NodeRequests => "nodes",
+            Self::Changes => "changes",
+        }
+    }
+
     /// Encodes this section of a table.
     pub fn encode(self, settings: &ClusterSettings) -> Vec<u8> {
         if self == Self::Policies {
             return encode_policies(settings.policies().unwrap_or((0, &PolicyText::default())));
         }
-        let lines = settings.iter().filter_map(|(subject, entry)| match subject {
-            Subject::Queue(queue, aspect) if Self::of(subject) == self => {
-                Some(encode_line(queue, *aspect, entry))
+        self.encode_entries(settings.iter())
+    }
+
+    /// Encodes those of some entries that belong to this section.
+    pub(super) fn encode_entries<'a>(
+        self,
+        entries: impl IntoIterator<Item = (&'a Subject, &'a Entry)>,
+    ) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for (subject, entry) in entries.into_iter().filter(|(it, _)| Self::of(it) == self) {
+            if let Subject::Queue(queue, aspect) = subject {
+                bytes.extend(encode_line(queue, *aspect, entry).bytes());
+            } else if let Some(policies) = entry.policies() {
+                bytes.extend(encode_policies((entry.at(), policies)));
             }
-            Subject::Queue(..) | Subject::Policies => None,
-        });
-        String::from_iter(lines).into_bytes()
+        }
+        bytes
     }
 
     /// Reads what [`encode`](Self::encode) wrote. Each `None` is an entry that cannot be read.
@@ -118,6 +139,29 @@ impl Section {
         };
         Some((subject, Entry::new(at, node, value)))
     }
+}
+
+/// Encodes entries of all sections, except for the policies. Each line begins with the name of its
+/// section.
+pub fn encode_changes<'a>(entries: impl IntoIterator<Item = (&'a Subject, &'a Entry)>) -> String {
+    let mut text = String::new();
+    for (subject, entry) in entries {
+        if let Subject::Queue(queue, aspect) = subject {
+            text += Section::of(subject).name();
+            text += " ";
+            text += &encode_line(queue, *aspect, entry);
+        }
+    }
+    text
+}
+
+/// Reads what [`encode_changes`] wrote. Each `None` is a line that cannot be read.
+pub fn decode_changes(text: &str) -> Vec<Option<(Subject, Entry)>> {
+    let decode = |line: &str| {
+        let (name, rest) = line.split_once(' ')?;
+        Section::ALL.into_iter().find(|section| section.name() == name)?.decode_line(rest)
+    };
+    text.lines().map(decode).collect()
 }
 
 fn encode_line(queue: &Queue, aspect: Aspect, entry: &Entry) -> String {

@@ -152,3 +152,140 @@ fn a_line_that_no_node_has_written_is_skipped() {
         assert_eq!(section.decode(lines.as_bytes()), vec![None; 10], "{section:?}");
     }
 }
+
+/// Runs a comparison of two tables, and lets each take what it gets. Returns the bytes of all
+/// messages.
+fn compare(tables: [&mut ClusterSettings; 2]) -> usize {
+    let mut sides = [Comparison::default(), Comparison::default()];
+    let mut bytes = 0;
+    loop {
+        let [a, b] = [0, 1].map(|side| sides[side].message(tables[side]));
+        bytes += a.len() + b.len();
+        let [first, second] = sides;
+        match [first.receive(&a, &b).unwrap(), second.receive(&b, &a).unwrap()] {
+            [Compared::Equal, Compared::Equal] => return bytes,
+            [Compared::Next(first), Compared::Next(second)] => sides = [first, second],
+            [Compared::Differs(first), Compared::Differs(second)] => {
+                for (table, theirs) in tables.into_iter().zip([first, second]) {
+                    for (subject, entry) in table.without_dropped(theirs.entries) {
+                        table.merge(&subject, &entry);
+                    }
+                    table.raise_horizon(theirs.horizon);
+                }
+                return bytes;
+            }
+            steps => panic!("the two sides disagree: {steps:?}"),
+        }
+    }
+}
+
+fn table_of(lines: &str) -> ClusterSettings {
+    let mut table = ClusterSettings::default();
+    for (subject, entry) in decode_changes(lines).into_iter().map(Option::unwrap) {
+        table.merge(&subject, &entry);
+    }
+    table
+}
+
+fn lines_of(table: &ClusterSettings) -> String {
+    encode_changes(table.iter()).replace("00000000000000a1", "a1")
+}
+
+#[test]
+fn a_comparison_costs_what_differs_and_not_what_the_tables_have() {
+    let lines = (1..SETTINGS_MAX - 2).map(|it| format!("changes t{it} +topic 1 a1 deleted=1\n"));
+    let lines = String::from_iter(lines);
+    let mut one = table_of(&lines);
+    let mut other = table_of(&lines);
+    assert!(compare([&mut one, &mut other]) < 1_100);
+
+    request(&mut one, ME, "orders/billing", Aspect::Pause, Value::Paused);
+    let text = Arc::new(PolicyText::new("# none\n".into(), "here"));
+    let policies = other.new_entry(&Subject::Policies, Value::Policies(text), OTHER, 7);
+    other.merge(&Subject::Policies, &policies);
+    assert!(compare([&mut one, &mut other]) < 6_000);
+    assert!(one.iter().eq(other.iter()) && one.len() == SETTINGS_MAX - 1);
+    assert!(compare([&mut one, &mut other]) < 1_100, "the hashes have followed the changes");
+
+    let mut new = ClusterSettings::default();
+    compare([&mut one, &mut new]);
+    assert!(one.iter().eq(new.iter()));
+}
+
+#[test]
+fn a_message_that_does_not_fit_its_step_is_refused() {
+    let table = table_of("pauses t c 1 a1 paused");
+    let own = Comparison::default().message(&table);
+    assert!(Comparison::default().receive(&own, &own[1..]).is_err());
+    let Ok(Compared::Next(leaves)) = Comparison::default().receive(&own, &vec![0; own.len()])
+    else {
+        panic!("one branch differs");
+    };
+    let own = leaves.message(&table);
+    let Ok(Compared::Next(entries)) = leaves.receive(&own, &vec![0; own.len()]) else {
+        panic!("one leaf differs");
+    };
+    for theirs in [&[0; 15][..], &[0xff; 16]] {
+        assert!(entries.clone().receive(&[], theirs).is_err());
+    }
+}
+
+const A_YEAR: &str = "changes gone +topic 3 a1 deleted=3\n\
+                      changes gone c 1 a1 created\n\
+                      factors gone 2 a1 3\n\
+                      factors kept 1 a1 3\n\
+                      changes kept +topic 2 a1 deleted=2\n\
+                      changes kept +topic 3 a1 recreated\n\
+                      changes kept c 4 a1 created\n\
+                      changes kept c 5 a1 emptied=5\n\
+                      pauses kept c 6 a1 paused\n\
+                      nodes resumed c 1 a1 true\n\
+                      pauses resumed c 2 a1 resumed\n\
+                      changes young +topic 100 a1 deleted=100\n";
+
+#[test]
+fn the_horizon_drops_what_has_ended_and_keeps_what_is_in_force() {
+    let mut table = table_of(A_YEAR);
+    assert_eq!(table.horizon_for(1), None);
+    assert_eq!(table.horizon_for(u64::MAX), Some(101), "no clock moves it past the entries");
+    assert!(table.raise_horizon(table.horizon_for(50).unwrap()));
+    assert_eq!(
+        lines_of(&table),
+        "factors kept 1 a1 3\npauses kept c 6 a1 paused\nchanges kept c 4 a1 created\n\
+         changes young +topic 100 a1 deleted=100\n"
+    );
+    let subject = queue("new").subject(Aspect::Deletion);
+    let entry = table.new_entry(&subject, Value::DropsBefore(1), ME, 1);
+    assert!(table.merge(&subject, &entry), "a clock that is behind the horizon loses no request");
+    table.raise_horizon(50);
+    for (subject, entry) in table.releases(&queue("kept")) {
+        assert!(table.merge(&subject, &entry), "what is older than the horizon can still be ended");
+    }
+}
+
+#[test]
+fn dropped_entries_do_not_come_back_from_a_node_that_still_has_them() {
+    let mut first = table_of(A_YEAR);
+    let mut second = table_of(A_YEAR);
+    first.raise_horizon(50);
+    let expected = lines_of(&first);
+    compare([&mut first, &mut second]);
+    assert_eq!([lines_of(&first), lines_of(&second)], [expected.clone(), expected]);
+    assert!(compare([&mut first, &mut second]) < 1_100);
+}
+
+#[test]
+fn a_factor_ends_with_its_topic_but_not_with_a_channel() {
+    let mut table = table_of(A_YEAR);
+    let has_factor = |table: &ClusterSettings, name| table.factor(queue(name).topic()).is_some();
+    for (subject, entry) in table.ends_of_orphaned_factors() {
+        table.merge(&subject, &entry);
+    }
+    assert!(!has_factor(&table, "gone") && has_factor(&table, "kept"));
+    for (deleted, is_left) in [("kept/c", true), ("kept", false)] {
+        for (subject, entry) in table.releases(&queue(deleted)) {
+            table.merge(&subject, &entry);
+        }
+        assert_eq!(has_factor(&table, "kept"), is_left, "{deleted}");
+    }
+}

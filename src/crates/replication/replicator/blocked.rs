@@ -108,6 +108,7 @@ impl Replicator {
         for chapter in self.chapter_names(topic) {
             let last_frame = |node| self.streams.get(&node).map_or(0, |stream| stream.sent);
             self.replicas[&chapter].renumber_requests(now, last_frame);
+            self.replicas[&chapter].restart_lateness(now);
             self.active.insert(&chapter);
         }
         // Frames about this topic must not count its unwritten records.

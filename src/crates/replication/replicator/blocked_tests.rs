@@ -93,7 +93,7 @@ impl Nodes {
 
     fn work(&mut self) {
         while let Some(index) = self.cores.iter().position(Replicator::has_work) {
-            while let Some(output) = self.cores[index].poll() {
+            while let Some(output) = self.cores[index].poll().map(Output::into_work) {
                 let is_for_log = matches!(output, Output::Read { .. } | Output::Write { .. });
                 match &self.hangs {
                     Some((at, topic))
@@ -195,13 +195,16 @@ fn the_records_that_wait_for_a_hanging_write_are_limited() {
 fn one_frame_carries_many_topics_and_stays_within_its_limit() {
     let mut nodes = Nodes::new(100);
     let chapters = Vec::from_iter((0..2000).map(|number| nodes.begin(&format!("t{number}"))));
-    nodes.frames.clear();
-    for chapter in &chapters {
-        nodes.append(chapter);
+    // A chapter's first records come with bookkeeping, for which frames wait only a little.
+    for (records, frames_max) in [(1, 50), (2, 20)] {
+        nodes.frames.clear();
+        for chapter in &chapters {
+            nodes.append(chapter);
+        }
+        nodes.work();
+        assert!(chapters.iter().all(|chapter| nodes.replicated[chapter] == records));
+        assert!(nodes.frames.len() < frames_max, "{} frames", nodes.frames.len());
     }
-    nodes.work();
-    assert_eq!(nodes.replicated.len(), chapters.len());
-    assert!(nodes.frames.len() < 20, "{} frames", nodes.frames.len());
     assert!(nodes.frames.iter().all(|frame| frame.len() + 64 <= FRAME_BYTES_MAX));
 }
 
@@ -216,5 +219,5 @@ fn a_bundle_of_the_shortest_frames_is_read_and_one_within_a_bundle_is_refused() 
     assert_eq!(writer.streams[&id(REPLICA)].sent, replica.streams[&id(WRITER)].read);
     let bytes = Frame::bundle(&[Frame::bundle(&[Frame::empty(0)])]);
     replica.handle(nodes.now, Input::Frame { from: id(WRITER), bytes: &bytes });
-    assert!(matches!(replica.poll(), Some(Output::Close { .. })));
+    assert!(matches!(replica.poll().map(Output::into_work), Some(Output::Close { .. })));
 }

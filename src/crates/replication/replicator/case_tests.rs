@@ -31,8 +31,9 @@ fn member(node: NodeId) -> Member {
 
 /// The first output, apart from the frame with which each stream begins.
 fn first_after_hello(core: &mut Replicator) -> Option<Output> {
-    assert!(matches!(core.poll(), Some(Output::Send { .. })));
-    std::iter::from_fn(|| core.poll()).find(|output| !matches!(output, Output::Send { .. }))
+    assert!(matches!(core.poll().map(Output::into_work), Some(Output::Send { .. })));
+    std::iter::from_fn(|| core.poll().map(Output::into_work))
+        .find(|output| !matches!(output, Output::Send { .. }))
 }
 
 /// Two nodes with a stream. One writes a chapter, the other keeps a replica.
@@ -77,7 +78,7 @@ impl Pair {
     /// The same, but the writer's log has no records below `first` any more.
     fn append_without(&mut self, first: u64, end: u64) {
         self.writer.handle(NOW, Input::Appended { chapter: &self.chapter, end: cursor(end) });
-        while let Some(output) = self.writer.poll() {
+        while let Some(output) = self.writer.poll().map(Output::into_work) {
             match output {
                 Output::Save { chapter, version, .. } => {
                     self.writer
@@ -102,7 +103,7 @@ impl Pair {
     /// of each: where the log must end, and the records.
     fn writes_of_replica(&mut self) -> Vec<(u64, u64, u64)> {
         let mut writes = Vec::new();
-        while let Some(output) = self.replica.poll() {
+        while let Some(output) = self.replica.poll().map(Output::into_work) {
             match output {
                 Output::Save { chapter, version, .. } => {
                     self.replica
@@ -167,7 +168,7 @@ fn no_record_counts_while_the_state_of_its_replica_cannot_be_saved() {
     assert_eq!(pair.records_at_replica(), Some(0));
 
     pair.replica.handle(NOW + Duration::from_secs(1), Input::Wake);
-    let mut outputs = std::iter::from_fn(|| pair.replica.poll());
+    let mut outputs = std::iter::from_fn(|| pair.replica.poll().map(Output::into_work));
     assert!(outputs.any(|output| matches!(output, Output::Save { is_durable: true, .. })));
 }
 
@@ -180,10 +181,13 @@ fn a_publisher_without_any_replica_is_refused() {
     pair.writer.handle(NOW, Input::Appended { chapter: &chapter, end: cursor(1) });
     pair.writer.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
     pair.writer.handle(NOW + Duration::from_secs(2), Input::StreamLost(REPLICA));
-    let acknowledged = std::iter::from_fn(|| pair.writer.poll()).find_map(|output| match output {
-        Output::Acknowledge { replicas, .. } => Some(replicas),
-        _ => None,
-    });
+    let acknowledged =
+        std::iter::from_fn(|| pair.writer.poll().map(Output::into_work)).find_map(|output| {
+            match output {
+                Output::Acknowledge { replicas, .. } => Some(replicas),
+                _ => None,
+            }
+        });
     assert_eq!(acknowledged, Some(0));
 }
 
@@ -192,7 +196,7 @@ fn a_chapter_that_could_not_be_delivered_is_delivered_later() {
     let mut pair = Pair::with_records(3);
     let delivers = |core: &mut Replicator, at: Moment| {
         core.handle(at, Input::Wake);
-        std::iter::from_fn(|| core.poll())
+        std::iter::from_fn(|| core.poll().map(Output::into_work))
             .any(|output| matches!(output, Output::StartDelivery { .. }))
     };
     pair.replica.handle(NOW, Input::StreamLost(WRITER));
@@ -215,7 +219,9 @@ fn records_that_were_refused_are_not_sent_again_at_once() {
     pair.has_written(0, false);
     assert_eq!(pair.writes_of_replica(), []);
     let reads = |core: &mut Replicator| {
-        std::iter::from_fn(|| core.poll()).filter(|it| matches!(it, Output::Read { .. })).count()
+        std::iter::from_fn(|| core.poll().map(Output::into_work))
+            .filter(|it| matches!(it, Output::Read { .. }))
+            .count()
     };
     assert_eq!(reads(&mut pair.writer), 0, "or two nodes would do nothing else");
     pair.writer.handle(NOW + Duration::from_secs(1), Input::Wake);
@@ -229,7 +235,7 @@ fn the_chapters_of_a_host_without_power_fail_over_although_its_stream_looks_open
     let mut seen = Vec::new();
     for second in 0..30 {
         pair.replica.handle(NOW + Duration::from_secs(second), Input::Wake);
-        for output in std::iter::from_fn(|| pair.replica.poll()) {
+        for output in std::iter::from_fn(|| pair.replica.poll().map(Output::into_work)) {
             match output {
                 Output::HangUp(node) => seen.push((second, node)),
                 Output::StartDelivery { .. } => seen.push((second, REPLICA)),
@@ -255,7 +261,7 @@ fn a_stale_replica_is_delivered_only_if_an_operator_says_so() {
     core.handle(NOW, Input::Members(Vec::new()));
     let delivers = |core: &mut Replicator, second: u64| {
         core.handle(NOW + Duration::from_secs(second), Input::Wake);
-        std::iter::from_fn(|| core.poll())
+        std::iter::from_fn(|| core.poll().map(Output::into_work))
             .any(|output| matches!(output, Output::StartDelivery { .. }))
     };
     assert!((0..100).all(|second| !delivers(&mut core, second)));
@@ -277,7 +283,8 @@ fn a_writer_does_not_deliver_what_it_has_handed_over_without_replicas_before_its
         core.handle(NOW, Input::Members(Vec::new()));
         let delivers = |core: &mut Replicator, second: u64| {
             core.handle(NOW + Duration::from_secs(second), Input::Wake);
-            std::iter::from_fn(|| core.poll()).any(|it| matches!(it, Output::StartDelivery { .. }))
+            std::iter::from_fn(|| core.poll().map(Output::into_work))
+                .any(|it| matches!(it, Output::StartDelivery { .. }))
         };
         assert_eq!((0..100).any(|second| delivers(&mut core, second)), is_delivered);
         if !is_delivered {
@@ -303,9 +310,11 @@ fn the_next_primary_knows_the_attempts_of_messages() {
     pair.replica.handle(NOW, Input::Members(Vec::new()));
     let delivered = (0..60).find_map(|second| {
         pair.replica.handle(NOW + Duration::from_secs(second), Input::Wake);
-        std::iter::from_fn(|| pair.replica.poll()).find_map(|output| match output {
-            Output::StartDelivery { prior_attempts, .. } => Some(prior_attempts),
-            _ => None,
+        std::iter::from_fn(|| pair.replica.poll().map(Output::into_work)).find_map(|output| {
+            match output {
+                Output::StartDelivery { prior_attempts, .. } => Some(prior_attempts),
+                _ => None,
+            }
         })
     });
     assert_eq!(delivered.unwrap()[&channel], prior_attempts);
@@ -360,7 +369,8 @@ fn a_replica_stays_while_only_it_knows_what_is_finished() {
         finish(&mut pair.replica, &pair.chapter, 0..1);
         pair.writer.send_status(NOW, REPLICA, &pair.chapter, StatusKind::Drop);
         pair.append(3);
-        !std::iter::from_fn(|| pair.replica.poll()).any(|it| matches!(it, Output::Remove(_)))
+        !std::iter::from_fn(|| pair.replica.poll().map(Output::into_work))
+            .any(|it| matches!(it, Output::Remove(_)))
     };
     check(rule_holds, Mutant::DropsReplicaAheadOfPrimary);
 }
@@ -371,7 +381,8 @@ fn an_unfinished_replica_stays_when_its_primary_has_none() {
         let mut pair = Pair::with_records(3);
         pair.writer.send(REPLICA, &pair.chapter, Payload::NoReplica);
         pair.append(3);
-        !std::iter::from_fn(|| pair.replica.poll()).any(|it| matches!(it, Output::Remove(_)))
+        !std::iter::from_fn(|| pair.replica.poll().map(Output::into_work))
+            .any(|it| matches!(it, Output::Remove(_)))
     };
     check(rule_holds, Mutant::DropsReplicaPrimaryLacks);
 }
@@ -385,7 +396,8 @@ fn an_outdated_primary_cannot_have_a_replica_dropped() {
         pair.replica.apply_updates(NOW, &pair.chapter, &newer, None);
         pair.writer.send_status(NOW, REPLICA, &pair.chapter, StatusKind::Drop);
         pair.append(3);
-        !std::iter::from_fn(|| pair.replica.poll()).any(|it| matches!(it, Output::Remove(_)))
+        !std::iter::from_fn(|| pair.replica.poll().map(Output::into_work))
+            .any(|it| matches!(it, Output::Remove(_)))
     };
     check(rule_holds, Mutant::ObeysAnyDropRequest);
 }
@@ -398,7 +410,8 @@ fn a_chapter_is_not_handed_over_to_an_incomplete_replica() {
         pair.writer.handle(NOW, Input::Ended { chapter: &pair.chapter, end: cursor(5) });
         pair.writer.handle(NOW, Input::Leaving(crate::Leaving::Stops));
         pair.writer.handle(NOW, Input::Wake);
-        !std::iter::from_fn(|| pair.writer.poll()).any(|it| matches!(it, Output::Suspend(_)))
+        !std::iter::from_fn(|| pair.writer.poll().map(Output::into_work))
+            .any(|it| matches!(it, Output::Suspend(_)))
     };
     check(rule_holds, Mutant::CountsIncompleteReplicas);
 }
@@ -410,7 +423,7 @@ fn records_are_left_out_only_after_the_state_shows_them_as_finished() {
         finish(&mut pair.writer, &pair.chapter, 1..5);
         pair.append_without(5, 6);
         let mut saved = ChapterState::default();
-        while let Some(output) = pair.replica.poll() {
+        while let Some(output) = pair.replica.poll().map(Output::into_work) {
             match output {
                 Output::Save { state, .. } => saved = ChapterState::decode(&state).unwrap(),
                 Output::Write { span, .. } => {
@@ -427,31 +440,33 @@ fn records_are_left_out_only_after_the_state_shows_them_as_finished() {
 
 #[test]
 fn a_node_needs_its_replica_while_records_from_it_are_on_their_way() {
-    let rule_holds = || {
-        let mut pair = Pair::new();
-        pair.append(3); // the in-sync replica answers nothing yet
-        finish(&mut pair.writer, &pair.chapter, 0..3);
-        pair.writer.handle(NOW, Input::Ended { chapter: &pair.chapter, end: cursor(3) });
-        pair.append(3);
-        let asker = NodeId(3);
-        pair.writer.handle(NOW, Input::StreamOpened { node: asker, epoch: 1 });
-        let payload =
-            Payload::Status { kind: StatusKind::Ask, end: cursor(0).into(), finished_mark: 0 };
-        let bytes = Frame::new(0, &pair.chapter, payload).encode();
-        pair.writer.handle(NOW, Input::Frame { from: asker, bytes: &bytes });
-        let answers = std::iter::from_fn(|| pair.writer.poll()).filter_map(|output| match output {
-            Output::Send { to, frame } if to == asker => {
-                match Frame::decode(&frame).unwrap().payload {
-                    Payload::Status { kind: StatusKind::Answer, finished_mark, .. } => {
-                        Some(finished_mark)
+    let rule_holds =
+        || {
+            let mut pair = Pair::new();
+            pair.append(3); // the in-sync replica answers nothing yet
+            finish(&mut pair.writer, &pair.chapter, 0..3);
+            pair.writer.handle(NOW, Input::Ended { chapter: &pair.chapter, end: cursor(3) });
+            pair.append(3);
+            let asker = NodeId(3);
+            pair.writer.handle(NOW, Input::StreamOpened { node: asker, epoch: 1 });
+            let payload =
+                Payload::Status { kind: StatusKind::Ask, end: cursor(0).into(), finished_mark: 0 };
+            let bytes = Frame::new(0, &pair.chapter, payload).encode();
+            pair.writer.handle(NOW, Input::Frame { from: asker, bytes: &bytes });
+            let answers = std::iter::from_fn(|| pair.writer.poll().map(Output::into_work))
+                .filter_map(|output| match output {
+                    Output::Send { to, frame } if to == asker => {
+                        match Frame::decode(&frame).unwrap().payload {
+                            Payload::Status { kind: StatusKind::Answer, finished_mark, .. } => {
+                                Some(finished_mark)
+                            }
+                            _ => None,
+                        }
                     }
                     _ => None,
-                }
-            }
-            _ => None,
-        });
-        answers.last().expect("an answer") == 0
-    };
+                });
+            answers.last().expect("an answer") == 0
+        };
     check(rule_holds, Mutant::ReleasesWhileShipping);
 }
 
@@ -467,7 +482,7 @@ fn publishers_do_not_wait_for_a_replica_that_goes_after_the_chapter_has_ended() 
     writer.handle(NOW, Input::StreamOpened { node: THIRD, epoch: 1 });
     let mut acknowledged = Vec::new();
     let mut carry_out = |writer: &mut Replicator, now: Moment| {
-        while let Some(output) = writer.poll() {
+        while let Some(output) = writer.poll().map(Output::into_work) {
             match output {
                 Output::Save { chapter, version, .. } => {
                     writer.handle(now, Input::Saved { chapter: &chapter, version, is_saved: true });
@@ -523,7 +538,7 @@ fn a_replica_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
         let now = NOW + Duration::from_secs(seconds);
         let mut counts = (0, 0);
         writer.handle(now, input);
-        while let Some(output) = writer.poll() {
+        while let Some(output) = writer.poll().map(Output::into_work) {
             match output {
                 Output::Save { chapter, version, .. } => {
                     writer.handle(now, Input::Saved { chapter: &chapter, version, is_saved: true })
@@ -548,12 +563,45 @@ fn a_replica_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
 }
 
 #[test]
+fn a_late_replica_that_publishers_need_is_replaced_only_by_a_node_that_has_been_punctual() {
+    const SPARE: NodeId = NodeId(3);
+    for was_spare_late in [false, true] {
+        let mut pair = Pair::new();
+        let writer = &mut pair.writer;
+        let topic = TopicName::new("needs_two").unwrap();
+        let target = ReplicaTarget { factor: 2, min: 2 };
+        let chapter = writer.begin(NOW, &topic, &Default::default(), true, target).unwrap();
+        writer.handle(NOW, Input::Members([REPLICA, SPARE].map(member).to_vec()));
+        writer.handle(NOW, Input::StreamOpened { node: SPARE, epoch: 1 });
+        writer.streams.get_mut(&SPARE).unwrap().late_at = was_spare_late.then_some(NOW);
+        writer.handle(NOW, Input::Appended { chapter: &chapter, end: cursor(1) });
+
+        let mut has_ended = false;
+        for now in [0, 2, 3].map(|seconds| NOW + Duration::from_secs(seconds)) {
+            writer.handle(now, Input::Wake);
+            while let Some(output) = writer.poll().map(Output::into_work) {
+                match output {
+                    Output::Save { chapter, version, .. } => writer
+                        .handle(now, Input::Saved { chapter: &chapter, version, is_saved: true }),
+                    Output::Acknowledge { chapter: of, .. } => assert_ne!(of, chapter),
+                    Output::End(ended) => has_ended |= ended == chapter,
+                    _ => {}
+                }
+            }
+        }
+        assert_eq!(has_ended, !was_spare_late);
+    }
+}
+
+#[test]
 fn a_replica_syncs_a_new_channel_before_it_writes_later_records() {
     let mut pair = Pair::with_records(2);
     let new = ChannelName::new("new").unwrap();
     assert!(pair.writer.add_channel(NOW, &pair.chapter, &new, 2));
     pair.append(3);
-    let Some(Output::Save { state, is_durable: true, .. }) = pair.replica.poll() else {
+    let Some(Output::Save { state, is_durable: true, .. }) =
+        pair.replica.poll().map(Output::into_work)
+    else {
         panic!("the state comes first");
     };
     assert_eq!(ChapterState::decode(&state).unwrap().channels[&new], Ranges::below(2));
@@ -591,7 +639,8 @@ fn suspects_a_snapshot(term: u32, replica_end: u64, finished_end: u64) -> bool {
         let bytes = Frame::new(0, &pair.chapter, payload).encode();
         pair.writer.handle(NOW, Input::Frame { from: REPLICA, bytes: &bytes });
     }
-    std::iter::from_fn(|| pair.writer.poll()).any(|output| matches!(output, Output::Salvage(_)))
+    std::iter::from_fn(|| pair.writer.poll().map(Output::into_work))
+        .any(|output| matches!(output, Output::Salvage(_)))
 }
 
 #[test]

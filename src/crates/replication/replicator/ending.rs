@@ -108,7 +108,7 @@ impl Replicator {
     }
 
     /// Whether an in-sync replica that publishers do not wait for is worth keeping all the same.
-    fn is_only_late(&self, now: Moment, replica: &Replica, node: NodeId) -> bool {
+    pub(super) fn is_only_late(&self, now: Moment, replica: &Replica, node: NodeId) -> bool {
         let member = self.members.as_ref().and_then(|members| members.get(&node));
         let timeout = self.config.replication_timeout * LATE_TIMEOUTS_MAX;
         !self.is_lost(now, node)

@@ -60,7 +60,7 @@ impl Replicator {
         self.active.insert(chapter);
         // A node that has already answered the topic's home must hand this over too.
         self.homes.mark(&chapter.topic);
-        self.sync_if_finished(chapter);
+        self.sync_if_finished(now, chapter);
         self.reconcile(now, chapter);
     }
 

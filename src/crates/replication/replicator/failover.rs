@@ -1,10 +1,10 @@
 //! Decides which node is the primary of a chapter.
 //!
-//! A secondary asks its primary for its status now and then. If the primary is gone for
-//! `-takeover-after`, the secondary of the lowest rank begins a new term and becomes a candidate.
-//! It asks all members what they know to be finished, and becomes the primary once they have
-//! answered or are late. There is no vote: both sides of a partition may have a primary, and the
-//! greater term wins when they meet.
+//! A secondary asks its primary for its status now and then. If the primary has crashed, or is
+//! silent for `-takeover-after`, the secondary of the lowest rank begins a new term and becomes a
+//! candidate. It asks all members what they know to be finished, and becomes the primary once they
+//! have answered or are late. There is no vote: both sides of a partition may have a primary, and
+//! the greater term wins when they meet.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
 use super::ending::Occasion;
-use super::replica::{Replica, Role};
+use super::replica::{Replica, Role, SavePurpose};
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
 use crate::frame::StatusKind;
@@ -32,9 +32,12 @@ impl Replicator {
         self.homes.mark(&chapter.topic);
         let was_refused = replica.state_file().is_refused();
         let is_comparison_over = replica.ends_comparison(now);
-        if was_refused || is_comparison_over {
-            self.save(chapter, was_refused);
+        if was_refused {
+            self.save(chapter, true);
+        } else if is_comparison_over {
+            self.save_in_background(chapter, SavePurpose::Change, false);
         }
+        self.sync_if_finished(now, chapter);
         self.repair(now, chapter);
         self.fetch_damaged(now, chapter);
         match role {
@@ -89,7 +92,7 @@ impl Replicator {
         }
         let replica = &self.replicas[chapter];
         let term = replica.term();
-        let keeps_crashing = self.crash_loops.has(now, term.primary)
+        let keeps_crashing = self.crashes.is_in_loop(now, term.primary)
             && !self.streams.contains_key(&term.primary)
             && !has_home;
         if self.has_other_primary(replica) && !keeps_crashing {
@@ -130,6 +133,9 @@ impl Replicator {
             turn
         } else if term.primary == self.me {
             Duration::ZERO
+        } else if self.crashes.has_crashed(term.primary) {
+            sometimes!("failover_after_crash");
+            turn
         } else if keeps_crashing {
             sometimes!("failover_in_crash_loop");
             turn

@@ -103,6 +103,7 @@ impl Replicator {
             // These may change nothing, or name their chapters in other ways.
             Input::Members(_)
             | Input::StreamLost(_)
+            | Input::Crashed(_)
             | Input::Frame { .. }
             | Input::Found { .. }
             | Input::LastRecord { .. }

@@ -9,10 +9,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Chapter, Output, Replicator};
+use grapevine_protocol::Moment;
+
+use crate::{Chapter, Leaving, Output, Replicator};
 
 /// Most chapters whose files a node works on at once. Each takes a thread and a file handle.
 pub const IO_BATCH_JOBS_MAX: usize = 64;
+
+/// Most saves of a batch that other topics pass. Blocking a topic walks the whole queue, so many
+/// saves at once are quicker if the caller waits for them.
+const SLOW_SAVES_MAX: usize = 8;
 
 impl Output {
     /// Whether this output changes or loads files.
@@ -58,6 +64,7 @@ impl Output {
             | Self::StopDelivery(chapter)
             | Self::End(chapter) => Some(chapter),
             Self::Salvage(job) => Some(job.chapter()),
+            Self::Bookkeeping(work) => work.chapter(),
             Self::Send { .. }
             | Self::Close { .. }
             | Self::HangUp(_)
@@ -117,6 +124,29 @@ impl Replicator {
             }
         }
         jobs.into_values().collect()
+    }
+
+    /// Takes the saves out of a batch that wait for a sync, as for a new channel, and blocks their
+    /// topics. The caller does not wait for these jobs, and [unblocks](Self::unblock_topic) each
+    /// topic after all of its jobs.
+    pub fn take_slow_saves(
+        &mut self,
+        now: Moment,
+        jobs: &mut Vec<Vec<Output>>,
+    ) -> Vec<Vec<Output>> {
+        let is_slow =
+            |job: &Vec<Output>| matches!(job[..], [Output::Save { is_durable: true, .. }]);
+        // With `fsync` each write waits for the device too. A node that leaves has no publishers,
+        // and its last frames must not pass those of its chapters.
+        let may_pass = !self.config.is_fsync
+            && self.leaving == Leaving::No
+            && jobs.iter().filter(|job| is_slow(job)).count() <= SLOW_SAVES_MAX
+            && self.outputs.blocked_topics() < IO_BATCH_JOBS_MAX;
+        let slow = Vec::from_iter(jobs.extract_if(.., |job| may_pass && is_slow(job)));
+        for topic in slow.iter().flatten().filter_map(Output::topic) {
+            self.block_topic(now, topic);
+        }
+        slow
     }
 }
 

@@ -199,6 +199,6 @@ impl Replicator {
         // A new term may have led to its removal.
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         replica.note_remote_end(end);
-        self.sync_if_finished(chapter);
+        self.sync_if_finished(now, chapter);
     }
 }

@@ -55,8 +55,8 @@ impl OutputQueue {
         self.blocked.contains_key(topic)
     }
 
-    pub(super) fn has_blocked_topics(&self) -> bool {
-        !self.blocked.is_empty()
+    pub(super) fn blocked_topics(&self) -> usize {
+        self.blocked.len()
     }
 
     /// Lets the outputs of a topic wait apart from now on, beginning with `waiting`.

@@ -111,7 +111,12 @@ impl Replicator {
             && !replica.state().is_deleted
             && (replica.is_delivering() || !replica.state().is_retained());
         let output = if may_be_needed { Output::Forget } else { Output::Remove };
-        self.outputs.push_back(output(chapter.clone()));
+        if replica.is_removable() {
+            // If a crash leaves its files, the next start finds a finished chapter.
+            self.push_bookkeeping(output(chapter.clone()));
+        } else {
+            self.outputs.push_back(output(chapter.clone()));
+        }
     }
 
     /// Chooses the other nodes that should have a replica. Nodes that have most of it come first.

@@ -28,6 +28,9 @@ use crate::events::Output;
 /// and the copy to another one after a replica was lost.
 pub const NODES_WAIT_MAX: Duration = Duration::from_secs(3);
 
+/// For this long after a node was late with records, it does not replace another late one.
+const LATENESS_REMEMBERED: Duration = Duration::from_secs(300);
+
 /// How many replicas each message should get, and how many it must get.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ReplicaTarget {
@@ -106,7 +109,7 @@ impl Replicator {
         self.replicas.insert(chapter.clone(), replica);
         self.open.insert(chapter.clone());
         self.active.insert(&chapter);
-        self.save(&chapter, true);
+        self.save_first(&chapter);
         Ok(chapter)
     }
 
@@ -216,7 +219,7 @@ impl Replicator {
         self.appended(now, chapter, end);
         self.replicas[chapter].note_ended(now);
         self.open.remove(chapter);
-        self.sync_if_finished(chapter);
+        self.sync_if_finished(now, chapter);
         self.reconcile(now, chapter);
     }
 
@@ -245,6 +248,7 @@ impl Replicator {
             let Some(stream) = self.streams.get_mut(&node).filter(|_| is_long(since)) else {
                 continue;
             };
+            stream.late_at = Some(now);
             let is_new = if stream.peer_processed < frame {
                 is_long(stream.received_at) && !std::mem::replace(&mut stream.is_silent, true)
             } else {
@@ -296,6 +300,41 @@ impl Replicator {
             && self.available_nodes(now).len() + 1 >= replica.promise().min_replicas()
     }
 
+    /// Decides for which in-sync replicas the publishers of a chapter wait. `is_overdue`: they have
+    /// waited in vain for a replacement.
+    fn sort_in_sync(&self, now: Moment, chapter: &Chapter, is_overdue: bool) -> InSync {
+        let replica = &self.replicas[chapter];
+        // The records of a blocked topic have not left this node.
+        let is_late = |node| {
+            replica.is_late_at(now, node, self.config.replication_timeout)
+                && (!self.is_blocked(&chapter.topic) || replica.end_at(node).is_none())
+        };
+        let (mut passed_over, mut awaited): (Vec<_>, Vec<_>) =
+            replica.in_sync().iter().partition(|&&node| {
+                is_overdue
+                    || self.is_lost(now, node)
+                    || is_late(node)
+                    || self.is_silent(node, &chapter.topic)
+            });
+        let lacks_replicas = awaited.len() + 1 < replica.promise().min_replicas();
+        if lacks_replicas && !is_overdue && !self.has_punctual_spare(now, replica) {
+            // If all disks are slow, another node and a new chapter would only take longer.
+            awaited.extend(passed_over.extract_if(.., |it| self.is_only_late(now, replica, *it)));
+        }
+        InSync { awaited, passed_over }
+    }
+
+    /// Whether a node that has not been late recently could take the place of an in-sync replica.
+    fn has_punctual_spare(&self, now: Moment, replica: &Replica) -> bool {
+        let is_punctual = |node: &NodeId| {
+            let late_at = self.streams.get(node).and_then(|stream| stream.late_at);
+            late_at.is_none_or(|at| now.since(at) >= LATENESS_REMEMBERED)
+        };
+        self.available_nodes(now)
+            .iter()
+            .any(|it| !replica.in_sync().contains(it) && is_punctual(it))
+    }
+
     /// Tells publishers how many replicas there are, without waiting for lost or late in-sync
     /// replicas.
     pub(super) fn acknowledge(&mut self, now: Moment, chapter: &Chapter) {
@@ -307,13 +346,7 @@ impl Replicator {
         }
         let promise = replica.promise();
         let is_overdue = promise.short_since().is_some_and(|at| now.since(at) >= NODES_WAIT_MAX);
-        let (passed_over, awaited) = replica.in_sync().iter().partition(|&&node| {
-            is_overdue
-                || self.is_lost(now, node)
-                || replica.is_late_at(now, node, self.config.replication_timeout)
-                || self.is_silent(node, &chapter.topic)
-        });
-        let in_sync = InSync { awaited, passed_over };
+        let in_sync = self.sort_in_sync(now, chapter, is_overdue);
         let Progress { through, others } = self.progress(now, replica, &in_sync.awaited);
         let stored = usize::from(file.is_on_disk()) + others;
         let factor = self.full_factor_of(chapter, replica);

@@ -341,8 +341,7 @@ impl Replicator {
                 replica.damage_mut().note_verified(now);
             }
             self.replicas.insert(chapter.clone(), replica);
-            // Saved before the records, so that a start knows which channels they are for.
-            self.save(&chapter, true);
+            self.save_first(&chapter);
         }
         let has_home = self.has_home(&chapter.topic);
         let from = sender.from;
@@ -389,7 +388,7 @@ impl Replicator {
         self.count_as_processed(from);
         // The replica may have been removed during the write.
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.note_written(end, is_written);
+        replica.note_written(now, end, is_written);
         let end = replica.end().into();
         let payload = if is_written { Payload::Stored { end } } else { Payload::Full { end } };
         let waiting = replica.take_peers_awaiting_end();
@@ -398,7 +397,7 @@ impl Replicator {
             self.send(node, chapter, Payload::Stored { end });
         }
         self.replicate_to_all(now, chapter);
-        self.sync_if_finished(chapter);
+        self.sync_if_finished(now, chapter);
     }
 
     fn receive_status(
@@ -438,7 +437,7 @@ impl Replicator {
         // A new term may have led to its removal.
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         replica.note_status(now, sender, status);
-        self.sync_if_finished(chapter);
+        self.sync_if_finished(now, chapter);
         match kind {
             StatusKind::Ask => self.send_status(now, from, chapter, StatusKind::Answer),
             StatusKind::Update | StatusKind::Answer | StatusKind::Drop | StatusKind::Keep => {

@@ -69,7 +69,7 @@ impl Replicator {
         if let Some(replica) = self.replicas.get_mut(chapter) {
             replica.note_salvaged(now, &salvaged);
             self.replicate_to_all(now, chapter);
-            self.sync_if_finished(chapter);
+            self.sync_if_finished(now, chapter);
         }
         if let Ok(SalvageRest::Moved { chapter, state, end }) = salvaged.rest {
             self.found(now, chapter.clone(), *state, end);

@@ -28,6 +28,7 @@ mod state_file;
 mod writing;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
@@ -42,6 +43,7 @@ pub(crate) use self::hole::{RETRY_AFTER, SalvageKind};
 use self::peers::Peer;
 pub use self::role::Role;
 use self::role::RoleState;
+pub(crate) use self::state_file::SavePurpose;
 use self::state_file::StateFile;
 pub(crate) use self::writing::{Promise, Writing};
 use super::damage::Damage;
@@ -69,6 +71,8 @@ pub(crate) struct Replica {
     /// The end of the log, and its end after the writes in progress.
     end: Position,
     next: Position,
+    /// When records of another node were last written.
+    written_at: Moment,
     /// The greatest end that another node has reported for its replica.
     remote_end: u64,
     /// The greatest end that a replica had when the stream to its node ended.
@@ -130,6 +134,7 @@ impl Replica {
             prior_attempts: BTreeMap::new(),
             end,
             next: end,
+            written_at: now,
             remote_end: 0,
             lost_end: 0,
             was_found_on_disk: false,
@@ -325,14 +330,16 @@ impl Replica {
         Some(ChapterState { channels, ..ChapterState::default() })
     }
 
-    /// Notes that the state is on its way to the file. Returns its version.
-    pub(crate) fn begin_save(&mut self) -> u64 {
+    /// Notes that the state is on its way to the file, in the save with this version.
+    pub(crate) fn begin_save(&mut self, save: u64, purpose: SavePurpose) {
         let keeps_files = self.state.may_lack_channels() || self.history.is_being_compared();
         let free_max = self.history.first_unconfirmed(self.end.seq);
-        self.state_file.begin(self.version, |freed| {
+        self.state_file.begin(save, self.version, |freed| {
             if keeps_files { freed } else { self.state.first_retained(freed, free_max.max(freed)) }
         });
-        self.version
+        if purpose == SavePurpose::Final {
+            self.state_file.note_final_save(save, self.last());
+        }
     }
 
     /// When a round last saved the state, if a round must save it again.
@@ -341,7 +348,8 @@ impl Replica {
         if self.state_file.has(self.version) || self.state_file.is_refused() || self.is_stale() {
             return None;
         }
-        Some(self.progress_saved)
+        // A slow disk gets fewer saves, and not a queue of them.
+        (!self.state_file.is_being_saved()).then_some(self.progress_saved)
     }
 
     /// Notes that a round saves the state, so that other replicas come first in the next one.
@@ -349,10 +357,10 @@ impl Replica {
         self.progress_saved = now;
     }
 
-    /// Returns whether the caller must sync the state now, so that this replica can be forgotten.
-    pub(crate) fn begins_final_save(&mut self) -> bool {
+    /// Whether only a sync of the state is missing before this replica can be forgotten.
+    pub(crate) fn needs_final_save(&self) -> bool {
         mutant!(ReleasesBeforeCheckpoint, return false);
-        self.is_finished() && self.state_file.begin_final_save(self.version, self.last())
+        self.is_finished() && self.state_file.needs_final_save(self.last())
     }
 
     /// Decides on the records that `from` has sent after it had processed `seen` frames.
@@ -383,9 +391,15 @@ impl Replica {
     }
 
     /// Notes the end of a write. After a failure, the later writes in progress fail too.
-    pub(crate) fn note_written(&mut self, end: Position, is_written: bool) {
+    pub(crate) fn note_written(&mut self, now: Moment, end: Position, is_written: bool) {
+        self.written_at = now;
         self.end = self.end.max(end);
         self.next = if is_written { self.next.max(self.end) } else { self.end };
+    }
+
+    /// For how long no other node has sent records.
+    pub(crate) fn time_without_records(&self, now: Moment) -> Duration {
+        now.since(self.written_at)
     }
 
     /// Whether records of other nodes are being written.
@@ -481,7 +495,8 @@ impl Replica {
             && self.handover().is_idle()
             && !self.wants_failback()
             && !self.ask_timer.is_due(now)
-            && self.is_needed()
+            // A finished secondary only waits for more records, or for its primary to forget it.
+            && (self.is_needed() || self.role() == Role::Secondary && self.is_removable())
             && self.peers.values().all(Peer::is_in_step)
     }
 

@@ -1,7 +1,7 @@
 //! The replicator's share of the [`ClusterSettings`]: it holds the table, and chapters follow the
 //! replication factors in it.
 //!
-//! Nodes exchange the whole table apart from replication. Version 0.2.0 learns of the requests at
+//! Nodes compare their tables apart from replication. Version 0.2.0 learns of the requests at
 //! single nodes only from frames, so these and the factors also travel on the streams.
 
 use grapevine_gossip::NodeId;
@@ -33,13 +33,18 @@ impl Replicator {
         }
         if let Subject::Queue(queue, Aspect::Factor) = subject {
             // The new factor applies to existing chapters too.
-            let all = self.replicas.iter_mut();
-            for (chapter, replica) in all.filter(|(chapter, _)| chapter.topic == *queue.topic()) {
-                replica.ask_soon(now);
-                self.active.insert(chapter);
+            for chapter in self.chapter_names(queue.topic()) {
+                self.replicas[&chapter].ask_soon(now);
+                self.active.insert(&chapter);
             }
         }
         true
+    }
+
+    /// Moves the [horizon](ClusterSettings::horizon) of the settings. Returns whether it has moved,
+    /// in which case the caller must save all of them.
+    pub fn raise_horizon(&mut self, horizon: u64) -> bool {
+        self.settings.raise_horizon(horizon)
     }
 
     pub(super) fn receive_setting(&mut self, now: Moment, subject: Subject, entry: &Entry) {

@@ -22,6 +22,8 @@ pub(super) struct Stream {
     /// The topics whose records it has got and not stored in time, and about which it has sent
     /// nothing since. They are [blocked](super::blocked) there, and do not wait for it.
     pub(super) silent_topics: BTreeSet<TopicName>,
+    /// When it was last found late with the records of any topic.
+    pub(super) late_at: Option<Moment>,
     /// The [revision](crate::frame::REVISION) of frames that the node has announced; 0 until then.
     pub(super) revision: u32,
 
@@ -118,6 +120,7 @@ impl Stream {
             received_at: Moment::default(),
             is_silent: false,
             silent_topics: BTreeSet::new(),
+            late_at: None,
             peer_processed: 0,
             updates: None,
             run: None,

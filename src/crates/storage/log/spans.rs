@@ -87,7 +87,6 @@ impl<D: Disk> Log<D> {
     /// record `seq`.
     pub fn release_before(&mut self, seq: u64) -> Vec<String> {
         if seq >= self.end.seq {
-            self.give_up_last();
             return self.release(self.end);
         }
         let floor = self.files.first_for_seq(seq).filter(|floor| floor.seq <= seq);

@@ -39,8 +39,12 @@ pub enum SmallFile {
     Policies,
     /// The last text of `-policy-file`.
     PolicyFileText,
+    /// The cluster's settings that have changed since their own files were written.
+    RecentSettings,
     /// The replication factors that operators have set.
     ReplicationFactors,
+    /// The time before which the cluster has dropped the settings that end something.
+    SettingsHorizon,
     /// The starts since the last clean stop.
     Starts,
     /// The last clean stops of other nodes.
@@ -49,7 +53,7 @@ pub enum SmallFile {
 
 impl SmallFile {
     /// All of them, in the order above.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 23] = [
         Self::ClockSteps,
         Self::ClusterChanges,
         Self::ClusterId,
@@ -68,7 +72,9 @@ impl SmallFile {
         Self::PausesAndDeletions,
         Self::Policies,
         Self::PolicyFileText,
+        Self::RecentSettings,
         Self::ReplicationFactors,
+        Self::SettingsHorizon,
         Self::Starts,
         Self::StoppedNodes,
     ];
@@ -94,7 +100,9 @@ impl SmallFile {
             Self::PausesAndDeletions => "pauses-and-deletions",
             Self::Policies => "policies",
             Self::PolicyFileText => "policies.file",
+            Self::RecentSettings => "recent-settings",
             Self::ReplicationFactors => "replicas-of-topics",
+            Self::SettingsHorizon => "settings-horizon",
             Self::Starts => "starts",
             Self::StoppedNodes => "stopped-nodes",
         }
@@ -102,8 +110,8 @@ impl SmallFile {
 
     /// Whether it has a copy with a checksum, because damage to it could reach other nodes.
     ///
-    /// A further file cannot simply get one. dd3dc62 would change that file without its copy, and
-    /// the outdated copy would count after the next upgrade.
+    /// A file that dd3dc62 knows cannot simply get one. That build would change the file without
+    /// its copy, and the outdated copy would count after the next upgrade.
     pub const fn has_checksum(self) -> bool {
         match self {
             Self::ClusterChanges
@@ -116,7 +124,9 @@ impl SmallFile {
             | Self::PausesAndDeletions
             | Self::Policies
             | Self::PolicyFileText
+            | Self::RecentSettings
             | Self::ReplicationFactors
+            | Self::SettingsHorizon
             | Self::StoppedNodes => true,
             Self::ClockSteps
             | Self::DiskCheck

@@ -74,6 +74,9 @@ impl Host for Machine<'_> {
     /// The world carries out all outputs after each event.
     fn wake_driver(&self) {}
 
+    /// The world looks for it after the outputs.
+    fn bookkeeping_wanted(&self) {}
+
     fn export_wanted(&self) {
         self.process.borrow_mut().wants_export = true;
     }

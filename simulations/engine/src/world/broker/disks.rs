@@ -109,6 +109,8 @@ impl World<'_> {
         host.store = std::mem::take(&mut snapshot.store);
         host.io_batch = std::mem::take(&mut snapshot.io_batch);
         host.hanging_jobs = std::mem::take(&mut snapshot.hanging_jobs);
+        host.passed_saves = std::mem::take(&mut snapshot.passed_saves);
+        let passed_saves = host.passed_saves.len();
         host.answers.clear();
         host.answers_received.clear();
         host.publishers.clear();
@@ -117,6 +119,9 @@ impl World<'_> {
         b.ledger.crashed(index, Survival::Unknown);
         b.reused_ids.push(self.nodes[index].id);
         self.broker_later(Duration::ZERO, index, BrokerEvent::IoBatchEnded);
+        for _ in 0..passed_saves {
+            self.broker_later(Duration::ZERO, index, BrokerEvent::PassedSavesEnded);
+        }
         for other in (0..self.nodes.len()).filter(|other| *other != index) {
             self.broker_later(RESET_AFTER, index, BrokerEvent::Lost { of: other as u32 });
         }

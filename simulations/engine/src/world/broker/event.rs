@@ -57,6 +57,10 @@ pub(in crate::world) enum BrokerEvent {
     EndDrain,
     /// The disk has done a batch of work on replicas.
     IoBatchEnded,
+    /// It has done a batch of saves that other topics have passed.
+    PassedSavesEnded,
+    /// It has done the bookkeeping that waited.
+    Bookkeeping,
     /// A node takes the next step with a batch for a home.
     Step { batch: u32 },
     /// Such a batch, or its answer, arrives from another node.
@@ -102,6 +106,8 @@ impl BrokerEvent {
             Self::ClusterRequest { number } => (91, number),
             Self::Settings { from } => (92, from),
             Self::CompareSettings => (93, 0),
+            Self::PassedSavesEnded => (94, 0),
+            Self::Bookkeeping => (95, 0),
         }
     }
 }

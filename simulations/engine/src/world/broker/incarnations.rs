@@ -166,16 +166,17 @@ impl World<'_> {
     }
 
     /// Runs the background sync.
-    pub(super) fn broker_sync(&mut self, b: &mut Brokers, index: usize) {
+    pub(super) fn broker_sync(&mut self, b: &mut Brokers, index: usize) -> Result {
         self.broker_later(SYNC_TIMEOUT, index, BrokerEvent::Sync);
-        self.on_machine(b, index, |machine| Executor::new(machine).sync_replicas());
+        self.sync_replicas(b, index);
         let host = &mut b.hosts[index];
-        let Some(process) = &mut host.process else { return };
+        let Some(process) = &mut host.process else { return Ok(()) };
         for topic in process.topics() {
             if process.sync_now(topic) && !host.has_lied {
                 b.ledger.synced(index, topic);
             }
         }
+        self.has_few_syncs(b, index)
     }
 
     /// Stops a broker in order: disconnects its clients and writes everything.
@@ -184,6 +185,7 @@ impl World<'_> {
         let Some(mut brokers) = self.brokers.take() else { return };
         let b = &mut *brokers;
         self.disconnect(b, index, |_| true);
+        self.finish_bookkeeping(b, index);
         let host = &mut b.hosts[index];
         if let Some(process) = &mut host.process {
             for (topic, is_saved) in process.stop(&host.store, now) {

@@ -69,6 +69,7 @@ impl World<'_> {
         let Messages { batch, numbers, ids } = messages;
         let now = self.broker_now(index);
         let is_refused = is_draining(b, index);
+        b.hosts[index].syncs.published(topic, self.now);
         let published = self.on_topic(b, index, topic, |machine, topic| {
             if is_refused { None } else { store(machine, topic, batch, false).ok() }
         });
@@ -126,11 +127,13 @@ impl World<'_> {
     /// Takes the next steps for all publishers of a node, and answers those that need not wait.
     pub(super) fn answer_publishers(&mut self, b: &mut Brokers, index: usize) -> Result {
         for mut publish in std::mem::take(&mut b.hosts[index].publishers) {
+            let waits_since = *publish.waits_since.get_or_insert(self.now);
             match self.advance(b, index, &mut publish) {
                 Some(Progress::Waits) => {
                     b.hosts[index].publishers.push(Publish { has_waited: true, ..publish });
                 }
                 Some(Progress::Acknowledged(replicated)) if b.is_replicated() => {
+                    self.has_waited_for_no_sync(b, index, publish.topic, waits_since)?;
                     self.acknowledge_replicated(b, index, &publish, replicated)?;
                 }
                 Some(Progress::Acknowledged(_)) => self.acknowledge_alone(b, index, &publish)?,

@@ -67,6 +67,8 @@ impl World<'_> {
         host.stored_in_stop.clear();
         host.io_batch.clear();
         host.hanging_jobs.clear();
+        host.passed_saves.clear();
+        host.is_bookkeeping_due = false;
         host.answers.clear();
         host.answers_received.clear();
         host.publishers.clear();
@@ -156,10 +158,8 @@ impl World<'_> {
         if is_due(DRAIN_PERIOD) {
             self.check_drain(b, index);
         }
+        self.watch_members(b, index, is_due(MEMBERS_PERIOD))?;
         if is_due(MEMBERS_PERIOD) {
-            if b.hosts[index].process.as_ref().is_some_and(|process| process.may_create()) {
-                self.update_members(b, index)?;
-            }
             self.tidy_up(b, index);
             self.on_machine(b, index, |machine| {
                 let executor = Executor::new(machine);
@@ -171,11 +171,26 @@ impl World<'_> {
             }
         }
         if !has_io_batch {
-            self.run_background_jobs(b, index);
+            self.as_driver(b, index, |world, b| {
+                world.run_background_jobs(b, index);
+                Ok(())
+            })?;
         }
         self.exchange_settings_if_due(b, index, number);
         self.tell_replicator(b, index, Input::Wake);
         self.run_replicator(b, index)
+    }
+
+    /// Passes on the members if that is due, or while a node may have crashed.
+    fn watch_members(&mut self, b: &mut Brokers, index: usize, is_due: bool) -> Result {
+        let lost = self.on_machine(b, index, |it| it.replicator().nodes_to_check(it.now().mono));
+        let lost = lost.unwrap_or_default();
+        let is_in_cluster = b.hosts[index].process.as_ref().is_some_and(|it| it.may_create());
+        if is_in_cluster && (is_due || !lost.is_empty()) {
+            b.member_checks.extend(lost.into_iter().map(|node| (index, node)));
+            self.update_members(b, index)?;
+        }
+        Ok(())
     }
 
     /// Runs the background jobs that are due. As in a node, they wait for the outputs before them.
@@ -227,14 +242,16 @@ impl World<'_> {
             drop(replicator);
             if is_file_work {
                 self.let_jobs_hang(b, index, &mut jobs);
+                self.let_topics_pass(b, index, &mut jobs);
             }
             if is_file_work && !jobs.is_empty() && !b.plan.disk_delay.is_zero() {
                 b.hosts[index].io_batch = jobs;
                 self.broker_later(b.plan.disk_delay, index, BrokerEvent::IoBatchEnded);
             } else {
-                self.do_jobs(b, index, jobs)?;
+                self.as_driver(b, index, |world, b| world.do_jobs(b, index, jobs))?;
             }
         }
+        self.schedule_bookkeeping(b, index);
         let changes =
             b.hosts[index].process.as_mut().map(|it| std::mem::take(&mut it.name_changes));
         for (topic, channel, change) in changes.into_iter().flatten() {
@@ -281,7 +298,7 @@ impl World<'_> {
     /// Carries out the work that has waited for the disk, and goes on.
     pub(super) fn io_batch_ended(&mut self, b: &mut Brokers, index: usize) -> Result {
         let jobs = std::mem::take(&mut b.hosts[index].io_batch);
-        self.do_jobs(b, index, jobs)?;
+        self.as_driver(b, index, |world, b| world.do_jobs(b, index, jobs))?;
         self.run_replicator(b, index)
     }
 
@@ -301,7 +318,7 @@ impl World<'_> {
 
     fn do_job(&mut self, b: &mut Brokers, index: usize, mut job: Vec<Output>) -> Result {
         let Some(first) = job.first() else { return Ok(()) };
-        for output in job.iter() {
+        for output in job.iter().map(Output::work) {
             self.note_output(b, index, output);
             self.follow_records(b, index, output)?;
             self.is_lost_everywhere(b, index, output)?;

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use grapevine_executor::{EXCHANGE_PERIOD, Executor, Request, UPDATES_PERIOD};
-use grapevine_replication::{Leaving, PolicyText, Queue, Section};
+use grapevine_replication::{Compared, Comparison, Leaving, PolicyText, Queue, RemoteSettings};
 
 use super::{BrokerEvent, Result};
 use crate::broker::requests::{QUIET_TOPIC, SKEW_NS_MAX};
@@ -175,18 +175,29 @@ impl World<'_> {
         if !is_connected || !self.nodes[from].is_up() {
             return Ok(());
         }
-        let Some(sections) = self.on_machine(b, from, |it| Executor::new(it).encode_settings())
-        else {
-            return Ok(());
-        };
-        let has_changed = self.on_machine(b, index, |machine| {
-            let executor = Executor::new(machine);
-            executor.note_membership();
-            let sections = Section::ALL.into_iter().zip(&sections);
-            let entries = sections.flat_map(|(section, bytes)| section.decode(bytes));
-            executor.merge_settings(entries.map(|it| it.expect("a node wrote it")).collect())
-        });
+        self.on_machine(b, index, |machine| Executor::new(machine).note_membership());
+        let Some(theirs) = self.compare_tables(b, index, from) else { return Ok(()) };
+        let has_changed = self.on_machine(b, index, |it| Executor::new(it).merge_settings(theirs));
         if has_changed == Some(Ok(true)) { self.settings_applied(b, index) } else { Ok(()) }
+    }
+
+    /// Takes all steps of a comparison at once. Returns what `index` gets from `from`, unless their
+    /// tables are equal.
+    fn compare_tables(&self, b: &mut Brokers, index: usize, from: usize) -> Option<RemoteSettings> {
+        let mut comparison = Comparison::default();
+        loop {
+            // Both nodes find the same differences, so they are always at the same step.
+            let mut message = |node| {
+                self.on_machine(b, node, |it| Executor::new(it).settings_message(&comparison))
+            };
+            let own = message(index)?;
+            let theirs = message(from)?;
+            match comparison.receive(&own, &theirs).expect("a node wrote it") {
+                Compared::Equal => return None,
+                Compared::Next(next) => comparison = next,
+                Compared::Differs(theirs) => return Some(theirs),
+            }
+        }
     }
 
     /// Checks R15, tells the ledger which messages are no longer owed, and resumes all queues.
@@ -221,7 +232,7 @@ impl World<'_> {
         let row = |topic| self.nodes[index].cluster.as_ref()?.catalogue().row(&names::topic(topic));
         for topic in 0..b.topics {
             let factor = replicator.settings().factor(&names::topic(topic));
-            if factor != b.requests.factor(topic) {
+            if !b.requests.allows_factor(topic, factor) {
                 return broken(format!("topic={} factor={factor:?}", names::topic(topic)));
             }
             if b.requests.must_be_gone(topic) && (process.has_topic(topic) || row(topic).is_some())

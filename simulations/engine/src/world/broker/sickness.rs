@@ -21,6 +21,8 @@ impl BrokerEvent {
                 | Self::Synced { .. }
                 | Self::ReplicationTick { .. }
                 | Self::IoBatchEnded
+                | Self::PassedSavesEnded
+                | Self::Bookkeeping
                 | Self::StopStep
                 | Self::Settings { .. }
                 | Self::Step { .. }
@@ -44,7 +46,7 @@ impl World<'_> {
         self.has_fault(|fault| *fault == Fault::Disk { node, trouble: DiskTrouble::Hangs })
     }
 
-    fn topic_hangs(&self, node: usize) -> bool {
+    pub(super) fn topic_hangs(&self, node: usize) -> bool {
         self.has_fault(|fault| *fault == Fault::Disk { node, trouble: DiskTrouble::TopicHangs })
     }
 

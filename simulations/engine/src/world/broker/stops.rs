@@ -105,7 +105,7 @@ impl World<'_> {
 
     /// Tells the ledger what a node leaves behind.
     fn note_exit(&self, b: &mut Brokers, index: usize) {
-        self.on_machine(b, index, |machine| Executor::new(machine).sync_replicas());
+        self.sync_replicas(b, index);
         // What the node could not hand over fails over, as after a crash.
         let reports = self.on_machine(b, index, |it| it.replicator().report()).unwrap_or_default();
         let is_left = |it: &Report| it.role == Role::Primary && it.finished < it.records;

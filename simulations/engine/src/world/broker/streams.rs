@@ -19,8 +19,8 @@ const STALL_NS_MAX: u64 = 10_000_000_000;
 
 impl Host {
     /// Whether any outputs wait behind work on the disk.
-    pub(super) const fn waits_for_disk(&self) -> bool {
-        !self.io_batch.is_empty() || !self.hanging_jobs.is_empty()
+    pub(super) fn waits_for_disk(&self) -> bool {
+        !self.io_batch.is_empty() || !self.hanging_jobs.is_empty() || !self.passed_saves.is_empty()
     }
 
     /// Notes what the answers say that wait behind work on the disk, before a frame adds to it.
@@ -63,7 +63,11 @@ impl World<'_> {
                 reached.push(other);
             }
         }
+        let crashed = cluster.crashed_members();
         self.tell_replicator(b, index, Input::Members(members));
+        for node in crashed {
+            self.tell_replicator(b, index, Input::Crashed(node));
+        }
         for other in reached {
             b.streams.open(index, other);
             self.exchange_settings(b, index, other);

@@ -348,7 +348,8 @@ impl Nodes {
     /// Carries out all outputs. Like a node's driver, it asks for the next wake-up after each.
     fn work(&mut self) {
         while let Some(index) = self.running().into_iter().find(|it| self.core(*it).has_work()) {
-            let output = self.nodes[index].core.as_mut().unwrap().poll().unwrap();
+            let output =
+                self.nodes[index].core.as_mut().unwrap().poll().map(Output::into_work).unwrap();
             self.carry_out(index, output);
             self.report_damage(index);
             self.core(index).next_wake(self.now);

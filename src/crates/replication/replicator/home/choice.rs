@@ -96,7 +96,7 @@ impl Replicator {
             let can_serve = stream.fitness.can_serve && stream.takes_connections;
             self.is_connected(*node)
                 && !stream.is_partly_silent()
-                && !self.crash_loops.has(now, *node)
+                && !self.crashes.is_in_loop(now, *node)
                 && (can_serve || mutant!(ChoosesAnyHome))
         });
         nodes

@@ -135,7 +135,7 @@ impl World {
 
     pub(super) fn take_work(&mut self, x: usize) -> Checked {
         let Some(core) = &mut self.machines[x].core else { return Ok(()) };
-        let new: Vec<Output> = std::iter::from_fn(|| core.poll()).collect();
+        let new: Vec<Output> = std::iter::from_fn(|| core.poll().map(Output::into_work)).collect();
         for output in &new {
             match output {
                 Output::StartDelivery { chapter, .. } => self.serves(x, chapter)?,
@@ -184,7 +184,7 @@ impl World {
                 let chapter = &chapter;
                 self.tell(x, Input::Written { chapter, from, end, is_written: true })
             }
-            Output::Free { chapter, below } => self.free(x, &chapter, below),
+            Output::Free { chapter, below, .. } => self.free(x, &chapter, below),
             Output::Remove(chapter) | Output::Forget(chapter) => self.removed(x, &chapter),
             Output::StartDelivery { chapter, channels, .. } => {
                 self.log(|| format!("{x} delivers {}", chapter.folder()));
@@ -231,6 +231,7 @@ impl World {
             | Output::ReadIds { .. }
             | Output::AddIds { .. }
             | Output::AddRetries { .. }
+            | Output::Bookkeeping(_)
             | Output::SaveIds { .. }
             | Output::Rejoined
             | Output::CheckDisk
@@ -375,7 +376,8 @@ impl World {
         core.handle(self.now, Input::Frame { from, bytes: &bytes });
         if mutant!(ReordersFrames) {
             let is_refused = |output: &Output| matches!(output, Output::Close { .. });
-            let work: Vec<Output> = std::iter::from_fn(|| core.poll()).collect();
+            let work: Vec<Output> =
+                std::iter::from_fn(|| core.poll().map(Output::into_work)).collect();
             self.machines[y].work.extend(work.into_iter().filter(|output| !is_refused(output)));
         }
         self.note_known_finished(x, y, &bytes)?;

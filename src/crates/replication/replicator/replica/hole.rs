@@ -122,7 +122,7 @@ impl Replica {
 
     /// Takes the result of a job.
     pub(crate) fn note_salvaged(&mut self, now: Moment, salvaged: &Salvaged) {
-        self.note_written(salvaged.end, true);
+        self.note_written(now, salvaged.end, true);
         self.ask_soon(now);
         // A job for a replica that was removed may end after the chapter has come back.
         let Some(hole) = &mut self.hole else { return };

@@ -343,6 +343,13 @@ impl Replica {
         })
     }
 
+    /// Lets the time for `is_late_at` begin anew, because this node has held the records back.
+    pub(crate) fn restart_lateness(&mut self, now: Moment) {
+        for peer in self.peers.values_mut() {
+            peer.late_since = peer.late_since.and(Some(now));
+        }
+    }
+
     /// The nodes that have not stored all that they were sent. Each comes with the number of its
     /// last frame, and with the time since which it has stored nothing.
     pub(crate) fn late_peers(&self) -> impl Iterator<Item = (NodeId, u64, Moment)> {
@@ -353,6 +360,11 @@ impl Replica {
     /// Whether `node` has reported that it needs none of this replica's records.
     pub(crate) fn is_finished_at(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.finished_mark > self.end.seq)
+    }
+
+    /// Whether `node` has reported that the chapter has ended and is finished there.
+    pub(crate) fn is_over_at(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.finished_mark > 0)
     }
 
     /// The nodes with a replica whose file shows the whole chapter as finished.

@@ -247,7 +247,7 @@ impl Replica {
     }
 
     /// Whether the writer is still the primary, and has not lost its replica.
-    pub(super) const fn is_in_first_term(&self) -> bool {
+    pub(crate) const fn is_in_first_term(&self) -> bool {
         self.state.term.number == 0 && self.role.vacant_term.is_none()
     }
 

@@ -94,6 +94,7 @@ fn a_replica_goes_on_after_a_gap_and_over_a_restart() {
         replica_disk.remove(name).unwrap();
     }
     assert!(records(&mut replica).iter().any(|record| record.0 == 60));
+    replica.give_up_last();
     for name in replica.release_before(1_000).iter() {
         replica_disk.remove(name).unwrap();
     }

@@ -1,0 +1,65 @@
+//! Moves the horizon of the cluster's settings, once no expected node can need the entries before
+//! it. The other nodes learn of the new horizon with their next exchange.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_protocol::documents::MemberState;
+use grapevine_replication::RemoteSettings;
+use tokio::time::sleep;
+
+use super::share::{Exchanged, exchange_with};
+use crate::registry::Registry;
+
+/// Time from the start to the first review, and the least age of an entry that is dropped. The
+/// members have joined by then, and their clocks differ by less.
+const FIRST_REVIEW: Duration = Duration::from_secs(10);
+
+/// Longest time between two reviews. A review that drops anything writes all settings.
+const REVIEW_PERIOD: Duration = Duration::from_secs(6 * 3600);
+
+/// Reviews the settings now and then, for ever.
+pub(super) async fn run(registry: &Arc<Registry>) {
+    let forget_after = registry.replication().forget_after().max(FIRST_REVIEW);
+    sleep(FIRST_REVIEW).await;
+    loop {
+        // An emptying keeps the dedup ids from before it away, for as long as these would count.
+        let longest_once = registry.policies().iter().filter_map(|it| it.rules.once).max();
+        let age = forget_after.max(longest_once.unwrap_or_default());
+        let horizon = registry.with_settings(move |executor| executor.review_settings(age)).await;
+        // This node first gets the entries of all others, and then all others get these.
+        if let Some(horizon) = horizon.flatten()
+            && exchange_with_all(registry).await
+            && exchange_with_all(registry).await
+        {
+            let raised = RemoteSettings { entries: Vec::new(), horizon };
+            registry.with_settings(|executor| executor.merge_settings(raised)).await;
+        }
+        sleep(forget_after.min(REVIEW_PERIOD)).await;
+    }
+}
+
+/// Returns whether every expected node has exchanged its settings with this one. A node of version
+/// 0.3.0 does not count, because it would go on offering the dropped entries.
+async fn exchange_with_all(registry: &Arc<Registry>) -> bool {
+    let gossip = registry.cluster().handle();
+    let me = gossip.identity().0;
+    let absent = registry.replication().absent_nodes(registry.clock().moment());
+    if !gossip.has_found_cluster() || !absent.is_empty() {
+        return false;
+    }
+    for member in gossip.members().iter().filter(|member| member.node != me) {
+        let is_down = member.state == MemberState::Down;
+        // Replication knows which nodes are expected. Without it, any that is down may return.
+        if is_down && !registry.replication().is_active() {
+            return false;
+        }
+        if !is_down
+            && member.stores_messages()
+            && exchange_with(registry, member.address).await != Exchanged::Completely
+        {
+            return false;
+        }
+    }
+    true
+}
