@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use grapevine_broker::{Deleted, Now, Policies, StoredTopic, TopicStats, Wakes};
+use grapevine_broker::{Deleted, DiskReads, Now, Policies, StoredTopic, TopicStats, Wakes};
 use grapevine_executor::{HostedTopic, TopicFlags};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_replication::Queue;
@@ -102,6 +102,8 @@ pub struct Topic {
     lock_queue: LockQueue,
     /// For the topic's own log. Each chapter has another one.
     group_sync: GroupSync,
+    /// Held while a consumer reads a block, so that the others of its channel do not read it too.
+    reading: tokio::sync::Mutex<()>,
     replication: ReplicationState,
     keys: KeyPolicy,
     metrics: MetricsCache,
@@ -138,6 +140,7 @@ impl Topic {
             publishes: PublishQueue::default(),
             lock_queue: LockQueue::default(),
             group_sync: GroupSync::default(),
+            reading: tokio::sync::Mutex::default(),
             replication: ReplicationState::new(factor),
             keys,
             metrics,
@@ -247,6 +250,13 @@ impl Topic {
             // Boxed: this is rare, and would be part of each connection's task.
             Box::pin(self.lock_queue.wait(self.core.shared())).await;
         }
+    }
+
+    /// Reads the block that a consumer needs next, while publishers go on.
+    pub(crate) async fn read_block(&self, reads: &mut DiskReads) {
+        let _one_at_a_time = self.reading.lock().await;
+        self.unlocked().await;
+        self.core.read_block(reads);
     }
 
     /// Takes the lock for regular work of the replication driver, unless the topic waits for its

@@ -32,6 +32,7 @@ mod missed_requests;
 mod mistakes;
 mod nsqadmin;
 mod order;
+mod ordinary_day;
 mod partition;
 mod pauses;
 mod queues;

@@ -7,9 +7,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use grapevine_broker::{
-    ConsumerSettings, Delivery, Locality, MessageState, PeekLimits, PullLimits, Signal,
-    SubscribeError,
+    ConsumerSettings, Delivery, DiskReads, Locality, MessageState, PeekLimits, Pull, PullLimits,
+    Pulled, Signal, SubscribeError,
 };
+use grapevine_executor::HostedTopic as _;
 use grapevine_net::task;
 use grapevine_protocol::{
     ChannelName, ClientSettings, ClientState, Moment, ServerSettings, TopicName,
@@ -232,6 +233,22 @@ impl HttpConsumer {
         timeout: Duration,
         mut take: impl FnMut(Receipt, Delivery<'_>),
     ) -> io::Result<bool> {
+        let mut reads = DiskReads::default();
+        loop {
+            let pulled = self.pull_one(timeout, &mut reads, &mut take)?;
+            if pulled.count > 0 || !reads.wants_block() {
+                return Ok(pulled.has_more);
+            }
+            self.topic.stored().read_block(&mut reads);
+        }
+    }
+
+    fn pull_one(
+        &self,
+        timeout: Duration,
+        reads: &mut DiskReads,
+        mut take: impl FnMut(Receipt, Delivery<'_>),
+    ) -> io::Result<Pulled> {
         let channel = &self.channel;
         let by = self.client.id;
         let (node, _) = self.registry.replication().identity();
@@ -242,7 +259,8 @@ impl HttpConsumer {
             deliveries.sweep(|id| core.attempts(channel, id).is_some());
             let mut taken = None;
             core.set_ready(channel, by, u64::MAX);
-            let pulled = core.pull(channel, by, limits, now, wakes, &mut |message| {
+            let pull = Pull { channel, consumer: by, limits, reads };
+            let pulled = core.pull_with(pull, now, wakes, &mut |message| {
                 let Delivery { id, attempts, .. } = message;
                 let topic = self.topic.name().clone();
                 let channel = channel.clone();
@@ -252,7 +270,7 @@ impl HttpConsumer {
             });
             core.set_ready(channel, by, 0);
             taken.map(|id| core.touch_for(channel, by, id, Some(timeout), now));
-            pulled.map(|pulled| pulled.has_more)
+            pulled
         })
     }
 

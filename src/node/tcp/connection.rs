@@ -26,6 +26,9 @@ const READ_BYTES_MAX: usize = 128 * 1024;
 /// Maximum size of a read while publishes are forwarded: about what one request to a home holds.
 const FORWARDED_READ_BYTES_MAX: usize = 768 * 1024;
 
+/// A connection whose oldest publish has waited for this long reads no further commands.
+const OVERLAP_MAX: Duration = Duration::from_secs(1);
+
 /// Maximum time for closing a stream with TLS or compression.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -159,10 +162,15 @@ impl Connection {
             }
         }
         if !is_over {
+            if self.session.wants_block() {
+                Box::pin(self.read_block()).await;
+            }
             self.wait_for_topic().await;
             self.session.deliver()?;
         }
-        if is_over || self.session.must_flush() {
+        if !is_over && self.session.overlaps_waits() {
+            Box::pin(self.flush_while_reading()).await?;
+        } else if is_over || self.session.must_flush() {
             self.flush().await?;
         }
         if self.heartbeat_task.is_some() {
@@ -181,10 +189,10 @@ impl Connection {
         Ok(())
     }
 
-    /// Answers the publishes that their home is storing, so that the client of a stopping node
-    /// does not send them again.
+    /// Answers the publishes that their home is storing or that await a sync, so that the client of
+    /// a stopping node does not send them again.
     async fn answer_forwarded(&mut self) -> io::Result<()> {
-        if !self.session.awaits_home() {
+        if !self.session.awaits_home() && !self.session.awaits_durability() {
             return Ok(());
         }
         let (heartbeats, session, _) = self.split();
@@ -216,6 +224,13 @@ impl Connection {
         }
     }
 
+    /// Reads the next messages of a consumer from the disk.
+    async fn read_block(&mut self) {
+        self.wait_for_topic().await;
+        let (heartbeats, session, _) = self.split();
+        heartbeats.during(pin!(session.read_block())).await;
+    }
+
     async fn take_transport_back(&mut self) -> io::Result<()> {
         let Some(heartbeat_task) = self.heartbeat_task.take() else { return Ok(()) };
         let (transport, next) = heartbeat_task.end().await?;
@@ -230,7 +245,8 @@ impl Connection {
     /// Waits for all that the acknowledgements in the output promise. Heartbeats go on.
     async fn await_durability(&mut self) {
         let (heartbeats, session, _) = self.split();
-        if let Err(error) = heartbeats.during(pin!(session.durable())).await {
+        let durable = heartbeats.during(pin!(session.durable())).await;
+        if let Err(error) = durable {
             self.session.fail_publishes(&error);
         }
     }
@@ -353,7 +369,10 @@ impl Connection {
             debug!(client = %remote, "client missed two heartbeats");
             return Ok(true);
         }
-        if self.session.flush_at().is_some_and(|at| at <= now) {
+        // A heartbeat in the output would wait behind the acknowledgements.
+        let is_held_up =
+            self.session.awaits_durability() && self.heartbeat_at.is_some_and(|at| at <= now);
+        if is_held_up || self.session.flush_at().is_some_and(|at| at <= now) {
             self.flush().await?;
         }
         if self.heartbeat_at.is_some_and(|at| at <= now) {
@@ -364,8 +383,49 @@ impl Connection {
         Ok(false)
     }
 
-    /// Writes the output buffer. Each write must succeed within a heartbeat interval. Closing the
-    /// connection ends the wait for a peer that does not read.
+    /// Writes each acknowledgement once it is durable. Returns early when further commands have
+    /// arrived, so that their syncs need not wait for these.
+    async fn flush_while_reading(&mut self) -> io::Result<()> {
+        self.take_transport_back().await?;
+        let clock = self.session.clock();
+        let end = self.session.waits_since().unwrap_or_else(|| clock.moment()) + OVERLAP_MAX;
+        let end = clock.instant(self.heartbeat_at.map_or(end, |at| at.min(end)));
+        let mut is_late = pin!(tokio::time::sleep_until(end));
+        let mut has_durable = false;
+        while self.session.awaits_durability() {
+            let takes_more = self.session.takes_more_publishes();
+            if !self.has_input {
+                self.reserve_input();
+            }
+            tokio::select! {
+                biased;
+                durable = self.session.first_durable() => {
+                    has_durable = true;
+                    if let Err(error) = durable {
+                        self.session.fail_publishes(&error);
+                    }
+                }
+                () = std::future::ready(()), if has_durable => {
+                    has_durable = false;
+                    let mut output = self.session.take_durable_output();
+                    self.write(&mut output).await?;
+                }
+                () = &mut is_late => break,
+                () = std::future::ready(()), if takes_more && self.has_input => {
+                    self.session.leave_waiting();
+                    return Ok(());
+                }
+                read = self.transport.read_buf(&mut self.input), if takes_more => match read {
+                    Ok(count) => self.has_read(count),
+                    // A TLS client that has only closed its half of the socket still reads.
+                    Err(error) => return self.flush().await.and(Err(error)),
+                },
+            }
+        }
+        self.flush().await
+    }
+
+    /// Writes the whole output buffer, once all its acknowledgements are durable.
     async fn flush(&mut self) -> io::Result<()> {
         if self.session.awaits_durability() {
             Box::pin(self.await_durability()).await;
@@ -373,15 +433,22 @@ impl Connection {
         if self.heartbeat_task.is_some() {
             self.take_transport_back().await?;
         }
+        let mut output = self.session.take_output();
+        self.write(&mut output).await?;
+        self.session.give_back_output(output);
+        Ok(())
+    }
 
+    /// Each write must succeed within a heartbeat interval. Closing the connection ends the wait
+    /// for a peer that does not read.
+    async fn write(&mut self, output: &mut BytesMut) -> io::Result<()> {
         let interval = self.session.heartbeat_interval();
         let client = Arc::clone(self.session.client());
-        let mut output = self.session.take_output();
         let mut is_stuck = false;
         while !output.is_empty() {
             let written = tokio::select! {
                 biased;
-                written = self.transport.write_buf(&mut output) => written?,
+                written = self.transport.write_buf(output) => written?,
                 () = std::future::ready(()), if !is_stuck => {
                     is_stuck = true;
                     if let Some(topic) = self.session.subscribed_topic() {
@@ -405,7 +472,6 @@ impl Connection {
                 () = write_timeout(interval) => return Err(io::ErrorKind::TimedOut.into()),
             }
         }
-        self.session.give_back_output(output);
         Ok(())
     }
 }

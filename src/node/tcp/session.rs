@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use grapevine_broker::Pulled;
+use grapevine_broker::{DiskReads, Pulled};
 use grapevine_clock::Clock;
 use grapevine_protocol::{
     ClientError, ClientSettings, ClientState, Command, Decoded, Decoder, Gate, Identify, Limits,
@@ -14,23 +14,27 @@ use grapevine_storage::Batch;
 use tracing::debug;
 
 use self::auth::SessionAuth;
+use self::awaiting::Awaiting;
 pub(crate) use self::delivery::Answer;
 use self::delivery::Subscription;
 use self::destination::{Again, Destination};
 use self::forward::UnderWay;
+use self::parked::Parked;
 use super::auth::Authenticator;
 use super::upgrade::{self, Upgrades};
 use crate::client::{Client, Layers};
 use crate::gateway::legs::Legs;
 use crate::gateway::relay::Relay;
 use crate::listener::Port;
-use crate::topic::{PendingAck, Topic};
+use crate::topic::Topic;
 
 mod auth;
+mod awaiting;
 mod delivery;
 mod destination;
 mod forward;
 mod home;
+mod parked;
 mod publish;
 mod relay;
 
@@ -109,13 +113,15 @@ pub(crate) struct Session {
     /// The topic of the last publish.
     recent: Option<Arc<Topic>>,
     /// Publishes that are acknowledged once they are synced, or have their replicas.
-    awaiting_durability: Vec<(Arc<Topic>, Verb, PendingAck)>,
+    awaiting: Awaiting,
+    parked: Parked,
     output: BytesMut,
     has_responses: bool,
     /// The output holds a message delivered for the first time.
     has_new: bool,
     flush_at: Option<Moment>,
     pulled: Pulled,
+    disk_reads: DiskReads,
 }
 
 impl Session {
@@ -151,12 +157,14 @@ impl Session {
             destination,
             under_way: None,
             recent: None,
-            awaiting_durability: Vec::new(),
+            awaiting: Awaiting::default(),
+            parked: Parked::default(),
             output: BytesMut::new(),
             has_responses: false,
             has_new: false,
             flush_at: None,
             pulled: Pulled::default(),
+            disk_reads: DiskReads::default(),
         }
     }
 
@@ -374,8 +382,10 @@ impl Session {
             }
             Command::Nop => return Ok(()),
             other => {
-                if !is_publish || self.destination.has_unsent() && !self.may_forward_more() {
+                if !is_publish {
                     self.store_batch().await?;
+                } else if self.destination.has_unsent() && !self.may_forward_more() {
+                    self.set_batch_aside().await?;
                 }
                 self.apply_answers();
                 return self.execute_rarely(other).await;

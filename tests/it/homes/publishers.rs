@@ -395,3 +395,53 @@ fn a_long_pipeline_at_a_gateway_keeps_its_order_while_the_gateways_node_drains()
     }
     assert_has_in_order(homed.node(0), 0..6 * COUNT);
 }
+
+/// Gives the cluster the topics `u` and `v`, whose home is the first node too.
+fn with_more_topics(homed: &mut Homed, flags: &[&str]) {
+    for topic in ["u", "v"] {
+        homed.node(0).create_channel(topic, "c");
+        homed.node(0).post_ok(&format!("/pub?topic={topic}"), b"first");
+    }
+    homed.join(flags);
+    for topic in ["u", "v"] {
+        homed.node(1).post_ok(&format!("/pub?topic={topic}"), b"second");
+    }
+}
+
+#[test]
+fn publishes_to_several_topics_are_on_their_way_to_the_homes_at_once() {
+    let disk = Trouble::new("ALL_SYNCS_HANG");
+    let mut homed = Homed::around("", |policy| disk.node_with(&["-durability=fsync", policy]));
+    with_more_topics(&mut homed, &["-durability=fsync"]);
+    let mut publisher = homed.node(1).client();
+    disk.begin();
+    let commands = [("u", "1"), ("v", "1"), ("u", "2"), ("v", "2")];
+    let commands = commands.map(|(it, body)| command(&format!("PUB {it}"), Some(body.as_bytes())));
+    publisher.send(&commands.concat());
+    for topic in ["u", "v"] {
+        homed.node(0).wait_for_stat(topic, "c", "depth", 4);
+    }
+    disk.end();
+    for _ in commands {
+        publisher.expect_ok();
+    }
+    let mut consumer = homed.node(0).consumer("v", "c", 1);
+    assert_eq!([(); 4].map(|()| consumer.take()), ["first", "second", "1", "2"]);
+}
+
+#[test]
+fn publishes_to_several_homes_are_answered_up_to_the_first_that_is_refused() {
+    let limit = "[[policy]]\ntopic = 'v'\nchannel = 'c'\nmax_messages = 3\noverflow = 'reject'\n";
+    let mut homed = Homed::around(limit, |policy| Nsqd::start(&[policy]));
+    with_more_topics(&mut homed, &[]);
+    let mut publisher = homed.node(1).client();
+    let topics = ["u", "here#ephemeral", "v", "u", "v", "here#ephemeral", "u"];
+    let commands =
+        topics.iter().zip(b'0'..).map(|(it, body)| command(&format!("PUB {it}"), Some(&[body])));
+    publisher.send(&Vec::from_iter(commands).concat());
+    for _ in 0..4 {
+        publisher.expect_ok();
+    }
+    let Frame::Error(error) = publisher.frame() else { panic!("the fifth publish is refused") };
+    assert!(error.starts_with("E_PUB_FAILED") && error.contains("full"), "{error}");
+}

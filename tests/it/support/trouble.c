@@ -34,6 +34,32 @@ int fdatasync(int fd) {
 }
 #endif
 
+#ifdef ALL_SYNCS_HANG
+// The same for folders too. Each sync that hangs logs its file.
+int fdatasync(int fd) {
+    char link[64], path[4096] = "";
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    if (!access(MARK, F_OK) && readlink(link, path, sizeof path - 1) > 0) dprintf(2, "sync hangs: %s\n", path);
+    while (!access(MARK, F_OK)) usleep(10000);
+    return 0;
+}
+
+int fsync(int fd) { return fdatasync(fd); }
+#endif
+
+#ifdef READS_HANG
+// Reads of segments do not return, and log that.
+ssize_t pread64(int fd, void *to, size_t size, off_t at) {
+    char link[64], path[4096] = "";
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    if (!access(MARK, F_OK) && readlink(link, path, sizeof path - 1) > 0 && strstr(path, ".seg")) {
+        dprintf(2, "read hangs: %s\n", path);
+        while (!access(MARK, F_OK)) usleep(10000);
+    }
+    return syscall(SYS_pread64, fd, to, size, at);
+}
+#endif
+
 #ifdef SYNCS_FAIL
 int fdatasync(int fd) {
     if (access(MARK, F_OK)) return 0;

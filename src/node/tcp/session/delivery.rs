@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use grapevine_broker::{
-    ConsumerId, ConsumerSettings, Locality, Now, PullLimits, Pulled, SubscribeError, Unanswered,
-    Wakes,
+    ConsumerId, ConsumerSettings, DiskReads, Locality, Now, Pull, PullLimits, Pulled,
+    SubscribeError, Unanswered, Wakes,
 };
 use grapevine_protocol::{
     ChannelName, ClientError, ClientState, MessageId, Moment, TopicName, Verb, frame,
@@ -160,6 +160,19 @@ impl Session {
         self.has_responses |= refused;
     }
 
+    /// Whether the last pull has ended before messages that are only on the disk.
+    pub(crate) const fn wants_block(&self) -> bool {
+        self.disk_reads.wants_block()
+    }
+
+    /// Reads those for the next pull.
+    pub(crate) async fn read_block(&mut self) {
+        match &self.subscription {
+            Some(subscription) => subscription.topic.read_block(&mut self.disk_reads).await,
+            None => self.disk_reads = DiskReads::default(),
+        }
+    }
+
     /// Applies the queued answers, then pulls as many messages as the client may have.
     pub(crate) fn deliver(&mut self) -> io::Result<()> {
         self.pulled = Pulled::default();
@@ -183,7 +196,8 @@ impl Session {
         let now = subscription.topic.now();
         let (refused, must_notify, pulled) = subscription.topic.with_at(now, |core, now, wakes| {
             let refused = apply_locked(answers, core, now, wakes, channel, id, output);
-            let pulled = core.pull(channel, id, limits, now, wakes, &mut |message| {
+            let pull = Pull { channel, consumer: id, limits, reads: &mut self.disk_reads };
+            let pulled = core.pull_with(pull, now, wakes, &mut |message| {
                 frame::message(
                     output,
                     message.timestamp,

@@ -10,8 +10,7 @@ use grapevine_storage::Batch;
 use crate::gateway::relay::Relay;
 use crate::topic::Topic;
 
-/// Where a session's publishes go. Those that wait are sent at the end of the turn at the latest,
-/// and before any publish that goes elsewhere.
+/// Where a session's publishes go. Those that wait are sent at the end of the turn at the latest.
 #[derive(Default)]
 pub(super) enum Destination {
     /// No publish waits. The topic of the next one decides.
@@ -73,14 +72,10 @@ pub(super) struct EarlierBatches {
 
 impl Destination {
     /// The destination of the first publish of a batch.
-    pub(super) fn of(topic: Arc<Topic>, commands: Commands) -> Self {
+    pub(super) fn of(topic: Arc<Topic>, commands: Commands, stores_here: bool) -> Self {
         let extractor = topic.keys().extractor();
         let pending = PendingPublish { topic, extractor, commands };
-        if pending.topic.stores_here() {
-            Self::ThisNode(pending)
-        } else {
-            Self::Home(HomeRequest::new(pending))
-        }
+        if stores_here { Self::ThisNode(pending) } else { Self::Home(HomeRequest::new(pending)) }
     }
 
     /// Whether publishes were collected that are neither stored nor on their way.

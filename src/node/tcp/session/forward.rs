@@ -2,7 +2,8 @@
 //!
 //! The commands for one topic that have arrived together go to the home together. Until they are
 //! answered, the session at most collects the next publishes. It stores, sends and answers nothing,
-//! so nothing passes a batch that is tried again.
+//! so nothing passes a batch that is tried again. A turn with several topics [parks](super::parked)
+//! them, and sends their requests together.
 //!
 //! A large request outlasts its turn (`Session::begin_forward`), so that the node parses the next
 //! publishes while the home stores these. Whatever stores, sends or answers something calls
@@ -69,6 +70,7 @@ impl Session {
     /// Stores the pending batches at their home, and acknowledges their commands.
     pub(super) async fn forward(&mut self, request: HomeRequest) -> Result<(), ClientError> {
         let (forwarder, unanswered, mut batches) = self.take_request(request).await?;
+        self.awaiting.begin_syncs(); // the syncs at this node need not wait for the home
         let outcome = forward::publish(&forwarder, &unanswered.topic, &mut batches).await;
         self.batch = batches.pop().unwrap_or_default();
         self.batch.clear();
@@ -84,6 +86,7 @@ impl Session {
         // The answers to earlier commands need not wait for this home.
         let has_earlier = self.has_responses || self.awaits_home();
         (is_large || has_earlier)
+            && self.parked.is_empty()
             && self.legs.is_none()
             && self.subscription.is_none()
             && !self.is_input_ended
@@ -108,9 +111,13 @@ impl Session {
         Ok(())
     }
 
-    /// Waits for the request that is under way, if any, and acknowledges its commands. If it fails,
-    /// the publishes that were collected meanwhile are dropped.
+    /// Waits for the request that is under way, or sends those that are parked, and acknowledges
+    /// their commands. After a failure, the publishes that were collected meanwhile are dropped.
     pub(super) async fn await_home(&mut self) -> Result<(), ClientError> {
+        if !self.parked.is_empty() {
+            debug_assert!(self.under_way.is_none(), "nothing is parked behind such a request");
+            return self.send_parked().await;
+        }
         let Some(mut under_way) = self.under_way.take() else { return Ok(()) };
         let outcome = under_way.task.join_next().await.and_then(Result::ok);
         let outcome = outcome.unwrap_or_else(|| Outcome::failed(StoreError::NoAnswer));
@@ -174,12 +181,12 @@ impl Session {
         }
     }
 
-    /// Waits for what this node has stored in this turn, while it was still the home. If that were
-    /// lost and later messages were not, the client's repeat would come after them.
-    async fn settle_own_publishes(&mut self, topic: &Arc<Topic>) -> Result<(), ClientError> {
-        if !self.awaiting_durability.iter().any(|(stored_in, ..)| Arc::ptr_eq(stored_in, topic)) {
-            return Ok(());
-        }
-        self.durable().await.inspect_err(|_| self.output.clear())
+    /// Waits for what this node has stored while it was still the home. If that were lost and later
+    /// messages were not, the client's repeat would come after them.
+    pub(super) async fn settle_own_publishes(
+        &mut self,
+        topic: &Arc<Topic>,
+    ) -> Result<(), ClientError> {
+        if self.awaiting.has(topic) { self.durable().await } else { Ok(()) }
     }
 }

@@ -11,7 +11,7 @@ use crate::StoreError;
 use crate::topic::{Topic, push_with_keys};
 
 /// Size in bytes at which a batch is stored, even if more messages could be added.
-const BATCH_BYTES_MAX: usize = 1 << 20;
+pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
 
 impl Session {
     /// Adds a message to the batch. The batch is stored and acknowledged at the end of the turn at
@@ -81,7 +81,7 @@ impl Session {
             request.is_full = true;
             return Ok(());
         }
-        self.store_batch().await
+        self.set_batch_aside().await
     }
 
     /// Whether the pending publishes go to their home, and may wait for more to go with them.
@@ -102,7 +102,7 @@ impl Session {
         Ok(())
     }
 
-    /// Prepares a batch for `topic`. Stores the old batch first if its topic or command differs.
+    /// Prepares a batch for `topic`. Sets the old batch aside if its topic or command differs.
     pub(super) async fn prepare_batch(
         &mut self,
         verb: Verb,
@@ -112,11 +112,13 @@ impl Session {
             return Ok(());
         }
         if self.destination.has_unsent() {
-            self.store_batch().await?;
+            self.set_batch_aside().await?;
         }
         let topic = self.topic(verb, topic).await?;
         let commands = Commands { verb, count: 1, from: self.command_at };
-        self.destination = Destination::of(topic, commands);
+        // If this node has just become the home, the new publish must not pass the parked ones.
+        let stores_here = topic.stores_here() && !self.parked.has(&topic);
+        self.destination = Destination::of(topic, commands, stores_here);
         Ok(())
     }
 
@@ -172,7 +174,7 @@ impl Session {
             Destination::Undecided | Destination::ThisNode(_) => false,
         };
         if !joins_earlier && self.destination.has_unsent() {
-            self.store_batch().await?;
+            self.set_batch_aside().await?;
         }
         if !self.is_permitted(Verb::Mpub, topic) {
             Box::pin(self.permit(Verb::Mpub, topic, "")).await?;
@@ -186,9 +188,18 @@ impl Session {
     /// Stores the batch, here, at its home or through the relay, and acknowledges its commands and
     /// all publishes before them.
     pub(super) async fn store_batch(&mut self) -> Result<(), ClientError> {
+        if !self.parked.is_empty() {
+            let stored = Box::pin(self.store_or_park()).await;
+            return Box::pin(self.await_home()).await.and(stored);
+        }
         if self.awaits_home() {
             Box::pin(self.await_home()).await?;
         }
+        self.store_pending().await
+    }
+
+    /// The same for the session's batch alone.
+    pub(super) async fn store_pending(&mut self) -> Result<(), ClientError> {
         if !self.destination.has_unsent() {
             return Ok(());
         }
@@ -205,6 +216,11 @@ impl Session {
         if !pending.topic.stores_here() {
             return Box::pin(self.forward(HomeRequest::new(pending))).await;
         }
+        // If the earlier messages of a key were lost and these were not, the client's repeat would
+        // come after them.
+        if pending.extractor.is_some() && self.awaiting.has_from_earlier_turn(&pending.topic) {
+            Box::pin(self.durable()).await.inspect_err(|_| self.batch.clear())?;
+        }
         let Commands { verb, count, from } = pending.commands;
         let sent = self.batch.len();
         if verb == Verb::Pub {
@@ -220,45 +236,16 @@ impl Session {
         self.batch.clear();
         let stored = stored.map_err(|it| self.refused(verb, &it, from))?;
         self.client.count_published(name, (sent - refused) as u64);
+        if stored.must_wait(&pending.topic) {
+            self.awaiting.push(Arc::clone(&pending.topic), verb, stored, self.output.len());
+        }
         for _ in refused..count {
             frame::response(&mut self.output, frame::OK);
         }
         self.has_responses = true;
-        if stored.must_wait(&pending.topic) {
-            self.awaiting_durability.push((Arc::clone(&pending.topic), verb, stored));
-        }
         if refused == 0 {
             return Ok(());
         }
         Err(ClientError::publish_failed(verb, StoreError::full_queue(name)))
-    }
-
-    /// Waits for what the acknowledgements promise: a sync with `--durability=fsync`, and replicas
-    /// with `--replicas`.
-    pub(crate) fn durable(&mut self) -> impl Future<Output = Result<(), ClientError>> + use<> {
-        let awaiting_durability = std::mem::take(&mut self.awaiting_durability);
-        async {
-            for (topic, verb, stored) in awaiting_durability {
-                stored
-                    .durable(&topic)
-                    .await
-                    .map_err(|error| ClientError::publish_failed(verb, error.reason()))?;
-            }
-            Ok(())
-        }
-    }
-
-    /// Whether acknowledgements must wait for [`durable`](Self::durable).
-    pub(crate) fn awaits_durability(&self) -> bool {
-        !self.awaiting_durability.is_empty()
-    }
-
-    /// Drops the acknowledgements: the client must see its publishes as failed.
-    pub(crate) fn fail_publishes(&mut self, error: &ClientError) {
-        self.output.clear();
-        // A later `OK` would be taken for the answer to a publish that has failed.
-        self.under_way = None;
-        self.fail(error);
-        grapevine_broker::Signal::close(&*self.client.wake);
     }
 }
