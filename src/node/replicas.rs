@@ -252,6 +252,11 @@ impl Replication {
         if self.is_active() { self.state.lock().core.absent_nodes(now) } else { Vec::new() }
     }
 
+    /// See [`Replicator::misses_expected_node`].
+    pub(crate) fn misses_expected_node(&self, now: Moment) -> bool {
+        self.is_active() && self.state.lock().core.misses_expected_node(now)
+    }
+
     /// See [`Replicator::stale_messages`].
     pub(crate) fn stale_messages(&self) -> u64 {
         self.state.lock().core.stale_messages()

@@ -43,7 +43,7 @@ use crate::backup;
 use crate::cluster_link::ClusterLink;
 use crate::cluster_link::lookupd::Lookupds;
 use crate::cluster_settings::policy_file::PolicyFile;
-use crate::cluster_settings::{policies, share};
+use crate::cluster_settings::{horizon, policies, share};
 use crate::crashes::Crashes;
 use crate::health::Task;
 use crate::import::{self, ImportError};
@@ -286,6 +286,8 @@ fn start_tasks(
     tasks.spawn(dead_letters::run(Arc::clone(registry)));
     tasks.spawn(disk_watch::run(Arc::clone(registry)));
     tasks.spawn(share::run(Arc::clone(registry)));
+    let reports = Arc::clone(&node.peer_reports);
+    tasks.spawn(horizon::run(Arc::clone(registry), move || reports.stops().has_messages_away()));
     tasks.spawn(backlogs::run(Arc::clone(&node.peer_reports)));
     tasks.spawn(alone::run(Arc::clone(registry)));
     tasks.spawn(replication::export::run(Arc::clone(registry), Arc::clone(&node.drain)));

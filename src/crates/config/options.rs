@@ -281,7 +281,7 @@ pub struct Options {
     #[arg(long, value_name = "duration", default_value = "10s", value_parser = duration)]
     pub scrub_interval: Duration,
     /// how long finished messages are remembered for an absent node; if it returns later, it does
-    /// not deliver its old replicas by itself
+    /// not deliver its old replicas by itself. Also the least time for which deletions are kept
     #[arg(long, value_name = "duration", default_value = "168h", value_parser = duration)]
     pub forget_after: Duration,
     /// how long a starting node delays the first message of a new topic while it cannot ask the

@@ -18,8 +18,10 @@ const FIRST_REVIEW: Duration = Duration::from_secs(10);
 /// Longest time between two reviews. A review that drops anything writes all settings.
 const REVIEW_PERIOD: Duration = Duration::from_secs(6 * 3600);
 
-/// Reviews the settings now and then, for ever.
-pub(super) async fn run(registry: &Arc<Registry>) {
+/// Reviews the settings now and then, for ever. `has_messages_away` tells whether an absent node
+/// has messages without replicas, which a deletion must still reach.
+pub(crate) async fn run(registry: Arc<Registry>, has_messages_away: impl Fn() -> bool) {
+    let registry = &registry;
     let forget_after = registry.replication().forget_after().max(FIRST_REVIEW);
     sleep(FIRST_REVIEW).await;
     loop {
@@ -29,6 +31,7 @@ pub(super) async fn run(registry: &Arc<Registry>) {
         let horizon = registry.with_settings(move |executor| executor.review_settings(age)).await;
         // This node first gets the entries of all others, and then all others get these.
         if let Some(horizon) = horizon.flatten()
+            && !has_messages_away()
             && exchange_with_all(registry).await
             && exchange_with_all(registry).await
         {
@@ -44,19 +47,14 @@ pub(super) async fn run(registry: &Arc<Registry>) {
 async fn exchange_with_all(registry: &Arc<Registry>) -> bool {
     let gossip = registry.cluster().handle();
     let me = gossip.identity().0;
-    let absent = registry.replication().absent_nodes(registry.clock().moment());
-    if !gossip.has_found_cluster() || !absent.is_empty() {
+    let is_missing = registry.replication().misses_expected_node(registry.clock().moment());
+    if !gossip.has_found_cluster() || is_missing {
         return false;
     }
-    for member in gossip.members().iter().filter(|member| member.node != me) {
-        let is_down = member.state == MemberState::Down;
-        // Replication knows which nodes are expected. Without it, any that is down may return.
-        if is_down && !registry.replication().is_active() {
-            return false;
-        }
-        if !is_down
-            && member.stores_messages()
-            && exchange_with(registry, member.address).await != Exchanged::Completely
+    for member in gossip.members().iter().filter(|it| it.node != me) {
+        if member.state == MemberState::Down
+            || member.stores_messages()
+                && exchange_with(registry, member.address).await != Exchanged::Completely
         {
             return false;
         }

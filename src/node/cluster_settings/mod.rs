@@ -4,7 +4,7 @@
 //! [`ClusterSettings`]: grapevine_replication::ClusterSettings
 
 mod fetch;
-mod horizon;
+pub(crate) mod horizon;
 pub(crate) mod policies;
 pub(crate) mod policy_file;
 mod sections;

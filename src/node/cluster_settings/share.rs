@@ -34,7 +34,7 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, timeout};
 use tracing::{debug, warn};
 
-use super::{horizon, sections};
+use super::sections;
 use crate::exchange::{Exchange, TIME_MAX};
 use crate::registry::Registry;
 
@@ -112,7 +112,7 @@ pub(crate) async fn run(registry: Arc<Registry>) {
         while calls.join_next().await.is_some() {}
         registry.end_first_exchange();
     };
-    tokio::join!(ask, first_exchange, exchange_regularly(&registry), horizon::run(&registry));
+    tokio::join!(ask, first_exchange, exchange_regularly(&registry));
 }
 
 async fn exchange_regularly(registry: &Arc<Registry>) {

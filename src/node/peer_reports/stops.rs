@@ -221,6 +221,11 @@ impl Stops {
         }
     }
 
+    /// Whether a node that is away may have messages that no other one has.
+    pub(crate) fn has_messages_away(&self) -> bool {
+        self.is_lost() || self.table.lock().values().any(Entry::has_messages)
+    }
+
     /// Whether a node has just stopped or returned.
     pub(crate) fn has_restart(&self, now: u64) -> bool {
         self.table.lock().values().any(|it| it.seconds(now) < RESTART_SECONDS_MAX)

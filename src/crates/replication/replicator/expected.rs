@@ -123,6 +123,13 @@ impl Replicator {
         absent.collect()
     }
 
+    /// Whether an expected node is out of reach, however long it has been. After `-forget-after`
+    /// nothing waits for it any more, but it may still return.
+    pub fn misses_expected_node(&self, now: Moment) -> bool {
+        let is_missing = |node| self.absence_of(now, node).is_some() && self.expects(node);
+        self.has_stepped_down() || self.nodes.iter().any(|(node, _)| is_missing(node))
+    }
+
     /// Notes whether other nodes have all that this one had, if it drains. A stop changes nothing
     /// about that.
     pub fn set_drained(&mut self, now: Moment, is_drained: bool) {

@@ -106,6 +106,25 @@ fn a_node_that_was_away_learns_that_another_one_was_drained() {
 }
 
 #[test]
+fn a_node_is_missed_beyond_forget_after_until_it_is_back_or_an_operator_forgets_it() {
+    for is_forgotten in [false, true] {
+        let mut nodes = Nodes::new(3, Config { forget_after: A_WHILE, ..Config::default() });
+        nodes.run(Duration::from_secs(1));
+        nodes.kill(2);
+        nodes.run(A_WHILE * 2);
+        assert_eq!(nodes.core(0).absent_nodes(nodes.now()), []);
+        assert!(nodes.core(0).misses_expected_node(nodes.now()));
+        if is_forgotten {
+            nodes.forget(NodeId(2));
+        } else {
+            nodes.start(2);
+        }
+        nodes.run(Duration::from_secs(1));
+        assert!(!nodes.core(0).misses_expected_node(nodes.now()));
+    }
+}
+
+#[test]
 fn a_node_that_the_drained_one_does_not_reach_learns_of_the_drain_from_another() {
     let mut nodes = Nodes::new(3, Config::default());
     nodes.run(Duration::from_secs(1));
