@@ -300,14 +300,12 @@ impl Replicator {
 
     /// When to pass in [`Input::Wake`]; `None`: there is nothing to wait for.
     pub fn next_wake(&self, now: Moment) -> Option<Moment> {
-        let is_waiting = |chapter: &Chapter| {
-            self.replicas.get(chapter).is_some_and(Replica::has_waiting_publishers)
-        };
         let has_repairs = self.streams.values().any(|stream| !stream.repairs.is_empty());
         if has_repairs
             || self.homes.is_busy()
             || !self.unsent_updates.is_empty()
-            || self.awaiting_durability.iter().any(is_waiting)
+            // This runs for each message, so only the wake looks for publishers that still wait.
+            || !self.awaiting_durability.is_empty()
         {
             return Some((now + UPDATE_PERIOD).min(self.next_round));
         }
