@@ -55,7 +55,8 @@ impl Replicator {
     /// the chapter is gone.
     pub(super) fn forget_if_finished(&mut self, now: Moment, chapter: &Chapter) -> bool {
         let replica = &self.replicas[chapter];
-        if !replica.is_finished() {
+        // The removal would wait for a final save in line. The end of that save leads here again.
+        if !replica.is_finished() || replica.state_file().has_final_save_under_way() {
             return false;
         }
         let has_finished = |node: &NodeId| {

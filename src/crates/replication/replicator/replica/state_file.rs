@@ -98,6 +98,10 @@ impl StateFile {
         !self.is_refused() && self.final_save.is_none() && !self.is_durably_finished(end)
     }
 
+    pub(crate) const fn has_final_save_under_way(&self) -> bool {
+        self.final_save.is_some()
+    }
+
     /// Notes that `save` is durable, and shows all records below `end` as finished.
     pub(crate) const fn note_final_save(&mut self, save: u64, end: u64) {
         self.final_save = Some((save, end));
