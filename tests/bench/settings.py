@@ -16,6 +16,7 @@ class Settings:
     nsqd: Program | None
     # A directory with the programs of NATS.
     nats: Path | None
+    rabbitmq: Path | None
     rounds: int
     seconds: float
 

@@ -1,0 +1,100 @@
+"""What publishers and workers of a job queue wait for, beside JetStream and RabbitMQ. `job_load/` makes the load."""
+
+import json
+import subprocess
+import tempfile
+from contextlib import ExitStack
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from rabbitmq import start_rabbitmq
+from safety import start_jetstream
+from servers import Node, free_address, is_listening, running_node, wait_until
+from settings import Settings
+from tables import in_turn, number, print_head, print_row
+
+SYSTEMS = {
+    "machine": "Grapevine, `machine`",
+    "jetstream": "JetStream",
+    "power": "Grapevine, `power`",
+    "rabbitmq": "RabbitMQ",
+}
+
+
+@dataclass(frozen=True)
+class Work:
+    name: str
+    label: str
+    rate: int
+    topics: int
+
+
+WORKS = [
+    Work("one", "2,000 a second, one topic", 2_000, 1),
+    Work("many", "2,000 a second, 100 topics", 2_000, 100),
+    Work("fast", "10,000 a second, one topic", 10_000, 1),
+]
+
+
+@dataclass(frozen=True)
+class Cluster:
+    # What tells the load generator how to reach it.
+    flags: list[str]
+    process_ids: list[int]
+
+
+def start_grapevine(stack: ExitStack, settings: Settings, level: str) -> Cluster:
+    gateways = [free_address() for _ in range(3)]
+    common = [f"-safety={level}"]
+    nodes: list[Node] = []
+    for gateway in gateways:
+        own = f"-gateway-tcp-address={gateway}"
+        nodes.append(stack.enter_context(running_node(settings.grapevine, [*common, own])))
+        common.append(f"-gossip-seed-address={nodes[-1].gossip}")
+    wait_until("all nodes know all", lambda: all(len(node.producers("/nodes")) == 3 for node in nodes))
+    flags = ["-system=nsq", f"-nodes={','.join(gateways)}", f"-http={nodes[0].http}"]
+    return Cluster(flags, [node.child.pid for node in nodes])
+
+
+def start(stack: ExitStack, settings: Settings, system: str) -> Cluster:
+    if system == "jetstream" and settings.nats:
+        servers = start_jetstream(stack, settings.nats, syncs=False)
+        for server, address in servers:
+            server.wait_for("NATS listens", partial(is_listening, address))
+        nodes = [(server.child.pid, address) for server, address in servers]
+    elif system == "rabbitmq" and settings.rabbitmq:
+        nodes = start_rabbitmq(stack, settings.rabbitmq)
+    else:
+        return start_grapevine(stack, settings, system)
+    flags = [f"-system={system}", "-nodes=" + ",".join(address for _, address in nodes)]
+    return Cluster(flags, [process_id for process_id, _ in nodes])
+
+
+def measure(settings: Settings, generator: Path, system: str) -> dict[str, float]:
+    """Runs all loads on a fresh cluster, and then a failover. The names of results begin with their load's."""
+    duration = f"-duration={2 * settings.seconds}s"
+    runs = {work.name: [f"-rate={work.rate}", f"-topics={settings.scaled(work.topics)}", duration] for work in WORKS}
+    results: dict[str, float] = {}
+    with ExitStack() as stack:
+        cluster = start(stack, settings, system)
+        runs["crash"] = ["-kill=" + ",".join(map(str, cluster.process_ids))]
+        for name, flags in runs.items():
+            output = subprocess.check_output([str(generator), f"-name={name}", *cluster.flags, *flags])
+            results |= {f"{name}_{figure}": value for figure, value in json.loads(output).items()}
+    return results
+
+
+def jobs(settings: Settings) -> None:
+    is_missing = {"jetstream": not settings.nats, "rabbitmq": not settings.rabbitmq}
+    systems = [system for system in SYSTEMS if not is_missing.get(system)]
+    with tempfile.TemporaryDirectory() as folder:
+        generator = Path(folder) / "job_load"
+        subprocess.run(["go", "build", "-o", str(generator), "."], cwd=Path(__file__).parent / "job_load", check=True)
+        results = in_turn(systems, settings.rounds, partial(measure, settings, generator))
+    print_head("Milliseconds, p50 / p99", *(SYSTEMS[system] for system in systems))
+    for work in WORKS:
+        for label, event in (f"{work.label}: acknowledged", "acknowledged"), ("... at the worker", "delivered"):
+            name = f"{work.name}_{event}"
+            print_row(label, *(f"{number(it[name + '_p50'])} / {number(it[name + '_p99'])}" for it in results))
+    print_row("`kill -9`, until a worker has the backlog", *(number(it["crash_failover"]) for it in results))
