@@ -145,7 +145,7 @@ impl<H: Host> Executor<'_, H> {
         if self.state().is_stopping() {
             return Err(Refusal::Stopping);
         }
-        // This comes first, because it may make room.
+        // This comes first, because it may free entries of a full table.
         if let Subject::Queue(queue, Aspect::Deletion) = subject {
             self.record_releases(queue);
         }
