@@ -47,7 +47,7 @@ pub(crate) struct Replication {
     topics_with_updates: Mutex<Vec<Arc<Topic>>>,
     /// Wakes the driver.
     has_work: Notify,
-    /// Wakes the task that has bookkeeping done.
+    /// Wakes the task that starts the threads for bookkeeping.
     has_bookkeeping: Notify,
     /// Whether there is anything to do: replicas are wanted, or are here, or another node may send
     /// some.

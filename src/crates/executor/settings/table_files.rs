@@ -5,7 +5,8 @@
 //! The changes of a large one go to the file `recent-settings`, until that is full or the node
 //! stops. Then they are folded into the files of their sections.
 //!
-//! A start merges all files. Of two entries the greater wins, so a crash in a fold loses nothing.
+//! A start merges all files, and the greater of two entries wins. So a crash loses nothing, even
+//! while the recent changes are being moved to their sections.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -55,7 +55,8 @@ impl Replicator {
     /// the chapter is gone.
     pub(super) fn forget_if_finished(&mut self, now: Moment, chapter: &Chapter) -> bool {
         let replica = &self.replicas[chapter];
-        // The removal would wait for a final save in line. The end of that save leads here again.
+        // A removal now would make the driver wait for the final save. This function is called
+        // again when that save has ended.
         if !replica.is_finished() || replica.state_file().has_final_save_under_way() {
             return false;
         }
