@@ -229,6 +229,16 @@ impl Channel {
         self.is_dirty = true;
     }
 
+    /// Lets later messages pass one that stays set aside. Returns whether it had blocked its key.
+    pub(crate) fn free_key_of_dead_letter(&mut self, pending: &PendingMessage) -> bool {
+        if !self.is_ordered() || pending.turn != Turn::Has {
+            return false;
+        }
+        let Ok(pending) = self.pending.take(pending.id, NO_CONSUMER) else { return false };
+        self.set_aside(PendingMessage { turn: Turn::Waits, ..pending });
+        true
+    }
+
     /// Finishes a message that was set aside.
     pub(crate) fn finish_dead_letter(&mut self, id: u64) {
         self.exhausted.remove(&id);

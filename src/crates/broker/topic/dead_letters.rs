@@ -98,7 +98,13 @@ impl<D: Disk> Topic<D> {
                         let channel = name.clone();
                         letters.push(DeadLetter { channel, message, attempts, is_given_up });
                     }
-                    None if self.logs.may_repair(&pending) => {}
+                    None if self.logs.waits_at(&pending) => {}
+                    // No reachable node can repair the record, so its key might wait for ever.
+                    None if self.logs.may_repair(&pending) => {
+                        if channel.free_key_of_dead_letter(&pending) {
+                            self.freed.push(name.clone());
+                        }
+                    }
                     // The record is damaged, so the message could not be delivered either.
                     None => {
                         channel.finish_dead_letter(pending.id);

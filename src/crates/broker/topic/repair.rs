@@ -54,8 +54,9 @@ impl<D: Disk> Topic<D> {
             }
             ControlFlow::Continue(())
         });
-        let unreleased =
-            messages.iter().filter(|(it, _)| it.pending.position >= log.high_watermark);
+        // Channels find the deferred publishes before `unread_end` themselves, as they read.
+        let listed_from = log.high_watermark.max(log.unread_end);
+        let unreleased = messages.iter().filter(|(it, _)| it.pending.position >= listed_from);
         for (publish, _) in unreleased.filter(|(_, is_deferred)| *is_deferred) {
             let found = log
                 .deferred

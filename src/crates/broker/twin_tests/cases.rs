@@ -5,7 +5,7 @@ use grapevine_storage::{ChapterName, MemoryDisk, Position, RETAINED, Ranges};
 use super::*;
 use crate::Gate;
 
-fn after(steps: &[Step]) -> Twin {
+pub(super) fn after(steps: &[Step]) -> Twin {
     let mut twin = Twin::new(Node::new(true, &Arc::default()), NOW);
     for &step in steps.iter() {
         twin.take(step);
@@ -17,11 +17,11 @@ fn with_messages(count: u64) -> Twin {
     after(&[Step::Create("c"), Step::Publish { count, delay_ms: 0 }])
 }
 
-fn successor_of(twin: &mut Twin) -> Twin {
+pub(super) fn successor_of(twin: &mut Twin) -> Twin {
     Twin::new(twin.node.successor(twin.now), twin.now)
 }
 
-fn first_chapter(twin: &Twin) -> (ChapterName, node::Chapter) {
+pub(super) fn first_chapter(twin: &Twin) -> (ChapterName, node::Chapter) {
     let replication = twin.node.replication.as_ref().expect("it is replicated");
     replication
         .chapters
@@ -30,7 +30,7 @@ fn first_chapter(twin: &Twin) -> (ChapterName, node::Chapter) {
         .expect("one chapter")
 }
 
-fn numbers(got: &[Got]) -> Vec<u64> {
+pub(super) fn numbers(got: &[Got]) -> Vec<u64> {
     got.iter().map(|&(number, _)| number).collect()
 }
 
