@@ -147,6 +147,8 @@ pub(crate) struct Host {
     pub(crate) passed_saves: VecDeque<Vec<Vec<grapevine_replication::Output>>>,
     /// Whether an event will do the bookkeeping that waits.
     pub(crate) is_bookkeeping_due: bool,
+    /// Chapters whose removal is part of that bookkeeping. They are delivered until then.
+    pub(crate) removals: Vec<Chapter>,
     pub(crate) syncs: syncs::SyncLedger,
     /// The finished messages in answers that wait behind other outputs.
     pub(crate) answers: BTreeMap<Chapter, streams::FinishedRanges>,

@@ -69,6 +69,7 @@ impl World<'_> {
         host.hanging_jobs.clear();
         host.passed_saves.clear();
         host.is_bookkeeping_due = false;
+        host.removals.clear();
         host.answers.clear();
         host.answers_received.clear();
         host.publishers.clear();
@@ -252,6 +253,7 @@ impl World<'_> {
             }
         }
         self.schedule_bookkeeping(b, index);
+        self.note_removals(b, index);
         let changes =
             b.hosts[index].process.as_mut().map(|it| std::mem::take(&mut it.name_changes));
         for (topic, channel, change) in changes.into_iter().flatten() {
@@ -261,6 +263,18 @@ impl World<'_> {
         self.answer_publishers(b, index)?;
         self.settle_broker(b, index);
         Ok(())
+    }
+
+    /// Tells the ledger of the chapters that are gone by now, with their messages in flight.
+    fn note_removals(&self, b: &mut Brokers, index: usize) {
+        if b.hosts[index].removals.is_empty() {
+            return;
+        }
+        let waiting = self.on_machine(b, index, |it| Executor::new(it).chapters_with_bookkeeping());
+        let waiting = waiting.unwrap_or_default();
+        for chapter in b.hosts[index].removals.extract_if(.., |it| !waiting.contains(it)) {
+            b.replica_ledger.primary_changed(index, &chapter, b.is_planned);
+        }
     }
 
     /// Tells clients, ledgers and the cluster that the executor has created or deleted a queue.
@@ -375,6 +389,9 @@ impl World<'_> {
         };
         if changes_primary {
             b.replica_ledger.primary_changed(index, chapter, b.is_planned);
+        }
+        if matches!(output, Output::Remove(_)) && process.role_of(chapter).is_some() {
+            host.removals.push(chapter.clone());
         }
         if matches!(output, Output::Forget(_) | Output::Remove(_)) {
             host.answers_received.retain(|(of, _)| of != chapter);
