@@ -244,7 +244,8 @@ impl Replication {
 
     /// See [`Replicator::too_few_nodes`].
     pub(crate) fn too_few_nodes(&self, now: Moment) -> Option<TooFewNodes> {
-        self.state.lock().core.too_few_nodes(now)
+        let configured = ReplicasRule::most_replicas(&self.options.replicas);
+        self.state.lock().core.too_few_nodes(configured, now)
     }
 
     /// See [`Replicator::absent_nodes`].

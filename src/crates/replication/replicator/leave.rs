@@ -20,7 +20,7 @@ use crate::frame::{NODES_REVISION, Payload, StatusKind, Updates};
 /// The nodes that remain after a drain cannot hold all replicas.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct TooFewNodes {
-    /// The greatest replication factor of this node's unfinished messages.
+    /// The greatest replication factor of this node's unfinished messages, or of new ones.
     pub factor: usize,
     /// Number of the other nodes that remain.
     pub remaining: usize,
@@ -73,9 +73,11 @@ impl Replicator {
         all
     }
 
-    /// Whether the removal of this node would leave its unfinished messages below their factor.
-    pub fn too_few_nodes(&self, now: Moment) -> Option<TooFewNodes> {
-        let factor = self.greatest_factor()?;
+    /// Whether the removal of this node would leave its unfinished messages below their factor, or
+    /// new ones below the factor that is `configured`.
+    pub fn too_few_nodes(&self, configured: u8, now: Moment) -> Option<TooFewNodes> {
+        let of_new = (configured > 1).then_some(usize::from(configured));
+        let factor = self.greatest_factor().max(of_new)?;
         let remaining = self.staying_nodes(now).count();
         (remaining < factor).then_some(TooFewNodes { factor, remaining })
     }

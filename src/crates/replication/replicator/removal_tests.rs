@@ -55,13 +55,21 @@ fn a_drain_among_too_few_nodes_warns_and_ends_when_each_of_them_has_everything()
     for leaving in 0..3 {
         let mut nodes = Nodes::new(3, Config::default());
         let chapter = nodes.write_chapter(COUNT, 10, 3);
-        let warning = nodes.core(leaving).too_few_nodes(nodes.now());
+        let warning = nodes.core(leaving).too_few_nodes(1, nodes.now());
         assert_eq!(warning, Some(TooFewNodes { factor: 3, remaining: 2 }));
         remove(&mut nodes, leaving);
         assert_eq!(complete_replicas(&nodes, &chapter).len(), 2);
         nodes.run(Duration::from_secs(2));
         assert_eq!(nodes.consume().len() as u64, COUNT, "it has handed the chapter over");
     }
+}
+
+#[test]
+fn a_drain_among_too_few_nodes_warns_although_no_message_is_unfinished() {
+    let nodes = Nodes::new(2, Config::default());
+    let warning = |configured| nodes.core(0).too_few_nodes(configured, nodes.now());
+    assert_eq!(warning(1), None);
+    assert_eq!(warning(2), Some(TooFewNodes { factor: 2, remaining: 1 }));
 }
 
 #[test]
