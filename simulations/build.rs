@@ -7,8 +7,9 @@ use std::path::Path;
 use std::process::Command;
 
 /// Files that can change a run, relative to the root of the repository.
-const SOURCES: [&str; 11] = [
+const SOURCES: [&str; 12] = [
     "src/crates/executor",
+    "src/crates/gateway",
     "src/crates/hooks",
     "src/crates/syntax",
     "simulations/src",

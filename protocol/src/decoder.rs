@@ -120,8 +120,8 @@ impl Decoder {
         }
     }
 
-    /// The words after the parameters of the last `PUB`, `MPUB`, `DPUB` or `SUB`, which nsqd
-    /// ignores.
+    /// The words after the parameters of the last `PUB`, `MPUB`, `DPUB`, `SUB`, `REQ` or `NOP`,
+    /// which nsqd ignores.
     pub fn words(&self) -> &[u8] {
         &self.words
     }
@@ -157,17 +157,17 @@ impl Decoder {
                     });
                 }
                 b"RDY" => line.rdy(gate, limits)?,
-                b"REQ" => line.req(gate, limits)?,
-                b"TOUCH" => Command::Touch(line.message_id(Verb::Touch, gate)?),
-                b"NOP" => Command::Nop,
-                b"MPUB" => {
-                    line.publish_params(Verb::Mpub, 1)?;
-                    let topic = line.topic(Verb::Mpub)?;
+                b"REQ" => {
+                    let command = line.req(gate, limits)?;
                     self.note_words(line.params);
-                    self.mpub = Some((line_len, Progress::default()));
-                    self.waiting = Waiting::Size(Verb::Mpub);
-                    return Ok(Decoded::MpubStarted { topic });
+                    command
                 }
+                b"TOUCH" => Command::Touch(line.message_id(Verb::Touch, gate)?),
+                b"NOP" => {
+                    self.note_words(line.params);
+                    Command::Nop
+                }
+                b"MPUB" => return self.begin_mpub(line, line_len),
                 b"DPUB" => {
                     line.publish_params(Verb::Dpub, 2)?;
                     let topic = line.topic(Verb::Dpub)?;
@@ -203,6 +203,19 @@ impl Decoder {
             };
         self.waiting = Waiting::Line;
         Ok(Decoded::Command { command, consumed: line_len })
+    }
+
+    fn begin_mpub<'a>(
+        &mut self,
+        mut line: Line<'a>,
+        line_len: usize,
+    ) -> Result<Decoded<'a>, ClientError> {
+        line.publish_params(Verb::Mpub, 1)?;
+        let topic = line.topic(Verb::Mpub)?;
+        self.note_words(line.params);
+        self.mpub = Some((line_len, Progress::default()));
+        self.waiting = Waiting::Size(Verb::Mpub);
+        Ok(Decoded::MpubStarted { topic })
     }
 
     /// Decodes a command with one body after its line.

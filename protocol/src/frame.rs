@@ -21,6 +21,9 @@ pub const CLOSE_WAIT: &[u8] = b"CLOSE_WAIT";
 /// client that asks for it in IDENTIFY. It comes once, until the next message or RDY.
 pub const READY: &[u8] = b"_ready_";
 
+/// The idle notification: the connection has credit after a [`READY`], but the message is gone.
+pub const IDLE: &[u8] = b"_idle_";
+
 /// Bytes of a message frame before the body: size, type, timestamp, attempts, id.
 pub const MESSAGE_HEADER_LEN: usize = 8 + MESSAGE_FIELDS_LEN;
 
@@ -32,6 +35,25 @@ const FRAME_HEADER_LEN: usize = 8;
 
 /// Bytes of the type, which the size counts.
 const TYPE_LEN: usize = 4;
+
+/// What a node tells a consumer that has asked for notifications in IDENTIFY.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Notification {
+    /// [`READY`]
+    Ready,
+    /// [`IDLE`]
+    Idle,
+}
+
+impl Notification {
+    /// The data of its response frame.
+    pub const fn as_bytes(self) -> &'static [u8] {
+        match self {
+            Self::Ready => READY,
+            Self::Idle => IDLE,
+        }
+    }
+}
 
 /// The kind of a frame's data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -345,6 +345,7 @@ fn features(
         output_buffer_timeout: millis(client.output_buffer_timeout),
         topology_region: &server.topology_region,
         topology_zone: &server.topology_zone,
+        unseen_requeues: client.rings,
         rings: client.rings,
     });
     Ok(Negotiated { response, tls_v1, snappy, deflate, deflate_level })
@@ -368,6 +369,9 @@ struct IdentifyResponse<'a> {
     output_buffer_timeout: i64,
     topology_region: &'a str,
     topology_zone: &'a str,
+    /// Whether `REQ id 0 unseen` costs no attempt. Only a client with `rings` may send that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unseen_requeues: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     rings: bool,
 }

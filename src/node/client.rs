@@ -39,6 +39,7 @@ pub struct Wake {
     notify: Notify,
     is_closed: AtomicBool,
     is_forwarded: AtomicBool,
+    is_counted_elsewhere: AtomicBool,
 }
 
 impl Wake {
@@ -50,6 +51,11 @@ impl Wake {
     /// See [`Signal::is_forwarded`].
     pub(crate) fn set_forwarded(&self, is_forwarded: bool) {
         self.is_forwarded.store(is_forwarded, Ordering::Relaxed);
+    }
+
+    /// See [`Signal::is_counted_elsewhere`].
+    pub(crate) fn set_counted_elsewhere(&self, is_counted_elsewhere: bool) {
+        self.is_counted_elsewhere.store(is_counted_elsewhere, Ordering::Relaxed);
     }
 
     /// Whether the connection must end.
@@ -70,6 +76,10 @@ impl Signal for Wake {
 
     fn is_forwarded(&self) -> bool {
         self.is_forwarded.load(Ordering::Relaxed)
+    }
+
+    fn is_counted_elsewhere(&self) -> bool {
+        self.is_counted_elsewhere.load(Ordering::Relaxed)
     }
 }
 

@@ -10,10 +10,11 @@ const FUNCTION_LINES_MAX: usize = 70;
 const LINE_CHARS_MAX: usize = 100;
 
 /// Folders of cores, which have no tasks, no clock and no randomness of the system.
-const CORES: [&str; 7] = [
+const CORES: [&str; 8] = [
     "protocol/src",
     "src/crates/broker",
     "src/crates/executor",
+    "src/crates/gateway",
     "src/crates/replication",
     "src/crates/storage",
     "src/crates/client/core",
@@ -168,13 +169,14 @@ fn cores_read_no_clock_start_no_task_and_draw_no_randomness_of_their_own() {
 }
 
 /// Packages of cores. Gossip is a core if it is built without its agent.
-const CORE_PACKAGES: [&str; 6] = [
+const CORE_PACKAGES: [&str; 7] = [
     "grapevine-protocol",
     "grapevine-storage",
     "grapevine-broker",
     "grapevine-gossip",
     "grapevine-replication",
     "grapevine-executor",
+    "grapevine-gateway",
 ];
 /// Packages that give tasks, threads and the system's randomness.
 const PACKAGES_OF_SHELLS: [&str; 5] = ["tokio", "mio", "getrandom", "rayon", "socket2"];
@@ -250,6 +252,7 @@ fn clippy_keeps_clocks_and_hashed_orders_out_of_every_core() {
         "simulations",
         "src/crates/broker",
         "src/crates/executor",
+        "src/crates/gateway",
         "src/crates/replication",
         "src/crates/storage",
     ] {

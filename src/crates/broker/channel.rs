@@ -237,7 +237,7 @@ impl Channel {
     ) -> Result<(), Unanswered> {
         let pending = self.pending.take(id, consumer)?;
         self.pending.updates.finish_one(&pending);
-        self.consumers.finished(consumer, self.pending.in_flight());
+        self.consumers.finished(consumer, self.pending.in_flight(), now.mono);
         self.counters.finishes += 1;
         self.is_dirty = true;
         if let Some(latency) = &mut self.latency {
@@ -261,7 +261,7 @@ impl Channel {
             let pending = self.pending.take(id, consumer)?;
             self.defer(order::requeued(pending), now.after(delay));
         }
-        self.consumers.requeued(consumer, self.pending.in_flight());
+        self.consumers.requeued(consumer, self.pending.in_flight(), now.mono);
         self.counters.requeues += 1;
         self.is_dirty = true;
         if delay.is_zero() {
@@ -279,11 +279,12 @@ impl Channel {
         wakes: &mut Wakes,
     ) -> Result<(), Unanswered> {
         let mut pending = self.pending.take(id, consumer)?;
-        pending.attempts = pending.attempts.wrapping_sub(1);
+        if !mutant!(CountsUnseenAttempt) {
+            pending.attempts = pending.attempts.wrapping_sub(1);
+        }
         // As a deferred message it keeps its key's turn, and the journal gets its new attempts.
         self.defer(pending, now.after(Duration::ZERO));
-        self.consumers.requeued(consumer, self.pending.in_flight());
-        self.counters.requeues += 1;
+        self.consumers.returned_unseen(consumer, self.pending.in_flight());
         self.is_dirty = true;
         self.expire(now, wakes);
         Ok(())
@@ -310,6 +311,9 @@ impl Channel {
     pub(crate) fn expire(&mut self, now: Now, wakes: &mut Wakes) {
         if self.next_due > now.mono {
             return;
+        }
+        if self.consumers.end_hold(now.mono) {
+            self.wake_for(self.waiting(), wakes);
         }
         let (timed_out, next_due) = self.consumers.expire(&mut self.pending, now, wakes);
         self.counters.timeouts += timed_out;
@@ -373,7 +377,8 @@ impl Channel {
 
     /// See [`Topic::listen`](crate::Topic::listen).
     pub(crate) fn listen(&mut self, consumer: ConsumerId) -> bool {
-        let has_message = !self.is_stopped() && self.consumers.leaves_over(self.waiting());
+        let may_deliver = !self.is_stopped() && !self.consumers.is_held(consumer);
+        let has_message = may_deliver && self.consumers.leaves_over(self.waiting());
         if !has_message {
             self.consumers.listen(consumer);
         }

@@ -1,5 +1,9 @@
 //! The consumers of a channel: how much credit each has, which are waiting for messages, and which
 //! have let a message time out.
+//!
+//! A message that has timed out goes to another consumer if one is idle. The credit of an idle
+//! consumer behind a gateway may be at another node, and needs time to come here. So a consumer
+//! that hangs gets no message for up to [`HOLD_TIME`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,6 +19,10 @@ use crate::pending_messages::PendingMessages;
 use crate::steps::step;
 use crate::{ConsumerStats, Wakes};
 
+/// How long a hanging consumer leaves its message to the listeners. It covers a round trip to a
+/// gateway in another region, and a credit that is visiting another node.
+const HOLD_TIME: Duration = Duration::from_millis(500);
+
 /// All consumers of a channel. The wait queue and the deadlines name only consumers that are here.
 #[derive(Default)]
 pub(crate) struct Consumers {
@@ -23,6 +31,10 @@ pub(crate) struct Consumers {
     deadlines: Deadlines,
     /// Consumers without credit that get a ready notification once a message is waiting.
     listeners: BTreeSet<ConsumerId>,
+    /// Number of consumers that have ever been listeners.
+    can_listen: usize,
+    /// When the consumers of rank [`HANGING`] may have messages again.
+    held_until: Option<Moment>,
 }
 
 impl Consumers {
@@ -38,6 +50,7 @@ impl Consumers {
     pub(crate) fn remove(&mut self, id: ConsumerId, pending: &mut PendingMessages) -> Option<u64> {
         let mut consumer = self.consumers.remove(&id)?;
         self.listeners.remove(&id);
+        self.can_listen -= usize::from(consumer.can_listen);
         let returned =
             consumer.pending_ids().filter(|&it| pending.give_back(it, id).is_ok()).count();
         debug_assert_eq!(returned as u64, consumer.in_flight, "each message has a deadline");
@@ -64,6 +77,8 @@ impl Consumers {
             let ready_count = rdy;
             let in_flight_count = in_flight;
             let stats = ConsumerStats {
+                is_held: it.rank == HANGING,
+                is_counted_elsewhere: it.signal.is_counted_elsewhere(),
                 ready_count,
                 in_flight_count,
                 message_count,
@@ -112,13 +127,32 @@ impl Consumers {
         self.wait_queue.woken.iter().any(|woken| woken.consumers > 0)
     }
 
-    /// Gives late consumers their ranks back.
-    pub(crate) fn restore_ranks(&mut self) {
+    /// Gives late consumers their ranks back. Returns whether some were being held.
+    pub(crate) fn restore_ranks(&mut self) -> bool {
         while let Some(id) = self.wait_queue.late.pop() {
             if let Some(consumer) = self.consumers.get_mut(&id) {
                 self.wait_queue.set_rank(consumer, consumer.locality as Rank);
             }
         }
+        self.held_until.take().is_some()
+    }
+
+    /// Lets hanging consumers have messages again if their time is over. Returns whether it is.
+    pub(crate) fn end_hold(&mut self, now: Moment) -> bool {
+        if self.held_until.take_if(|until| *until <= now).is_none() {
+            return false;
+        }
+        for id in self.wait_queue.late.clone() {
+            if let Some(consumer) = self.consumers.get_mut(&id) {
+                self.wait_queue.set_rank(consumer, LATE);
+            }
+        }
+        true
+    }
+
+    /// Whether a consumer gets no messages now, because it hangs.
+    pub(crate) fn is_held(&self, id: ConsumerId) -> bool {
+        self.held_until.is_some() && self.consumers.get(&id).is_some_and(|it| it.rank == HANGING)
     }
 
     /// Puts a consumer into the wait queue. Returns `false` if one of the `waiting` messages is for
@@ -156,7 +190,8 @@ impl Consumers {
     }
 
     pub(crate) fn listen(&mut self, id: ConsumerId) {
-        if self.consumers.contains_key(&id) {
+        if let Some(consumer) = self.consumers.get_mut(&id) {
+            self.can_listen += usize::from(!std::mem::replace(&mut consumer.can_listen, true));
             self.listeners.insert(id);
         }
     }
@@ -185,7 +220,7 @@ impl Consumers {
         let mut credit = 0;
         while woken < left
             && let Some(id) = self.wait_queue.first()
-            && let Some(consumer) = self.consumers.get_mut(&id)
+            && let Some(consumer) = self.consumers.get_mut(&id).filter(|it| it.rank != HANGING)
         {
             if consumer.rank != near {
                 left = left.saturating_sub(credit);
@@ -209,16 +244,25 @@ impl Consumers {
 
     /// Counts a FIN.
     #[inline] // for each FIN
-    pub(crate) fn finished(&mut self, id: ConsumerId, in_flight: &InFlight) {
+    pub(crate) fn finished(&mut self, id: ConsumerId, in_flight: &InFlight, now: Moment) {
         if let Some(consumer) = self.answered(id, in_flight) {
+            consumer.answered_at = Some(now);
             consumer.finish_count += 1;
         }
     }
 
     /// Counts a REQ.
-    pub(crate) fn requeued(&mut self, id: ConsumerId, in_flight: &InFlight) {
+    pub(crate) fn requeued(&mut self, id: ConsumerId, in_flight: &InFlight, now: Moment) {
         if let Some(consumer) = self.answered(id, in_flight) {
+            consumer.answered_at = Some(now);
             consumer.requeue_count += 1;
+        }
+    }
+
+    /// Takes back the count of a message that has not reached its consumer.
+    pub(crate) fn returned_unseen(&mut self, id: ConsumerId, in_flight: &InFlight) {
+        if let Some(consumer) = self.answered(id, in_flight) {
+            consumer.message_count -= 1;
         }
     }
 
@@ -268,7 +312,8 @@ impl Consumers {
         while let Some(id) = self.deadlines.take_due(now.mono) {
             ready += self.expire_consumer(id, pending, now, wakes);
         }
-        (ready, self.deadlines.0.first().map_or(Moment::MAX, |(due, _)| *due))
+        let next_timeout = self.deadlines.0.first().map_or(Moment::MAX, |(due, _)| *due);
+        (ready, self.held_until.map_or(next_timeout, |until| until.min(next_timeout)))
     }
 
     /// Makes ready the messages of one consumer that timed out. Returns their number.
@@ -289,7 +334,13 @@ impl Consumers {
             }
         }
         if ready > 0 {
-            self.wait_queue.put_last(consumer);
+            let others_listen = self.can_listen > usize::from(consumer.can_listen);
+            if others_listen && consumer.hangs(now.mono) && !mutant!(HoldsNoHangingConsumer) {
+                self.held_until = Some(now.mono + HOLD_TIME);
+                self.wait_queue.put_last(consumer, HANGING);
+            } else {
+                self.wait_queue.put_last(consumer, LATE);
+            }
             // The consumer has credit again, and may be the only one to take these messages.
             match consumer.wait_state {
                 WaitState::Away if consumer.is_stuck => wakes.push(&consumer.signal),
@@ -305,6 +356,8 @@ impl Consumers {
 
     /// Gives all consumers their credit back, because the channel has dropped their messages.
     pub(crate) fn forget_in_flight(&mut self, wakes: &mut Wakes) {
+        // The channel forgets its timer too, so nothing else would end the hold.
+        self.end_hold(Moment::MAX);
         for consumer in self.consumers.values_mut() {
             consumer.in_flight = 0;
             consumer.deadlines.clear();
@@ -336,6 +389,10 @@ pub(crate) struct Consumer {
     ticket: Option<u64>,
     /// Whether its client does not read, so that it may not join the wait queue.
     is_stuck: bool,
+    /// Whether it has ever been a listener, so that its credit may be at another node.
+    can_listen: bool,
+    /// The time of its last FIN or REQ.
+    answered_at: Option<Moment>,
     rdy: u64,
     in_flight: u64,
     /// The consumer's state in the channel's wait queue.
@@ -365,6 +422,8 @@ impl Consumer {
             rank: settings.locality as Rank,
             ticket: None,
             is_stuck: false,
+            can_listen: false,
+            answered_at: None,
             rdy: 0,
             in_flight: 0,
             wait_state: WaitState::Away,
@@ -390,6 +449,12 @@ impl Consumer {
 
     pub(crate) const fn locality(&self) -> Locality {
         self.locality
+    }
+
+    /// Whether it has answered nothing for a whole timeout. One that polls stands for many workers.
+    fn hangs(&self, now: Moment) -> bool {
+        let is_silent = self.answered_at.is_none_or(|at| now.since(at) >= self.msg_timeout);
+        is_silent && !self.signal.polls()
     }
 
     /// Draws whether sampling drops the next message.
@@ -491,11 +556,14 @@ impl Deadlines {
     }
 }
 
-/// Consumers of a lower rank get messages first. It is their [`Locality`], or [`LATE`].
+/// Consumers of a lower rank get messages first. It is their [`Locality`], [`LATE`] or [`HANGING`].
 pub(crate) type Rank = usize;
 
 /// The rank of a consumer that has let a message time out, until that message is delivered again.
 const LATE: Rank = Locality::Global as Rank + 1;
+
+/// The rank of a late consumer that gets no message at all, while listeners may come for it.
+const HANGING: Rank = LATE + 1;
 
 /// The state of a consumer in the wait queue.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -528,8 +596,8 @@ struct WaitQueue {
     /// The total credit of the waiting consumers.
     credit: u64,
     /// Woken consumers by [`Rank`].
-    woken: [Woken; LATE + 1],
-    /// Consumers of rank [`LATE`].
+    woken: [Woken; HANGING + 1],
+    /// Consumers of rank [`LATE`] or [`HANGING`].
     late: Vec<ConsumerId>,
 }
 
@@ -575,19 +643,21 @@ impl WaitQueue {
     }
 
     /// Puts `consumer` behind all others, so that they get the messages that it has let time out.
-    fn put_last(&mut self, consumer: &mut Consumer) {
-        if consumer.rank != LATE {
+    fn put_last(&mut self, consumer: &mut Consumer, rank: Rank) {
+        if consumer.rank < LATE {
             self.late.push(consumer.id);
             // For new messages it waits from now on, however late its connection parks.
             consumer.ticket = Some(self.next_number);
             self.next_number += 1;
-            self.set_rank(consumer, LATE);
+        }
+        if consumer.rank != rank {
+            self.set_rank(consumer, rank);
         }
     }
 
     /// Takes out a consumer that is gone. Returns its former state.
     fn remove(&mut self, consumer: &mut Consumer) -> WaitState {
-        if consumer.rank == LATE {
+        if consumer.rank >= LATE {
             self.late.retain(|id| *id != consumer.id);
         }
         self.leave(consumer)
@@ -624,6 +694,9 @@ impl WaitQueue {
     /// same rank share the rest. What cannot be divided is for those that were woken, because they
     /// have waited longer.
     fn share(&self, ready: u64, rank: Rank, was_woken: bool) -> u64 {
+        if rank == HANGING {
+            return 0;
+        }
         let taken: u64 = self.woken[..rank].iter().map(|woken| woken.credit).sum();
         let rest = ready.saturating_sub(taken);
         let takers = self.woken[rank].consumers + 1;
@@ -677,6 +750,10 @@ pub trait Signal: Send + Sync {
     /// Whether the consumer is also subscribed at the topic's home, and gets its messages there.
     /// Statistics count it only at the home.
     fn is_forwarded(&self) -> bool {
+        false
+    }
+    /// Whether the consumer is connected to several nodes through a gateway, and counts at another.
+    fn is_counted_elsewhere(&self) -> bool {
         false
     }
 }

@@ -52,6 +52,8 @@ mod export;
 #[cfg(test)]
 mod export_tests;
 mod gate;
+#[cfg(test)]
+mod hanging_tests;
 mod ids;
 mod in_flight;
 mod key_check;
@@ -62,6 +64,7 @@ mod limits;
 #[cfg(test)]
 mod model_tests;
 mod moves;
+mod notifier;
 #[cfg(test)]
 mod order_tests;
 mod pending_messages;
@@ -94,6 +97,7 @@ pub use ids::{IDS_FILE, IdSource};
 pub use in_flight::Unanswered;
 pub use key_extractor::{Fields, KeyExtractor, Named, Pointer};
 pub use limits::Dropped;
+pub use notifier::Notifier;
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules, Scope};
 pub use policy_change::{DropCause, QueueChange, QueueName, example_queues};
 pub use replay_marks::replay_marks;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio_rustls::TlsConnector;
 use tracing::{info, warn};
 
-use crate::core::credits::Terms;
+use crate::Terms;
 use crate::wire::{Socket, Timeouts, Wire};
 use crate::{ClientError, Options};
 
@@ -103,6 +103,7 @@ struct IdentifyResponse {
     deflate: bool,
     snappy: bool,
     auth_required: bool,
+    unseen_requeues: bool,
     #[serde(rename = "rings")]
     ready_notifications: bool,
 }
@@ -245,6 +246,7 @@ impl Dialer {
         let time = |millis| (millis > 0).then(|| Duration::from_millis(millis));
         wire.msg_timeout = time(response.msg_timeout);
         wire.max_msg_timeout = time(response.max_msg_timeout);
+        wire.takes_unseen_requeues = response.unseen_requeues;
         let ready_max =
             if response.max_rdy_count == 0 { READY_MAX } else { response.max_rdy_count };
         Ok((wire, Terms { ready_max, rings: response.ready_notifications }))

@@ -6,15 +6,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use grapevine_protocol::Moment;
+use grapevine_protocol::frame::Notification;
 use grapevine_protocol::request;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::warn;
 
 use crate::Options;
-use crate::core::credits::{NodeId, ReadyUpdate, Terms};
 use crate::core::throttle::Throttle;
 use crate::delivery::{Answers, Outbox};
+use crate::{NodeId, ReadyUpdate, Terms};
 
 /// Messages that may wait to be handled, beyond twice the number that may be in flight.
 const WAITING_MIN: usize = 1_000;
@@ -97,14 +98,16 @@ impl Flow {
         self.send_updates(state);
     }
 
-    /// Notes `count` messages of a node, and whether a ready notification followed them.
-    pub(crate) fn received(&self, id: NodeId, count: usize, has_notified: bool) {
+    /// Notes `count` messages of a node, and the last notification that followed them.
+    pub(crate) fn received(&self, id: NodeId, count: usize, notification: Option<Notification>) {
         let state = &mut *self.state.lock();
         if count > 0 {
             state.throttle.credits.received(id, count, self.now());
         }
-        if has_notified {
-            state.throttle.credits.notified(id);
+        match notification {
+            Some(Notification::Ready) => state.throttle.credits.notified(id),
+            Some(Notification::Idle) => state.throttle.credits.notified_idle(id, self.now()),
+            None => {}
         }
         self.send_updates(state);
     }

@@ -4,7 +4,7 @@
 //! ```text
 //! Lookup --nodes--> Consumer --connects--> Link (a task for each node)
 //!                                           |  frames, many at once
-//!                   core::credits           v
+//!                      Credits              v
 //!                   RDY for each Link <-- Inbox --> next, next_batch --> Delivery
 //!                                           ^                              |
 //!                                  FIN, REQ, many in one write <-----------+
@@ -30,7 +30,6 @@ mod options;
 mod producer;
 mod wire;
 
-pub use core::credits::{Credits, NodeId, ReadyUpdate, Terms, VISIT};
 pub use core::nodes::Nodes;
 
 pub use connect::{Dialer, OnBehalf};
@@ -39,6 +38,7 @@ pub use consumer::{Consumer, Stopper, Subscription};
 pub use delivery::Delivery;
 pub use discovery::{Found, watch_lookup};
 pub use error::ClientError;
+pub use grapevine_gateway::{Credits, NodeId, ReadyUpdate, Terms, VISIT};
 pub use lookup::{Lookup, TopicNodes};
 pub use options::{BackoffStrategy, OptionError, Options, TlsOptions};
 pub use producer::Producer;

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::BytesMut;
-use grapevine_protocol::frame::{self, Frame};
+use grapevine_protocol::frame::{self, Frame, Notification};
 use grapevine_protocol::request;
 use tracing::{info, warn};
 
-use crate::core::credits::{NodeId, Terms};
 use crate::delivery::{Delivery, Outbox};
 use crate::flow::Flow;
 use crate::inbox::Inbox;
 use crate::wire::Wire;
 use crate::{ClientError, Subscription};
+use crate::{NodeId, Terms};
 
 /// Errors that concern one message. The connection stays open.
 const ABOUT_MESSAGES: [&[u8]; 3] = [b"E_FIN_FAILED", b"E_REQ_FAILED", b"E_TOUCH_FAILED"];
@@ -123,12 +123,12 @@ impl Link {
     /// Passes on all messages that have been read.
     fn hand_out(&mut self) -> Result<(), ClientError> {
         let before = self.in_flight;
-        let mut has_notified = false;
+        let mut notification = None;
         while let Some(frame) = self.wire.frame()? {
             match frame {
                 Frame::Message(message) => {
                     self.in_flight += 1;
-                    has_notified = false;
+                    notification = None;
                     let delivery = Delivery::new(message, &self.outbox);
                     if self.max_attempts > 0 && delivery.attempts() > self.max_attempts {
                         let id = delivery.id();
@@ -139,7 +139,12 @@ impl Link {
                         self.batch.push(delivery);
                     }
                 }
-                Frame::Response(data) if data == frame::READY => has_notified = true,
+                Frame::Response(data) if data == frame::READY => {
+                    notification = Some(Notification::Ready);
+                }
+                Frame::Response(data) if data == frame::IDLE => {
+                    notification = Some(Notification::Idle);
+                }
                 Frame::Response(data) => self.is_closing |= data == frame::CLOSE_WAIT,
                 Frame::Error(data) if ABOUT_MESSAGES.iter().any(|code| data.starts_with(code)) => {
                     info!("({}) {}", self.outbox.node, String::from_utf8_lossy(&data));
@@ -149,8 +154,8 @@ impl Link {
                 }
             }
         }
-        if self.in_flight > before || has_notified {
-            self.flow.received(self.id, self.in_flight - before, has_notified);
+        if self.in_flight > before || notification.is_some() {
+            self.flow.received(self.id, self.in_flight - before, notification);
         }
         if self.in_flight > before {
             self.inbox.add(&mut self.batch, self.flow.waiting_max());

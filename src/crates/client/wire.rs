@@ -49,6 +49,7 @@ pub struct Wire {
     timeouts: Timeouts,
     pub(crate) msg_timeout: Option<Duration>,
     pub(crate) max_msg_timeout: Option<Duration>,
+    pub(crate) takes_unseen_requeues: bool,
     input: BytesMut,
     read_bytes: usize,
     /// Commands to write.
@@ -79,6 +80,7 @@ impl Wire {
             timeouts,
             msg_timeout: None,
             max_msg_timeout: None,
+            takes_unseen_requeues: false,
             input: BytesMut::new(),
             read_bytes: READ_BYTES_MIN,
             output: BytesMut::new(),
@@ -118,6 +120,11 @@ impl Wire {
     /// How long TOUCH can keep a message at the node, if it has said so.
     pub const fn max_msg_timeout(&self) -> Option<Duration> {
         self.max_msg_timeout
+    }
+
+    /// Whether the node takes back a message that nobody has seen without counting an attempt.
+    pub const fn takes_unseen_requeues(&self) -> bool {
+        self.takes_unseen_requeues
     }
 
     /// The node's `host:port`.
@@ -268,7 +275,11 @@ impl Wire {
     }
 
     /// Sends the buffered commands and reads one frame. If the future is dropped, no frame is lost.
-    pub(crate) async fn next_frame(&mut self) -> Result<Frame, ClientError> {
+    ///
+    /// # Errors
+    ///
+    /// The node is gone, or sends no frames.
+    pub async fn next_frame(&mut self) -> Result<Frame, ClientError> {
         poll_fn(|cx| {
             loop {
                 if let Some(frame) = self.frame()? {

@@ -74,6 +74,8 @@ pub enum Set {
     Sick,
     /// Bugs that make publishers wait for syncs, found by the scenario `ordinary-day`.
     Disks,
+    /// Bugs that hurt consumers behind a gateway, found by the scenario `gateways`.
+    Gateways,
     /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,
     /// Every run must find this bug, or the search itself is broken.
@@ -367,6 +369,11 @@ mutants! {
         "a replica syncs its final state whenever its consumers have caught up",
     D03 BeginsChapterWithSyncs Disks
         "the first publish of a chapter waits for the syncs of its state",
+
+    G01 HoldsNoHangingConsumer Gateways
+        "a message that has timed out goes back to its hanging consumer, while another is idle",
+    G02 CountsUnseenAttempt Gateways
+        "a message that a gateway gives back has used an attempt",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

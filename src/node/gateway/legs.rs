@@ -3,6 +3,7 @@
 //! The client's own task polls them, and only while its output is not full. So a client that does
 //! not read holds the nodes back through TCP.
 
+mod leg;
 mod open;
 
 use std::collections::BTreeMap;
@@ -14,18 +15,19 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use grapevine_broker::Signal as _;
-use grapevine_client::{ClientError as LegError, NodeId, Nodes, Wire};
+use grapevine_client::{ClientError as LegError, Nodes};
+use grapevine_gateway::{InFlightTable, NodeId, Step, UNLISTED_IDLE_MAX};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::frame::{self, Frame};
-use grapevine_protocol::{ChannelName, ClientError, Moment, TopicName, Verb, request};
+use grapevine_protocol::{ChannelName, ClientError, Moment, TopicName, Verb};
 use tokio::time::{Sleep, sleep, timeout};
 use tracing::debug;
 
+use self::leg::Leg;
 use self::open::{Event, SubAnswers};
 use super::directory::OWN;
-use super::in_flight_table::{InFlightTable, Step};
 use super::metrics::GaugeShare;
-use super::{ClientDialer, Connected, Gateway, Purpose};
+use super::{ClientDialer, Gateway, Purpose};
 use crate::Topic;
 use crate::client::Client;
 use crate::tcp::session::Answer;
@@ -39,12 +41,6 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 /// Legs are not read while the client's output is longer.
 const OUTPUT_BYTES_MAX: usize = 128 * 1024;
 
-/// A leg to a node that the directory lacks ends after this time without a message.
-const UNLISTED_IDLE_MAX: Duration = Duration::from_secs(5);
-
-/// The word after `SUB topic channel` with which a leg asks a node for its own messages alone.
-pub(crate) const NODE_SCOPE: &[u8] = b"scope=node";
-
 /// Which nodes a client gets legs to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Reach {
@@ -52,14 +48,6 @@ enum Reach {
     Cluster,
     /// The topic's home. It is subscribed at the own node too.
     Home,
-}
-
-struct Leg {
-    to: Connected,
-    is_listed: bool,
-    /// Whether the node has confirmed CLS.
-    is_closed: bool,
-    active_at: Moment,
 }
 
 /// A client's shares of the gateway's metrics.
@@ -114,7 +102,17 @@ impl Legs {
         let mut legs = Self::new(Reach::Cluster, gateway, client, secret, topic, channel);
         legs.take_event(Event::Listed(gateway.directory.watch(&legs.topic)));
         legs.subscribed().await?;
+        legs.take_turn();
         Ok(legs)
+    }
+
+    /// Begins at the next node. Otherwise workers that do one job and exit would all get it from
+    /// the node that answers first, and the older jobs at other nodes would wait.
+    fn take_turn(&mut self) {
+        let mut order = Vec::from_iter(self.legs.keys().copied());
+        order.sort_by_key(|id| self.legs[id].node());
+        self.gateway.turns.rotate(&self.topic, &self.channel, &mut order);
+        self.in_flight_table.begin_with(order);
     }
 
     /// One leg that follows the topic's home, for a client that is subscribed at the own node.
@@ -149,7 +147,7 @@ impl Legs {
             legs: BTreeMap::new(),
             last_id: 0,
             first: 0,
-            in_flight_table: InFlightTable::new(),
+            in_flight_table: InFlightTable::default(),
             events: Tasks::default(),
             is_listed: false,
             opening: 0,
@@ -217,18 +215,22 @@ impl Legs {
                     return is_shared;
                 }
                 Answer::Finish(id) => (Verb::Fin, id, self.in_flight_table.answered(id, now)),
-                Answer::Requeue(id, _) => (Verb::Req, id, self.in_flight_table.answered(id, now)),
+                Answer::Requeue(id, _) | Answer::Unseen(id) => {
+                    (Verb::Req, id, self.in_flight_table.answered(id, now))
+                }
                 Answer::Touch(id) => (Verb::Touch, id, self.in_flight_table.touched(id, now)),
             };
+            // An unseen message gets no error, so no node is asked about it.
+            if node.is_none() && matches!(answer, Answer::Unseen(_)) {
+                return false;
+            }
             let asked =
                 self.knows_best().filter(|_| node.is_none() && !self.in_flight_table.has(id));
             self.unrefused += usize::from(asked.is_some());
             let leg = node.or(asked).and_then(|node| self.legs.get_mut(&node));
-            match (leg.map(|leg| leg.to.wire.commands()), answer) {
-                (None, _) => frame::error(output, &ClientError::not_in_flight(verb, id)),
-                (Some(to), Answer::Requeue(_, delay)) => request::req(to, id, delay.as_millis()),
-                (Some(to), Answer::Touch(_)) => request::touch(to, id),
-                (Some(to), _) => request::fin(to, id),
+            match leg {
+                Some(leg) => leg.send(answer),
+                None => frame::error(output, &ClientError::not_in_flight(verb, id)),
             }
             false
         });
@@ -239,7 +241,7 @@ impl Legs {
     /// message of that id under way.
     fn knows_best(&self) -> Option<NodeId> {
         let (&id, leg) = self.legs.first_key_value()?;
-        (self.legs.len() == 1 && leg.to.terms.rings).then_some(id)
+        (self.legs.len() == 1 && leg.is_to_grapevine()).then_some(id)
     }
 
     /// Does all that can be done at once; later events wake the client. Returns whether there is
@@ -285,14 +287,12 @@ impl Legs {
 
     /// Ends the legs, after their last commands.
     pub(crate) fn end(mut self) {
+        self.begin_closing();
         self.in_flight_table.end();
         self.settle(&mut BytesMut::new());
         let mut farewells = Tasks::default();
-        for Leg { mut to, .. } in self.legs.into_values() {
-            farewells.spawn(async move {
-                to.wire.farewell().await;
-                drop(to);
-            });
+        for leg in self.legs.into_values() {
+            farewells.spawn(leg.end());
         }
         let counted = self.counted;
         task::spawn(async move {
@@ -306,13 +306,13 @@ impl Legs {
         if !std::mem::replace(&mut self.is_closing, true) {
             self.in_flight_table.close();
             for leg in self.legs.values_mut() {
-                request::cls(leg.to.wire.commands());
+                leg.close();
             }
         }
     }
 
     fn are_closed(&self) -> bool {
-        self.legs.values().all(|leg| leg.is_closed)
+        self.legs.values().all(Leg::is_closed)
     }
 
     fn poll(&mut self, cx: &mut Context<'_>, output: &mut BytesMut) -> bool {
@@ -335,15 +335,16 @@ impl Legs {
         for (id, error) in ended {
             self.lose(id, &error.cause(), now);
         }
-        let unlisted = self.legs.iter().filter(|(_, leg)| !leg.is_listed);
-        let idle = unlisted.filter(|(_, leg)| now.since(leg.active_at) >= UNLISTED_IDLE_MAX);
+        let idle = self.legs.iter().filter(|(_, leg)| leg.is_needless(now));
         let idle = idle.map(|(&id, _)| id).filter(|&id| !self.in_flight_table.has_any_of(Some(id)));
         for id in Vec::from_iter(idle) {
             self.lose(id, "it is not listed", now);
         }
         self.settle(output);
-        for leg in self.legs.values_mut() {
-            let _ = leg.to.wire.poll_write(cx);
+        for (place, leg) in self.legs.values_mut().enumerate() {
+            // The client counts at the node of its oldest leg.
+            leg.set_counted(place == 0);
+            let _ = leg.wire().poll_write(cx);
         }
         self.counted.legs.set(self.legs.len());
         self.counted.waiting.set(self.in_flight_table.waiting());
@@ -361,31 +362,33 @@ impl Legs {
     ) -> Result<bool, LegError> {
         let Some(leg) = self.legs.get_mut(&id) else { return Ok(false) };
         while output.len() < OUTPUT_BYTES_MAX {
-            let wire = &mut leg.to.wire;
+            let wire = leg.wire();
             if self.in_flight_table.admit(id, now, |it| wire.pass_messages(output, it)) > 0 {
-                leg.active_at = now;
+                leg.note_message(now);
                 continue;
             }
-            match leg.to.wire.frame()? {
+            match leg.wire().frame()? {
                 Some(Frame::Message(message)) => {
-                    leg.active_at = now;
-                    let step = &mut |step| carry_out(step, output, Some(&mut leg.to.wire));
+                    leg.note_message(now);
+                    let step = &mut |step| carry_out(step, output, Some(leg));
                     self.in_flight_table.arrived(id, message, now, step);
                 }
                 Some(Frame::Response(data)) => match &*data {
                     frame::READY => self.in_flight_table.notified(id),
-                    data => leg.is_closed |= data == frame::CLOSE_WAIT,
+                    frame::IDLE => self.in_flight_table.notified_idle(id, now),
+                    frame::CLOSE_WAIT => leg.note_closed(),
+                    _ => {}
                 },
                 Some(Frame::Error(data)) => {
                     let text = String::from_utf8_lossy(&data).into_owned();
                     let Some(error) = ClientError::parse(&text).filter(|it| !it.is_fatal()) else {
-                        let address = Arc::clone(&leg.to.node);
+                        let address = leg.node().into();
                         return Err(LegError::Refused { address, text });
                     };
                     frame::error(output, &error);
                     self.unrefused = self.unrefused.saturating_sub(1);
                 }
-                None => match leg.to.wire.poll_read_in_time(cx) {
+                None => match leg.wire().poll_read_in_time(cx) {
                     Poll::Ready(read) => read?,
                     Poll::Pending => return Ok(false),
                 },
@@ -401,19 +404,18 @@ impl Legs {
                 Step::Touch(node, _) | Step::GiveBack(node, _) => self.legs.get_mut(node),
                 Step::Ready(update) => self.legs.get_mut(&update.node),
             };
-            carry_out(step, output, leg.map(|leg| &mut leg.to.wire));
+            carry_out(step, output, leg);
         });
     }
 
     fn lose(&mut self, id: NodeId, cause: &str, now: Moment) {
         let Some(leg) = self.legs.remove(&id) else { return };
-        let node = &*leg.to.node;
+        let node = leg.node();
         debug!(node, cause, "a gateway connection to a node has ended");
-        // Only nodes of Grapevine send ready notifications, and their ids are unique in the
-        // cluster.
-        self.in_flight_table.lost(id, leg.to.terms.rings);
+        // Only the ids of Grapevine's nodes are unique in the cluster.
+        self.in_flight_table.lost(id, leg.is_to_grapevine());
         self.nodes.ended(node, now, rand::random());
-        if node == OWN && leg.is_listed {
+        if node == OWN && leg.is_listed() {
             self.client.wake.close(); // the channel was deleted: a direct client is closed too
         }
     }
@@ -421,7 +423,7 @@ impl Legs {
     /// Lets the next deadline wake the task.
     fn arm(&mut self, cx: &mut Context<'_>, now: Moment) {
         let retry = self.nodes.next_due();
-        let has_unlisted = self.legs.values().any(|leg| !leg.is_listed);
+        let has_unlisted = self.legs.values().any(|leg| !leg.is_listed());
         let check = has_unlisted.then(|| now + UNLISTED_IDLE_MAX);
         let due = retry.into_iter().chain(check).fold(self.in_flight_table.next_due(), Moment::min);
         if self.armed <= now || due < self.armed {
@@ -438,12 +440,12 @@ impl Legs {
 }
 
 /// Writes a step to the client's `output`, or to the leg that it names.
-fn carry_out(step: Step, output: &mut BytesMut, leg: Option<&mut Wire>) {
-    match (step, leg.map(Wire::commands)) {
+fn carry_out(step: Step, output: &mut BytesMut, leg: Option<&mut Leg>) {
+    match (step, leg) {
         (Step::Deliver(message), _) => frame::pass_on(output, &message),
-        (Step::Touch(_, id), Some(to)) => request::touch(to, id),
-        (Step::GiveBack(_, id), Some(to)) => request::req(to, id, 0),
-        (Step::Ready(update), Some(to)) => request::rdy(to, update.ready),
+        (Step::Touch(_, id), Some(leg)) => leg.send(Answer::Touch(id)),
+        (Step::GiveBack(_, id), Some(leg)) => leg.send(Answer::Unseen(id)),
+        (Step::Ready(update), Some(leg)) => leg.send(Answer::Ready(update.ready as u64)),
         (_, None) => {}
     }
 }

@@ -12,6 +12,7 @@
 //! SUB      Session::subscribe -> Legs::open                 a leg to each listed node
 //! RDY      InFlightTable::settle -> Credits::take_updates   the RDY of each leg
 //! _ready_  a node has a message -> Credits::notified        a credit moves to that node
+//! _idle_   another consumer got it -> notified_idle         the credit is free to move on
 //! FIN      InFlightTable::answered names the leg            its credit is open again, without RDY
 //! ```
 //!
@@ -23,8 +24,8 @@
 //! topics. If a topic has a home, a node lists only that. A consumer at the node's own port then
 //! gets a leg too (`tcp/session/home.rs`), through a tunnel to the gossip port.
 //!
-//! Credits move only if RDY is below the number of nodes. The node then sends `_ready_` from
-//! `Topic::listen`.
+//! Credits move only if RDY is below the number of nodes. The broker's `Notifier` then sends
+//! `_ready_` and `_idle_`. The package `grapevine-gateway` has the decisions about credits.
 
 pub(super) mod answer_times;
 mod deliveries;
@@ -33,7 +34,6 @@ pub(super) mod directory;
 mod down_members;
 mod gossip_addresses;
 pub(super) mod http_consumer;
-mod in_flight_table;
 pub(super) mod legs;
 pub(super) mod lookups;
 pub(super) mod metrics;
@@ -42,6 +42,7 @@ pub(super) mod receipt;
 pub(super) mod relay;
 pub(super) mod tunnel;
 mod turns;
+pub(super) mod words;
 
 use std::io;
 use std::sync::Arc;

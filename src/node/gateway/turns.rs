@@ -1,5 +1,5 @@
-//! Which node a take asks first. Each node gets its turn, so that a backlog at one node does not
-//! keep the messages of the others waiting.
+//! Which node a take or a new subscription asks first. Each node gets its turn, so that a backlog
+//! at one node does not keep the messages of the others waiting.
 
 use std::collections::HashMap;
 

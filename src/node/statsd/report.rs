@@ -113,7 +113,7 @@ impl<'a> Report<'a> {
         self.gauge(&name, "deferred_count", stats.deferred_count);
         self.counter(&name, "requeue_count", stats.requeue_count, &mut counted.requeue_count);
         self.counter(&name, "timeout_count", stats.timeout_count, &mut counted.timeout_count);
-        self.gauge(&name, "clients", stats.consumers.len() as u64);
+        self.gauge(&name, "clients", stats.consumer_count());
         self.latency(&name, stats.latency.as_ref());
         counted
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use grapevine_broker::{DiskReads, Pulled};
+use grapevine_broker::{DiskReads, Notifier, Pulled};
 use grapevine_clock::Clock;
 use grapevine_protocol::{
     ClientError, ClientSettings, ClientState, Command, Decoded, Decoder, Gate, Identify, Limits,
@@ -101,8 +101,7 @@ pub(crate) struct Session {
     legs: Option<Box<Legs>>,
     /// The last RDY, for a leg that opens later.
     ready: u64,
-    /// Whether a ready notification was sent since the last message and the last RDY.
-    has_notified: bool,
+    notifier: Notifier,
     /// Where the current command begins in the input.
     command_at: usize,
     answers: Vec<Answer>,
@@ -142,7 +141,7 @@ impl Session {
             command_at: 0,
             legs: None,
             ready: 0,
-            has_notified: false,
+            notifier: Notifier::default(),
             client,
             settings,
             decoder: Decoder::default(),
@@ -373,14 +372,17 @@ impl Session {
             }
             Command::Pub { topic, body } => return self.publish(Verb::Pub, topic, body, 0).await,
             Command::Fin(id) => Answer::Finish(id),
-            Command::Req(id, delay) => Answer::Requeue(id, Duration::from_millis(delay)),
+            Command::Req(id, delay) => self.requeue(id, Duration::from_millis(delay)),
             Command::Touch(id) => Answer::Touch(id),
             Command::Rdy(count) => {
-                self.has_notified = false;
+                self.notifier.ready_changed();
                 self.ready = count;
                 Answer::Ready(count)
             }
-            Command::Nop => return Ok(()),
+            Command::Nop => {
+                self.note_counting();
+                return Ok(());
+            }
             other => {
                 if !is_publish {
                     self.store_batch().await?;

@@ -103,8 +103,9 @@ impl Channel {
             self.wake_for(left, wakes);
         }
         let has_more = is_ready && self.consumers.has_share(rank, left);
-        if self.pending.ready_len() == 0 {
-            self.consumers.restore_ranks();
+        if self.pending.ready_len() == 0 && self.consumers.restore_ranks() {
+            // Nobody has woken the held consumers for the other messages.
+            self.wake_for(left, wakes);
         }
         Ok(Pulled { count, fresh, has_more, is_ready })
     }

@@ -64,6 +64,13 @@ pub struct ChannelStats {
     pub consumers: BTreeMap<ConsumerId, ConsumerStats>,
 }
 
+impl ChannelStats {
+    /// The number of consumers that count at this node. The sum over all nodes has each once.
+    pub fn consumer_count(&self) -> u64 {
+        self.consumers.values().filter(|it| !it.is_counted_elsewhere).count() as u64
+    }
+}
+
 /// The statistics of one consumer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConsumerStats {
@@ -77,6 +84,10 @@ pub struct ConsumerStats {
     pub finish_count: u64,
     /// REQs.
     pub requeue_count: u64,
+    /// Whether it gets no messages for a moment, because it hangs and others may be idle.
+    pub is_held: bool,
+    /// See [`Signal::is_counted_elsewhere`](crate::Signal::is_counted_elsewhere).
+    pub is_counted_elsewhere: bool,
 }
 
 impl<D: grapevine_storage::Disk> Topic<D> {

@@ -1,7 +1,6 @@
 //! Decisions of a consumer, without I/O. Time and randomness are arguments.
 
 pub(crate) mod backoff;
-pub(crate) mod credits;
 pub(crate) mod nodes;
 pub(crate) mod polls;
 pub(crate) mod throttle;

@@ -3,8 +3,8 @@
 use grapevine_protocol::Moment;
 
 use super::backoff::{Backoff, Demand};
-use super::credits::{Credits, ReadyUpdate, VISIT};
 use crate::options::Options;
+use crate::{Credits, ReadyUpdate, VISIT};
 
 /// The credits of a consumer, and its backoff.
 #[derive(Debug)]
@@ -45,8 +45,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::Terms;
     use crate::core::backoff::Outcome;
-    use crate::core::credits::Terms;
 
     #[test]
     fn after_a_failure_no_node_sends_then_one_and_after_a_success_all() {

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use grapevine_client::ClientError as LegError;
+use grapevine_gateway::Timeouts;
 use grapevine_protocol::{ClientError, Code, request};
 use grapevine_replication::HomeRole;
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::{Leg, Legs, NODE_SCOPE, Reach};
+use super::{Leg, Legs, Reach};
 use crate::gateway::directory::{Listed, OWN};
-use crate::gateway::in_flight_table::Timeouts;
+use crate::gateway::words::NODE_SCOPE;
 use crate::gateway::{Connected, relay};
 
 /// The sources of addresses in [`Nodes`]: the directory, and the own node for a new topic.
@@ -153,8 +154,8 @@ impl Legs {
         }
         self.nodes.found(LISTED, &nodes);
         for leg in self.legs.values_mut() {
-            let address = &*leg.to.node;
-            leg.is_listed = address == OWN && needs_own || nodes.iter().any(|node| node == address);
+            let is_own = leg.node() == OWN;
+            leg.set_listed(is_own && needs_own || nodes.iter().any(|node| node == leg.node()));
         }
     }
 
@@ -165,20 +166,21 @@ impl Legs {
         self.reach == Reach::Cluster && !matches!(role, HomeRole::Follows(_))
     }
 
-    fn add(&mut self, mut to: Connected) {
+    fn add(&mut self, to: Connected) {
         self.sub_answers.note_no_refusal();
-        if self.is_closing {
-            request::cls(to.wire.commands());
-        }
-        let active_at = self.gateway.clock.moment();
         let is_listed = &*to.node != OWN || self.needs_own();
         self.last_id += 1;
         let timeouts = Timeouts::new(
             to.wire.msg_timeout().unwrap_or(self.client.settings().msg_timeout),
             to.wire.max_msg_timeout().unwrap_or(self.gateway.options.max_msg_timeout),
         );
+        let timeouts = timeouts.with_free_returns(to.wire.takes_unseen_requeues());
         self.in_flight_table.opened(self.last_id, to.terms, timeouts);
-        self.legs.insert(self.last_id, Leg { to, is_listed, is_closed: false, active_at });
+        let mut leg = Leg::new(to, is_listed, self.gateway.clock.moment());
+        if self.is_closing {
+            leg.close();
+        }
+        self.legs.insert(self.last_id, leg);
     }
 
     fn failed(&mut self, node: &str, error: &LegError) {

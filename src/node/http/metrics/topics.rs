@@ -50,7 +50,7 @@ const OF_CHANNELS: [Column<ChannelStats>; 8] = [
     ("grapevine_channel_deferred_messages", "Messages waiting for a delay to end.", |it| {
         it.deferred_count
     }),
-    ("grapevine_channel_consumers", "Connected consumers.", |it| it.consumers.len() as u64),
+    ("grapevine_channel_consumers", "Connected consumers.", |it| it.consumer_count()),
     ("grapevine_channel_paused", "1 if the channel is paused.", |it| it.is_paused.into()),
 ];
 

@@ -21,7 +21,8 @@ use grapevine_protocol::{
 use tracing::error;
 
 use super::{PULL_BYTES_MAX, Session};
-use crate::gateway::legs::{Legs, NODE_SCOPE};
+use crate::gateway::legs::Legs;
+use crate::gateway::words::{COUNTED, NODE_SCOPE, NOT_COUNTED, UNSEEN};
 use crate::health::DISK_HANGS;
 use crate::stalls::DiskWait;
 use crate::topic::{Core, Topic};
@@ -37,6 +38,8 @@ const SUBSCRIBE_ATTEMPTS_MAX: usize = 10;
 pub(crate) enum Answer {
     Finish(MessageId),
     Requeue(MessageId, Duration),
+    /// A gateway gives back a message that its client has not seen.
+    Unseen(MessageId),
     Touch(MessageId),
     Ready(u64),
 }
@@ -45,7 +48,9 @@ impl Answer {
     /// The message that it is about.
     pub(crate) const fn message(self) -> Option<MessageId> {
         match self {
-            Self::Finish(id) | Self::Requeue(id, _) | Self::Touch(id) => Some(id),
+            Self::Finish(id) | Self::Requeue(id, _) | Self::Unseen(id) | Self::Touch(id) => {
+                Some(id)
+            }
             Self::Ready(_) => None,
         }
     }
@@ -133,6 +138,24 @@ impl Session {
         }
     }
 
+    /// The meaning of a REQ. Only a gateway's leg can say that nobody has seen the message.
+    pub(super) fn requeue(&self, id: MessageId, delay: Duration) -> Answer {
+        if self.settings.rings && self.decoder.words() == UNSEEN {
+            Answer::Unseen(id)
+        } else {
+            Answer::Requeue(id, delay)
+        }
+    }
+
+    /// Takes the word of a NOP with which a gateway says whether its client counts at this node.
+    pub(super) fn note_counting(&self) {
+        match self.decoder.words() {
+            COUNTED => self.client.wake.set_counted_elsewhere(false),
+            NOT_COUNTED => self.client.wake.set_counted_elsewhere(true),
+            _ => {}
+        }
+    }
+
     /// The topic of the subscription.
     pub(crate) fn subscribed_topic(&self) -> Option<&Arc<Topic>> {
         self.subscription.as_ref().map(|subscription| &subscription.topic)
@@ -194,30 +217,29 @@ impl Session {
         let bytes_max = PULL_BYTES_MAX.saturating_sub(output.len()).max(1);
         let limits = PullLimits { messages_max: PULL_MESSAGES_MAX, bytes_max };
         let now = subscription.topic.now();
-        let (refused, must_notify, pulled) = subscription.topic.with_at(now, |core, now, wakes| {
-            let refused = apply_locked(answers, core, now, wakes, channel, id, output);
-            let pull = Pull { channel, consumer: id, limits, reads: &mut self.disk_reads };
-            let pulled = core.pull_with(pull, now, wakes, &mut |message| {
-                frame::message(
-                    output,
-                    message.timestamp,
-                    message.attempts,
-                    message.id,
-                    message.body,
-                );
+        let (refused, notification, pulled) =
+            subscription.topic.with_at(now, |core, now, wakes| {
+                let refused = apply_locked(answers, core, now, wakes, channel, id, output);
+                let pull = Pull { channel, consumer: id, limits, reads: &mut self.disk_reads };
+                let pulled = core.pull_with(pull, now, wakes, &mut |message| {
+                    frame::message(
+                        output,
+                        message.timestamp,
+                        message.attempts,
+                        message.id,
+                        message.body,
+                    );
+                });
+                let notified = pulled.as_ref().ok().filter(|_| self.settings.rings);
+                let notification = notified.and_then(|pulled| {
+                    self.notifier.after_pull(pulled, || core.listen(channel, id))
+                });
+                (refused, notification, pulled)
             });
-            let mut must_notify = false;
-            if let Some(pulled) = pulled.as_ref().ok().filter(|_| self.settings.rings) {
-                self.has_notified &= pulled.count == 0;
-                must_notify = !pulled.is_ready && !self.has_notified && core.listen(channel, id);
-            }
-            (refused, must_notify, pulled)
-        });
-        if must_notify {
-            frame::response(output, frame::READY);
+        if let Some(notification) = notification {
+            frame::response(output, notification.as_bytes());
         }
-        self.has_notified |= must_notify;
-        self.has_responses |= refused || must_notify;
+        self.has_responses |= refused || notification.is_some();
         match pulled {
             Ok(pulled) => self.pulled(pulled, now.mono),
             Err(error) => {
@@ -283,6 +305,11 @@ fn apply_locked(
                 id,
                 number(&id).and_then(|id| core.requeue(channel, by, id, delay, now, wakes)),
             ),
+            Answer::Unseen(id) => {
+                // If it has timed out meanwhile, the gateway's client must get no error for it.
+                let _ = number(&id).and_then(|id| core.requeue_unseen(channel, by, id, now, wakes));
+                continue;
+            }
             Answer::Touch(id) => {
                 (Verb::Touch, id, number(&id).and_then(|id| core.touch(channel, by, id, now)))
             }

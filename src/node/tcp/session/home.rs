@@ -17,7 +17,8 @@ use tokio::time::timeout;
 
 use super::Session;
 use crate::forward;
-use crate::gateway::legs::{Legs, NODE_SCOPE};
+use crate::gateway::legs::Legs;
+use crate::gateway::words::NODE_SCOPE;
 use crate::stalls::DiskWait;
 
 /// How long SUB waits for the home to create its channel. The leg creates it otherwise.

@@ -1,7 +1,8 @@
 //! What may happen in a history.
 
-use grapevine_client::Terms;
 use proptest::prelude::*;
+
+use crate::Terms;
 
 /// A `pick` chooses among the nodes, or among the client's messages.
 #[derive(Clone, Copy, Debug)]

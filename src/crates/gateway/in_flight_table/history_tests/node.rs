@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use grapevine_client::Terms;
 use grapevine_protocol::Moment;
 
 use super::{TIMEOUT, TIMEOUT_MAX};
+use crate::Terms;
 
 const LATENCY: Duration = Duration::from_millis(2);
 
@@ -23,6 +23,7 @@ pub(super) enum Command {
 pub(super) enum Frame {
     Message { id: u64, attempts: u16 },
     ReadyNotification,
+    IdleNotification,
 }
 
 struct InFlight {
@@ -45,6 +46,7 @@ pub(super) struct Node {
     ready: usize,
     in_flight: BTreeMap<u64, InFlight>,
     has_notified: bool,
+    owes_message: bool,
     is_closed: bool,
     commands: VecDeque<(Moment, Command)>,
     frames: VecDeque<(Moment, Frame)>,
@@ -83,6 +85,12 @@ impl Node {
         if self.terms.rings && !self.queue.is_empty() && !self.has_notified {
             self.frames.push_back((now + LATENCY, Frame::ReadyNotification));
             self.has_notified = true;
+            self.owes_message = true;
+        }
+        if self.owes_message && self.in_flight.len() < self.ready {
+            self.frames.push_back((now + LATENCY, Frame::IdleNotification));
+            self.has_notified = false;
+            self.owes_message = false;
         }
     }
 
@@ -105,6 +113,7 @@ impl Node {
         self.in_flight.insert(id, InFlight { attempts, sent: now, deadline: now + TIMEOUT });
         self.frames.push_back((now + LATENCY, Frame::Message { id, attempts }));
         self.has_notified = false;
+        self.owes_message = false;
     }
 
     fn obey(&mut self, command: Command, now: Moment) {

@@ -5,9 +5,9 @@
 //! have a message. A node with ready notifications says so itself; any other node has to be
 //! visited.
 //!
-//! With fewer credits than nodes, a credit moves to a node that asks. A busy node keeps its credit
-//! for three visits, which is 300 ms. Only a message that is under way while its credit is
-//! withdrawn can exceed the limit.
+//! With fewer credits than nodes, a credit moves to a node that asks. It moves at once from a node
+//! that is known to have no message. A busy node keeps its credit for three visits, which is
+//! 300 ms. Only a message that is under way while its credit is withdrawn can exceed the limit.
 
 use std::time::Duration;
 
@@ -69,6 +69,8 @@ struct Node {
     in_flight: usize,
     /// Whether it has sent a ready notification since its last message and its last RDY.
     has_notified: bool,
+    /// Whether it has announced a message, and has neither sent one nor said that it is idle.
+    owes_message: bool,
     /// Whether it was full since the last round. Answers may have opened credits since.
     was_full: bool,
     /// Whether it asked before any credit was moved in this round.
@@ -97,6 +99,11 @@ impl Node {
 
     const fn may_have_more(&self) -> bool {
         self.has_notified || !self.terms.rings
+    }
+
+    /// Whether it would have said so if it had a message.
+    const fn is_known_idle(&self) -> bool {
+        self.terms.rings && !self.owes_message
     }
 
     fn would_ask(&self) -> bool {
@@ -142,6 +149,15 @@ impl Credits {
         self.must_share = true;
     }
 
+    /// Sets the order in which the nodes get their first turns.
+    pub fn begin_with(&mut self, order: impl IntoIterator<Item = NodeId>) {
+        for id in order {
+            self.visits += 1;
+            let visit = self.visits;
+            self.change(id, |node, _| node.visit = visit);
+        }
+    }
+
     /// Removes a node that is gone. Its credits are free, also those that its messages use.
     pub fn closed(&mut self, id: NodeId) {
         self.nodes.retain(|node| node.id != id);
@@ -153,6 +169,7 @@ impl Credits {
         self.change(id, |node, visit| {
             node.in_flight += count;
             node.has_notified = false;
+            node.owes_message = false;
             node.was_full |= !node.terms.rings && node.open() == 0;
             node.note_activity(visit, now);
         });
@@ -170,7 +187,18 @@ impl Credits {
     pub fn notified(&mut self, id: NodeId) {
         self.change(id, |node, _| {
             node.has_notified = true;
+            node.owes_message = true;
             node.was_full = true;
+        });
+    }
+
+    /// Notes an idle notification: another consumer has got the message that the node announced.
+    pub fn notified_idle(&mut self, id: NodeId, now: Moment) {
+        self.change(id, |node, _| {
+            node.has_notified = false;
+            node.owes_message = false;
+            node.was_full = false;
+            node.idle_at = now;
         });
     }
 
@@ -310,8 +338,11 @@ impl Credits {
         {
             return false;
         }
+        // A node without any credit does not wait until the visit of an empty node is over.
+        let is_urgent = self.nodes.iter().any(|it| it.asks && it.credits_held() == 0);
+        let is_empty = |node: &&mut Node| is_urgent && node.open() > 0 && node.is_known_idle();
         let mut has_taken = false;
-        for node in self.nodes.iter_mut().filter(is_idle) {
+        for node in self.nodes.iter_mut().filter(|node| is_idle(node) || is_empty(node)) {
             node.ready = node.in_flight;
             node.was_busy = false;
             has_taken = true;

@@ -152,3 +152,52 @@ fn a_consumer_that_answers_nothing_gets_all_that_it_may_have() {
         assert!(bench.unanswered.len() == count || waiting == 0, "seed {seed}");
     }
 }
+
+/// One credit, and three nodes with ready notifications.
+fn one_credit() -> Credits {
+    let mut credits = Credits::new(VISIT);
+    for id in 0..3 {
+        credits.opened(id, Terms { ready_max: 2_500, rings: true });
+    }
+    credits.allow(1);
+    credits
+}
+
+const NOW: Moment = Moment(1 << 40);
+
+fn moved(from: NodeId, to: NodeId) -> [ReadyUpdate; 2] {
+    [ReadyUpdate { node: from, ready: 0 }, ReadyUpdate { node: to, ready: 1 }]
+}
+
+#[test]
+fn a_credit_moves_at_once_from_a_node_that_has_nothing_more() {
+    let mut credits = one_credit();
+    credits.take_updates(NOW);
+    credits.received(0, 1, NOW);
+    credits.notified(2);
+    assert_eq!(credits.take_updates(NOW), [], "the credit is in use");
+    credits.answered(0, 1, NOW);
+    assert_eq!(credits.take_updates(NOW), moved(0, 2));
+}
+
+#[test]
+fn a_credit_waits_for_an_announced_message_until_its_node_is_idle() {
+    let mut credits = one_credit();
+    credits.notified(1);
+    assert_eq!(credits.take_updates(NOW), [ReadyUpdate { node: 1, ready: 1 }]);
+    credits.notified(2);
+    assert_eq!(credits.take_updates(NOW), []);
+    credits.notified_idle(1, NOW);
+    assert_eq!(credits.take_updates(NOW), moved(1, 2));
+}
+
+#[test]
+fn the_first_credit_goes_to_the_first_node_in_turn_that_has_a_message() {
+    for (order, want) in [([0, 1, 2], 0), ([1, 2, 0], 2), ([2, 0, 1], 2)] {
+        let mut credits = one_credit();
+        credits.begin_with(order);
+        credits.notified(0);
+        credits.notified(2);
+        assert_eq!(credits.take_updates(NOW), [ReadyUpdate { node: want, ready: 1 }]);
+    }
+}

@@ -1,8 +1,12 @@
-//! The messages that a client of a gateway has, and those that wait for it. No I/O.
+//! The messages that a client of a gateway has, and those that wait for it.
 //!
 //! The client never has more messages than its RDY, and never two with one id. A message waits here
 //! if its credit was withdrawn while it was under way, or if the client has its id from another
-//! node, as happens with stock nsqds. It is requeued after a quarter of its timeout.
+//! node, as happens with stock nsqds.
+//!
+//! A waiting message soon goes back to its node, because other consumers may be idle. That costs no
+//! attempt. Stock nsqds and release 0.3.0 would count one, so their messages wait for a quarter of
+//! their timeout first.
 //!
 //! The leg to a home at a node's own port is the exception: it acts as a direct connection, on
 //! which a message may cross a lower RDY. Waiting here would block the message's key.
@@ -11,10 +15,11 @@ use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
 
-use grapevine_client::{Credits, NodeId, ReadyUpdate, Terms, VISIT};
 use grapevine_protocol::frame::Message;
 use grapevine_protocol::{MessageId, Moment};
 use rustc_hash::FxHashMap;
+
+use crate::credits::{Credits, NodeId, ReadyUpdate, Terms, VISIT};
 
 /// Most messages that wait. Further ones go back at once.
 const WAITING_MAX: usize = 4_096;
@@ -22,17 +27,23 @@ const WAITING_MAX: usize = 4_096;
 /// After a longer wait, a message's timeout at its node begins anew.
 const UNNOTICED_WAIT: Duration = Duration::from_millis(50);
 
+/// How long a message waits for credit if its return costs no attempt. A quick job ends sooner.
+const CREDIT_WAIT_MAX: Duration = Duration::from_millis(50);
+
+/// A leg to a node that no longer has the topic ends after this time without a message.
+pub const UNLISTED_IDLE_MAX: Duration = Duration::from_secs(5);
+
 /// The longest timeout that is taken from a node: a year.
 const NODE_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// Work for the owner of the connections.
 #[derive(Debug, Eq, PartialEq)]
-pub(super) enum Step {
+pub enum Step {
     /// Send a message to the client.
     Deliver(Message),
     /// Send TOUCH to a node.
     Touch(NodeId, MessageId),
-    /// Send REQ to a node.
+    /// Tell a node that the client has not seen a message.
     GiveBack(NodeId, MessageId),
     /// Send RDY to a node.
     Ready(ReadyUpdate),
@@ -40,16 +51,28 @@ pub(super) enum Step {
 
 /// When a node takes its messages back. Nodes may differ in that.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Timeouts {
+pub struct Timeouts {
     message: Duration,
     /// How long TOUCH can keep a message.
     max: Duration,
+    /// Whether the node takes an unseen message back without counting an attempt.
+    has_free_returns: bool,
 }
 
 impl Timeouts {
     /// The `msg_timeout` of a leg, and the `max_msg_timeout` of its node.
-    pub(super) fn new(message: Duration, max: Duration) -> Self {
-        Self { message: message.min(NODE_TIMEOUT_MAX), max: max.min(NODE_TIMEOUT_MAX) }
+    pub fn new(message: Duration, max: Duration) -> Self {
+        Self {
+            message: message.min(NODE_TIMEOUT_MAX),
+            max: max.min(NODE_TIMEOUT_MAX),
+            has_free_returns: false,
+        }
+    }
+
+    /// Notes whether the node takes an unseen message back without counting an attempt.
+    #[must_use]
+    pub const fn with_free_returns(self, has_free_returns: bool) -> Self {
+        Self { has_free_returns, ..self }
     }
 }
 
@@ -91,14 +114,9 @@ struct Waiting {
     message: Message,
 }
 
-impl Waiting {
-    fn leaves_at(&self) -> Moment {
-        self.arrived + self.timeouts.message / 4
-    }
-}
-
+/// The messages and the credits of one client.
 #[derive(Debug)]
-pub(super) struct InFlightTable {
+pub struct InFlightTable {
     credits: Credits,
     /// The client's RDY.
     ready: usize,
@@ -115,8 +133,8 @@ pub(super) struct InFlightTable {
     timeouts: FxHashMap<NodeId, Timeouts>,
 }
 
-impl InFlightTable {
-    pub(super) fn new() -> Self {
+impl Default for InFlightTable {
+    fn default() -> Self {
         Self {
             credits: Credits::new(VISIT),
             ready: 0,
@@ -129,19 +147,27 @@ impl InFlightTable {
             timeouts: FxHashMap::default(),
         }
     }
+}
 
+impl InFlightTable {
     /// Delivers messages that were under way when the client lowered its RDY.
-    pub(super) const fn pass_late_messages(&mut self) {
+    pub const fn pass_late_messages(&mut self) {
         self.passes_late = true;
     }
 
-    pub(super) fn opened(&mut self, node: NodeId, terms: Terms, timeouts: Timeouts) {
+    /// Adds a leg. Its id is greater than those of all earlier legs.
+    pub fn opened(&mut self, node: NodeId, terms: Terms, timeouts: Timeouts) {
         self.timeouts.insert(node, timeouts);
         self.credits.opened(node, terms);
     }
 
+    /// See [`Credits::begin_with`].
+    pub fn begin_with(&mut self, order: impl IntoIterator<Item = NodeId>) {
+        self.credits.begin_with(order);
+    }
+
     /// Notes the end of a leg. Its messages keep their credits until they are answered or time out.
-    pub(super) fn lost(&mut self, node: NodeId, has_replicas: bool) {
+    pub fn lost(&mut self, node: NodeId, has_replicas: bool) {
         self.credits.closed(node);
         self.timeouts.remove(&node);
         self.waiting.retain(|waiting| waiting.node != node);
@@ -160,30 +186,37 @@ impl InFlightTable {
         );
     }
 
-    pub(super) const fn set_ready(&mut self, count: usize) {
+    /// Takes the client's RDY.
+    pub const fn set_ready(&mut self, count: usize) {
         self.ready = count;
     }
 
     /// Opens no more credits. Messages that are under way are still delivered.
-    pub(super) const fn close(&mut self) {
+    pub const fn close(&mut self) {
         self.is_closing = true;
     }
 
     /// Delivers nothing more. Waiting messages go back.
-    pub(super) const fn end(&mut self) {
+    pub const fn end(&mut self) {
         self.ready = 0;
         self.passes_late = false;
         self.is_closing = true;
     }
 
-    pub(super) fn notified(&mut self, node: NodeId) {
+    /// Notes a ready notification of a node.
+    pub fn notified(&mut self, node: NodeId) {
         self.credits.notified(node);
+    }
+
+    /// Notes an idle notification of a node.
+    pub fn notified_idle(&mut self, node: NodeId, now: Moment) {
+        self.credits.notified_idle(node, now);
     }
 
     /// Lets `offer` name the messages that have arrived from a node, and takes those that the
     /// client may have at once and whose ids it does not have. Returns their number. A message that
     /// is refused must be passed to [`arrived`](Self::arrived).
-    pub(super) fn admit(
+    pub fn admit(
         &mut self,
         node: NodeId,
         now: Moment,
@@ -211,7 +244,8 @@ impl InFlightTable {
         count
     }
 
-    pub(super) fn arrived(
+    /// Delivers a message of a node, or lets it wait.
+    pub fn arrived(
         &mut self,
         node: NodeId,
         message: Message,
@@ -230,7 +264,7 @@ impl InFlightTable {
         } else if self.waiting.len() < WAITING_MAX {
             self.waiting.push_back(waiting);
         } else {
-            self.give_back(&waiting, now, step);
+            step(self.give_back(&waiting, now));
         }
     }
 
@@ -254,7 +288,7 @@ impl InFlightTable {
     }
 
     /// Frees the credit of a message. Returns its node; `None` if the message is not in flight.
-    pub(super) fn answered(&mut self, id: MessageId, now: Moment) -> Option<NodeId> {
+    pub fn answered(&mut self, id: MessageId, now: Moment) -> Option<NodeId> {
         let Source::Node(node) = self.delivered.remove(&id)?.source else {
             self.lost -= 1;
             return None;
@@ -264,7 +298,7 @@ impl InFlightTable {
     }
 
     /// Begins the timeout of a message anew. Returns as [`answered`](Self::answered).
-    pub(super) fn touched(&mut self, id: MessageId, now: Moment) -> Option<NodeId> {
+    pub fn touched(&mut self, id: MessageId, now: Moment) -> Option<NodeId> {
         let delivered = self.delivered.get_mut(&id)?;
         delivered.deadline = (now + delivered.timeout).min(delivered.deadline_max);
         self.next_timeout = self.next_timeout.min(delivered.deadline);
@@ -275,7 +309,7 @@ impl InFlightTable {
     }
 
     /// Handles timeouts, delivers waiting messages, and moves credits.
-    pub(super) fn settle(&mut self, now: Moment, step: &mut impl FnMut(Step)) {
+    pub fn settle(&mut self, now: Moment, step: &mut impl FnMut(Step)) {
         if self.next_timeout <= now {
             let late = self.delivered.iter().filter(|(_, delivered)| delivered.deadline <= now);
             for id in Vec::from_iter(late.map(|(&id, _)| id)) {
@@ -284,11 +318,12 @@ impl InFlightTable {
             let deadlines = self.delivered.values().map(|delivered| delivered.deadline);
             self.next_timeout = deadlines.min().unwrap_or(Moment::MAX);
         }
+        let mut returns = Vec::new();
         for waiting in std::mem::take(&mut self.waiting) {
             if self.has_credit_for(&waiting) {
                 self.deliver(waiting, now, step);
-            } else if self.is_closing || waiting.leaves_at() <= now {
-                self.give_back(&waiting, now, step);
+            } else if self.is_closing || self.leaves_at(&waiting) <= now {
+                returns.push(self.give_back(&waiting, now));
             } else {
                 self.waiting.push_back(waiting);
             }
@@ -305,17 +340,34 @@ impl InFlightTable {
                 step(Step::Ready(update));
             }
         }
+        // After the lower RDYs, or a node would send the same messages again.
+        for it in returns {
+            step(it);
+        }
+    }
+
+    /// When a waiting message goes back to its node.
+    fn leaves_at(&self, waiting: &Waiting) -> Moment {
+        let longest = waiting.timeouts.message / 4;
+        // While the client has its id, the node would only send it again.
+        if !waiting.timeouts.has_free_returns || self.delivered.contains_key(&waiting.message.id) {
+            waiting.arrived + longest
+        } else if self.ready == 0 {
+            waiting.arrived
+        } else {
+            waiting.arrived + longest.min(CREDIT_WAIT_MAX)
+        }
     }
 
     /// When [`settle`](Self::settle) is due.
-    pub(super) fn next_due(&self) -> Moment {
+    pub fn next_due(&self) -> Moment {
         let credits = self.credits.next_due().filter(|_| !self.is_closing);
-        let waiting = self.waiting.iter().map(Waiting::leaves_at);
+        let waiting = self.waiting.iter().map(|it| self.leaves_at(it));
         credits.into_iter().chain(waiting).fold(self.next_timeout, Moment::min)
     }
 
     /// Whether the client has a message of a node that is connected. `None`: of any such node.
-    pub(super) fn has_any_of(&self, node: Option<NodeId>) -> bool {
+    pub fn has_any_of(&self, node: Option<NodeId>) -> bool {
         match node {
             Some(node) => {
                 self.delivered.values().any(|delivered| delivered.source == Source::Node(node))
@@ -325,11 +377,12 @@ impl InFlightTable {
     }
 
     /// Whether the client has a message of this id, or one waits for it.
-    pub(super) fn has(&self, id: MessageId) -> bool {
+    pub fn has(&self, id: MessageId) -> bool {
         self.delivered.contains_key(&id) || self.waiting.iter().any(|it| it.message.id == id)
     }
 
-    pub(super) fn waiting(&self) -> usize {
+    /// Number of messages that wait for the client.
+    pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
@@ -361,9 +414,9 @@ impl InFlightTable {
         step(Step::Deliver(message));
     }
 
-    fn give_back(&mut self, waiting: &Waiting, now: Moment, step: &mut impl FnMut(Step)) {
+    fn give_back(&mut self, waiting: &Waiting, now: Moment) -> Step {
         self.credits.answered(waiting.node, 1, now);
-        step(Step::GiveBack(waiting.node, waiting.message.id));
+        Step::GiveBack(waiting.node, waiting.message.id)
     }
 }
 
@@ -383,12 +436,16 @@ mod tests {
 
     /// Two nodes, and a client with this RDY.
     fn in_flight_table(ready: usize) -> InFlightTable {
-        let mut in_flight_table = InFlightTable::new();
+        table_with(ready, false)
+    }
+
+    fn table_with(ready: usize, has_free_returns: bool) -> InFlightTable {
+        let mut in_flight_table = InFlightTable::default();
         for node in 0..2 {
             in_flight_table.opened(
                 node,
                 Terms { ready_max: 99, rings: true },
-                Timeouts::new(TIMEOUT, TIMEOUT * 2),
+                Timeouts::new(TIMEOUT, TIMEOUT * 2).with_free_returns(has_free_returns),
             );
         }
         in_flight_table.set_ready(ready);
@@ -437,6 +494,25 @@ mod tests {
             (vec![], at(1_000))
         );
         assert_eq!(settle(&mut in_flight_table, 1_000), [Step::GiveBack(0, ID(1))]);
+    }
+
+    #[test]
+    fn a_message_whose_return_is_free_waits_only_for_a_quick_job() {
+        let mut in_flight_table = table_with(1, true);
+        assert!(arrive(&mut in_flight_table, 0, 1) && !arrive(&mut in_flight_table, 1, 2));
+        assert_eq!(settle(&mut in_flight_table, 49), []);
+        assert_eq!(settle(&mut in_flight_table, 50), [Step::GiveBack(1, ID(2))]);
+    }
+
+    #[test]
+    fn after_rdy_0_a_message_goes_back_at_once_and_behind_that_rdy() {
+        let mut in_flight_table = table_with(1, true);
+        in_flight_table.set_ready(0);
+        assert!(!arrive(&mut in_flight_table, 0, 1));
+        let mut steps = Vec::new();
+        in_flight_table.settle(at(0), &mut |step| steps.push(step));
+        let stop = Step::Ready(ReadyUpdate { node: 0, ready: 0 });
+        assert_eq!(steps, [stop, Step::GiveBack(0, ID(1))]);
     }
 
     #[test]

@@ -15,12 +15,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use grapevine_client::{NodeId, ReadyUpdate, Terms};
 use grapevine_protocol::frame::Message;
 use grapevine_protocol::{MessageId, Moment};
 use proptest::prelude::*;
 
-use super::{InFlightTable, Step, UNNOTICED_WAIT};
+use super::{CREDIT_WAIT_MAX, InFlightTable, Step, UNNOTICED_WAIT};
+use crate::{NodeId, ReadyUpdate, Terms};
 use event::{Answer, Event, event, terms};
 use node::{Command, Frame, Node};
 
@@ -77,7 +77,7 @@ fn pick_from<T>(map: &BTreeMap<u64, T>, pick: usize) -> Option<u64> {
 impl World {
     fn after(nodes: &[Terms], ready: usize, events: &[Event]) -> Self {
         let mut world = Self {
-            in_flight_table: InFlightTable::new(),
+            in_flight_table: InFlightTable::default(),
             now: Moment(1 << 40),
             nodes: BTreeMap::new(),
             credit: BTreeMap::new(),
@@ -149,7 +149,7 @@ impl World {
         self.in_flight_table.opened(
             self.last_leg,
             node.terms,
-            super::Timeouts::new(TIMEOUT, TIMEOUT_MAX),
+            super::Timeouts::new(TIMEOUT, TIMEOUT_MAX).with_free_returns(node.terms.rings),
         );
         self.nodes.insert(self.last_leg, node);
     }
@@ -237,6 +237,7 @@ impl World {
             has_read = true;
             match frame {
                 Frame::ReadyNotification => self.in_flight_table.notified(leg),
+                Frame::IdleNotification => self.in_flight_table.notified_idle(leg, now),
                 Frame::Message { id, attempts } => self.arrive(leg, id, attempts),
             }
         }
@@ -280,7 +281,7 @@ impl World {
                 None => self.client.len() < self.ready,
             };
             assert!(!has_credit && !self.is_closing, "{it:?} waits in vain");
-            assert!(due <= it.at + TIMEOUT / 4, "{it:?} would wait too long");
+            assert!(due <= it.at + self.wait_max(it), "{it:?} would wait too long");
             assert!(self.in_flight_table.has(MessageId::from_u64(it.id)));
         }
         let is_lost = |it: &&Delivery| !self.nodes.contains_key(&it.arrival.node);
@@ -289,6 +290,17 @@ impl World {
         let credit: usize = self.credit.values().sum();
         let free = self.ready.saturating_sub(lost);
         assert!(self.is_closing || credit <= free, "RDY {:?} for {free} credits", self.credit);
+    }
+
+    /// How long a message may wait at the gateway.
+    fn wait_max(&self, arrival: &Arrival) -> Duration {
+        if !arrival.has_replicas || self.client.contains_key(&arrival.id) {
+            TIMEOUT / 4
+        } else if self.ready == 0 {
+            Duration::ZERO
+        } else {
+            CREDIT_WAIT_MAX
+        }
     }
 
     /// Whether a message with the same id from another node is the same message.
@@ -306,7 +318,10 @@ impl World {
             }
             Step::GiveBack(node, id) => {
                 let (number, arrival) = self.find_waiting(node, id);
-                assert!(self.is_closing || self.now >= arrival.at + TIMEOUT / 4, "it could wait");
+                let is_due = self.now >= arrival.at + self.wait_max(&arrival);
+                // A later delivery in the same round may have taken its id.
+                let was_due = arrival.has_replicas && self.client.contains_key(&arrival.id);
+                assert!(self.is_closing || is_due || was_due, "it could wait");
                 self.waiting.remove(&number);
                 self.send(node, Command::Req(arrival.id));
             }

@@ -1,0 +1,75 @@
+//! Tells a consumer of several nodes whether this one has a message for it, so that its credit
+//! goes where it is used.
+
+use grapevine_protocol::frame::Notification;
+
+use crate::Pulled;
+
+/// The notifications of one connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Notifier {
+    /// Whether a ready notification was sent since the last message and the last RDY.
+    has_notified: bool,
+    /// Whether a message was announced, and neither one nor an idle notification has followed.
+    owes_message: bool,
+}
+
+impl Notifier {
+    /// Notes a RDY of the consumer. If it still has no credit, it is notified again.
+    pub const fn ready_changed(&mut self) {
+        self.has_notified = false;
+    }
+
+    /// What the consumer is told after a pull. `listen` calls
+    /// [`Topic::listen`](crate::Topic::listen), under the same lock as the pull.
+    pub fn after_pull(
+        &mut self,
+        pulled: &Pulled,
+        listen: impl FnOnce() -> bool,
+    ) -> Option<Notification> {
+        if pulled.count > 0 {
+            *self = Self::default();
+        }
+        if !pulled.is_ready && !self.has_notified && listen() {
+            *self = Self { has_notified: true, owes_message: true };
+            return Some(Notification::Ready);
+        }
+        // All listeners hear of a message, but only one gets it.
+        if pulled.is_ready && !pulled.has_more && self.owes_message {
+            *self = Self::default();
+            return Some(Notification::Idle);
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NO_CREDIT: Pulled = Pulled { count: 0, fresh: 0, has_more: false, is_ready: false };
+    const NO_MESSAGE: Pulled = Pulled { is_ready: true, ..NO_CREDIT };
+
+    #[test]
+    fn a_waiting_message_is_announced_once_until_the_next_message_or_rdy() {
+        let mut notifier = Notifier::default();
+        assert_eq!(notifier.after_pull(&NO_CREDIT, || false), None);
+        assert_eq!(notifier.after_pull(&NO_CREDIT, || true), Some(Notification::Ready));
+        assert_eq!(notifier.after_pull(&NO_CREDIT, || true), None);
+        notifier.ready_changed();
+        assert_eq!(notifier.after_pull(&NO_CREDIT, || true), Some(Notification::Ready));
+        let delivered = Pulled { count: 1, ..NO_CREDIT };
+        assert_eq!(notifier.after_pull(&delivered, || true), Some(Notification::Ready));
+    }
+
+    #[test]
+    fn only_a_consumer_that_has_come_in_vain_hears_that_the_node_is_idle() {
+        let mut notifier = Notifier::default();
+        assert_eq!(notifier.after_pull(&NO_MESSAGE, || false), None);
+        notifier.after_pull(&NO_CREDIT, || true);
+        assert_eq!(notifier.after_pull(&NO_MESSAGE, || false), Some(Notification::Idle));
+        assert_eq!(notifier.after_pull(&NO_MESSAGE, || false), None);
+        notifier.after_pull(&NO_CREDIT, || true);
+        assert_eq!(notifier.after_pull(&Pulled { count: 1, ..NO_MESSAGE }, || false), None);
+    }
+}
