@@ -86,7 +86,7 @@ impl Listener {
     pub(super) async fn accept_until<S>(
         self,
         quota: ConnectionQuota,
-        mut stop: watch::Receiver<bool>,
+        stop: impl Future<Output = ()>,
         mut serve: impl FnMut(Transport, String) -> S,
     ) -> Tasks<()>
     where
@@ -94,6 +94,7 @@ impl Listener {
     {
         let mut connections = Tasks::default();
         let mut accepting = sockets::Accepting::at(self.address());
+        let mut stop = std::pin::pin!(stop);
         loop {
             let has_capacity = connections.len() < quota.connections_max;
             tokio::select! {
@@ -108,7 +109,7 @@ impl Listener {
                     });
                 }
                 Some(_) = connections.join_next() => {}
-                _ = stop.wait_for(|stop| *stop) => break,
+                () = &mut stop => break,
             }
         }
         self.remove_file();
@@ -182,6 +183,11 @@ impl Port {
     }
 }
 
+/// Returns once `stop` is set.
+pub(crate) async fn stopped(mut stop: watch::Receiver<bool>) {
+    drop(stop.wait_for(|stop| *stop).await);
+}
+
 /// Accepts clients until `stop`. Connected clients are served until their connections are closed.
 pub(crate) async fn serve(
     listener: Listener,
@@ -189,10 +195,9 @@ pub(crate) async fn serve(
     handles: Arc<Handles>,
     stop: watch::Receiver<bool>,
 ) {
-    let stopped = stop.clone();
     let welcome = |transport, remote| welcome(transport, remote, port.clone(), stop.clone());
     let quota = handles.quota(Caller::Client, usize::MAX);
-    listener.accept_until(quota, stopped, welcome).await.detach_all();
+    listener.accept_until(quota, stopped(stop.clone()), welcome).await.detach_all();
 }
 
 /// Reads the magic, then serves the client.
@@ -269,7 +274,7 @@ mod tests {
                 }
             };
             let handles = Handles::of_process(Arc::default());
-            listener.accept_until(handles.quota(Caller::Client, max), stop, serve).await
+            listener.accept_until(handles.quota(Caller::Client, max), stopped(stop), serve).await
         });
         (port, accepted)
     }

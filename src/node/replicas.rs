@@ -14,8 +14,8 @@ use grapevine_executor::ExecutorState;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_replication::{
-    AbsentNode, Config, DamageSummary, HomeReport, Input, Metrics, NODES_WAIT_MAX, ReplicaTarget,
-    Replicator, Report, Shortage, Summary, TooFewNodes,
+    AbsentNode, Config, DamageSummary, HomeReport, Input, Metrics, ReplicaTarget, Replicator,
+    Report, Shortage, ShortageWait, Summary, TooFewNodes,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -58,7 +58,7 @@ pub(crate) struct Replication {
     /// Wakes the task that exports messages for their homes.
     export_wanted: Notify,
     /// When a publish has first and last found too few nodes.
-    shortage: Mutex<Option<(Moment, Moment)>>,
+    shortage: Mutex<ShortageWait>,
 }
 
 /// The core, the streams and the work of the driver, under one lock.
@@ -163,14 +163,14 @@ impl Replication {
         core.available_nodes(now).len() + 1 < min.min(core.replicas_possible())
     }
 
-    /// Notes that a publish has found too few nodes. Returns whether it may wait for more. Only
-    /// the first ones of a shortage do, so that publishers learn of an outage at once.
+    /// Whether the nodes that have fallen silent would be enough for `-min-replicas`.
+    pub(crate) fn misses_enough_for_replicas(&self) -> bool {
+        self.state.lock().core.silent_nodes() >= usize::from(self.options.config.min_replicas)
+    }
+
+    /// See [`ShortageWait::may_wait`].
     pub(crate) fn may_wait_for_nodes(&self, now: Moment) -> bool {
-        let mut shortage = self.shortage.lock();
-        let ongoing = shortage.filter(|(_, last)| now.since(*last) < NODES_WAIT_MAX);
-        let since = ongoing.map_or(now, |(since, _)| since);
-        *shortage = Some((since, now));
-        now.since(since) < NODES_WAIT_MAX
+        self.shortage.lock().may_wait(now)
     }
 
     /// `-safety`.

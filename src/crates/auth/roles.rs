@@ -3,13 +3,15 @@
 use grapevine_http::Need;
 
 /// All roles, for error messages.
-const ROLES: &str = "lookup, read, publish, consume, admin";
+const ROLES: &str = "lookup, stats, read, publish, consume, admin";
 
 /// The roles in one `http = [...]` of an auth file.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Roles {
     /// May find producers.
     can_look_up: bool,
+    /// May see the statistics of topics and channels.
+    can_see_stats: bool,
     /// May see everything.
     can_read: bool,
     /// May publish to every topic.
@@ -31,6 +33,7 @@ impl Roles {
         for word in words {
             match word.as_str() {
                 "lookup" => roles.can_look_up = true,
+                "stats" => roles.can_see_stats = true,
                 "read" => roles.can_read = true,
                 "publish" => roles.can_publish = true,
                 "consume" => roles.can_consume = true,
@@ -45,9 +48,10 @@ impl Roles {
     pub const fn allow(self, need: Need) -> bool {
         match need {
             Need::Nothing => true,
-            Need::Discovery => self.can_look_up || self.can_read || self.is_admin,
+            Need::Discovery => self.can_look_up || self.allow(Need::Stats),
             Need::Publish => self.can_publish || self.is_admin,
             Need::Consume => self.can_consume || self.is_admin,
+            Need::Stats => self.can_see_stats || self.can_read || self.is_admin,
             Need::Read => self.can_read || self.is_admin,
             Need::Admin => self.is_admin,
         }
@@ -58,8 +62,8 @@ impl Roles {
 mod tests {
     use super::*;
 
-    const NEEDS: [Need; 5] =
-        [Need::Nothing, Need::Discovery, Need::Publish, Need::Read, Need::Admin];
+    const NEEDS: [Need; 6] =
+        [Need::Nothing, Need::Discovery, Need::Publish, Need::Stats, Need::Read, Need::Admin];
 
     fn roles(words: &[&str]) -> Roles {
         Roles::parse(&words.iter().map(|&word| word.to_owned()).collect::<Vec<_>>()).unwrap()
@@ -68,19 +72,21 @@ mod tests {
     #[test]
     fn each_role_allows_what_its_name_says() {
         for (words, allowed) in [
-            (&[][..], [true, false, false, false, false]),
-            (&["lookup"], [true, true, false, false, false]),
-            (&["publish"], [true, false, true, false, false]),
-            (&["read"], [true, true, false, true, false]),
-            (&["read", "publish"], [true, true, true, true, false]),
-            (&["admin"], [true; 5]),
+            (&[][..], [true, false, false, false, false, false]),
+            (&["lookup"], [true, true, false, false, false, false]),
+            (&["publish"], [true, false, true, false, false, false]),
+            (&["stats"], [true, true, false, true, false, false]),
+            (&["read"], [true, true, false, true, true, false]),
+            (&["read", "publish"], [true, true, true, true, true, false]),
+            (&["admin"], [true; 6]),
         ] {
             assert_eq!(NEEDS.map(|need| roles(words).allow(need)), allowed, "{words:?}");
         }
         let reason = Roles::parse(&["root".to_owned()]).unwrap_err();
         assert_eq!(
             reason,
-            "unknown role \"root\" in http; expected one of lookup, read, publish, consume, admin"
+            "unknown role \"root\" in http; expected one of lookup, stats, read, publish, \
+             consume, admin"
         );
     }
 }

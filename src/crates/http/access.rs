@@ -16,6 +16,8 @@ pub enum Need {
     Publish,
     /// Take and answer messages. The handler checks the topic and the channel.
     Consume,
+    /// Read the statistics of topics and channels. Their clients need [`Read`](Self::Read).
+    Stats,
     /// Read everything.
     Read,
     /// Change everything.

@@ -24,6 +24,7 @@ mod requests;
 mod routes;
 mod serve;
 mod target;
+mod tls_requirement;
 
 pub use access::{Guard, Identity, Need};
 pub use answer::{ApiError, Outcome, empty, json, plain, text, v1_json_text};

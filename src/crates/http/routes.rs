@@ -16,7 +16,6 @@ use axum::body::Body;
 use axum::handler::Handler;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
-use bytes::Bytes;
 use grapevine_protocol::go_json;
 use http::header::{ACCEPT, ALLOW, CONNECTION, EXPECT, LOCATION, RETRY_AFTER};
 use http::request::Parts;
@@ -32,6 +31,7 @@ use crate::journal::Line;
 use crate::path::{Pattern, canonical_uri, clean, decoded_path, redirect};
 use crate::proxy::{forwarded_prefix, lead_below};
 use crate::repeats::SingleValued;
+use crate::tls_requirement::TlsRequirement;
 
 /// The sender's address: `ip:port`, or `@` for a unix socket. An extension of every request.
 #[derive(Clone, Debug)]
@@ -146,6 +146,12 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self.last(|route| route.need = Need::Nothing)
     }
 
+    /// Requires only `Need::Stats` for the route that was declared last.
+    #[must_use]
+    pub fn for_autoscalers(self) -> Self {
+        self.last(|route| route.need = Need::Stats)
+    }
+
     /// Requires `Need::Admin` for the route that was declared last, although it changes nothing.
     #[must_use]
     pub fn for_admins(self) -> Self {
@@ -228,9 +234,8 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
 pub struct Api {
     table: Vec<Route>,
     router: Router,
-    refusal: Option<Bytes>,
-    /// Set if the port has TLS itself: the header with which a client asks for that.
-    tls_header: Option<&'static str>,
+    /// Set if requests without TLS are refused.
+    tls: Option<TlsRequirement>,
     guard: Option<Arc<dyn Guard>>,
     gate: Option<Arc<dyn Gate>>,
     home: Option<&'static str>,
@@ -290,21 +295,22 @@ impl Api {
     /// Open probes are answered. `https_port` is 0 if there is none.
     /// Source: nsqd/http.go `ServeHTTP`.
     #[must_use]
-    pub fn refusing_plain_http(mut self, https_port: u16) -> Self {
-        let text = format!(r#"{{"message": "TLS_REQUIRED", "https_port": {https_port}}}"#);
-        self.refusal = Some(text.into());
+    pub const fn refusing_plain_http(mut self, https_port: u16) -> Self {
+        self.tls = Some(TlsRequirement::AtOtherPort(https_port));
         self
     }
 
-    /// The same at a port that has TLS itself. It names no port, because a load balancer may have
-    /// translated it.
+    /// The same at a port that has TLS itself.
     ///
     /// Lookups are answered too, because stock clients cannot make them over TLS. A request with
     /// `tls_header` asks whether the port has TLS, and always gets the refusal.
     #[must_use]
-    pub fn refusing_plain_http_at_tls_port(mut self, tls_header: &'static str) -> Self {
-        self.tls_header = Some(tls_header);
-        self.refusal = Some(r#"{"message": "TLS_REQUIRED"}"#.to_owned().into());
+    pub const fn refusing_plain_http_at_tls_port(
+        mut self,
+        own_port: u16,
+        tls_header: &'static str,
+    ) -> Self {
+        self.tls = Some(TlsRequirement::AtSamePort { port: own_port, header: tls_header });
         self
     }
 
@@ -346,10 +352,10 @@ impl Api {
             Verdict::Found(route) if self.needs_no_tls(route, request.headers()) => {
                 Verdict::Found(route)
             }
-            _ if self.refusal.is_some() => Verdict::NotFound,
+            _ if self.tls.is_some() => Verdict::NotFound,
             found => found,
         };
-        let mut line = Line::of(&verdict, self.refusal.is_some(), &request);
+        let mut line = Line::of(&verdict, self.tls.is_some(), &request);
         let (mut parts, mut body) = request.into_parts();
         let reads_body = matches!(verdict, Verdict::Found(route) if route.reads_body);
         let mut keeps =
@@ -375,8 +381,8 @@ impl Api {
             Verdict::WrongMethod(methods) => {
                 ([(ALLOW, methods)], ApiError::METHOD_NOT_ALLOWED).into_response()
             }
-            Verdict::NotFound => match &self.refusal {
-                Some(text) => v1_json_text(StatusCode::FORBIDDEN, text.clone()),
+            Verdict::NotFound => match self.tls {
+                Some(tls) => tls.refusal(&parts.headers),
                 None => self
                     .home_for(&parts.method, &path, &parts.headers)
                     .unwrap_or_else(|| ApiError::NOT_FOUND.into_response()),
@@ -392,14 +398,10 @@ impl Api {
         response
     }
 
-    /// Whether a request is answered without TLS where that is required. Probes of load balancers
-    /// and supervisors tell no secrets.
+    /// Whether a request is answered without TLS where that is required.
     fn needs_no_tls(&self, route: &Route, headers: &HeaderMap) -> bool {
-        match self.tls_header {
-            None => route.is_open_probe(),
-            Some(header) if headers.contains_key(header) => false,
-            Some(_) => route.is_open_probe() || route.need == Need::Discovery,
-        }
+        let is_lookup = route.need == Need::Discovery;
+        self.tls.is_some_and(|tls| tls.exempts(route.is_open_probe(), is_lookup, headers))
     }
 
     /// The answer to a request that the guard, the route or the gate refuses.
@@ -630,6 +632,18 @@ mod tests {
         let probe = Routes::default().probe("/health/live", async || text("OK")).open();
         let api = probe.with_state(()).refusing_plain_http(4152);
         assert!(ask(&api, "GET", "/health/live").await.starts_with("200 "));
+    }
+
+    #[tokio::test]
+    async fn a_port_with_tls_names_itself_as_the_client_knows_it() {
+        let api = api().refusing_plain_http_at_tls_port(4156, "x-tls");
+        for (host, port) in [("lb:8443", 8443), ("[::1]:1", 1), ("lb", 80), ("a b", 4156)] {
+            let mut request = request("GET", "/ping");
+            request.headers_mut().insert(http::header::HOST, host.parse().unwrap());
+            let response = api.answer(&Remote("test".into()), request).await;
+            let body = response.into_body().collect().await.unwrap().to_bytes();
+            assert_eq!(body, format!(r#"{{"message": "TLS_REQUIRED", "https_port": {port}}}"#));
+        }
     }
 
     #[tokio::test]

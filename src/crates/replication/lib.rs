@@ -96,6 +96,7 @@ mod home_role;
 mod known_nodes;
 mod replicator;
 mod salvage;
+mod shortage_wait;
 
 pub use self::replicator::expected::AbsentNode;
 pub use self::replicator::home::{
@@ -109,6 +110,7 @@ pub use self::replicator::replicate::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
 pub use self::replicator::report::{
     DamageSummary, Metrics, RemoteReplica, Report, Shortage, Summary,
 };
+pub use self::shortage_wait::{NODES_CHECK_PERIOD, ShortageWait};
 pub use capacity::{Capacity, Space};
 pub use chapter::{Chapter, ChapterState, Term};
 pub use cluster_settings::{

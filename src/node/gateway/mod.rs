@@ -226,6 +226,11 @@ impl Gateway {
         *self.stop.borrow()
     }
 
+    /// Returns once the gateway is stopping.
+    pub(crate) async fn stopping(&self) {
+        listener::stopped(self.stop.subscribe()).await;
+    }
+
     pub(crate) const fn metrics(&self) -> &GatewayMetrics {
         &self.metrics
     }

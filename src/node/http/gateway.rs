@@ -21,9 +21,9 @@ use grapevine_protocol::documents::{
     ChannelsDocument, InfoDocument, LookupDocument, NodeProducer, NodesDocument, Producer,
     TopicsDocument,
 };
-use http::header::CACHE_CONTROL;
+use http::header::{CACHE_CONTROL, CONNECTION};
 use http::{HeaderMap, HeaderValue, StatusCode};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use self::address::AskedAddress;
 use self::forward::pass_on;
@@ -31,6 +31,7 @@ use super::{message, status};
 use crate::Node;
 use crate::gateway::Gateway;
 use crate::gateway::lookups::IfLate;
+use crate::listener::stopped;
 
 /// The HTTP ports of the nodes are not known without `-lookupd-http-address`.
 const NEEDS_LOOKUP: ApiError =
@@ -39,6 +40,26 @@ const NEEDS_LOOKUP: ApiError =
 /// For `grapevine peek`, which follows `/lookup` to this port and prints the text.
 const SHOWS_NO_MESSAGES: ApiError =
     ApiError::not_found("a gateway shows no messages; name a node of the cluster");
+
+/// For NSQ's nsqadmin, which sends its changes to the port that `/lookup` names.
+const MAKES_NO_CHANGES: ApiError = ApiError::not_found(
+    "a gateway changes no topics or channels; use port 4151 of a node, or port 4161 as the lookup",
+);
+
+/// The routes with which nsqd and nsqlookupd change topics and channels.
+const CHANGES: [&str; 11] = [
+    "/topic/create",
+    "/topic/delete",
+    "/topic/empty",
+    "/topic/pause",
+    "/topic/unpause",
+    "/topic/tombstone",
+    "/channel/create",
+    "/channel/delete",
+    "/channel/empty",
+    "/channel/pause",
+    "/channel/unpause",
+];
 
 tokio::task_local! {
     /// The address at which the client of this task has reached the server.
@@ -52,6 +73,21 @@ pub(crate) struct GatewayBackend {
     /// `None` in `grapevine gateway`.
     pub(crate) node: Option<Arc<Node>>,
     pub(crate) auth: Option<Arc<HttpAuth>>,
+}
+
+impl GatewayBackend {
+    /// Returns when the port must take no more connections, at the latest at `stop`.
+    ///
+    /// A load balancer needs a second or two to notice a failing probe, but it sends a refused
+    /// connection to the next gateway at once. Consumers ask for a lookup in just that moment.
+    pub(super) async fn closing(&self, stop: watch::Receiver<bool>) {
+        self.gateway.stopping().await;
+        // HTTP consumers of a single node have no other port at which to finish their messages.
+        let is_alone = |node: &Arc<Node>| !node.registry.cluster().handle().has_other_nodes();
+        if self.node.as_ref().is_some_and(is_alone) {
+            stopped(stop).await;
+        }
+    }
 }
 
 /// The state of the handlers. The ports are those of the gateway; 0 if one is off.
@@ -76,6 +112,7 @@ pub(super) fn api(backend: GatewayBackend, tcp_port: u16, http_port: u16, is_tls
         .open()
         .get("/info", info)
         .get("/stats", stats::stats)
+        .for_autoscalers()
         .single_valued(SingleValued::Only(&["topics"]))
         .get("/topic/peek", async || SHOWS_NO_MESSAGES)
         .open()
@@ -87,6 +124,9 @@ pub(super) fn api(backend: GatewayBackend, tcp_port: u16, http_port: u16, is_tls
         .discovery("/nodes", nodes)
         .publish("/pub", pass_on)
         .publish("/mpub", pass_on);
+    for path in CHANGES {
+        routes = routes.post(path, async || MAKES_NO_CHANGES).open();
+    }
     let node = backend.node.clone();
     for path in message::PATHS.into_iter().filter(|_| node.is_none()) {
         routes = routes.consume(path, pass_on);
@@ -138,10 +178,19 @@ fn not_stored(document: &impl serde::Serialize) -> Response {
     ([(CACHE_CONTROL, HeaderValue::from_static("no-store"))], json(document)).into_response()
 }
 
+/// The answer of a lookup that would name a closed port. go-nsq then asks its next lookup at once.
+/// That may have the same address, behind a load balancer, so it needs a new connection.
+fn exiting() -> Response {
+    ([(CONNECTION, "close")], ApiError::unavailable("EXITING")).into_response()
+}
+
 /// An unknown topic has the gateway too, so that a consumer is there from the first message.
 async fn lookup(State(state): State<Arc<PortState>>, headers: HeaderMap, query: Query) -> Outcome {
     let topic = query.require("topic", "MISSING_ARG_TOPIC")?;
     let channels = state.backend.gateway.directory().channels(topic, IfLate::GoOn).await;
+    if state.backend.gateway.is_stopping() {
+        return Ok(exiting());
+    }
     Ok(not_stored(&LookupDocument { channels, producers: state.producers(&headers).collect() }))
 }
 
@@ -172,6 +221,9 @@ async fn channels(State(state): State<Arc<PortState>>, query: Query) -> Outcome 
 
 async fn nodes(State(state): State<Arc<PortState>>, headers: HeaderMap) -> Response {
     let topics = state.backend.gateway.directory().topics().await;
+    if state.backend.gateway.is_stopping() {
+        return exiting();
+    }
     let producers = state.producers(&headers).map(|producer| NodeProducer {
         producer,
         tombstones: vec![false; topics.len()],

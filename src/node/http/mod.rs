@@ -38,7 +38,7 @@ use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::listener::Listener;
+use super::listener::{Listener, stopped};
 use super::lookup::LookupServer;
 use super::tcp::transport::Transport;
 use super::tcp::upgrade;
@@ -91,7 +91,7 @@ pub(crate) async fn serve(
         api = api.refusing_plain_http(node.https_port.unwrap_or(0));
     }
     let tls = tls.map_or(Encryption::None, Encryption::All);
-    accept_until(listener, &node.handles, api, tls, stop).await;
+    accept_until(listener, &node.handles, api, tls, stopped(stop.clone()), stop).await;
 }
 
 /// Serves nsqlookupd's API until `stop`. Stock clients cannot use TLS there, so `tls` is optional.
@@ -104,7 +104,7 @@ pub(crate) async fn serve_lookup(
     let handles = Arc::clone(&server.handles);
     let api = lookup_api(server, tls.is_some());
     let tls = tls.map_or(Encryption::None, Encryption::Optional);
-    accept_until(listener, &handles, api, tls, stop).await;
+    accept_until(listener, &handles, api, tls, stopped(stop.clone()), stop).await;
 }
 
 /// Serves the gateway's HTTP port until `stop`. It names `tcp_port` to clients.
@@ -122,11 +122,12 @@ pub(super) async fn serve_gateway(
         None => (api(false), Encryption::None),
         Some(tls) => {
             // A command is given `host:port`, and must learn that this port has TLS.
-            let plain = api(false).refusing_plain_http_at_tls_port(TLS_HEADER);
+            let plain = api(false).refusing_plain_http_at_tls_port(http_port, TLS_HEADER);
             (api(true), Encryption::Demanded(tls, Arc::new(plain)))
         }
     };
-    accept_until(listener, &handles, api, tls, stop).await;
+    let closing = backend.closing(stop.clone());
+    accept_until(listener, &handles, api, tls, closing, stop).await;
 }
 
 fn lookup_api(server: LookupServer, offers_tls: bool) -> Api {
@@ -167,6 +168,7 @@ fn nsqd_routes() -> Routes<Arc<Node>> {
         .open()
         .get("/info", status::info)
         .get("/stats", stats::stats)
+        .for_autoscalers()
         .single_valued(SingleValued::Only(&["topics"]))
         .publish("/pub", publish::publish_one)
         .publish("/mpub", publish::publish_many)
@@ -242,17 +244,18 @@ fn own_routes() -> Routes<Arc<Node>> {
         .all_single_valued()
 }
 
-/// Accepts connections until `stop`, then waits for the running requests.
+/// Accepts connections until `closing`, and serves them until `stop`. Then it waits for the running
+/// requests.
 async fn accept_until(
     listener: Listener,
     handles: &Arc<Handles>,
     api: Api,
     tls: Encryption,
+    closing: impl Future<Output = ()>,
     stop: watch::Receiver<bool>,
 ) {
     let api = Arc::new(api);
     let quota = handles.quota(Caller::Http, CONNECTIONS_MAX);
-    let stopped = stop.clone();
     let converse = |transport: Transport, remote: String| {
         transport.limit_unread();
         let reached = transport.reached();
@@ -260,7 +263,7 @@ async fn accept_until(
         let served = converse(transport, remote, Arc::clone(&api), tls.clone(), stop.clone());
         gateway::REACHED.scope(reached, served)
     };
-    let mut connections = listener.accept_until(quota, stopped, converse).await;
+    let mut connections = listener.accept_until(quota, closing, converse).await;
     while connections.join_next().await.is_some() {}
 }
 

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use crate::Node;
 use crate::gateway::Gateway;
 use crate::gateway::relay::ATTEMPTS_MAX;
-use crate::troubles::alone::why_alone;
+use crate::troubles::alone::is_alone;
 
 /// How long after its start a node waits for its cluster before it serves alone. The DNS of
 /// Kubernetes usually caches a missing name for 30 s.
@@ -52,7 +52,16 @@ async fn why_not_serving(node: &Node) -> Option<String> {
         return Some(format!("JOINING: {reason}"));
     }
     let reason = registry.why_not_ready()?;
-    is_another_node_ready(&node.gateway).await.then_some(reason)
+    let others_store = registry.others_may_store() || is_another_node_ready(&node.gateway).await;
+    others_store.then_some(reason)
+}
+
+/// Why the node refuses publishes for lack of replicas, if other nodes could store them.
+pub(super) async fn why_cut_off(node: &Node) -> Option<String> {
+    let reason = node.registry.why_no_replicas()?;
+    let others_store =
+        node.registry.others_may_store() || is_another_node_ready(&node.gateway).await;
+    others_store.then_some(reason)
 }
 
 /// Why the node may not have found its cluster yet.
@@ -68,7 +77,8 @@ async fn why_not_joined(node: &Node) -> Option<String> {
         return Some("no seed has answered yet".to_owned());
     }
     // A name that DNS has cached with only this node's address makes it seem the first of all.
-    why_alone(&node.registry)
+    let alone = "this node is alone, and has no other node for the replicas of new messages";
+    is_alone(&node.registry).then(|| alone.to_owned())
 }
 
 /// Whether another node takes publishes. Gossip tells only which nodes drain, so they are asked.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
+use grapevine_auth::http_auth::Visitor;
 use grapevine_broker::{
     ChannelStats as BrokerChannel, ConsumerId, ConsumerStats, TopicStats as BrokerTopic,
 };
@@ -16,6 +17,7 @@ use grapevine_protocol::documents::{
 };
 use grapevine_protocol::{TopicName, VERSION};
 use hdrhistogram::Histogram;
+use http::Extensions;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -30,9 +32,10 @@ use crate::{Client, Node};
 /// Source: `doStats`, nsqd/http.go, and `GetStats`, nsqd/stats.go (nsq 3103474b).
 pub(super) async fn stats(
     State(node): State<Arc<Node>>,
+    extensions: Extensions,
     query: Query,
 ) -> Result<Response, ApiError> {
-    let mut document = of_node(&node, &Filter::of(&query)).await;
+    let mut document = of_node(&node, &Filter::of(&query, &extensions)).await;
     document.memory = is_wanted(&query, "include_mem").then(memory).flatten();
     select_topics(&mut document, &query);
     if query.first("format") == Some("json") {
@@ -83,11 +86,13 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    pub(super) fn of(query: &Query) -> Self {
+    pub(super) fn of(query: &Query, extensions: &Extensions) -> Self {
+        // The role `stats` is for callers without a secret, who must not learn of clients.
+        let may_see_clients = extensions.get::<Visitor>().is_none_or(|visitor| visitor.may_read);
         Self {
             topic: query.first("topic").unwrap_or_default().to_owned(),
             channel: query.first("channel").unwrap_or_default().to_owned(),
-            has_clients: is_wanted(query, "include_clients"),
+            has_clients: may_see_clients && is_wanted(query, "include_clients"),
         }
     }
 }
@@ -185,7 +190,7 @@ impl Clients {
             global_msg_count: channel.global_count,
             requeue_count: channel.requeue_count,
             timeout_count: channel.timeout_count,
-            client_count: signed(channel.consumers.len() as u64),
+            client_count: signed(channel.consumer_count()),
             clients,
             paused: channel.is_paused,
             e2e_processing_latency: latency(channel.latency.as_ref(), quantiles),

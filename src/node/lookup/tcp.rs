@@ -22,7 +22,7 @@ use tracing::{debug, info};
 
 use super::LookupServer;
 use crate::handles::Caller;
-use crate::listener::Listener;
+use crate::listener::{Listener, stopped};
 use crate::tcp::transport::Transport;
 
 /// Maximum number of connected producers; further ones wait to be accepted. A cluster of stock
@@ -51,7 +51,7 @@ pub(crate) async fn serve(listener: Listener, server: LookupServer, stop: watch:
         peer.serve(transport, Arc::clone(&identity))
     };
     let quota = server.handles.quota(Caller::Client, CONNECTIONS_MAX);
-    let mut connections = listener.accept_until(quota, stop, serve).await;
+    let mut connections = listener.accept_until(quota, stopped(stop), serve).await;
     connections.shutdown().await; // unsent answers do not matter
 }
 

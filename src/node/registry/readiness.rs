@@ -63,18 +63,29 @@ impl Registry {
     /// Why publishers should go to other nodes; `None` if this one is ready.
     pub(crate) fn why_not_ready(&self) -> Option<String> {
         let gossip = self.cluster.handle();
-        // The empty name matches only rules for all topics.
-        let all_are_replicated = || self.default_replication_factor() > 1;
         Some(match self.startup.is_over() {
             false => self.startup.text(),
             true if self.is_draining() => "DRAINING".to_owned(),
             true if !self.health.is_ok() => self.health.text(),
             true if self.disk_space.is_over() => format!("NOK - {LIMIT_REACHED}"),
-            true if self.replication.lacks_nodes(self.clock.moment()) && all_are_replicated() => {
-                format!("NOK - {TOO_FEW_NODES}")
-            }
-            // Consumers that ask the cluster would not find the messages.
-            true => format!("NOK - {}", gossip.why_shut_out()?),
+            true => match self.why_no_replicas() {
+                Some(reason) => reason,
+                // Consumers that ask the cluster would not find the messages.
+                None => format!("NOK - {}", gossip.why_shut_out()?),
+            },
         })
+    }
+
+    /// Why all publishes are refused for lack of replicas.
+    pub(crate) fn why_no_replicas(&self) -> Option<String> {
+        let lacks_nodes = self.replication.lacks_nodes(self.clock.moment());
+        (lacks_nodes && self.default_replication_factor() > 1)
+            .then(|| format!("NOK - {TOO_FEW_NODES}"))
+    }
+
+    /// Whether this node lacks replicas, and so many nodes have fallen silent that they could store
+    /// messages without it. A node cannot tell a partition from machines that are off.
+    pub(crate) fn others_may_store(&self) -> bool {
+        self.why_no_replicas().is_some() && self.replication.misses_enough_for_replicas()
     }
 }

@@ -12,11 +12,11 @@
 
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
 
 use grapevine_broker::PublishError;
 use grapevine_executor::{DurabilityHost as _, Replicated};
 use grapevine_net::task;
+use grapevine_replication::NODES_CHECK_PERIOD;
 use grapevine_storage::Batch;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -27,9 +27,6 @@ use crate::stalls;
 
 /// Most bytes of batches that are merged. Beyond that, copying costs more than another write.
 const MERGED_BYTES_MAX: usize = 64 * 1024;
-
-/// Time between two attempts of a publish that waits for enough nodes.
-const NODES_CHECK_PERIOD: Duration = Duration::from_millis(25);
 
 /// The batches that wait for a topic: one of each connection, and those of HTTP publishers that
 /// have hung up meanwhile.

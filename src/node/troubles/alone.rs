@@ -13,15 +13,23 @@ const CHECKS_ALONE_MIN: u32 = 3;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A sentence for the operator, if this node has no other node for its replicas.
-pub(crate) fn why_alone(registry: &Registry) -> Option<String> {
-    // The empty name matches only the rules and policies for all topics.
-    let replicas = registry.default_replication_factor().max(registry.most_replicas());
-    let is_alone = replicas > 1
-        && registry.replication().safety() == Safety::Process
+/// The most replicas that a topic of this node should have.
+fn replicas_wanted(registry: &Registry) -> u8 {
+    registry.default_replication_factor().max(registry.most_replicas())
+}
+
+/// Whether this node has no other node for its replicas.
+pub(crate) fn is_alone(registry: &Registry) -> bool {
+    replicas_wanted(registry) > 1
         && registry.startup().is_over()
-        && !registry.cluster().handle().has_other_nodes();
-    is_alone.then(|| {
+        && !registry.cluster().handle().has_other_nodes()
+}
+
+/// A sentence for the operator, if this node is alone. With `-safety`, one node is a valid cluster.
+pub(crate) fn why_alone(registry: &Registry) -> Option<String> {
+    let has_safety = registry.replication().safety() != Safety::Process;
+    (!has_safety && is_alone(registry)).then(|| {
+        let replicas = replicas_wanted(registry);
         format!(
             "this node is alone, so new messages have 1 replica instead of {replicas}; start \
              another node, or check -gossip-seed-address"

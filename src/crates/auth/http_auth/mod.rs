@@ -39,6 +39,8 @@ pub struct Visitor {
     pub name: Option<Arc<str>>,
     /// Sent along with this visitor's requests to other servers.
     pub secret: Option<Secret>,
+    /// Whether the visitor may see everything, such as the names and addresses of clients.
+    pub may_read: bool,
     /// Whether the visitor may change everything.
     pub may_change: bool,
     /// The permits that limit the channels whose messages the visitor may take; `None`: all.
@@ -167,12 +169,14 @@ impl Guard for ListenerGuard {
             };
             return Some(Refusal::Missing(need, sender).answer(parts, auth.pages.as_deref()));
         }
+        let may_read = may(Need::Read);
         let may_change = may(Need::Admin);
         let has_session = found.as_ref().is_some_and(|(.., has_session)| *has_session);
         let secret = found.map(|(_, secret, _)| secret);
         let forwarded = parts.headers.get("x-forwarded-proto");
         let is_tls = self.is_tls || forwarded.is_some_and(|scheme| scheme == "https");
-        let visitor = Visitor { name, secret, may_change, consumes_only, has_session, is_tls };
+        let visitor =
+            Visitor { name, secret, may_read, may_change, consumes_only, has_session, is_tls };
         parts.extensions.insert(visitor);
         None
     }

@@ -90,6 +90,11 @@ impl Crashes {
         self.0.iter().filter(|(_, process)| is_watched(process)).map(|(&node, _)| node).collect()
     }
 
+    /// Whether a process of this node was seen, and has neither stopped nor crashed since.
+    fn may_run(&self, node: NodeId) -> bool {
+        self.0.get(&node).is_some_and(|process| !process.has_crashed)
+    }
+
     /// Drops the nodes for which `is_kept` is false.
     pub(super) fn retain(&mut self, is_kept: impl Fn(&NodeId) -> bool) {
         self.0.retain(|node, _| is_kept(node));
@@ -113,6 +118,15 @@ impl Replicator {
         let mut nodes = self.crashes.watched(now);
         nodes.retain(|node| !self.is_hanging(*node));
         nodes
+    }
+
+    /// The number of expected nodes that are out of reach, although they may still run. They have
+    /// neither stopped nor crashed, as far as this node knows.
+    pub fn silent_nodes(&self) -> usize {
+        let may_work = |node: &&NodeId| {
+            self.crashes.may_run(**node) && self.expects(**node) && !self.is_hanging(**node)
+        };
+        self.gone.keys().filter(may_work).count()
     }
 
     pub(super) fn crashed(&mut self, now: Moment, node: NodeId) {

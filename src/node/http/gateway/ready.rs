@@ -2,6 +2,7 @@
 //!
 //! A node's own probe asks whether it takes publishes. A gateway whose node is full stays ready,
 //! because it passes publishes on, and because consumers must get in to free the space.
+//! One that is cut off from the other nodes is not ready, because it has nobody to pass them to.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use crate::Node;
 use crate::gateway::Gateway;
 use crate::gateway::lookups::IfLate;
 use crate::gateway::relay::ATTEMPTS_MAX;
+use crate::http::serving::why_cut_off;
 
 /// Longest search for a node that no lookup confirms. Kubernetes probes time out after a second.
 const SEARCH_TIME_MAX: Duration = Duration::from_millis(600);
@@ -42,7 +44,10 @@ async fn why_not_ready(node: &Node) -> Option<String> {
     if node.registry.is_draining() && !node.gateway.directory().peers().await.is_empty() {
         return Some("DRAINING".to_owned());
     }
-    Some(format!("NOK - {}", node.registry.cluster().handle().why_shut_out()?))
+    if let Some(reason) = node.registry.cluster().handle().why_shut_out() {
+        return Some(format!("NOK - {reason}"));
+    }
+    why_cut_off(node).await
 }
 
 /// Whether a lookup lists a node, or else a node that is known accepts a connection.

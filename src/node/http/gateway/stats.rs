@@ -69,7 +69,7 @@ struct MissingNode {
 /// `GET /stats`, with the parameters of a node's.
 pub(super) async fn stats(State(state): State<Arc<PortState>>, request: Parts) -> Outcome {
     let query = Query::parse(request.uri.query())?;
-    let filter = Filter::of(&query);
+    let filter = Filter::of(&query, &request.extensions);
     let directory = state.backend.gateway.directory();
     if directory.lacks_lookup() {
         return Err(NEEDS_LOOKUP);
@@ -117,7 +117,6 @@ async fn ask_nodes(
     let own = host_port(&options.broadcast_address, options.advertised_http_port().into());
     addresses.extend(node.as_ref().map(|_| own.clone()));
 
-    let filter = Filter { has_clients: false, ..filter.clone() };
     side_by_side(&Vec::from_iter(addresses), Timeout::Full, |address| {
         let node = node.clone().filter(|_| address == own);
         let gateway = Arc::clone(gateway);
@@ -150,7 +149,7 @@ async fn ask_node(
 ) -> Result<NodeStats, Unanswered> {
     let query = query_of(&[
         ("format", "json"),
-        ("include_clients", "false"),
+        ("include_clients", if filter.has_clients { "true" } else { "false" }),
         ("include_mem", "false"),
         ("topic", &filter.topic),
         ("channel", &filter.channel),
@@ -212,7 +211,8 @@ impl ClusterStats {
         let mut topics = sum_topics(topics);
         for channel in topics.iter_mut().flat_map(|topic| &mut topic.channels) {
             // Exporters go through the list without a test for null.
-            channel.clients = filter.has_clients.then(Vec::new);
+            let clients = channel.clients.take().unwrap_or_default();
+            channel.clients = filter.has_clients.then_some(clients);
         }
         let document = StatsDocument {
             version: VERSION.to_owned(),

@@ -4,9 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_protocol::documents::{ChannelStats, E2eLatency, ReplicationStats, TopicStats};
+use grapevine_protocol::documents::{
+    ChannelStats, ClientStats, E2eLatency, ReplicationStats, TopicStats,
+};
 
-/// The sums for each topic and channel, sorted by name and without clients.
+/// The sums for each topic and channel, sorted by name.
 pub(super) fn sum_topics(topics: impl Iterator<Item = TopicStats>) -> Vec<TopicStats> {
     let by_name = grouped(topics, |topic| &topic.topic_name);
     by_name.into_iter().map(|(name, parts)| sum_topic(name, parts)).collect()
@@ -40,6 +42,7 @@ fn sum_topic(topic_name: String, parts: Vec<TopicStats>) -> TopicStats {
 
 fn sum_channel(channel_name: String, parts: Vec<ChannelStats>) -> ChannelStats {
     let mut sum = ChannelStats { channel_name, paused: true, ..ChannelStats::default() };
+    let mut clients = Vec::new();
     for part in parts {
         sum.depth += part.depth;
         sum.backend_depth += part.backend_depth;
@@ -52,11 +55,41 @@ fn sum_channel(channel_name: String, parts: Vec<ChannelStats>) -> ChannelStats {
         sum.requeue_count += part.requeue_count;
         sum.timeout_count += part.timeout_count;
         sum.client_count += part.client_count;
+        clients.extend(part.clients.into_iter().flatten());
         // KEDA ignores the depth of a paused channel, and would stop workers that are needed.
         sum.paused &= part.paused;
         add_latency(&mut sum.e2e_processing_latency, part.e2e_processing_latency);
     }
+    sum.clients = Some(merge_legs(clients));
     sum
+}
+
+/// Lists each consumer once. One behind a gateway has a connection to each node, and all of these
+/// name its address as their `origin`.
+fn merge_legs(connections: Vec<ClientStats>) -> Vec<ClientStats> {
+    let mut consumers = Vec::new();
+    let mut behind_gateways = BTreeMap::<_, ClientStats>::new();
+    for leg in connections {
+        if leg.origin.is_empty() {
+            consumers.push(leg);
+            continue;
+        }
+        let key = (leg.origin.clone(), leg.client_id.clone(), leg.hostname.clone());
+        match behind_gateways.get_mut(&key) {
+            Some(sum) => add_leg(sum, &leg),
+            None => drop(behind_gateways.insert(key, leg)),
+        }
+    }
+    consumers.extend(behind_gateways.into_values());
+    consumers
+}
+
+const fn add_leg(sum: &mut ClientStats, leg: &ClientStats) {
+    sum.ready_count += leg.ready_count;
+    sum.in_flight_count += leg.in_flight_count;
+    sum.message_count += leg.message_count;
+    sum.finish_count += leg.finish_count;
+    sum.requeue_count += leg.requeue_count;
 }
 
 /// Percentiles cannot be added. That of the slowest node is an upper limit for the cluster's.
@@ -92,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_and_channels_are_added_by_name_and_clients_are_left_out() {
+    fn topics_and_channels_are_added_by_name() {
         let sums = sums_of(json!([
             { "topic_name": "b", "depth": 7 },
             { "topic_name": "a", "message_bytes": 1, "channels": [
@@ -106,7 +139,16 @@ mod tests {
         let [a, b] = &sums[..] else { panic!("{sums:?}") };
         assert_eq!((&*a.topic_name, a.message_bytes, b.depth), ("a", 3, 7));
         let [c, d] = &a.channels[..] else { panic!("{sums:?}") };
-        assert_eq!((c.depth, c.client_count, &c.clients, d.depth), (5, 2, &None, 1));
+        assert_eq!((c.depth, c.client_count, d.depth), (5, 2, 1));
+    }
+
+    #[test]
+    fn the_legs_of_a_consumer_are_one_client() {
+        let leg = json!({ "origin": "10.0.0.7:51234", "finish_count": 2 });
+        let node = json!({ "channels": [{ "clients": [leg, { "finish_count": 1 }] }] });
+        let channel = sums_of(json!([node, node])).remove(0).channels.remove(0);
+        let finished = Vec::from_iter(channel.clients.unwrap().iter().map(|it| it.finish_count));
+        assert_eq!(finished, [1, 1, 4]);
     }
 
     #[test]

@@ -71,6 +71,7 @@ async fn only_probes_and_the_way_in_are_open() {
         ["GET /channels", "GET /lookup", "GET /members/addresses", "GET /nodes", "GET /topics"];
     assert_eq!(with(Need::Discovery), BTreeSet::from(discovery));
     assert_eq!(with(Need::Publish), BTreeSet::from(["POST /mpub", "POST /pub"]));
+    assert_eq!(with(Need::Stats), BTreeSet::from(["GET /stats"]));
     assert!(with(Need::Consume).iter().all(|route| route.starts_with("POST /message/")));
     let changing = routes.iter().filter(|(route, _)| !route.starts_with("GET "));
     let mut unguarded = changing.filter(|(_, need)| matches!(need, Need::Read));
@@ -90,7 +91,7 @@ async fn each_client_does_what_the_file_says_and_is_told_what_is_missing() {
         ("writer", "POST /pub?topic=orders", 200, "OK"),
         ("writer", "POST /pub?topic=other", 403, "the role publish, or a permit"),
         ("writer", "POST /pub", 400, "MISSING_ARG_TOPIC"),
-        ("writer", "GET /stats", 403, "the role read, which client 1 does not have"),
+        ("writer", "GET /stats", 403, "the role read or stats, which client 1 does not have"),
         ("reader", "GET /stats", 200, "orders"),
         ("reader", "GET /metrics", 200, ""),
         ("writer", "GET /history", 403, "the role read"),

@@ -17,6 +17,7 @@ async fn the_page_of_requests_names_every_one_with_its_role() {
             Need::Discovery => "lookup",
             Need::Publish => "publish",
             Need::Consume => "consume",
+            Need::Stats => "stats",
             Need::Read => "read",
             Need::Admin => "admin",
         };
