@@ -11,6 +11,7 @@
 //! | `process` | one process and its topics |
 //! | `store` | its data path, and what faults leave of it |
 //! | `clients` | consumers and their connections |
+//! | `gateways` | with `gateway`: the sessions of consumers, and their legs to the nodes |
 //! | `ledger` | what brokers owe, and the rules M1 to M7 |
 //! | `policies` | policies of their queues, and the rules Q1 to Q4 |
 //! | `order` | keys and ids of messages; the ledger checks the rules Q5 to Q8 |
@@ -27,6 +28,7 @@
 
 pub(crate) mod clients;
 pub(crate) mod forwarding;
+pub(crate) mod gateways;
 pub(crate) mod homes;
 pub(crate) mod ledger;
 pub(crate) mod named;
@@ -63,6 +65,7 @@ use crate::plan::{BrokerPlan, DiskFate, Durability, Fault, NamedTopic, Plan};
 use crate::rng::Domain;
 use clients::{Clients, Consumer};
 use forwarding::Forwarding;
+use gateways::Gateways;
 use homes::HomeLedger;
 use ledger::Ledger;
 use named::NamedTopics;
@@ -95,7 +98,14 @@ pub(crate) struct Counters {
     pub(crate) finished: u64,
     pub(crate) requeued: u64,
     pub(crate) late_answers: u64,
+    /// Messages that gateways have given back unseen.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) returned_unseen: u64,
     pub(crate) connections: u64,
+}
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// One node's broker.
@@ -128,6 +138,8 @@ pub(crate) struct Host {
     pub(crate) is_drained: bool,
     /// Set while its process is about to end, and not only drains.
     pub(crate) stop: Option<Stop>,
+    /// Whether its gateway takes no more consumers, because of that stop.
+    pub(crate) is_gateway_stopping: bool,
     /// When that stop began to move its homes (ns of the run).
     pub(crate) leaves_homes_since: u64,
     /// Number of the machine at this place. Each has another address for clients.
@@ -176,6 +188,7 @@ pub(crate) struct Brokers {
     pub(crate) topics: u32,
     pub(crate) hosts: Vec<Host>,
     pub(crate) clients: Clients,
+    pub(crate) gateways: Gateways,
     pub(crate) ledger: Ledger,
     /// The messages of runs with replicas. `ledger` has those of all other runs.
     pub(crate) replica_ledger: ReplicaLedger,
@@ -233,7 +246,8 @@ impl Brokers {
         Some(Box::new(Self {
             topics,
             hosts: (0..plan.nodes).map(host).collect(),
-            clients: clients(topics, &broker, rng),
+            clients: clients(topics, plan.nodes, &broker, rng),
+            gateways: Gateways::default(),
             ledger: Ledger::default(),
             replica_ledger: ReplicaLedger::default(),
             home_ledger: HomeLedger::default(),
@@ -417,17 +431,27 @@ const NAMED_SEGMENT_BYTES: u64 = 32 * 1024;
 /// Highest RDY of a consumer.
 const RDY_MAX: usize = 8;
 
-fn clients(topics: u32, plan: &BrokerPlan, rng: Domain) -> Clients {
+/// RDY of a consumer of a named topic at a gateway. Its jobs take time, and run side by side.
+const NAMED_GATEWAY_RDY: u64 = 200;
+
+fn clients(topics: u32, nodes: usize, plan: &BrokerPlan, rng: Domain) -> Clients {
     let mut clients = Clients::default();
     for topic in 0..topics {
         let named = plan.deployment.as_ref().map(|it| &it.topics[topic as usize]);
         let channels = named.map_or(plan.channels, |it| it.channels.len());
-        // With RDY 1, a consumer that is behind leaves the other messages in their queue.
-        let rdy_max = if named.is_some() { 1 } else { RDY_MAX };
+        let is_at_each_gateway = named.is_some() && plan.gateway;
+        let consumers = if is_at_each_gateway { plan.consumers * nodes } else { plan.consumers };
         for channel in 0..u32::try_from(channels).unwrap_or(u32::MAX) {
-            for number in 0..plan.consumers {
-                let ids = [u64::from(topic), u64::from(channel), number as u64];
-                let rdy = 1 + rng.draw(&[RDY, ids[0], ids[1], ids[2]]).pick(0, rdy_max) as u64;
+            for number in 0..consumers {
+                let draw = rng.draw(&[RDY, u64::from(topic), u64::from(channel), number as u64]);
+                let rdy = match (named, plan.gateway) {
+                    (Some(_), true) => NAMED_GATEWAY_RDY,
+                    // With RDY 1, a consumer that is behind leaves the other messages queued.
+                    (Some(_), false) => 1,
+                    // One job at a time is the default of all libraries.
+                    (None, true) if draw.chance(1, 0.5) => 1,
+                    (None, _) => 1 + draw.pick(0, RDY_MAX) as u64,
+                };
                 let links = BTreeMap::new();
                 clients.consumers.push(Consumer { topic, channel, rdy, links });
             }
@@ -449,6 +473,7 @@ pub(crate) const ROT: u64 = 8;
 pub(crate) const OPERATION: u64 = 9;
 pub(crate) const PROCEDURE: u64 = 10;
 pub(crate) const CLUSTER_REQUEST: u64 = 11;
+pub(crate) const SESSION: u64 = 12;
 
 /// Time in which all nodes must learn of a channel while nothing is wrong. The design's p99 is
 /// below 1 s.

@@ -324,6 +324,9 @@ pub struct BrokerPlan {
     /// `None`: each node stores and delivers what its own publishers send.
     #[serde(default, skip_serializing_if = "is_default")]
     pub homes: Option<HomePolicy>,
+    /// Whether consumers connect to a gateway, instead of to each node.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub gateway: bool,
     /// Topics by name with real policies. They replace the random load that the other fields
     /// describe.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -335,6 +335,8 @@ pub enum SetName {
     Sick,
     /// Bugs that make publishers wait for syncs, for the scenario ordinary-day
     Disks,
+    /// Bugs that hurt consumers behind a gateway, for the scenario gateways
+    Gateways,
     /// All bugs that need no brokers
     All,
 }

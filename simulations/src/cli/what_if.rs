@@ -180,16 +180,20 @@ fn table(played: &[Played]) -> comfy_table::Table {
 
 /// What a reader must know to judge the figures.
 fn notes(cluster: &Cluster, first: &Rehearsal, played: &[Played]) -> Vec<String> {
-    let mut notes = vec![format!(
-        "Publishers use all nodes evenly and repeat what fails. Every channel has consumers, which \
-         are {} behind. Clients reach every node that runs, also in a zone that is cut off.",
-        text::time(CONSUMER_LAG)
-    )];
+    let mut notes = vec![
+        "Publishers use all nodes evenly and repeat what fails. Every channel has consumers. \
+         Clients reach every node that runs, also in a zone that is cut off."
+            .to_owned(),
+    ];
+    let lag = text::time(CONSUMER_LAG);
     notes.push(match cluster.settings.has_gateway {
-        true => "Consumers use a gateway, and so follow the nodes within a second.".to_owned(),
+        true => format!(
+            "Each gateway has a consumer of each channel. Its jobs take {lag}, and run side by \
+             side."
+        ),
         false => format!(
-            "The nodes have no gateway, so consumers poll a lookup every {} s, as stock clients \
-             do. Each outage begins just after a poll.",
+            "Consumers are {lag} behind. The nodes have no gateway, so consumers poll a lookup \
+             every {} s, as stock clients do. Each outage begins just after a poll.",
             STOCK_POLL.as_secs()
         ),
     });

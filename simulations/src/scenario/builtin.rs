@@ -48,6 +48,7 @@ builtins! {
     "settings"
     "sick"
     "ordinary-day"
+    "gateways"
 }
 
 /// All built-in scenarios, in display order.

@@ -43,6 +43,8 @@ pub(super) fn add(table: &Key<'_>, node_set: &NodeSet, broker: BrokerPlan) -> Ch
     for (name, instead) in OF_RANDOM_LOAD {
         table.get(name).only_if(false, format!("it does not go with named topics: {instead}"))?;
     }
+    let message = "a gateway follows the nodes itself: leave this key out";
+    table.get("consumer_poll").only_if(!broker.gateway, message)?;
     let text = table.get("policies").string().unwrap_or_default();
     let policies = grapevine_syntax::parse_policies(text);
     let policies = policies.or_else(|why| table.get("policies").refuse(why))?;

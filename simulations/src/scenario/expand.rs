@@ -347,6 +347,7 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         hands_over: table.get("hands_over").flag().unwrap_or(false),
         procedures: table.get("procedures").flag().unwrap_or(false),
         homes: variant(&table.get("homes"), &HomePolicy::ANY),
+        gateway: table.get("gateway").flag().unwrap_or(false),
         deployment: None,
     }
 }

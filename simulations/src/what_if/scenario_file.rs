@@ -86,7 +86,9 @@ fn of_broker(cluster: &Cluster, outage: &Outage) -> String {
     add("drain_on_stop", time(settings.drain_on_stop));
     add("mem_queue_size", number(settings.mem_queue_size));
     add("consumers", 1.into());
-    if !settings.has_gateway {
+    if settings.has_gateway {
+        add("gateway", true.into());
+    } else {
         add("consumer_poll", time(STOCK_POLL));
     }
     if !cluster.policies.trim().is_empty() {

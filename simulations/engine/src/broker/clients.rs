@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::process::Answer;
 
 /// One consumer of one channel. It behaves like a client library: it asks `/lookup` and connects to
-/// every listed node.
+/// every listed node. With gateways it has a [session](super::gateways::Session) instead.
 #[derive(Clone, Debug)]
 pub(crate) struct Consumer {
     pub(crate) topic: u32,
@@ -35,6 +35,8 @@ pub(crate) struct Conn {
     pub(crate) channel: u32,
     /// Whether a pull of the connection is on the queue.
     pub(crate) is_pull_scheduled: bool,
+    /// The number of the leg, if the consumer is behind a gateway.
+    pub(crate) leg: Option<u32>,
 }
 
 /// An answer on its way from a consumer to its node.
@@ -72,7 +74,9 @@ impl Clients {
             .collect();
         for (number, conn) in &ended {
             self.conns.remove(&(node, *number));
-            if let Some(consumer) = self.consumers.get_mut(conn.consumer as usize) {
+            if conn.leg.is_none()
+                && let Some(consumer) = self.consumers.get_mut(conn.consumer as usize)
+            {
                 consumer.links.insert(node, Link::Trying(0));
             }
         }

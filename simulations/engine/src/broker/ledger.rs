@@ -388,7 +388,13 @@ impl ChannelEntry {
         if !is_taken {
             return Ok(());
         }
+        if matches!(answer, Answer::Unseen) {
+            // The delivery was no attempt.
+            let attempts = self.attempts.0.saturating_sub(1);
+            self.attempts = (attempts, attempts);
+        }
         self.state = match answer {
+            Answer::Unseen => EntryState::Waiting(None),
             Answer::Finish => EntryState::Finished,
             Answer::Requeue(delay) if delay.is_zero() => EntryState::Waiting(None),
             Answer::Requeue(delay) => EntryState::Waiting(Some(now.mono + delay)),

@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::{
-    ConsumerId, ConsumerSettings, DeadLetter, DiskReads, IdSource, Locality, Now, OrderLimits,
-    PublishError, Pull, PullLimits, Pulled, Settings, Signal, StoredTopic, Topic, Unanswered,
-    Waited, Wakes,
+    DeadLetter, IdSource, Now, OrderLimits, PublishError, Settings, StoredTopic, Topic, Waited,
+    Wakes,
 };
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment};
-use grapevine_replication::Chapter;
+use grapevine_replication::{Chapter, ShortageWait};
 use grapevine_storage::{Batch, CacheBudget, LogId, MemoryDisk, Mode, Position, Syncing};
 
 use super::names;
@@ -21,54 +20,25 @@ use super::policies::Counted;
 use super::store::Store;
 use replication::Replication;
 
+mod consumers;
 mod files;
 mod machine;
 mod options;
 pub(crate) mod replication;
 mod topic;
 
+use consumers::Woken;
+pub(crate) use consumers::{Answer, Delivered};
 pub(crate) use files::NoLog;
 pub(crate) use machine::Machine;
 pub(crate) use options::{Options, TopicOptions};
 pub(crate) use topic::{Polled, SimulatedTopic};
 
-/// Limits of one pull: `PULL_MESSAGES_MAX` and `PULL_BYTES_MAX` of `src/node/tcp/session`.
-const PULL: PullLimits = PullLimits { messages_max: 512, bytes_max: 64 * 1024 };
-
 /// `--max-msg-timeout`: nsqd's default.
-const MSG_TIMEOUT_MAX: Duration = Duration::from_secs(900);
+pub(crate) const MSG_TIMEOUT_MAX: Duration = Duration::from_secs(900);
 
 /// Bytes of messages that a node caches. Small, so that older messages are read from disk.
 const CACHE_BYTES_MAX: u64 = 16 * 1024;
-
-/// Connections that were woken, in order.
-#[derive(Debug, Default)]
-struct Woken(Mutex<Vec<u64>>);
-
-/// Wakes one connection.
-struct Wake {
-    conn: u64,
-    woken: Arc<Woken>,
-}
-
-impl Signal for Wake {
-    fn wake(&self) {
-        self.woken.0.lock().unwrap_or_else(PoisonError::into_inner).push(self.conn);
-    }
-
-    fn close(&self) {}
-}
-
-/// A message as a consumer receives it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Delivered {
-    /// Message id.
-    pub(crate) id: u64,
-    /// Number of deliveries, with this one.
-    pub(crate) attempts: u16,
-    /// The message's number in the run, from its body.
-    pub(crate) number: u64,
-}
 
 /// A topic and its files.
 pub(super) struct Hosted {
@@ -125,6 +95,8 @@ pub(crate) struct Process {
     pub(crate) wants_export: bool,
     /// Whether the background jobs of the last period have yet to run.
     pub(crate) are_jobs_due: bool,
+    /// The publishes that have found too few nodes.
+    pub(crate) shortage: ShortageWait,
     /// `None` if messages have no replicas.
     pub(crate) replication: Option<Rc<Replication>>,
 }
@@ -175,6 +147,7 @@ impl Process {
             salvaged: Vec::new(),
             wants_export: false,
             are_jobs_due: false,
+            shortage: ShortageWait::default(),
             replication: None,
         }
     }
@@ -312,91 +285,6 @@ impl Process {
         hosted.waited.ended(end, log_end, &result);
     }
 
-    /// Adds a consumer to a channel. Returns the number of its connection.
-    pub(crate) fn subscribe(&mut self, topic: u32, channel: u32, rdy: u64) -> Option<u64> {
-        self.conns += 1;
-        let conn = self.conns;
-        let name = names::channel(channel);
-        let mut core = self.topics.get(&topic)?.stored.lock();
-        core.subscribe(&name, self.consumer(conn)).ok()?;
-        core.set_ready(&name, ConsumerId(conn), rdy);
-        Some(conn)
-    }
-
-    /// The settings of a connection that subscribes.
-    fn consumer(&self, conn: u64) -> ConsumerSettings {
-        ConsumerSettings {
-            id: ConsumerId(conn),
-            signal: Arc::new(Wake { conn, woken: Arc::clone(&self.woken) }),
-            msg_timeout: self.options.msg_timeout,
-            sample_rate: 0,
-            locality: Locality::Global,
-            seed: conn,
-        }
-    }
-
-    /// Removes a consumer. Its messages in flight are ready again.
-    pub(crate) fn unsubscribe(&mut self, topic: u32, channel: u32, conn: u64) {
-        let name = names::channel(channel);
-        self.with(topic, |core, wakes| core.unsubscribe(&name, ConsumerId(conn), wakes));
-    }
-
-    /// Takes the messages that a consumer may have.
-    pub(crate) fn pull(
-        &mut self,
-        topic: u32,
-        channel: u32,
-        conn: u64,
-        now: Now,
-    ) -> io::Result<(Vec<Delivered>, Pulled)> {
-        let name = names::channel(channel);
-        let mut got = Vec::new();
-        let mut reads = DiskReads::default();
-        loop {
-            let pulled = self.with(topic, |core, wakes| {
-                let consumer = ConsumerId(conn);
-                let pull = Pull { channel: &name, consumer, limits: PULL, reads: &mut reads };
-                core.pull_with(pull, now, wakes, &mut |message| {
-                    let number = super::policies::number(message.body).unwrap_or(u64::MAX);
-                    got.push(Delivered { id: message.id, attempts: message.attempts, number });
-                })
-            });
-            let pulled = pulled.transpose()?.unwrap_or_default();
-            // A connection reads the block in its next turn. Here that takes no time.
-            match self.topic(topic).filter(|_| got.is_empty() && reads.wants_block()) {
-                Some(stored) => stored.read_block(&mut reads),
-                None => return Ok((got, pulled)),
-            }
-        }
-    }
-
-    /// Lets the next message wake the consumer. Returns false if a message is ready.
-    pub(crate) fn park(&mut self, topic: u32, channel: u32, conn: u64, now: Now) -> bool {
-        let name = names::channel(channel);
-        self.with(topic, |core, wakes| core.park(&name, ConsumerId(conn), now, wakes))
-            != Some(false)
-    }
-
-    /// Applies FIN, REQ or TOUCH. An error changes nothing.
-    pub(crate) fn answer(
-        &mut self,
-        topic: u32,
-        channel: u32,
-        conn: u64,
-        id: u64,
-        answer: Answer,
-        now: Now,
-    ) -> Result<(), Unanswered> {
-        let name = names::channel(channel);
-        let by = ConsumerId(conn);
-        let answered = self.with(topic, |core, wakes| match answer {
-            Answer::Finish => core.finish(&name, by, id, now),
-            Answer::Requeue(delay) => core.requeue(&name, by, id, delay, now, wakes),
-            Answer::Touch => core.touch(&name, by, id, now),
-        });
-        answered.unwrap_or(Err(Unanswered::NotInFlight))
-    }
-
     /// When [`expire`](Self::expire) is next needed.
     pub(crate) fn next_due(&self) -> Option<Moment> {
         self.topics.values().filter_map(|hosted| hosted.stored.lock().next_due()).min()
@@ -415,11 +303,6 @@ impl Process {
         }
     }
 
-    /// Connections woken since the last call, in order.
-    pub(crate) fn take_woken(&mut self) -> Vec<u64> {
-        std::mem::take(&mut *self.woken.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
     /// Runs `work` on a topic, then wakes the consumers concerned.
     fn with<R>(
         &self,
@@ -428,17 +311,6 @@ impl Process {
     ) -> Option<R> {
         Some(self.topic(topic)?.with(work))
     }
-}
-
-/// A consumer's answer to a message.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Answer {
-    /// FIN.
-    Finish,
-    /// REQ, with this delay.
-    Requeue(Duration),
-    /// TOUCH.
-    Touch,
 }
 
 impl Hosted {

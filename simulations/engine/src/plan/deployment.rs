@@ -29,10 +29,10 @@ pub struct Deployment {
     pub policies: String,
     /// The settings of each node, by index.
     pub nodes: Vec<NodeSettings>,
-    /// How far consumers stay behind the publishers.
+    /// How far consumers stay behind the publishers. At a gateway, each job takes this long.
     pub consumer_lag: Duration,
     /// The time between two lookups of a stock consumer. `None`: consumers follow the nodes within
-    /// a second, as through a gateway.
+    /// a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer_poll: Option<Duration>,
     /// `--replication-timeout`.

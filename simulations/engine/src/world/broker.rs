@@ -26,9 +26,11 @@ mod delivery;
 mod disks;
 mod event;
 mod forwarding;
+mod gateways;
 mod homes;
 mod incarnations;
 mod keyed_publishers;
+mod legs;
 mod messages;
 mod named;
 mod operators;
@@ -64,6 +66,7 @@ impl World<'_> {
         let Some(brokers) = &self.brokers else { return };
         let consumers = brokers.clients.consumers.len() as u32;
         let has_named_topics = brokers.named.is_some();
+        let has_gateways = brokers.plan.gateway;
         let has_procedures = brokers.plan.procedures;
         let has_cluster_requests = brokers.plan.cluster_requests > 0.0;
         if brokers.is_replicated() && brokers.plan.operations > 0.0 {
@@ -75,8 +78,12 @@ impl World<'_> {
         if has_procedures {
             self.broker_after(procedures::FIRST_AT, BrokerEvent::Procedure);
         }
-        for consumer in 0..consumers {
-            self.broker_after(Duration::ZERO, BrokerEvent::Poll { consumer, number: 0 });
+        if has_gateways {
+            self.broker_after(Duration::ZERO, BrokerEvent::GatewayTick { number: 0 });
+        } else {
+            for consumer in 0..consumers {
+                self.broker_after(Duration::ZERO, BrokerEvent::Poll { consumer, number: 0 });
+            }
         }
         match has_named_topics {
             true => self.schedule_named_topics(),
@@ -145,6 +152,14 @@ impl World<'_> {
             }
             BrokerEvent::Pull { conn } => self.consumer_pulls(b, index, u64::from(conn))?,
             BrokerEvent::Answer { reply } => self.consumer_answers(b, reply)?,
+            BrokerEvent::GatewayTick { number } => self.gateway_tick(b, number)?,
+            BrokerEvent::Commands { leg } => self.commands_arrive(b, leg)?,
+            BrokerEvent::Frames { leg } => self.frames_arrive(b, leg),
+            BrokerEvent::SessionDue { consumer } => self.settle_if_running(b, consumer, Vec::new()),
+            BrokerEvent::JobDone { consumer, session, id, answer } => {
+                self.job_done(b, consumer, session, id, answer)
+            }
+            BrokerEvent::StoreAgain { attempt } => self.store_attempt(b, index, attempt)?,
             BrokerEvent::Round => self.broker_round(b, index)?,
             BrokerEvent::Sync => self.broker_sync(b, index)?,
             BrokerEvent::Synced { topic } => self.sync_ended(b, index, topic)?,

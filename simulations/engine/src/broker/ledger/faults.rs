@@ -161,6 +161,8 @@ impl ChannelEntry {
             Some(saved) => saved.due_wall.map(|due| published_due.map_or(due, |at| at.min(due))),
         };
         self.is_owed &= survives && !was_finished;
+        // A checkpoint may count a delivery that a gateway has given back since.
+        self.attempts.1 = self.attempts.1.max(any_saved.map_or(0, |saved| saved.attempts));
         self.attempts.0 = saved.map_or(0, |saved| saved.attempts.min(self.attempts.0));
         self.is_exact = is_sure && survives && !was_finished && self.is_exact;
         self.state = EntryState::Waiting(None);

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use grapevine_gossip::cluster::Cluster;
+
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::{Conn, Consumer, Link, Reply};
 use crate::broker::ledger::Answered;
@@ -62,11 +64,7 @@ impl World<'_> {
         let node = &self.nodes[asked];
         let Some(cluster) = node.cluster.as_ref().filter(|_| node.is_up()) else { return };
         let consumer = &mut b.clients.consumers[number as usize];
-        let Some(row) = cluster.catalogue().row(&names::topic(consumer.topic)) else { return };
-        for producer in row.lookup().producers {
-            let digits = producer.broadcast_address.get(5..9);
-            let named = digits.and_then(|digits| digits.parse::<usize>().ok());
-            let Some(named) = named.filter(|named| *named < self.nodes.len()) else { continue };
+        for named in producers_in(cluster, topic, self.nodes.len()) {
             if consumer.links.contains_key(&named) {
                 continue;
             }
@@ -105,35 +103,48 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Sends SUB and RDY. Creates the topic and the channel if they are missing.
+    /// Sends SUB and RDY.
     pub(super) fn subscribe(&mut self, b: &mut Brokers, number: u32, index: usize) -> Result {
         let consumer = &mut b.clients.consumers[number as usize];
-        let topic = consumer.topic;
-        let channel = consumer.channel;
-        let rdy = consumer.rdy;
+        let Consumer { topic, channel, rdy, .. } = *consumer;
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
-        if !process.has_topic(topic) {
-            if !process.may_create() {
-                consumer.links.insert(index, Link::WaitingRequest);
-                process.waiting_requests.push(WaitingRequest::Subscribe(number));
-                return Ok(());
-            }
-            if !self.create_topic(b, index, topic)? {
-                return self.refused(b, number, index);
-            }
+        if !process.has_topic(topic) && !process.may_create() {
+            consumer.links.insert(index, Link::WaitingRequest);
+            process.waiting_requests.push(WaitingRequest::Subscribe(number));
+            return Ok(());
         }
-        self.create_channel(b, index, topic, channel);
-        let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
-        let Some(conn) = process.subscribe(topic, channel, rdy) else {
+        let state = Conn { consumer: number, topic, channel, is_pull_scheduled: false, leg: None };
+        let Some(conn) = self.open_connection(b, index, state, rdy)? else {
             return self.refused(b, number, index);
         };
-        b.counters.connections += 1;
         b.clients.consumers[number as usize].links.insert(index, Link::Open(conn));
-        let state = Conn { consumer: number, topic, channel, is_pull_scheduled: false };
-        b.clients.conns.insert((index, conn), state);
-        self.settle_broker(b, index);
         self.pull_soon(b, index, conn);
         Ok(())
+    }
+
+    /// Subscribes at a node, which creates the topic and the channel if they are missing. Returns
+    /// the number of the connection, unless the node refuses.
+    pub(super) fn open_connection(
+        &mut self,
+        b: &mut Brokers,
+        index: usize,
+        state: Conn,
+        rdy: u64,
+    ) -> Result<Option<u64>> {
+        let Conn { topic, channel, .. } = state;
+        let has_topic = b.hosts[index].process.as_ref().is_some_and(|it| it.has_topic(topic));
+        if !has_topic && !self.create_topic(b, index, topic)? {
+            return Ok(None);
+        }
+        self.create_channel(b, index, topic, channel);
+        let process = b.hosts[index].process.as_mut();
+        let Some(conn) = process.and_then(|it| it.subscribe(topic, channel, rdy)) else {
+            return Ok(None);
+        };
+        b.counters.connections += 1;
+        b.clients.conns.insert((index, conn), state);
+        self.settle_broker(b, index);
+        Ok(Some(conn))
     }
 
     fn refused(&mut self, b: &mut Brokers, number: u32, index: usize) -> Result {
@@ -157,7 +168,7 @@ impl World<'_> {
     pub(super) fn consumer_pulls(&mut self, b: &mut Brokers, index: usize, conn: u64) -> Result {
         let Some(state) = b.clients.conns.get_mut(&(index, conn)) else { return Ok(()) };
         state.is_pull_scheduled = false;
-        let Conn { topic, channel, .. } = *state;
+        let Conn { topic, channel, leg, .. } = *state;
         let consumers_begin = b.named.as_ref().map_or(0, |named| named.consumers_begin(topic));
         if self.now < consumers_begin {
             state.is_pull_scheduled = true;
@@ -176,26 +187,19 @@ impl World<'_> {
         if pulled.has_more || (pulled.is_ready && !got.is_empty()) || !is_parked {
             self.pull_soon(b, index, conn);
         }
-        for message in got {
+        let subscription = Subscription { node: index, topic, channel, conn };
+        for &message in &got {
             b.counters.delivered += 1;
             self.record_broker(index, "deliver", message.number);
-            let subscription = Subscription { node: index, topic, channel, conn };
             if b.named.is_none() {
                 self.check_delivery(b, subscription, message)?;
             }
-            let will_finish = self.work_on(b, subscription, message);
-            let is_ordered = b
-                .named
-                .as_ref()
-                .map_or(b.rules.in_order.is_some(), |named| named.is_ordered(topic, channel));
-            let received = Received {
-                number: message.number,
-                channel,
-                is_ordered,
-                will_finish,
-                consumers_since: consumers_begin,
-            };
-            b.observer.delivered(received, self.now);
+            if leg.is_none() {
+                self.begin_direct_job(b, subscription, message);
+            }
+        }
+        if let Some(leg) = leg {
+            self.pass_to_gateway(b, leg, got, &pulled)?;
         }
         self.check_dropped(b, index, topic)?;
         self.settle_broker(b, index);
@@ -215,15 +219,32 @@ impl World<'_> {
         b.ledger.delivered(to, message, now, b.plan.msg_timeout)
     }
 
-    /// Schedules a consumer's answers to a message, if any. Returns whether it finishes the message
-    /// in time.
-    fn work_on(&mut self, b: &Brokers, to: Subscription, message: Delivered) -> bool {
-        let Subscription { node: index, channel, conn, .. } = to;
+    /// Gives a message to a consumer at a node's own port, and schedules its answers.
+    fn begin_direct_job(&mut self, b: &mut Brokers, to: Subscription, message: Delivered) {
+        let Subscription { node, topic, channel, conn } = to;
+        let Delivered { id, number, .. } = message;
+        let incarnation = self.nodes[node].incarnation;
+        for (after, answer) in self.work_on(b, node, (topic, channel), message) {
+            let reply = Reply { node, incarnation, conn, id, number, answer };
+            self.broker_after(after, BrokerEvent::Answer { reply });
+        }
+    }
+
+    /// Lets a consumer that is connected to node `index` receive a message. Returns its answers, if
+    /// any, each with the time until it.
+    pub(super) fn work_on(
+        &self,
+        b: &mut Brokers,
+        index: usize,
+        (topic, channel): (u32, u32),
+        message: Delivered,
+    ) -> Vec<(Duration, Answer)> {
         let ids =
             [ANSWER, message.number, u64::from(channel), index as u64, u64::from(message.attempts)];
         let draw = b.rng.draw(&ids);
         let timeout = b.plan.msg_timeout;
         let work = match &b.named {
+            Some(named) if b.plan.gateway => named.deployment().consumer_lag,
             Some(named) => named.work_time(message.number, self.now),
             None => Duration::from_secs_f64(draw.exponential(0, WORK_SECONDS)),
         };
@@ -246,14 +267,17 @@ impl World<'_> {
             will_finish = true;
             answers.push((work, Answer::Finish));
         }
-        let incarnation = self.nodes[index].incarnation;
-        for (after, answer) in answers {
-            let id = message.id;
-            let number = message.number;
-            let reply = Reply { node: index, incarnation, conn, id, number, answer };
-            self.broker_after(after, BrokerEvent::Answer { reply });
-        }
-        will_finish
+        let named = b.named.as_ref();
+        let received = Received {
+            number: message.number,
+            channel,
+            is_ordered: named
+                .map_or(b.rules.in_order.is_some(), |it| it.is_ordered(topic, channel)),
+            will_finish,
+            consumers_since: named.map_or(0, |it| it.consumers_begin(topic)),
+        };
+        b.observer.delivered(received, self.now);
+        answers
     }
 
     /// Handles an answer at its node. Then the connection may take more messages.
@@ -288,11 +312,18 @@ impl World<'_> {
                 b.counters.requeued += 1;
                 "requeue"
             }
+            Answer::Unseen => {
+                b.counters.returned_unseen += 1;
+                "unseen"
+            }
             Answer::Touch => "touch",
         };
         self.record_broker(index, op, number);
         if is_taken {
             b.replica_ledger.frees_key(index, channel, number, answer);
+        }
+        if is_taken && !matches!(answer, Answer::Touch) {
+            b.gateways.note_answered(number, channel);
         }
         let subscription = Subscription { node: index, topic, channel, conn };
         if b.plan.homes.is_some() {
@@ -306,4 +337,12 @@ impl World<'_> {
         self.pull_soon(b, index, conn);
         Ok(())
     }
+}
+
+/// The nodes that the lookup of `cluster` lists for a topic. `count`: the number of all nodes.
+pub(super) fn producers_in(cluster: &Cluster, topic: u32, count: usize) -> Vec<usize> {
+    let Some(row) = cluster.catalogue().row(&names::topic(topic)) else { return Vec::new() };
+    let producers = row.lookup().producers.into_iter();
+    let nodes = producers.filter_map(|it| it.broadcast_address.get(5..9)?.parse().ok());
+    nodes.filter(|node| *node < count).collect()
 }

@@ -1,6 +1,7 @@
 //! The events of brokers and their clients.
 
 use crate::broker::clients::Reply;
+use crate::broker::process::Answer;
 
 /// An event of a client, or as a [`Task`](crate::world::queue::Task) one of a broker.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +22,18 @@ pub(in crate::world) enum BrokerEvent {
     Pull { conn: u32 },
     /// An answer to a message arrives.
     Answer { reply: Reply },
+    /// The regular work of gateways and their consumers.
+    GatewayTick { number: u32 },
+    /// A gateway's commands arrive at a node.
+    Commands { leg: u32 },
+    /// A node's frames arrive at a gateway.
+    Frames { leg: u32 },
+    /// A deadline of a consumer's session is due.
+    SessionDue { consumer: u32 },
+    /// A consumer at a gateway answers a message.
+    JobDone { consumer: u32, session: u32, id: u64, answer: Answer },
+    /// A publish that has found too few nodes looks again.
+    StoreAgain { attempt: u32 },
     /// A round of checkpoints.
     Round,
     /// A background sync.
@@ -108,6 +121,12 @@ impl BrokerEvent {
             Self::CompareSettings => (93, 0),
             Self::PassedSavesEnded => (94, 0),
             Self::Bookkeeping => (95, 0),
+            Self::GatewayTick { number } => (96, number),
+            Self::Commands { leg } => (97, leg),
+            Self::Frames { leg } => (98, leg),
+            Self::SessionDue { consumer } => (99, consumer),
+            Self::JobDone { consumer, .. } => (100, consumer),
+            Self::StoreAgain { attempt } => (101, attempt),
         }
     }
 }

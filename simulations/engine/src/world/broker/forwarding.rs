@@ -7,7 +7,9 @@ use grapevine_broker::PublishError;
 use grapevine_executor::Executor;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
-use grapevine_replication::{Arrival, Forward, ForwardAnswer, ForwardStep, Peers};
+use grapevine_replication::{
+    Arrival, Forward, ForwardAnswer, ForwardStep, NODES_CHECK_PERIOD, Peers,
+};
 
 use super::publishers::{Published, store};
 use super::{BrokerEvent, Messages, Result};
@@ -235,7 +237,7 @@ impl World<'_> {
     }
 
     /// Stores a batch, if the topic's gate lets it in. Its publisher then waits for replicas.
-    fn store_attempt(&mut self, b: &mut Brokers, index: usize, number: u32) -> Result {
+    pub(super) fn store_attempt(&mut self, b: &mut Brokers, index: usize, number: u32) -> Result {
         let Some(Attempt { batch, topic, messages, .. }) =
             b.forwarding.attempts.get(&number).cloned()
         else {
@@ -265,6 +267,11 @@ impl World<'_> {
                 }
                 Err(_) if place > 0 => HomeAnswer::Settled(Outcome::Unclear),
                 Err(PublishError::NotHome) => NOT_HOME,
+                Err(PublishError::TooFew) if self.may_wait_for_nodes(b, index) => {
+                    let again = BrokerEvent::StoreAgain { attempt: number };
+                    self.broker_later(NODES_CHECK_PERIOD, index, again);
+                    return self.run_replicator(b, index);
+                }
                 Err(_) => HomeAnswer::Settled(Outcome::Refused),
             };
             self.answer_attempt(b, index, number, answer)?;
@@ -272,6 +279,13 @@ impl World<'_> {
         }
         b.hosts[index].publishers.push(publish);
         self.run_replicator(b, index)
+    }
+
+    /// Whether a publish waits for more nodes. Only named topics measure that wait.
+    fn may_wait_for_nodes(&self, b: &mut Brokers, index: usize) -> bool {
+        let now = self.broker_now(index).mono;
+        let process = b.hosts[index].process.as_mut().filter(|_| b.named.is_some());
+        process.is_some_and(|process| process.shortage.may_wait(now))
     }
 
     /// Tells the ledgers of the new records of a batch.

@@ -10,6 +10,7 @@ use grapevine_protocol::Moment;
 
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::Conn;
+use crate::broker::gateways::Frame;
 use crate::broker::ledger::{Left, Survival};
 use crate::broker::observer::Place;
 use crate::broker::process::{Answer, NoLog, Process};
@@ -214,7 +215,10 @@ impl World<'_> {
             b.ledger.hung_up(Subscription { node: index, topic, channel, conn });
             b.replica_ledger.hung_up(index, conn);
             b.home_ledger.flights.end_where(|to| (to.node, to.conn) == (index, conn));
-            self.connect_after(Duration::from_millis(500), state.consumer, index);
+            match state.leg {
+                Some(leg) => self.send_to_gateway(b, leg, Frame::End),
+                None => self.connect_after(Duration::from_millis(500), state.consumer, index),
+            }
         }
     }
 
@@ -246,6 +250,7 @@ impl World<'_> {
                 b.clients.consumers[consumer as usize].links.remove(&index);
             }
             drop(process);
+            self.end_gateway(b, index);
             self.disconnect(b, index, |_| true);
             self.end_replication(b, index);
             b.ledger.crashed(index, Survival::Written);

@@ -85,6 +85,8 @@ impl World<'_> {
         (0..count).map(|step| (first + step) % count).find(|&node| {
             let host = &b.hosts[node];
             let stays = host.leaving == Leaving::No && host.stop.is_none();
+            // A node's own port is open while the consumers of its gateway end their jobs.
+            let stays = stays || !host.is_draining && self.awaits_consumers(b, node);
             let is_ready = host.process.as_ref().is_some_and(|it| {
                 it.may_create() && it.replicator().is_none_or(|it| !it.has_stepped_down())
             });

@@ -61,8 +61,8 @@ impl World<'_> {
                 process.counts(topic, now).iter().zip(&process.gauges(topic, now)[1..])
             {
                 let Some(channel) = names::channel_number(&stats.name) else { continue };
-                let has_credit =
-                    stats.consumers.iter().any(|(_, it)| it.in_flight_count < it.ready_count);
+                let mut consumers = stats.consumers.values().filter(|it| !it.is_held);
+                let has_credit = consumers.any(|it| it.in_flight_count < it.ready_count);
                 let mut conns = b.clients.conns.range((index, 0)..=(index, u64::MAX));
                 let is_pull_scheduled = conns.any(|(_, it)| {
                     (it.topic, it.channel) == (topic, channel) && it.is_pull_scheduled

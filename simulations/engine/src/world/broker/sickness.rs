@@ -27,6 +27,7 @@ impl BrokerEvent {
                 | Self::Settings { .. }
                 | Self::Step { .. }
                 | Self::Forwarded { .. }
+                | Self::StoreAgain { .. }
                 | Self::Gather
         )
     }

@@ -11,6 +11,9 @@ use crate::broker::Brokers;
 use crate::oracle::violation;
 use crate::world::{World, nanos};
 
+/// Time between two looks at the consumers of a gateway that stops.
+const ANSWERS_CHECK_PERIOD: Duration = Duration::from_millis(5);
+
 impl World<'_> {
     /// Lets a leaving node hand its chapters over first. Returns `false` if there is nothing to
     /// hand over, or if that was done.
@@ -62,6 +65,10 @@ impl World<'_> {
         let mut is_over = false;
         self.with_brokers(|world, b| {
             let Some(mut stop) = b.hosts[index].stop else { return Ok(()) };
+            if world.awaits_consumers(b, index) {
+                world.broker_later(ANSWERS_CHECK_PERIOD, index, BrokerEvent::StopStep);
+                return Ok(());
+            }
             let step = world.on_machine(b, index, |machine| stop.step(Executor::new(machine)));
             b.hosts[index].stop = Some(stop);
             let mut next_at = world.now;
@@ -72,6 +79,7 @@ impl World<'_> {
                 Some(StopStep::EndDeliveries) => {
                     b.hosts[index].leaves_homes_since = world.now;
                     world.is_drained(b, index)?;
+                    world.stop_gateway(b, index);
                 }
                 Some(StopStep::ClosePorts) => {
                     world.check_homes_left(b, index)?;
@@ -93,6 +101,14 @@ impl World<'_> {
             Ok(())
         })?;
         if is_over { self.leave(index, self.nodes[index].has_left) } else { Ok(()) }
+    }
+
+    /// Whether a stop waits before its handover, because consumers of its gateway are at work.
+    pub(super) fn awaits_consumers(&self, b: &Brokers, index: usize) -> bool {
+        let host = &b.hosts[index];
+        host.leaving == Leaving::Stops
+            && host.stop.is_some_and(|stop| self.broker_now(index).mono < stop.end_of_answers())
+            && !b.gateways.consumers_at(index).is_empty()
     }
 
     fn check_homes_left(&self, b: &mut Brokers, index: usize) -> Result {

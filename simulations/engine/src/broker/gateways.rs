@@ -1,0 +1,88 @@
+//! Consumers at gateways: each has a session with one node, and that has a leg to each node of the
+//! topic. The shipped [`InFlightTable`](grapevine_gateway::InFlightTable) decides for a session.
+
+mod leg;
+mod pipe;
+mod session;
+
+use std::collections::BTreeMap;
+
+pub(crate) use self::leg::{Command, Frame, Leg};
+pub(crate) use self::pipe::Pipe;
+pub(crate) use self::session::Session;
+
+/// The sessions and legs of all gateways.
+#[derive(Debug, Default)]
+pub(crate) struct Gateways {
+    /// By consumer.
+    sessions: BTreeMap<u32, Session>,
+    /// A leg stays here until both of its ends know that it is over.
+    legs: BTreeMap<u32, Leg>,
+    /// The gateway that each consumer has used last.
+    last_used: BTreeMap<u32, usize>,
+    /// The leg on which each message is unanswered, by message and channel.
+    unanswered: BTreeMap<(u64, u32), u32>,
+    last_number: u32,
+}
+
+impl Gateways {
+    /// A number for a new session or leg.
+    pub(crate) const fn next_number(&mut self) -> u32 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// The gateway that a consumer tries first. At the start, they are spread evenly.
+    pub(crate) fn first_choice(&self, consumer: u32, nodes: usize) -> usize {
+        self.last_used.get(&consumer).copied().unwrap_or(consumer as usize % nodes)
+    }
+
+    pub(crate) fn add_session(&mut self, consumer: u32, session: Session) {
+        self.last_used.insert(consumer, session.gateway());
+        self.sessions.insert(consumer, session);
+    }
+
+    pub(crate) fn session(&mut self, consumer: u32) -> Option<&mut Session> {
+        self.sessions.get_mut(&consumer)
+    }
+
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = (u32, &Session)> {
+        self.sessions.iter().map(|(&consumer, session)| (consumer, session))
+    }
+
+    /// The consumers that are connected to a gateway.
+    pub(crate) fn consumers_at(&self, gateway: usize) -> Vec<u32> {
+        let sessions = self.sessions().filter(|(_, session)| session.gateway() == gateway);
+        sessions.map(|(consumer, _)| consumer).collect()
+    }
+
+    pub(crate) fn remove_session(&mut self, consumer: u32) -> Option<Session> {
+        self.sessions.remove(&consumer)
+    }
+
+    pub(crate) fn add_leg(&mut self, number: u32, leg: Leg) {
+        self.legs.insert(number, leg);
+    }
+
+    pub(crate) fn leg(&mut self, number: u32) -> Option<&mut Leg> {
+        self.legs.get_mut(&number)
+    }
+
+    pub(crate) fn legs(&mut self) -> impl Iterator<Item = (u32, &mut Leg)> {
+        self.legs.iter_mut().map(|(&number, leg)| (number, leg))
+    }
+
+    pub(crate) fn remove_leg(&mut self, number: u32) -> Option<Leg> {
+        self.legs.remove(&number)
+    }
+
+    /// Notes that a node sends a message. Returns whether it has timed out on the same leg.
+    pub(crate) fn note_sent(&mut self, message: u64, channel: u32, leg: u32) -> bool {
+        self.unanswered.insert((message, channel), leg) == Some(leg)
+    }
+
+    /// Notes that a node has taken a FIN or a REQ.
+    pub(crate) fn note_answered(&mut self, message: u64, channel: u32) {
+        self.unanswered.remove(&(message, channel));
+    }
+}

@@ -1,0 +1,114 @@
+//! A connection from a gateway to a node, and what that node keeps for it.
+
+use std::collections::BTreeMap;
+
+use grapevine_broker::Notifier;
+use grapevine_protocol::frame::Notification;
+
+use super::pipe::Pipe;
+use crate::broker::Subscription;
+use crate::broker::process::{Answer, Delivered};
+
+/// What a gateway sends to a node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Command {
+    /// RDY.
+    Ready(u64),
+    /// An answer about the message with this id.
+    Answer(u64, Answer),
+    /// CLS.
+    Close,
+    /// The end of the connection.
+    End,
+}
+
+/// What a node sends to a gateway.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Frame {
+    Message(Delivered),
+    Notification(Notification),
+    /// `CLOSE_WAIT`.
+    Closed,
+    /// The end of the connection.
+    End,
+}
+
+/// One leg.
+#[derive(Debug)]
+pub(crate) struct Leg {
+    consumer: u32,
+    gateway: usize,
+    to: Subscription,
+    commands: Pipe<Command>,
+    frames: Pipe<Frame>,
+    notifier: Notifier,
+    /// The number of each message that the node has sent, by its id.
+    numbers: BTreeMap<u64, u64>,
+    /// Whether the node has taken the gateway for alive at its last look.
+    was_gateway_alive: bool,
+    /// Whether the consumer is gone, and the gateway gives back what still arrives.
+    is_returning: bool,
+}
+
+impl Leg {
+    pub(crate) fn new(consumer: u32, gateway: usize, to: Subscription) -> Self {
+        Self {
+            consumer,
+            gateway,
+            to,
+            commands: Pipe::new(),
+            frames: Pipe::new(),
+            notifier: Notifier::default(),
+            numbers: BTreeMap::new(),
+            was_gateway_alive: false,
+            is_returning: false,
+        }
+    }
+
+    pub(crate) const fn consumer(&self) -> u32 {
+        self.consumer
+    }
+
+    pub(crate) const fn gateway(&self) -> usize {
+        self.gateway
+    }
+
+    /// Its subscription at the node.
+    pub(crate) const fn to(&self) -> Subscription {
+        self.to
+    }
+
+    pub(crate) const fn commands(&mut self) -> &mut Pipe<Command> {
+        &mut self.commands
+    }
+
+    pub(crate) const fn frames(&mut self) -> &mut Pipe<Frame> {
+        &mut self.frames
+    }
+
+    pub(crate) const fn notifier(&mut self) -> &mut Notifier {
+        &mut self.notifier
+    }
+
+    pub(crate) fn note_sent(&mut self, message: Delivered) {
+        self.numbers.insert(message.id, message.number);
+    }
+
+    /// The number of a message that the node has sent on this leg.
+    pub(crate) fn number_of(&self, id: u64) -> u64 {
+        *self.numbers.get(&id).expect("a gateway answers on the leg that brought the message")
+    }
+
+    /// Notes what the node's gossip says of the gateway. Returns whether that has just gone down.
+    pub(crate) const fn has_gateway_gone(&mut self, is_alive: bool) -> bool {
+        std::mem::replace(&mut self.was_gateway_alive, is_alive) && !is_alive
+    }
+
+    pub(crate) const fn is_returning(&self) -> bool {
+        self.is_returning
+    }
+
+    pub(crate) const fn set_returning(&mut self, is_returning: bool) {
+        self.is_returning = is_returning;
+    }
+}

@@ -1,0 +1,199 @@
+//! A consumer's connection to a gateway. It does what `src/node/gateway/legs.rs` does with sockets.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use grapevine_gateway::{InFlightTable, Step, Terms, Timeouts, UNLISTED_IDLE_MAX};
+use grapevine_protocol::frame::{Message, Notification};
+use grapevine_protocol::{MessageId, Moment};
+
+use super::Frame;
+use crate::broker::process::{Answer, MSG_TIMEOUT_MAX};
+
+/// What a node says of itself in IDENTIFY, with its defaults.
+const TERMS: Terms = Terms { ready_max: 2_500, rings: true };
+
+/// A leg as its gateway knows it.
+#[derive(Clone, Copy, Debug)]
+struct OpenLeg {
+    node: usize,
+    opened_at: Moment,
+    /// The time of its last message.
+    active_at: Moment,
+    /// Whether the node has confirmed CLS.
+    is_closed: bool,
+}
+
+/// One session. Its moments are those of the gateway's clock.
+#[derive(Debug)]
+pub(crate) struct Session {
+    number: u32,
+    gateway: usize,
+    table: InFlightTable,
+    legs: BTreeMap<u32, OpenLeg>,
+    /// The consumer's RDY.
+    ready: u64,
+    is_closing: bool,
+    /// The earliest deadline for which an event is on the queue.
+    armed: Moment,
+    /// Whether the consumer has not answered since its last message. It may hang, too.
+    is_silent: bool,
+    /// Since when the consumer has had credit and no message.
+    idle_since: Option<Moment>,
+}
+
+impl Session {
+    pub(crate) fn new(number: u32, gateway: usize) -> Self {
+        Self {
+            number,
+            gateway,
+            table: InFlightTable::default(),
+            legs: BTreeMap::new(),
+            ready: 0,
+            is_closing: false,
+            armed: Moment::MAX,
+            is_silent: false,
+            idle_since: None,
+        }
+    }
+
+    pub(crate) const fn number(&self) -> u32 {
+        self.number
+    }
+
+    pub(crate) const fn gateway(&self) -> usize {
+        self.gateway
+    }
+
+    pub(crate) const fn is_closing(&self) -> bool {
+        self.is_closing
+    }
+
+    pub(crate) fn legs(&self) -> Vec<u32> {
+        self.legs.keys().copied().collect()
+    }
+
+    pub(crate) fn has_leg_to(&self, node: usize) -> bool {
+        self.legs.values().any(|leg| leg.node == node)
+    }
+
+    /// Whether the node of a leg has confirmed CLS.
+    pub(crate) fn is_leg_closed(&self, leg: u32) -> bool {
+        self.legs.get(&leg).is_some_and(|leg| leg.is_closed)
+    }
+
+    pub(crate) fn add_leg(&mut self, leg: u32, node: usize, msg_timeout: Duration, now: Moment) {
+        let timeouts = Timeouts::new(msg_timeout, MSG_TIMEOUT_MAX).with_free_returns(true);
+        self.table.opened(leg.into(), TERMS, timeouts);
+        self.legs.insert(leg, OpenLeg { node, opened_at: now, active_at: now, is_closed: false });
+    }
+
+    /// Begins at the next node, as the sessions before this one have.
+    pub(crate) fn take_turn(&mut self) {
+        let mut order = self.legs();
+        let first = self.number as usize % order.len().max(1);
+        order.rotate_left(first);
+        self.table.begin_with(order.into_iter().map(u64::from));
+    }
+
+    pub(crate) fn lose_leg(&mut self, leg: u32) {
+        if self.legs.remove(&leg).is_some() {
+            self.table.lost(leg.into(), true);
+        }
+    }
+
+    /// The legs whose nodes are not `listed`, and have sent nothing for a while.
+    pub(crate) fn needless_legs(&self, listed: &[usize], now: Moment) -> Vec<u32> {
+        let is_needless = |(number, leg): &(&u32, &OpenLeg)| {
+            !listed.contains(&leg.node)
+                && now.since(leg.active_at) >= UNLISTED_IDLE_MAX
+                && !self.table.has_any_of(Some(u64::from(**number)))
+        };
+        self.legs.iter().filter(is_needless).map(|(&number, _)| number).collect()
+    }
+
+    /// Takes a frame of a leg. A message carries its number as its timestamp.
+    pub(crate) fn receive(&mut self, leg: u32, frame: Frame, now: Moment, steps: &mut Vec<Step>) {
+        let Some(open) = self.legs.get_mut(&leg) else { return };
+        match frame {
+            Frame::Message(sent) => {
+                open.active_at = now;
+                let message = Message {
+                    timestamp: sent.number.cast_signed(),
+                    attempts: sent.attempts,
+                    id: MessageId::from_u64(sent.id),
+                    body: Bytes::new(),
+                };
+                self.table.arrived(leg.into(), message, now, &mut |step| steps.push(step));
+            }
+            Frame::Notification(Notification::Ready) => self.table.notified(leg.into()),
+            Frame::Notification(Notification::Idle) => self.table.notified_idle(leg.into(), now),
+            Frame::Closed => open.is_closed = true,
+            Frame::End => self.lose_leg(leg),
+        }
+    }
+
+    /// Takes the consumer's answer. Returns the leg that has the message.
+    pub(crate) fn answer(&mut self, id: u64, answer: Answer, now: Moment) -> Option<u32> {
+        let id = MessageId::from_u64(id);
+        let leg = match answer {
+            Answer::Touch => self.table.touched(id, now),
+            Answer::Finish | Answer::Requeue(_) | Answer::Unseen => self.table.answered(id, now),
+        };
+        self.is_silent &= leg.is_none() || matches!(answer, Answer::Touch);
+        leg.map(|leg| leg as u32)
+    }
+
+    /// Takes the consumer's RDY.
+    pub(crate) const fn set_ready(&mut self, ready: u64) {
+        if !self.is_closing {
+            self.ready = ready;
+            self.table.set_ready(ready as usize);
+        }
+    }
+
+    /// Returns the legs that must get CLS now.
+    pub(crate) fn begin_closing(&mut self) -> Vec<u32> {
+        self.table.close();
+        if std::mem::replace(&mut self.is_closing, true) { Vec::new() } else { self.legs() }
+    }
+
+    /// Delivers nothing more. The next [`settle`](Self::settle) gives back what waits.
+    pub(crate) const fn end(&mut self) {
+        self.table.end();
+    }
+
+    /// Whether the session is closing, and the consumer has answered all that the nodes have sent.
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_closing
+            && self.legs.values().all(|leg| leg.is_closed)
+            && !self.table.has_any_of(None)
+    }
+
+    /// Handles timeouts, delivers waiting messages, and moves credits.
+    pub(crate) fn settle(&mut self, now: Moment, steps: &mut Vec<Step>) {
+        self.table.settle(now, &mut |step| steps.push(step));
+        self.is_silent |= steps.iter().any(|step| matches!(step, Step::Deliver(_)));
+        let has_credit = self.ready > 0 && !self.is_closing;
+        let is_idle = has_credit && !self.is_silent && !self.table.has_any_of(None);
+        self.idle_since = is_idle.then(|| self.idle_since.unwrap_or(now));
+    }
+
+    /// The next deadline, if it needs a new event.
+    pub(crate) fn arm(&mut self, now: Moment) -> Option<Moment> {
+        let due = self.table.next_due();
+        if self.armed > now && self.armed <= due {
+            return None;
+        }
+        self.armed = due;
+        (due < Moment::MAX).then_some(due)
+    }
+
+    /// For how long the consumer has waited in vain for a message of `node`.
+    pub(crate) fn idle_time_at(&self, node: usize, now: Moment) -> Duration {
+        let leg = self.legs.values().find(|leg| leg.node == node);
+        let since = leg.zip(self.idle_since).map(|(leg, since)| since.max(leg.opened_at));
+        since.map_or(Duration::ZERO, |since| now.since(since))
+    }
+}

@@ -1,0 +1,256 @@
+//! Consumers at gateways: they connect, work, back off and are deployed again. Their gateways
+//! follow the nodes of the topic, and stop. `legs` has the way between a gateway and a node.
+
+use std::time::Duration;
+
+use grapevine_executor::Executor;
+use grapevine_gateway::Step;
+use grapevine_protocol::MessageId;
+use grapevine_replication::HomeRole;
+
+use super::delivery::producers_in;
+use super::{BrokerEvent, Result};
+use crate::broker::clients::Consumer;
+use crate::broker::gateways::{Command, Session};
+use crate::broker::process::{Answer, Delivered};
+use crate::broker::{Brokers, SESSION, names};
+use crate::world::World;
+
+/// Time between two looks at gossip, and between two attempts of a consumer to connect.
+const TICK: Duration = Duration::from_millis(250);
+
+/// Share of the ticks for which a consumer of the random load sends RDY 0.
+const BACKOFF_SHARE: f64 = 0.03;
+
+/// Share of the ticks in which such a consumer drops its connection.
+const DISCONNECT_SHARE: f64 = 0.01;
+
+impl World<'_> {
+    /// Does the regular work of all consumers and gateways.
+    pub(super) fn gateway_tick(&mut self, b: &mut Brokers, tick: u32) -> Result {
+        self.broker_after(TICK, BrokerEvent::GatewayTick { number: tick + 1 });
+        self.close_legs_of_dead_gateways(b);
+        for consumer in 0..b.clients.consumers.len() as u32 {
+            match b.gateways.session(consumer).map(|session| session.gateway()) {
+                None => self.connect_to_gateway(b, consumer)?,
+                Some(gateway) if self.nodes[gateway].is_up() => {
+                    self.follow_nodes(b, consumer, gateway)?;
+                    self.behave(b, consumer, tick);
+                }
+                Some(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets a consumer subscribe at the first gateway that takes it.
+    fn connect_to_gateway(&mut self, b: &mut Brokers, consumer: u32) -> Result {
+        let Consumer { topic, channel, rdy, .. } = b.clients.consumers[consumer as usize];
+        let count = self.nodes.len();
+        let first = b.gateways.first_choice(consumer, count);
+        let is_open = |&node: &usize| {
+            let host = &b.hosts[node];
+            let runs = host.process.as_ref().is_some_and(|it| !it.is_exiting && it.may_create());
+            runs && self.nodes[node].is_up() && !host.is_gateway_stopping
+        };
+        let found = (0..count).map(|step| (first + step) % count).find(is_open);
+        let Some(gateway) = found.filter(|_| b.has_consumers(topic, channel)) else {
+            return Ok(());
+        };
+        let session = Session::new(b.gateways.next_number(), gateway);
+        b.gateways.add_session(consumer, session);
+        // The gateway's own node creates a topic that no node has.
+        if self.follow_nodes(b, consumer, gateway)?.is_empty() {
+            self.open_leg(b, consumer, gateway, gateway)?;
+        }
+        if let Some(session) = b.gateways.session(consumer) {
+            session.take_turn();
+            session.set_ready(rdy);
+        }
+        self.settle_session(b, consumer, Vec::new());
+        Ok(())
+    }
+
+    /// Opens a leg to each node that the gateway lists, and ends needless ones. Returns the list.
+    fn follow_nodes(
+        &mut self,
+        b: &mut Brokers,
+        consumer: u32,
+        gateway: usize,
+    ) -> Result<Vec<usize>> {
+        let Consumer { topic, channel, .. } = b.clients.consumers[consumer as usize];
+        let listed = self.delivering_nodes(b, gateway, topic);
+        let now = self.broker_now(gateway).mono;
+        let may_open = b.has_consumers(topic, channel);
+        let Some(session) = b.gateways.session(consumer) else { return Ok(listed) };
+        let may_open = may_open && !session.is_closing();
+        let is_missing = |node: &usize| may_open && !session.has_leg_to(*node);
+        let missing = Vec::from_iter(listed.iter().copied().filter(is_missing));
+        let needless = session.needless_legs(&listed, now);
+        for &leg in &needless {
+            session.lose_leg(leg);
+        }
+        for leg in needless {
+            self.send_command(b, leg, Command::End);
+        }
+        for node in missing {
+            self.open_leg(b, consumer, gateway, node)?;
+        }
+        Ok(listed)
+    }
+
+    /// The nodes that deliver a topic, as far as a gateway knows: its home, or all that have it.
+    fn delivering_nodes(&self, b: &mut Brokers, gateway: usize, topic: u32) -> Vec<usize> {
+        let name = names::topic(topic);
+        let role = self.on_machine(b, gateway, |it| Executor::new(it).home_role(&name));
+        let replicator = b.hosts[gateway].process.as_ref().and_then(|it| it.replicator());
+        // A node that has stepped down hears of no new home.
+        let has_stepped_down = replicator.is_some_and(|it| it.has_stepped_down());
+        match role.filter(|_| !has_stepped_down).unwrap_or_default() {
+            HomeRole::NoHome => {
+                let cluster = self.nodes[gateway].cluster.iter();
+                cluster.flat_map(|it| producers_in(it, topic, self.nodes.len())).collect()
+            }
+            HomeRole::Follows(home) => Vec::from_iter(self.index_of_id(home)),
+            role => Vec::from_iter(role.is_home().then_some(gateway)),
+        }
+    }
+
+    /// Lets a consumer of the random load back off or disconnect now and then.
+    fn behave(&mut self, b: &mut Brokers, consumer: u32, tick: u32) {
+        let draw = b.rng.draw(&[SESSION, u64::from(consumer), u64::from(tick)]);
+        let is_restless = b.named.is_none() && !self.is_healed;
+        if is_restless && draw.chance(0, DISCONNECT_SHARE) {
+            return self.end_session(b, consumer);
+        }
+        let backs_off = is_restless && draw.chance(1, BACKOFF_SHARE);
+        let ready = if backs_off { 0 } else { b.clients.consumers[consumer as usize].rdy };
+        if let Some(session) = b.gateways.session(consumer) {
+            session.set_ready(ready);
+        }
+        self.settle_session(b, consumer, Vec::new());
+    }
+
+    /// Carries out `steps` and all else that is due in a session, and schedules its next deadline.
+    pub(super) fn settle_session(&mut self, b: &mut Brokers, consumer: u32, mut steps: Vec<Step>) {
+        let Some(session) = b.gateways.session(consumer) else { return };
+        let gateway = session.gateway();
+        let now = self.broker_now(gateway).mono;
+        session.settle(now, &mut steps);
+        let number = session.number();
+        let is_over = session.is_over();
+        if let Some(due) = session.arm(now) {
+            let at = self.nodes[gateway].clock.when(due).max(self.now + 1);
+            let pause = Duration::from_nanos(at - self.now);
+            self.broker_later(pause, gateway, BrokerEvent::SessionDue { consumer });
+        }
+        for step in steps {
+            self.carry_out_step(b, consumer, (gateway, number), step);
+        }
+        if is_over {
+            self.end_session(b, consumer);
+        }
+    }
+
+    /// `session`: its gateway and its number.
+    fn carry_out_step(
+        &mut self,
+        b: &mut Brokers,
+        consumer: u32,
+        session: (usize, u32),
+        step: Step,
+    ) {
+        let number_in = |id: MessageId| id.as_u64().expect("the id was made from a number");
+        let (leg, command) = match step {
+            Step::Deliver(message) => {
+                let id = number_in(message.id);
+                let number = message.timestamp.cast_unsigned();
+                let message = Delivered { id, attempts: message.attempts, number };
+                return self.begin_job(b, consumer, session, message);
+            }
+            Step::Touch(leg, id) => (leg, Command::Answer(number_in(id), Answer::Touch)),
+            Step::GiveBack(leg, id) => (leg, Command::Answer(number_in(id), Answer::Unseen)),
+            Step::Ready(update) => (update.node, Command::Ready(update.ready as u64)),
+        };
+        self.send_command(b, leg as u32, command);
+    }
+
+    /// Gives a message to a consumer, and schedules its answers.
+    fn begin_job(
+        &mut self,
+        b: &mut Brokers,
+        consumer: u32,
+        (gateway, session): (usize, u32),
+        message: Delivered,
+    ) {
+        let Consumer { topic, channel, .. } = b.clients.consumers[consumer as usize];
+        for (after, answer) in self.work_on(b, gateway, (topic, channel), message) {
+            let done = BrokerEvent::JobDone { consumer, session, id: message.id, answer };
+            self.broker_later(after, gateway, done);
+        }
+    }
+
+    /// Passes a consumer's answer on, unless its session has ended since the delivery.
+    pub(super) fn job_done(
+        &mut self,
+        b: &mut Brokers,
+        consumer: u32,
+        number: u32,
+        id: u64,
+        answer: Answer,
+    ) {
+        let Some(session) = b.gateways.session(consumer).filter(|it| it.number() == number) else {
+            return;
+        };
+        match session.answer(id, answer, self.broker_now(session.gateway()).mono) {
+            Some(leg) => self.send_command(b, leg, Command::Answer(id, answer)),
+            None => b.counters.late_answers += 1,
+        }
+        self.settle_session(b, consumer, Vec::new());
+    }
+
+    /// Asks the nodes for no more messages for a consumer.
+    fn begin_closing(&mut self, b: &mut Brokers, consumer: u32) {
+        let legs = b.gateways.session(consumer).map(Session::begin_closing);
+        for leg in legs.unwrap_or_default() {
+            self.send_command(b, leg, Command::Close);
+        }
+    }
+
+    /// Ends a session. Its gateway gives back the messages that the consumer has not got.
+    fn end_session(&mut self, b: &mut Brokers, consumer: u32) {
+        self.begin_closing(b, consumer);
+        let Some(mut session) = b.gateways.remove_session(consumer) else { return };
+        let mut steps = Vec::new();
+        session.end();
+        session.settle(self.broker_now(session.gateway()).mono, &mut steps);
+        for step in steps {
+            self.carry_out_step(b, consumer, (session.gateway(), session.number()), step);
+        }
+        for number in session.legs() {
+            if session.is_leg_closed(number) {
+                self.send_command(b, number, Command::End);
+            } else if let Some(leg) = b.gateways.leg(number) {
+                leg.set_returning(true);
+            }
+        }
+    }
+
+    /// Lets a gateway hand out no more messages. Each session ends once its consumer has answered.
+    pub(super) fn stop_gateway(&mut self, b: &mut Brokers, gateway: usize) {
+        b.hosts[gateway].is_gateway_stopping = true;
+        for consumer in b.gateways.consumers_at(gateway) {
+            self.begin_closing(b, consumer);
+            self.settle_session(b, consumer, Vec::new());
+        }
+    }
+
+    /// Ends the sessions and the legs of a gateway whose process has ended.
+    pub(super) fn end_gateway(&mut self, b: &mut Brokers, gateway: usize) {
+        b.hosts[gateway].is_gateway_stopping = false;
+        for consumer in b.gateways.consumers_at(gateway) {
+            b.gateways.remove_session(consumer);
+        }
+        self.end_legs_of_process(b, gateway);
+    }
+}
