@@ -1,4 +1,4 @@
-//! Delivery: sampling, nearness, the limit of consumers, and clients that do not read.
+//! Delivery: nearness, the limit of consumers, and clients that do not read.
 
 use std::time::Duration;
 
@@ -75,37 +75,6 @@ fn localities(node: &Nsqd) -> [u64; 3] {
     let stats = node.channel_stats("t", "c");
     ["zone_local_msg_count", "region_local_msg_count", "global_msg_count"]
         .map(|counter| stats[counter].as_u64().unwrap_or(0))
-}
-
-#[test]
-fn a_sampled_consumer_gets_its_share_and_the_rest_is_gone() {
-    let node = Nsqd::start(&[]);
-    let mut sampled = consumer(&node, &json!({"sample_rate": 20}), 2_500);
-    publish(&node, 1_000);
-    node.wait_for_stat("t", "c", "depth", 0);
-    let stats = node.channel_stats("t", "c");
-    let share = stats["in_flight_count"].as_u64().expect("a number");
-    // Of 100 draws 21 deliver, so 210 are expected. Six standard deviations are 77.
-    assert!((133..=287).contains(&share), "{share} of 1,000");
-    expect_messages(&mut sampled, share);
-    assert_eq!(stats["message_count"], 1_000);
-}
-
-#[test]
-fn the_last_identify_before_sub_rules_delivery() {
-    if is_reference() {
-        return; // nsqd keeps the first one's settings
-    }
-    let node = Nsqd::start(&[]);
-    let mut client = identified(&node, &json!({"sample_rate": 1, "msg_timeout": 900_000}));
-    identify(&mut client, &json!({"sample_rate": 0, "msg_timeout": 1_000}));
-    subscribe(&node, &mut client, 100);
-    publish(&node, 100);
-
-    for _ in 0..100 {
-        client.message();
-    }
-    assert_eq!(client.message().1, 2, "the second one's timeout is over");
 }
 
 #[test]

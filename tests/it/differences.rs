@@ -8,19 +8,6 @@ use serde_json::{Value, json};
 use crate::support::{Frame, Nsqd, RawClient, eventually, get, is_reference, request};
 
 #[test]
-fn what_a_lost_consumer_held_is_given_out_at_once() {
-    if is_reference() {
-        return;
-    }
-    let node = Nsqd::start(&["-msg-timeout=15m"]);
-    let mut lost = node.consumer("t", "c", 1);
-    node.client().publish("t", b"held");
-    lost.message();
-    drop(lost);
-    assert_eq!(node.consumer("t", "c", 1).message().1, 2);
-}
-
-#[test]
 fn the_timeout_of_a_message_on_a_new_channel_is_kept_to_the_second() {
     if is_reference() {
         return;
@@ -84,37 +71,6 @@ fn a_message_may_be_deferred_for_days_and_a_whole_mpub_too() {
     }
     producer.command("DPUB t 604800001", Some(b"too late"));
     producer.expect_fatal("E_INVALID DPUB timeout 604800001 out of range 0-604800000");
-}
-
-#[test]
-fn messages_are_not_held_back_for_the_sake_of_an_output_buffer() {
-    if is_reference() {
-        return;
-    }
-    let node = Nsqd::start(&[]);
-    let mut consumer = node.client();
-    consumer.command("IDENTIFY", Some(br#"{"output_buffer_timeout":-1}"#));
-    consumer.expect_ok();
-    consumer.send(b"SUB t c\nRDY 100\n");
-    consumer.expect_ok();
-    node.client().publish("t", b"at once");
-    assert_eq!(consumer.take(), "at once");
-}
-
-#[test]
-fn messages_of_one_topic_and_one_consumer_come_in_order_however_many_there_are() {
-    if is_reference() {
-        return;
-    }
-    let node = Nsqd::start(&["-mem-queue-size=3"]);
-    let mut producer = node.client();
-    for index in 0..50 {
-        producer.publish("t", format!("{index}").as_bytes());
-    }
-    let mut consumer = node.consumer("t", "c", 10);
-    for index in 0..50 {
-        assert_eq!(consumer.take(), index.to_string());
-    }
 }
 
 #[test]

@@ -1,10 +1,13 @@
 //! The gateway: one address for the messages of all nodes, over TCP and over HTTP.
 
 mod address;
+mod autoscaler;
 mod limits;
+mod outages;
 mod secrets;
 mod stats;
 mod takes;
+mod workers;
 
 use std::collections::BTreeSet;
 use std::net::{TcpListener, TcpStream};
@@ -15,21 +18,10 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Certificates, Cluster, Frame, LIMIT, Nsqd, Port, RawClient, command, command_of, eventually,
-    for_a_while, is_reference, post, request, set_policy,
+    Certificates, Cluster, Frame, GATEWAY_PORTS as PORTS, LIMIT, Nsqd, Port, RawClient, command,
+    command_of, eventually, for_a_while, gateway_address as gateway, is_reference, post, request,
+    set_policy,
 };
-
-const PORTS: [&str; 2] = ["-gateway-tcp-address=127.0.0.1:0", "-gateway-http-address=127.0.0.1:0"];
-
-/// The address of the gateway's port of this kind, from the node's log.
-fn gateway(node: &Nsqd, kind: &str) -> String {
-    let start = format!("gateway {kind}: listening");
-    eventually("the gateway listens", || node.log().contains(&start));
-    let log = node.log();
-    let rest = &log[log.rfind(&start).expect("it is there")..];
-    let port = rest.split("127.0.0.1:").nth(1).expect("an address");
-    format!("127.0.0.1:{}", String::from_iter(port.chars().take_while(char::is_ascii_digit)))
-}
 
 fn subscribed(mut client: RawClient, rdy: u32) -> RawClient {
     client.command("SUB t c", None);
@@ -316,6 +308,8 @@ fn the_lookup_names_the_gateway_and_the_port_has_nothing_else() {
     let named = format!("127.0.0.1:{}", producer["tcp_port"]);
     assert_eq!((named, answer.header("cache-control")), (gateway(&node, "TCP"), Some("no-store")));
     assert_eq!(post(&outside, "/drain", b"").expect("an answer").status, 404);
+    let refusal = post(&outside, "/channel/pause?topic=t&channel=c", b"").expect("an answer");
+    assert!(refusal.status == 404 && refusal.text().contains("4151"), "{}", refusal.text());
 }
 
 #[test]

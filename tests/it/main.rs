@@ -7,6 +7,7 @@ mod bench;
 mod client;
 mod cluster;
 mod commands;
+mod consumers;
 mod crowds;
 mod damage;
 mod delivery;

@@ -83,3 +83,20 @@ fn a_node_that_is_its_own_seed_serves_at_once_unless_it_needs_replicas() {
     eventually("it serves", || serving(&first) == "OK");
     assert_still_waits(&earlier);
 }
+
+#[test]
+fn a_first_node_with_safety_waits_for_the_others() {
+    if is_reference() {
+        return;
+    }
+    let mut first = Nsqd::prepare(&["-safety=machine"]);
+    first.set_seeds(vec![first.gossip()]);
+    first.launch();
+    eventually("it has found only itself", || {
+        serving(&first).contains("JOINING: this node is alone")
+    });
+    let mut second = Nsqd::prepare(&["-safety=machine"]);
+    second.set_seeds(vec![first.gossip()]);
+    second.launch();
+    eventually("both serve", || serving(&first) == "OK" && serving(&second) == "OK");
+}

@@ -86,24 +86,6 @@ fn identify_without_negotiation_is_answered_ok() {
 }
 
 #[test]
-fn the_three_answers_to_a_message_fail_without_closing() {
-    let node = Nsqd::start(&[]);
-    let mut client = node.consumer("t", "c", 1);
-    for (line, code, verb) in [
-        ("FIN 0123456789abcdef", "E_FIN_FAILED", "FIN"),
-        ("REQ 0123456789abcdef 0", "E_REQ_FAILED", "REQ"),
-        ("TOUCH 0123456789abcdef", "E_TOUCH_FAILED", "TOUCH"),
-    ] {
-        client.command(line, None);
-        client.expect_error(&format!("{code} {verb} 0123456789abcdef failed ID not in flight"));
-    }
-    client.command("PUB t", Some(b"still open"));
-    let frames = [client.frame(), client.frame()];
-    assert!(frames.contains(&Frame::Response(b"OK".to_vec())), "{frames:?}");
-    assert!(frames.iter().any(|frame| matches!(frame, Frame::Message { .. })), "{frames:?}");
-}
-
-#[test]
 fn a_fatal_error_is_sent_before_the_connection_closes() {
     let node = Nsqd::start(&[]);
     for (bytes, text) in [
@@ -172,85 +154,6 @@ fn mpub_stores_all_of_its_messages_or_none() {
 }
 
 #[test]
-fn a_deferred_message_comes_when_its_time_has_come() {
-    let node = Nsqd::start(&[]);
-    let mut consumer = node.consumer("t", "c", 5);
-    let mut producer = node.client();
-    producer.command("DPUB t 3600000", Some(b"in an hour"));
-    producer.expect_ok();
-    producer.publish("t", b"now");
-    assert_eq!(consumer.take(), "now");
-    node.wait_for_stat("t", "c", "deferred_count", 1);
-
-    let start = Instant::now();
-    producer.command("DPUB t 700", Some(b"later"));
-    producer.expect_ok();
-    let (_, attempts, body) = consumer.message();
-    assert_eq!((attempts, body.as_str()), (1, "later"));
-    assert!(start.elapsed() >= Duration::from_millis(690), "{:?}", start.elapsed());
-}
-
-#[test]
-fn a_requeued_message_comes_back_with_one_more_attempt() {
-    let node = Nsqd::start(&[]);
-    let mut consumer = node.consumer("t", "c", 1);
-    node.client().publish("t", b"again");
-    let (first, attempts, _) = consumer.message();
-    assert_eq!(attempts, 1);
-    consumer.command(&format!("REQ {first} 0"), None);
-    let (second, attempts, body) = consumer.message();
-    assert_eq!((second, attempts, body.as_str()), (first, 2, "again"));
-}
-
-#[test]
-fn an_unanswered_message_comes_back_after_its_timeout_and_touch_postpones_it() {
-    let node = Nsqd::start(&["-msg-timeout=6s"]);
-    let mut consumer = node.consumer("t", "c", 1);
-    node.client().publish("t", b"slow");
-    let (id, _, _) = consumer.message();
-    // Part of the timeout has to pass. The rest is for a busy machine.
-    assert_eq!(consumer.frame_or_silence(Duration::from_millis(500)), Frame::Silence);
-    let touched = Instant::now();
-    consumer.command(&format!("TOUCH {id}"), None);
-    let (again, attempts, _) = consumer.message();
-
-    assert_eq!((again, attempts), (id.clone(), 2));
-    assert!(touched.elapsed() >= Duration::from_millis(5_990), "{:?}", touched.elapsed());
-    node.wait_for_stat("t", "c", "timeout_count", 1);
-    consumer.command(&format!("FIN {id}"), None);
-    node.wait_for_stat("t", "c", "in_flight_count", 0);
-}
-
-#[test]
-fn the_messages_of_a_lost_consumer_reach_another_one() {
-    let node = Nsqd::start(&["-msg-timeout=2s"]);
-    let mut lost = node.consumer("t", "c", 1);
-    node.client().publish("t", b"handed on");
-    let (id, attempts, _) = lost.message();
-    assert_eq!(attempts, 1);
-    drop(lost);
-    let mut other = node.consumer("t", "c", 1);
-    assert_eq!(other.message(), (id, 2, "handed on".to_owned()));
-}
-
-#[test]
-fn rdy_is_a_level_and_not_a_credit() {
-    let node = Nsqd::start(&[]);
-    let mut consumer = node.consumer("t", "c", 2);
-    let mut producer = node.client();
-    producer.command("MPUB t", Some(&mpub_body(&["1", "2", "3", "4"])));
-    producer.expect_ok();
-
-    let (first, _, _) = consumer.message();
-    consumer.message();
-    assert_eq!(consumer.frame_or_silence(Duration::from_millis(300)), Frame::Silence);
-    consumer.command(&format!("FIN {first}"), None);
-    consumer.message();
-    consumer.command("RDY 0", None);
-    assert_eq!(consumer.frame_or_silence(Duration::from_millis(300)), Frame::Silence);
-}
-
-#[test]
 fn heartbeats_come_at_the_interval_asked_for_and_silence_ends_the_connection() {
     let node = Nsqd::start(&[]);
     let mut usual = node.client();
@@ -274,23 +177,6 @@ fn heartbeats_come_at_the_interval_asked_for_and_silence_ends_the_connection() {
     assert_eq!(last, Frame::Closed);
     let frame = usual.frame_within(Duration::ZERO);
     assert_eq!(frame, Frame::Silence, "all this was over before the usual interval");
-}
-
-#[test]
-fn cls_is_answered_and_leaves_the_messages_in_flight_answerable() {
-    let node = Nsqd::start(&[]);
-    let mut consumer = node.consumer("t", "c", 1);
-    node.client().publish("t", b"last");
-    let (id, _, _) = consumer.message();
-    consumer.command("CLS", None);
-    assert_eq!(consumer.frame(), Frame::Response(b"CLOSE_WAIT".to_vec()));
-    consumer.command(&format!("FIN {id}"), None);
-    node.wait_for_stat("t", "c", "in_flight_count", 0);
-    assert_eq!(node.channel_stats("t", "c")["depth"], 0);
-    node.client().publish("t", b"not for this one");
-    assert_eq!(consumer.frame_or_silence(Duration::from_millis(300)), Frame::Silence);
-    consumer.command("CLS", None);
-    consumer.expect_fatal("E_INVALID cannot CLS in current state");
 }
 
 #[test]

@@ -36,7 +36,8 @@ fn the_sums_have_all_nodes_also_one_that_drains_and_no_clients() {
         assert_eq!((&all["health"], &all["missing_nodes"]), (&json!("OK"), &json!([])));
         assert_eq!(all["topics"][0]["topic_name"], "other");
         let channel = &all["topics"][1]["channels"][0];
-        assert_eq!((&channel["client_count"], &channel["clients"]), (&json!(1), &json!([])));
+        let listed = channel["clients"].as_array().map(Vec::len);
+        assert_eq!((&channel["client_count"], listed), (&json!(1), Some(1)));
         assert_eq!(all["topics"][2]["topic_name"], "unmoved#ephemeral");
         // While the backlog moves, the two nodes may both count it.
         eventually("the sum as text", || {
