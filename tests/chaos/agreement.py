@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from steady_load import Message
 
 FACTOR = 2
-# Seconds. Two waits below this are equal: they depend on the processor, which the simulator does not model.
-FLOOR = 0.5
+# Seconds. A smaller difference depends on the processor, which the simulator does not model.
+TOLERANCE = 1.0
 
 
 @dataclass
@@ -35,8 +35,7 @@ def observed(messages: Sequence[Message]) -> Results:
 
 
 def waits_agree(one: float, other: float) -> bool:
-    longer = max(one, other)
-    return longer < FLOOR or longer <= FACTOR * min(one, other)
+    return abs(one - other) <= TOLERANCE or max(one, other) <= FACTOR * min(one, other)
 
 
 @dataclass
@@ -44,11 +43,15 @@ class Comparison:
     title: str
     real: Results
     simulated: Results
+    # With one message in flight at each node, it is a matter of luck whether there is a duplicate.
+    compares_duplicates: bool
 
     def disagreements(self) -> list[str]:
         found = []
         if (self.real.lost > 0) != (self.simulated.lost > 0):
             found.append("loss")
+        if self.compares_duplicates and (self.real.delivered_twice > 0) != (self.simulated.delivered_twice > 0):
+            found.append("presence of duplicates")
         if not waits_agree(self.real.publisher_wait_s, self.simulated.publisher_wait_s):
             found.append("publisher's wait")
         if not waits_agree(self.real.message_wait_s, self.simulated.message_wait_s):

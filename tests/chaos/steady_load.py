@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from homes import TOPIC
-from nodes import TCP
+from nodes import GATEWAY_TCP, TCP
 from wire import ERROR, MESSAGE, RESPONSE, sized
 
 CHANNEL = "billing"
@@ -30,6 +30,9 @@ CONNECTIONS_MAX = 100
 RETRY_DELAY = 0.1
 CONSUMER_RECONNECT_DELAY = 1.0
 CONSUMER_LAG = 1.0
+
+# The jobs of a consumer at a gateway run side by side.
+GATEWAY_RDY = 200
 
 
 @dataclass
@@ -60,8 +63,8 @@ class Stream:
 
 
 @asynccontextmanager
-async def connect(host: str) -> AsyncIterator[Stream]:
-    stream = Stream(*await asyncio.open_connection(host, TCP))
+async def connect(host: str, port: int = TCP) -> AsyncIterator[Stream]:
+    stream = Stream(*await asyncio.open_connection(host, port))
     with closing(stream.writer):
         yield stream
 
@@ -103,6 +106,8 @@ class Producer:
 class Consumer:
     """Holds one message of one node at a time, and finishes it when it is `CONSUMER_LAG` old."""
 
+    ready = 1
+
     def __init__(self, host: str, messages: Sequence[Message]) -> None:
         self.host = host
         self.messages = messages
@@ -114,6 +119,9 @@ class Consumer:
                     await self.consume(stream)
             await asyncio.sleep(CONSUMER_RECONNECT_DELAY)
 
+    def work_time(self, age: float) -> float:
+        return CONSUMER_LAG - age
+
     async def consume(self, stream: Stream) -> None:
         finished: dict[bytes, Message] = {}
 
@@ -123,23 +131,45 @@ class Consumer:
                 finished[message_id] = message
                 message.fins += 1
 
-        stream.writer.write(f"SUB {TOPIC} {CHANNEL}\nRDY 1\n".encode())
+        stream.writer.write(f"SUB {TOPIC} {CHANNEL}\nRDY {self.ready}\n".encode())
         while True:
             kind, content = await stream.frame()
             if kind == MESSAGE:
                 message = self.messages[int(content[26:])]
                 message.deliveries.append(time.monotonic())
                 age = time.time() - int.from_bytes(content[:8]) / 1e9
-                asyncio.get_running_loop().call_later(CONSUMER_LAG - age, finish, content[10:26], message)
+                asyncio.get_running_loop().call_later(self.work_time(age), finish, content[10:26], message)
             elif kind == ERROR and content.startswith(b"E_FIN_FAILED"):
                 finished[content.split()[2]].fins -= 1
 
 
+class GatewayConsumer(Consumer):
+    """Takes `CONSUMER_LAG` for each job. It stays at one gateway, and goes to the next one if that fails."""
+
+    ready = GATEWAY_RDY
+
+    def __init__(self, host: str, hosts: Sequence[str], messages: Sequence[Message]) -> None:
+        super().__init__(host, messages)
+        self.hosts = hosts
+
+    async def run(self) -> None:
+        for turn in itertools.count(self.hosts.index(self.host)):
+            with suppress(OSError, EOFError):
+                async with connect(self.hosts[turn % len(self.hosts)], GATEWAY_TCP) as stream:
+                    await self.consume(stream)
+            await asyncio.sleep(RETRY_DELAY)
+
+    def work_time(self, age: float) -> float:
+        return CONSUMER_LAG
+
+
 class Load:
-    def __init__(self, hosts: Sequence[str]) -> None:
+    def __init__(self, hosts: Sequence[str], gateway: bool) -> None:
         self.messages: list[Message] = []
         self.producers = [Producer(host) for host in hosts]
-        self.consumers = [Consumer(host, self.messages) for host in hosts]
+        self.consumers = [
+            GatewayConsumer(host, hosts, self.messages) if gateway else Consumer(host, self.messages) for host in hosts
+        ]
         self.stop_publishing = threading.Event()
         self.stop = threading.Event()
 
@@ -178,8 +208,8 @@ class Load:
 
 
 @contextmanager
-def steady_load(hosts: Sequence[str]) -> Iterator[Load]:
-    load = Load(hosts)
+def steady_load(hosts: Sequence[str], gateway: bool) -> Iterator[Load]:
+    load = Load(hosts, gateway)
     with ThreadPoolExecutor(1) as pool:
         clients = pool.submit(asyncio.run, load.run())
         try:

@@ -1,4 +1,4 @@
-"""The cluster of what-if: five nodes in two zones, each with a machine and a disk of its own."""
+"""The cluster of what-if: nodes in zones, each with a machine and a disk of its own."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
@@ -7,29 +7,33 @@ from pathlib import Path
 
 import machines
 from disks import Disk
-from nodes import GOSSIP, HTTP, TCP, Node
-
-ZONES = ["a", "b", "a", "b", "a"]
+from nodes import GATEWAY_HTTP, GATEWAY_TCP, GOSSIP, HTTP, TCP, Node
 
 
 @dataclass
 class Cluster:
+    # The zone of each node.
+    zones: Sequence[str]
     nodes: list[Node]
     disks: list[Disk]
 
     def zone(self, name: str) -> list[Node]:
-        return [node for node, zone in zip(self.nodes, ZONES, strict=True) if zone == name]
+        return [node for node, zone in zip(self.nodes, self.zones, strict=True) if zone == name]
 
 
 @contextmanager
-def cluster_in_zones(program: Path, folder: Path, flags: Sequence[str]) -> Iterator[Cluster]:
+def cluster_in_zones(
+    program: Path, folder: Path, zones: Sequence[str], flags: Sequence[str], gateway: bool
+) -> Iterator[Cluster]:
     with ExitStack() as stack:
         stack.callback(machines.heal)
-        hosts = [stack.enter_context(closing(machines.Machine(number + 1))) for number in range(len(ZONES))]
+        hosts = [stack.enter_context(closing(machines.Machine(number + 1))) for number in range(len(zones))]
         seeds = [f"-gossip-seed-address={host.address}:{GOSSIP}" for host in hosts]
-        cluster = Cluster([], [])
-        for number, (host, zone) in enumerate(zip(hosts, ZONES, strict=True), start=1):
+        cluster = Cluster(zones, [], [])
+        for number, (host, zone) in enumerate(zip(hosts, zones, strict=True), start=1):
             ports = {"tcp": TCP, "http": HTTP, "gossip": GOSSIP}
+            if gateway:
+                ports |= {"gateway-tcp": GATEWAY_TCP, "gateway-http": GATEWAY_HTTP}
             addresses = [f"-{name}-address={host.address}:{port}" for name, port in ports.items()]
             identity = [f"-broadcast-address={host.address}", f"-node-id={number}", f"-topology-zone={zone}"]
             command = [*host.prefix, str(program), "nsqd", *addresses, *seeds, *identity, *flags]
