@@ -38,6 +38,13 @@ impl<'a, H: Host> Executor<'a, H> {
     ) -> TopicReplication<'a, H> {
         TopicReplication { executor: self, topic, now, appended: None, waiters: None }
     }
+
+    /// Whether the driver can find the topic of each open chapter. That must hold whenever the
+    /// replicator is unlocked, because the driver may be asked to end such a chapter.
+    pub fn can_end_open_chapters(self) -> bool {
+        let replicator = self.host().replicator();
+        replicator.open_chapters().all(|chapter| self.places().topic_of(chapter).is_some())
+    }
 }
 
 impl<H: Host> TopicReplication<'_, H> {
@@ -72,6 +79,13 @@ impl<H: Host> TopicReplication<'_, H> {
     pub fn waiters(&self) -> Option<Arc<WaitersOf<H>>> {
         self.waiters.clone()
     }
+
+    /// Ends a chapter whose log could not be created.
+    fn abandon(&self, chapter: &Chapter) {
+        self.executor.submit(Input::Ended { chapter, end: Position::default() });
+        self.executor.places().remove(chapter);
+        self.executor.places().end_waiting(chapter);
+    }
 }
 
 impl<H: Host> ReplicationHandle<DiskOf<H>> for TopicReplication<'_, H> {
@@ -79,17 +93,22 @@ impl<H: Host> ReplicationHandle<DiskOf<H>> for TopicReplication<'_, H> {
         let host = self.executor.host();
         let name = self.topic.name();
         let target = host.replica_target(name);
-        let begun =
-            host.replicator().begin(self.now.mono, name, &new.listed, new.began_as_backlog, target);
+        let places = self.executor.places();
+        let begun = {
+            let mut replicator = host.replicator();
+            let begun =
+                replicator.begin(self.now.mono, name, &new.listed, new.began_as_backlog, target);
+            // The driver may be asked to end the chapter as soon as the replicator is unlocked.
+            // Without its place, it would report that end although the topic goes on writing.
+            begun.inspect(|chapter| places.begin(chapter, self.topic))
+        };
         host.wake_driver();
         let chapter = begun.map_err(|TooFew| PublishError::TooFew)?;
         let options = host.file_options(name);
         let options = if new.is_compacted { options.compacted } else { options.log };
         let opened = host.chapter_disk(&chapter).and_then(|disk| Log::open(disk, options));
-        let ended = Input::Ended { chapter: &chapter, end: Position::default() };
-        let (log, _) = opened.inspect_err(|_| self.executor.submit(ended))?;
+        let (log, _) = opened.inspect_err(|_| self.abandon(&chapter))?;
         self.topic.flags().set_replicated();
-        self.executor.places().begin(&chapter, self.topic);
         Ok((chapter.name(), log))
     }
 

@@ -71,8 +71,12 @@ impl Host for Machine<'_> {
         self.replication.replicator()
     }
 
-    /// The world carries out all outputs after each event.
-    fn wake_driver(&self) {}
+    /// The world carries out all outputs after each event. A real driver may begin at once, in
+    /// another thread.
+    fn wake_driver(&self) {
+        let can_end = grapevine_executor::Executor::new(self).can_end_open_chapters();
+        assert!(can_end, "the driver is woken while an open chapter has no place");
+    }
 
     /// The world looks for it after the outputs.
     fn bookkeeping_wanted(&self) {}
