@@ -3,7 +3,7 @@
 //!
 //! A message that has timed out goes to another consumer if one is idle. The credit of an idle
 //! consumer behind a gateway may be at another node, and needs time to come here. So a consumer
-//! that hangs gets no message for up to [`HOLD_TIME`].
+//! that hangs gets no message for up to [`HOLD_TIME`], and neither do those that have hung before.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -33,8 +33,17 @@ pub(crate) struct Consumers {
     listeners: BTreeSet<ConsumerId>,
     /// Number of consumers that have ever been listeners.
     can_listen: usize,
-    /// When the consumers of rank [`HANGING`] may have messages again.
+    /// The last hang of each consumer. It may have answered since.
+    hangs: BTreeMap<ConsumerId, Hang>,
+    /// When the first consumer of rank [`HANGING`] may have messages again.
     held_until: Option<Moment>,
+}
+
+/// A timeout of a consumer that had answered nothing meanwhile.
+#[derive(Clone, Copy, Debug)]
+struct Hang {
+    message: u64,
+    at: Moment,
 }
 
 impl Consumers {
@@ -50,6 +59,7 @@ impl Consumers {
     pub(crate) fn remove(&mut self, id: ConsumerId, pending: &mut PendingMessages) -> Option<u64> {
         let mut consumer = self.consumers.remove(&id)?;
         self.listeners.remove(&id);
+        self.hangs.remove(&id);
         self.can_listen -= usize::from(consumer.can_listen);
         let returned =
             consumer.pending_ids().filter(|&it| pending.give_back(it, id).is_ok()).count();
@@ -137,14 +147,36 @@ impl Consumers {
         self.held_until.take().is_some()
     }
 
-    /// Lets hanging consumers have messages again if their time is over. Returns whether it is.
+    /// Holds all consumers that hang, because `message` has timed out at one of them.
+    fn hold(&mut self, message: u64, now: Moment) {
+        self.hangs.retain(|id, hang| {
+            let Some(consumer) = self.consumers.get_mut(id) else { return false };
+            if consumer.answered_at > Some(hang.at) {
+                return false;
+            }
+            // One that has hung on another message may be well again, and only have had no job.
+            let time = if hang.message == message { HOLD_TIME } else { HOLD_TIME / 2 };
+            consumer.held_until = consumer.held_until.max(now + time);
+            let until = consumer.held_until;
+            self.held_until = Some(self.held_until.map_or(until, |first| first.min(until)));
+            self.wait_queue.put_last(consumer, HANGING);
+            true
+        });
+    }
+
+    /// Lets those consumers have messages again whose hold is over. Returns whether one was due.
     pub(crate) fn end_hold(&mut self, now: Moment) -> bool {
         if self.held_until.take_if(|until| *until <= now).is_none() {
             return false;
         }
         for id in self.wait_queue.late.clone() {
-            if let Some(consumer) = self.consumers.get_mut(&id) {
+            let held = self.consumers.get_mut(&id).filter(|it| it.rank == HANGING);
+            let Some(consumer) = held else { continue };
+            let until = consumer.held_until;
+            if until <= now {
                 self.wait_queue.set_rank(consumer, LATE);
+            } else {
+                self.held_until = Some(self.held_until.map_or(until, |first| first.min(until)));
             }
         }
         true
@@ -327,20 +359,16 @@ impl Consumers {
         let Some(consumer) = self.consumers.get_mut(&id) else { return 0 };
         self.deadlines.forget(consumer);
         let mut ready = 0;
+        let mut last_timed_out = None;
         while let Some((deadline, message)) = consumer.next_due(now.mono) {
             if pending.time_out(message, id, deadline) {
                 consumer.in_flight -= 1;
                 ready += 1;
+                last_timed_out = Some(message);
             }
         }
         if ready > 0 {
-            let others_listen = self.can_listen > usize::from(consumer.can_listen);
-            if others_listen && consumer.hangs(now.mono) && !mutant!(HoldsNoHangingConsumer) {
-                self.held_until = Some(now.mono + HOLD_TIME);
-                self.wait_queue.put_last(consumer, HANGING);
-            } else {
-                self.wait_queue.put_last(consumer, LATE);
-            }
+            self.wait_queue.put_last(consumer, consumer.rank.max(LATE));
             // The consumer has credit again, and may be the only one to take these messages.
             match consumer.wait_state {
                 WaitState::Away if consumer.is_stuck => wakes.push(&consumer.signal),
@@ -350,6 +378,13 @@ impl Consumers {
         }
         if let Some(deadline) = consumer.earliest_deadline(pending.in_flight()) {
             self.deadlines.note(consumer, deadline);
+        }
+        let others_listen = self.can_listen > usize::from(consumer.can_listen);
+        let must_hold = others_listen && consumer.hangs(now.mono);
+        mutant!(HoldsNoHangingConsumer, return ready);
+        if let Some(message) = last_timed_out.filter(|_| must_hold) {
+            self.hangs.insert(id, Hang { message, at: now.mono });
+            self.hold(message, now.mono);
         }
         ready
     }
@@ -393,6 +428,8 @@ pub(crate) struct Consumer {
     can_listen: bool,
     /// The time of its last FIN or REQ.
     answered_at: Option<Moment>,
+    /// The end of its last hold.
+    held_until: Moment,
     rdy: u64,
     in_flight: u64,
     /// The consumer's state in the channel's wait queue.
@@ -424,6 +461,7 @@ impl Consumer {
             is_stuck: false,
             can_listen: false,
             answered_at: None,
+            held_until: Moment::default(),
             rdy: 0,
             in_flight: 0,
             wait_state: WaitState::Away,

@@ -14,6 +14,7 @@ use crate::{
 
 const HANGING: usize = 0;
 const IDLE: usize = 1;
+const THIRD: usize = 2;
 const TIMEOUT_MS: u64 = 1_000;
 
 #[derive(Default)]
@@ -37,12 +38,12 @@ fn id(consumer: usize) -> ConsumerId {
 
 struct Bench {
     topic: Topic<MemoryDisk>,
-    flags: [Arc<Flag>; 2],
+    flags: [Arc<Flag>; 3],
     ids: IdSource,
 }
 
 impl Bench {
-    /// The first consumer has one credit here, and has got a message. The second has none.
+    /// The first consumer has one credit here, and has got a message. The others have none.
     fn new(is_second_listening: bool) -> Self {
         let options = LogOptions {
             mode: Mode::WriteThrough,
@@ -60,7 +61,7 @@ impl Bench {
         let log = Log::open(MemoryDisk::default(), options).unwrap().0;
         let mut topic = Topic::new(TopicName::new("t").unwrap(), log, Arc::new(settings));
         topic.create_channel(&ChannelName::new("c").unwrap(), at(0), &mut Wakes::default());
-        let flags = [Arc::<Flag>::default(), Arc::default()];
+        let flags = [Arc::<Flag>::default(), Arc::default(), Arc::default()];
         for (consumer, flag) in flags.iter().enumerate() {
             let settings = ConsumerSettings {
                 id: id(consumer),
@@ -104,7 +105,7 @@ impl Bench {
     }
 
     /// Runs the topic's timer. Returns which consumers were woken since the last call.
-    fn expire(&mut self, ms: u64) -> [bool; 2] {
+    fn expire(&mut self, ms: u64) -> [bool; 3] {
         let mut wakes = Wakes::default();
         self.topic.expire(at(ms), &mut wakes);
         wakes.wake();
@@ -115,7 +116,7 @@ impl Bench {
 #[test]
 fn a_message_that_has_timed_out_waits_for_the_credit_of_a_listener() {
     let mut bench = Bench::new(true);
-    assert_eq!(bench.expire(TIMEOUT_MS), [false, true]);
+    assert_eq!(bench.expire(TIMEOUT_MS), [false, true, false]);
     assert_eq!(bench.pull(HANGING, TIMEOUT_MS + 1), []);
     bench.publish(TIMEOUT_MS + 1);
     bench.topic.set_ready("c", id(IDLE), 2);
@@ -134,9 +135,38 @@ fn it_goes_back_to_the_hanging_consumer_if_no_listener_comes() {
 }
 
 #[test]
+fn two_hanging_consumers_do_not_pass_a_message_between_them() {
+    let mut bench = Bench::new(true);
+    bench.expire(TIMEOUT_MS);
+    bench.topic.set_ready("c", id(THIRD), 1);
+    assert_eq!(bench.pull(THIRD, TIMEOUT_MS)[0].1, 2);
+    assert!(!bench.topic.listen("c", id(IDLE)));
+    assert_eq!(bench.expire(2 * TIMEOUT_MS), [false, true, false]);
+    assert_eq!(bench.pull(HANGING, 2 * TIMEOUT_MS + 499), []);
+}
+
+#[test]
+fn a_consumer_that_has_hung_on_another_message_comes_after_listeners_and_before_the_last() {
+    let mut bench = Bench::new(true);
+    bench.expire(TIMEOUT_MS);
+    bench.topic.set_ready("c", id(THIRD), 1);
+    let (first, _) = bench.pull(THIRD, TIMEOUT_MS)[0];
+    bench.topic.finish("c", id(THIRD), first, at(TIMEOUT_MS)).unwrap();
+    bench.pull(THIRD, TIMEOUT_MS);
+    bench.topic.unpark("c", id(HANGING), &mut Wakes::default());
+    bench.publish(2 * TIMEOUT_MS);
+    assert_eq!(bench.pull(THIRD, 2 * TIMEOUT_MS).len(), 1);
+    bench.pull(HANGING, 2 * TIMEOUT_MS);
+
+    assert!(!bench.expire(3 * TIMEOUT_MS)[HANGING]);
+    let woken = bench.expire(3 * TIMEOUT_MS + 250);
+    assert!(woken[HANGING] && !woken[THIRD]);
+}
+
+#[test]
 fn nobody_is_held_without_a_listener() {
     let mut bench = Bench::new(false);
-    assert_eq!(bench.expire(TIMEOUT_MS), [true, false]);
+    assert_eq!(bench.expire(TIMEOUT_MS), [true, false, false]);
     assert_eq!(bench.pull(HANGING, TIMEOUT_MS)[0].1, 2);
 }
 

@@ -76,9 +76,15 @@ impl Gateways {
         self.legs.remove(&number)
     }
 
-    /// Notes that a node sends a message. Returns whether it has timed out on the same leg.
-    pub(crate) fn note_sent(&mut self, message: u64, channel: u32, leg: u32) -> bool {
-        self.unanswered.insert((message, channel), leg) == Some(leg)
+    /// Notes that a node sends a message. Returns the leg that had it last, if that has not answered.
+    pub(crate) fn note_sent(&mut self, message: u64, channel: u32, leg: u32) -> Option<&Leg> {
+        self.legs.get(&self.unanswered.insert((message, channel), leg)?)
+    }
+
+    /// Whether a node has had no answer from a consumer since its last message for that.
+    pub(crate) fn may_hang(&self, consumer: u32, node: usize) -> bool {
+        let is_meant = |leg: &&Leg| leg.consumer() == consumer && leg.to().node == node;
+        self.legs.values().filter(is_meant).any(|leg| leg.last_unanswered().is_some())
     }
 
     /// Notes that a node has taken a FIN or a REQ.

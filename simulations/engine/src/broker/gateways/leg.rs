@@ -44,6 +44,8 @@ pub(crate) struct Leg {
     notifier: Notifier,
     /// The number of each message that the node has sent, by its id.
     numbers: BTreeMap<u64, u64>,
+    /// The numbers of those that the consumer has got since its last answer.
+    unanswered: Vec<u64>,
     /// Whether the node has taken the gateway for alive at its last look.
     was_gateway_alive: bool,
     /// Whether the consumer is gone, and the gateway gives back what still arrives.
@@ -60,6 +62,7 @@ impl Leg {
             frames: Pipe::new(),
             notifier: Notifier::default(),
             numbers: BTreeMap::new(),
+            unanswered: Vec::new(),
             was_gateway_alive: false,
             is_returning: false,
         }
@@ -92,6 +95,20 @@ impl Leg {
 
     pub(crate) fn note_sent(&mut self, message: Delivered) {
         self.numbers.insert(message.id, message.number);
+        self.unanswered.push(message.number);
+    }
+
+    pub(crate) fn note_answer(&mut self, message: u64, answer: Answer) {
+        match answer {
+            Answer::Finish | Answer::Requeue(_) => self.unanswered.clear(),
+            Answer::Unseen => drop(self.unanswered.pop_if(|last| *last == message)),
+            Answer::Touch => {}
+        }
+    }
+
+    /// The last message that the consumer has got, unless it has answered any since.
+    pub(crate) fn last_unanswered(&self) -> Option<u64> {
+        self.unanswered.last().copied()
     }
 
     /// The number of a message that the node has sent on this leg.

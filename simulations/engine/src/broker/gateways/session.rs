@@ -37,8 +37,6 @@ pub(crate) struct Session {
     is_closing: bool,
     /// The earliest deadline for which an event is on the queue.
     armed: Moment,
-    /// Whether the consumer has not answered since its last message. It may hang, too.
-    is_silent: bool,
     /// Since when the consumer has had credit and no message.
     idle_since: Option<Moment>,
 }
@@ -53,7 +51,6 @@ impl Session {
             ready: 0,
             is_closing: false,
             armed: Moment::MAX,
-            is_silent: false,
             idle_since: None,
         }
     }
@@ -141,7 +138,6 @@ impl Session {
             Answer::Touch => self.table.touched(id, now),
             Answer::Finish | Answer::Requeue(_) | Answer::Unseen => self.table.answered(id, now),
         };
-        self.is_silent &= leg.is_none() || matches!(answer, Answer::Touch);
         leg.map(|leg| leg as u32)
     }
 
@@ -174,9 +170,7 @@ impl Session {
     /// Handles timeouts, delivers waiting messages, and moves credits.
     pub(crate) fn settle(&mut self, now: Moment, steps: &mut Vec<Step>) {
         self.table.settle(now, &mut |step| steps.push(step));
-        self.is_silent |= steps.iter().any(|step| matches!(step, Step::Deliver(_)));
-        let has_credit = self.ready > 0 && !self.is_closing;
-        let is_idle = has_credit && !self.is_silent && !self.table.has_any_of(None);
+        let is_idle = self.ready > 0 && !self.is_closing && !self.table.has_any_of(None);
         self.idle_since = is_idle.then(|| self.idle_since.unwrap_or(now));
     }
 

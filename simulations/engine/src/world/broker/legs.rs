@@ -145,6 +145,7 @@ impl World<'_> {
             Command::Answer(id, answer) => {
                 let incarnation = self.nodes[node].incarnation;
                 let number = leg.number_of(id);
+                leg.note_answer(number, answer);
                 self.consumer_answers(b, Reply { node, incarnation, conn, id, number, answer })?;
             }
             Command::Close => {
@@ -210,11 +211,17 @@ impl World<'_> {
         let consumer = leg.consumer();
         let Some(process) = &mut b.hosts[to.node].process else { return Ok(()) };
         let notification = leg.notifier().after_pull(pulled, || process.listen(to));
-        for &message in &messages {
-            leg.note_sent(message);
-        }
         for message in messages {
-            if b.gateways.note_sent(message.number, to.channel, number) {
+            let before = b.gateways.note_sent(message.number, to.channel, number);
+            let before = before.map(|leg| (leg.consumer(), leg.to()));
+            // If that leg is still open, the message has timed out there.
+            let timed_out =
+                before.filter(|(_, it)| b.clients.conns.contains_key(&(it.node, it.conn)));
+            let has_one_job = |consumer: u32| b.clients.consumers[consumer as usize].rdy == 1;
+            let Some(leg) = b.gateways.leg(number) else { return Ok(()) };
+            let is_back = leg.last_unanswered() == Some(message.number) && has_one_job(consumer);
+            leg.note_sent(message);
+            if is_back && timed_out.is_some_and(|(last, _)| has_one_job(last)) {
                 self.passes_no_idle_consumer(b, consumer, to, message)?;
             }
             self.send_to_gateway(b, number, Frame::Message(message));
@@ -235,13 +242,14 @@ impl World<'_> {
         message: Delivered,
     ) -> Result {
         let is_calm = self.quiet_since == 0 && !b.plan.has_requests() && !b.may_be_out_of_reach;
-        if !is_calm || b.clients.consumers[hanging as usize].rdy > 1 {
+        if !is_calm {
             return Ok(());
         }
         for (other, session) in b.gateways.sessions().filter(|(other, _)| *other != hanging) {
             let Consumer { topic, channel, .. } = b.clients.consumers[other as usize];
             let idle = session.idle_time_at(to.node, self.broker_now(session.gateway()).mono);
-            if (topic, channel) == (to.topic, to.channel) && idle >= IDLE_TIME_MIN {
+            let is_idle = idle >= IDLE_TIME_MIN && !b.gateways.may_hang(other, to.node);
+            if (topic, channel) == (to.topic, to.channel) && is_idle {
                 let what = format!(
                     "channel=c{channel} message={} hanging={hanging} idle={other} for={}ms",
                     message.number,
