@@ -47,6 +47,7 @@ async fn why_not_serving(node: &Node) -> Option<String> {
         return Some(format!("NOK - {reason}"));
     }
     if registry.clock().moment().since(Moment::default()) < JOIN_TIME_MAX
+        && !registry.others_may_store()
         && let Some(reason) = why_not_joined(node).await
     {
         return Some(format!("JOINING: {reason}"));

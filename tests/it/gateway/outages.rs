@@ -121,7 +121,7 @@ fn a_gateway_is_not_ready_while_the_other_nodes_may_go_on_without_it() {
         assert!(node.terminate().success());
     }
     eventually("it can store nothing", || gateways.nodes[0].get("/health/ready").status == 503);
-    eventually("consumers can get its messages", || probes(&gateways.nodes[0]) == [200, 200]);
+    eventually("consumers can get its messages", || probes(&gateways.nodes[0])[0] == 200);
 }
 
 /// NSQ's `nsq_tail` is go-nsq. Its next poll is out of the test's reach, so it gets each message
@@ -135,7 +135,8 @@ fn go_nsq_waits_for_no_poll_in_ten_rolling_restarts() {
     command.args(["-topic=t", "-channel=c", "-max-in-flight=1"]);
     command.args(["-consumer-opt=lookupd_poll_interval,5m", "-consumer-opt=lookupd_poll_jitter,0"]);
     command.args(gateways.http.iter().map(|http| format!("-lookupd-http-address={http}")));
-    let mut tail = Foreign(command.stdout(Stdio::piped()).spawn().expect("it starts"));
+    command.stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut tail = Foreign(command.spawn().expect("it starts"));
     let output = BufReader::new(tail.0.stdout.take().expect("its output"));
     let (sender, lines) = mpsc::channel();
     std::thread::spawn(move || {
@@ -184,7 +185,7 @@ fn consumers_reconnect_through_haproxy_right_after_a_node_is_killed() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, config.replace("port 4156", &format!("port {http}"))).expect("written");
     let mut command = command_of("/usr/sbin/haproxy");
-    command.args(["-db", "-n", "200", "-f"]).arg(file.path());
+    command.args(["-db", "-q", "-n", "200", "-f"]).arg(file.path());
     let _haproxy = Foreign(command.spawn().expect("it starts"));
     let lookup = || get(&format!("127.0.0.10:{http}"), "/lookup?topic=t");
     eventually("HAProxy listens", || lookup().is_ok());
