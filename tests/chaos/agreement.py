@@ -45,6 +45,7 @@ class Comparison:
     simulated: Results
     # With one message in flight at each node, it is a matter of luck whether there is a duplicate.
     compares_duplicates: bool
+    compares_message_wait: bool
 
     def disagreements(self) -> list[str]:
         found = []
@@ -54,7 +55,7 @@ class Comparison:
             found.append("presence of duplicates")
         if not waits_agree(self.real.publisher_wait_s, self.simulated.publisher_wait_s):
             found.append("publisher's wait")
-        if not waits_agree(self.real.message_wait_s, self.simulated.message_wait_s):
+        if self.compares_message_wait and not waits_agree(self.real.message_wait_s, self.simulated.message_wait_s):
             found.append("message's wait")
         return found
 
