@@ -277,16 +277,14 @@ impl Consumers {
     /// Counts a FIN.
     #[inline] // for each FIN
     pub(crate) fn finished(&mut self, id: ConsumerId, in_flight: &InFlight, now: Moment) {
-        if let Some(consumer) = self.answered(id, in_flight) {
-            consumer.answered_at = Some(now);
+        if let Some(consumer) = self.answered_itself(id, in_flight, now) {
             consumer.finish_count += 1;
         }
     }
 
     /// Counts a REQ.
     pub(crate) fn requeued(&mut self, id: ConsumerId, in_flight: &InFlight, now: Moment) {
-        if let Some(consumer) = self.answered(id, in_flight) {
-            consumer.answered_at = Some(now);
+        if let Some(consumer) = self.answered_itself(id, in_flight, now) {
             consumer.requeue_count += 1;
         }
     }
@@ -305,11 +303,27 @@ impl Consumers {
         }
     }
 
+    /// As [`answered`](Self::answered), for an answer that shows that the consumer does not hang.
+    #[inline]
+    fn answered_itself(
+        &mut self,
+        id: ConsumerId,
+        in_flight: &InFlight,
+        now: Moment,
+    ) -> Option<&mut Consumer> {
+        let consumer = self.consumers.get_mut(&id)?;
+        consumer.note_answer(in_flight);
+        consumer.answered_at = Some(now);
+        if consumer.rank == HANGING {
+            self.wait_queue.set_rank(consumer, LATE);
+        }
+        Some(consumer)
+    }
+
     #[inline]
     fn answered(&mut self, id: ConsumerId, in_flight: &InFlight) -> Option<&mut Consumer> {
         let consumer = self.consumers.get_mut(&id)?;
-        consumer.in_flight -= 1;
-        consumer.sweep(in_flight);
+        consumer.note_answer(in_flight);
         Some(consumer)
     }
 
@@ -507,6 +521,12 @@ impl Consumer {
         self.in_flight += 1;
         self.message_count += 1;
         self.deadlines.push_back((deadline, id));
+    }
+
+    #[inline] // for each FIN
+    fn note_answer(&mut self, in_flight: &InFlight) {
+        self.in_flight -= 1;
+        self.sweep(in_flight);
     }
 
     /// Takes out the next deadline at or before `now`. Its message may have been answered.

@@ -164,6 +164,18 @@ fn a_consumer_that_has_hung_on_another_message_comes_after_listeners_and_before_
 }
 
 #[test]
+fn an_answer_ends_the_hold() {
+    let mut bench = Bench::new(true);
+    bench.topic.set_ready("c", id(HANGING), 2);
+    bench.publish(500);
+    let (other, _) = bench.pull(HANGING, 500)[0];
+    bench.expire(TIMEOUT_MS);
+    assert_eq!(bench.pull(HANGING, TIMEOUT_MS), []);
+    bench.topic.finish("c", id(HANGING), other, at(TIMEOUT_MS + 1)).unwrap();
+    assert_eq!(bench.pull(HANGING, TIMEOUT_MS + 1).len(), 1);
+}
+
+#[test]
 fn nobody_is_held_without_a_listener() {
     let mut bench = Bench::new(false);
     assert_eq!(bench.expire(TIMEOUT_MS), [true, false, false]);

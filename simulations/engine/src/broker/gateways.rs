@@ -76,7 +76,7 @@ impl Gateways {
         self.legs.remove(&number)
     }
 
-    /// Notes that a node sends a message. Returns the leg that had it last, if that has not answered.
+    /// Notes that a node sends a message. Returns the last leg that had it and did not answer.
     pub(crate) fn note_sent(&mut self, message: u64, channel: u32, leg: u32) -> Option<&Leg> {
         self.legs.get(&self.unanswered.insert((message, channel), leg)?)
     }
