@@ -46,6 +46,8 @@ pub(crate) mod replica;
 pub(crate) mod replica_map;
 pub(crate) mod replicate;
 pub(crate) mod report;
+#[cfg(test)]
+mod restart_tests;
 mod retained;
 #[cfg(test)]
 mod retained_tests;

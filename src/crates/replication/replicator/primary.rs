@@ -248,6 +248,13 @@ impl Replicator {
         member.is_some_and(|member| !member.accepts_replicas)
     }
 
+    /// Whether a node stops without a drain, or gossip has yet to report that it is back.
+    fn may_be_restarting(&self, node: NodeId) -> bool {
+        let is_member = self.members.as_ref().is_some_and(|members| members.contains_key(&node));
+        let is_leaving = self.streams.get(&node).is_some_and(|stream| stream.is_leaving);
+        !is_member || is_leaving && !self.is_draining_member(node)
+    }
+
     /// Whether there are enough replicas, and all of them are complete.
     pub(super) fn is_fully_replicated(&self, chapter: &Chapter, replica: &Replica) -> bool {
         let others = match self.leaving_for(&chapter.topic) {
@@ -271,6 +278,10 @@ impl Replicator {
         if !self.is_fully_replicated(chapter, replica) {
             // Retained messages must not fill the disk of a node that only stores them.
             surplus.retain(|node| replica.is_history() && self.has_low_disk(*node));
+        }
+        // Consumers that know only the writer get their messages back through its replica.
+        if !self.has_home(&chapter.topic) && self.may_be_restarting(chapter.writer) {
+            surplus.retain(|node| *node != chapter.writer);
         }
         // One of them may have the last good bytes of a record.
         if surplus.is_empty() || !self.is_verified(now, chapter) {

@@ -182,7 +182,7 @@ impl Nodes {
         (0..self.nodes.len()).filter(|index| self.nodes[*index].core.is_some()).collect()
     }
 
-    fn tell_members(&mut self) {
+    pub(crate) fn tell_members(&mut self) {
         for index in self.running() {
             let others = self.running().into_iter().filter(|other| *other != index);
             let members = others.map(|other| Member {

@@ -254,8 +254,13 @@ impl Nodes {
 
     /// Lets a node lose another one, which still runs and is a member for all others.
     pub(crate) fn lose_sight_of(&mut self, index: usize, lost: usize) {
-        let lost_id = NodeId(lost as u64);
         self.cut(index, lost);
+        self.miss_member(index, lost);
+    }
+
+    /// Takes a node off the list of members of another one. Their stream stays as it is.
+    pub(crate) fn miss_member(&mut self, index: usize, lost: usize) {
+        let lost_id = NodeId(lost as u64);
         let members = self.core(index).members.iter().flat_map(|all| all.values().copied());
         let members = members.filter(|member| member.node != lost_id).collect();
         self.tell(index, Input::Members(members));
