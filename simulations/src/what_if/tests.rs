@@ -167,11 +167,17 @@ fn each_topic_follows_its_own_policies() {
     let restart = play(&cluster, "rolling-restart");
     let [orders, logs] = [0, 1].map(|index| restart.results().unwrap().topics[index].figures);
     assert_eq!([orders.lost, orders.out_of_order, orders.dropped, logs.lost], [0; 4]);
-    assert!(logs.dropped > 0, "they expire while their node is down: {logs:?}");
     let cut = play(&cluster, "cut-zone-b");
     let [orders, logs] = [0, 1].map(|index| cut.results().unwrap().topics[index].figures);
     assert!(orders.publisher_wait_s > 2.0, "one side waits for a home: {orders:?}");
     assert!(logs.publisher_wait_s < 0.1, "{logs:?}");
+
+    // Without gateways, messages wait long enough to expire: until their consumers' next poll.
+    cluster.settings.has_gateway = false;
+    let restart = play(&cluster, "rolling-restart");
+    let [orders, logs] = [0, 1].map(|index| restart.results().unwrap().topics[index].figures);
+    assert_eq!([orders.lost, orders.dropped, logs.lost], [0; 3]);
+    assert!(logs.dropped > 0, "{logs:?}");
 }
 
 #[test]
