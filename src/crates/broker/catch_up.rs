@@ -155,7 +155,7 @@ impl Progress {
         let mut saved = saved.cloned().unwrap_or(InactiveCursor { cursor, pending: Vec::new() });
         let from = saved.cursor.next;
         let position = self.positions.get(channel).filter(|to| from < **to && **to <= end);
-        // Jumps come from a replay or from emptying the channel, and the journal knows more about
+        // Jumps come from a replay or from an operator's request, and the journal knows more about
         // those than other nodes do.
         let Some(&to) = position.filter(|_| saved.cursor.jumps.is_empty()) else { return saved };
         let first = self.unfinished.partition_point(|it| it.position < from);

@@ -3,18 +3,22 @@
 //! Only this module changes a channel. This file handles the answers of consumers and the timeouts.
 //! `delivery` delivers messages, `logs` follows the topic's logs, `saved` writes and reads the
 //! channel's state in the journal, `repair` handles damaged records, `merge` reads several logs by
-//! id, and `order` has what `in_order` adds.
+//! id, and `order` has what `in_order` adds. `dead_letters` sets messages aside, `isolation` finds
+//! the job that crashes a worker, and `throttling` applies `max_rate` and `max_in_flight`.
 //!
 //! Messages in flight live here, and not in the connection. A connection's turn takes one lock
 //! either way. But the channel's table makes `/channel/empty`, timeouts and "client does not own
 //! message" exact, and lets the model test see every place where a message can be.
 
+mod dead_letters;
 mod delivery;
+mod isolation;
 mod logs;
 mod merge;
 mod order;
 mod repair;
 mod saved;
+mod throttling;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,15 +26,19 @@ use std::time::Duration;
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{Disk, LogId, Position};
 
+use self::dead_letters::UnreadLetter;
 pub(crate) use self::delivery::PullSource;
+use self::isolation::Blame;
 pub(crate) use self::saved::RestoredLog;
 use crate::clock::{Due, Now, Stamp};
 use crate::consumers::Consumers;
 use crate::cursor::ChannelCursors;
+use crate::dead_cause::DeadCause;
 use crate::in_flight::PendingMessage;
 use crate::key_queues::KeyQueues;
 use crate::limits::Dropped;
 use crate::pending_messages::PendingMessages;
+use crate::throttle::Throttle;
 use crate::topic::failover::InactiveCursor;
 use crate::topic::gauge::{Gauge, first_at};
 use crate::topic::stats::Latency;
@@ -84,8 +92,14 @@ pub struct Channel {
     rules: Rules,
     /// `None` without `in_order`.
     order: Option<Box<order::Order>>,
-    /// Ids of messages that are set aside as dead letters.
-    exhausted: BTreeSet<u64>,
+    /// `None` without `max_rate` and `max_in_flight`.
+    throttle: Option<Box<Throttle>>,
+    /// The messages that are set aside as dead letters, by id.
+    exhausted: BTreeMap<u64, DeadCause>,
+    /// The unread messages that are to become dead letters, by id.
+    unread_letters: BTreeMap<u64, UnreadLetter>,
+    /// Whether consumers were limited to one message, because a suspect was ready.
+    has_isolated_all: bool,
     consumers: Consumers,
     is_paused: bool,
     /// Whether the deliveries are suspended for an export. Unlike a pause, this is not saved.
@@ -112,7 +126,10 @@ impl Channel {
             is_turn_of_new: false,
             rules: Rules::default(),
             order: None,
-            exhausted: BTreeSet::new(),
+            throttle: None,
+            exhausted: BTreeMap::new(),
+            unread_letters: BTreeMap::new(),
+            has_isolated_all: false,
             consumers: Consumers::default(),
             is_paused: false,
             is_suspended: false,
@@ -194,11 +211,16 @@ impl Channel {
         self.cursors.depth() + self.pending.len() as u64
     }
 
+    /// The number of messages that consumers can get now.
+    pub(crate) fn waiting(&self) -> u64 {
+        self.deliverable().min(self.allowance())
+    }
+
     /// As [`depth`](Self::depth), but at least 1 while a log has unread messages.
     ///
     /// Damaged or lost deferred publishes still count as deferred, which makes `depth` too small.
     /// With `in_order` this counts only the messages that a pull can make progress with.
-    pub(crate) fn waiting(&self) -> u64 {
+    fn deliverable(&self) -> u64 {
         if self.order.is_some() {
             return self.waiting_in_order();
         }
@@ -235,7 +257,10 @@ impl Channel {
         id: u64,
         now: Now,
     ) -> Result<(), Unanswered> {
-        let pending = self.pending.take(id, consumer)?;
+        let pending = match self.pending.take(id, consumer) {
+            Ok(pending) => pending,
+            Err(error) => return self.consumers.answer_rejected(consumer, id, now).ok_or(error),
+        };
         self.pending.updates.finish_one(&pending);
         self.consumers.finished(consumer, self.pending.in_flight(), now.mono);
         self.counters.finishes += 1;
@@ -246,7 +271,7 @@ impl Channel {
         Ok(())
     }
 
-    /// REQ: makes the message ready again, after `delay` if it is not zero.
+    /// REQ: makes the message ready again, after `delay` or its backoff, whichever is longer.
     pub(crate) fn requeue(
         &mut self,
         consumer: ConsumerId,
@@ -255,6 +280,13 @@ impl Channel {
         now: Now,
         wakes: &mut Wakes,
     ) -> Result<(), Unanswered> {
+        let attempts = match self.pending.owned(id, consumer) {
+            Ok(entry) => entry.pending.attempts,
+            Err(error) => return self.consumers.answer_rejected(consumer, id, now).ok_or(error),
+        };
+        self.pending.clear_suspicion(id);
+
+        let delay = delay.max(self.rules.backoff_after(id, attempts));
         if delay.is_zero() {
             self.pending.give_back(id, consumer)?;
         } else {
@@ -278,7 +310,10 @@ impl Channel {
         now: Now,
         wakes: &mut Wakes,
     ) -> Result<(), Unanswered> {
-        let mut pending = self.pending.take(id, consumer)?;
+        let mut pending = match self.pending.take(id, consumer) {
+            Ok(pending) => pending,
+            Err(error) => return self.consumers.answer_rejected(consumer, id, now).ok_or(error),
+        };
         if !mutant!(CountsUnseenAttempt) {
             pending.attempts = pending.attempts.wrapping_sub(1);
         }
@@ -300,7 +335,10 @@ impl Channel {
         timeout: Option<Duration>,
         timeout_max: Duration,
     ) -> Result<(), Unanswered> {
-        let entry = self.pending.owned(id, consumer)?;
+        let entry = match self.pending.owned(id, consumer) {
+            Err(_) if self.consumers.has_rejected(consumer, id) => return Ok(()),
+            entry => entry?,
+        };
         let deadline = self.consumers.touch(entry, now, timeout, timeout_max);
         let deadline = deadline.ok_or(Unanswered::NotInFlight)?;
         self.next_due = self.next_due.min(deadline);
@@ -315,7 +353,14 @@ impl Channel {
         if self.consumers.end_hold(now.mono) {
             self.wake_for(self.waiting(), wakes);
         }
-        let (timed_out, next_due) = self.consumers.expire(&mut self.pending, now, wakes);
+        if self.rules.backoff.is_some()
+            && let Some(id) = self.pending.due_retry(now.mono)
+        {
+            // The hold that began with its timeout has run out during the backoff.
+            self.consumers.hold(id, now.mono);
+        }
+        let (timed_out, next_due) =
+            self.consumers.expire(&mut self.pending, &self.rules, now, wakes);
         self.counters.timeouts += timed_out;
         let ready = timed_out + self.pending.end_delays(now.mono);
         self.next_due = self.pending.next_due().map_or(next_due, |due| due.min(next_due));
@@ -323,13 +368,17 @@ impl Channel {
             self.is_dirty = true;
             self.wake_for(ready, wakes);
         }
+        self.expire_throttle(now, wakes);
     }
 
     /// See [`Topic::recall_in_flight`](crate::Topic::recall_in_flight).
     pub(crate) fn recall_in_flight(&mut self, wakes: &mut Wakes) {
         let entries = self.pending.in_flight().sorted().into_iter();
         for (id, by) in Vec::from_iter(entries.map(|entry| (entry.pending.id, entry.consumer))) {
-            if self.pending.recall(id, by).is_ok() {
+            if self.exhausted.remove(&id).is_some() {
+                // It keeps its attempts, so that the next home sets it aside again.
+                self.is_dirty |= self.pending.give_back(id, by).is_ok();
+            } else if self.pending.recall(id, by).is_ok() {
                 self.consumers.withdrawn(by, self.pending.in_flight(), wakes);
                 self.counters.timeouts += 1;
                 self.is_dirty = true;
@@ -368,7 +417,7 @@ impl Channel {
     #[inline] // for each publish
     pub(crate) fn wake_for(&mut self, count: u64, wakes: &mut Wakes) {
         if !self.is_stopped() {
-            self.consumers.wake_for(count, wakes);
+            self.consumers.wake_for(count.min(self.allowance()), wakes);
             if self.consumers.has_listeners() && self.consumers.leaves_over(self.waiting()) {
                 self.consumers.notify_listeners(wakes);
             }
@@ -377,6 +426,9 @@ impl Channel {
 
     /// See [`Topic::listen`](crate::Topic::listen).
     pub(crate) fn listen(&mut self, consumer: ConsumerId) -> bool {
+        if self.consumers.waits_until_idle(consumer) {
+            return false; // more credit would not help it, and its next answer leads to a pull
+        }
         let may_deliver = !self.is_stopped() && !self.consumers.is_held(consumer);
         let has_message = may_deliver && self.consumers.leaves_over(self.waiting());
         if !has_message {
@@ -393,13 +445,37 @@ impl Channel {
         self.consumers.set_ready(consumer, rdy);
     }
 
-    /// Removes a consumer. Its messages are ready again at once.
+    /// Removes a consumer, and takes its messages back at once. `is_exiting` says that the node has
+    /// closed the connection.
     ///
     /// nsqd lets them time out, which only delays them.
-    pub(crate) fn remove_consumer(&mut self, id: ConsumerId, wakes: &mut Wakes) -> bool {
-        let Some(returned) = self.consumers.remove(id, &mut self.pending) else { return false };
+    pub(crate) fn remove_consumer(
+        &mut self,
+        id: ConsumerId,
+        is_exiting: bool,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> bool {
+        let Some((mut consumer, was_woken)) = self.consumers.remove(id) else { return false };
+        let blame = if is_exiting {
+            Blame::None
+        } else if consumer.has_one_message() {
+            Blame::Certain
+        } else {
+            Blame::Possible
+        };
+
+        let in_flight = self.pending.in_flight().len();
+        for message in consumer.pending_ids() {
+            self.take_back_lost(message, id, blame, now);
+        }
+        let returned = (in_flight - self.pending.in_flight().len()) as u64;
+        debug_assert_eq!(returned, consumer.in_flight(), "each message has a deadline");
+
+        self.next_due = self.next_due.min(self.pending.next_due().unwrap_or(Moment::MAX));
         self.is_dirty |= returned > 0;
-        self.wake_for(returned, wakes);
+        // It may have been woken for a message that another must take.
+        self.wake_for(returned + u64::from(was_woken), wakes);
         true
     }
 
@@ -418,7 +494,11 @@ impl Channel {
     pub(crate) fn clear_pending(&mut self, wakes: &mut Wakes) {
         self.pending.clear();
         self.exhausted.clear();
-        self.next_due = Moment::MAX;
+        self.unread_letters.clear();
+        // A throttle still needs its timer.
+        if !self.has_throttle() {
+            self.next_due = Moment::MAX;
+        }
         self.is_dirty = true;
         self.consumers.forget_in_flight(wakes);
     }

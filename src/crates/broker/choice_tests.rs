@@ -190,7 +190,7 @@ fn what_a_lost_consumer_held_goes_to_the_nearest_that_waits() {
         assert!(topic.park("c", id, NOW, &mut Wakes::default()));
     }
     let mut wakes = Wakes::default();
-    topic.unsubscribe("c", lost, &mut wakes);
+    topic.unsubscribe("c", lost, NOW, &mut wakes);
     wakes.wake();
     assert_eq!(woken(&signals), [0, 0, 1]);
     assert_eq!([FAR, SAME_REGION, NEAR].map(|id| pull(&mut topic, id)), [0, 0, 1]);
@@ -203,7 +203,7 @@ fn a_message_kept_for_a_near_consumer_that_leaves_goes_to_the_next() {
     assert_eq!(pull(&mut topic, FAR), 0, "the near one was woken for it");
     assert!(topic.park("c", FAR, NOW, &mut Wakes::default()));
     let mut wakes = Wakes::default();
-    topic.unsubscribe("c", NEAR, &mut wakes);
+    topic.unsubscribe("c", NEAR, NOW, &mut wakes);
     wakes.wake();
     assert_eq!(woken(&signals), [0, 1, 1]);
     assert_eq!([FAR, SAME_REGION].map(|id| pull(&mut topic, id)), [0, 1]);
@@ -261,6 +261,6 @@ fn a_channel_takes_as_many_consumers_as_it_may_and_another_when_one_has_left() {
     assert_eq!(try_subscribe(&mut topic, FAR), Ok(()));
     let refused = Err(SubscribeError::TooManyConsumers(2));
     assert_eq!(try_subscribe(&mut topic, SAME_REGION), refused);
-    topic.unsubscribe("c", FAR, &mut wakes);
+    topic.unsubscribe("c", FAR, NOW, &mut wakes);
     assert_eq!(try_subscribe(&mut topic, SAME_REGION), Ok(()));
 }

@@ -17,7 +17,7 @@ use crate::clock::Now;
 use crate::in_flight::{InFlight, InFlightEntry};
 use crate::pending_messages::PendingMessages;
 use crate::steps::step;
-use crate::{ConsumerStats, Wakes};
+use crate::{ConsumerStats, Rules, Wakes};
 
 /// How long a hanging consumer leaves its message to the listeners. It covers a round trip to a
 /// gateway in another region, and a credit that is visiting another node.
@@ -37,6 +37,8 @@ pub(crate) struct Consumers {
     hangs: BTreeMap<ConsumerId, Hang>,
     /// When the first consumer of rank [`HANGING`] may have messages again.
     held_until: Option<Moment>,
+    /// The deadlines of the messages that consumers have rejected, and have yet to answer.
+    rejected: BTreeMap<(ConsumerId, u64), Moment>,
 }
 
 /// A timeout of a consumer that had answered nothing meanwhile.
@@ -55,19 +57,18 @@ impl Consumers {
         self.consumers.insert(consumer.id, Consumer::new(consumer));
     }
 
-    /// Removes a consumer, whose messages are ready again. Returns how many others to wake.
-    pub(crate) fn remove(&mut self, id: ConsumerId, pending: &mut PendingMessages) -> Option<u64> {
+    /// Takes out a consumer that is gone. Returns it, and whether it was woken for a message.
+    pub(crate) fn remove(&mut self, id: ConsumerId) -> Option<(Consumer, bool)> {
         let mut consumer = self.consumers.remove(&id)?;
         self.listeners.remove(&id);
         self.hangs.remove(&id);
+        if consumer.rejected > 0 {
+            self.rejected.retain(|(by, _), _| *by != id);
+        }
         self.can_listen -= usize::from(consumer.can_listen);
-        let returned =
-            consumer.pending_ids().filter(|&it| pending.give_back(it, id).is_ok()).count();
-        debug_assert_eq!(returned as u64, consumer.in_flight, "each message has a deadline");
         self.deadlines.forget(&mut consumer);
-        // It may have been woken for a message that another must take.
         let was_woken = matches!(self.wait_queue.remove(&mut consumer), WaitState::Woken { .. });
-        Some(returned as u64 + u64::from(was_woken))
+        Some((consumer, was_woken))
     }
 
     pub(crate) fn set_ready(&mut self, id: ConsumerId, rdy: u64) {
@@ -148,7 +149,7 @@ impl Consumers {
     }
 
     /// Holds all consumers that hang, because `message` has timed out at one of them.
-    fn hold(&mut self, message: u64, now: Moment) {
+    pub(crate) fn hold(&mut self, message: u64, now: Moment) {
         self.hangs.retain(|id, hang| {
             let Some(consumer) = self.consumers.get_mut(id) else { return false };
             if consumer.answered_at > Some(hang.at) {
@@ -303,6 +304,63 @@ impl Consumers {
         }
     }
 
+    /// Notes that a consumer has rejected a message. A client library knows nothing of that, so the
+    /// message keeps its credit until the library's own answer, or until its `deadline`.
+    pub(crate) fn note_rejected(
+        &mut self,
+        id: ConsumerId,
+        message: u64,
+        deadline: Moment,
+        in_flight: &InFlight,
+    ) {
+        let Some(consumer) = self.consumers.get_mut(&id) else { return };
+        consumer.note_answer(in_flight);
+        if !consumer.polls() {
+            let earlier = self.rejected.insert((id, message), deadline);
+            consumer.rejected += u64::from(earlier.is_none());
+        }
+    }
+
+    pub(crate) fn has_rejected(&self, id: ConsumerId, message: u64) -> bool {
+        self.rejected.contains_key(&(id, message))
+    }
+
+    pub(crate) fn rejected_len(&self) -> usize {
+        self.rejected.len()
+    }
+
+    /// Frees the credit of a rejected message. `None`: the consumer has rejected no such message.
+    pub(crate) fn answer_rejected(&mut self, id: ConsumerId, message: u64, now: Now) -> Option<()> {
+        self.rejected.remove(&(id, message))?;
+        let consumer = self.consumers.get_mut(&id)?;
+        consumer.rejected -= 1;
+        consumer.answered_at = Some(now.mono);
+        Some(())
+    }
+
+    /// Frees the credits of rejected messages whose deadlines are over. Returns the next deadline.
+    fn expire_rejected(&mut self, now: Moment, wakes: &mut Wakes) -> Moment {
+        for ((id, _), _) in self.rejected.extract_if(.., |_, deadline| *deadline <= now) {
+            if let Some(consumer) = self.consumers.get_mut(&id) {
+                consumer.rejected -= 1;
+                wakes.push(&consumer.signal);
+            }
+        }
+        self.rejected.values().copied().min().unwrap_or(Moment::MAX)
+    }
+
+    /// Whether a consumer gets its next message only after it has answered all others.
+    pub(crate) fn waits_until_idle(&self, id: ConsumerId) -> bool {
+        self.consumers.get(&id).is_some_and(|it| it.is_isolated && !it.is_idle())
+    }
+
+    /// Wakes the consumers whose last pull has limited them to one message.
+    pub(crate) fn wake_isolated(&self, wakes: &mut Wakes) {
+        for consumer in self.consumers.values().filter(|it| it.is_isolated) {
+            wakes.push(&consumer.signal);
+        }
+    }
+
     /// As [`answered`](Self::answered), for an answer that shows that the consumer does not hang.
     #[inline]
     fn answered_itself(
@@ -347,26 +405,29 @@ impl Consumers {
         Some(entry.deadline)
     }
 
-    /// Makes ready the messages that timed out. Returns their number, and the next deadline.
+    /// Takes back the messages that timed out. Returns their number, and the next deadline.
     pub(crate) fn expire(
         &mut self,
         pending: &mut PendingMessages,
+        rules: &Rules,
         now: Now,
         wakes: &mut Wakes,
     ) -> (u64, Moment) {
         let mut ready = 0;
         while let Some(id) = self.deadlines.take_due(now.mono) {
-            ready += self.expire_consumer(id, pending, now, wakes);
+            ready += self.expire_consumer(id, pending, rules, now, wakes);
         }
         let next_timeout = self.deadlines.0.first().map_or(Moment::MAX, |(due, _)| *due);
+        let next_timeout = next_timeout.min(self.expire_rejected(now.mono, wakes));
         (ready, self.held_until.map_or(next_timeout, |until| until.min(next_timeout)))
     }
 
-    /// Makes ready the messages of one consumer that timed out. Returns their number.
+    /// Takes back the messages of one consumer that timed out. Returns their number.
     fn expire_consumer(
         &mut self,
         id: ConsumerId,
         pending: &mut PendingMessages,
+        rules: &Rules,
         now: Now,
         wakes: &mut Wakes,
     ) -> u64 {
@@ -375,7 +436,9 @@ impl Consumers {
         let mut ready = 0;
         let mut last_timed_out = None;
         while let Some((deadline, message)) = consumer.next_due(now.mono) {
-            if pending.time_out(message, id, deadline) {
+            if pending.in_flight().is_due(message, id, deadline) {
+                pending.clear_suspicion(message);
+                pending.retry_later(message, id, rules, now);
                 consumer.in_flight -= 1;
                 ready += 1;
                 last_timed_out = Some(message);
@@ -385,7 +448,9 @@ impl Consumers {
             self.wait_queue.put_last(consumer, consumer.rank.max(LATE));
             // The consumer has credit again, and may be the only one to take these messages.
             match consumer.wait_state {
-                WaitState::Away if consumer.is_stuck => wakes.push(&consumer.signal),
+                WaitState::Away if consumer.is_stuck || consumer.is_isolated => {
+                    wakes.push(&consumer.signal)
+                }
                 WaitState::Away => self.wait_queue.join(consumer),
                 WaitState::Waiting { .. } | WaitState::Woken { .. } => {}
             }
@@ -407,6 +472,7 @@ impl Consumers {
     pub(crate) fn forget_in_flight(&mut self, wakes: &mut Wakes) {
         // The channel forgets its timer too, so nothing else would end the hold.
         self.end_hold(Moment::MAX);
+        self.expire_rejected(Moment::MAX, wakes);
         for consumer in self.consumers.values_mut() {
             consumer.in_flight = 0;
             consumer.deadlines.clear();
@@ -446,6 +512,12 @@ pub(crate) struct Consumer {
     held_until: Moment,
     rdy: u64,
     in_flight: u64,
+    /// The number of messages that it has rejected, and has yet to answer.
+    rejected: u64,
+    /// The last suspect that it has got. It may have answered since.
+    suspect: Option<u64>,
+    /// Whether its last pull has limited it to one message.
+    is_isolated: bool,
     /// The consumer's state in the channel's wait queue.
     wait_state: WaitState,
     /// The consumer's time in the channel's `Deadlines`, or `MAX` if it has no entry there.
@@ -478,6 +550,9 @@ impl Consumer {
             held_until: Moment::default(),
             rdy: 0,
             in_flight: 0,
+            rejected: 0,
+            suspect: None,
+            is_isolated: false,
             wait_state: WaitState::Away,
             noted_due: Moment::MAX,
             message_count: 0,
@@ -492,7 +567,38 @@ impl Consumer {
     /// How many more messages the consumer may have in flight.
     pub(crate) fn credit(&self) -> u64 {
         step();
-        self.rdy.saturating_sub(self.in_flight)
+        self.rdy.saturating_sub(self.in_flight + self.rejected)
+    }
+
+    pub(crate) const fn in_flight(&self) -> u64 {
+        self.in_flight
+    }
+
+    /// Whether it has answered all its messages.
+    pub(crate) const fn is_idle(&self) -> bool {
+        self.in_flight + self.rejected == 0
+    }
+
+    /// Whether its worker is known to have exactly one message, from whichever node.
+    pub(crate) fn has_one_message(&self) -> bool {
+        self.in_flight + self.rejected == 1 && !self.signal.is_shared()
+    }
+
+    pub(crate) fn polls(&self) -> bool {
+        self.signal.polls()
+    }
+
+    pub(crate) const fn note_suspect(&mut self, id: u64) {
+        self.suspect = Some(id);
+    }
+
+    pub(crate) fn has_suspect(&self, in_flight: &InFlight) -> bool {
+        let entry = self.suspect.and_then(|id| in_flight.get(id));
+        entry.is_some_and(|it| it.consumer == self.id && it.pending.is_suspect)
+    }
+
+    pub(crate) const fn set_isolated(&mut self, is_isolated: bool) {
+        self.is_isolated = is_isolated;
     }
 
     pub(crate) const fn id(&self) -> ConsumerId {
@@ -577,7 +683,7 @@ impl Consumer {
 
     /// Takes out the ids that it may have in flight, in the order of delivery. Some were answered
     /// long ago.
-    fn pending_ids(&mut self) -> impl Iterator<Item = u64> {
+    pub(crate) fn pending_ids(&mut self) -> impl Iterator<Item = u64> {
         let touched = std::mem::take(&mut self.touched).into_iter().map(|due| due.1);
         std::mem::take(&mut self.deadlines).into_iter().map(|due| due.1).chain(touched)
     }
@@ -812,6 +918,10 @@ pub trait Signal: Send + Sync {
     }
     /// Whether the consumer is connected to several nodes through a gateway, and counts at another.
     fn is_counted_elsewhere(&self) -> bool {
+        false
+    }
+    /// Whether the consumer is behind a gateway, and may have messages of other nodes too.
+    fn is_shared(&self) -> bool {
         false
     }
 }

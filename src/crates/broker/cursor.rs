@@ -14,7 +14,7 @@ pub(crate) struct ChannelCursor {
     pub(crate) next: Position,
     /// The channel has received the log up to here.
     pub(crate) end: Position,
-    /// Ranges above `next` that the channel skips (emptied, or dropped when full).
+    /// Ranges above `next` that the channel skips (emptied, dropped when full, or given up).
     pub(crate) jumps: Jumps,
     /// Deferred publishes at or above `next`, which are not counted as waiting.
     pub(crate) deferred_ahead: u64,
@@ -93,6 +93,22 @@ impl ChannelCursor {
         if at < to.seq {
             self.jumps.push(at, to);
             self.elsewhere = self.elsewhere.without(&Ranges::from_iter([(at, to.seq)]));
+            self.take_jumps();
+        }
+    }
+
+    /// Whether the cursor has yet to read this record, and will not skip it.
+    pub(crate) fn will_read(&self, seq: u64) -> bool {
+        (self.next.seq..self.end.seq).contains(&seq)
+            && !self.elsewhere.contains(seq)
+            && !self.jumps.contains(seq)
+    }
+
+    /// Skips the one record between `at` and `to`, wherever it is among the unread ones.
+    pub(crate) fn skip_one(&mut self, at: Position, to: Position) {
+        if self.will_read(at.seq) {
+            self.jumps.insert(Jump { at: at.seq, to });
+            self.prior_attempts.remove(&at.seq);
             self.take_jumps();
         }
     }
@@ -357,6 +373,18 @@ impl Jumps {
                 self.jumps.push_back(Jump { at, to });
             }
         }
+    }
+
+    /// Adds a jump between the others, none of which overlaps it.
+    fn insert(&mut self, jump: Jump) {
+        let place = self.jumps.partition_point(|it| it.at < jump.at);
+        self.messages += jump.to.seq - jump.at;
+        self.jumps.insert(place, jump);
+    }
+
+    fn contains(&self, seq: u64) -> bool {
+        let first = self.jumps.partition_point(|it| it.to.seq <= seq);
+        self.jumps.get(first).is_some_and(|jump| jump.at <= seq)
     }
 
     /// Returns where reading continues from `next`. Drops the jumps that begin there or before.

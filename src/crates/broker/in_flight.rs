@@ -38,6 +38,8 @@ pub(crate) struct PendingMessage {
     pub(crate) timestamp: i64,
     /// Whether the journal has this state. Valid only while changes are recorded.
     pub(crate) is_saved: bool,
+    /// Whether it may have crashed a worker, and is therefore delivered alone.
+    pub(crate) is_suspect: bool,
     /// The body, only when the log cannot be read again (ephemeral topics).
     pub(crate) body: Option<Arc<[u8]>>,
     /// For `in_order`: the hash of its key, whether it has that key's turn, and the size of its
@@ -73,6 +75,7 @@ impl PendingMessage {
             attempts: 0,
             timestamp: record.timestamp,
             is_saved: false,
+            is_suspect: false,
             body: None,
             key: record.keys().key.unwrap_or(NO_KEY),
             turn: Turn::Waits,
@@ -92,6 +95,7 @@ impl PendingMessage {
             attempts,
             timestamp,
             is_saved: false,
+            is_suspect: false,
             body: None,
             key,
             turn,
@@ -172,19 +176,10 @@ impl InFlight {
         self.entries.get(&id).is_some_and(|entry| entry.consumer == consumer)
     }
 
-    /// Takes the message out if `deadline` is still its deadline. Otherwise it was answered or
-    /// touched.
-    pub(crate) fn take_due(
-        &mut self,
-        id: u64,
-        consumer: ConsumerId,
-        deadline: Moment,
-    ) -> Option<InFlightEntry> {
-        let entry = self.entries.get(&id)?;
-        if entry.consumer != consumer || entry.deadline != deadline {
-            return None;
-        }
-        self.entries.remove(&id)
+    /// Whether `consumer` has the message, and `deadline` is still its deadline. Otherwise it was
+    /// answered or touched.
+    pub(crate) fn is_due(&self, id: u64, consumer: ConsumerId, deadline: Moment) -> bool {
+        self.entries.get(&id).is_some_and(|it| it.consumer == consumer && it.deadline == deadline)
     }
 
     /// Every entry, ordered by id, so that nothing depends on the hash.

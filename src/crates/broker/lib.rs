@@ -29,11 +29,14 @@
 //!   simulate swarm order`, `order_tests.rs` and `tests/it/order.rs`.
 //! - A dead letter is stored before its channel forgets it:
 //!   `a_message_that_fails_too_often_is_a_dead_letter_also_after_a_crash`.
+//! - Backoffs, rejections, isolation and the limits on deliveries keep their promises (J1 to J5):
+//!   `grapevine simulate swarm jobs`, `job_tests.rs` and `tests/it/consumers/jobs.rs`.
 //! - An ephemeral channel consumes no dead letter: `topic/watchers.rs`.
 
 #[macro_use]
 extern crate grapevine_hooks;
 
+mod backoff;
 mod catch_up;
 mod channel;
 mod chapter;
@@ -43,6 +46,7 @@ mod choice_tests;
 mod clock;
 mod consumers;
 mod cursor;
+mod dead_cause;
 mod dedup;
 mod device;
 mod disk_reads;
@@ -56,6 +60,8 @@ mod gate;
 mod hanging_tests;
 mod ids;
 mod in_flight;
+#[cfg(test)]
+mod job_tests;
 mod key_check;
 mod key_extractor;
 mod key_policy;
@@ -71,11 +77,13 @@ mod pending_messages;
 mod pending_positions;
 mod policy;
 mod policy_change;
+mod rate;
 mod repeat_marks;
 mod replay_marks;
 mod replica_log;
 mod steps;
 mod stored;
+mod throttle;
 mod topic;
 mod topic_log;
 #[cfg(test)]
@@ -84,10 +92,12 @@ mod unsaved;
 #[cfg(test)]
 mod work_tests;
 
+pub use backoff::Backoff;
 pub use channel::Channel;
 pub use chapter::Role;
 pub use clock::{ClockStep, ClockSteps, Now, Stamp};
 pub use consumers::{ConsumerId, ConsumerSettings, Locality, Signal};
+pub use dead_cause::{DETAIL_BYTES_MAX, DeadReason};
 pub use dedup::{DedupStats, IdSet, LateRepeat, RecordIds};
 pub use device::Waited;
 pub use disk_reads::DiskReads;
@@ -100,6 +110,7 @@ pub use limits::Dropped;
 pub use notifier::Notifier;
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules, Scope};
 pub use policy_change::{DropCause, QueueChange, QueueName, example_queues};
+pub use rate::{Rate, RateError};
 pub use replay_marks::replay_marks;
 pub use replica_log::ReplicaLog;
 pub use stored::{EXPIRY_ROUNDS, FileOptions, QUIET_ROUNDS_MAX, StoredTopic};

@@ -412,7 +412,7 @@ fn step_once(
         Step::Leave { channel, consumer } => {
             let was_joined = joined.remove(&(channel, consumer));
             let by = ConsumerId(u64::from(consumer));
-            world.topic().unsubscribe(&channel_name(channel), by, wakes);
+            world.topic().unsubscribe(&channel_name(channel), by, now, wakes);
             let is_empty = !joined.iter().any(|joined| joined.0 == channel);
             if channel == EPHEMERAL && was_joined && is_empty {
                 world.channels.remove(&channel);

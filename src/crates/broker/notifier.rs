@@ -12,6 +12,8 @@ pub struct Notifier {
     has_notified: bool,
     /// Whether a message was announced, and neither one nor an idle notification has followed.
     owes_message: bool,
+    /// What the consumer was last told about [`Pulled::is_isolated`].
+    is_isolated: bool,
 }
 
 impl Notifier {
@@ -28,18 +30,31 @@ impl Notifier {
         listen: impl FnOnce() -> bool,
     ) -> Option<Notification> {
         if pulled.count > 0 {
-            *self = Self::default();
+            self.set_announced(false);
         }
         if !pulled.is_ready && !self.has_notified && listen() {
-            *self = Self { has_notified: true, owes_message: true };
+            self.set_announced(true);
             return Some(Notification::Ready);
         }
         // All listeners hear of a message, but only one gets it.
         if pulled.is_ready && !pulled.has_more && self.owes_message {
-            *self = Self::default();
+            self.set_announced(false);
             return Some(Notification::Idle);
         }
         None
+    }
+
+    const fn set_announced(&mut self, is_announced: bool) {
+        self.has_notified = is_announced;
+        self.owes_message = is_announced;
+    }
+
+    /// The new value of [`Pulled::is_isolated`], if it has changed. A gateway must get it before
+    /// the messages of the pull.
+    pub fn isolation_change(&mut self, pulled: &Pulled) -> Option<bool> {
+        let before = std::mem::replace(&mut self.is_isolated, pulled.is_isolated);
+        mutant!(GatewayIsolatesNothing, return None);
+        (before != pulled.is_isolated).then_some(pulled.is_isolated)
     }
 }
 
@@ -47,7 +62,8 @@ impl Notifier {
 mod tests {
     use super::*;
 
-    const NO_CREDIT: Pulled = Pulled { count: 0, fresh: 0, has_more: false, is_ready: false };
+    const NO_CREDIT: Pulled =
+        Pulled { count: 0, fresh: 0, has_more: false, is_ready: false, is_isolated: false };
     const NO_MESSAGE: Pulled = Pulled { is_ready: true, ..NO_CREDIT };
 
     #[test]

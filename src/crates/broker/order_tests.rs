@@ -23,6 +23,9 @@ const IN_ORDER: Rules = Rules {
     message_ttl: None,
     retention: None,
     max_attempts: None,
+    backoff: None,
+    max_rate: None,
+    max_in_flight: None,
     replicas: None,
     once: None,
     in_order: Some(true),
@@ -318,7 +321,7 @@ fn a_message_that_is_given_up_frees_its_key_when_it_is_stored_and_returns_with_i
     let mut bench = Bench::new(IN_ORDER);
     bench.publish("a:1 a:2");
     bench.pull();
-    assert!(bench.topic.lock().give_up("c", bench.got["a:1"], &mut Wakes::default()));
+    assert!(bench.topic.lock().give_up("c", bench.got["a:1"], "", &mut Wakes::default()));
     assert_eq!(bench.pull(), "");
     let mut letter = bench.topic.lock().dead_letters().unwrap().remove(0).message;
     bench.topic.lock().finish_dead_letter("c", letter.id);

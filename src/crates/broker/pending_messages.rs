@@ -15,8 +15,9 @@ use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
 use crate::key_queues::KeyQueues;
 use crate::pending_positions::PendingPositions;
 
+use crate::topic::dead_letters::NO_CONSUMER;
 use crate::topic::replication::Updates;
-use crate::{ConsumerId, Unanswered};
+use crate::{ConsumerId, Rules, Unanswered};
 
 /// The maximum number of delays that end in one call. The others stay due, so the next call follows
 /// at once.
@@ -46,6 +47,7 @@ pub(crate) struct PendingMessages {
     positions: PendingPositions,
     /// The attempts of some failing messages, by id.
     failing: BTreeMap<u64, u16>,
+    attempts_max: Option<u16>,
     pub(crate) changes: Changes,
     pub(crate) updates: Updates,
 }
@@ -94,12 +96,12 @@ impl PendingMessages {
     #[inline] // for each delivery
     pub(crate) fn add_in_flight(&mut self, entry: InFlightEntry) {
         self.enter(&entry.pending);
-        if entry.pending.attempts > 1 {
-            // Most messages finish at their first attempt.
-            self.updates.note_attempts(&entry.pending, 0);
-        }
-        let id = entry.pending.id;
+        let PendingMessage { id, attempts, .. } = entry.pending;
         self.in_flight.insert(entry);
+        if attempts > 1 {
+            // Most messages finish at their first attempt.
+            self.report_attempts(Slot::InFlight(id));
+        }
         self.note(Slot::InFlight(id));
     }
 
@@ -126,7 +128,10 @@ impl PendingMessages {
 
     /// Makes a message that `consumer` holds ready again.
     pub(crate) fn give_back(&mut self, id: u64, consumer: ConsumerId) -> Result<(), Unanswered> {
-        let entry = self.in_flight.take(id, consumer)?;
+        let mut entry = self.in_flight.take(id, consumer)?;
+        if self.attempts_max.is_some_and(|max| entry.pending.attempts >= max) {
+            self.changes.leave(&mut entry.pending); // the journal lacks its last attempt
+        }
         self.updates.note_attempts(&entry.pending, 0);
         self.is_ready_again(entry.pending);
         Ok(())
@@ -141,12 +146,46 @@ impl PendingMessages {
         Ok(())
     }
 
-    /// As [`give_back`](Self::give_back), if its deadline is still `deadline`.
-    pub(crate) fn time_out(&mut self, id: u64, consumer: ConsumerId, deadline: Moment) -> bool {
-        let Some(entry) = self.in_flight.take_due(id, consumer, deadline) else { return false };
-        self.updates.note_attempts(&entry.pending, 0);
-        self.is_ready_again(entry.pending);
-        true
+    /// Takes back a message whose delivery has failed. It is ready again after the backoff of
+    /// `rules`, if they have one.
+    pub(crate) fn retry_later(&mut self, id: u64, consumer: ConsumerId, rules: &Rules, now: Now) {
+        let Ok(entry) = self.in_flight.owned(id, consumer) else { return };
+        let delay = rules.backoff_after(id, entry.pending.attempts);
+        if delay.is_zero() || mutant!(BackoffOnlyAfterRequeue) {
+            let _ = self.give_back(id, consumer); // it was found above
+        } else if let Ok(pending) = self.take(id, consumer) {
+            self.add_deferred(pending, now.after(delay));
+        }
+    }
+
+    /// Notes that a message in flight has failed without crashing its worker.
+    pub(crate) fn clear_suspicion(&mut self, id: u64) {
+        if let Some(pending) = self.in_flight.pending_mut(id) {
+            pending.is_suspect = false;
+        }
+    }
+
+    /// Takes the channel's `max_attempts`.
+    pub(crate) const fn set_attempts_max(&mut self, attempts_max: Option<u16>) {
+        self.attempts_max = attempts_max;
+    }
+
+    /// The attempts of the message in `slot`, for the journal and the replicas. A last attempt
+    /// counts only once it has failed. Otherwise a restart would make dead letters of good jobs.
+    pub(crate) fn attempts_to_store(&self, slot: Slot, attempts: u16) -> u16 {
+        match (slot, self.attempts_max) {
+            (Slot::InFlight(id), Some(max)) if !self.in_flight.holds(id, NO_CONSUMER) => {
+                attempts.min(max - 1)
+            }
+            _ => attempts,
+        }
+    }
+
+    /// Reports the attempts of a message that is not deferred to the replicas.
+    pub(crate) fn report_attempts(&mut self, slot: Slot) {
+        let Some(mut pending) = self.get_mut(slot).cloned() else { return };
+        pending.attempts = self.attempts_to_store(slot, pending.attempts);
+        self.updates.note_attempts(&pending, 0);
     }
 
     /// Takes out the ready and the deferred messages that `is_taken` selects.
@@ -160,7 +199,7 @@ impl PendingMessages {
             self.changes.write_all(); // the others get new numbers
             for _ in 0..self.ready.len() {
                 match self.ready.pop() {
-                    Some(pending) if !is_taken(&pending) => drop(self.ready.push(pending)),
+                    Some(pending) if !is_taken(&pending) => drop(self.ready.push_back(pending)),
                     pending => taken.extend(pending),
                 }
             }
@@ -183,6 +222,13 @@ impl PendingMessages {
             ready += 1;
         }
         ready
+    }
+
+    /// The id of a message that has failed before, and whose delay is over.
+    pub(crate) fn due_retry(&self, now: Moment) -> Option<u64> {
+        let due = self.deferred.iter().take_while(|((due, ..), _)| *due <= now);
+        let mut due = due.take(ENDED_MAX as usize).map(|(_, (pending, _))| pending);
+        due.find(|pending| pending.attempts > 0).map(|pending| pending.id)
     }
 
     /// When the first delay ends.
@@ -277,7 +323,7 @@ impl PendingMessages {
         let old = self.left(old);
         self.updates.finish_one(&old);
         self.enter(&moved);
-        self.updates.note_attempts(&moved, 0);
+        self.report_attempts(slot);
         self.note(slot);
     }
 
@@ -369,17 +415,33 @@ const fn key(pending: &PendingMessage, due: Due) -> (Moment, LogId, u64) {
     (due.moment(), pending.log_id, pending.position.seq)
 }
 
-/// First in, first out. Each message has a number to find it by.
-#[derive(Debug, Default)]
+/// First in, first out, except that suspects come first. Each message has a number to find it by.
+#[derive(Debug)]
 pub(crate) struct Requeued {
     messages: VecDeque<PendingMessage>,
     /// The number of the first message.
     first: u64,
 }
 
+impl Default for Requeued {
+    fn default() -> Self {
+        // The numbers grow in both directions.
+        Self { messages: VecDeque::new(), first: u64::MAX / 2 }
+    }
+}
+
 impl Requeued {
-    /// Puts a message at the end. Returns its number.
+    /// Adds a message. Returns its number.
     pub(crate) fn push(&mut self, pending: PendingMessage) -> u64 {
+        if !pending.is_suspect {
+            return self.push_back(pending);
+        }
+        self.messages.push_front(pending);
+        self.first -= 1;
+        self.first
+    }
+
+    fn push_back(&mut self, pending: PendingMessage) -> u64 {
         self.messages.push_back(pending);
         self.first + self.messages.len() as u64 - 1
     }

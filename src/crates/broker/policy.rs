@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, TopicName, is_ephemeral};
 
-use crate::{DEAD_SUFFIX, Fields, KeyExtractor};
+use crate::{Backoff, DEAD_SUFFIX, Fields, KeyExtractor, Rate};
 
 /// What happens to a publish when the queue is full.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -23,7 +23,7 @@ pub enum Overflow {
     DropOldest,
 }
 
-/// Where `in_order` and `once` hold.
+/// Where `in_order`, `once`, `max_rate` and `max_in_flight` hold.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Scope {
     /// In the whole cluster: the topic has a home.
@@ -48,13 +48,19 @@ pub struct Rules {
     pub retention: Option<Duration>,
     /// Deliveries after which a message is a dead letter; only for channels.
     pub max_attempts: Option<u16>,
+    /// The least delays after failures; only for channels.
+    pub backoff: Option<Backoff>,
+    /// The highest rate of deliveries to all consumers together; only for channels.
+    pub max_rate: Option<Rate>,
+    /// The most messages that all consumers together may have; only for channels.
+    pub max_in_flight: Option<u32>,
     /// Number of nodes that have each message; only for topics.
     pub replicas: Option<u8>,
     /// Whether messages of one key come one at a time; only for channels.
     pub in_order: Option<bool>,
     /// Time within which a repeated publish is not stored; only for topics.
     pub once: Option<Duration>,
-    /// Where `in_order` and `once` hold; only for topics.
+    /// Whether the settings that need a home get one; only for topics.
     pub scope: Option<Scope>,
 }
 
@@ -68,11 +74,32 @@ impl Rules {
             message_ttl: self.message_ttl.or(other.message_ttl),
             retention: self.retention.or(other.retention),
             max_attempts: self.max_attempts.or(other.max_attempts),
+            backoff: self.backoff.or(other.backoff),
+            max_rate: self.max_rate.or(other.max_rate),
+            max_in_flight: self.max_in_flight.or(other.max_in_flight),
             replicas: self.replicas.or(other.replicas),
             in_order: self.in_order.or(other.in_order),
             once: self.once.or(other.once),
             scope: self.scope.or(other.scope),
         }
+    }
+
+    /// Whether a message that fails after so many deliveries is a dead letter.
+    pub(crate) fn is_last_attempt(&self, attempts: u16) -> bool {
+        self.max_attempts.is_some_and(|max| attempts >= max)
+    }
+
+    /// How long a message waits after a failed delivery. A dead letter does not wait.
+    pub(crate) fn backoff_after(&self, id: u64, attempts: u16) -> Duration {
+        match &self.backoff {
+            Some(backoff) if !self.is_last_attempt(attempts) => backoff.delay(id, attempts),
+            Some(_) | None => Duration::ZERO,
+        }
+    }
+
+    /// Whether these rules limit the deliveries of a channel.
+    pub const fn throttles(&self) -> bool {
+        self.max_rate.is_some() || self.max_in_flight.is_some()
     }
 
     /// Whether a queue with these rules must count its messages.
@@ -123,13 +150,19 @@ impl Policies {
     }
 
     /// Whether one node must store and deliver all messages of a topic: it has `once`, or a channel
-    /// of any name may have `in_order`, and its scope is the cluster.
+    /// of any name may have `in_order` or a limit on its deliveries, and its scope is the cluster.
     pub fn needs_home(&self, topic: &str) -> bool {
         if is_ephemeral(topic) || topic.ends_with(DEAD_SUFFIX) {
             return false;
         }
         let rules = self.rules_by_name(topic, None);
-        rules.scope != Some(Scope::Node) && (rules.once.is_some() || self.may_order(topic))
+        rules.scope != Some(Scope::Node)
+            && (rules.once.is_some() || self.may_order(topic) || self.may_throttle(topic))
+    }
+
+    /// Whether a channel of any name may have `max_rate` or `max_in_flight` in this topic.
+    pub fn may_throttle(&self, topic: &str) -> bool {
+        self.0.iter().any(|policy| policy.rules.throttles() && policy.topic.fits(topic))
     }
 
     /// Whether a channel of any name may have `in_order` in this topic.
@@ -150,7 +183,8 @@ impl Policies {
 
     /// Whether any topic can need a home.
     pub fn has_homes(&self) -> bool {
-        self.0.iter().any(|it| it.rules.once.is_some() || it.rules.in_order == Some(true))
+        let mut rules = self.0.iter().map(|policy| &policy.rules);
+        rules.any(|it| it.once.is_some() || it.in_order == Some(true) || it.throttles())
     }
 
     /// Whether a topic, or a channel that it may get, has a limit or a `message_ttl`.

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::policy::{Overflow, Policies, Policy, Rules, Scope};
-use crate::{Fields, Pattern};
+use crate::{Fields, Pattern, Rate};
 
 /// The maximum number of patterns with a `*` whose overlaps are examined, since there is one for
 /// each pair.
@@ -95,7 +95,7 @@ impl QueueChange {
         causes
     }
 
-    /// Whether a setting of the queue is gone, or replaced by anything but a higher number.
+    /// Whether a setting of the queue is gone, or protects less than before.
     pub fn weakens(&self) -> bool {
         fn is_replaced<T: PartialEq>(old: &Option<T>, new: &Option<T>) -> bool {
             old.is_some() && old != new
@@ -108,6 +108,11 @@ impl QueueChange {
             || new.message_ttl < old.message_ttl
             || new.retention < old.retention
             || new.max_attempts < old.max_attempts
+            || new.max_rate.map(Rate::interval) < old.max_rate.map(Rate::interval)
+            || is_tighter(new.max_in_flight, old.max_in_flight)
+            || old
+                .backoff
+                .is_some_and(|old| new.backoff.is_none_or(|it| it.is_ever_shorter_than(&old)))
             || new.replicas < old.replicas
             || new.in_order < old.in_order
             || new.once < old.once

@@ -154,7 +154,7 @@ pub struct Topic<D: Disk> {
     keys: KeyPolicy,
     /// The dedup ids of recent messages, or `None` without the policy `once`.
     dedup: Option<Box<Dedup>>,
-    /// Channels with `in_order` in which a key may have become free.
+    /// Channels in which a key or a place in flight may have become free.
     freed: Vec<ChannelName>,
     gate: Gate,
     /// The messages that this process had stored and delivered when it last became the home.
@@ -415,6 +415,7 @@ fn deferred(
             attempts: 0,
             timestamp: message.timestamp,
             is_saved: false,
+            is_suspect: false,
             body: keeps_bodies.then(|| message.body.into()),
             key: message.keys.key.unwrap_or(NO_KEY),
             turn: Turn::Waits,

@@ -155,7 +155,7 @@ impl Twin {
                 }
             }
             Step::Leave(channel) => {
-                node.lock().unsubscribe(channel, BY, wakes);
+                node.lock().unsubscribe(channel, BY, now, wakes);
                 self.pending.remove(channel);
             }
             Step::Pass { ms } => {

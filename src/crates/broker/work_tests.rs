@@ -58,7 +58,7 @@ fn consumers_that_leave_together_cost_as_much_as_one_by_one() {
         let pending: u64 = (0..count / 2).map(|id| pull(&mut topic, "c", id, NOW)).sum();
         assert!(pending > 0);
         for id in (0..count).rev() {
-            topic.unsubscribe("c", ConsumerId(id), &mut Wakes::default());
+            topic.unsubscribe("c", ConsumerId(id), NOW, &mut Wakes::default());
         }
         assert_eq!(topic.stats(NOW, &|_| true).channels[0].depth, count / 10);
     });

@@ -119,7 +119,9 @@ struct Waiting {
 pub struct InFlightTable {
     credits: Credits,
     /// The client's RDY.
-    ready: usize,
+    client_ready: usize,
+    /// The nodes that want the client to have one message at a time.
+    isolating: Vec<NodeId>,
     is_closing: bool,
     /// Whether a message is delivered even if its credit was withdrawn while it was under way.
     passes_late: bool,
@@ -137,7 +139,8 @@ impl Default for InFlightTable {
     fn default() -> Self {
         Self {
             credits: Credits::new(VISIT),
-            ready: 0,
+            client_ready: 0,
+            isolating: Vec::new(),
             is_closing: false,
             passes_late: false,
             delivered: FxHashMap::default(),
@@ -170,6 +173,7 @@ impl InFlightTable {
     pub fn lost(&mut self, node: NodeId, has_replicas: bool) {
         self.credits.closed(node);
         self.timeouts.remove(&node);
+        self.set_isolated(node, false);
         self.waiting.retain(|waiting| waiting.node != node);
         for delivered in
             self.delivered.values_mut().filter(|delivered| delivered.source == Source::Node(node))
@@ -188,7 +192,26 @@ impl InFlightTable {
 
     /// Takes the client's RDY.
     pub const fn set_ready(&mut self, count: usize) {
-        self.ready = count;
+        self.client_ready = count;
+    }
+
+    /// Notes whether a node wants the client to have one message at a time, from all nodes
+    /// together. It does so while it looks for the job that crashes workers.
+    pub fn set_isolated(&mut self, node: NodeId, is_isolated: bool) {
+        self.isolating.retain(|it| *it != node);
+        if is_isolated {
+            self.isolating.push(node);
+        }
+    }
+
+    /// Whether the client has exactly one message, which is then to blame if the client crashes.
+    pub fn has_one_message(&self) -> bool {
+        self.delivered.len() == 1
+    }
+
+    /// How many messages the client may have.
+    fn ready(&self) -> usize {
+        if self.isolating.is_empty() { self.client_ready } else { self.client_ready.min(1) }
     }
 
     /// Opens no more credits. Messages that are under way are still delivered.
@@ -198,7 +221,7 @@ impl InFlightTable {
 
     /// Delivers nothing more. Waiting messages go back.
     pub const fn end(&mut self) {
-        self.ready = 0;
+        self.client_ready = 0;
         self.passes_late = false;
         self.is_closing = true;
     }
@@ -228,8 +251,9 @@ impl InFlightTable {
         let timeouts = *self.timeouts.get(&node).expect("only open legs are read");
         let delivered = Delivered::new(node, timeouts, now, now);
         let before = self.delivered.len();
+        let ready = self.ready();
         offer(&mut |id| {
-            let has_credit = self.passes_late || self.delivered.len() < self.ready;
+            let has_credit = self.passes_late || self.delivered.len() < ready;
             match self.delivered.entry(id) {
                 Entry::Vacant(entry) if has_credit => entry.insert(delivered),
                 Entry::Vacant(_) | Entry::Occupied(_) => return false,
@@ -335,7 +359,7 @@ impl InFlightTable {
         );
         // CLS stops the nodes. A RDY after it would be in vain.
         if !self.is_closing {
-            self.credits.allow(self.ready.saturating_sub(self.lost));
+            self.credits.allow(self.ready().saturating_sub(self.lost));
             for update in self.credits.take_updates(now) {
                 step(Step::Ready(update));
             }
@@ -352,7 +376,7 @@ impl InFlightTable {
         // While the client has its id, the node would only send it again.
         if !waiting.timeouts.has_free_returns || self.delivered.contains_key(&waiting.message.id) {
             waiting.arrived + longest
-        } else if self.ready == 0 {
+        } else if self.ready() == 0 {
             waiting.arrived
         } else {
             waiting.arrived + longest.min(CREDIT_WAIT_MAX)
@@ -389,9 +413,9 @@ impl InFlightTable {
     fn has_credit_for(&self, waiting: &Waiting) -> bool {
         match self.delivered.get(&waiting.message.id).map(|delivered| delivered.source) {
             None | Some(Source::Lost { has_replicas: true }) if self.passes_late => true,
-            None => self.delivered.len() < self.ready,
+            None => self.delivered.len() < self.ready(),
             // The client still has the lost one, so no other message may take its credit.
-            Some(Source::Lost { has_replicas: true }) => self.delivered.len() <= self.ready,
+            Some(Source::Lost { has_replicas: true }) => self.delivered.len() <= self.ready(),
             Some(_) => false,
         }
     }
@@ -408,7 +432,7 @@ impl InFlightTable {
             self.lost -= 1;
         }
         debug_assert!(
-            self.passes_late || self.delivered.len() <= self.ready,
+            self.passes_late || self.delivered.len() <= self.ready(),
             "a delivery beyond RDY"
         );
         step(Step::Deliver(message));
@@ -523,6 +547,21 @@ mod tests {
         assert!(arrive(&mut in_flight_table, 0, 1));
         in_flight_table.end();
         assert!(!arrive(&mut in_flight_table, 0, 2));
+    }
+
+    #[test]
+    fn while_a_node_isolates_the_client_has_one_message_of_all_nodes() {
+        let mut table = table_with(9, true);
+        assert!(arrive(&mut table, 0, 1));
+        table.set_isolated(1, true);
+        assert!(!arrive(&mut table, 1, 2) && !arrive(&mut table, 0, 3));
+
+        table.answered(ID(1), at(0));
+        assert_eq!(settle(&mut table, 0), [Step::Deliver(message(2))]);
+        assert!(table.has_one_message());
+
+        table.lost(1, true);
+        assert_eq!(settle(&mut table, 0), [Step::Deliver(message(3))]);
     }
 
     #[test]

@@ -76,6 +76,8 @@ pub enum Set {
     Disks,
     /// Bugs that hurt consumers behind a gateway, found by the scenario `gateways`.
     Gateways,
+    /// Bugs of backoff, rejections, crashing jobs and delivery limits, found by the scenario `jobs`.
+    Jobs,
     /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,
     /// Every run must find this bug, or the search itself is broken.
@@ -374,6 +376,19 @@ mutants! {
         "a message that has timed out goes back to its hanging consumer, while another is idle",
     G02 CountsUnseenAttempt Gateways
         "a message that a gateway gives back has used an attempt",
+
+    J01 BackoffOnlyAfterRequeue Jobs
+        "a message comes again at once after a timeout or a lost connection, despite its backoff",
+    J02 RejectedStaysInFlight Jobs
+        "a rejection is accepted, but its message does not become a dead letter",
+    J03 CrashEndsAllJobs Jobs
+        "a lost connection ends the last attempt of all its messages",
+    J04 GatewayIsolatesNothing Jobs
+        "a gateway gives a worker other messages beside one that may crash it",
+    J05 RedeliveryIgnoresRate Jobs
+        "a redelivery does not count towards max_rate",
+    J06 SkipsWakeOnFreePlace Jobs
+        "no consumer is woken when a FIN frees a place of max_in_flight",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

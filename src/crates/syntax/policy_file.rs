@@ -1,9 +1,13 @@
 //! The policies of topics and channels, in TOML: `-policy-file`, and `PUT /config/policy`.
 
+mod delivery;
+
 use std::fmt;
 use std::time::Duration;
 
-use grapevine_broker::{Fields, Overflow, Pattern, Pointer, Policies, Policy, Rules, Scope};
+use grapevine_broker::{
+    Backoff, Fields, Overflow, Pattern, Pointer, Policies, Policy, Rules, Scope,
+};
 use grapevine_protocol::go_duration;
 use grapevine_replication::REPLICAS_MAX;
 use serde::de::{Deserialize, Deserializer, Error, Unexpected, Visitor};
@@ -35,6 +39,9 @@ struct Entry {
     message_ttl: Option<Time>,
     retention: Option<Time>,
     max_attempts: Option<u16>,
+    backoff: Option<toml::Value>,
+    max_rate: Option<toml::Value>,
+    max_in_flight: Option<toml::Value>,
     replicas: Option<u8>,
     in_order: Option<bool>,
     key: Option<Field>,
@@ -183,6 +190,7 @@ pub fn settings_of(Policy { rules, fields, .. }: &Policy) -> Vec<(&'static str, 
         Scope::Cluster => "cluster".to_owned(),
         Scope::Node => "node".to_owned(),
     };
+    let delays = |backoff: Backoff| Vec::from_iter(backoff.delays().map(time)).join(", ");
     let all = [
         ("max_messages", rules.max_messages.map(|it| it.to_string())),
         ("max_bytes", rules.max_bytes.map(|it| it.to_string())),
@@ -190,6 +198,9 @@ pub fn settings_of(Policy { rules, fields, .. }: &Policy) -> Vec<(&'static str, 
         ("message_ttl", rules.message_ttl.map(time)),
         ("retention", rules.retention.map(time)),
         ("max_attempts", rules.max_attempts.map(|it| it.to_string())),
+        ("backoff", rules.backoff.map(|it| format!("[{}]", delays(it)))),
+        ("max_rate", rules.max_rate.map(|it| it.to_string())),
+        ("max_in_flight", rules.max_in_flight.map(|it| it.to_string())),
         ("replicas", rules.replicas.map(|it| it.to_string())),
         ("in_order", rules.in_order.map(|it| it.to_string())),
         ("key", fields.key.as_ref().map(|it| it.text().to_owned())),
@@ -200,7 +211,8 @@ pub fn settings_of(Policy { rules, fields, .. }: &Policy) -> Vec<(&'static str, 
     all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
-fn policy(entry: Entry) -> Result<Policy, &'static str> {
+/// Checks that the settings of a policy are for its kind of queue, and within their ranges.
+fn check(entry: &Entry) -> Result<(), &'static str> {
     if entry.channel.is_some() && entry.retention.is_some() {
         return Err("retention is for topics; take out channel");
     }
@@ -227,6 +239,21 @@ fn policy(entry: Entry) -> Result<Policy, &'static str> {
     if entry.channel.is_some() && entry.scope.is_some() {
         return Err("scope is for topics; put it into a policy without channel");
     }
+    Ok(())
+}
+
+fn policy(entry: Entry) -> Result<Policy, String> {
+    check(&entry)?;
+    for (name, value) in [
+        ("backoff", &entry.backoff),
+        ("max_rate", &entry.max_rate),
+        ("max_in_flight", &entry.max_in_flight),
+    ] {
+        if entry.channel.is_none() && value.is_some() {
+            return Err(format!("{name} is for channels; add channel = \"*\" for each of them"));
+        }
+    }
+
     let fields = Fields { key: entry.key.map(|it| it.0), id: entry.id.map(|it| it.0) };
     let rules = Rules {
         in_order: entry.in_order,
@@ -240,6 +267,9 @@ fn policy(entry: Entry) -> Result<Policy, &'static str> {
         message_ttl: entry.message_ttl.map(|time| time.0),
         retention: entry.retention.map(|time| time.0),
         max_attempts: entry.max_attempts,
+        backoff: entry.backoff.as_ref().map(delivery::backoff).transpose()?,
+        max_rate: entry.max_rate.as_ref().map(delivery::rate).transpose()?,
+        max_in_flight: entry.max_in_flight.as_ref().map(delivery::in_flight).transpose()?,
         replicas: entry.replicas,
         scope: entry.scope.map(|name| match name {
             ScopeName::Cluster => Scope::Cluster,
@@ -247,7 +277,7 @@ fn policy(entry: Entry) -> Result<Policy, &'static str> {
         }),
     };
     if rules == Rules::default() && fields == Fields::default() {
-        return Err("it sets nothing");
+        return Err("it sets nothing".to_owned());
     }
     Ok(Policy { topic: entry.topic.0, channel: entry.channel.map(|names| names.0), rules, fields })
 }
@@ -276,6 +306,57 @@ mod tests {
         assert_eq!(rules.retention, Some(Duration::from_secs(7 * 86_400)));
         assert_eq!(rules.max_bytes, Some(1_000_000_000));
         assert!(parse_policies("# none yet\n").unwrap().is_empty());
+    }
+
+    fn of_channel(setting: &str) -> Result<Policies, String> {
+        parse_policies(&format!("[[policy]]\ntopic = 't'\nchannel = 'c'\n{setting}"))
+    }
+
+    #[test]
+    fn delays_and_rates_are_read_with_their_units() {
+        for (setting, shown, needs_home) in [
+            ("backoff = ['0s', '10s', '1d']", "[0s, 10s, 24h0m0s]", false),
+            ("backoff = '1m'", "[1m0s]", false),
+            ("max_rate = '50/s'", "50/s", true),
+            ("max_rate = '90 / m'", "90/m", true),
+            ("max_rate = '3600000000/h'", "3600000000/h", true),
+            ("max_in_flight = 10", "10", true),
+        ] {
+            let policies = of_channel(setting).unwrap();
+            assert_eq!(settings_of(policies.iter().next().unwrap())[0].1, shown);
+            assert_eq!((policies.needs_home("t"), policies.has_homes()), (needs_home, needs_home));
+        }
+    }
+
+    #[test]
+    fn a_bad_delay_or_rate_is_refused_with_an_example() {
+        for (setting, reason) in [
+            ("max_rate = 50", "needs one of the units"),
+            ("max_rate = '50'", "needs one of the units"),
+            ("max_rate = '50/d'", "unit must be"),
+            ("max_rate = '0/s'", "grapevine pause"),
+            ("max_rate = 0", "grapevine pause"),
+            ("max_rate = '-5/s'", "whole number"),
+            ("max_rate = '0.5/s'", "whole number"),
+            ("max_rate = \"5\\n0/s\"", "whole number"),
+            ("max_rate = '1000001/s'", "at most 1000000/s"),
+            ("max_in_flight = 0", "grapevine pause"),
+            ("max_in_flight = -1", "whole number"),
+            ("max_in_flight = 1.5", "whole number"),
+            ("backoff = []", "1 to 32 delays"),
+            (&format!("backoff = [{}]", "'1s',".repeat(33)), "1 to 32 delays"),
+            ("backoff = ['31d']", "at most 30d"),
+            ("backoff = [10]", "10 is not a duration"),
+            ("backoff = ['-1s']", "is not a duration"),
+        ] {
+            let error = of_channel(setting).unwrap_err();
+            let example = &setting[..setting.find('=').unwrap() + 2];
+            assert!(error.starts_with("policy 1: ") && !error.contains('\n'), "{error}");
+            assert!(error.contains(reason) && error.contains(example), "{setting}: {error}");
+
+            let of_topic = parse_policies(&format!("[[policy]]\ntopic = 't'\n{setting}"));
+            assert!(of_topic.unwrap_err().contains("is for channels; add channel = "));
+        }
     }
 
     #[test]

@@ -109,7 +109,7 @@ async fn store(
         let id = first + place * grapevine_broker::IdSource::STEP;
         let origin = LetterView {
             was: MessageId::from_u64(letter.message.id).to_string(),
-            reason: if letter.is_given_up { "given_up" } else { "max_attempts" }.to_owned(),
+            reason: letter.reason.as_str().to_owned(),
             attempts: letter.attempts,
             topic: topic.name().to_string(),
             channel: letter.channel.to_string(),

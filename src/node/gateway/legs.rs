@@ -27,6 +27,7 @@ use self::leg::Leg;
 use self::open::{Event, SubAnswers};
 use super::directory::OWN;
 use super::metrics::GaugeShare;
+use super::words::{END_ISOLATION, ISOLATE};
 use super::{ClientDialer, Gateway, Purpose};
 use crate::Topic;
 use crate::client::Client;
@@ -285,6 +286,16 @@ impl Legs {
         self.in_flight_table.end();
     }
 
+    /// Tells the nodes if the client's one message is to blame for the end of its connection.
+    pub(crate) fn note_client_lost(&mut self) {
+        // A gateway that stops has closed the connection itself.
+        if self.in_flight_table.has_one_message() && !self.gateway.is_stopping() {
+            for leg in self.legs.values_mut() {
+                leg.set_shared(false);
+            }
+        }
+    }
+
     /// Ends the legs, after their last commands.
     pub(crate) fn end(mut self) {
         self.begin_closing();
@@ -376,6 +387,8 @@ impl Legs {
                 Some(Frame::Response(data)) => match &*data {
                     frame::READY => self.in_flight_table.notified(id),
                     frame::IDLE => self.in_flight_table.notified_idle(id, now),
+                    ISOLATE => self.in_flight_table.set_isolated(id, true),
+                    END_ISOLATION => self.in_flight_table.set_isolated(id, false),
                     frame::CLOSE_WAIT => leg.note_closed(),
                     _ => {}
                 },

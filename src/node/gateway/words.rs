@@ -11,3 +11,15 @@ pub(crate) const NOT_COUNTED: &[u8] = b"counted=false";
 
 /// After `NOP`: the client counts at this node again.
 pub(crate) const COUNTED: &[u8] = b"counted=true";
+
+/// After `NOP`: the client may have messages of other nodes too. The leg understands [`ISOLATE`].
+pub(crate) const SHARED: &[u8] = b"shared=true";
+
+/// After `NOP`: the client is gone, and it had only one message.
+pub(crate) const NOT_SHARED: &[u8] = b"shared=false";
+
+/// A response to such a leg: its client must have one message at a time, from all nodes together.
+pub(crate) const ISOLATE: &[u8] = b"_isolate_";
+
+/// The response that ends [`ISOLATE`].
+pub(crate) const END_ISOLATION: &[u8] = b"_end_isolation_";

@@ -380,7 +380,7 @@ impl Session {
                 Answer::Ready(count)
             }
             Command::Nop => {
-                self.note_counting();
+                self.note_words_of_leg();
                 return Ok(());
             }
             other => {
@@ -480,6 +480,9 @@ impl Session {
         self.apply_answers();
         if let Some(subscription) = self.subscription.take() {
             subscription.topic.channels().unsubscribe(&subscription.channel, self.client.id);
+        }
+        if let Some(legs) = &mut self.legs {
+            legs.note_client_lost();
         }
         self.end_legs();
         if let Some(registry) = &self.port.registry {

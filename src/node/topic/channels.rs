@@ -171,7 +171,8 @@ impl<'a> Channels<'a> {
 
     /// Removes a consumer. Ephemeral channels and topics end with their last one.
     pub(crate) fn unsubscribe(self, channel: &ChannelName, consumer: ConsumerId) {
-        let ended = self.topic.with(|core, _, wakes| core.unsubscribe(channel, consumer, wakes));
+        let ended =
+            self.topic.with(|core, now, wakes| core.unsubscribe(channel, consumer, now, wakes));
         match ended {
             Unsubscribed::Stays => {}
             Unsubscribed::ChannelEnded => self.announce_deleted(channel),

@@ -59,7 +59,7 @@ impl<'a> DeadLetters<'a> {
     /// Sets a message of a channel with `in_order` aside as a dead letter. Returns whether the
     /// channel has read such a message.
     pub(crate) fn give_up(self, channel: &str, id: u64) -> bool {
-        self.topic.with(|core, _, wakes| core.give_up(channel, id, wakes))
+        self.topic.with(|core, _, wakes| core.give_up(channel, id, "", wakes))
     }
 
     /// Finishes messages that are stored as dead letters.

@@ -1,23 +1,21 @@
-//! Passes a channel's messages on: to a consumer, to the dead letters, or to a policy that drops
-//! them.
+//! Passes a channel's messages on: to a consumer, or to a policy that drops them.
 
 use std::io;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use grapevine_protocol::Moment;
 use grapevine_storage::{Disk, Log, LogId, Record};
 
 use super::{Channel, CompactedId};
 use crate::clock::{ClockSteps, Now, Stamp};
 use crate::consumers::Consumer;
 use crate::cursor::ChannelCursor;
+use crate::dead_cause::DeadCause;
 use crate::disk_reads::DiskReads;
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
 use crate::key_check::KeyCheck;
 use crate::key_queues::KeyQueues;
 use crate::limits::{Cut, Head};
-use crate::topic::dead_letters::{DEAD_LETTERS_MAX, NO_CONSUMER};
 use crate::topic_log::TopicLogs;
 use crate::{ConsumerId, Delivery, PullLimits, Pulled, Rules, Wakes};
 
@@ -71,10 +69,15 @@ impl Channel {
     ) -> io::Result<Pulled> {
         let PullSource { logs, keeps_bodies, steps, key_check, reads } = source;
         self.expire(now, wakes);
+        if let Some(throttle) = &mut self.throttle {
+            throttle.renew(now.mono);
+        }
         let Some((mut taker, share)) = self.consumers.begin_pull(consumer, self.waiting()) else {
             return Ok(Pulled::default());
         };
-        let credit = if self.is_stopped() { 0 } else { taker.credit() };
+        let credit = self.credit_of(&taker);
+        // The fill switches this, and so begins with the suspect for which all others wait.
+        self.is_turn_of_new |= self.has_ready_suspect();
         let mut filling = Filling {
             now,
             left: credit.min(share).min(limits.messages_max),
@@ -94,12 +97,25 @@ impl Channel {
             filling.fill(self, logs, deliver)
         };
         let count = filling.count;
-        let fresh = filling.fresh;
-        let is_ready = !self.is_stopped() && taker.credit() > 0;
+        let mut fresh = filling.fresh;
+        if self.has_throttle() {
+            self.count_for_throttle(
+                if mutant!(RedeliveryIgnoresRate) { fresh } else { count },
+                now,
+            );
+            fresh = count; // an output buffer would bunch the deliveries that the rate has spaced
+        }
+
+        let is_ready = self.credit_of(&taker) > 0;
+        let is_isolated = self.isolates(&taker);
+        taker.set_isolated(is_isolated);
+        self.has_isolated_all |= is_isolated && self.has_ready_suspect();
+        self.end_isolation(wakes);
         let rank = self.consumers.end_pull(taker, count);
         result?;
         let left = self.waiting();
-        if left > 0 && !self.consumers.has_woken() {
+        let skips_wake = mutant!(SkipsWakeOnFreePlace) && self.has_throttle();
+        if left > 0 && !self.consumers.has_woken() && !skips_wake {
             self.wake_for(left, wakes);
         }
         let has_more = is_ready && self.consumers.has_share(rank, left);
@@ -107,11 +123,22 @@ impl Channel {
             // Nobody has woken the held consumers for the other messages.
             self.wake_for(left, wakes);
         }
-        Ok(Pulled { count, fresh, has_more, is_ready })
+        Ok(Pulled { count, fresh, has_more, is_ready, is_isolated })
+    }
+
+    /// How many more messages a consumer may have now.
+    fn credit_of(&self, consumer: &Consumer) -> u64 {
+        if self.is_stopped() {
+            0
+        } else if self.isolates(consumer) {
+            consumer.credit().min(u64::from(consumer.is_idle()))
+        } else {
+            consumer.credit()
+        }
     }
 
     /// Whether a message with this id is in flight.
-    fn is_in_flight(&self, id: u64) -> bool {
+    pub(super) fn is_in_flight(&self, id: u64) -> bool {
         mutant!(ReplacesInFlightId, return false);
         self.pending.in_flight().get(id).is_some()
     }
@@ -190,64 +217,6 @@ impl Channel {
             now.due(record.deliver_at, record.timestamp),
         );
         true
-    }
-
-    /// Sets aside the messages that have used up their attempts. Returns all that are set aside.
-    pub(crate) fn exhausted(&mut self) -> impl Iterator<Item = &PendingMessage> {
-        while self.exhausted.len() < DEAD_LETTERS_MAX && self.sets_aside() {}
-        self.exhausted.iter().filter_map(|&id| Some(&self.pending.in_flight().get(id)?.pending))
-    }
-
-    fn has_no_attempt_left(&self, pending: &PendingMessage) -> bool {
-        let is_used_up = self.rules.max_attempts.is_some_and(|max| pending.attempts >= max);
-        is_used_up && !self.is_in_flight(pending.id)
-    }
-
-    /// Sets the first ready message aside if it has used up its attempts. Returns whether it did.
-    fn sets_aside(&mut self) -> bool {
-        mutant!(ExceedsMaxAttempts, return false);
-        let first = self.pending.first_ready().filter(|pending| self.has_no_attempt_left(pending));
-        if first.is_none_or(|pending| self.is_elsewhere(pending)) {
-            return false;
-        }
-        self.pending.take_ready().map(|pending| self.set_aside(pending)).is_some()
-    }
-
-    /// Keeps a message until it is stored as a dead letter. Its key stays busy until then.
-    pub(super) fn set_aside(&mut self, pending: PendingMessage) {
-        let pending = if mutant!(FreesKeyBeforeDeadLetter) {
-            PendingMessage { turn: Turn::Waits, ..pending }
-        } else {
-            pending
-        };
-        self.exhausted.insert(pending.id);
-        self.pending.add_in_flight(InFlightEntry {
-            pending,
-            consumer: NO_CONSUMER,
-            delivered_at: Moment::default(),
-            deadline: Moment::MAX,
-        });
-        self.is_dirty = true;
-    }
-
-    /// Lets later messages pass one that stays set aside. Returns whether it had blocked its key.
-    pub(crate) fn free_key_of_dead_letter(&mut self, pending: &PendingMessage) -> bool {
-        if !self.is_ordered() || pending.turn != Turn::Has {
-            return false;
-        }
-        let Ok(pending) = self.pending.take(pending.id, NO_CONSUMER) else { return false };
-        self.set_aside(PendingMessage { turn: Turn::Waits, ..pending });
-        true
-    }
-
-    /// Finishes a message that was set aside.
-    pub(crate) fn finish_dead_letter(&mut self, id: u64) {
-        self.exhausted.remove(&id);
-        if let Ok(pending) = self.pending.take(id, NO_CONSUMER) {
-            self.pending.updates.finish_one(&pending);
-            self.counters.dead += 1;
-            self.is_dirty = true;
-        }
     }
 
     /// Drops unread messages that are beyond the limits of `rules`, or too old.
@@ -620,6 +589,9 @@ impl Filling<'_> {
             turn: Turn::Has,
             ..PendingMessage::new(log_id, record)
         };
+        if let Some(cause) = channel.take_cause_of_unread(pending.id) {
+            return channel.set_aside(PendingMessage { turn: Turn::Waits, ..pending }, cause);
+        }
         if channel.is_ordered() && channel.must_wait(&pending, record, self.key_check) {
             self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
             return channel
@@ -632,7 +604,7 @@ impl Filling<'_> {
         if has_prior_attempts && channel.has_no_attempt_left(&pending) {
             // Its attempts were made at another node.
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
-            return channel.set_aside(pending);
+            return channel.set_aside(pending, DeadCause::default());
         }
         self.take(channel, pending, record.body, deliver);
     }
@@ -681,6 +653,14 @@ impl Filling<'_> {
         if pending.body.is_none() && channel.is_elsewhere(&pending) {
             channel.pending.take_ready();
             return Ok(());
+        }
+        if pending.is_suspect && channel.isolates(self.consumer) {
+            // With `in_order`, a suspect can become ready in the middle of a pull.
+            self.left = u64::from(self.consumer.is_idle());
+            if self.left == 0 {
+                return Ok(());
+            }
+            self.consumer.note_suspect(pending.id);
         }
         let is_handed_over = channel.cursors.is_handed_over(pending.log_id);
         if !is_handed_over

@@ -12,6 +12,7 @@ use crate::Wakes;
 use crate::clock::{Now, Stamp};
 use crate::cursor::ChannelCursor;
 use crate::in_flight::{PendingMessage, Turn};
+use crate::pending_messages::Slot;
 use crate::topic::compaction::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX};
 use crate::topic::replication::Updates;
 use crate::topic_log::{DeferredPublish, Location};
@@ -147,7 +148,7 @@ impl Channel {
         let in_flight =
             self.pending.in_flight().sorted().into_iter().map(|entry| entry.pending.clone());
         for pending in Vec::from_iter(in_flight.filter(|pending| pending.log_id == log_id)) {
-            self.pending.updates.note_attempts(&pending, 0);
+            self.pending.report_attempts(Slot::InFlight(pending.id));
         }
     }
 

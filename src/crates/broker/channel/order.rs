@@ -12,6 +12,7 @@ use crate::key_check::KeyCheck;
 use crate::key_queues::{KeyQueues, UNKNOWN_KEY, UNREADABLE_KEY};
 use crate::limits::{Cut, Waiting};
 use crate::pending_messages::Slot;
+use crate::throttle::Throttle;
 use crate::topic_log::TopicLogs;
 use crate::{OrderLimits, Rules, Settings, Wakes};
 
@@ -56,6 +57,8 @@ impl Channel {
     pub(crate) fn set_rules(&mut self, rules: Rules, settings: &Settings, is_held_up: bool) {
         let is_ordered = rules.in_order == Some(true);
         self.rules = rules;
+        self.throttle = Throttle::of(&rules, self.throttle.take());
+        self.pending.set_attempts_max(rules.max_attempts);
         self.pending.set_ordered(is_ordered);
         let limits = settings.order.clone();
         self.order = is_ordered
@@ -170,15 +173,21 @@ impl Channel {
         self.pending.add_behind(PendingMessage { turn, ..pending });
     }
 
-    /// Whether a key has become free, and no pull has seen that yet.
+    /// Whether the end of one delivery can allow another, by freeing a key or a place in flight.
+    pub(crate) const fn waits_for_answers(&self) -> bool {
+        self.is_ordered() || self.has_throttle()
+    }
+
+    /// Whether a key or a place in flight has become free, and no pull has seen that yet.
     pub(crate) fn has_free_key(&self) -> bool {
-        self.order.is_some() && self.waiting() > 0
+        self.waits_for_answers() && self.waiting() > 0
     }
 
     /// Wakes consumers for the messages that the channel can deliver, unless a woken consumer has
     /// yet to pull.
     pub(crate) fn wake_for_free_keys(&mut self, wakes: &mut Wakes) {
         mutant!(SkipsWakeOnFreeKey, return);
+        self.end_isolation(wakes);
         if !self.consumers.has_woken() && self.waiting() > 0 {
             self.wake_for(self.waiting(), wakes);
         }
@@ -324,30 +333,6 @@ impl Channel {
             self.drop_expired(key, &cut);
         }
         self.count_behind();
-    }
-
-    /// Sets a pending message aside as a dead letter, whatever its state. Returns whether the
-    /// channel has such a message.
-    pub(crate) fn give_up(&mut self, id: u64, wakes: &mut Wakes) -> bool {
-        if self.exhausted.contains(&id) {
-            return true;
-        }
-        let pending = match self.pending.in_flight().get(id).map(|entry| entry.consumer) {
-            Some(by) => {
-                let taken = self.pending.take(id, by);
-                self.consumers.withdrawn(by, self.pending.in_flight(), wakes);
-                taken.ok()
-            }
-            None => {
-                let first = self
-                    .pending
-                    .iter()
-                    .find(|(_, it)| it.id == id)
-                    .map(|(_, it)| (it.log_id, it.position));
-                self.pending.take_waiting(|it| Some((it.log_id, it.position)) == first).pop()
-            }
-        };
-        pending.map(|pending| self.set_aside(pending)).is_some()
     }
 }
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use grapevine_storage::{Attempt, ChannelEntry, Disk, Log, LogId, SavedChannel, SavedMessage};
 
 use super::{Channel, CompactedId};
-use crate::clock::{Due, Now};
+use crate::clock::Now;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::{PendingMessage, Turn};
-
+use crate::pending_messages::Slot;
 use crate::topic::failover::InactiveCursor;
 use crate::topic::recovery::is_in;
 use crate::topic_log::{Age, DeferredPublish, TopicLogs};
@@ -107,8 +107,7 @@ impl Channel {
             cursor.is_some_and(|it| it.is_behind_deferred() && pending.position >= it.next)
         };
         let pending = self.pending.iter().filter(|(_, pending)| !is_searched(pending));
-        let pending =
-            pending.map(|(slot, pending)| saved_message(self.pending.due_at(slot), pending, now));
+        let pending = pending.map(|(slot, pending)| self.saved_message(slot, pending, now));
         let inactive = self.inactive.values().flat_map(|inactive| inactive.pending.iter().copied());
         self.saved_with(pending.chain(inactive).collect())
     }
@@ -126,12 +125,12 @@ impl Channel {
     fn changes(&mut self, now: Now) -> ChannelEntry {
         let mut changed = Vec::new();
         for slot in self.pending.changes.take_slots() {
-            let due = self.pending.due_at(slot);
             if let Some(pending) = self.pending.get_mut(slot)
                 && !pending.is_saved
             {
-                changed.push(saved_message(due, pending, now));
                 pending.is_saved = true;
+                let pending = pending.clone();
+                changed.push(self.saved_message(slot, &pending, now));
             }
         }
         ChannelEntry {
@@ -293,15 +292,18 @@ impl Channel {
             }
         }
     }
-}
 
-/// A pending message as the journal has it. `due`: the end of its delay.
-fn saved_message(due: Option<Due>, pending: &PendingMessage, now: Now) -> SavedMessage {
-    // A message that has its key's turn but no attempts is only waiting for its chapter. If it were
-    // saved with a delay, it would come back as a deferred publish, which later messages overtake.
-    let due = due.filter(|_| pending.turn != Turn::Has || pending.attempts > 0);
-    let (timestamp, deliver_at) =
-        due.map_or((pending.timestamp, 0), |due| due.stored(pending.timestamp, now));
-    let PendingMessage { log_id, position, id, attempts, .. } = *pending;
-    SavedMessage { log_id, position, id, attempts, timestamp, deliver_at }
+    /// A pending message as the journal has it.
+    fn saved_message(&self, slot: Slot, pending: &PendingMessage, now: Now) -> SavedMessage {
+        // A message that has its key's turn but no attempts is only waiting for its chapter. If it
+        // were saved with a delay, it would come back as a deferred publish, which later messages
+        // overtake.
+        let due = self.pending.due_at(slot);
+        let due = due.filter(|_| pending.turn != Turn::Has || pending.attempts > 0);
+        let (timestamp, deliver_at) =
+            due.map_or((pending.timestamp, 0), |due| due.stored(pending.timestamp, now));
+        let PendingMessage { log_id, position, id, attempts, .. } = *pending;
+        let attempts = self.pending.attempts_to_store(slot, attempts);
+        SavedMessage { log_id, position, id, attempts, timestamp, deliver_at }
+    }
 }

@@ -1,4 +1,4 @@
-//! Dead letters: messages that were delivered too often.
+//! Dead letters: messages that were delivered too often, rejected, or given up.
 //!
 //! A message that has used up its attempts is set aside: it is in flight without a consumer. The
 //! owner first stores it in another topic, and then calls [`Topic::finish_dead_letter`]. After a
@@ -13,6 +13,7 @@ use std::ops::ControlFlow;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Disk, LogId, Position, Record, StoredMessage};
 
+use crate::dead_cause::{DeadCause, DeadReason};
 use crate::topic::Topic;
 use crate::{ConsumerId, Wakes};
 
@@ -29,7 +30,7 @@ pub const DEAD_SUFFIX: &str = ".dead";
 /// The suffix of ephemeral names. Dead-letter topics are durable, so their names leave it out.
 const EPHEMERAL_SUFFIX: &str = "#ephemeral";
 
-/// A message that was delivered too often.
+/// A message that its channel gives up.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DeadLetter {
     /// The channel that gives the message up.
@@ -38,8 +39,10 @@ pub struct DeadLetter {
     pub message: StoredMessage<'static>,
     /// Number of deliveries.
     pub attempts: u16,
-    /// Whether it was given up on request, before its last attempt.
-    pub is_given_up: bool,
+    /// Who or what has made it a dead letter.
+    pub reason: DeadReason,
+    /// The text of the worker or the operator, or nothing.
+    pub detail: String,
 }
 
 /// The topic for the dead letters of a channel: `<topic>.<channel>.dead`.
@@ -86,17 +89,21 @@ impl<D: Disk> Topic<D> {
         let mut bytes = 0;
         self.drop_exhausted_of_ephemeral_channels();
         for (name, channel) in &mut self.channels {
-            for pending in Vec::from_iter(channel.exhausted().take(DEAD_LETTERS_MAX).cloned()) {
+            let exhausted = channel.exhausted().map(|(it, cause)| (it.clone(), cause.clone()));
+            for (pending, cause) in Vec::from_iter(exhausted.take(DEAD_LETTERS_MAX)) {
                 if letters.len() == DEAD_LETTERS_MAX || bytes > DEAD_LETTER_BYTES_MAX {
                     return Ok(letters);
                 }
-                let attempts = pending.attempts;
-                let is_given_up = channel.rules().max_attempts.is_none_or(|max| attempts < max);
                 match self.logs.message_to_move(&pending)? {
                     Some(message) => {
                         bytes += message.body.len();
-                        let channel = name.clone();
-                        letters.push(DeadLetter { channel, message, attempts, is_given_up });
+                        letters.push(DeadLetter {
+                            channel: name.clone(),
+                            message,
+                            attempts: pending.attempts,
+                            reason: cause.reason(),
+                            detail: cause.detail().to_owned(),
+                        });
                     }
                     None if self.logs.waits_at(&pending) => {}
                     // No reachable node can repair the record, so its key might wait for ever.
@@ -120,7 +127,7 @@ impl<D: Disk> Topic<D> {
     fn drop_exhausted_of_ephemeral_channels(&mut self) {
         for (name, channel) in self.channels.iter_mut().filter(|(name, _)| name.is_ephemeral()) {
             loop {
-                let ids = Vec::from_iter(channel.exhausted().map(|pending| pending.id));
+                let ids = Vec::from_iter(channel.exhausted().map(|(pending, _)| pending.id));
                 if ids.is_empty() {
                     break;
                 }
@@ -140,10 +147,45 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Turns a message that a channel with `in_order` has read into a dead letter. Returns whether
-    /// the channel has that message.
-    pub fn give_up(&mut self, channel: &str, id: u64, wakes: &mut Wakes) -> bool {
-        self.channels.get_mut(channel).is_some_and(|it| it.is_ordered() && it.give_up(id, wakes))
+    /// Sets a message in flight aside as a dead letter, because its worker has rejected it. Returns
+    /// whether the channel has that message in flight. The consumer may still answer it.
+    pub fn reject(&mut self, channel: &str, id: u64, detail: &str, wakes: &mut Wakes) -> bool {
+        let Some(channel) = self.channels.get_mut(channel) else { return false };
+        let is_found = channel.reject(id, DeadCause::new(DeadReason::Rejected, detail));
+        channel.wake_for_free_keys(wakes);
+        is_found
+    }
+
+    /// Sets a message aside as a dead letter, on an operator's request. Returns whether the channel
+    /// has that message in flight, requeued, deferred or in a key queue.
+    pub fn give_up(&mut self, channel: &str, id: u64, detail: &str, wakes: &mut Wakes) -> bool {
+        let Some(channel) = self.channels.get_mut(channel) else { return false };
+        let is_found = channel.give_up(id, DeadCause::new(DeadReason::GivenUp, detail), wakes);
+        channel.wake_for_free_keys(wakes);
+        is_found
+    }
+
+    /// As [`give_up`](Self::give_up), for the record at `position`. Returns whether the channel has
+    /// yet to read it.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub fn give_up_unread(
+        &mut self,
+        channel: &str,
+        log_id: LogId,
+        position: Position,
+        detail: &str,
+    ) -> io::Result<bool> {
+        let Some(channel) = self.channels.get_mut(channel) else { return Ok(false) };
+        let Some(log) = self.logs.get_mut(log_id) else { return Ok(false) };
+        let mut is_found = false;
+        log.records.read_one(position, &mut |record| {
+            let cause = DeadCause::new(DeadReason::GivenUp, detail);
+            is_found = channel.give_up_unread(log_id, &record, cause);
+        })?;
+        Ok(is_found)
     }
 
     /// Reads the oldest messages of the topic's backlog, all from one log. Returns them and where

@@ -47,13 +47,15 @@ pub struct Pull<'a> {
 pub struct Pulled {
     /// Messages delivered.
     pub count: u64,
-    /// Messages delivered for the first time.
+    /// Messages that must not wait in an output buffer, such as those delivered for the first time.
     pub fresh: u64,
     /// Whether the consumer has credit left and more messages are waiting. If so, pull again after
     /// this turn.
     pub has_more: bool,
     /// Whether the consumer can take another message.
     pub is_ready: bool,
+    /// Whether the consumer must have one message at a time, because one may crash its worker.
+    pub is_isolated: bool,
 }
 
 impl<D: Disk> Topic<D> {

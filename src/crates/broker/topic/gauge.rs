@@ -6,6 +6,7 @@ use std::sync::Arc;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Disk, Log, Position, Record};
 
+use crate::Rate;
 use crate::clock::{Now, Stamp};
 use crate::limits::Head;
 use crate::topic::Topic;
@@ -53,6 +54,10 @@ pub struct Gauge {
     /// Whether the queue's limit refuses the next message, or would still refuse the last refused
     /// publish.
     pub is_full: bool,
+    /// Whether `max_rate` or `max_in_flight` is what keeps its messages waiting.
+    pub is_throttled: bool,
+    /// Its `max_rate`.
+    pub max_rate: Option<Rate>,
     /// Whether it is paused.
     pub is_paused: bool,
 }
@@ -80,12 +85,17 @@ impl<D: Disk> Topic<D> {
                 own.oldest = first.map(|stamp| steps.published(stamp, now));
             }
         }
+        for channel in self.channels.values_mut() {
+            channel.note_throttling(now);
+        }
         let channels = self.channels.iter_mut().map(|(name, channel)| Gauge {
             channel: Some(name.clone()),
             oldest: channel.first_waiting(&mut self.logs).map(|it| steps.published(it, now)),
             is_full: self.limits.refuses(channel.rules(), channel.limited()),
             blocked: blocked(channel, &mut self.logs, self.keys.extractor().map(Arc::as_ref)),
             reads_no_further: channel.reads_no_further(),
+            is_throttled: channel.is_throttled(now),
+            max_rate: channel.rules().max_rate,
             ..channel.gauge()
         });
         std::iter::once(own).chain(channels).collect()

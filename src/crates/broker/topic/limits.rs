@@ -8,6 +8,7 @@
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Batch, Disk, LogId, Record};
@@ -32,6 +33,8 @@ pub struct LimitStats {
     pub channels: Vec<(ChannelName, Dropped)>,
     /// Number of dead letters of each channel that has `max_attempts`, or has had any.
     pub dead: Vec<(ChannelName, u64)>,
+    /// How long messages have waited for `max_rate` or `max_in_flight`, in each channel with these.
+    pub throttled: Vec<(ChannelName, Duration)>,
 }
 
 impl<D: Disk> Topic<D> {
@@ -49,12 +52,13 @@ impl<D: Disk> Topic<D> {
         let must_wait = self.chapters.is_any_awaited();
         for (name, channel) in &mut self.channels {
             let was_ordered = channel.is_ordered();
+            let has_waited_for_answers = channel.waits_for_answers();
             let rules = self.limits.apply_to_channel(&self.name, name);
             channel.set_rules(rules, &self.settings, must_wait);
             if channel.is_ordered() && (change.has_new_key || !was_ordered) {
                 channel.check_pending_keys(self.keys.check());
             }
-            if was_ordered || channel.is_ordered() {
+            if has_waited_for_answers || channel.waits_for_answers() {
                 self.freed.push(name.clone());
             }
         }
@@ -235,7 +239,10 @@ impl<D: Disk> Topic<D> {
             .channels
             .iter()
             .filter(|(_, it)| it.rules().max_attempts.is_some() || it.counters().dead > 0);
+        let throttled = self.channels.iter();
+        let throttled = throttled.filter_map(|(name, it)| Some((name, it.throttled_time()?)));
         LimitStats {
+            throttled: throttled.map(|(name, time)| (name.clone(), time)).collect(),
             rejected: self.limits.rejected(),
             topic: self.limits.dropped(),
             channels: channels

@@ -127,11 +127,14 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Runs the periodic check of all key queues. It also finds keys that another node has freed.
+    /// Runs the periodic check of all key queues. It also finds consumers that wait for a message
+    /// which has gone to another node.
     pub(crate) fn sweep_key_queues(&mut self, now: Now) {
-        for (name, channel) in self.channels.iter_mut().filter(|(_, it)| it.is_ordered()) {
-            channel.sweep_key_queues(now, &self.settings);
-            if channel.has_free_key() {
+        for (name, channel) in &mut self.channels {
+            if channel.is_ordered() {
+                channel.sweep_key_queues(now, &self.settings);
+            }
+            if channel.has_free_key() || channel.is_isolation_over() {
                 self.freed.push(name.clone());
             }
         }

@@ -54,18 +54,21 @@ impl<D: Disk> Topic<D> {
         Ok(())
     }
 
-    /// Ends a subscription. The messages of the connection are ready again.
+    /// Ends a subscription. The messages of the connection come again.
     pub fn unsubscribe(
         &mut self,
         channel: &str,
         consumer: ConsumerId,
+        now: Now,
         wakes: &mut Wakes,
     ) -> Unsubscribed {
         let is_ephemeral =
             self.channels.get_key_value(channel).is_some_and(|it| it.0.is_ephemeral());
-        let was_last = self.channels.get_mut(channel).is_some_and(|channel| {
-            channel.remove_consumer(consumer, wakes) && channel.consumers().len() == 0
-        });
+        let Some(found) = self.channels.get_mut(channel) else { return Unsubscribed::Stays };
+        let was_subscribed = found.remove_consumer(consumer, self.is_exiting, now, wakes);
+        let was_last = was_subscribed && found.consumers().len() == 0;
+        self.next_due = self.next_due.min(found.next_due());
+        self.note_free_key(channel);
         if !is_ephemeral || !was_last {
             return Unsubscribed::Stays;
         }
@@ -98,13 +101,14 @@ impl<D: Disk> Topic<D> {
     ) -> Result<(), Unanswered> {
         let found = self.channel(channel)?;
         found.finish(consumer, id, now)?;
-        if found.is_ordered() {
+        mutant!(SkipsWakeOnFreePlace && found.has_throttle(), return Ok(()));
+        if found.waits_for_answers() {
             self.note_free_key(channel);
         }
         Ok(())
     }
 
-    /// REQ: makes the message ready again, after `delay` if that is not zero.
+    /// REQ: makes the message ready again, after `delay` or its backoff, whichever is longer.
     ///
     /// # Errors
     ///
@@ -118,9 +122,12 @@ impl<D: Disk> Topic<D> {
         now: Now,
         wakes: &mut Wakes,
     ) -> Result<(), Unanswered> {
-        let channel = self.channel(channel)?;
-        let result = channel.requeue(consumer, id, delay, now, wakes);
-        let due = channel.next_due();
+        let found = self.channel(channel)?;
+        let result = found.requeue(consumer, id, delay, now, wakes);
+        let due = found.next_due();
+        if found.has_throttle() {
+            self.note_free_key(channel);
+        }
         self.next_due = self.next_due.min(due);
         result
     }

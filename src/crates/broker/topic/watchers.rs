@@ -92,7 +92,7 @@ mod tests {
         topic.give_up_last();
         let checkpoint = topic.checkpoint(NOW, true);
         assert_eq!(free(&mut topic, &checkpoint, true), 0);
-        topic.unsubscribe(TAIL, BY, &mut Wakes::default());
+        topic.unsubscribe(TAIL, BY, NOW, &mut Wakes::default());
         assert_eq!(letters(&mut topic), ["a", "b", "c", "d"]);
         assert_eq!(letters(&mut recover(&disk, None, &checkpoint)), ["a", "b", "c", "d"]);
     }

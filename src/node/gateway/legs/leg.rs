@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::LEG_TIMEOUT;
 use crate::gateway::Connected;
-use crate::gateway::words::{COUNTED, NOT_COUNTED, UNSEEN};
+use crate::gateway::words::{COUNTED, NOT_COUNTED, NOT_SHARED, SHARED, UNSEEN};
 use crate::tcp::session::Answer;
 
 /// A subscribed connection.
@@ -63,11 +63,22 @@ impl Leg {
     /// Tells the node whether the client counts there, if that has changed.
     pub(super) fn set_counted(&mut self, is_counted: bool) {
         if std::mem::replace(&mut self.is_counted, is_counted) != is_counted {
-            let commands = self.to.wire.commands();
-            let at = commands.len();
-            request::nop(commands);
-            request::add_words(commands, at, if is_counted { COUNTED } else { NOT_COUNTED });
+            self.send_words(if is_counted { COUNTED } else { NOT_COUNTED });
         }
+    }
+
+    /// Tells the node whether the client may have other messages beside one of that node.
+    pub(super) fn set_shared(&mut self, is_shared: bool) {
+        if self.is_to_grapevine() {
+            self.send_words(if is_shared { SHARED } else { NOT_SHARED });
+        }
+    }
+
+    fn send_words(&mut self, words: &[u8]) {
+        let commands = self.to.wire.commands();
+        let at = commands.len();
+        request::nop(commands);
+        request::add_words(commands, at, words);
     }
 
     #[inline] // for each FIN

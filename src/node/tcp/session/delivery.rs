@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use grapevine_broker::{
-    ConsumerId, ConsumerSettings, DiskReads, Locality, Now, Pull, PullLimits, Pulled,
+    ConsumerId, ConsumerSettings, DiskReads, Locality, Now, Pull, PullLimits, Pulled, Signal as _,
     SubscribeError, Unanswered, Wakes,
 };
 use grapevine_protocol::{
@@ -22,7 +22,9 @@ use tracing::error;
 
 use super::{PULL_BYTES_MAX, Session};
 use crate::gateway::legs::Legs;
-use crate::gateway::words::{COUNTED, NODE_SCOPE, NOT_COUNTED, UNSEEN};
+use crate::gateway::words::{
+    COUNTED, END_ISOLATION, ISOLATE, NODE_SCOPE, NOT_COUNTED, NOT_SHARED, SHARED, UNSEEN,
+};
 use crate::health::DISK_HANGS;
 use crate::stalls::DiskWait;
 use crate::topic::{Core, Topic};
@@ -147,11 +149,13 @@ impl Session {
         }
     }
 
-    /// Takes the word of a NOP with which a gateway says whether its client counts at this node.
-    pub(super) fn note_counting(&self) {
+    /// Takes the word of a NOP with which a gateway describes its client.
+    pub(super) fn note_words_of_leg(&self) {
         match self.decoder.words() {
             COUNTED => self.client.wake.set_counted_elsewhere(false),
             NOT_COUNTED => self.client.wake.set_counted_elsewhere(true),
+            SHARED if self.settings.rings => self.client.wake.set_shared(true),
+            NOT_SHARED => self.client.wake.set_shared(false),
             _ => {}
         }
     }
@@ -217,6 +221,7 @@ impl Session {
         let bytes_max = PULL_BYTES_MAX.saturating_sub(output.len()).max(1);
         let limits = PullLimits { messages_max: PULL_MESSAGES_MAX, bytes_max };
         let now = subscription.topic.now();
+        let start = output.len();
         let (refused, notification, pulled) =
             subscription.topic.with_at(now, |core, now, wakes| {
                 let refused = apply_locked(answers, core, now, wakes, channel, id, output);
@@ -241,7 +246,10 @@ impl Session {
         }
         self.has_responses |= refused || notification.is_some();
         match pulled {
-            Ok(pulled) => self.pulled(pulled, now.mono),
+            Ok(pulled) => {
+                self.tell_isolation(&pulled, start);
+                self.pulled(pulled, now.mono);
+            }
             Err(error) => {
                 let topic = subscription.topic.name();
                 error!(%topic, %channel, %error, "cannot read the topic log");
@@ -249,6 +257,18 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Tells a gateway when an isolation begins or ends. The pull's messages begin at `start`.
+    fn tell_isolation(&mut self, pulled: &Pulled, start: usize) {
+        if !self.client.wake.is_shared() {
+            return;
+        }
+        let Some(is_isolated) = self.notifier.isolation_change(pulled) else { return };
+        let messages = self.output.split_off(start);
+        frame::response(&mut self.output, if is_isolated { ISOLATE } else { END_ISOLATION });
+        self.output.extend_from_slice(&messages);
+        self.has_responses = true;
     }
 
     pub(super) fn pulled(&mut self, pulled: Pulled, now: Moment) {

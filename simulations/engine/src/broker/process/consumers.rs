@@ -82,9 +82,9 @@ impl Process {
     }
 
     /// Removes a consumer. Its messages in flight are ready again.
-    pub(crate) fn unsubscribe(&mut self, topic: u32, channel: u32, conn: u64) {
+    pub(crate) fn unsubscribe(&mut self, topic: u32, channel: u32, conn: u64, now: Now) {
         let name = names::channel(channel);
-        self.with(topic, |core, wakes| core.unsubscribe(&name, ConsumerId(conn), wakes));
+        self.with(topic, |core, wakes| core.unsubscribe(&name, ConsumerId(conn), now, wakes));
     }
 
     /// Takes the messages that a consumer may have.

@@ -99,7 +99,7 @@ impl World<'_> {
         if let Some((restored, later)) = snapshot.process.as_mut().zip(host.process.as_ref()) {
             restored.replace(later);
             for (conn, state) in earlier.clients.hang_up(index, |_| true) {
-                restored.unsubscribe(state.topic, state.channel, conn);
+                restored.unsubscribe(state.topic, state.channel, conn, self.broker_now(index));
             }
             for consumer in later.waiting_consumers() {
                 b.clients.consumers[consumer as usize].links.remove(&index);

@@ -209,7 +209,7 @@ impl World<'_> {
     ) {
         for (conn, state) in b.clients.hang_up(index, is_selected) {
             if let Some(process) = &mut b.hosts[index].process {
-                process.unsubscribe(state.topic, state.channel, conn);
+                process.unsubscribe(state.topic, state.channel, conn, self.broker_now(index));
             }
             let Conn { topic, channel, .. } = state;
             b.ledger.hung_up(Subscription { node: index, topic, channel, conn });

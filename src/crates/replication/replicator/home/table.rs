@@ -31,7 +31,8 @@ type NeedsHome = Box<dyn Fn(&TopicName) -> Option<HomePurpose> + Send>;
 /// What a topic needs its home for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum HomePurpose {
-    /// Only `in_order`. A new home can store messages before it has the older ones.
+    /// Only `in_order` or a limit on deliveries. A new home can store messages before it has the
+    /// older ones.
     Ordering,
     /// `once`, with or without `in_order`. A new home needs the ids of the last one for that.
     Deduplication,
