@@ -201,9 +201,12 @@ fn gateways_deliver_the_messages_of_the_home_with_one_leg_to_it() {
         port.client().publish("t", number.to_string().as_bytes());
         assert_eq!(consumer.take(), number.to_string());
         homed.node(0).wait_for_stat("t", "c", "in_flight_count", 0);
-        assert_eq!(homed.node(0).channel_stats("t", "c")["client_count"], 1);
+        // `client_count` has the consumer at the node of its oldest leg, which may be the other.
+        let legs =
+            || homed.node(0).channel_stats("t", "c")["clients"].as_array().map_or(0, Vec::len);
+        assert_eq!(legs(), 1);
         drop(consumer);
-        homed.node(0).wait_for_stat("t", "c", "client_count", 0);
+        eventually("the leg has ended", || legs() == 0);
     }
 }
 
