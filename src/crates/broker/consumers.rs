@@ -88,7 +88,7 @@ impl Consumers {
             let ready_count = rdy;
             let in_flight_count = in_flight;
             let stats = ConsumerStats {
-                is_held: it.rank == HANGING,
+                is_held: it.rank == HANGING || it.is_isolated && !it.is_idle(),
                 is_counted_elsewhere: it.signal.is_counted_elsewhere(),
                 ready_count,
                 in_flight_count,
@@ -154,6 +154,11 @@ impl Consumers {
             let Some(consumer) = self.consumers.get_mut(id) else { return false };
             if consumer.answered_at > Some(hang.at) {
                 return false;
+            }
+            if self.can_listen <= usize::from(consumer.can_listen) {
+                // The credits of all others are here, so it is enough that they come first.
+                self.wait_queue.put_last(consumer, consumer.rank.max(LATE));
+                return true;
             }
             // One that has hung on another message may be well again, and only have had no job.
             let time = if hang.message == message { HOLD_TIME } else { HOLD_TIME / 2 };
@@ -459,7 +464,8 @@ impl Consumers {
             self.deadlines.note(consumer, deadline);
         }
         let others_listen = self.can_listen > usize::from(consumer.can_listen);
-        let must_hold = others_listen && consumer.hangs(now.mono);
+        // During a backoff it loses its rank again, and listeners may come.
+        let must_hold = (others_listen || rules.backoff.is_some()) && consumer.hangs(now.mono);
         mutant!(HoldsNoHangingConsumer, return ready);
         if let Some(message) = last_timed_out.filter(|_| must_hold) {
             self.hangs.insert(id, Hang { message, at: now.mono });

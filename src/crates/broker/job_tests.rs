@@ -111,6 +111,15 @@ fn after_its_backoff_a_job_waits_for_an_idle_worker_behind_a_gateway() {
 }
 
 #[test]
+fn after_its_backoff_a_job_goes_to_a_worker_that_has_not_hung() {
+    let mut bench = working(backoff(), 1, 1);
+    bench.job();
+    bench.pass(MINUTE);
+    bench.connect(2, 1);
+    assert_eq!(job_after(&mut bench, 10 * SECOND).worker, 2);
+}
+
+#[test]
 fn a_rejected_job_is_a_dead_letter_and_keeps_its_credit_until_it_is_answered_or_times_out() {
     let mut bench = working(Rules::default(), 1, 3);
     let job = bench.job();

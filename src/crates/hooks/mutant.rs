@@ -76,7 +76,7 @@ pub enum Set {
     Disks,
     /// Bugs that hurt consumers behind a gateway, found by the scenario `gateways`.
     Gateways,
-    /// Bugs of backoff, rejections, crashing jobs and delivery limits, found by the scenario `jobs`.
+    /// Bugs of backoff, rejections, crashing jobs and rate limits, found by the scenario `jobs`.
     Jobs,
     /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,
