@@ -14,6 +14,7 @@
 //! | `gateways` | with `gateway`: the sessions of consumers, and their legs to the nodes |
 //! | `ledger` | what brokers owe, and the rules M1 to M7 |
 //! | `policies` | policies of their queues, and the rules Q1 to Q4 |
+//! | `jobs` | jobs that fail and channels with limits, for the rules J1 to J5 |
 //! | `order` | keys and ids of messages; the ledger checks the rules Q5 to Q8 |
 //! | `place` | a topic at a node, and a subscription to one of its channels |
 //! | `replication`, `streams` | with `replicas`: the rules R1 to R14, and the brokers' streams |
@@ -30,6 +31,7 @@ pub(crate) mod clients;
 pub(crate) mod forwarding;
 pub(crate) mod gateways;
 pub(crate) mod homes;
+pub(crate) mod jobs;
 pub(crate) mod ledger;
 pub(crate) mod named;
 pub(crate) mod names;
@@ -67,6 +69,7 @@ use clients::{Clients, Consumer};
 use forwarding::Forwarding;
 use gateways::Gateways;
 use homes::HomeLedger;
+use jobs::JobLedger;
 use ledger::Ledger;
 use named::NamedTopics;
 use observer::Observer;
@@ -190,6 +193,7 @@ pub(crate) struct Brokers {
     pub(crate) clients: Clients,
     pub(crate) gateways: Gateways,
     pub(crate) ledger: Ledger,
+    pub(crate) jobs: JobLedger,
     /// The messages of runs with replicas. `ledger` has those of all other runs.
     pub(crate) replica_ledger: ReplicaLedger,
     /// With homes: the messages as their publishers see them.
@@ -243,12 +247,14 @@ impl Brokers {
         let topics = deployment.map_or(plan.topics, |it| it.topics.len());
         let topics = u32::try_from(topics).unwrap_or(u32::MAX).max(1);
         let until = plan.heal_at.unwrap_or(plan.end).min(plan.end);
+        let rules = policies::of_plan(&broker);
         Some(Box::new(Self {
             topics,
             hosts: (0..plan.nodes).map(host).collect(),
             clients: clients(topics, plan.nodes, &broker, rng),
             gateways: Gateways::default(),
-            ledger: Ledger::default(),
+            ledger: Ledger::new(rules.max_attempts),
+            jobs: JobLedger::default(),
             replica_ledger: ReplicaLedger::default(),
             home_ledger: HomeLedger::default(),
             progress: homes::Progress::of(plan, &broker),
@@ -271,7 +277,7 @@ impl Brokers {
             reused_ids: Vec::new(),
             seed: plan.seed,
             open_by: crate::world::nanos(until),
-            rules: broker.homes.map_or_else(|| policies::rules(broker.policy), policies::of_homes),
+            rules,
             plan: broker,
         }))
     }
@@ -474,6 +480,7 @@ pub(crate) const OPERATION: u64 = 9;
 pub(crate) const PROCEDURE: u64 = 10;
 pub(crate) const CLUSTER_REQUEST: u64 = 11;
 pub(crate) const SESSION: u64 = 12;
+pub(crate) const JOB: u64 = 13;
 
 /// Time in which all nodes must learn of a channel while nothing is wrong. The design's p99 is
 /// below 1 s.

@@ -8,6 +8,7 @@
 mod check;
 mod deployment;
 mod fault;
+mod jobs;
 mod link;
 pub mod renumber;
 
@@ -19,6 +20,7 @@ pub use deployment::{
     Deployment, NamedTopic, NodeSettings, SIMULATED_BACKLOG_MAX, SIMULATED_RATE_MAX, Scale,
 };
 pub use fault::{Class, DiskFate, DiskTrouble, Fault, Partition, Severity, TimedFault};
+pub use jobs::JobPlan;
 pub use link::{Burst, Delay, Link, LinkRule};
 
 pub use check::{NODES_MAX, Problem, check, problem};
@@ -327,6 +329,9 @@ pub struct BrokerPlan {
     /// Whether consumers connect to a gateway, instead of to each node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub gateway: bool,
+    /// Jobs that fail for good, and the policies that pace deliveries.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub jobs: JobPlan,
     /// Topics by name with real policies. They replace the random load that the other fields
     /// describe.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -373,7 +378,7 @@ impl BrokerPlan {
         let repair = self.takeover_after + self.repair_after + REPAIR_WORK;
         let repair = if self.homes.is_some() { repair } else { repair.max(REPAIR_MIN) };
         let repair = if self.is_replicated() { repair } else { Duration::ZERO };
-        CATCH_UP + self.defer_max + 4 * self.msg_timeout + repair
+        CATCH_UP + self.defer_max + 4 * self.msg_timeout + 8 * self.jobs.backoff + repair
     }
 }
 

@@ -337,6 +337,8 @@ pub enum SetName {
     Disks,
     /// Bugs that hurt consumers behind a gateway, for the scenario gateways
     Gateways,
+    /// Bugs of backoff, rejections, crashing jobs and delivery limits, for the scenario jobs
+    Jobs,
     /// All bugs that need no brokers
     All,
 }

@@ -79,6 +79,7 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
             SetName::Sick => &[Set::Sick],
             SetName::Disks => &[Set::Disks],
             SetName::Gateways => &[Set::Gateways],
+            SetName::Jobs => &[Set::Jobs],
             SetName::All => &[Set::First, Set::Second, Set::Rules, Set::Canary],
         };
         return Ok(sets.iter().flat_map(|&set| Mutant::on(set)).collect());

@@ -49,6 +49,7 @@ builtins! {
     "sick"
     "ordinary-day"
     "gateways"
+    "jobs"
 }
 
 /// All built-in scenarios, in display order.

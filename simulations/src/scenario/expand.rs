@@ -348,6 +348,13 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         procedures: table.get("procedures").flag().unwrap_or(false),
         homes: variant(&table.get("homes"), &HomePolicy::ANY),
         gateway: table.get("gateway").flag().unwrap_or(false),
+        jobs: crate::plan::JobPlan {
+            reject: table.or("reject", 0.0),
+            poison: table.or("poison", 0.0),
+            backoff: table.or("backoff", seconds(0)),
+            max_rate: table.count("max_rate", 0),
+            max_in_flight: table.count("max_in_flight", 0),
+        },
         deployment: None,
     }
 }

@@ -281,6 +281,7 @@ fn each_kind_of_simulation_passes_a_short_run() {
         "settings",
         "ordinary-day",
         "gateways",
+        "jobs",
     ];
     for name in of_gossip.into_iter().chain(of_brokers) {
         let scenario = builtin::find(name).expect("it is built in");

@@ -138,9 +138,15 @@ pub(crate) struct Ledger {
     pub(crate) lost_allowed: u64,
     /// Deliveries after the first.
     pub(crate) redelivered: u64,
+    attempts_max: Option<u16>,
 }
 
 impl Ledger {
+    /// `attempts_max`: the `max_attempts` of all channels.
+    pub(crate) fn new(attempts_max: Option<u16>) -> Self {
+        Self { attempts_max, ..Self::default() }
+    }
+
     /// Notes that a node's broker created a topic.
     pub(crate) fn topic_created(&mut self, node: usize, topic: u32) {
         let ledger = self.topics.entry(LocalTopic { node, topic }).or_default();
@@ -276,7 +282,7 @@ impl Ledger {
         for number in &ledger.open {
             let Some(message) = ledger.messages.get_mut(number) else { continue };
             if let Some(entry) = message.entries.get_mut(&channel) {
-                entry.hung_up(conn);
+                entry.hung_up(conn, self.attempts_max);
             }
         }
     }
@@ -291,7 +297,7 @@ impl Ledger {
             let Some(message) = messages.get_mut(number) else { return false };
             let mut is_open = message.entries.is_empty();
             for entry in message.entries.values_mut() {
-                entry.save(now);
+                entry.save(now, self.attempts_max);
                 is_open |= entry.state != EntryState::Finished;
             }
             is_open
@@ -404,9 +410,18 @@ impl ChannelEntry {
     }
 
     /// Lets the message wait again if the connection that ended had it.
-    fn hung_up(&mut self, conn: u64) {
+    fn hung_up(&mut self, conn: u64, attempts_max: Option<u16>) {
         if matches!(self.state, EntryState::InFlight { conn: consumer, .. } if consumer == conn) {
+            self.attempts.0 = self.sure_attempts(attempts_max);
             self.state = EntryState::Waiting(None);
+        }
+    }
+
+    /// The attempts that surely count. A last one that is still in flight may be repeated.
+    fn sure_attempts(&self, attempts_max: Option<u16>) -> u16 {
+        match (self.state, attempts_max) {
+            (EntryState::InFlight { .. }, Some(max)) => self.attempts.0.min(max - 1),
+            _ => self.attempts.0,
         }
     }
 
@@ -436,7 +451,7 @@ impl ChannelEntry {
     }
 
     /// Notes the state that a checkpoint at this moment stores.
-    fn save(&mut self, now: Now) {
+    fn save(&mut self, now: Now, attempts_max: Option<u16>) {
         let due_wall = match self.state {
             EntryState::Waiting(Some(due)) if due > now.mono => {
                 let ahead = due.since(now.mono).as_nanos();
@@ -445,7 +460,7 @@ impl ChannelEntry {
             EntryState::Waiting(_) | EntryState::InFlight { .. } | EntryState::Finished => None,
         };
         self.saved = Some(Saved {
-            attempts: self.attempts.0,
+            attempts: self.sure_attempts(attempts_max),
             is_finished: self.state == EntryState::Finished && self.is_exact,
             due_wall,
         });

@@ -238,6 +238,10 @@ fn simulated_policies(
             max_bytes: None,
             max_messages: limit.map(|messages| scale.of_limit(messages).max(1)),
             scope: Some(if has_home { Scope::Cluster } else { Scope::Node }),
+            // A run has only a sample of the real messages, and ends before a long backoff does.
+            backoff: None,
+            max_rate: None,
+            max_in_flight: None,
             ..rules
         }
     };

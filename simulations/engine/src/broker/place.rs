@@ -17,7 +17,7 @@ impl LocalTopic {
 }
 
 /// A consumer's connection to a channel at one node.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Subscription {
     pub(crate) node: usize,
     pub(crate) topic: u32,

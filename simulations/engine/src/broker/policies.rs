@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::{
-    DeadLetter, Fields, MessageState, Now, Overflow, Pattern, PeekLimits, Pointer, Policies,
-    Policy, Rules, Topic, Wakes,
+    Backoff, DeadLetter, Fields, MessageState, Now, Overflow, Pattern, PeekLimits, Pointer,
+    Policies, Policy, Rules, Topic, Wakes,
 };
 use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 
@@ -15,11 +15,25 @@ use super::names;
 use super::observer::Place;
 use super::process::Process;
 use super::store::Store;
-use crate::plan::{HomePolicy, QueuePolicy};
+use crate::plan::{BrokerPlan, HomePolicy, QueuePolicy};
+
+/// The rules of all queues of the random load.
+pub(crate) fn of_plan(plan: &BrokerPlan) -> Rules {
+    let rules = plan.homes.map_or_else(|| rules(plan.policy), of_homes);
+    let jobs = plan.jobs;
+    Rules {
+        max_attempts: if jobs.poison > 0.0 { Some(3) } else { rules.max_attempts },
+        backoff: Backoff::new(&[jobs.backoff, 2 * jobs.backoff])
+            .filter(|_| !jobs.backoff.is_zero()),
+        max_rate: format!("{}/s", jobs.max_rate).parse().ok(),
+        max_in_flight: u32::try_from(jobs.max_in_flight).ok().filter(|max| *max > 0),
+        ..rules
+    }
+}
 
 /// The rules of all queues under `policy`. Limits are low and times short, so that
 /// short runs reach them.
-pub(crate) fn rules(policy: QueuePolicy) -> Rules {
+fn rules(policy: QueuePolicy) -> Rules {
     let none = Rules::default();
     match policy {
         QueuePolicy::Reject => Rules { max_messages: Some(4), ..none },
@@ -40,7 +54,7 @@ pub(crate) fn rules(policy: QueuePolicy) -> Rules {
 }
 
 /// The rules of topics with a home. No id expires within a run.
-pub(crate) fn of_homes(policy: HomePolicy) -> Rules {
+fn of_homes(policy: HomePolicy) -> Rules {
     Rules {
         in_order: (policy != HomePolicy::Once).then_some(true),
         once: (policy != HomePolicy::InOrder).then_some(Duration::from_secs(24 * 3600)),

@@ -198,7 +198,10 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
     all
 }
 
-fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 18] {
+/// The highest `max_rate` and `max_in_flight`.
+const DELIVERY_LIMIT_MAX: usize = 1_000_000;
+
+fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 23] {
     use Amount::{Count, Rate, Share, Span};
     let BrokerPlan { publish, deferred, requeue, timeout, .. } = *broker;
     // Named topics have replication factors of their own.
@@ -208,6 +211,11 @@ fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 18] {
         ("broker.deferred", Share(deferred)),
         ("broker.requeue", Share(requeue)),
         ("broker.timeout", Share(timeout)),
+        ("broker.reject", Share(broker.jobs.reject)),
+        ("broker.poison", Share(broker.jobs.poison)),
+        ("broker.backoff", Span(broker.jobs.backoff, DEFERRALS)),
+        ("broker.max_rate", Count(broker.jobs.max_rate, DELIVERY_LIMIT_MAX)),
+        ("broker.max_in_flight", Count(broker.jobs.max_in_flight, DELIVERY_LIMIT_MAX)),
         ("broker.defer_max", Span(broker.defer_max, DEFERRALS)),
         ("broker.msg_timeout", Span(broker.msg_timeout, MSG_TIMEOUTS)),
         ("broker.consumers", Count(broker.consumers, CLIENTS_MAX)),

@@ -29,6 +29,7 @@ mod forwarding;
 mod gateways;
 mod homes;
 mod incarnations;
+mod jobs;
 mod keyed_publishers;
 mod legs;
 mod messages;
@@ -158,6 +159,12 @@ impl World<'_> {
             BrokerEvent::SessionDue { consumer } => self.settle_if_running(b, consumer, Vec::new()),
             BrokerEvent::JobDone { consumer, session, id, answer } => {
                 self.job_done(b, consumer, session, id, answer)
+            }
+            BrokerEvent::CrashAtNode { conn, number } => {
+                self.crash_at_node(b, index, conn.into(), number)?
+            }
+            BrokerEvent::CrashAtGateway { consumer, session, number } => {
+                self.crash_at_gateway(b, consumer, session, number)?
             }
             BrokerEvent::StoreAgain { attempt } => self.store_attempt(b, index, attempt)?,
             BrokerEvent::Round => self.broker_round(b, index)?,
@@ -364,6 +371,7 @@ impl World<'_> {
         let now = self.broker_now(index);
         let Some(process) = &b.hosts[index].process else { return };
         b.ledger.channel_created(index, topic, channel, self.now);
+        b.jobs.channel_created(LocalTopic { node: index, topic }, channel);
         b.name_changes.push((index, topic, Some(channel), NameChange::Created));
         // Creating a channel saves the whole topic, unless the save fails.
         if process.is_saved(topic) {

@@ -16,6 +16,8 @@ pub(crate) enum Command {
     Ready(u64),
     /// An answer about the message with this id.
     Answer(u64, Answer),
+    /// The consumer is gone, and it had only one message.
+    NotShared,
     /// CLS.
     Close,
     /// The end of the connection.
@@ -27,6 +29,8 @@ pub(crate) enum Command {
 pub(crate) enum Frame {
     Message(Delivered),
     Notification(Notification),
+    /// Whether the consumer must have one message at a time.
+    Isolation(bool),
     /// `CLOSE_WAIT`.
     Closed,
     /// The end of the connection.

@@ -126,6 +126,7 @@ impl Session {
             }
             Frame::Notification(Notification::Ready) => self.table.notified(leg.into()),
             Frame::Notification(Notification::Idle) => self.table.notified_idle(leg.into(), now),
+            Frame::Isolation(is_isolated) => self.table.set_isolated(leg.into(), is_isolated),
             Frame::Closed => open.is_closed = true,
             Frame::End => self.lose_leg(leg),
         }
@@ -147,6 +148,11 @@ impl Session {
             self.ready = ready;
             self.table.set_ready(ready as usize);
         }
+    }
+
+    /// Whether the consumer's one message is to blame if its connection ends now.
+    pub(crate) fn blames_message(&self) -> bool {
+        self.table.has_one_message() && !self.is_closing
     }
 
     /// Returns the legs that must get CLS now.

@@ -39,6 +39,11 @@ impl Deliveries {
         }
     }
 
+    /// Whether the process has delivered this message, and has had its chapter ever since.
+    pub(crate) fn has(&self, subscription: Subscription, number: u64) -> bool {
+        self.0.contains_key(&(subscription.node, number, subscription.channel))
+    }
+
     /// Checks and notes a consumer's answer.
     pub(crate) fn answered(
         &mut self,
@@ -50,9 +55,9 @@ impl Deliveries {
     }
 
     /// Notes the end of a connection. Its messages in flight wait again.
-    pub(crate) fn hung_up(&mut self, node: usize, conn: u64) {
+    pub(crate) fn hung_up(&mut self, node: usize, conn: u64, attempts_max: Option<u16>) {
         for (_, entry) in self.0.range_mut((node, 0, 0)..(node + 1, 0, 0)) {
-            entry.hung_up(conn);
+            entry.hung_up(conn, attempts_max);
         }
     }
 

@@ -1,12 +1,13 @@
 //! What a process does for the connections of consumers.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use grapevine_broker::{
-    ConsumerId, ConsumerSettings, DiskReads, Locality, Now, Pull, PullLimits, Pulled, Signal,
-    Unanswered,
+    ConsumerId, ConsumerSettings, DeadLetter, DiskReads, Locality, Now, Pull, PullLimits, Pulled,
+    Signal, Unanswered,
 };
 
 use super::Process;
@@ -15,9 +16,14 @@ use crate::broker::{Subscription, names, policies};
 /// Limits of one pull: `PULL_MESSAGES_MAX` and `PULL_BYTES_MAX` of `src/node/tcp/session`.
 const PULL: PullLimits = PullLimits { messages_max: 512, bytes_max: 64 * 1024 };
 
-/// Connections that were woken, in order.
+/// What the signals of a process's connections share.
 #[derive(Debug, Default)]
-pub(super) struct Woken(Mutex<Vec<u64>>);
+pub(super) struct Woken {
+    /// Connections that were woken, in order.
+    conns: Mutex<Vec<u64>>,
+    /// Legs whose consumers may have messages of other nodes too.
+    shared: Mutex<BTreeSet<u64>>,
+}
 
 /// Wakes one connection.
 struct Wake {
@@ -27,10 +33,14 @@ struct Wake {
 
 impl Signal for Wake {
     fn wake(&self) {
-        self.woken.0.lock().unwrap_or_else(PoisonError::into_inner).push(self.conn);
+        self.woken.conns.lock().unwrap_or_else(PoisonError::into_inner).push(self.conn);
     }
 
     fn close(&self) {}
+
+    fn is_shared(&self) -> bool {
+        self.woken.shared.lock().unwrap_or_else(PoisonError::into_inner).contains(&self.conn)
+    }
 }
 
 /// A message as a consumer receives it.
@@ -144,6 +154,39 @@ impl Process {
         answered.unwrap_or(Err(Unanswered::NotInFlight))
     }
 
+    /// Rejects a message, if the connection still has it. Returns whether it did.
+    pub(crate) fn reject(&mut self, from: Subscription, id: u64, detail: &str, now: Now) -> bool {
+        let name = names::channel(from.channel);
+        let rejected = self.with(from.topic, |core, wakes| {
+            let has_it = core.touch(&name, ConsumerId(from.conn), id, now).is_ok();
+            has_it && core.reject(&name, id, detail, wakes)
+        });
+        rejected == Some(true)
+    }
+
+    /// Takes the dead letter of a rejected message out of its channel.
+    pub(crate) fn finish_dead_letter(
+        &mut self,
+        from: Subscription,
+        id: u64,
+    ) -> io::Result<Option<DeadLetter>> {
+        let name = names::channel(from.channel);
+        let letters = self.with(from.topic, |core, _| core.dead_letters()).transpose()?;
+        let is_meant = |letter: &DeadLetter| letter.channel == name && letter.message.id == id;
+        self.with(from.topic, |core, _| core.finish_dead_letter(&name, id));
+        Ok(letters.into_iter().flatten().find(is_meant))
+    }
+
+    /// See [`Signal::is_shared`].
+    pub(crate) fn set_shared(&self, conn: u64, is_shared: bool) {
+        let mut shared = self.woken.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_shared {
+            shared.insert(conn);
+        } else {
+            shared.remove(&conn);
+        }
+    }
+
     /// Takes a RDY.
     pub(crate) fn set_ready(&mut self, to: Subscription, rdy: u64) {
         let name = names::channel(to.channel);
@@ -158,6 +201,6 @@ impl Process {
 
     /// Connections woken since the last call, in order.
     pub(crate) fn take_woken(&mut self) -> Vec<u64> {
-        std::mem::take(&mut *self.woken.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.woken.conns.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -153,8 +153,8 @@ impl ReplicaLedger {
     }
 
     /// Notes the end of a connection.
-    pub(crate) fn hung_up(&mut self, node: usize, conn: u64) {
-        self.deliveries.hung_up(node, conn);
+    pub(crate) fn hung_up(&mut self, node: usize, conn: u64, attempts_max: Option<u16>) {
+        self.deliveries.hung_up(node, conn, attempts_max);
         self.order.forget_in_flight(|flight| (flight.node, flight.conn) == (node, conn));
     }
 

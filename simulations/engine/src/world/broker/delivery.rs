@@ -41,6 +41,9 @@ const AT_ONCE_SHARE: f64 = 0.4;
 /// Longest delay of the other requeued messages, in ms.
 const REQUEUE_MS_MAX: f64 = 800.0;
 
+/// Time from the delivery of a poisonous job to the crash of its worker.
+pub(super) const CRASH_AFTER: Duration = Duration::from_millis(20);
+
 impl World<'_> {
     /// A consumer asks a random node for its topic, and connects to the listed nodes.
     pub(super) fn poll(&mut self, b: &mut Brokers, number: u32, poll: u32) {
@@ -192,6 +195,7 @@ impl World<'_> {
             b.counters.delivered += 1;
             self.record_broker(index, "deliver", message.number);
             if b.named.is_none() {
+                self.check_job(b, subscription, message)?;
                 self.check_delivery(b, subscription, message)?;
             }
             if leg.is_none() {
@@ -203,7 +207,7 @@ impl World<'_> {
         }
         self.check_dropped(b, index, topic)?;
         self.settle_broker(b, index);
-        Ok(())
+        self.check_limits(b, subscription)
     }
 
     /// Checks that a consumer may get a message of the random load.
@@ -224,6 +228,10 @@ impl World<'_> {
         let Subscription { node, topic, channel, conn } = to;
         let Delivered { id, number, .. } = message;
         let incarnation = self.nodes[node].incarnation;
+        if b.is_poison(number) {
+            let crash = BrokerEvent::CrashAtNode { conn: conn as u32, number };
+            self.broker_later(CRASH_AFTER, node, crash);
+        }
         for (after, answer) in self.work_on(b, node, (topic, channel), message) {
             let reply = Reply { node, incarnation, conn, id, number, answer };
             self.broker_after(after, BrokerEvent::Answer { reply });
@@ -251,7 +259,9 @@ impl World<'_> {
         let work = work.min(timeout / 2);
         let mut will_finish = false;
         let mut answers = Vec::new();
-        if draw.chance(1, b.plan.timeout) {
+        if b.is_poison(message.number) {
+            // The worker crashes before it answers.
+        } else if draw.chance(1, b.plan.timeout) {
             if draw.chance(2, LATE_SHARE) {
                 answers.push((timeout.mul_f64(1.3), Answer::Finish));
             }
@@ -294,6 +304,10 @@ impl World<'_> {
         let Some(&Conn { topic, channel, .. }) = b.clients.conns.get(&(index, conn)) else {
             return Ok(());
         };
+        let subscription = Subscription { node: index, topic, channel, conn };
+        if matches!(answer, Answer::Finish) && b.is_hopeless(number) {
+            self.reject(b, subscription, id, number)?;
+        }
         let now = self.broker_now(index);
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
         let is_taken = process.answer(topic, channel, conn, id, answer, now).is_ok();
@@ -321,11 +335,11 @@ impl World<'_> {
         self.record_broker(index, op, number);
         if is_taken {
             b.replica_ledger.frees_key(index, channel, number, answer);
+            self.note_job_answer(b, subscription, number, answer);
         }
         if is_taken && !matches!(answer, Answer::Touch) {
             b.gateways.note_answered(number, channel);
         }
-        let subscription = Subscription { node: index, topic, channel, conn };
         if b.plan.homes.is_some() {
             self.note_taken_back(b, topic);
             self.note_answer(b, subscription, number, answer, is_taken);

@@ -32,6 +32,10 @@ pub(in crate::world) enum BrokerEvent {
     SessionDue { consumer: u32 },
     /// A consumer at a gateway answers a message.
     JobDone { consumer: u32, session: u32, id: u64, answer: Answer },
+    /// A job crashes a consumer at a node's own port.
+    CrashAtNode { conn: u32, number: u64 },
+    /// A job crashes a consumer at a gateway.
+    CrashAtGateway { consumer: u32, session: u32, number: u64 },
     /// A publish that has found too few nodes looks again.
     StoreAgain { attempt: u32 },
     /// A round of checkpoints.
@@ -127,6 +131,8 @@ impl BrokerEvent {
             Self::SessionDue { consumer } => (99, consumer),
             Self::JobDone { consumer, .. } => (100, consumer),
             Self::StoreAgain { attempt } => (101, attempt),
+            Self::CrashAtNode { conn, .. } => (102, conn),
+            Self::CrashAtGateway { consumer, .. } => (103, consumer),
         }
     }
 }

@@ -8,7 +8,7 @@ use grapevine_gateway::Step;
 use grapevine_protocol::MessageId;
 use grapevine_replication::HomeRole;
 
-use super::delivery::producers_in;
+use super::delivery::{CRASH_AFTER, producers_in};
 use super::{BrokerEvent, Result};
 use crate::broker::clients::Consumer;
 use crate::broker::gateways::{Command, Session};
@@ -184,6 +184,10 @@ impl World<'_> {
         message: Delivered,
     ) {
         let Consumer { topic, channel, .. } = b.clients.consumers[consumer as usize];
+        if b.is_poison(message.number) {
+            let crash = BrokerEvent::CrashAtGateway { consumer, session, number: message.number };
+            self.broker_later(CRASH_AFTER, gateway, crash);
+        }
         for (after, answer) in self.work_on(b, gateway, (topic, channel), message) {
             let done = BrokerEvent::JobDone { consumer, session, id: message.id, answer };
             self.broker_later(after, gateway, done);
@@ -218,7 +222,11 @@ impl World<'_> {
     }
 
     /// Ends a session. Its gateway gives back the messages that the consumer has not got.
-    fn end_session(&mut self, b: &mut Brokers, consumer: u32) {
+    pub(super) fn end_session(&mut self, b: &mut Brokers, consumer: u32) {
+        let blaming = b.gateways.session(consumer).filter(|session| session.blames_message());
+        for leg in blaming.map(|session| session.legs()).unwrap_or_default() {
+            self.send_command(b, leg, Command::NotShared);
+        }
         self.begin_closing(b, consumer);
         let Some(mut session) = b.gateways.remove_session(consumer) else { return };
         let mut steps = Vec::new();

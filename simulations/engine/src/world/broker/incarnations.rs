@@ -212,8 +212,10 @@ impl World<'_> {
                 process.unsubscribe(state.topic, state.channel, conn, self.broker_now(index));
             }
             let Conn { topic, channel, .. } = state;
-            b.ledger.hung_up(Subscription { node: index, topic, channel, conn });
-            b.replica_ledger.hung_up(index, conn);
+            let subscription = Subscription { node: index, topic, channel, conn };
+            b.ledger.hung_up(subscription);
+            b.jobs.hung_up(subscription, self.broker_now(index));
+            b.replica_ledger.hung_up(index, conn, b.rules.max_attempts);
             b.home_ledger.flights.end_where(|to| (to.node, to.conn) == (index, conn));
             match state.leg {
                 Some(leg) => self.send_to_gateway(b, leg, Frame::End),
@@ -253,6 +255,7 @@ impl World<'_> {
             self.end_gateway(b, index);
             self.disconnect(b, index, |_| true);
             self.end_replication(b, index);
+            b.jobs.process_ended(index);
             b.ledger.crashed(index, Survival::Written);
             if b.hosts[index].was_full {
                 b.ledger.may_forget_ids(index);

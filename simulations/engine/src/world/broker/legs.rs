@@ -54,6 +54,9 @@ impl World<'_> {
         let state = Conn { consumer, topic, channel, is_pull_scheduled: false, leg: Some(number) };
         let Some(conn) = self.open_connection(b, node, state, 0)? else { return Ok(()) };
         let to = Subscription { node, topic, channel, conn };
+        if let Some(process) = &b.hosts[node].process {
+            process.set_shared(conn, true);
+        }
         b.gateways.add_leg(number, Leg::new(consumer, gateway, to));
         let now = self.broker_now(gateway).mono;
         if let Some(session) = b.gateways.session(consumer) {
@@ -148,6 +151,7 @@ impl World<'_> {
                 leg.note_answer(number, answer);
                 self.consumer_answers(b, Reply { node, incarnation, conn, id, number, answer })?;
             }
+            Command::NotShared => process.set_shared(conn, false),
             Command::Close => {
                 process.set_ready(to, 0);
                 self.send_to_gateway(b, number, Frame::Closed);
@@ -178,7 +182,10 @@ impl World<'_> {
                 }
                 Frame::Closed if is_returning => self.send_command(b, number, Command::End),
                 Frame::End => drop(b.gateways.remove_leg(number)),
-                Frame::Message(_) | Frame::Notification(_) | Frame::Closed => {}
+                Frame::Message(_)
+                | Frame::Notification(_)
+                | Frame::Isolation(_)
+                | Frame::Closed => {}
             }
             // A later session of the consumer does not know this leg, and ignores its frames.
             if let Some(session) = b.gateways.session(consumer) {
@@ -211,6 +218,9 @@ impl World<'_> {
         let consumer = leg.consumer();
         let Some(process) = &mut b.hosts[to.node].process else { return Ok(()) };
         let notification = leg.notifier().after_pull(pulled, || process.listen(to));
+        if let Some(is_isolated) = leg.notifier().isolation_change(pulled) {
+            self.send_to_gateway(b, number, Frame::Isolation(is_isolated));
+        }
         for message in messages {
             let before = b.gateways.note_sent(message.number, to.channel, number);
             let before = before.map(|leg| (leg.consumer(), leg.to()));

@@ -61,16 +61,13 @@ impl World<'_> {
                 process.counts(topic, now).iter().zip(&process.gauges(topic, now)[1..])
             {
                 let Some(channel) = names::channel_number(&stats.name) else { continue };
-                let mut consumers = stats.consumers.values().filter(|it| !it.is_held);
-                let has_credit = consumers.any(|it| it.in_flight_count < it.ready_count);
-                let mut conns = b.clients.conns.range((index, 0)..=(index, u64::MAX));
-                let is_pull_scheduled = conns.any(|(_, it)| {
-                    (it.topic, it.channel) == (topic, channel) && it.is_pull_scheduled
-                });
-                if !has_credit || is_pull_scheduled || gauge.reads_no_further || stats.is_paused {
+                let local = LocalTopic { node: index, topic };
+                if !self.waits_with_credit(b, local, stats)
+                    || gauge.reads_no_further
+                    || stats.is_paused
+                {
                     continue;
                 }
-                let local = LocalTopic { node: index, topic };
                 match b.is_replicated() {
                     true => self.has_no_free_key(b, process, local, channel)?,
                     false => b.ledger.has_no_free_key(local, channel)?,

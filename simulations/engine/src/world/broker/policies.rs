@@ -66,6 +66,8 @@ impl World<'_> {
             for letter in &finished {
                 let channel = names::channel_number(&letter.channel);
                 if let Some((number, channel)) = number(&letter.message.body).zip(channel) {
+                    self.died_of_itself(b, index, number, channel)?;
+                    b.home_ledger.finished(number, channel);
                     b.replica_ledger.finished(index, number, channel);
                     b.observer.finished(number, channel, self.now);
                 }
