@@ -130,7 +130,7 @@ impl Nodes {
         })
     }
 
-    /// Shows what changes, and asks if that can drop messages or takes a setting away.
+    /// Shows what changes, and asks if that can drop or move messages, or takes a setting away.
     fn review(
         &self,
         change_flags: &ChangeFlags,
@@ -154,6 +154,9 @@ impl Nodes {
             change_flags.say("No queue gets other settings.\n");
         }
         change_flags.say(&matches(new, depths));
+        if let Some(warning) = effects.client_warning() {
+            terminal::err(&format!("Warning: {warning}\n"));
+        }
         let nodes = counted(self.names.len(), "node");
         match effects.risk() {
             Some(risk) => change_flags.confirm("", &format!("on {nodes}, {risk}")),

@@ -53,6 +53,7 @@ impl Kind {
                 "Have them delivered. If nobody needs them, delete their topic afterwards."
             }
             Self::OlderBuild => "Upgrade the named nodes to 0.2.0.",
+            Self::OlderPolicies => "Upgrade the named nodes, or remove the new settings.",
             Self::DiskSlow => "Check what else uses the disk.",
             Self::Starting | Self::Restart => "Wait. This ends by itself.",
             Self::Draining => {
@@ -87,6 +88,7 @@ impl Kind {
                  of nodes."
             }
             Self::Stuck => "Read the logs of the consumers. Long jobs need a longer msg_timeout.",
+            Self::Throttled => "Wait, or raise the limit with `grapevine policy edit`.",
             Self::Slow => "Add consumers, or raise their max_in_flight.",
             Self::DeadLetters => {
                 "See `grapevine dead list QUEUE`, then `dead return` or `dead drop`."

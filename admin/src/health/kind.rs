@@ -70,6 +70,7 @@ kinds! {
     Alone "alone" Warning "alone";
     HomeIncomplete "home_incomplete" Warning "home lacks a node";
     OlderBuild "older_build" Warning "older build";
+    OlderPolicies "older_policies" Warning "cannot read the policies";
     Overflow "overflow" Warning "dropping messages";
     Expiring "expiring" Warning "messages expire";
     AllFailing "all_failing" Warning "all messages fail";
@@ -88,6 +89,7 @@ kinds! {
     Restart "restart" Notice "restarting";
     Draining "draining" Notice "draining";
     Paused "paused" Notice "paused";
+    Throttled "throttled" Notice "throttled";
     // What a later build reports.
     #[serde(other)] Other "other" Warning "unhealthy";
 }

@@ -57,6 +57,7 @@ impl Queue {
 
     fn why_late(&self) -> Option<Kind> {
         let is_far = self.time_to_empty().is_some_and(|time| time > TIME_TO_EMPTY_MAX);
+        let is_stuck = self.standstill >= STANDSTILL_MIN && !self.working;
         Some(match () {
             () if self.waiting == 0 => return None,
             () if self.paused => Kind::Paused,
@@ -64,9 +65,11 @@ impl Queue {
             () if self.channel.is_empty() => Kind::NoChannel,
             () if self.consumers == 0 => Kind::NoConsumer,
             () if !self.blocking.is_empty() => return None,
+            // Jobs that hang may have taken all places of `max_in_flight`.
+            () if self.throttled && !(is_stuck && self.in_flight > 0) => Kind::Throttled,
             () if self.polled && self.lag < POLL_INTERVAL_MAX => return None,
             () if self.in_flight == 0 && self.standstill >= LAG_MIN => Kind::NotAsking,
-            () if self.standstill >= STANDSTILL_MIN && !self.working => Kind::Stuck,
+            () if is_stuck => Kind::Stuck,
             () if self.waiting >= BACKLOG_MIN && (self.grows() || is_far) => Kind::Slow,
             () => return None,
         })
@@ -98,6 +101,8 @@ impl Queue {
         self.overflow += other.overflow;
         self.expired += other.expired;
         self.paused |= other.paused;
+        self.throttled |= other.throttled;
+        self.max_rate += other.max_rate;
         self.failing = self.failing.take().max(other.failing.clone());
         self.dead += other.dead;
         self.dead_in_a_row += other.dead_in_a_row;
@@ -172,6 +177,21 @@ fn consumers_elsewhere(heard: &[SurveyedNode], name: &String) -> Option<String> 
         .then(|| format!("; its consumers are connected only to {only}, so {remedy}"))
 }
 
+/// The sentence about a channel that waits for `max_rate` or `max_in_flight`.
+fn throttled(sum: &Queue, at: &str) -> String {
+    let backlog = counted(sum.waiting, "message");
+    let cause = format!("its policy limits the deliveries of {backlog} at {at}");
+    // The last seconds say little about a rate of a few messages a minute.
+    let is_rare = sum.max_rate > 0.0 && sum.max_rate < 1.0;
+    let per_second = if is_rare { sum.max_rate } else { sum.rate_out };
+    if per_second == 0.0 {
+        return cause;
+    }
+    let time = lasted((sum.waiting as f64 / per_second).ceil() as u64);
+    let outlook = if sum.grows() { ", and is growing" } else { "" };
+    format!("{cause}; this backlog needs {time}{outlook}")
+}
+
 fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String {
     let at = listed(nodes, NODES_MAX);
     let wait =
@@ -234,6 +254,7 @@ fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String 
                  at {at}"
             ),
         },
+        Kind::Throttled => throttled(sum, &at),
         Kind::DeadLetters => {
             format!("{} since {}", counted(sum.dead, "dead letter"), clock.ago(sum.oldest))
         }

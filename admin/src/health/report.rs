@@ -274,6 +274,12 @@ pub struct Queue {
     /// Whether it is paused.
     #[serde(skip_serializing_if = "is_default")]
     pub paused: bool,
+    /// Whether its messages wait for `max_rate` or `max_in_flight`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub throttled: bool,
+    /// Its `max_rate`, in deliveries per second; 0 without one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_rate: f64,
     /// A message that fails.
     #[serde(skip_serializing_if = "is_default")]
     pub failing: Option<Failing>,

@@ -57,6 +57,15 @@ fn each_trouble_of_a_queue_names_its_cause() {
             "grows by 40 per second, consumers finish 12",
         ),
         (Queue { growth: -1.0, rate_out: 1.0, ..late() }, "1 per second and need 41 min"),
+        (
+            Queue { throttled: true, growth: 5.0, rate_out: 50.0, ..late() },
+            "needs 50 s, and is growing",
+        ),
+        (
+            Queue { throttled: true, max_rate: 0.5, in_flight: 0, standstill: 99, ..late() },
+            "this backlog needs 1 h",
+        ),
+        (Queue { throttled: true, standstill: 61, ..late() }, "have finished none"),
         (Queue { full: true, consumers: 0, ..late() }, "full at a, so publishes are refused"),
         (Queue { overflow: 3.0, ..late() }, "drops 3 per second"),
         (Queue { expired: 20.0, rate_out: 5.0, ..late() }, "20 messages per second expire at a"),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_admin::words::{counted, listed, plain};
-use grapevine_broker::{DropCause, QueueChange, QueueName, example_queues};
+use grapevine_broker::{DropCause, Policies, QueueChange, QueueName, example_queues};
 use grapevine_config::{parse_policies, settings_of};
 use grapevine_protocol::documents::StatsDocument;
 use grapevine_protocol::is_ephemeral;
@@ -13,6 +13,9 @@ use crate::servers::Servers;
 
 /// Most queues that one sentence names.
 const NAMED_MAX: usize = 5;
+
+/// The attempts after which most client libraries discard a message by default.
+const STOCK_ATTEMPTS_MAX: u16 = 5;
 
 /// The queues of a cluster, each with the number of messages that wait in it.
 pub type Depths = BTreeMap<QueueName, u64>;
@@ -70,6 +73,10 @@ impl Affected {
 pub struct Effects {
     settings: BTreeMap<SettingChange, Affected>,
     drops: BTreeMap<DropCause, Affected>,
+    /// The topics that get a home because of a limit on deliveries.
+    moving: Affected,
+    /// The channels that get more attempts than stock clients make.
+    beyond_clients: Affected,
     weakens: bool,
     /// Whether a text cannot be read, as one of a newer build.
     is_unknown: bool,
@@ -87,10 +94,15 @@ impl Effects {
         queues.sort_by_key(|(_, depth)| std::cmp::Reverse(*depth));
         let examples = example_queues(&old, &new).into_iter();
         queues.extend(examples.filter(|queue| !depths.contains_key(queue)).map(|queue| (queue, 0)));
-        let mut effects = Self::default();
+        let mut effects = Self { moving: moving(&old, &new, depths), ..Self::default() };
         for (queue, waiting) in queues {
             let Some(change) = QueueChange::of(&queue, &old, &new) else { continue };
             effects.weakens |= change.weakens();
+            let attempts = change.after().rules.max_attempts;
+            if attempts > Some(STOCK_ATTEMPTS_MAX) && attempts != change.before().rules.max_attempts
+            {
+                effects.beyond_clients.add(&queue, waiting);
+            }
             for cause in change.drop_causes() {
                 effects.drops.entry(cause).or_default().add(&queue, waiting);
             }
@@ -120,7 +132,33 @@ impl Effects {
         lines.collect()
     }
 
-    /// Says which messages the change may drop. `None`: it drops none.
+    /// A warning if client libraries would discard messages that should become dead letters.
+    pub fn client_warning(&self) -> Option<String> {
+        let names = &self.beyond_clients.names;
+        (!names.is_empty()).then(|| {
+            format!(
+                "go-nsq, pynsq and gnsq discard a message after {STOCK_ATTEMPTS_MAX} attempts, \
+                 before the max_attempts of {} makes it a dead letter. Set MaxAttempts or \
+                 max_tries to 0 in the consumers.",
+                listed(names, NAMED_MAX)
+            )
+        })
+    }
+
+    /// Says which backlogs the change moves to one node.
+    fn move_to_homes(&self) -> Option<String> {
+        (!self.moving.names.is_empty()).then(|| {
+            format!(
+                "a limit for the whole cluster gives {} a home, so up to {} will move to one node \
+                 (with scope = \"node\" in the topic's policy, each node has the whole limit and \
+                 nothing moves)",
+                listed(&self.moving.names, NAMED_MAX),
+                counted(self.moving.waiting, "waiting message")
+            )
+        })
+    }
+
+    /// Says which messages the change may drop or move. `None`: it does neither.
     pub fn risk(&self) -> Option<String> {
         if self.is_unknown {
             return Some(
@@ -139,8 +177,32 @@ impl Effects {
             };
             format!("{setting} may drop waiting messages of {queues} ({waiting} now)")
         });
+        let sentences = sentences.chain(self.move_to_homes());
         Some(Vec::from_iter(sentences).join("; ")).filter(|risk| !risk.is_empty())
     }
+}
+
+/// The topics with a backlog that get a home because of `max_rate` or `max_in_flight`.
+fn moving(old: &Policies, new: &Policies, depths: &Depths) -> Affected {
+    // The channels of a topic share their messages, so only the deepest counts.
+    let mut deepest = BTreeMap::<&str, u64>::new();
+    for (queue, depth) in depths {
+        let most = deepest.entry(queue.topic()).or_default();
+        if queue.channel().is_some() {
+            *most = (*most).max(*depth);
+        }
+    }
+
+    let mut moving = Affected::default();
+    for (topic, in_channels) in deepest {
+        let queue = QueueName::new(topic, None);
+        let waiting = in_channels.saturating_add(depths.get(&queue).copied().unwrap_or(0));
+        if waiting > 0 && new.may_throttle(topic) && new.needs_home(topic) && !old.needs_home(topic)
+        {
+            moving.add(&queue, waiting);
+        }
+    }
+    moving
 }
 
 fn changed_settings(change: &QueueChange) -> Vec<SettingChange> {
@@ -181,6 +243,44 @@ mod tests {
         assert!(Effects::of(&old, &same, &Depths::new()).is_empty());
         let longer = Effects::of(&old, &GENERAL.replace("1s", "2s"), &Depths::new());
         assert!(!longer.is_empty() && !longer.weakens() && longer.risk().is_none());
+    }
+
+    fn of_channel(setting: &str) -> String {
+        format!("[[policy]]\ntopic = 't'\nchannel = 'c'\n{setting}\n")
+    }
+
+    #[test]
+    fn a_first_limit_names_the_messages_that_move_unless_its_scope_is_the_node() {
+        let depths = [(None, 1), (Some("c"), 30), (Some("d"), 20)];
+        let depths = Depths::from(depths.map(|(it, depth)| (QueueName::new("t", it), depth)));
+        let limit = of_channel("max_rate = '50/s'");
+        let risk = Effects::of("", &limit, &depths).risk().unwrap();
+        assert!(risk.contains("31 waiting messages") && risk.contains("scope = "), "{risk}");
+
+        let of_node = format!("{limit}[[policy]]\ntopic = 't'\nscope = 'node'");
+        assert_eq!(Effects::of("", &of_node, &depths).risk(), None);
+        assert_eq!(Effects::of(&limit, &limit.replace("50", "9"), &depths).risk(), None);
+    }
+
+    #[test]
+    fn a_higher_limit_or_a_shorter_backoff_needs_a_question() {
+        let weakens = |old: &str, new: &str| Effects::of(old, new, &Depths::new()).weakens();
+        for (strict, loose) in [
+            ("max_rate = '90/m'", "max_rate = '2/s'"),
+            ("max_in_flight = 1", "max_in_flight = 2"),
+            ("backoff = ['1s', '1m']", "backoff = ['1s']"),
+        ] {
+            let [strict, loose] = [strict, loose].map(of_channel);
+            assert!(weakens(&strict, &loose) && weakens(&strict, ""), "{strict}");
+            assert!(!weakens(&loose, &strict) && !weakens("", &strict), "{strict}");
+        }
+    }
+
+    #[test]
+    fn more_attempts_than_stock_clients_make_get_a_warning() {
+        let warning = |it| Effects::of("", &of_channel(it), &Depths::new()).client_warning();
+        assert_eq!(warning("max_attempts = 5"), None);
+        assert!(warning("max_attempts = 6").unwrap().contains("t/c"));
     }
 
     #[test]

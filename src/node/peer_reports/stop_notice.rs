@@ -37,6 +37,9 @@ const UNHEARD_WAIT_MAX: Duration = Duration::from_secs(3);
 pub(super) struct StopNotice {
     /// The HTTP address of the node.
     pub(super) name: String,
+    /// Its version, as in `/info`. Release 0.3.0 sends none.
+    #[serde(default)]
+    pub(super) version: String,
     pub(super) epoch: u64,
     pub(super) stage: StopStage,
     /// The unfinished messages that no other node has.
@@ -66,6 +69,7 @@ impl Announcer {
         });
         let notice = StopNotice {
             name,
+            version: grapevine_protocol::VERSION.to_owned(),
             epoch: registry.cluster().handle().identity().1,
             stage: StopStage::Draining,
             only_here: 0,

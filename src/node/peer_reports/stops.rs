@@ -185,6 +185,7 @@ impl Stops {
                     &record.producer.broadcast_address,
                     record.producer.http_port.into(),
                 ),
+                version: record.producer.version.clone(),
                 epoch: member.epoch,
                 stage: StopStage::Ended,
                 only_here: only_here(member.node),
@@ -247,6 +248,13 @@ impl Stops {
             all.names.extend(entry.notice.consumed.iter().cloned());
         }
         all
+    }
+
+    /// The name and the version of a node that has not run since its last stop.
+    pub(crate) fn name_and_version(&self, node: NodeId) -> Option<(String, String)> {
+        let table = self.table.lock();
+        let notice = &table.get(&node.0)?.notice;
+        (notice.stage != StopStage::Settled).then(|| (notice.name.clone(), notice.version.clone()))
     }
 
     pub(crate) fn reports(&self, now: u64) -> Vec<Stop> {
@@ -328,7 +336,14 @@ mod tests {
 
     fn notice(stage: StopStage, only_here: u64) -> StopNotice {
         let consumed = vec!["t/c".to_owned()];
-        StopNotice { name: "n:4151".to_owned(), epoch: 5, stage, only_here, consumed }
+        StopNotice {
+            name: "n:4151".to_owned(),
+            version: String::new(),
+            epoch: 5,
+            stage,
+            only_here,
+            consumed,
+        }
     }
 
     #[test]

@@ -104,7 +104,8 @@ impl Watched {
                 if it.attempts < 2 { FIRST_ATTEMPT_BLOCKS_AFTER } else { RETRY_BLOCKS_AFTER };
             // The consumer of a first attempt is still within the timeout that it has asked for.
             let is_at_work = it.attempts < 2 && it.is_in_flight;
-            has_consumers && !is_at_work && now.since(**since) >= limit
+            let waits_for_limit = it.attempts == 0 && self.gauge.is_throttled;
+            has_consumers && !is_at_work && !waits_for_limit && now.since(**since) >= limit
         });
         let all = all.map(|(it, since)| Blocking {
             id: MessageId::from_u64(it.id).to_string(),
@@ -215,6 +216,8 @@ impl Watched {
             polled: gauge.is_polled,
             full: gauge.is_full,
             paused: gauge.is_paused,
+            throttled: gauge.is_throttled,
+            max_rate: gauge.max_rate.map_or(0.0, |rate| rate.interval().as_secs_f64().recip()),
             failing: gauge.failing.map(failing),
             dead_in_a_row: self.dead_in_a_row(now.mono),
             blocks_all: gauge.reads_no_further && !blocking.is_empty(),
@@ -288,7 +291,8 @@ impl Gauges {
     /// Whether measuring again would change nothing and log nothing.
     pub(super) fn is_settled(&self) -> bool {
         let measured = self.0.lock();
-        measured.is_still && !measured.has_key_queues
+        let is_throttled = measured.queues.iter().any(|it| it.gauge.is_throttled);
+        measured.is_still && !measured.has_key_queues && !is_throttled
     }
 
     /// The channels with messages behind others of their keys, and the number of these.

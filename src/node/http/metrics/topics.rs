@@ -172,6 +172,7 @@ fn write_policies(
     let names_max = usize::try_from(names_max).unwrap_or(usize::MAX);
     topics.sort_by_key(|(topic, _)| topic.name().is_ephemeral());
     write_keys(page, &topics, names_max);
+    write_throttled(page, &topics, names_max);
     let lossy = topics.iter().filter_map(|(topic, metrics)| {
         let may_count = registry.disk_space().limit_and_used().is_some() || metrics.has_limits();
         let metrics = metrics.limits().clone();
@@ -210,6 +211,18 @@ fn write_policies(
                 samples.add(&labels, count);
             }
         }
+    }
+}
+
+/// Writes the metric of `max_rate` and `max_in_flight`.
+fn write_throttled(page: &mut Exposition, topics: &[Measured], names_max: usize) {
+    let help = "Time in which messages have waited for max_rate or max_in_flight.";
+    let mut samples = page.metric("grapevine_channel_throttled_seconds_total", help);
+    let all = topics.iter().flat_map(|(topic, metrics)| {
+        metrics.limits().throttled.iter().map(move |it| (topic.name(), it))
+    });
+    for (topic, (channel, time)) in all.take(names_max) {
+        samples.add(&[("topic", topic), ("channel", channel)], time.as_secs_f64());
     }
 }
 
