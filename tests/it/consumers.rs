@@ -35,6 +35,9 @@ macro_rules! at_both_ports {
     };
 }
 
+// It uses the macro.
+mod jobs;
+
 at_both_ports! {
     the_three_answers_to_a_message_fail_without_closing
     a_deferred_message_comes_when_its_time_has_come

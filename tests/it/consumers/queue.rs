@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::support::{
     Cluster, GATEWAY_PORTS, Nsqd, RawClient, eventually, eventually_ok, gateway_address, mpub_body,
+    set_policy,
 };
 
 /// Where consumers connect.
@@ -44,6 +45,31 @@ impl Queue {
 
     pub(super) fn nodes(&self) -> &[Nsqd] {
         &self.nodes
+    }
+
+    /// Sets a policy for the channel, and waits until all nodes have it.
+    #[track_caller]
+    pub(super) fn set_policy(&self, settings: &str) {
+        set_policy(&self.nodes[0], &format!("channel = 'c'\n{settings}"));
+        let has_it = |node: &Nsqd| node.get("/config/policy?format=json").json()["version"] != 0;
+        eventually("all nodes have the policy", || self.nodes.iter().all(has_it));
+    }
+
+    /// Restarts the nodes one after the other.
+    #[track_caller]
+    pub(super) fn restart_all(&mut self) {
+        for index in 0..self.nodes.len() {
+            self.nodes[index].restart();
+            let is_ready = |node: &Nsqd| {
+                node.get("/lookup?topic=t").json()["producers"][self.nodes.len() - 1].is_object()
+                    && node.get("/health/ready").status == 200
+            };
+            eventually("all nodes are ready", || self.nodes.iter().all(is_ready));
+        }
+        self.address = match &self.nodes[..] {
+            [only] => only.tcp(),
+            nodes => gateway_address(&nodes[0], "TCP"),
+        };
     }
 
     /// A node for publishers. Behind a gateway, its messages have to come from another node.
