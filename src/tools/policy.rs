@@ -10,7 +10,8 @@ use bytes::Bytes;
 use grapevine_admin::words::{counted, listed, plain};
 use grapevine_config::{POLICY_BYTES_MAX, check_new_policies, read_text};
 use grapevine_process::terminal;
-use grapevine_protocol::documents::PolicyDocument;
+use grapevine_protocol::VERSION;
+use grapevine_protocol::documents::{Member, PolicyDocument};
 use grapevine_remote::down::{down_nodes, nodes_up};
 use grapevine_remote::fan_out::{Timeout, split};
 use grapevine_remote::policy_effects::{Depths, Effects, depths};
@@ -34,6 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 struct Nodes {
     servers: Servers,
     names: Vec<String>,
+    /// Those of this program's version. An older node cannot explain a setting that it lacks.
+    of_own_version: Vec<String>,
 }
 
 /// What the command does with the policies.
@@ -59,7 +62,9 @@ pub fn main(mut change_flags: ChangeFlags, words: &[String]) -> Started {
     Ok(run("policy", async {
         let (servers, members) = change_flags.node.members().await?;
 
-        let nodes = Nodes { servers, names: nodes_up(&members) };
+        let of_own_version = members.iter().filter(|member| member.producer.version == VERSION);
+        let of_own_version = of_own_version.map(Member::name).collect();
+        let nodes = Nodes { servers, names: nodes_up(&members), of_own_version };
         let (_, old) = nodes.newest().await?;
         match verb {
             Verb::Get => {
@@ -124,7 +129,10 @@ impl Nodes {
     async fn newest(&self) -> Result<(String, PolicyDocument), String> {
         let answers = self.servers.get_all::<PolicyDocument>(&self.names, DOCUMENT, Timeout::Full);
         let (found, refused) = split(answers.await);
-        found.into_iter().max_by_key(|(_, it)| it.version).ok_or_else(|| match refused.is_empty() {
+        let newest = found
+            .into_iter()
+            .max_by_key(|(node, it)| (it.version, self.of_own_version.contains(node)));
+        newest.ok_or_else(|| match refused.is_empty() {
             true => "no node is up".to_owned(),
             false => in_one_line(&refused),
         })

@@ -87,8 +87,15 @@ func thereAndBack(last, present string, it setup) {
 	ordered.flows(working)
 	var longestStop time.Duration
 	replace := func(node *node, program string) {
+		checksPolicy := program == present && node == nodes[len(nodes)-1] && !it.isGuarded
+		if checksPolicy {
+			checkNewPolicyIsRefused(present, nodes[0], node)
+		}
 		began := time.Now()
 		node.stop()
+		if checksPolicy {
+			checkNewPolicyIsRefused(present, nodes[0], node)
+		}
 		node.start(program)
 		longestStop = longer(longestStop, time.Since(began))
 		eventually(nodes.agree)
