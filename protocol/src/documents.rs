@@ -17,8 +17,8 @@ pub use lookup::{
     TroublesDocument, VersionDocument,
 };
 pub use messages::{
-    DROPPED_HEADER, LetterView, LettersDocument, MessageView, MessagesDocument, PolicyDocument,
-    REPEATS_HEADER, SeekDocument,
+    DROPPED_HEADER, DetailedLetter, LetterKey, LetterView, LettersDocument, LettersPage,
+    MessageView, MessagesDocument, PolicyDocument, REPEATS_HEADER, SearchDocument, SeekDocument,
 };
 pub use metadata::{ChannelMetadata, MetadataDocument, TopicMetadata};
 pub use replicas::{ChapterDocument, HolderDocument, ReplicasDocument};

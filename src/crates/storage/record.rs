@@ -96,8 +96,9 @@ const HAS_ORIGIN: u32 = 1;
 const HAS_KEY: u32 = 2;
 const HAS_ID: u32 = 4;
 
-/// The maximum length of an origin, in bytes.
-pub const ORIGIN_BYTES_MAX: usize = 1_000;
+/// The maximum length of an origin, in bytes. It has a text of up to 1 KiB, and JSON needs up to
+/// six bytes for each byte of that. Readers accept any length, also those of release 0.3.0.
+pub const ORIGIN_BYTES_MAX: usize = 8_000;
 
 /// The fixed part of a record, decoded but not yet checked.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
