@@ -65,7 +65,10 @@ impl ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        v1(self.status, Some(JSON), format!(r#"{{"message":"{}"}}"#, self.code))
+        let mut response = v1(self.status, Some(JSON), format!(r#"{{"message":"{}"}}"#, self.code));
+        // The server adds the reason later.
+        response.extensions_mut().insert(self);
+        response
     }
 }
 

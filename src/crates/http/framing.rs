@@ -18,10 +18,10 @@ use crate::target::normal_target;
 pub const HEADER_BYTES_MAX: usize = 1 << 20;
 
 /// Most header lines of a request, which is hyper's limit.
-const HEADER_LINES_MAX: usize = 100;
+pub(crate) const HEADER_LINES_MAX: usize = 100;
 
 /// Longest path and query, in bytes: what `http::Uri` can hold.
-const TARGET_BYTES_MAX: usize = (u16::MAX - 1) as usize;
+pub(crate) const TARGET_BYTES_MAX: usize = (u16::MAX - 1) as usize;
 
 /// Longest method, in bytes.
 const METHOD_BYTES_MAX: usize = 64;

@@ -3,6 +3,8 @@
 //! hyper would send an empty 400. NSQ's servers send a text, for go-nsq and for operators who mix
 //! up ports. Source: `conn.serve`, net/http/server.go.
 
+use crate::framing::{HEADER_BYTES_MAX, HEADER_LINES_MAX, TARGET_BYTES_MAX};
+
 /// Why the server ends a connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub(crate) enum Refusal {
@@ -36,9 +38,19 @@ impl Refusal {
             Self::UnknownCoding => "501 Not Implemented",
             Self::BrokenBody => return String::new(),
         };
+        let reason = match self {
+            Self::TargetTooLong => format!(
+                "X-Nsq-Reason: the path and the query may have {TARGET_BYTES_MAX} bytes\r\n"
+            ),
+            Self::HeadTooLong => format!(
+                "X-Nsq-Reason: the headers may have {HEADER_LINES_MAX} lines and \
+                 {HEADER_BYTES_MAX} bytes\r\n"
+            ),
+            _ => String::new(),
+        };
         format!(
             "HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\n\
-             Connection: close\r\n\r\n{self}"
+             {reason}Connection: close\r\n\r\n{self}"
         )
     }
 }

@@ -5,9 +5,8 @@
 //! sorted and names OPTIONS, and an almost right path is redirected.
 
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -16,20 +15,21 @@ use axum::body::Body;
 use axum::handler::Handler;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
-use grapevine_protocol::go_json;
-use http::header::{ACCEPT, ALLOW, CONNECTION, EXPECT, LOCATION, RETRY_AFTER};
+use http::header::{ACCEPT, ALLOW, CONNECTION, EXPECT, LOCATION};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use tower::ServiceExt;
 use tracing::error;
 
 use crate::access::{Guard, Need};
-use crate::answer::{ApiError, plain, v1_json_text};
+use crate::answer::{ApiError, plain};
 use crate::body::discard;
 use crate::compression::compress;
+use crate::gate::{Gate, not_ready};
 use crate::journal::Line;
 use crate::path::{Pattern, canonical_uri, clean, decoded_path, redirect};
 use crate::proxy::{forwarded_prefix, lead_below};
+use crate::reason::{Reasons, explain};
 use crate::repeats::SingleValued;
 use crate::tls_requirement::TlsRequirement;
 
@@ -71,15 +71,6 @@ pub(crate) enum Logged {
     /// A line at level INFO for refused requests only. The handler logs the others, because their
     /// paths do not name the change.
     IfRefused,
-}
-
-/// Holds requests back while a server is not ready for them.
-pub trait Gate: std::fmt::Debug + Send + Sync {
-    /// Whether a request for `path` can be answered now.
-    fn admits(&self, path: &str) -> bool;
-
-    /// Waits a while for the gate to open. Returns the reason if it stays closed.
-    fn opened(&self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>>;
 }
 
 /// The paths of a server while they are being declared. `S` is the state of its handlers.
@@ -238,6 +229,7 @@ pub struct Api {
     tls: Option<TlsRequirement>,
     guard: Option<Arc<dyn Guard>>,
     gate: Option<Arc<dyn Gate>>,
+    reasons: Option<Arc<dyn Reasons>>,
     home: Option<&'static str>,
     lost: Option<&'static str>,
 }
@@ -270,6 +262,13 @@ impl Api {
     #[must_use]
     pub fn guarded_by(mut self, guard: Option<Arc<dyn Guard>>) -> Self {
         self.guard = guard;
+        self
+    }
+
+    /// Lets `reasons` explain the errors of all handlers.
+    #[must_use]
+    pub fn explained_by(mut self, reasons: Arc<dyn Reasons>) -> Self {
+        self.reasons = Some(reasons);
         self
     }
 
@@ -388,6 +387,9 @@ impl Api {
                     .unwrap_or_else(|| ApiError::NOT_FOUND.into_response()),
             },
         };
+        if let Some(reasons) = &self.reasons {
+            response = explain(reasons.as_ref(), &path, response);
+        }
         // The handler may have failed before it read the whole body, or the body ended early.
         let has_failed = reads_body && response.status() == StatusCode::INTERNAL_SERVER_ERROR;
         if !keeps || has_failed {
@@ -477,13 +479,6 @@ impl Api {
 fn wants_page(method: &Method, headers: &HeaderMap) -> bool {
     let accepted = || headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok());
     method == Method::GET && accepted().is_some_and(|accepted| accepted.contains("text/html"))
-}
-
-/// 503: load balancers and clients then try another server, or try again later.
-fn not_ready(reason: &str) -> Response {
-    let body = go_json(&BTreeMap::from([("message", reason)]));
-    let response = v1_json_text(StatusCode::SERVICE_UNAVAILABLE, body.into());
-    ([(RETRY_AFTER, "1")], response).into_response()
 }
 
 /// The answer to bytes that are not HTTP. A V2 client recognises the leading `HTTP`.
