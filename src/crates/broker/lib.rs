@@ -126,7 +126,9 @@ pub use topic::gauge::Gauge;
 pub use topic::handover::Handover;
 pub use topic::limits::LimitStats;
 pub use topic::order::{Blocked, OrderLimits};
-pub use topic::peek::{MessageState, PeekLimits, Seen, ShownId, Wants};
+pub use topic::peek::{
+    BodyFilter, MessageState, PeekLimits, Search, SearchFilter, Seen, ShownId, Wants,
+};
 pub use topic::recovery::{Missing, missing};
 pub use topic::replication::ChapterUpdates;
 pub use topic::replication::{BatchEnd, NewChapter, ReplicationHandle};

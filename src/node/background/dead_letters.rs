@@ -1,5 +1,7 @@
 //! Moves dead letters to topics of their own.
 
+mod mover;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -7,28 +9,33 @@ use std::time::Duration;
 
 use grapevine_broker::{DeadLetter, PublishError, dead_topic};
 use grapevine_net::task;
-use grapevine_protocol::documents::LetterView;
+use grapevine_protocol::documents::{DetailedLetter, LetterView};
 use grapevine_protocol::{ChannelName, MessageId};
 use grapevine_storage::{Batch, StoredMessage};
 use tracing::{error, info};
 
+pub(crate) use self::mover::Mover;
 use crate::registry::Registry;
 use crate::topic::{StoreError, Topic};
 
 /// Time between two checks of the active topics.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Stores dead letters, for ever. Does nothing until a policy has `max_attempts`.
+/// Why a dead letter has not left its channel.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MoveError {
+    /// Its dead-letter topic has refused it.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Other(#[from] io::Error),
+}
+
+/// Stores dead letters, for ever. That needs no policy, since workers may reject messages.
 pub(crate) async fn run(registry: Arc<Registry>) {
-    // Messages that were set aside stay so when the policy goes.
     let mut logged = String::new();
-    let mut was_used = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        was_used |= registry.policies().has_dead_letters();
-        if !was_used {
-            continue;
-        }
         let mut failed = String::new();
         for topic in registry.active_topics() {
             if topic.dead_letters().has_outgoing()
@@ -46,27 +53,46 @@ pub(crate) async fn run(registry: Arc<Registry>) {
 }
 
 /// Moves all dead letters of a topic. Each is stored before its channel forgets it.
-pub(crate) async fn move_letters(registry: &Arc<Registry>, topic: &Arc<Topic>) -> io::Result<()> {
-    let _one_at_a_time = topic.dead_letters().lock().await;
+pub(crate) async fn move_letters(
+    registry: &Arc<Registry>,
+    topic: &Arc<Topic>,
+) -> Result<(), MoveError> {
     loop {
-        let reading = Arc::clone(topic);
-        let letters = task::blocking(move || reading.dead_letters().outgoing());
-        let letters = letters.await.map_err(io::Error::other)??;
-        if letters.is_empty() {
-            return Ok(());
+        // The lock is free between two batches, for workers that wait with a rejection.
+        let _one_at_a_time = topic.dead_letters().lock().await;
+        let Moved { stored, mut errors } = move_batch(registry, topic).await?;
+        if stored.is_empty() {
+            return errors.pop_first().map_or(Ok(()), |(_, error)| Err(error));
         }
-        let mut by_channel: BTreeMap<&ChannelName, Vec<&DeadLetter>> = BTreeMap::new();
-        for letter in &letters {
-            by_channel.entry(&letter.channel).or_default().push(letter);
-        }
-        let mut result = Ok(());
-        for (channel, letters) in by_channel {
-            // One full topic of dead letters must not keep back those of other channels.
-            let moved = move_letters_of(registry, topic, channel, &letters).await;
-            result = result.and(moved);
-        }
-        result?;
     }
+}
+
+/// What became of one batch of letters.
+#[derive(Default)]
+struct Moved {
+    /// The channel and the id of each message that is stored.
+    stored: Vec<(ChannelName, u64)>,
+    errors: BTreeMap<ChannelName, MoveError>,
+}
+
+/// Moves the next letters of a topic. The caller holds the lock of its dead letters.
+async fn move_batch(registry: &Arc<Registry>, topic: &Arc<Topic>) -> io::Result<Moved> {
+    let reading = Arc::clone(topic);
+    let letters = task::blocking(move || reading.dead_letters().outgoing());
+    let letters = letters.await.map_err(io::Error::other)??;
+    let mut by_channel: BTreeMap<&ChannelName, Vec<&DeadLetter>> = BTreeMap::new();
+    for letter in &letters {
+        by_channel.entry(&letter.channel).or_default().push(letter);
+    }
+    let mut moved = Moved::default();
+    for (channel, letters) in by_channel {
+        // One full topic of dead letters must not keep back those of other channels.
+        let result = move_letters_of(registry, topic, channel, &letters, &mut moved).await;
+        if let Err(error) = result {
+            moved.errors.insert(channel.clone(), error);
+        }
+    }
+    Ok(moved)
 }
 
 async fn move_letters_of(
@@ -74,7 +100,8 @@ async fn move_letters_of(
     topic: &Arc<Topic>,
     channel: &ChannelName,
     letters: &[&DeadLetter],
-) -> io::Result<()> {
+    moved: &mut Moved,
+) -> Result<(), MoveError> {
     let name = dead_topic(topic.name(), channel);
     let dead = registry.topic(&name).await.map_err(io::Error::other)?;
     let mut result = store(registry, topic, &dead, letters).await;
@@ -92,7 +119,8 @@ async fn move_letters_of(
     if count > 0 {
         info!(topic = %topic.name(), %channel, count, to = %name, "dead letters moved");
     }
-    result.map_err(io::Error::other)
+    moved.stored.extend(letters[..count].iter().map(|it| (channel.clone(), it.message.id)));
+    Ok(result?)
 }
 
 /// Stores dead letters in their topic. Then the channel forgets them.
@@ -107,7 +135,7 @@ async fn store(
     let mut batch = Batch::new();
     for (letter, place) in letters.iter().zip(0..) {
         let id = first + place * grapevine_broker::IdSource::STEP;
-        let origin = LetterView {
+        let view = LetterView {
             was: MessageId::from_u64(letter.message.id).to_string(),
             reason: letter.reason.as_str().to_owned(),
             attempts: letter.attempts,
@@ -116,6 +144,7 @@ async fn store(
             died: now,
             ..LetterView::default()
         };
+        let origin = DetailedLetter { view, detail: letter.detail.clone() };
         let origin = serde_json::to_vec(&origin).unwrap_or_default();
         batch.push_message(&StoredMessage { id, origin: origin.into(), ..letter.message.moved() });
     }

@@ -31,7 +31,7 @@ const NAME: &str = "http";
 const LINGER: Duration = Duration::from_secs(60);
 
 /// Most takes that wait at one node.
-const WAITING_MAX: usize = 1_000;
+pub(crate) const WAITING_MAX: usize = 1_000;
 
 /// By how much `-max-msg-timeout` may shorten the timeout that a touch names. Without that, the
 /// longest timeout would be refused even right after the take.
@@ -41,13 +41,15 @@ type Names = (TopicName, ChannelName);
 
 /// What a caller does with a message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Verdict {
+pub(crate) enum Verdict<'a> {
     Finish,
     Requeue(Duration),
     /// Requeues a message that came too late for its take, without counting the attempt.
     Unseen,
     /// Begins the timeout anew. `None`: with the length that it had.
     Touch(Option<Duration>),
+    /// Sets the message aside with this text. The caller stores the dead letter.
+    Reject(&'a str),
 }
 
 /// Why an answer changed nothing.
@@ -219,6 +221,10 @@ impl HttpConsumer {
         self.registry.remove_client(self.client.id);
     }
 
+    pub(crate) const fn topic(&self) -> &Arc<Topic> {
+        &self.topic
+    }
+
     fn need_for(&self, time: Duration, now: Moment) {
         self.needed_until.fetch_max((now + time.max(LINGER)).as_nanos(), Ordering::Relaxed);
     }
@@ -314,7 +320,7 @@ impl HttpConsumer {
     pub(crate) async fn answer(
         &self,
         receipt: &Receipt,
-        verdict: Verdict,
+        verdict: Verdict<'_>,
     ) -> Result<(), AnswerError> {
         self.topic.unlocked().await;
         let channel = &self.channel;
@@ -337,6 +343,14 @@ impl HttpConsumer {
                 Verdict::Unseen => {
                     deliveries.end(id);
                     core.requeue_unseen(channel, by, id, now, wakes)
+                }
+                Verdict::Reject(detail) => {
+                    deliveries.end(id);
+                    // After a replay, another consumer may have the message at the same attempt.
+                    // The touch fails then.
+                    core.touch_for(channel, by, id, None, now).map(|()| {
+                        core.reject(channel, id, detail, wakes);
+                    })
                 }
                 Verdict::Touch(named) => {
                     if let Some(timeout) = named {

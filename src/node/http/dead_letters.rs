@@ -3,30 +3,29 @@
 //! A dead-letter topic gives up only its first messages. To take some from between, all others are
 //! stored again at its end. Their new records have the ids of the first ones in their origins.
 
+pub(super) mod list;
+pub(super) mod make;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::extract::State;
-use grapevine_broker::{IdSource, dead_topic};
+use grapevine_broker::{DETAIL_BYTES_MAX, IdSource, dead_topic};
 use grapevine_clock::wall_ns;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::task;
-use grapevine_protocol::documents::{LetterView, LettersDocument};
+use grapevine_protocol::documents::{DetailedLetter, LetterView};
 use grapevine_protocol::{ChannelName, MessageId, TopicName};
 use grapevine_storage::{Batch, StoredMessage};
 use tracing::{error, info};
 
 use super::replay::{contains, readable};
 use super::topics::CHANNEL_NOT_FOUND;
-use crate::background::dead_letters;
 use crate::lookup::api::topic_and_channel;
 use crate::{Node, Topic};
 
 /// Bytes shown of each body, unless the request names one letter.
 const BODY_BYTES_MAX: usize = 1 << 10;
-
-/// Most dead letters in an answer.
-const SHOWN_MAX: usize = 256;
 
 const NO_LETTERS: ApiError = ApiError::not_found("NO_DEAD_LETTERS");
 const HAVE_CONSUMERS: ApiError = ApiError::bad_request("DEAD_LETTERS_HAVE_CONSUMERS");
@@ -76,55 +75,43 @@ impl Selection {
     }
 
     /// What has happened to a letter.
-    fn origin(&self, letter: &StoredMessage<'_>) -> LetterView {
+    fn origin(&self, letter: &StoredMessage<'_>) -> DetailedLetter {
         let id = MessageId::from_u64(letter.id).to_string();
-        let origin = serde_json::from_slice(&letter.origin).ok();
-        let mut origin = origin.or_else(|| self.notes.get(&id).cloned()).unwrap_or_default();
-        if origin.id.is_empty() {
-            origin.id = id;
+        let mut origin = DetailedLetter::of_origin(&letter.origin).unwrap_or_else(|| {
+            let view = self.notes.get(&id).cloned().unwrap_or_default();
+            DetailedLetter { view, detail: String::new() }
+        });
+        if origin.view.id.is_empty() {
+            origin.view.id = id;
         }
         origin
     }
 
     fn has(&self, letter: &StoredMessage<'_>) -> bool {
-        let origin = self.origin(letter);
+        if !contains(&letter.body, &self.contains) {
+            return false;
+        }
+        if self.ids.is_empty() && self.reason.is_empty() {
+            return true;
+        }
+        let origin = self.origin(letter).view;
         // Consumers of the dead-letter topic see the id of the record.
         let record_id = MessageId::from_u64(letter.id).to_string();
         let is_named =
             [&origin.id, &origin.was, &record_id].iter().any(|id| self.ids.contains(*id));
         (self.ids.is_empty() || is_named)
             && (self.reason.is_empty() || self.reason == origin.reason)
-            && contains(&letter.body, &self.contains)
     }
 
-    fn view(&self, letter: &StoredMessage<'_>) -> LetterView {
+    fn view(&self, letter: &StoredMessage<'_>) -> DetailedLetter {
         let bytes = letter.body.len();
         let shown = if self.ids.len() == 1 { bytes } else { bytes.min(BODY_BYTES_MAX) };
         let (encoding, body) = readable(&letter.body[..shown], bytes as u64);
         let timestamp = letter.timestamp;
         let bytes = bytes as u64;
         let encoding = encoding.to_owned();
-        LetterView { timestamp, bytes, encoding, body, ..self.origin(letter) }
-    }
-
-    /// The oldest ones, and the number of all. Reads files.
-    fn find(&self) -> std::io::Result<(Vec<LetterView>, u64)> {
-        let mut shown = Vec::new();
-        let mut count = 0;
-        let mut from = None;
-        loop {
-            let (letters, end) = self.dead.dead_letters().read(from, usize::MAX)?;
-            for letter in letters.iter().filter(|letter| self.has(letter)) {
-                count += 1;
-                shown.extend((shown.len() < SHOWN_MAX).then(|| self.view(letter)));
-            }
-            if self.are_all() {
-                return Ok((shown, self.dead.stats(&|_| false).depth));
-            } else if letters.is_empty() {
-                return Ok((shown, count));
-            }
-            from = Some(end);
-        }
+        let DetailedLetter { view, detail } = self.origin(letter);
+        DetailedLetter { view: LetterView { timestamp, bytes, encoding, body, ..view }, detail }
     }
 
     /// The number of letters that must leave their place so that the selected ones do. That is all
@@ -216,16 +203,26 @@ impl Selection {
     }
 }
 
-/// `GET /dead?topic=T&channel=C`: the oldest dead letters of a channel.
-pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    let wanted = Selection::of(&node, &query).await?;
-    blocking(move || -> std::io::Result<_> {
-        let (letters, count) = wanted.find()?;
-        let topic = wanted.dead.name().to_string();
-        let channels = wanted.dead.channels().consuming().iter().map(ToString::to_string).collect();
-        Ok(json(&LettersDocument { topic, channels, count, letters }))
-    })
-    .await
+/// The reason of an error about dead letters.
+pub(super) fn reason(code: &str) -> Option<String> {
+    let text = match code {
+        "INVALID_ARG_REASON" => return Some(format!("reason may have {DETAIL_BYTES_MAX} bytes")),
+        "INVALID_ARG_ORDER" => "order takes oldest or newest",
+        "INVALID_ARG_BEFORE" => "before takes DIED-ID of a letter, and needs order=newest",
+        "EMPTY_FILTER" => "leave reason and contains out to select all dead letters",
+        "EPHEMERAL_HAS_NO_DEAD_LETTERS" => "finish or requeue the messages of an ephemeral channel",
+        "ALREADY_A_DEAD_LETTER" => "finish or requeue the messages of a .dead topic",
+        "DEAD_LETTERS_FULL" => {
+            "the dead-letter topic has reached max_messages or max_bytes of a policy, or \
+             -max-disk-bytes; the message is set aside, and moves there when there is capacity"
+        }
+        "DEAD_LETTER_NOT_STORED" => {
+            "the node could not store the change, and its log says why; the message becomes a \
+             dead letter later, or is delivered again"
+        }
+        _ => return None,
+    };
+    Some(text.to_owned())
 }
 
 /// `POST /dead/return?topic=T&channel=C`: gives dead letters back to their channel, and to no
@@ -255,24 +252,6 @@ pub(super) async fn discard(State(node): State<Arc<Node>>, query: Query) -> Outc
     let Selection { topic, channel, .. } = &*wanted;
     info!(%topic, %channel, count, "dead letters dropped on request");
     Ok(json(&serde_json::json!({ "dropped": count })))
-}
-
-/// `POST /dead/make?topic=T&channel=C&id=ID`: gives up a message that holds back others of its key.
-pub(super) async fn make(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    let (topic, channel) = topic_and_channel(&query)?;
-    let id = MessageId::from_bytes(query.require("id", "MISSING_ARG_ID")?.as_bytes());
-    let id = id.and_then(|id| id.as_u64()).ok_or(ApiError::bad_request("INVALID_ARG_ID"))?;
-    let topic =
-        node.registry.existing_topic(&topic).ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
-    if node.registry.policies().rules(topic.name(), Some(&channel)).in_order != Some(true) {
-        return Err(ApiError::bad_request("CHANNEL_IS_NOT_IN_ORDER"));
-    } else if channel.is_ephemeral() {
-        return Err(ApiError::bad_request("EPHEMERAL_HAS_NO_DEAD_LETTERS"));
-    } else if !topic.dead_letters().give_up(&channel, id) {
-        return Err(ApiError::not_found("MESSAGE_NOT_FOUND"));
-    }
-    dead_letters::move_letters(&node.registry, &topic).await.map_err(failed)?;
-    Ok(json(&serde_json::json!({ "made": 1 })))
 }
 
 /// Takes dead letters in a task of its own. A caller that hangs up would leave some in two places.

@@ -6,8 +6,9 @@
 mod address;
 mod forward;
 mod ready;
-mod stats;
+pub(super) mod stats;
 mod sums;
+mod target;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use tokio::sync::{Semaphore, watch};
 
 use self::address::AskedAddress;
 use self::forward::pass_on;
+use super::reasons::PortReasons;
 use super::{message, status};
 use crate::Node;
 use crate::gateway::Gateway;
@@ -127,6 +129,7 @@ pub(super) fn api(backend: GatewayBackend, tcp_port: u16, http_port: u16, is_tls
     for path in CHANGES {
         routes = routes.post(path, async || MAKES_NO_CHANGES).open();
     }
+    let reasons = PortReasons::new(Some(Arc::clone(&backend.gateway)));
     let node = backend.node.clone();
     for path in message::PATHS.into_iter().filter(|_| node.is_none()) {
         routes = routes.consume(path, pass_on);
@@ -138,7 +141,7 @@ pub(super) fn api(backend: GatewayBackend, tcp_port: u16, http_port: u16, is_tls
         start_time: grapevine_clock::wall_ns() / 1_000_000_000,
         stats_permits: Semaphore::new(stats::REQUESTS_MAX),
     }));
-    node.into_iter().map(message::api).fold(api, Api::merge).guarded_by(guard)
+    node.into_iter().map(message::api).fold(api, Api::merge).guarded_by(guard).explained_by(reasons)
 }
 
 impl PortState {

@@ -7,6 +7,7 @@ mod backup;
 pub(crate) mod cluster;
 mod config;
 mod dead_letters;
+mod delay;
 mod drain;
 pub(super) mod gateway;
 mod history;
@@ -16,6 +17,7 @@ mod metrics;
 mod peek;
 mod policy;
 mod publish;
+mod reasons;
 pub(super) mod replay;
 mod replicas;
 mod report;
@@ -38,6 +40,7 @@ use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::debug;
 
+use self::reasons::PortReasons;
 use super::listener::{Listener, stopped};
 use super::lookup::LookupServer;
 use super::tcp::transport::Transport;
@@ -140,7 +143,8 @@ fn lookup_api(server: LookupServer, offers_tls: bool) -> Api {
     let metrics = metrics::of_cluster(server.cluster.clone());
     let api = super::lookup::api::api(Arc::new(server.cluster), offers_tls);
     let guard = server.http_auth.map(|auth| auth.guard(false));
-    api.merge(probes).merge(metrics).behind(server.startup).guarded_by(guard)
+    let api = api.merge(probes).merge(metrics).explained_by(PortReasons::new(None));
+    api.behind(server.startup).guarded_by(guard)
 }
 
 fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
@@ -156,9 +160,10 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
     let startup = Arc::clone(node.registry.startup());
     let view = super::lookup::api::view(cluster);
     let metrics = metrics::of_node(Arc::clone(&node));
-    let own = nsqd_routes().with_state(Arc::clone(&node));
+    let reasons = PortReasons::new(Some(Arc::clone(&node.gateway)));
+    let own = nsqd_routes().with_state(Arc::clone(&node)).merge(peek::api(Arc::clone(&node)));
     let api = own.merge(message::api(node)).merge(view).merge(metrics).merge(pages);
-    api.with_home(PATH_OF_NODE).behind(startup).guarded_by(guard)
+    api.with_home(PATH_OF_NODE).behind(startup).guarded_by(guard).explained_by(reasons)
 }
 
 /// Grapevine's own routes, then nsqd's. Source: `newHTTPServer`, nsqd/http.go (nsq 3103474b).
@@ -214,18 +219,14 @@ fn own_routes() -> Routes<Arc<Node>> {
         .post("/cluster/sync", cluster::sync)
         .get("/topic/replicas", replicas::of_topic)
         .post("/topic/replicas", replicas::set_factor)
-        .get("/topic/peek", peek::of_topic)
-        .for_admins()
-        .get("/channel/peek", peek::of_channel)
-        .for_admins()
         .get("/channel/seek", replay::seek)
         .post("/channel/seek", replay::seek)
-        .get("/dead", dead_letters::show)
+        .get("/dead", dead_letters::list::show)
         .for_admins()
         .single_valued(takes_several_ids)
         .post("/dead/return", dead_letters::give_back)
         .single_valued(takes_several_ids)
-        .post("/dead/make", dead_letters::make)
+        .post("/dead/make", dead_letters::make::make)
         .post("/dead/drop", dead_letters::discard)
         .single_valued(takes_several_ids)
         .get("/drain", drain::show)

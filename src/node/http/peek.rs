@@ -1,20 +1,28 @@
 //! `/topic/peek` and `/channel/peek` show messages, and leave them where they are.
+//!
+//! A search may take minutes. With the parameter `search`, a request answers after a short time
+//! with its progress, and the next request continues it.
 
-use std::collections::BTreeSet;
-use std::io;
+mod paused;
+
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
-use grapevine_broker::{MessageState, PeekLimits, Seen};
+use grapevine_broker::{BodyFilter, MessageState, PeekLimits, Search, SearchFilter, Seen};
 use grapevine_config::values::count;
-use grapevine_http::{ApiError, Outcome, Query, json};
-use grapevine_net::task;
-use grapevine_protocol::documents::{MessageView, MessagesDocument};
+use grapevine_http::{Api, ApiError, Outcome, Presence, Query, Routes, json};
+use grapevine_protocol::documents::{MessageView, SearchDocument};
 use grapevine_protocol::{ChannelName, MessageId};
+use memchr::memmem::Finder;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 use tracing::error;
 
-use super::replay::{contains, readable};
-use super::topics::{CHANNEL_NOT_FOUND, topic_name, topic_of_channel};
+use self::paused::{PAUSE_MAX, Paused};
+use super::publish::EXITING;
+use super::replay::readable;
+use super::topics::{CHANNEL_NOT_FOUND, TOPIC_NOT_FOUND, topic_name, topic_of_channel};
 use crate::{Node, Topic};
 
 /// The values of a number in the query.
@@ -36,123 +44,164 @@ const STATES: [(&str, MessageState); 3] = [
     ("deferred", MessageState::Deferred),
 ];
 
-/// Most channels that a request for a topic looks into. Each may read 16 MiB for each state.
-const CHANNELS_MAX: usize = 16;
+/// Most searches at a time. One for a text has a list of its channel's pending messages.
+const SEARCHES_MAX: usize = 16;
 
-/// The messages in one state. `None`: there is no such channel.
-type Found = io::Result<Option<Vec<Seen>>>;
+/// How long a request with the parameter `search` works before it answers.
+const TURN_TIME: Duration = Duration::from_millis(250);
 
-/// The messages that a request asks for.
-struct Selection {
-    states: Vec<(&'static str, MessageState)>,
-    text: String,
-    id: Option<u64>,
-    limits: PeekLimits,
+/// The searches of one port.
+struct Searches {
+    node: Arc<Node>,
+    permits: Arc<Semaphore>,
+    paused: Paused<Running>,
 }
 
-impl Selection {
-    fn of(query: &Query) -> Result<Self, ApiError> {
-        let state = query.first("state");
-        let states = STATES.into_iter().filter(|(name, _)| state.is_none_or(|it| it == *name));
-        let states = Vec::from_iter(states);
-        if states.is_empty() {
-            return Err(ApiError::bad_request("INVALID_ARG_STATE"));
-        }
-        let text = query.first("contains").unwrap_or_default().to_owned();
-        let number = |id: &str| {
-            let id = MessageId::from_bytes(id.as_bytes()).and_then(|id| id.as_u64());
-            id.ok_or(ApiError::bad_request("INVALID_ARG_ID"))
-        };
-        let id = query.first("id").map(number).transpose()?;
-        let mut limits = PeekLimits {
-            messages_max: limit(query, "count", SHOWN, "INVALID_ARG_COUNT")?,
-            body_bytes_max: limit(query, "bytes", BODY_BYTES, "INVALID_ARG_BYTES")?,
-        };
-        if id.is_some() {
-            limits = PeekLimits { messages_max: 1, body_bytes_max: usize::MAX };
-        }
-        Ok(Self { states, text, id, limits })
-    }
+struct Running {
+    topic: Arc<Topic>,
+    search: Search,
+    _permit: OwnedSemaphorePermit,
+}
 
-    fn wants(&self, id: u64, body: &[u8]) -> bool {
-        self.id.is_none_or(|wanted| wanted == id) && contains(body, &self.text)
-    }
+pub(super) fn api(node: Arc<Node>) -> Api {
+    let permits = Arc::new(Semaphore::new(SEARCHES_MAX));
+    Routes::default()
+        .get("/topic/peek", of_topic)
+        .for_admins()
+        .get("/channel/peek", of_channel)
+        .for_admins()
+        .all_single_valued()
+        .with_state(Arc::new(Searches { node, permits, paused: Paused::new() }))
+}
 
-    /// The messages of a channel in one state.
-    fn in_channel(&self, topic: &Arc<Topic>, channel: &ChannelName, state: MessageState) -> Found {
-        topic.replay().peek(channel, state, self.limits, &|id, body| self.wants(id, body))
-    }
-
-    /// The messages of a topic in one state: those of its channels, then those that it holds back.
-    /// `shown` has the ids that the answer has already, since channels differ in a message's state.
-    fn in_topic(
-        &self,
-        topic: &Arc<Topic>,
-        state: MessageState,
-        shown: &mut BTreeSet<u64>,
-    ) -> io::Result<Vec<Seen>> {
-        let mut channels = topic.channels().consuming();
-        channels.sort_by_key(ChannelName::is_ephemeral);
-        let mut all = Vec::new();
-        for channel in channels.iter().take(CHANNELS_MAX) {
-            let missing = self.limits.messages_max.saturating_sub(all.len());
-            if missing > 0 {
-                let is_new = |id: u64, body: &[u8]| !shown.contains(&id) && self.wants(id, body);
-                let found =
-                    topic.replay().peek(channel, state, self.limits, &is_new)?.unwrap_or_default();
-                all.extend(found.into_iter().take(missing).filter(|seen| shown.insert(seen.id)));
-            }
-        }
-        all.extend(
-            topic.replay().peek_backlog(state, self.limits, &|id, body| self.wants(id, body))?,
-        );
-        all.truncate(self.limits.messages_max);
-        Ok(all)
-    }
+/// The reason of an error of these routes.
+pub(super) fn reason(path: &str, code: &str) -> Option<String> {
+    Some(match code {
+        "INVALID_ARG_COUNT" => format!("count takes 0 to {}", SHOWN.max),
+        "INVALID_ARG_BYTES" => format!("bytes takes 0 to {}", BODY_BYTES.max),
+        "INVALID_ARG_STATE" => "state takes waiting, in_flight or deferred".into(),
+        "INVALID_ARG_CHANNEL" if path == "/topic/peek" => "only /channel/peek takes channel".into(),
+        "SEARCH_NOT_FOUND" => format!(
+            "search takes new, or within {} s the value from the last answer",
+            PAUSE_MAX.as_secs()
+        ),
+        _ => return None,
+    })
 }
 
 /// `GET /channel/peek?topic=T&channel=C`: messages that wait, are in flight, or deferred.
-pub(super) async fn of_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    let (topic, channel) = topic_of_channel(&node, &query)?;
-    let selection = Selection::of(&query)?;
-    answer(node, selection, move |selection, state| selection.in_channel(&topic, &channel, state))
-        .await
+async fn of_channel(State(all): State<Arc<Searches>>, client: Presence, query: Query) -> Outcome {
+    let (topic, channel) = topic_of_channel(&all.node, &query)?;
+    all.answer(topic, Some(channel), &query, &client).await
 }
 
 /// `GET /topic/peek?topic=T`: the same for a whole topic, which needs no channel.
-pub(super) async fn of_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    let topic = node.registry.existing_topic(&topic_name(&query)?);
-    let topic = topic.ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
+async fn of_topic(State(all): State<Arc<Searches>>, client: Presence, query: Query) -> Outcome {
+    let topic = all.node.registry.existing_topic(&topic_name(&query)?).ok_or(TOPIC_NOT_FOUND)?;
     if query.first("channel").is_some() {
         return Err(ApiError::bad_request("INVALID_ARG_CHANNEL"));
     }
-    let selection = Selection::of(&query)?;
-    let mut shown = BTreeSet::new();
-    answer(node, selection, move |selection, state| {
-        selection.in_topic(&topic, state, &mut shown).map(Some)
-    })
-    .await
+    all.answer(topic, None, &query, &client).await
 }
 
-/// Answers with what `find` returns for each selected state. `find` may read files.
-async fn answer(
-    node: Arc<Node>,
-    selection: Selection,
-    mut find: impl FnMut(&Selection, MessageState) -> Found + Send + 'static,
-) -> Outcome {
-    let found = task::blocking(move || {
-        let mut messages = Vec::new();
-        for &(name, state) in &selection.states {
-            let Some(seen) = find(&selection, state)? else { return Ok(None) };
-            messages.extend(seen.into_iter().map(|seen| view(&node, name, seen)));
+impl Searches {
+    async fn answer(
+        &self,
+        topic: Arc<Topic>,
+        channel: Option<ChannelName>,
+        query: &Query,
+        client: &Presence,
+    ) -> Outcome {
+        let mut running = match query.first("search") {
+            None | Some("new") => self.begin(topic, channel, filter_of(query)?).await?,
+            Some(name) => self.paused.take(name).ok_or(ApiError::not_found("SEARCH_NOT_FOUND"))?,
+        };
+        running = running.take_turn().await?;
+        while !running.search.is_over() && query.first("search").is_none() {
+            running = tokio::select! {
+                running = running.take_turn() => running?,
+                () = client.gone() => return Err(EXITING),
+            };
         }
-        Ok::<_, io::Error>(Some(MessagesDocument { messages }))
+        let mut document = self.document(&running.search);
+        if !document.complete {
+            document.search = self.paused.put(running);
+        }
+        Ok(json(&document))
+    }
+
+    /// Begins a search, as soon as there are fewer than [`SEARCHES_MAX`].
+    async fn begin(
+        &self,
+        topic: Arc<Topic>,
+        channel: Option<ChannelName>,
+        filter: SearchFilter,
+    ) -> Result<Running, ApiError> {
+        topic.unlocked().await;
+        let search = match channel {
+            Some(name) if topic.channels().contains(&name) => Search::new(vec![name], filter),
+            Some(_) => return Err(CHANNEL_NOT_FOUND),
+            None => topic.replay().search_of_topic(filter),
+        };
+        let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(|_| EXITING)?;
+        Ok(Running { topic, search, _permit: permit })
+    }
+
+    fn document(&self, search: &Search) -> SearchDocument {
+        let mut messages = Vec::new();
+        for (name, state) in STATES {
+            messages.extend(search.found(state).iter().map(|seen| view(&self.node, name, seen)));
+        }
+        SearchDocument {
+            messages,
+            complete: search.is_over(),
+            searched: search.searched(),
+            total: search.total(),
+            search: String::new(),
+        }
+    }
+}
+
+impl Running {
+    async fn take_turn(mut self) -> Result<Self, ApiError> {
+        let until = Instant::now() + TURN_TIME;
+        while !self.search.is_over() && Instant::now() < until {
+            self.search = self.topic.replay().search_on(self.search).await.map_err(|error| {
+                error!(%error, "cannot read messages to show them");
+                ApiError::INTERNAL_ERROR
+            })?;
+        }
+        Ok(self)
+    }
+}
+
+/// The messages that a request asks for.
+fn filter_of(query: &Query) -> Result<SearchFilter, ApiError> {
+    let state = query.first("state").map(|text| {
+        let found = STATES.into_iter().find(|(name, _)| *name == text);
+        found.map(|(_, state)| state).ok_or(ApiError::bad_request("INVALID_ARG_STATE"))
     });
-    let found = found.await.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(|error| {
-        error!(%error, "cannot read messages to show them");
-        ApiError::INTERNAL_ERROR
+    let state = state.transpose()?;
+    let text = query.first_bytes("contains").filter(|text| !text.is_empty());
+    let body = text.map(|text| -> BodyFilter {
+        let finder = Finder::new(text).into_owned();
+        Box::new(move |body| finder.find(body).is_some())
     });
-    Ok(json(&found?.ok_or(CHANNEL_NOT_FOUND)?))
+    let id = query.first("id").map(message_id).transpose()?;
+    let mut limits = PeekLimits {
+        messages_max: limit(query, "count", SHOWN, "INVALID_ARG_COUNT")?,
+        body_bytes_max: limit(query, "bytes", BODY_BYTES, "INVALID_ARG_BYTES")?,
+    };
+    if id.is_some() {
+        limits = PeekLimits { messages_max: 1, body_bytes_max: usize::MAX };
+    }
+    Ok(SearchFilter { state, id, body, limits })
+}
+
+/// Reads the parameter `id`.
+pub(super) fn message_id(text: &str) -> Result<u64, ApiError> {
+    let id = MessageId::from_bytes(text.as_bytes()).and_then(|id| id.as_u64());
+    id.ok_or(ApiError::bad_request("INVALID_ARG_ID"))
 }
 
 /// A number from the query.
@@ -170,7 +219,7 @@ fn limit(
     number.ok_or(ApiError::bad_request(code))
 }
 
-fn view(node: &Node, state: &str, seen: Seen) -> MessageView {
+fn view(node: &Node, state: &str, seen: &Seen) -> MessageView {
     let (encoding, body) = readable(&seen.body, seen.bytes);
     let client = seen.consumer.and_then(|id| node.registry.client(id));
     MessageView {

@@ -2,7 +2,7 @@
 //!
 //! The order in which a request is checked is nsqd's (nsqd/http.go `doPUB`, `doMPUB`, nsq
 //! 3103474b): `/pub` reads its body before it looks at the query, `/mpub` after.
-//! `key`, `id`, and `defer` of `/mpub` are extensions, which a stock nsqd ignores.
+//! `key`, `id`, `delay`, and `defer` of `/mpub` are extensions, which a stock nsqd ignores.
 
 use std::sync::Arc;
 
@@ -17,13 +17,14 @@ use grapevine_protocol::{parse_mpub, split_mpub_lines};
 use grapevine_storage::Batch;
 use http::{HeaderValue, header};
 
+use super::delay::{DelayError, delay_of};
 use super::topics::topic_name;
 use crate::topic::push_with_keys;
 use crate::{Node, StoreError, Topic, forward};
 
 const MSG_TOO_BIG: ApiError = ApiError::too_large("MSG_TOO_BIG");
 pub(super) const BODY_TOO_BIG: ApiError = ApiError::too_large("BODY_TOO_BIG");
-const INVALID_DEFER: ApiError = ApiError::bad_request("INVALID_DEFER");
+pub(super) const INVALID_DEFER: ApiError = ApiError::bad_request("INVALID_DEFER");
 
 /// Not stored: the topic or the node is closing, or the disk fails. nsqd has one code for all.
 pub(super) const EXITING: ApiError = ApiError::unavailable("EXITING");
@@ -45,11 +46,10 @@ const MAY_BE_STORED: ApiError = ApiError::unavailable("MAY_BE_STORED");
 const NOT_ENOUGH_REPLICAS: ApiError = ApiError::unavailable("NOT_ENOUGH_REPLICAS");
 
 /// The parameters of a publish, each with the error for two different values.
-const PARAMETERS: [(&str, &str); 5] = [
+const PARAMETERS: [(&str, &str); 4] = [
     ("topic", "REPEATED_ARG_TOPIC"),
     ("key", "REPEATED_ARG_KEY"),
     ("id", "REPEATED_ARG_ID"),
-    ("defer", "REPEATED_ARG_DEFER"),
     ("binary", "REPEATED_ARG_BINARY"),
 ];
 
@@ -193,6 +193,9 @@ pub(super) fn parse_query(query: Option<&str>) -> Result<Query, ApiError> {
     let query = Query::parse(query)?;
     match PARAMETERS.iter().find(|(name, _)| query.has_conflicting_values(name)) {
         Some((_, code)) => Err(ApiError::bad_request(code)),
+        None if delay_of(&query) == Err(DelayError::Conflict) => {
+            Err(ApiError::bad_request("REPEATED_ARG_DEFER"))
+        }
         None => Ok(query),
     }
 }
@@ -270,14 +273,12 @@ fn refusal(error: &StoreError) -> ApiError {
     }
 }
 
-/// Delivery time from the parameter `defer` (milliseconds), in Unix nanoseconds; 0: at once.
+/// The delivery time in Unix nanoseconds; 0: at once.
 fn deliver_at(node: &Node, query: &Query) -> Result<i64, ApiError> {
-    let Some(defer) = query.first("defer") else { return Ok(0) };
-    let millis_max = node.options.max_defer_timeout.as_millis();
-    match defer.parse::<i64>() {
-        Ok(0) => Ok(0),
-        Ok(millis) if u128::try_from(millis).is_ok_and(|millis| millis <= millis_max) => {
-            Ok(wall_ns().saturating_add(millis.saturating_mul(1_000_000)))
+    match delay_of(query) {
+        Ok(delay) if delay.is_zero() => Ok(0),
+        Ok(delay) if delay <= node.options.max_defer_timeout => {
+            Ok(wall_ns().saturating_add(delay.as_nanos().try_into().unwrap_or(i64::MAX)))
         }
         Ok(_) | Err(_) => Err(INVALID_DEFER),
     }

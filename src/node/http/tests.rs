@@ -121,8 +121,11 @@ async fn ask(api: &Api, method: &str, uri: &str, body: impl Into<Body>) -> Strin
     let request = Request::builder().method(method).uri(uri).body(body.into()).unwrap();
     let response = api.answer(&Remote("test".into()), request).await;
     let status = response.status().as_u16();
+    let reason = response.headers().get(grapevine_http::REASON_HEADER);
+    let reason = reason.map(|it| format!(r#","reason":"{}""#, it.to_str().unwrap()));
     let body = response.into_body().collect().await.unwrap().to_bytes();
-    format!("{status} {}", String::from_utf8_lossy(&body))
+    // These tests compare codes. `tests/it/refusals.rs` has the reasons.
+    format!("{status} {}", String::from_utf8_lossy(&body).replace(&reason.unwrap_or_default(), ""))
 }
 
 fn error(status: u16, code: &str) -> String {

@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use grapevine_broker::{
-    BacklogEnd, DEAD_SUFFIX, DeadLetter, PublishError, ReplicationHandle, Wakes,
+    BacklogEnd, DEAD_SUFFIX, DeadLetter, PublishError, ReplicationHandle, Search, Wakes,
 };
 use grapevine_executor::Durability;
+use grapevine_net::task;
 use grapevine_protocol::MessageId;
-use grapevine_protocol::documents::LetterView;
+use grapevine_protocol::documents::{DetailedLetter, LetterView};
+use grapevine_replication::Input;
 use grapevine_storage::{Batch, DirDisk, Disk, StoredMessage};
+use tokio::time::{Instant, sleep};
 
 use super::publisher::{Destination, Publisher, Source};
 use super::{PendingAck, StoreError, Topic};
@@ -19,13 +23,17 @@ use super::{PendingAck, StoreError, Topic};
 /// object a line.
 const NOTES_FILE: &str = "letters.notes";
 
+/// Longest wait until the driver of replication has passed its frames to the streams.
+const SEND_WAIT_MAX: Duration = Duration::from_millis(250);
+const SEND_CHECK_PERIOD: Duration = Duration::from_millis(1);
+
 /// The id of a dead letter: that of its first record. A letter that is stored again has this id in
 /// its origin.
 pub(super) fn letter_id(record_id: u64, origin: &[u8]) -> u64 {
     if origin.is_empty() {
         return record_id;
     }
-    let origin: LetterView = serde_json::from_slice(origin).unwrap_or_default();
+    let origin = DetailedLetter::of_origin(origin).unwrap_or_default().view;
     MessageId::from_bytes(origin.id.as_bytes()).and_then(|id| id.as_u64()).unwrap_or(record_id)
 }
 
@@ -56,10 +64,68 @@ impl<'a> DeadLetters<'a> {
         self.topic.with(|core, _, _| core.dead_letters())
     }
 
-    /// Sets a message of a channel with `in_order` aside as a dead letter. Returns whether the
-    /// channel has read such a message.
-    pub(crate) fn give_up(self, channel: &str, id: u64) -> bool {
-        self.topic.with(|core, _, wakes| core.give_up(channel, id, "", wakes))
+    pub(crate) fn is_in_flight(self, channel: &str, id: u64) -> bool {
+        self.topic.core.lock().attempts(channel, id).is_some()
+    }
+
+    /// Sets a message aside as a dead letter, if it is in flight. Returns whether it is.
+    pub(crate) fn reject(self, channel: &str, id: u64, detail: &str) -> bool {
+        self.topic.with(|core, _, wakes| core.reject(channel, id, detail, wakes))
+    }
+
+    /// Sets any unfinished message aside as a dead letter, after a `search` for it. Returns whether
+    /// the channel has the message.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub(crate) fn give_up(
+        self,
+        channel: &str,
+        id: u64,
+        search: &Search,
+        detail: &str,
+    ) -> io::Result<bool> {
+        self.topic.with(|core, _, wakes| {
+            // The channel may have read the message since the search.
+            let was_pending = core.give_up(channel, id, detail, wakes);
+            match search.unread_place(core) {
+                Some((log_id, position)) if !was_pending => {
+                    core.give_up_unread(channel, log_id, position, detail)
+                }
+                _ => Ok(was_pending),
+            }
+        })
+    }
+
+    /// Saves which messages are finished, and sends that to the replicas. So a crash does not bring
+    /// back a message that has just become a dead letter.
+    ///
+    /// # Errors
+    ///
+    /// The journal cannot be written.
+    pub(crate) async fn save_finished(self) -> io::Result<()> {
+        let topic = Arc::clone(self.topic);
+        let saving = task::blocking(move || {
+            topic.change(|_, _, _| ());
+            let replication = topic.registry.replication();
+            if replication.is_active() {
+                // The replicator would collect updates for a while.
+                replication.submit(topic.now().mono, Input::Wake);
+                replication.wake_driver();
+            }
+            topic.core.save(topic.now(), &topic.owner())
+        });
+        let is_saved = saving.await.map_err(io::Error::other)?;
+        let replication = self.topic.registry.replication();
+        let deadline = Instant::now() + SEND_WAIT_MAX;
+        while replication.is_active() && Instant::now() < deadline {
+            sleep(SEND_CHECK_PERIOD).await;
+            if replication.lock().core.has_no_outputs() {
+                break;
+            }
+        }
+        if is_saved { Ok(()) } else { Err(io::Error::other("cannot write the journal")) }
     }
 
     /// Finishes messages that are stored as dead letters.

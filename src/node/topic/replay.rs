@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{MessageState, Moved, PeekLimits, Seek, Seen, Target, Wants};
+use grapevine_broker::{Moved, Search, SearchFilter, Seek, Target};
 use grapevine_net::task;
 use grapevine_protocol::ChannelName;
 use grapevine_protocol::documents::SeekDocument;
@@ -84,36 +84,27 @@ impl<'a> Replay<'a> {
         if self.topic.registry.has_stepped_down() { Err(SeekError::DiskHangs) } else { Ok(()) }
     }
 
-    /// Returns messages of a channel in one `state` and changes nothing. `None`: there is no such
-    /// channel.
-    ///
-    /// # Errors
-    ///
-    /// When the log cannot be read.
-    pub(crate) fn peek(
-        self,
-        channel: &str,
-        state: MessageState,
-        limits: PeekLimits,
-        wants: Wants<'_>,
-    ) -> io::Result<Option<Vec<Seen>>> {
-        let now = self.topic.expire_if_due();
-        self.topic.core.lock().peek_where(channel, state, limits, wants, now)
+    /// A search in all channels, and in the messages that the topic holds back. Dead letters have
+    /// their listed ids.
+    pub(crate) fn search_of_topic(self, filter: SearchFilter) -> Search {
+        let mut channels = self.topic.channels().consuming();
+        channels.sort_by_key(ChannelName::is_ephemeral);
+        Search::new(channels, filter).with_backlog(letter_id)
     }
 
-    /// The same for the messages that the topic holds back. Dead letters have their listed ids.
+    /// Takes one step of a search for messages. Clients get the topic's lock between two steps.
     ///
     /// # Errors
     ///
     /// When the log cannot be read.
-    pub(crate) fn peek_backlog(
-        self,
-        state: MessageState,
-        limits: PeekLimits,
-        wants: Wants<'_>,
-    ) -> io::Result<Vec<Seen>> {
-        let now = self.topic.now();
-        self.topic.core.lock().peek_backlog(state, limits, wants, letter_id, now)
+    pub(crate) async fn search_on(self, mut search: Search) -> io::Result<Search> {
+        self.topic.unlocked().await;
+        let topic = Arc::clone(self.topic);
+        let stepping = task::blocking(move || {
+            let now = topic.expire_if_due();
+            search.step(&mut topic.core.lock(), now).map(|()| search)
+        });
+        stepping.await.map_err(io::Error::other)?
     }
 
     /// Moves a channel, or only counts what that would do.

@@ -1,10 +1,16 @@
 //! Peeking at the messages of a topic or a channel without consuming them.
 
+mod matches;
+mod search;
+mod span;
+
 use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_storage::{Disk, Log, Record};
 
+pub use self::matches::{BodyFilter, SearchFilter};
+pub use self::search::Search;
 use crate::ConsumerId;
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
@@ -125,47 +131,6 @@ impl<D: Disk> Topic<D> {
         }
         Ok(Some(peek.seen))
     }
-
-    /// As [`peek_where`](Self::peek_where), for the messages that the topic holds back because it
-    /// is paused or has no channel.
-    ///
-    /// # Errors
-    ///
-    /// When the log cannot be read.
-    pub fn peek_backlog(
-        &mut self,
-        state: MessageState,
-        limits: PeekLimits,
-        wants: Wants<'_>,
-        shown_id: ShownId,
-        now: Now,
-    ) -> io::Result<Vec<Seen>> {
-        let mut peek = Peek::new(limits, wants);
-        for id in self.logs.with_backlog() {
-            if self.is_exiting || !peek.wants_more() {
-                break;
-            }
-            let Some(log) = self.logs.get_mut(id) else { continue };
-            let first = match state {
-                MessageState::Waiting => Some(log.high_watermark),
-                MessageState::Deferred => log.deferred.first().map(|it| it.pending.position),
-                MessageState::InFlight => None,
-            };
-            let Some(first) = first else { continue };
-            log.records.read(first, u64::MAX, &mut |record: Record<'_>| {
-                peek.count_read((record.next.offset - record.position.offset) as usize);
-                let is_deferred = record.deliver_at > now.wall;
-                let id = shown_id(record.id, record.origin);
-                if is_deferred == (state == MessageState::Deferred) && wants(id, record.body) {
-                    let mut seen = Seen::of(id, record.timestamp);
-                    seen.due = if is_deferred { record.deliver_at } else { 0 };
-                    peek.add(seen, record.body);
-                }
-                peek.control_flow()
-            })?;
-        }
-        Ok(peek.seen)
-    }
 }
 
 /// A peek that is under way.
@@ -261,25 +226,32 @@ fn pending_in(
     state: MessageState,
     now: Now,
 ) -> impl Iterator<Item = (&PendingMessage, Seen)> {
-    let in_state = all.iter().filter(move |(slot, _)| match slot {
-        Slot::Ready(_) | Slot::Behind(..) => state == MessageState::Waiting,
-        Slot::InFlight(_) => state == MessageState::InFlight,
-        Slot::Deferred(..) => state == MessageState::Deferred,
-    });
+    let in_state = all.iter().filter(move |(slot, _)| state_of(*slot) == state);
     in_state.map(move |(slot, pending)| {
-        let mut seen = Seen::of(pending.id, pending.timestamp);
-        seen.attempts = pending.attempts;
-        match slot {
-            Slot::Ready(_) | Slot::Behind(..) => {}
-            Slot::Deferred(due, ..) => seen.due = now.wall_of(due),
-            Slot::InFlight(id) => {
-                let entry = all.in_flight().get(id);
-                seen.due = entry.map_or(0, |entry| now.wall_of(entry.deadline));
-                seen.consumer = entry.map(|entry| entry.consumer);
-            }
-        }
-        (pending, seen)
+        let (due, consumer) = due_and_consumer(all, slot, now);
+        let seen = Seen::of(pending.id, pending.timestamp);
+        (pending, Seen { attempts: pending.attempts, due, consumer, ..seen })
     })
+}
+
+const fn state_of(slot: Slot) -> MessageState {
+    match slot {
+        Slot::Ready(_) | Slot::Behind(..) => MessageState::Waiting,
+        Slot::InFlight(_) => MessageState::InFlight,
+        Slot::Deferred(..) => MessageState::Deferred,
+    }
+}
+
+/// When the delay or the timeout of the message in `slot` ends, and who has the message.
+fn due_and_consumer(all: &PendingMessages, slot: Slot, now: Now) -> (i64, Option<ConsumerId>) {
+    match slot {
+        Slot::Ready(_) | Slot::Behind(..) => (0, None),
+        Slot::Deferred(due, ..) => (now.wall_of(due), None),
+        Slot::InFlight(id) => match all.in_flight().get(id) {
+            Some(entry) => (now.wall_of(entry.deadline), Some(entry.consumer)),
+            None => (0, None),
+        },
+    }
 }
 
 #[cfg(test)]
@@ -357,24 +329,5 @@ mod tests {
         let seen =
             topic.peek("c", MessageState::Waiting, LIMITS, after).expect("reads").expect("there");
         assert_eq!(seen.len(), 1, "its time has come");
-    }
-
-    #[test]
-    fn a_topic_without_a_channel_shows_its_backlog_and_keeps_it() {
-        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
-        let ids = IdSource::new(1, 0);
-        publish(&mut topic, &ids, &["one"], 0);
-        publish(&mut topic, &ids, &["late"], later(NOW, MINUTE).wall);
-        publish(&mut topic, &ids, &["second"], 0);
-        let mut shown = |state, wants: Wants<'_>| {
-            let seen = topic.peek_backlog(state, LIMITS, wants, |id, _| id, NOW).expect("reads");
-            Vec::from_iter(seen.into_iter().map(|it| String::from_utf8(it.body).expect("text")))
-        };
-        assert_eq!(shown(MessageState::Waiting, &|_, _| true), ["one", "seco"]);
-        assert_eq!(shown(MessageState::Waiting, &|_, body| body == b"second"), ["seco"]);
-        assert_eq!(shown(MessageState::Deferred, &|_, _| true), ["late"]);
-        assert_eq!(shown(MessageState::InFlight, &|_, _| true), [""; 0]);
-        channel(&mut topic, "c");
-        assert_eq!(bodies(&mut topic, MessageState::Waiting), ["one", "seco"]);
     }
 }

@@ -17,13 +17,14 @@ use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::target::Target;
 use super::{GatewayBackend, NEEDS_LOOKUP, PortState};
 use crate::gateway::answer_times::Pace;
 use crate::gateway::directory::Peer;
 use crate::gateway::lookups::IfLate;
 use crate::gateway::relay::ATTEMPTS_MAX;
-use crate::gateway::{Gateway, NODE_TIMEOUT, WAIT_MAX};
-use crate::http::message::{self, NODE_UNREACHABLE, secret_of};
+use crate::gateway::{ANSWER_TIME_MAX, Gateway, NODE_TIMEOUT, WAIT_MAX};
+use crate::http::message::{self, Failure, NODE_UNREACHABLE, secret_of};
 use crate::http::publish::{self, BODY_TOO_BIG, DRAINING, EXITING, QUEUE_FULL};
 use crate::lookup::watch::go_duration;
 
@@ -86,17 +87,10 @@ async fn at_another_node(
 ) -> Outcome {
     let is_publish = matches!(request.uri.path(), "/pub" | "/mpub");
     let http = gateway.http_for(secret_of(request).as_ref());
-    let mut target = request.uri.path_and_query().map_or("/", |it| it.as_str()).to_owned();
+    let mut target = Target::of(&request.uri)?;
     let wait = wait_of(request);
     let until = Instant::now() + wait;
-    let mut peers = gateway.directory().peers().await;
-    peers.sort_by_cached_key(|peer| gateway.answer_times().pace(&peer.http) == Pace::Overdue);
-    // A stock nsqd or release 0.2.0 would not refuse a parameter with two values.
-    if is_publish && let Some(key) = &routing_key(&publish::parse_query(request.uri.query())?) {
-        // Without a home, `in_order` and `once` hold for each node by itself.
-        let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        peers.sort_by_cached_key(|peer| hasher.hash_one((key, &peer.tcp)));
-    }
+    let peers = peers_for(gateway, request, is_publish).await?;
     if peers.is_empty() && refusal.code == NEEDS_LOOKUP.code {
         return Err(if is_publish && any_drains(gateway).await {
             DRAINING
@@ -105,12 +99,20 @@ async fn at_another_node(
         });
     }
     let mut peers = peers.iter().filter(|peer| !peer.http.is_empty());
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = 0;
+    let mut too_old = None;
+    while attempts < ATTEMPTS_MAX {
         let Some(peer) = peers.next() else { break };
-        let mut url = format!("http://{}{target}", peer.http);
-        if request.uri.path() == message::TAKE_PATH && request.uri.query().is_some() {
-            url = format!("{url}&{}", message::sent_now());
+        if target.is_delayed_batch()
+            && let Err(error) = check_is_grapevine(gateway, peer).await
+        {
+            if error != NEEDS_GRAPEVINE {
+                attempts += 1;
+            }
+            refusal = error;
+            continue;
         }
+        let url = url_at(peer, request, &target);
         let mut asking = pin!(http.post(&url, &[], body.clone()));
         let answer = tokio::select! {
             biased;
@@ -133,11 +135,49 @@ async fn at_another_node(
             Err(error) if is_publish && !error.is_unsent() => return Err(NODE_UNREACHABLE),
             Err(_) => NODE_UNREACHABLE,
         };
+        // During an upgrade, the one node that has this route may be the last.
+        if refusal == NEEDS_GRAPEVINE && request.uri.path() == message::REJECT_PATH {
+            too_old = Some(peer);
+        } else {
+            attempts += 1;
+        }
         if !wait.is_zero() {
-            target = with_wait(&target, until.saturating_duration_since(Instant::now()));
+            target.set_wait(until.saturating_duration_since(Instant::now()));
         }
     }
-    Err(refusal)
+    too_old.map(|peer| Failure::too_old(&peer.http).into_response()).ok_or(refusal)
+}
+
+fn url_at(peer: &Peer, request: &Parts, target: &Target) -> String {
+    let url = format!("http://{}{}", peer.http, target.as_str());
+    let is_take = request.uri.path() == message::TAKE_PATH && request.uri.query().is_some();
+    if is_take { format!("{url}&{}", message::sent_now()) } else { url }
+}
+
+/// The nodes in the order in which a request tries them.
+async fn peers_for(
+    gateway: &Gateway,
+    request: &Parts,
+    is_publish: bool,
+) -> Result<Vec<Peer>, ApiError> {
+    let mut peers = gateway.directory().peers().await;
+    peers.sort_by_cached_key(|peer| gateway.answer_times().pace(&peer.http) == Pace::Overdue);
+    if is_publish && let Some(key) = &routing_key(&Query::parse(request.uri.query())?) {
+        // Without a home, `in_order` and `once` hold for each node by itself.
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        peers.sort_by_cached_key(|peer| hasher.hash_one((key, &peer.tcp)));
+    }
+    Ok(peers)
+}
+
+/// Tells a node from a stock nsqd, by a probe that needs no secret.
+async fn check_is_grapevine(gateway: &Gateway, peer: &Peer) -> Result<(), ApiError> {
+    let url = format!("http://{}/health/live", peer.http);
+    match timeout(ANSWER_TIME_MAX, gateway.http().get(&url, &[])).await {
+        Ok(Ok(answer)) if answer.status == 200 => Ok(()),
+        Ok(Ok(_)) => Err(NEEDS_GRAPEVINE),
+        Ok(Err(_)) | Err(_) => Err(NODE_UNREACHABLE),
+    }
 }
 
 /// Whether a running node drains. Lookups do not list it among the nodes that take messages.
@@ -218,14 +258,6 @@ fn wait_of(request: &Parts) -> Duration {
     wait.filter(|wait| *wait <= WAIT_MAX).unwrap_or_default()
 }
 
-/// The path and query of a take, with another `wait`.
-fn with_wait(target: &str, wait: Duration) -> String {
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let is_wait = |pair| Query::parse(Some(pair)).is_ok_and(|it| it.first("wait").is_some());
-    let others = Vec::from_iter(query.split('&').filter(|pair| !is_wait(*pair))).join("&");
-    format!("{path}?{others}&wait={}ms", wait.as_millis().max(1))
-}
-
 /// The key of a publish, or else its id, however it is escaped. It only chooses a node, so values
 /// that are not UTF-8 may share one.
 fn routing_key(query: &Query) -> Option<String> {
@@ -245,11 +277,5 @@ mod tests {
         let key_of = |query| routing_key(&Query::parse(Some(query)).unwrap());
         assert_eq!(key_of("id=1&key=a%3ab+c"), key_of("key=a:b%20c&id=2"));
         assert_eq!(key_of("key=&id=7").as_deref(), Some("id=7"));
-    }
-
-    #[test]
-    fn a_take_waits_at_the_next_node_for_the_rest_of_its_time() {
-        let target = with_wait("/take?topic=a%23&w%61it=9s&channel=wait", Duration::from_secs(2));
-        assert_eq!(target, "/take?topic=a%23&channel=wait&wait=2000ms");
     }
 }

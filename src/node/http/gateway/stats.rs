@@ -29,7 +29,7 @@ use crate::http::message::{NODE_UNREACHABLE, TOO_MANY_WAITING, secret_of};
 use crate::http::stats::{Filter, as_text, of_node, select_topics};
 
 /// Most requests that ask the nodes at the same time. Each has the answers of all in memory.
-pub(super) const REQUESTS_MAX: usize = 16;
+pub(in crate::http) const REQUESTS_MAX: usize = 16;
 
 /// How long a node may take to answer. KEDA waits for 3 s.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);

@@ -6,6 +6,9 @@
 //! (`http/tests/repeats.rs`).
 
 mod answer;
+mod answered;
+mod pass_on;
+mod reject;
 mod take;
 
 use std::sync::Arc;
@@ -21,6 +24,7 @@ use grapevine_protocol::Verb;
 use http::StatusCode;
 use http::request::Parts;
 
+pub(super) use self::answered::{Failure, INVALID_DELAY};
 pub(super) use self::take::abandoned::sent_now;
 use crate::Node;
 use crate::gateway::ANSWER_TIME_MAX;
@@ -28,12 +32,16 @@ use crate::lookup::watch::go_duration;
 
 pub(super) const TAKE_PATH: &str = "/message/take";
 const FINISH_PATH: &str = "/message/finish";
-const REQUEUE_PATH: &str = "/message/requeue";
+pub(super) const REQUEUE_PATH: &str = "/message/requeue";
 const TOUCH_PATH: &str = "/message/touch";
-pub(super) const PATHS: [&str; 4] = [TAKE_PATH, FINISH_PATH, REQUEUE_PATH, TOUCH_PATH];
+pub(super) const REJECT_PATH: &str = "/message/reject";
+pub(super) const PATHS: [&str; 5] = [TAKE_PATH, FINISH_PATH, REQUEUE_PATH, TOUCH_PATH, REJECT_PATH];
 
 /// Most messages or receipts of one request.
-const COUNT_MAX: usize = 100;
+pub(super) const COUNT_MAX: usize = 100;
+
+/// Longest body: far more than [`COUNT_MAX`] receipts need.
+pub(super) const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// The node that has the message does not answer.
 pub(super) const NODE_UNREACHABLE: ApiError = ApiError::unavailable("NODE_UNREACHABLE");
@@ -45,7 +53,7 @@ const FORBIDDEN: ApiError = ApiError { status: StatusCode::FORBIDDEN, code: "FOR
 pub(super) fn api(node: Arc<Node>) -> Api {
     let mut routes =
         Routes::default().consume(TAKE_PATH, take::take).single_valued(SingleValued::ALL);
-    for path in [FINISH_PATH, REQUEUE_PATH, TOUCH_PATH] {
+    for path in [FINISH_PATH, REQUEUE_PATH, TOUCH_PATH, REJECT_PATH] {
         routes =
             routes.consume(path, answer::answer).single_valued(SingleValued::AllBut(&["receipt"]));
     }

@@ -33,12 +33,13 @@ use self::abandoned::is_abandoned;
 use self::batch::{Batch, Wanted};
 use self::refusal::Refusal;
 use self::remote::{Ask, LateReplies, RemoteChannel, Reply, SILENT_NODE_PAUSE};
-use super::{COUNT_MAX, Caller, TOO_MANY_WAITING, time};
+use super::{COUNT_MAX, Caller, INVALID_DELAY, TOO_MANY_WAITING, time};
 use crate::Node;
 use crate::gateway::answer_times::Pace;
 use crate::gateway::directory::Peer;
 use crate::gateway::http_consumer::HttpConsumer;
 use crate::gateway::{NODE_TIMEOUT, WAIT_MAX};
+use crate::http::delay::delay_of;
 use crate::http::publish::EXITING;
 use crate::lookup::api::topic_and_channel;
 
@@ -148,6 +149,9 @@ impl Take {
     fn new(node: Arc<Node>, caller: Caller, query: &Query, is_raw: bool) -> Result<Self, ApiError> {
         let (topic, channel) = topic_and_channel(query)?;
         caller.check(&topic, &channel)?;
+        if delay_of(query) != Ok(Duration::ZERO) {
+            return Err(INVALID_DELAY);
+        }
         let count = query.first("count").map_or(Some(1), |count| count.parse().ok());
         let count = count.filter(|count| (1..=if is_raw { 1 } else { COUNT_MAX }).contains(count));
         let options = &node.options;

@@ -3,13 +3,14 @@
 //! A node that is down, starts or stops does not refuse: its messages come later.
 
 use axum::response::{IntoResponse, Response};
-use grapevine_http::v1_json_text;
+use grapevine_http::{v1_json_text, with_reason};
 use grapevine_net::{Answer, HttpError};
 use grapevine_protocol::{go_json, read_go_json};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use super::TOO_MANY_CONSUMERS;
+use crate::http::message::answered::reason_in;
 use crate::http::message::{FORBIDDEN, NODE_UNREACHABLE};
 
 /// Most characters of another node's message that are passed on.
@@ -42,7 +43,10 @@ impl Refusal {
             _ if said == TOO_MANY_CONSUMERS.code => (TOO_MANY_CONSUMERS.status, said.clone()),
             _ => return None,
         };
-        let reason = format!("the node answers {} {said}", answer.status);
+        let mut reason = format!("the node answers {} {said}", answer.status);
+        if let Some(limit) = reason_in(answer) {
+            reason = format!("{reason}: {limit}");
+        }
         Some(Self { status, message, node: node.to_owned(), reason })
     }
 
@@ -64,6 +68,6 @@ impl Refusal {
 
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
-        v1_json_text(self.status, go_json(&self).into())
+        with_reason(v1_json_text(self.status, go_json(&self).into()), &self.reason)
     }
 }

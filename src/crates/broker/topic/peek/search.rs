@@ -1,0 +1,296 @@
+//! A search through all messages of a channel or a topic, in short steps.
+//!
+//! Consumers go on between the steps, and a message that changes its state could slip past a
+//! search of one state after the other. So the first step for a channel notes, without I/O, where
+//! its messages are. The other steps read those records, and show the state of that moment.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{Disk, LogId, Position};
+
+use super::matches::{Matches, SearchFilter};
+use super::span::{STEP_BYTES_MAX, Span};
+use super::{
+    MessageState, PENDING_READ_BYTES, PeekLimits, Seen, ShownId, due_and_consumer, state_of,
+};
+use crate::ConsumerId;
+use crate::clock::Now;
+use crate::in_flight::PendingMessage;
+use crate::pending_messages::PendingMessages;
+use crate::topic::Topic;
+use crate::topic_log::Age;
+
+/// Where a search looks.
+#[derive(Debug)]
+enum Source {
+    Channel(ChannelName),
+    /// The pending messages of a channel whose records were gone. Compaction may have moved them.
+    Moved(ChannelName),
+    /// The messages that the topic holds back, because it is paused or has no channel.
+    Backlog(ShownId),
+}
+
+/// A pending message whose body is not read yet.
+#[derive(Debug)]
+struct Candidate {
+    pending: PendingMessage,
+    state: MessageState,
+    due: i64,
+    consumer: Option<ConsumerId>,
+}
+
+/// A search that is under way.
+#[derive(Debug)]
+pub struct Search {
+    matches: Matches,
+    sources: VecDeque<Source>,
+    /// What is left of the current source.
+    candidates: VecDeque<Candidate>,
+    spans: VecDeque<Span>,
+    /// The ids of the candidates whose records were gone.
+    missed: BTreeSet<u64>,
+    /// The logs as they were when their positions were noted. An id may pass to another log.
+    logs: BTreeMap<LogId, Age>,
+    /// The place of the last match that its channel had not read.
+    unread: Option<(LogId, Position)>,
+    total: u64,
+}
+
+impl Search {
+    /// A search in these channels, one after the other.
+    pub fn new(channels: Vec<ChannelName>, filter: SearchFilter) -> Self {
+        let sources = |name: ChannelName| [Source::Channel(name.clone()), Source::Moved(name)];
+        Self {
+            matches: Matches::new(filter),
+            sources: channels.into_iter().flat_map(sources).collect(),
+            candidates: VecDeque::new(),
+            spans: VecDeque::new(),
+            missed: BTreeSet::new(),
+            logs: BTreeMap::new(),
+            unread: None,
+            total: 0,
+        }
+    }
+
+    /// A search for the [place](Self::unread_place) of one message.
+    pub fn for_id(channel: ChannelName, id: u64) -> Self {
+        let limits = PeekLimits { messages_max: 1, body_bytes_max: 0 };
+        Self::new(vec![channel], SearchFilter { state: None, id: Some(id), body: None, limits })
+    }
+
+    /// Also searches the messages that the topic holds back.
+    #[must_use]
+    pub fn with_backlog(mut self, shown_id: ShownId) -> Self {
+        self.sources.push_back(Source::Backlog(shown_id));
+        self
+    }
+
+    /// Whether no step is left.
+    pub fn is_over(&self) -> bool {
+        self.sources.is_empty() && self.candidates.is_empty() && self.spans.is_empty()
+    }
+
+    /// The messages in this state that are found so far.
+    pub fn found(&self, state: MessageState) -> &[Seen] {
+        self.matches.in_state(state)
+    }
+
+    /// The number of messages to look at, in the channels that the search has reached.
+    pub const fn total(&self) -> u64 {
+        self.total
+    }
+
+    /// How many of those are dealt with.
+    pub fn searched(&self) -> u64 {
+        self.total - self.left()
+    }
+
+    /// The record of the last match that its channel had not read.
+    pub fn unread_place<D: Disk>(&self, topic: &Topic<D>) -> Option<(LogId, Position)> {
+        self.unread.filter(|(log_id, _)| self.is_same_log(topic, *log_id))
+    }
+
+    /// Takes the next step. The topic may change between two steps.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub fn step<D: Disk>(&mut self, topic: &mut Topic<D>, now: Now) -> io::Result<()> {
+        if topic.is_exiting {
+            return Err(io::Error::other("the topic was closed during a search"));
+        }
+        if !self.candidates.is_empty() {
+            return self.read_candidates(topic);
+        }
+        if let Some(span) = self.spans.pop_front() {
+            return self.read_span(topic, span, now);
+        }
+        if let Some(source) = self.sources.pop_front() {
+            self.begin(topic, source, now);
+        }
+        Ok(())
+    }
+
+    fn left(&self) -> u64 {
+        self.candidates.len() as u64 + self.spans.iter().map(Span::left).sum::<u64>()
+    }
+
+    fn is_same_log<D: Disk>(&self, topic: &Topic<D>, log_id: LogId) -> bool {
+        topic.logs.get(log_id).is_some_and(|log| self.logs.get(&log_id) == Some(&log.age()))
+    }
+
+    /// Notes where the messages of a source are.
+    fn begin<D: Disk>(&mut self, topic: &Topic<D>, source: Source, now: Now) {
+        let missed = std::mem::take(&mut self.missed);
+        match source {
+            Source::Channel(name) => {
+                let Some(channel) = topic.channels.get(&*name) else { return };
+                self.note_candidates(channel.pending(), &|_| true, now);
+                for log_id in channel.cursors().with_unread() {
+                    if let Some(cursor) = channel.cursors().get(log_id) {
+                        self.spans.extend(Span::of_cursor(log_id, cursor));
+                    }
+                }
+            }
+            Source::Moved(_) if missed.is_empty() => return,
+            Source::Moved(name) => {
+                let Some(channel) = topic.channels.get(&*name) else { return };
+                self.note_candidates(channel.pending(), &|id| missed.contains(&id), now);
+            }
+            Source::Backlog(shown_id) => {
+                for log_id in topic.logs.with_backlog() {
+                    if let Some(log) = topic.logs.get(log_id) {
+                        self.spans.push_back(Span::of_backlog(log_id, log, shown_id));
+                    }
+                }
+            }
+        }
+        self.logs = topic.logs.iter().map(|(log_id, log)| (log_id, log.age())).collect();
+        self.total += self.left();
+    }
+
+    fn note_candidates(&mut self, all: &PendingMessages, is_meant: &dyn Fn(u64) -> bool, now: Now) {
+        let mut noted = [0; 3];
+        for (slot, pending) in all.iter() {
+            let state = state_of(slot);
+            let has_enough = !self.matches.depend_on_bodies()
+                && noted[state as usize] >= self.matches.missing(state);
+            // Deferred messages come last.
+            if has_enough && state == MessageState::Deferred {
+                break;
+            }
+            if !has_enough && self.matches.may_want(state, pending.id) && is_meant(pending.id) {
+                noted[state as usize] += 1;
+                let (due, consumer) = due_and_consumer(all, slot, now);
+                let pending = pending.clone();
+                self.candidates.push_back(Candidate { pending, state, due, consumer });
+            }
+        }
+    }
+
+    fn read_candidates<D: Disk>(&mut self, topic: &mut Topic<D>) -> io::Result<()> {
+        let mut bytes = 0;
+        while bytes < STEP_BYTES_MAX {
+            let Some(candidate) = self.candidates.pop_front() else { break };
+            let Candidate { pending, state, due, consumer } = candidate;
+            bytes += size_of::<Candidate>();
+            if !self.matches.may_want(state, pending.id) {
+                continue;
+            }
+            bytes += PENDING_READ_BYTES;
+            let mut is_read = false;
+            if pending.body.is_some() || self.is_same_log(topic, pending.log_id) {
+                is_read = topic.logs.body_of(&pending, &mut |body| {
+                    bytes += body.len();
+                    let seen = Seen::of(pending.id, pending.timestamp);
+                    let seen = Seen { attempts: pending.attempts, due, consumer, ..seen };
+                    self.matches.offer(state, seen, body);
+                })?;
+            }
+            if !is_read {
+                self.missed.insert(pending.id);
+            }
+        }
+        Ok(())
+    }
+
+    fn read_span<D: Disk>(
+        &mut self,
+        topic: &mut Topic<D>,
+        mut span: Span,
+        now: Now,
+    ) -> io::Result<()> {
+        let log_id = span.log_id();
+        let is_same = self.is_same_log(topic, log_id);
+        let Some(log) = topic.logs.get_mut(log_id).filter(|_| is_same) else { return Ok(()) };
+        if let Some(position) = span.read(&mut log.records, &mut self.matches, now)? {
+            self.unread = Some((log_id, position));
+        }
+        if span.left() > 0 {
+            self.spans.push_front(span);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_storage::MemoryDisk;
+
+    use super::MessageState::{Deferred, InFlight, Waiting};
+    use super::*;
+    use crate::IdSource;
+    use crate::edge_tests::{MINUTE, NOW, channel, later, publish, topic_named};
+
+    fn search_for(start: &'static str) -> Search {
+        let limits = PeekLimits { messages_max: 10, body_bytes_max: 4 };
+        let body = Box::new(move |body: &[u8]| body.starts_with(start.as_bytes()));
+        let filter = SearchFilter { state: None, id: None, body: Some(body), limits };
+        Search::new(vec![ChannelName::new("c").unwrap()], filter).with_backlog(|id, _| id)
+    }
+
+    fn bodies(search: &Search, state: MessageState) -> Vec<&str> {
+        search.found(state).iter().map(|seen| str::from_utf8(&seen.body).unwrap()).collect()
+    }
+
+    #[test]
+    fn a_topic_without_a_channel_shows_its_backlog_and_keeps_it() {
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        let ids = IdSource::new(1, 0);
+        publish(&mut topic, &ids, &["one"], 0);
+        publish(&mut topic, &ids, &["late"], later(NOW, MINUTE).wall);
+        publish(&mut topic, &ids, &["second"], 0);
+        for _ in 0..2 {
+            let mut search = search_for("");
+            while !search.is_over() {
+                search.step(&mut topic, NOW).unwrap();
+            }
+            assert_eq!(bodies(&search, Waiting), ["one", "seco"]);
+            assert_eq!(bodies(&search, Deferred), ["late"]);
+            assert_eq!(bodies(&search, InFlight), [""; 0]);
+            channel(&mut topic, "c");
+        }
+    }
+
+    #[test]
+    fn a_search_takes_short_steps_and_ends_although_the_channel_grows() {
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        let ids = IdSource::new(1, 0);
+        channel(&mut topic, "c");
+        let hay = "x".repeat(1_000);
+        for deliver_at in [0, later(NOW, MINUTE).wall] {
+            publish(&mut topic, &ids, &[hay.as_str(); 600], deliver_at);
+            publish(&mut topic, &ids, &["pin"], deliver_at);
+        }
+        let mut search = search_for("pin");
+        while !search.is_over() {
+            let before = search.searched();
+            search.step(&mut topic, NOW).unwrap();
+            assert!(search.searched() - before < 300);
+            publish(&mut topic, &ids, &[hay.as_str(); 300], 0);
+        }
+        assert_eq!([bodies(&search, Waiting), bodies(&search, Deferred)], [["pin"]; 2]);
+    }
+}

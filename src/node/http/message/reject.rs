@@ -1,0 +1,130 @@
+//! `POST /message/reject` with the id of a message, for consumers that use TCP.
+//!
+//! An id does not say which node delivers the message. So this node is asked first, then the nodes
+//! of the topic, and then all others, because gossip may be behind. The first that has the message
+//! decides, and nodes that hang do not hold that up.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::response::IntoResponse as _;
+use grapevine_http::{ApiError, Outcome, Query};
+use grapevine_net::task::Tasks;
+use grapevine_protocol::MessageId;
+use grapevine_remote::servers::query_of;
+use tokio::time::timeout;
+
+use super::answered::{Answered, Failure, NOT_IN_FLIGHT};
+use super::pass_on::{other_nodes, pass_on};
+use super::{Caller, REJECT_PATH};
+use crate::Node;
+use crate::gateway::NODE_TIMEOUT;
+use crate::http::dead_letters::make::{FULL, NOT_STORED, NewLetter, detail_of};
+
+pub(super) async fn by_id(node: Arc<Node>, caller: Caller, query: &Query) -> Outcome {
+    let letter = NewLetter::of(query)?;
+    caller.check(letter.topic(), letter.channel())?;
+    let id = MessageId::from_u64(letter.id()).to_string();
+    let rejection = Arc::new(Rejection { node, caller, letter, detail: detail_of(query)?.into() });
+    let result = match query.first("scope") {
+        Some(_) => rejection.here().await,
+        None => rejection.anywhere().await,
+    };
+    let mut answered = Answered::default();
+    answered.add(&id, result);
+    Ok(answered.into_response())
+}
+
+struct Rejection {
+    node: Arc<Node>,
+    caller: Caller,
+    letter: NewLetter,
+    detail: String,
+}
+
+impl Rejection {
+    async fn anywhere(self: Arc<Self>) -> Result<(), Failure> {
+        let not_in_flight = Failure::here(&self.node.options, NOT_IN_FLIGHT);
+        let mut asked = Asked { replies: Tasks::default(), failure: not_in_flight.clone() };
+        asked.replies.spawn(Arc::clone(&self).here());
+        if let Ok(Some(result)) = timeout(NODE_TIMEOUT, asked.decision()).await {
+            return result;
+        }
+
+        let peers = self.node.gateway.directory().peers_of(self.letter.topic());
+        let of_topic = BTreeSet::from_iter(peers.into_iter().map(|peer| peer.http));
+        for address in &of_topic {
+            asked.replies.spawn(Arc::clone(&self).at(address.clone()));
+        }
+        if let Ok(Some(result)) = timeout(NODE_TIMEOUT, asked.decision()).await {
+            return result;
+        }
+
+        for address in other_nodes(&self.node).into_values().filter(|it| !of_topic.contains(it)) {
+            let asking = Arc::clone(&self).at(address);
+            let not_in_flight = not_in_flight.clone();
+            // The troubles of a node without the topic do not concern the caller.
+            let ignore = move |it: Failure| if has_message(&it) { it } else { not_in_flight };
+            asked.replies.spawn(async move { asking.await.map_err(ignore) });
+        }
+        let decision = asked.decision().await;
+        decision.unwrap_or(Err(asked.failure))
+    }
+
+    async fn here(self: Arc<Self>) -> Result<(), Failure> {
+        self.store().await.map_err(|error| Failure::here(&self.node.options, error))
+    }
+
+    async fn store(&self) -> Result<(), ApiError> {
+        let Self { node, letter, detail, .. } = self;
+        let topic = node.registry.existing_topic(letter.topic()).ok_or(NOT_IN_FLIGHT)?;
+        topic.unlocked().await;
+        // Most nodes lack the message, and need not wait for other dead letters to say so.
+        if !topic.dead_letters().is_in_flight(letter.channel(), letter.id()) {
+            return Err(NOT_IN_FLIGHT);
+        }
+        let rejecting = async {
+            let is_rejected = topic.dead_letters().reject(letter.channel(), letter.id(), detail);
+            if is_rejected { Ok(()) } else { Err(NOT_IN_FLIGHT) }
+        };
+        letter.store(node, &topic, rejecting).await
+    }
+
+    async fn at(self: Arc<Self>, address: String) -> Result<(), Failure> {
+        let query = query_of(&[
+            ("topic", self.letter.topic()),
+            ("channel", self.letter.channel()),
+            ("id", &MessageId::from_u64(self.letter.id()).to_string()),
+            ("reason", &self.detail),
+        ]);
+        let target = format!("{REJECT_PATH}?scope=node&{query}");
+        let answered = pass_on(&self.node, &self.caller, &address, &target).await?;
+        answered.failure().map_or(Ok(()), Err)
+    }
+}
+
+/// Whether a failure comes from the node that has the message.
+fn has_message(failure: &Failure) -> bool {
+    [FULL, NOT_STORED].contains(&failure.error())
+}
+
+/// The nodes that were asked.
+struct Asked {
+    replies: Tasks<Result<(), Failure>>,
+    /// The answer if none has the message. A node that could not look may still have it.
+    failure: Failure,
+}
+
+impl Asked {
+    /// Waits for the reply of the node that has the message. `None`: all have replied.
+    async fn decision(&mut self) -> Option<Result<(), Failure>> {
+        while let Some(reply) = self.replies.join_next().await {
+            match reply.expect("a rejection does not panic") {
+                Err(failure) if failure.error() == NOT_IN_FLIGHT => {}
+                Err(failure) if !has_message(&failure) => self.failure = failure,
+                result => return Some(result),
+            }
+        }
+        None
+    }
+}
