@@ -92,7 +92,7 @@ pub(super) const OWN: &[Tool] = tools! {
     "delete" "grapevine delete [flags] TOPIC[/CHANNEL]" ChangeFlags, changes::delete,
         "delete a topic or channel on all nodes, after confirmation";
     "dead" "grapevine dead list|return|drop|make [flags] TOPIC/CHANNEL" dead::DeadFlags, dead::main,
-        "list, retry or drop the dead letters of a channel (dead list, return, drop, make)";
+        "list, return or drop the dead letters of a channel, or make one of a message";
     "policy" "grapevine policy get|set FILE|edit|remove [flags]" ChangeFlags, policy::main,
         "show or change limits, retention and retries (policy get, set, edit, remove)";
     "status" "grapevine status" status::StatusFlags, status::main,

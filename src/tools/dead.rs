@@ -1,32 +1,42 @@
-//! `grapevine dead` shows, returns or drops the dead letters of a channel on all nodes.
+//! `grapevine dead` shows, returns, drops or makes the dead letters of a channel on all nodes.
 
 use std::collections::BTreeSet;
 
 use clap::Parser;
-use grapevine_admin::health::Denial;
-use grapevine_admin::words::{counted, listed};
-use grapevine_protocol::documents::{LettersDocument, MessagesDocument, SeekDocument};
+use grapevine_admin::words::{counted, listed, plain};
+use grapevine_broker::DETAIL_BYTES_MAX;
+use grapevine_protocol::documents::{DetailedLetter, LettersPage, SearchDocument, SeekDocument};
 use grapevine_remote::down::nodes_up;
 use grapevine_remote::fan_out::{Replies, Timeout};
-use grapevine_remote::servers::{Unanswered, escaped, query_of};
+use grapevine_remote::search::partial_searches;
+use grapevine_remote::servers::{Unanswered, escaped, joined, query_of};
 use grapevine_remote::step::Step;
 
 use super::command_line::Started;
-use super::peek::{OfNode, show, single_value, start_of, time};
+use super::peek::{OfNode, has_messages, search, show, single_value, start_of, time};
 use super::plan::{ChangeFlags, Wording, verb};
 use super::queue::Queue;
 use super::table::{BODY, table};
 
+const VERBS_HELP: &str = "\
+list shows the dead letters, return gives them back to the channel, and drop deletes them.
+make turns one waiting, deferred or in-flight message into a dead letter, so that the channel
+no longer delivers it. For example, this cancels a delayed job:
+
+  grapevine dead make -id 17f3a0c2b4d5e000 -reason 'order was cancelled' jobs/worker";
+
 #[derive(Clone, Debug, Parser)]
+#[command(after_help = VERBS_HELP)]
 // A node rewrites all letters to take some of them.
 #[command(mut_arg("http_client_request_timeout", |arg| arg.default_value("5m")))]
 pub struct DeadFlags {
     #[command(flatten)]
     change_flags: ChangeFlags,
-    /// only the dead letter with this id, or with this original id (may be given multiple times)
+    /// only the message with this id, as its consumer saw it (may be given multiple times)
     #[arg(long = "id", value_name = "string")]
     ids: Vec<String>,
-    /// only dead letters with this reason, such as max_attempts
+    /// only dead letters with this reason (max_attempts, rejected or given_up); for make, a text
+    /// that stays with the letter
     #[arg(long, value_name = "string")]
     reason: Vec<String>,
     /// only dead letters whose body has this text
@@ -53,11 +63,16 @@ pub fn main(flags: DeadFlags, words: &[String]) -> Started {
     let queue = Queue::channel(names)?;
     let reason = single_value("reason", reason)?;
     let contains = single_value("contains", contains)?;
-    if verb == Verb::Make && (ids.len() != 1 || reason.is_some() || contains.is_some()) {
-        return Err("make takes one -id: that of the message which blocks its key".to_owned());
+    if verb == Verb::Make && (ids.len() != 1 || contains.is_some()) {
+        return Err(
+            "make takes one -id: that of the message, which `grapevine peek` shows".to_owned()
+        );
+    }
+    if reason.as_ref().is_some_and(|text| text.len() > DETAIL_BYTES_MAX) {
+        return Err(format!("-reason may have {DETAIL_BYTES_MAX} bytes"));
     }
     // An empty variable of a script must not select all letters.
-    if [&reason, &contains].iter().any(|text| text.as_deref() == Some("")) {
+    if verb != Verb::Make && [&reason, &contains].iter().any(|text| text.as_deref() == Some("")) {
         return Err("-reason or -contains is empty; leave it out for all dead letters".to_owned());
     }
     if let Some(bad) = ids.iter().find(|id| id.len() != 16) {
@@ -68,7 +83,9 @@ pub fn main(flags: DeadFlags, words: &[String]) -> Started {
     let contains = contains.unwrap_or_default();
     let filter = query_of(&[("id", &ids.join(",")), ("reason", &reason), ("contains", &contains)]);
     Ok(match verb {
-        Verb::Make => queue.run("dead", &change_flags.node, make(&change_flags, &queue, &ids[0])),
+        Verb::Make => {
+            queue.run("dead", &change_flags.node, make(&change_flags, &queue, &ids[0], &reason))
+        }
         _ => queue.run(
             "dead",
             &change_flags.node,
@@ -89,7 +106,7 @@ async fn handle(
     let nodes = nodes_up(&members);
     let query = format!("{}&{filter}", queue.query());
     let mut answers =
-        servers.get_all::<LettersDocument>(&nodes, &format!("/dead?{query}"), Timeout::Full).await;
+        servers.get_all::<LettersPage>(&nodes, &format!("/dead?{query}"), Timeout::Full).await;
     answers.retain(|(_, answer)| match answer {
         Ok(found) => found.count > 0 || !found.channels.is_empty(),
         Err(error) => error.reason != "NO_DEAD_LETTERS",
@@ -120,14 +137,14 @@ async fn handle(
 }
 
 /// Fails if one of the `ids` selects no letter. Answers that leave letters out prove nothing.
-fn check_found(ids: &[String], answers: &Replies<LettersDocument>) -> Result<(), String> {
+fn check_found(ids: &[String], answers: &Replies<LettersPage>) -> Result<(), String> {
     let mut missing = BTreeSet::from_iter(ids);
     for (_, answer) in answers {
-        let is_whole = |found: &&LettersDocument| found.count == found.letters.len() as u64;
+        let is_whole = |found: &&LettersPage| found.count == found.letters.len() as u64;
         let Some(found) = answer.as_ref().ok().filter(is_whole) else { return Ok(()) };
         for letter in &found.letters {
-            missing.remove(&letter.id);
-            missing.remove(&letter.was);
+            missing.remove(&letter.view.id);
+            missing.remove(&letter.view.was);
         }
     }
     if missing.is_empty() {
@@ -138,39 +155,82 @@ fn check_found(ids: &[String], answers: &Replies<LettersDocument>) -> Result<(),
 }
 
 /// Makes a dead letter of a message, at the node that has it.
-async fn make(change_flags: &ChangeFlags, queue: &Queue, id: &str) -> Result<(), String> {
-    let query = format!("{}&id={}", queue.query(), escaped(id));
+async fn make(
+    change_flags: &ChangeFlags,
+    queue: &Queue,
+    id: &str,
+    detail: &str,
+) -> Result<(), String> {
     let (servers, nodes) = change_flags.node.nodes_of(&queue.topic).await?;
-    let path = format!("/channel/peek?{query}");
-    let mut found = servers.get_all::<MessagesDocument>(&nodes, &path, Timeout::Full).await;
-    let lacks_it = |it: &Unanswered| it.is_refusal() && Denial::of(&it.reason).is_none();
+    let path = format!("/channel/peek?{}&id={}", queue.query(), escaped(id));
+    let mut found = search(&servers, &nodes, &path).await;
+    let lacks_it = |it: &Unanswered| {
+        ["TOPIC_NOT_FOUND", "CHANNEL_NOT_FOUND", "NOT_FOUND"].contains(&&*it.reason)
+    };
     found.retain(|(_, answer)| !answer.as_ref().is_err_and(lacks_it));
-    let has_it = |it: MessagesDocument| (!it.messages.is_empty()).then(SeekDocument::default);
-    match &Step::at_each(found, &format!("/dead/make?{query}"), has_it)[..] {
-        [] => Err(format!("no node has message {id} in this channel")),
-        steps => change_flags.make(&servers, steps, Wording::Plain("made a dead letter")).await,
+    let partial = partial_searches(&found);
+    let is_old = |it: &SearchDocument| has_messages(it) && !it.complete;
+    let old_node = found.iter().find(|(_, answer)| answer.as_ref().is_ok_and(is_old));
+    let too_old = old_node.map(|(node, _)| {
+        format!("{node} runs release 0.3.0, where make needs in_order and takes no -reason")
+    });
+    if let Some(too_old) = too_old.as_ref().filter(|_| !detail.is_empty()) {
+        return Err(too_old.clone());
     }
+    let path =
+        format!("/dead/make?{}&{}", queue.query(), query_of(&[("id", id), ("reason", detail)]));
+    let steps = Step::at_each(found, &path, |it| has_messages(&it).then(SeekDocument::default));
+    if steps.is_empty() && partial.is_empty() {
+        return Err(format!("no node has message {id} in this channel"));
+    } else if steps.is_empty() {
+        return Err(format!("the search for message {id} is incomplete: {}", joined(&partial)));
+    }
+    let made = change_flags.make(&servers, &steps, Wording::Plain("made a dead letter")).await;
+    made.map_err(|error| match too_old {
+        Some(too_old) => format!("{error}; {too_old}"),
+        None => error,
+    })
 }
 
-fn text(shown: &[OfNode<LettersDocument>]) -> String {
+fn row(node: &str, letter: &DetailedLetter) -> Vec<String> {
+    let view = &letter.view;
+    vec![
+        node.to_owned(),
+        time(view.died),
+        view.reason.clone(),
+        view.attempts.to_string(),
+        view.bytes.to_string(),
+        letter.delivered_id().to_owned(),
+        start_of(&view.body),
+    ]
+}
+
+/// Puts the text of each letter on a line below its row.
+fn with_details(table: &str, shown: &[OfNode<LettersPage>]) -> String {
+    let details = shown.iter().flat_map(|it| &it.found.letters).map(|it| it.detail.as_str());
+    // The head of the table has none.
+    let mut details = std::iter::once("").chain(details);
+    let mut text = String::new();
+    let mut lines = table.lines().peekable();
+    while let Some(line) = lines.next() {
+        text += &format!("{line}\n");
+        // A long body continues its row on an indented line.
+        if lines.peek().is_some_and(|next| next.starts_with(' ')) {
+            continue;
+        }
+        if let Some(detail) = details.next().filter(|detail| !detail.is_empty()) {
+            text += &format!("  reason: {}\n", plain(detail));
+        }
+    }
+    text
+}
+
+fn text(shown: &[OfNode<LettersPage>]) -> String {
     let head = ["node", "died", "reason", "attempts", "bytes", "id", BODY];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     let mut notes = String::new();
     for OfNode { node, found } in shown {
-        rows.extend(found.letters.iter().map(|it| {
-            let attempts = it.attempts.to_string();
-            let bytes = it.bytes.to_string();
-            let body = start_of(&it.body);
-            vec![
-                node.clone(),
-                time(it.died),
-                it.reason.clone(),
-                attempts,
-                bytes,
-                it.id.clone(),
-                body,
-            ]
-        }));
+        rows.extend(found.letters.iter().map(|letter| row(node, letter)));
         if !found.channels.is_empty() {
             notes +=
                 &format!("{node}: consumers of the topic {} get the dead letters\n", found.topic);
@@ -180,5 +240,5 @@ fn text(shown: &[OfNode<LettersDocument>]) -> String {
     if all >= rows.len() as u64 {
         notes += &format!("These are the oldest of {}.\n", counted(all, "dead letter"));
     }
-    table(&rows, |column| column == 3 || column == 4) + &notes
+    with_details(&table(&rows, |column| column == 3 || column == 4), shown) + &notes
 }

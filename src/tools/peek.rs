@@ -1,11 +1,18 @@
 //! `grapevine peek` shows messages of a topic or a channel on all nodes.
 
+use std::io::IsTerminal as _;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
 use clap::Parser;
 use grapevine_config::values::count;
+use grapevine_format::{counted, grouped};
 use grapevine_process::terminal;
-use grapevine_protocol::documents::MessagesDocument;
+use grapevine_protocol::documents::SearchDocument;
 use grapevine_remote::fan_out::{Replies, Timeout, split};
-use grapevine_remote::servers::query_of;
+use grapevine_remote::search::{Progress, partial_searches, search_all};
+use grapevine_remote::servers::{Servers, query_of};
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -16,6 +23,10 @@ use super::table::{BODY, table};
 
 /// Characters of a body in the table.
 const BODY_CHARS_MAX: usize = 60;
+
+/// Time between two reports of progress: at a terminal, and in a log.
+const TERMINAL_PERIOD: Duration = Duration::from_millis(500);
+const LOG_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Parser)]
 pub struct PeekFlags {
@@ -66,7 +77,7 @@ pub fn main(flags: PeekFlags, words: &[String]) -> Started {
     let path = format!("/{}/peek?{}&{}", queue.kind(), queue.query(), query_of(&filter));
     Ok(queue.run("peek", &node, async {
         let (servers, nodes) = node.nodes_of(&queue.topic).await?;
-        let mut replies = servers.get_all(&nodes, &path, Timeout::Full).await;
+        let mut replies = search(&servers, &nodes, &path).await;
         for (address, reply) in &mut replies {
             let Some(error) = reply.as_mut().err().filter(|it| it.reason == "NOT_FOUND") else {
                 continue;
@@ -77,8 +88,51 @@ pub fn main(flags: PeekFlags, words: &[String]) -> Started {
                 error.reason = "a gateway shows no messages; name a node of the cluster".to_owned();
             }
         }
-        show(replies, node.json, text)
+        let has_any = replies.iter().any(|(_, it)| it.as_ref().is_ok_and(has_messages));
+        // An id names one message, so it does not matter what other nodes have left out.
+        let wants_more = if id.is_empty() { !contains.is_empty() } else { !has_any };
+        if wants_more {
+            let partial = partial_searches(&replies);
+            replies.extend(partial.into_iter().map(|error| (error.address.clone(), Err(error))));
+        }
+        if has_any || replies.iter().all(|(_, reply)| reply.is_ok()) {
+            show(replies, node.json, text)
+        } else {
+            show(replies, node.json, |_| {
+                "Nothing was found, but the search is incomplete.\n".into()
+            })
+        }
     }))
+}
+
+pub(super) const fn has_messages(found: &SearchDocument) -> bool {
+    !found.messages.is_empty()
+}
+
+/// Searches at all nodes. If that takes a while, stderr shows the progress.
+pub(super) async fn search(
+    servers: &Servers,
+    nodes: &[String],
+    path: &str,
+) -> Replies<SearchDocument> {
+    let is_terminal = std::io::stderr().is_terminal();
+    let (period, end) = if is_terminal { (TERMINAL_PERIOD, '\r') } else { (LOG_PERIOD, '\n') };
+    let progress = Arc::<Progress>::default();
+    let mut searching = pin!(search_all(servers, nodes, path, Timeout::Full, &progress));
+    let mut line = String::new();
+    loop {
+        if let Ok(replies) = tokio::time::timeout(period, &mut searching).await {
+            if is_terminal && !line.is_empty() {
+                terminal::err(&format!("{}\r", " ".repeat(line.len())));
+            }
+            return replies;
+        }
+        if progress.searched() < progress.total() {
+            let total = counted(progress.total(), "message");
+            line = format!("Searched {} of {total}.", grouped(progress.searched()));
+            terminal::err(&format!("{line}{end}"));
+        }
+    }
 }
 
 /// Prints the answers of nodes, as JSON or as `text`. The error names the other nodes.
@@ -103,7 +157,7 @@ pub(super) fn start_of(body: &str) -> String {
     }
 }
 
-fn text(shown: &[OfNode<MessagesDocument>]) -> String {
+fn text(shown: &[OfNode<SearchDocument>]) -> String {
     let head = ["node", "state", "published", "attempts", "bytes", "id", BODY];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     for OfNode { node, found } in shown {
@@ -147,7 +201,7 @@ mod tests {
             body: "a\nb\x1b[".to_owned(),
             ..MessageView::default()
         };
-        let found = MessagesDocument { messages: vec![message] };
+        let found = SearchDocument { messages: vec![message], ..SearchDocument::default() };
         let shown = [OfNode { node: "n:4151".to_owned(), found }];
         let lines = [
             "node    state    published             attempts  bytes  id                body",

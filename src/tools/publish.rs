@@ -28,6 +28,9 @@ pub struct PubFlags {
     /// delay before the message is delivered
     #[arg(long, value_name = "duration", value_parser = duration)]
     defer: Vec<Duration>,
+    /// another name for -defer
+    #[arg(long, value_name = "duration", value_parser = duration)]
+    delay: Vec<Duration>,
     /// ordering key of the message, for the policy setting in_order
     #[arg(long, value_name = "string")]
     key: Vec<String>,
@@ -37,7 +40,8 @@ pub struct PubFlags {
 }
 
 /// Publishes the message. Exit code 1 if no node takes it.
-pub fn main(PubFlags { node: mut any, defer, key, id }: PubFlags, words: &[String]) -> Started {
+pub fn main(flags: PubFlags, words: &[String]) -> Started {
+    let PubFlags { node: mut any, defer, delay, key, id } = flags;
     if !matches!(words.len(), 1 | 2) || words.len() == 1 && std::io::stdin().is_terminal() {
         return Err("name a topic and one message in quotes, or pipe the message in".to_owned());
     }
@@ -53,7 +57,7 @@ pub fn main(PubFlags { node: mut any, defer, key, id }: PubFlags, words: &[Strin
         let topic = &queue.topic;
         return Err(format!("publish to the topic {topic}; each of its channels gets the message"));
     }
-    let defer = one_value("defer", defer)?;
+    let defer = one_value("defer", [defer, delay].concat())?;
     let key = one_value("key", key)?;
     let id = one_value("id", id)?;
     any.check()?;
@@ -63,7 +67,7 @@ pub fn main(PubFlags { node: mut any, defer, key, id }: PubFlags, words: &[Strin
         let nodes = any.nodes_for_publishing(&servers, &queue.topic).await?;
         let mut query = query_of(&[("topic", &queue.topic), ("key", &key), ("id", &id)]);
         if !defer.is_zero() {
-            query += &format!("&defer={}", defer.as_millis());
+            query += &format!("&defer={}", defer.as_nanos().div_ceil(1_000_000));
         }
         let bytes = counted(body.len(), "byte");
         match servers.publish(&nodes, &query, body).await {

@@ -8,6 +8,7 @@ pub mod fan_out;
 mod members;
 pub mod policy_effects;
 pub mod replay;
+pub mod search;
 pub mod servers;
 pub mod step;
 pub mod survey;

@@ -1,0 +1,71 @@
+//! Searches for messages at several nodes. Each request is short, however long the search takes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use grapevine_protocol::documents::SearchDocument;
+
+use crate::fan_out::{Replies, Timeout, side_by_side};
+use crate::servers::{Servers, Unanswered, escaped};
+
+/// How far all nodes together have got, in messages.
+#[derive(Debug, Default)]
+pub struct Progress {
+    searched: AtomicU64,
+    total: AtomicU64,
+}
+
+impl Progress {
+    /// The messages that the nodes have looked at.
+    pub fn searched(&self) -> u64 {
+        self.searched.load(Ordering::Relaxed)
+    }
+
+    /// The messages to look at, as far as that is known.
+    pub fn total(&self) -> u64 {
+        self.total.load(Ordering::Relaxed)
+    }
+
+    fn advance(&self, from: &SearchDocument, to: &SearchDocument) {
+        self.total.fetch_add(to.total.saturating_sub(from.total), Ordering::Relaxed);
+        self.searched.fetch_add(to.searched.saturating_sub(from.searched), Ordering::Relaxed);
+    }
+}
+
+/// Carries the peek `path` to its end at each node.
+pub async fn search_all(
+    servers: &Servers,
+    nodes: &[String],
+    path: &str,
+    timeout: Timeout,
+    progress: &Arc<Progress>,
+) -> Replies<SearchDocument> {
+    side_by_side(nodes, timeout, |node| {
+        let servers = servers.clone();
+        let path = path.to_owned();
+        let progress = Arc::clone(progress);
+        async move {
+            let mut last = SearchDocument { search: "new".to_owned(), ..SearchDocument::default() };
+            while !last.search.is_empty() {
+                let path = format!("{path}&search={}", escaped(&last.search));
+                let next = servers.get(&node, &path).await?;
+                progress.advance(&last, &next);
+                last = next;
+            }
+            Ok(last)
+        }
+    })
+    .await
+}
+
+/// An error for each node that has found nothing, but may not have looked at all its messages.
+pub fn partial_searches(replies: &Replies<SearchDocument>) -> Vec<Unanswered> {
+    let is_partial = |found: &SearchDocument| !found.complete && found.messages.is_empty();
+    let partial = replies.iter().filter(|(_, reply)| reply.as_ref().is_ok_and(is_partial));
+    let error = |(node, _): &(String, _)| Unanswered {
+        address: node.clone(),
+        reason: "it runs release 0.3.0, which searches only the first 16 MiB".to_owned(),
+        status: Some(200),
+    };
+    partial.map(error).collect()
+}
