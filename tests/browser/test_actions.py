@@ -1,7 +1,9 @@
 """Every action, as a person does it, and what becomes of it on each node."""
 
+import json
 import re
 
+import checks
 import pytest
 from cluster import Consumer, wait
 from selenium.webdriver.common.keys import Keys
@@ -173,6 +175,19 @@ def test_a_long_body_is_cut_and_can_be_read_whole(cluster, topic, browser):
     browser.shows("x end")
 
 
+def test_a_rejected_job_is_found_by_the_id_that_its_worker_saw(cluster, topic, browser):
+    node = cluster.nodes[0]
+    jobs = json.loads(node.ask("/message/take", b"", topic=topic, channel="billing", count=2))["messages"]
+    for job, reason in zip(jobs, ["<b>no such customer</b>", "long " * 200 + "end"], strict=True):
+        node.ask("/message/reject", b"", receipt=job["receipt"], reason=reason)
+    browser.open(node, f"/topics/{topic}/billing/dead")
+    browser.shows("2 dead letters", "<b>no such customer</b>")
+    assert [cell.text for cell in browser.all(".letters th code")] == [job["id"] for job in reversed(jobs)]
+    checks.all_hold(browser)
+    browser.fill("and the id is", jobs[1]["id"], Keys.ENTER)
+    browser.shows("1 dead letter,", "long end")
+
+
 def test_dead_letters_by_reason(cluster, topic, browser):
     node = cluster.nodes[0]
     cluster.set_policies(f'[[policy]]\ntopic = "{topic}"\nchannel = "billing"\nmax_attempts = 1\n')
@@ -182,12 +197,19 @@ def test_dead_letters_by_reason(cluster, topic, browser):
     letters = f"{topic}.billing.dead"
     wait(lambda: node.topics().get(letters, {}).get("depth") == 300, "all are dead")
     browser.open(node, f"/topics/{topic}/billing/dead")
-    browser.shows("100 of 300 dead letters")
+    browser.shows("300 dead letters, the newest first", "1–50 of 300")
+    assert "message 0" not in browser.text()
+    for first in range(51, 300, 50):
+        browser.press("Older")
+        browser.shows(f"{first}–{first + 49} of 300")
+    browser.shows("message 0")
+    browser.press("Newest")
+    browser.shows("1–50 of 300")
     browser.fill("Body contains", "poison", Keys.TAB, "m", Keys.TAB, Keys.ENTER)
     browser.press("Drop all 295…")
     assert "reason=max_attempts" in browser.driver.current_url
     browser.press("Drop them")
-    browser.shows("Dropped permanently: 295 dead letters.", "5 dead letters, the oldest first")
+    browser.shows("Dropped permanently: 295 dead letters.", "5 dead letters, the newest first")
     browser.press("Return all 5…")
     browser.press("Return them")
     browser.shows("Returned to the channel: 5 dead letters.", "This channel has none.")

@@ -186,23 +186,23 @@ def test_a_message_is_published_and_found(site, browser):
 
 def test_dead_letters_are_returned_and_dropped_one_by_one(site, browser):
     def tick_first():
-        browser.focus(browser.all(".cards b")[0])
+        browser.focus(browser.all(".letters th code")[0])
         browser.type(Keys.SPACE)
 
     count = 2 * len(site.reached)
     go(browser, site, "/topics/mails/smtp")
     browser.press(f"Dead letters ({count})")
-    browser.shows(f"{count} dead letters, the oldest first")
+    browser.shows(f"{count} dead letters, the newest first")
     check(browser, site, "killed")
     tick_first()
     browser.press("Return selected")
-    browser.shows("Returned to the channel: 1 dead letter.", f"{count - 1} dead letters, the oldest first")
+    browser.shows("Returned to the channel: 1 dead letter.", f"{count - 1} dead letters, the newest first")
     wait(lambda: sum(node.channel("mails", "smtp")["in_flight_count"] for node in site.reached) == 1,
          "a consumer has it again")
     tick_first()
     browser.press("Drop selected…")
     browser.press("Drop it")
-    browser.shows("Dropped permanently: 1 dead letter.", f"{count - 2} dead letters, the oldest first")
+    browser.shows("Dropped permanently: 1 dead letter.", f"{count - 2} dead letters, the newest first")
 
 
 def test_replay_counts_first(site, browser):

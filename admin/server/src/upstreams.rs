@@ -8,12 +8,13 @@ use grapevine_admin::sums::{self, HostStats, NodeRow, View};
 use grapevine_broker::dead_topic;
 use grapevine_http::{ApiError, LookupSource};
 use grapevine_protocol::documents::{
-    ChannelsDocument, InfoDocument, LettersDocument, LookupDocument, Member, MembersDocument,
-    MessagesDocument, NodesDocument, PolicyDocument, Producer, ReplicasDocument, StatsDocument,
-    TopicsDocument,
+    ChannelsDocument, InfoDocument, LetterKey, LettersPage, LookupDocument, Member,
+    MembersDocument, NodesDocument, PolicyDocument, Producer, ReplicasDocument, SearchDocument,
+    StatsDocument, TopicsDocument,
 };
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_remote::fan_out::{Replies, Timeout, side_by_side, split};
+use grapevine_remote::search::{partial_searches, search_all};
 use grapevine_remote::servers::{Servers, Unanswered, escaped};
 use grapevine_remote::survey;
 use parking_lot::RwLock;
@@ -303,17 +304,21 @@ impl Upstreams {
     }
 
     /// Messages that a topic or a channel has on each of `nodes`. `path` asks a node for them.
+    /// `is_search`: it names a text or an id, so a node with a long backlog needs its time.
     pub(super) async fn messages(
         &self,
         nodes: &[String],
         path: &str,
-    ) -> Result<Answers<Vec<(String, MessagesDocument)>>, Failure> {
-        let mut answers = self.servers.get_all(nodes, path, Timeout::Page).await;
+        is_search: bool,
+    ) -> Result<Answers<Vec<(String, SearchDocument)>>, Failure> {
+        let timeout = if is_search { Timeout::Full } else { Timeout::Page };
+        let mut answers = search_all(&self.servers, nodes, path, timeout, &Arc::default()).await;
+        let partial = if is_search { partial_searches(&answers) } else { Vec::new() };
         // A node may have the topic without this channel.
         if answers.iter().any(|(_, answer)| answer.is_ok()) {
             answers.retain(|(_, answer)| !is_said(answer, "CHANNEL_NOT_FOUND"));
         }
-        heard("nsqd", answers)
+        Ok(heard("nsqd", answers)?.after(partial))
     }
 
     /// The queues that `nodes` report. Stock nsqds have no reports.
@@ -357,11 +362,26 @@ impl Upstreams {
         &self,
         nodes: &[String],
         query: &str,
-    ) -> Answers<Vec<(String, LettersDocument)>> {
-        let mut answers =
-            self.servers.get_all(nodes, &format!("/dead?{query}"), Timeout::Page).await;
+        before: Option<LetterKey>,
+    ) -> Answers<Vec<(String, LettersPage)>> {
+        // The oldest letters come at once, so this finds the nodes that answer and have any.
+        let path = format!("/dead?{query}");
+        let mut answers = self.servers.get_all(nodes, &path, Timeout::Page).await;
         answers.retain(|(_, answer)| !is_said(answer, "NO_DEAD_LETTERS"));
-        let (value, missing) = split(answers);
+        let (mut value, missing) = split::<LettersPage>(answers);
+
+        // For the newest, a node reads all. If that takes too long, the page has its oldest.
+        let has_more = |page: &LettersPage| page.count > page.letters.len() as u64;
+        let long = Vec::from_iter(value.iter_mut().filter(|(_, page)| has_more(page)));
+        let nodes = Vec::from_iter(long.iter().map(|(node, _)| node.clone()));
+        let before = before.map(|key| format!("&before={key}")).unwrap_or_default();
+        let path = format!("{path}&order=newest{before}");
+        let newest = self.servers.get_all(&nodes, &path, Timeout::Full).await;
+        for ((_, page), (_, answer)) in long.into_iter().zip(newest) {
+            if let Ok(newest) = answer {
+                *page = newest;
+            }
+        }
         Answers { value, missing }
     }
 

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Response};
 use grapevine_admin::history::{Request, Scope};
 use grapevine_admin::pages::{self, Action, Filter, Frame, Wanted};
 use grapevine_http::{ApiError, EVENT_STREAM, Presence, Query, forwarded_prefix, plain};
-use grapevine_protocol::documents::SeekDocument;
+use grapevine_protocol::documents::{LetterKey, SeekDocument};
 use grapevine_remote::fan_out::Timeout;
 use grapevine_remote::servers::{Unanswered, query_of};
 use grapevine_remote::survey;
@@ -227,8 +227,8 @@ pub(super) async fn messages(Path(names): Path<Names>, visit: Visit) -> Response
             let hosts = upstreams.hosts_of(&topic, Timeout::Page).await?;
             let nodes = Vec::from_iter(hosts.value.into_iter().map(|host| host.node));
             let path = format!("/{kind}/peek?{}", filtered(&topic, &name, "state", &filter));
-            let (found, sums) =
-                tokio::join!(upstreams.messages(&nodes, &path), visit.admin.queue(&topic, &name));
+            let searching = upstreams.messages(&nodes, &path, filter.is_search());
+            let (found, sums) = tokio::join!(searching, visit.admin.queue(&topic, &name));
             let found = found?.after(hosts.missing);
             let sums = sums.unwrap_or_default();
             let all =
@@ -268,9 +268,11 @@ pub(super) async fn letters(Path((topic, name)): Path<(String, String)>, visit: 
             let filter = visit.filter("reason");
             let hosts = upstreams.hosts_of_letters(&topic, &name).await?;
             let query = filtered(&topic, &name, "reason", &filter);
-            let found = upstreams.letters(&hosts.value, &query).await.after(hosts.missing);
+            let before = visit.query.first("before").and_then(LetterKey::parse);
+            let found = upstreams.letters(&hosts.value, &query, before).await.after(hosts.missing);
             let frame = visit.frame(&found.missing).await;
-            Ok(html(StatusCode::OK, pages::letters(&frame, &topic, &name, &found.value, &filter)))
+            let page = pages::letters(&frame, &topic, &name, &found.value, &filter, before);
+            Ok(html(StatusCode::OK, page))
         })
         .await
 }

@@ -1,43 +1,112 @@
 //! Dead letters of a channel.
 
-use grapevine_protocol::documents::{LetterView, LettersDocument};
+use std::cmp::Reverse;
+
+use grapevine_protocol::documents::{DetailedLetter, LetterKey, LettersPage};
 use maud::{Markup, html};
 
 use super::body::body;
 use super::form::{Question, folded, hidden};
 use super::frame::{Frame, Tab};
-use super::messages::{Filter, SHOWN_MAX, some_of};
-use crate::words::{count, counted};
+use super::messages::Filter;
+use super::numbers::{Column, number, table, text};
+use crate::words::{count, counted, escaped};
 
-/// The page with the dead letters of channel `name` of `topic`, by node.
+/// Most letters on a page. Nodes send more, which shows whether there is a next page.
+const ROWS_MAX: usize = 50;
+
+/// Characters of a body or a reason in a row.
+const START_CHARS_MAX: usize = 80;
+
+const COLUMNS: [Column; 5] =
+    [text("Message"), text("Given up"), text("Reason"), number("Attempts"), text("Body")];
+
+/// The letters of one page, the newest first. A page begins after a letter, and not at a number,
+/// so that new letters do not shift it.
+struct Rows<'a> {
+    letters: Vec<(&'a str, &'a DetailedLetter)>,
+    /// The number of letters on earlier pages.
+    newer: u64,
+    has_older: bool,
+}
+
+impl<'a> Rows<'a> {
+    fn of(nodes: &'a [(String, LettersPage)], before: Option<LetterKey>) -> Self {
+        let mut letters = Vec::new();
+        let mut newer = 0;
+        for (node, page) in nodes {
+            newer += page.newer;
+            for letter in &page.letters {
+                if before.is_none_or(|before| letter.key() < before) {
+                    letters.push((node.as_str(), letter));
+                } else {
+                    newer += 1;
+                }
+            }
+        }
+        letters.sort_by_key(|(_, letter)| Reverse(letter.key()));
+        let has_older = letters.len() > ROWS_MAX;
+        letters.truncate(ROWS_MAX);
+        Self { letters, newer, has_older }
+    }
+
+    fn pager(&self, all: u64, filter: &Filter<'_>) -> Markup {
+        let [contains, reason, id] = [filter.contains, filter.kind, filter.id].map(escaped);
+        let first_page = format!("?contains={contains}&reason={reason}&id={id}");
+        html! {
+            @if self.newer > 0 || self.has_older {
+                nav class="pager" aria-label="Pages of this list" {
+                    @if self.newer > 0 { a href=(first_page) { "Newest" } }
+                    @if let Some((_, last)) = self.letters.last() {
+                        span {
+                            (count(self.newer + 1)) "\u{2013}"
+                            (count(self.newer + self.letters.len() as u64)) " of " (count(all))
+                        }
+                        @if self.has_older {
+                            a rel="next" href={ (first_page) "&before=" (last.key()) } { "Older" }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The page with the dead letters of channel `name` of `topic` that are older than `before`.
 pub fn letters(
     frame: &Frame,
     topic: &str,
     name: &str,
-    nodes: &[(String, LettersDocument)],
+    nodes: &[(String, LettersPage)],
     filter: &Filter<'_>,
+    before: Option<LetterKey>,
 ) -> String {
     let to = frame.link(&["topics", topic, name]);
-    let found = nodes.iter().flat_map(|(node, of)| of.letters.iter().map(move |it| (node, it)));
-    let mut found = Vec::from_iter(found);
-    found.sort_by_key(|(_, it)| it.died);
-    found.truncate(SHOWN_MAX);
+    let rows = Rows::of(nodes, before);
+    let drawn = rows.letters.iter().map(|(node, letter)| row(frame, node, letter, filter));
     let all: u64 = nodes.iter().map(|(_, of)| of.count.max(of.letters.len() as u64)).sum();
+    let lacks_newest = |of: &LettersPage| !of.newest_first && of.count > of.letters.len() as u64;
     let page = html! {
         (frame.trail(&[topic, name]))
         h1 { "Dead letters of " (name) }
-        p { "Messages that used up the delivery attempts that a policy allows, without being \
-            finished." }
+        p { "Messages that used up their attempts, that a worker rejected, or that an operator \
+            gave up." }
+        @for (node, of) in nodes.iter().filter(|(_, of)| lacks_newest(of)) {
+            p class="notice bad" {
+                "Only the oldest " (count(of.letters.len())) " letters of " (node) " are listed. \
+                It runs release 0.3.0, or has not read all of them in time."
+            }
+        }
         @if let Some((_, of)) = nodes.iter().find(|(_, of)| !of.channels.is_empty()) {
             p { "Consumers can read them from "
                 a href=(frame.link(&["topics", &of.topic])) { (of.topic) } "." }
         }
-        (filter.form("reason", &["max_attempts", "given_up"]))
+        (filter.form("reason", &["max_attempts", "rejected", "given_up"]))
         @if all == 0 {
             p { @if filter.is_empty() { "This channel has none." } @else { "None matches." } }
         } @else {
             section {
-                h2 { (some_of(found.len(), all, "dead letter")) ", the oldest first" }
+                h2 { (counted(all, "dead letter")) ", the newest first" }
                 (for_all(&to, all, filter))
                 form method="post" action=(to) {
                     (hidden(&[("only", "ticked")]))
@@ -45,10 +114,9 @@ pub fn letters(
                         button name="action" value="return" { "Return selected" }
                         button name="action" value="drop" { "Drop selected\u{2026}" }
                     }
-                    ol class="cards" {
-                        @for (node, it) in found { (card(frame, node, it, filter)) }
-                    }
+                    div class="letters" { (table(&COLUMNS, drawn)) }
                 }
+                (rows.pager(all, filter))
             }
         }
     };
@@ -81,44 +149,68 @@ fn for_all(to: &str, all: u64, filter: &Filter<'_>) -> Markup {
     }
 }
 
-fn card(frame: &Frame, node: &str, letter: &LetterView, filter: &Filter<'_>) -> Markup {
-    // After a replay, one message may have several letters. So the letter's own id selects it.
-    let id = &letter.id;
-    html! { li {
-        p {
-            label { input type="checkbox" name="id" value=(id); " " b { (id) } } " "
-            span class="tag" { (letter.reason.replace('_', " ")) }
-            " " (counted(letter.attempts, "attempt"))
+fn row(frame: &Frame, node: &str, letter: &DetailedLetter, filter: &Filter<'_>) -> Markup {
+    let DetailedLetter { view, detail } = letter;
+    let is_open = !filter.id.is_empty();
+    html! { tr {
+        th scope="row" { label {
+            // After a replay, one message may have several letters. So the letter's id selects it.
+            input type="checkbox" name="id" value=(view.id); " " code { (letter.delivered_id()) }
+        } }
+        td { @if view.died != 0 { (frame.clock.time(view.died)) } }
+        td {
+            span class="tag" { (view.reason.replace('_', " ")) } " "
+            @if detail.chars().count() > START_CHARS_MAX {
+                details open[is_open] { summary { (start_of(detail)) } pre { (detail) } }
+            } @else { (detail) }
         }
-        p class="small" {
-            @if !letter.was.is_empty() { "message " (letter.was) ", " }
-            "published " (frame.clock.time(letter.timestamp)) " at " (node)
-            @if letter.died != 0 { ", given up " (frame.clock.time(letter.died)) }
-        }
-        (body(&letter.body, &letter.encoding, letter.bytes, id, filter))
+        td class="n" { (view.attempts) }
+        td { details open[is_open] {
+            summary { span class="unseen" { "Body: " } code { (start_of(&view.body)) } }
+            (body(&view.body, &view.encoding, view.bytes, &view.id, filter))
+            p class="small" { "published " (frame.clock.time(view.timestamp)) ", kept at " (node) }
+        } }
     } }
+}
+
+fn start_of(text: &str) -> String {
+    match text.char_indices().nth(START_CHARS_MAX) {
+        Some((end, _)) => format!("{}\u{2026}", &text[..end]),
+        None => text.to_owned(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use grapevine_protocol::documents::LetterView;
+
     use super::*;
+
+    fn node(times: impl Iterator<Item = i64>, count: u64) -> (String, LettersPage) {
+        let letter = |died| DetailedLetter {
+            view: LetterView { was: "seen".into(), body: "<i>".into(), died, ..Default::default() },
+            detail: "<b>".into(),
+        };
+        let letters = times.map(letter).collect();
+        ("n:1".to_owned(), LettersPage { letters, count, ..Default::default() })
+    }
 
     #[test]
     fn a_letter_shows_what_happened_to_it() {
-        let letter = LetterView {
-            attempts: 5,
-            reason: "max_attempts".into(),
-            body: "<i>".into(),
-            died: 120_000_000_000,
-            ..LetterView::default()
-        };
-        let of = LettersDocument { letters: vec![letter], count: 1_500, ..Default::default() };
-        let nodes = [("n:1".to_owned(), of)];
-        let page = letters(&Frame::default(), "t", "c", &nodes, &Filter::default());
-        for text in
-            ["1 of 1,500 dead letters", "5 attempts", "given up 00:02", "&lt;i&gt;", "all 1,500"]
-        {
+        let nodes = [node([120_000_000_000].into_iter(), 1_500)];
+        let page = letters(&Frame::default(), "t", "c", &nodes, &Filter::default(), None);
+        for text in [">seen<", "00:02", "&lt;i&gt;", "&lt;b&gt;", "all 1,500", "Only the oldest"] {
             assert!(page.contains(text), "{text}: {page}");
         }
+    }
+
+    #[test]
+    fn the_pages_have_each_letter_of_all_nodes_once() {
+        let nodes = [node((0..80).step_by(2), 40), node((1..80).step_by(2), 40)];
+        let first = Rows::of(&nodes, None);
+        let second = Rows::of(&nodes, first.letters.last().map(|(_, it)| it.key()));
+        let times = first.letters.iter().chain(&second.letters).map(|(_, it)| it.view.died);
+        assert!(times.eq((0..80).rev()));
+        assert!(first.has_older && !second.has_older && second.newer == 50);
     }
 }

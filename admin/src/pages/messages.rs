@@ -1,6 +1,6 @@
 //! Messages of a topic or a channel, as its nodes have them at this moment.
 
-use grapevine_protocol::documents::{MessageView, MessagesDocument};
+use grapevine_protocol::documents::{MessageView, SearchDocument};
 use maud::{Markup, html};
 
 use super::body::body;
@@ -8,7 +8,7 @@ use super::frame::{Frame, Tab, headline};
 use crate::words::{count, counted};
 
 /// Most messages on a page.
-pub(super) const SHOWN_MAX: usize = 100;
+const SHOWN_MAX: usize = 100;
 
 /// The messages or dead letters that a visitor asks for. An empty field selects all.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,6 +27,11 @@ impl Filter<'_> {
         self.contains.is_empty() && self.kind.is_empty() && self.id.is_empty()
     }
 
+    /// Whether it names a text or an id, for which nodes search all their messages.
+    pub const fn is_search(&self) -> bool {
+        !self.contains.is_empty() || !self.id.is_empty()
+    }
+
     /// The form for the filter. `field` is the name of `kind`, and `kinds` are its values.
     pub(super) fn form(&self, field: &str, kinds: &[&str]) -> Markup {
         html! {
@@ -42,6 +47,9 @@ impl Filter<'_> {
                         }
                     }
                 }
+                label for="id" { "and the id is" }
+                input id="id" name="id" type="search" value=(self.id) autocomplete="off"
+                    pattern=" *[0-9a-f]{16} *" title="An id has 16 hexadecimal digits.";
                 button type="submit" { "Filter" }
             }
         }
@@ -54,7 +62,7 @@ pub fn messages(
     frame: &Frame,
     topic: &str,
     name: &str,
-    nodes: &[(String, MessagesDocument)],
+    nodes: &[(String, SearchDocument)],
     all: i64,
     filter: &Filter<'_>,
 ) -> String {
@@ -67,10 +75,12 @@ pub fn messages(
     let page = html! {
         (frame.trail(names))
         h1 { "Messages of " (if name.is_empty() { topic } else { name }) }
-        p { "The first messages in each state on each node. Viewing them does not consume them." }
+        p { "The first messages in each state on each node. A filter searches all of them. \
+            Viewing messages does not consume them." }
         (filter.form("state", &["waiting", "in_flight", "deferred"]))
         section {
             h2 { (some_of(found.len(), all, "message")) }
+            @if !frame.missing.is_empty() { p { "Not all messages were searched." } }
             ol class="cards" { @for (node, it) in found { (card(frame, node, it, filter)) } }
         }
     };
@@ -78,8 +88,8 @@ pub fn messages(
     frame.still_page(Some(tab), &format!("Messages of {}", names.join(" / ")), &page)
 }
 
-/// `100 of 1,500 letters`, or `6 letters` if all are shown.
-pub(super) fn some_of(shown: usize, all: impl TryInto<usize>, what: &str) -> String {
+/// `100 of 1,500 messages`, or `6 messages` if all are shown.
+fn some_of(shown: usize, all: impl TryInto<usize>, what: &str) -> String {
     match all.try_into() {
         Ok(all) if all > shown => format!("{} of {}", count(shown), counted(all, what)),
         _ => headline(shown, what),
@@ -114,7 +124,8 @@ mod tests {
             body: "<script>alert(1)</script>".into(),
             ..MessageView::default()
         };
-        let nodes = [("n:1".to_owned(), MessagesDocument { messages: vec![message] })];
+        let found = SearchDocument { messages: vec![message], ..SearchDocument::default() };
+        let nodes = [("n:1".to_owned(), found)];
         let page = messages(&Frame::default(), "t", "c", &nodes, 3_688, &Filter::default());
         assert!(page.contains("&lt;script&gt;alert(1)") && !page.contains("<script>alert"));
         assert!(page.contains("due 01:00:00") && page.contains("1 of 3,688 messages"), "{page}");
