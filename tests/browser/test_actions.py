@@ -182,7 +182,7 @@ def test_a_rejected_job_is_found_by_the_id_that_its_worker_saw(cluster, topic, b
         node.ask("/message/reject", b"", receipt=job["receipt"], reason=reason)
     browser.open(node, f"/topics/{topic}/billing/dead")
     browser.shows("2 dead letters", "<b>no such customer</b>")
-    assert [cell.text for cell in browser.all(".letters th code")] == [job["id"] for job in reversed(jobs)]
+    assert browser.all(".letters th code") == [job["id"] for job in reversed(jobs)]
     checks.all_hold(browser)
     browser.fill("and the id is", jobs[1]["id"], Keys.ENTER)
     browser.shows("1 dead letter,", "long end")
