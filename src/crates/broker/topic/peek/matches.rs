@@ -32,11 +32,17 @@ pub(super) struct Matches {
     by_state: [Vec<Seen>; 3],
     /// The channels of a topic have the same messages, and each is shown once.
     ids: BTreeSet<u64>,
+    offered: u64,
 }
 
 impl Matches {
     pub(super) fn new(filter: SearchFilter) -> Self {
-        Self { filter, by_state: Default::default(), ids: BTreeSet::new() }
+        Self { filter, by_state: Default::default(), ids: BTreeSet::new(), offered: 0 }
+    }
+
+    /// The number of messages that were looked at.
+    pub(super) const fn offered(&self) -> u64 {
+        self.offered
     }
 
     pub(super) fn in_state(&self, state: MessageState) -> &[Seen] {
@@ -71,6 +77,7 @@ impl Matches {
 
     /// Keeps a message if it is wanted. Returns whether it is.
     pub(super) fn offer(&mut self, state: MessageState, seen: Seen, body: &[u8]) -> bool {
+        self.offered += 1;
         let is_wanted =
             self.may_want(state, seen.id) && self.filter.body.as_ref().is_none_or(|it| it(body));
         if is_wanted {

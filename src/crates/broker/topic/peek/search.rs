@@ -102,9 +102,9 @@ impl Search {
         self.total
     }
 
-    /// How many of those are dealt with.
+    /// How many of those it has looked at.
     pub fn searched(&self) -> u64 {
-        self.total - self.left()
+        self.matches.offered().min(self.total)
     }
 
     /// The record of the last match that its channel had not read.
@@ -133,10 +133,6 @@ impl Search {
         Ok(())
     }
 
-    fn left(&self) -> u64 {
-        self.candidates.len() as u64 + self.spans.iter().map(Span::left).sum::<u64>()
-    }
-
     fn is_same_log<D: Disk>(&self, topic: &Topic<D>, log_id: LogId) -> bool {
         topic.logs.get(log_id).is_some_and(|log| self.logs.get(&log_id) == Some(&log.age()))
     }
@@ -151,6 +147,7 @@ impl Search {
                 for log_id in channel.cursors().with_unread() {
                     if let Some(cursor) = channel.cursors().get(log_id) {
                         self.spans.extend(Span::of_cursor(log_id, cursor));
+                        self.total += cursor.depth();
                     }
                 }
             }
@@ -163,12 +160,12 @@ impl Search {
                 for log_id in topic.logs.with_backlog() {
                     if let Some(log) = topic.logs.get(log_id) {
                         self.spans.push_back(Span::of_backlog(log_id, log, shown_id));
+                        self.total += log.backlog();
                     }
                 }
             }
         }
         self.logs = topic.logs.iter().map(|(log_id, log)| (log_id, log.age())).collect();
-        self.total += self.left();
     }
 
     fn note_candidates(&mut self, all: &PendingMessages, is_meant: &dyn Fn(u64) -> bool, now: Now) {
@@ -183,6 +180,7 @@ impl Search {
             }
             if !has_enough && self.matches.may_want(state, pending.id) && is_meant(pending.id) {
                 noted[state as usize] += 1;
+                self.total += 1;
                 let (due, consumer) = due_and_consumer(all, slot, now);
                 let pending = pending.clone();
                 self.candidates.push_back(Candidate { pending, state, due, consumer });
@@ -292,5 +290,6 @@ mod tests {
             publish(&mut topic, &ids, &[hay.as_str(); 300], 0);
         }
         assert_eq!([bodies(&search, Waiting), bodies(&search, Deferred)], [["pin"]; 2]);
+        assert_eq!([search.searched(), search.total()], [1_202; 2]);
     }
 }
