@@ -97,6 +97,28 @@ fn a_reason_outlives_a_crash_the_return_of_other_letters_and_a_drain() {
 }
 
 #[test]
+fn a_letter_of_a_drained_node_is_returned_from_behind_those_of_its_new_node() {
+    if is_reference() {
+        return;
+    }
+    let cluster = Cluster::of(2);
+    let mut ids = Vec::new();
+    for node in [0, 0, 1, 1].map(|index| &cluster.nodes[index]) {
+        node.create_channel("t", "c");
+        node.post_ok("/pub?topic=t", b"x");
+        let id = take(node).id;
+        assert_eq!(reject(&node.http(), &by_id(&id)).text(), DONE);
+        ids.push(id);
+    }
+    cluster.nodes[1].post_ok("/drain", b"");
+    let node = &cluster.nodes[0];
+    eventually("one node has all letters", || letters(node).len() == 4);
+    let path = format!("/dead/return?{}", by_id(&ids.remove(2)));
+    assert_eq!(node.post(&path, b"").json()["returned"], 1);
+    assert_eq!(Vec::from_iter(letters(node).iter().map(|it| it["was"].clone())), ids);
+}
+
+#[test]
 fn any_port_finds_the_node_of_a_message_also_while_a_third_hangs() {
     if is_reference() {
         return;

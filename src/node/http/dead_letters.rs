@@ -5,6 +5,7 @@
 
 pub(super) mod list;
 pub(super) mod make;
+mod pass;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use grapevine_protocol::{ChannelName, MessageId, TopicName};
 use grapevine_storage::{Batch, StoredMessage};
 use tracing::{error, info};
 
+use self::pass::Pass;
 use super::replay::{contains, readable};
 use super::topics::CHANNEL_NOT_FOUND;
 use crate::lookup::api::topic_and_channel;
@@ -148,13 +150,13 @@ impl Selection {
         }
         let _one_at_a_time = self.dead.dead_letters().lock().await;
         let counting = Arc::clone(self);
-        let mut left = blocking(move || counting.count_to_pass()).await?;
-        let mut from = None;
+        let begin = move || Pass::over(Arc::clone(&counting.dead), counting.count_to_pass()?);
+        let mut pass = blocking(begin).await?;
         let mut count = 0;
-        while left > 0 {
-            let reading = Arc::clone(&self.dead);
-            let (letters, end) = blocking(move || reading.dead_letters().read(from, left)).await?;
-            left = if letters.is_empty() { 0 } else { left - letters.len() };
+        loop {
+            let (next, rest) = blocking(move || pass.read_next().map(|next| (next, pass))).await?;
+            pass = rest;
+            let Some((letters, end)) = next else { break };
             let (taken, others): (Vec<_>, _) = letters.into_iter().partition(|it| self.has(it));
             let more = taken.len() as u64;
             // Each letter has its new place before it leaves the old one. So none is lost, but some
@@ -175,7 +177,6 @@ impl Selection {
             {
                 break;
             }
-            from = Some(end);
             count += more;
         }
         let dead = Arc::clone(&self.dead);
