@@ -12,7 +12,7 @@ use axum::extract::State;
 use grapevine_broker::{BodyFilter, MessageState, PeekLimits, Search, SearchFilter, Seen};
 use grapevine_config::values::count;
 use grapevine_http::{Api, ApiError, Outcome, Presence, Query, Routes, json};
-use grapevine_protocol::documents::{MessageView, SearchDocument};
+use grapevine_protocol::documents::{MessageView, MessagesDocument, SearchDocument};
 use grapevine_protocol::{ChannelName, MessageId};
 use memchr::memmem::Finder;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -124,6 +124,9 @@ impl Searches {
             };
         }
         let mut document = self.document(&running.search);
+        if query.first("search").is_none() {
+            return Ok(json(&MessagesDocument { messages: document.messages }));
+        }
         if !document.complete {
             document.search = self.paused.put(running);
         }

@@ -260,7 +260,10 @@ mod tests {
         publish(&mut topic, &ids, &["one"], 0);
         publish(&mut topic, &ids, &["late"], later(NOW, MINUTE).wall);
         publish(&mut topic, &ids, &["second"], 0);
-        for _ in 0..2 {
+        for has_channel in [false, true] {
+            if has_channel {
+                channel(&mut topic, "c");
+            }
             let mut search = search_for("");
             while !search.is_over() {
                 search.step(&mut topic, NOW).unwrap();
@@ -268,7 +271,6 @@ mod tests {
             assert_eq!(bodies(&search, Waiting), ["one", "seco"]);
             assert_eq!(bodies(&search, Deferred), ["late"]);
             assert_eq!(bodies(&search, InFlight), [""; 0]);
-            channel(&mut topic, "c");
         }
     }
 
