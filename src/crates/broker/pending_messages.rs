@@ -5,6 +5,7 @@ mod changes;
 mod turns;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 
 use grapevine_protocol::Moment;
 use grapevine_storage::{LogId, Position};
@@ -301,6 +302,19 @@ impl PendingMessages {
         let behind =
             behind.map(|pending| (Slot::Behind(pending.key, pending.id, pending.log_id), pending));
         in_flight.chain(ready).chain(behind).chain(deferred)
+    }
+
+    /// The deferred messages by time, after the one in the slot `last`.
+    pub(crate) fn deferred_after(
+        &self,
+        last: Option<Slot>,
+    ) -> impl Iterator<Item = (Slot, &PendingMessage)> {
+        let start = match last {
+            Some(Slot::Deferred(due, log_id, seq)) => Bound::Excluded((due, log_id, seq)),
+            _ => Bound::Unbounded,
+        };
+        let rest = self.deferred.range((start, Bound::Unbounded));
+        rest.map(|(&(due, log_id, seq), (pending, _))| (Slot::Deferred(due, log_id, seq), pending))
     }
 
     /// Points the message in `slot` to its new record. It counts as finished at its old position.

@@ -1,7 +1,7 @@
 //! A search through all messages of a channel or a topic, in short steps.
 //!
 //! Consumers go on between the steps, and a message that changes its state could slip past a
-//! search of one state after the other. So the first step for a channel notes, without I/O, where
+//! search of one state after the other. So the first steps for a channel note, without I/O, where
 //! its messages are. The other steps read those records, and show the state of that moment.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,9 +18,12 @@ use super::{
 use crate::ConsumerId;
 use crate::clock::Now;
 use crate::in_flight::PendingMessage;
-use crate::pending_messages::PendingMessages;
+use crate::pending_messages::{PendingMessages, Slot};
 use crate::topic::Topic;
 use crate::topic_log::Age;
+
+/// Most deferred messages that one step notes.
+const NOTED_MAX: usize = 4_096;
 
 /// Where a search looks.
 #[derive(Debug)]
@@ -41,12 +44,27 @@ struct Candidate {
     consumer: Option<ConsumerId>,
 }
 
+/// How far the pending messages of a channel are noted.
+#[derive(Debug)]
+struct Noting {
+    channel: ChannelName,
+    /// The ids to note. Empty: any.
+    only: BTreeSet<u64>,
+    /// The candidates in each state.
+    counts: [usize; 3],
+    /// The last deferred message.
+    last: Option<Slot>,
+    /// Whether the delay of a message may have ended before it was noted.
+    was_overtaken: bool,
+}
+
 /// A search that is under way.
 #[derive(Debug)]
 pub struct Search {
     matches: Matches,
     sources: VecDeque<Source>,
     /// What is left of the current source.
+    noting: Option<Noting>,
     candidates: VecDeque<Candidate>,
     spans: VecDeque<Span>,
     /// The ids of the candidates whose records were gone.
@@ -65,6 +83,7 @@ impl Search {
         Self {
             matches: Matches::new(filter),
             sources: channels.into_iter().flat_map(sources).collect(),
+            noting: None,
             candidates: VecDeque::new(),
             spans: VecDeque::new(),
             missed: BTreeSet::new(),
@@ -89,7 +108,10 @@ impl Search {
 
     /// Whether no step is left.
     pub fn is_over(&self) -> bool {
-        self.sources.is_empty() && self.candidates.is_empty() && self.spans.is_empty()
+        self.sources.is_empty()
+            && self.noting.is_none()
+            && self.candidates.is_empty()
+            && self.spans.is_empty()
     }
 
     /// The messages in this state that are found so far.
@@ -121,6 +143,12 @@ impl Search {
         if topic.is_exiting {
             return Err(io::Error::other("the topic was closed during a search"));
         }
+        if let Some(noting) = self.noting.take() {
+            if let Some(channel) = topic.channels.get(&*noting.channel) {
+                self.note_deferred(channel.pending(), noting, now);
+            }
+            return Ok(());
+        }
         if !self.candidates.is_empty() {
             return self.read_candidates(topic);
         }
@@ -143,7 +171,7 @@ impl Search {
         match source {
             Source::Channel(name) => {
                 let Some(channel) = topic.channels.get(&*name) else { return };
-                self.note_candidates(channel.pending(), &|_| true, now);
+                self.begin_noting(channel.pending(), name, BTreeSet::new(), now);
                 for log_id in channel.cursors().with_unread() {
                     if let Some(cursor) = channel.cursors().get(log_id) {
                         self.spans.extend(Span::of_cursor(log_id, cursor));
@@ -154,7 +182,7 @@ impl Search {
             Source::Moved(_) if missed.is_empty() => return,
             Source::Moved(name) => {
                 let Some(channel) = topic.channels.get(&*name) else { return };
-                self.note_candidates(channel.pending(), &|id| missed.contains(&id), now);
+                self.begin_noting(channel.pending(), name, missed, now);
             }
             Source::Backlog(shown_id) => {
                 for log_id in topic.logs.with_backlog() {
@@ -168,24 +196,73 @@ impl Search {
         self.logs = topic.logs.iter().map(|(log_id, log)| (log_id, log.age())).collect();
     }
 
-    fn note_candidates(&mut self, all: &PendingMessages, is_meant: &dyn Fn(u64) -> bool, now: Now) {
-        let mut noted = [0; 3];
-        for (slot, pending) in all.iter() {
-            let state = state_of(slot);
-            let has_enough = !self.matches.depend_on_bodies()
-                && noted[state as usize] >= self.matches.missing(state);
-            // Deferred messages come last.
-            if has_enough && state == MessageState::Deferred {
+    /// Notes the pending messages that are not deferred. Consumers and the window of `in_order`
+    /// keep them few, as a rule.
+    fn note_undeferred(&mut self, all: &PendingMessages, noting: &mut Noting, now: Now) {
+        let is_undeferred = |(slot, _): &(Slot, _)| state_of(*slot) != MessageState::Deferred;
+        for (slot, pending) in all.iter().take_while(is_undeferred) {
+            self.note(all, slot, pending, noting, now);
+        }
+    }
+
+    /// Notes the next deferred messages, of which there may be millions.
+    fn note_deferred(&mut self, all: &PendingMessages, mut noting: Noting, now: Now) {
+        if matches!(noting.last, Some(Slot::Deferred(due, ..)) if due <= now.mono) {
+            noting.was_overtaken = true;
+        }
+        let mut count = 0;
+        for (slot, pending) in all.deferred_after(noting.last).take(NOTED_MAX) {
+            if self.has_enough(&noting, MessageState::Deferred) {
                 break;
             }
-            if !has_enough && self.matches.may_want(state, pending.id) && is_meant(pending.id) {
-                noted[state as usize] += 1;
-                self.total += 1;
-                let (due, consumer) = due_and_consumer(all, slot, now);
-                let pending = pending.clone();
-                self.candidates.push_back(Candidate { pending, state, due, consumer });
-            }
+            self.note(all, slot, pending, &mut noting, now);
+            noting.last = Some(slot);
+            count += 1;
         }
+        if count == NOTED_MAX {
+            self.noting = Some(noting);
+        } else if noting.was_overtaken {
+            self.note_undeferred(all, &mut noting, now);
+        }
+    }
+
+    fn has_enough(&self, noting: &Noting, state: MessageState) -> bool {
+        let missing = self.matches.missing(state);
+        missing == 0 || !self.matches.depend_on_bodies() && noting.counts[state as usize] >= missing
+    }
+
+    fn note(
+        &mut self,
+        all: &PendingMessages,
+        slot: Slot,
+        pending: &PendingMessage,
+        noting: &mut Noting,
+        now: Now,
+    ) {
+        let state = state_of(slot);
+        let is_meant = noting.only.is_empty() || noting.only.contains(&pending.id);
+        if is_meant && self.matches.may_want(state, pending.id) && !self.has_enough(noting, state) {
+            noting.counts[state as usize] += 1;
+            self.total += 1;
+            let (due, consumer) = due_and_consumer(all, slot, now);
+            self.candidates.push_back(Candidate { pending: pending.clone(), state, due, consumer });
+        }
+    }
+
+    fn begin_noting(
+        &mut self,
+        all: &PendingMessages,
+        channel: ChannelName,
+        only: BTreeSet<u64>,
+        now: Now,
+    ) {
+        if self.matches.depend_on_bodies() && only.is_empty() {
+            // Growing would copy the list under the topic's lock.
+            self.candidates.reserve(all.len());
+        }
+        let mut noting = Noting { channel, only, counts: [0; 3], last: None, was_overtaken: false };
+        self.note_undeferred(all, &mut noting, now);
+        self.note_deferred(all, noting, now);
     }
 
     fn read_candidates<D: Disk>(&mut self, topic: &mut Topic<D>) -> io::Result<()> {
@@ -271,6 +348,24 @@ mod tests {
             assert_eq!(bodies(&search, Waiting), ["one", "seco"]);
             assert_eq!(bodies(&search, Deferred), ["late"]);
             assert_eq!(bodies(&search, InFlight), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn deferred_messages_are_noted_in_steps_and_found_if_their_delay_ends_meanwhile() {
+        for now in [NOW, later(NOW, 2 * MINUTE)] {
+            let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+            channel(&mut topic, "c");
+            let all = [vec!["hay"; NOTED_MAX], vec!["pin"]].concat();
+            publish(&mut topic, &IdSource::new(1, 0), &all, later(NOW, MINUTE).wall);
+            let mut search = search_for("pin");
+            search.step(&mut topic, NOW).unwrap();
+            assert_eq!(search.total(), NOTED_MAX as u64);
+            topic.expire(now, &mut crate::Wakes::default());
+            while !search.is_over() {
+                search.step(&mut topic, now).unwrap();
+            }
+            assert_eq!([bodies(&search, Waiting), bodies(&search, Deferred)].concat(), ["pin"]);
         }
     }
 
