@@ -86,13 +86,17 @@ impl<D: Disk> Topic<D> {
     /// When the log cannot be read.
     pub fn dead_letters(&mut self) -> io::Result<Vec<DeadLetter>> {
         let mut letters = Vec::new();
-        let mut bytes = 0;
         self.drop_exhausted_of_ephemeral_channels();
+        // Each channel has its share, because the letters of one may be stuck at a full topic.
+        let with_letters = self.channels.values_mut().filter_map(|it| it.exhausted().next());
+        let shares = with_letters.count().max(1);
+        let count_max = (DEAD_LETTERS_MAX / shares).max(1);
         for (name, channel) in &mut self.channels {
+            let mut bytes = 0;
             let exhausted = channel.exhausted().map(|(it, cause)| (it.clone(), cause.clone()));
-            for (pending, cause) in Vec::from_iter(exhausted.take(DEAD_LETTERS_MAX)) {
-                if letters.len() == DEAD_LETTERS_MAX || bytes > DEAD_LETTER_BYTES_MAX {
-                    return Ok(letters);
+            for (pending, cause) in Vec::from_iter(exhausted.take(count_max)) {
+                if letters.len() == DEAD_LETTERS_MAX || bytes > DEAD_LETTER_BYTES_MAX / shares {
+                    break;
                 }
                 match self.logs.message_to_move(&pending)? {
                     Some(message) => {
@@ -352,6 +356,26 @@ mod tests {
         assert_eq!(topic.dead_letters().expect("reads"), []);
         assert_eq!(topic.channels[TAIL].unfinished(), 0);
         assert_eq!(topic.limit_stats().dead[0].1, count);
+    }
+
+    #[test]
+    fn many_letters_of_one_channel_do_not_keep_back_those_of_another() {
+        let count = DEAD_LETTERS_MAX as u64;
+        let mut topic = topic_named("t", &MemoryDisk::default(), count);
+        for name in ["c", "d"] {
+            channel(&mut topic, name);
+            consumer(&mut topic, name, BY, count);
+        }
+        publish(&mut topic, &IdSource::new(1, 0), &["poison"; DEAD_LETTERS_MAX], 0);
+        let limits = PullLimits { messages_max: count, bytes_max: usize::MAX };
+        let wakes = &mut Wakes::default();
+        for name in ["c", "d"] {
+            let mut ids = Vec::new();
+            topic.pull(name, BY, limits, NOW, wakes, &mut |it| ids.push(it.id)).expect("reads");
+            assert!(ids.into_iter().all(|id| topic.reject(name, id, "", wakes)));
+        }
+        let letters = topic.dead_letters().expect("reads");
+        assert!(letters.iter().any(|letter| letter.channel.as_str() == "d"));
     }
 
     #[test]
