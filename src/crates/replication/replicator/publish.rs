@@ -231,6 +231,7 @@ impl Replicator {
         let chapters = Vec::from_iter(self.awaiting_durability.iter().cloned());
         for chapter in chapters.iter() {
             self.note_silent_nodes(now, chapter);
+            self.note_stalled_streams(now, chapter);
         }
         for chapter in chapters.iter() {
             self.acknowledge(now, chapter);
@@ -255,6 +256,23 @@ impl Replicator {
                 frame > 0 && stream.silent_topics.insert(chapter.topic.clone())
             };
             if is_new {
+                self.active.insert_all();
+            }
+        }
+    }
+
+    /// The same for nodes to which the records cannot even be sent, because they have not confirmed
+    /// those of other chapters. If these are finished, no publisher of theirs notices the silence.
+    fn note_stalled_streams(&mut self, now: Moment, chapter: &Chapter) {
+        let timeout = self.config.replication_timeout;
+        let replica = &self.replicas[chapter];
+        for &node in replica.in_sync() {
+            let is_late = replica.end_at(node).is_some() && replica.is_late_at(now, node, timeout);
+            let Some(stream) = self.streams.get_mut(&node).filter(|_| is_late) else { continue };
+            let is_quiet = now.since(stream.received_at) >= timeout;
+            if is_quiet && !stream.is_silent && stream.is_stalled_with(chapter) {
+                stream.is_silent = true;
+                stream.late_at = Some(now);
                 self.active.insert_all();
             }
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 
-use super::disk_tests::nodes::Nodes;
+use super::disk_tests::nodes::{Nodes, channel};
 use crate::Config;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -107,6 +107,25 @@ fn a_publish_whose_replica_is_lost_gets_another_one_if_a_node_is_left() {
         nodes.run(SECOND);
         assert_eq!(nodes.acknowledgements(), [2, replicas]);
     }
+}
+
+#[test]
+fn a_publish_gets_another_replica_if_finished_messages_fill_the_stream_to_a_frozen_node() {
+    let mut nodes = cluster(3);
+    let [quick, slow] = [(); 2].map(|()| nodes.begin_safely().unwrap());
+    nodes.append(&slow);
+    let frozen = (1..3).find(|it| nodes.disk(*it, &slow).is_some()).unwrap();
+    nodes.hold_frames(frozen, |nodes| {
+        nodes.append(&quick);
+        nodes.append(&quick);
+        nodes.finish(0, &quick, channel().as_str(), 2);
+        nodes.run(SECOND / 2);
+        assert_eq!(nodes.acknowledgements(), [2, 2]);
+
+        nodes.append(&slow);
+        nodes.run(SECOND * 3 / 2);
+        assert_eq!(nodes.acknowledgements(), [2, 2, 2]);
+    });
 }
 
 #[test]

@@ -135,6 +135,12 @@ impl Stream {
         self.is_silent || !self.silent_topics.is_empty()
     }
 
+    /// Whether records of a chapter wait until the other node has confirmed an earlier group.
+    pub(super) fn is_stalled_with(&self, chapter: &Chapter) -> bool {
+        let is_unconfirmed = self.groups.front().is_some_and(|it| it.last > self.peer_processed);
+        is_unconfirmed && self.waiting.contains(chapter)
+    }
+
     /// Whether another group may be sent.
     pub(super) fn has_capacity(&mut self) -> bool {
         while self
