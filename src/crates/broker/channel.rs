@@ -426,6 +426,7 @@ impl Channel {
 
     /// See [`Topic::listen`](crate::Topic::listen).
     pub(crate) fn listen(&mut self, consumer: ConsumerId) -> bool {
+        self.consumers.note_can_listen(consumer);
         if self.consumers.waits_until_idle(consumer) {
             return false; // more credit would not help it, and its next answer leads to a pull
         }

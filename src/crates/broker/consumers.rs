@@ -31,7 +31,7 @@ pub(crate) struct Consumers {
     deadlines: Deadlines,
     /// Consumers without credit that get a ready notification once a message is waiting.
     listeners: BTreeSet<ConsumerId>,
-    /// Number of consumers that have ever been listeners.
+    /// Number of consumers that have ever asked for a ready notification.
     can_listen: usize,
     /// The last hang of each consumer. It may have answered since.
     hangs: BTreeMap<ConsumerId, Hang>,
@@ -227,9 +227,15 @@ impl Consumers {
         waiting > self.wait_queue.woken.iter().map(|woken| woken.credit).sum()
     }
 
-    pub(crate) fn listen(&mut self, id: ConsumerId) {
+    /// Notes that the credit of a consumer may be at another node.
+    pub(crate) fn note_can_listen(&mut self, id: ConsumerId) {
         if let Some(consumer) = self.consumers.get_mut(&id) {
             self.can_listen += usize::from(!std::mem::replace(&mut consumer.can_listen, true));
+        }
+    }
+
+    pub(crate) fn listen(&mut self, id: ConsumerId) {
+        if self.consumers.contains_key(&id) {
             self.listeners.insert(id);
         }
     }
@@ -510,7 +516,7 @@ pub(crate) struct Consumer {
     ticket: Option<u64>,
     /// Whether its client does not read, so that it may not join the wait queue.
     is_stuck: bool,
-    /// Whether it has ever been a listener, so that its credit may be at another node.
+    /// Whether it has ever asked for a ready notification, so that its credit may be elsewhere.
     can_listen: bool,
     /// The time of its last FIN or REQ.
     answered_at: Option<Moment>,

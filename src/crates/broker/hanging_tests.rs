@@ -114,6 +114,15 @@ impl Bench {
 }
 
 #[test]
+fn a_consumer_that_has_found_a_message_whenever_it_asked_is_waited_for_too() {
+    let mut bench = Bench::new(false);
+    bench.publish(0);
+    assert!(bench.topic.listen("c", id(IDLE)));
+    bench.expire(TIMEOUT_MS);
+    assert_eq!(bench.pull(HANGING, TIMEOUT_MS), []);
+}
+
+#[test]
 fn a_message_that_has_timed_out_waits_for_the_credit_of_a_listener() {
     let mut bench = Bench::new(true);
     assert_eq!(bench.expire(TIMEOUT_MS), [false, true, false]);
