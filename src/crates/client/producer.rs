@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use tracing::{error, info};
 
 use crate::connect::Dialer;
+use crate::message::{Message, check_value};
 use crate::wire::Wire;
 use crate::{ClientError, Options};
 
@@ -25,16 +26,14 @@ const SENT_MAX: usize = 10_000;
 /// Size of the output, in bytes, above which no further publish is added.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 
-/// The longest id of a message. The line of its command is far below the limit of any node.
-const ID_BYTES_MAX: usize = 1_024;
-
 /// Refusals that concern only one message.
 const ABOUT_MESSAGES: [&str; 2] = ["E_BAD_MESSAGE", "E_BAD_BODY"];
 
 /// A node to publish to. Cheap to clone.
 ///
 /// The first publish connects, and so does the first one after an error. Publishes of many tasks
-/// share one connection and do not wait for each other.
+/// share one connection and do not wait for each other. For several nodes, use a
+/// [`FailoverProducer`](crate::FailoverProducer).
 #[derive(Clone, Debug)]
 pub struct Producer(Arc<Owner>);
 
@@ -87,6 +86,8 @@ enum What {
     },
     Deferred(Duration, Bytes),
     All(Vec<Bytes>),
+    /// Boxed, so that the other publishes stay small.
+    Message(Box<Message>),
 }
 
 impl Publish {
@@ -102,6 +103,7 @@ impl Publish {
                 request::publish_deferred(out, &self.topic, delay.as_millis(), body);
             }
             What::All(bodies) => request::publish_many(out, &self.topic, bodies),
+            What::Message(message) => message.write(&self.topic, out),
         }
     }
 
@@ -133,6 +135,21 @@ impl Producer {
             return Err(ClientError::EmptyMessage);
         }
         self.send(topic, What::One(body)).await
+    }
+
+    /// Publishes a message that may have an ordering key, an id and a delay.
+    ///
+    /// # Errors
+    ///
+    /// As [`publish`](Self::publish), and [`ClientError::Options`] for a key or an id that a
+    /// command cannot carry.
+    pub async fn publish_message(
+        &self,
+        topic: &TopicName,
+        message: Message,
+    ) -> Result<(), ClientError> {
+        message.check()?;
+        self.send(topic, What::Message(Box::new(message))).await
     }
 
     /// Publishes a message with an id. A topic with the policy `once` stores one message for each
@@ -176,11 +193,7 @@ impl Producer {
         if body.is_empty() {
             return Err(ClientError::EmptyMessage);
         }
-        if id.is_empty() || id.len() > ID_BYTES_MAX || id.iter().any(|it| b" \r\n".contains(it)) {
-            return Err(ClientError::Options(format!(
-                "an id must have 1 to {ID_BYTES_MAX} bytes, and no space or line break"
-            )));
-        }
+        check_value("an id", id)?;
         self.send(topic, What::WithId { parameter: [prefix, id].concat(), body }).await
     }
 

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is what a test is to do")]
 
 mod consumer;
+mod failover;
 mod lookup;
 mod peer;
 mod producer;
